@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use super::node::{Kind, Node, Place, Programs};
-use super::usage;
+use crate::usage;
 
 /// Nodes that form one cluster. They are killed when it is dropped.
 pub struct Cluster {

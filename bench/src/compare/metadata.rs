@@ -19,8 +19,9 @@ use ottla_wire::messages::{
 
 use super::node::CLUSTER_ID;
 use super::results::{median, ratio_of, spread};
-use super::{Kind, Node, Place, Programs, READY, home, usage};
+use super::{Kind, Node, Place, Programs, READY, home};
 use crate::connection::Connection;
+use crate::usage;
 
 const BROKERS: [i32; 2] = [101, 102];
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);

@@ -18,7 +18,6 @@ mod results;
 pub(crate) mod scratch;
 mod store;
 pub mod tiering;
-pub mod usage;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

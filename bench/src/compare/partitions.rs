@@ -15,9 +15,10 @@ use ottla_wire::messages::{CreateTopicsRequest, ProduceRequest};
 use ottla_wire::{Records, Str};
 
 use super::node::{Kind, Node, Place, Programs};
-use super::{ended, first_ack, home, prepared, usage};
+use super::{ended, first_ack, home, prepared};
 use crate::connection::Connection;
 use crate::load::Outcome;
+use crate::usage;
 
 /// How long any single step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);

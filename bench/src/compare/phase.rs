@@ -9,8 +9,8 @@ use anyhow::Context as _;
 
 use super::cluster::Cluster;
 use super::node::prepared;
-use super::usage::{self, MemoryPeak};
 use crate::load::Outcome;
+use crate::usage::{self, MemoryPeak};
 
 /// The results of a load, and what it cost.
 #[derive(Debug, Clone)]

@@ -9,8 +9,8 @@ use rdkafka::message::Message as _;
 
 use super::{MB, Options, Outcome};
 use crate::client::{Complaints, Topic, assign, watermarks};
-use crate::compare::usage;
 use crate::schedule::Schedule;
+use crate::usage;
 
 /// Reads a topic at a set rate.
 ///

@@ -21,9 +21,9 @@ use rustix::fs::MemfdFlags;
 
 use super::{MB, Options, Outcome};
 use crate::client::Topic;
-use crate::compare::usage;
 use crate::connection::Connection;
 use crate::record::{self, RecordId};
+use crate::usage;
 
 /// A version in which the records are the last bytes of the request.
 const PRODUCE: i16 = 8;

@@ -16,10 +16,10 @@ use rdkafka::types::RDKafkaErrorCode;
 
 use super::{MB, Options, Outcome};
 use crate::client::{Complaints, Topic, watermarks};
-use crate::compare::usage;
 use crate::record::{self, Random, RecordId};
 use crate::schedule::Schedule;
 use crate::series::{Series, nanoseconds};
+use crate::usage;
 
 /// How many values are made beforehand and sent in turn. Making one for each record would take CPU time from
 /// the broker.

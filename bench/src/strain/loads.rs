@@ -10,16 +10,15 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader, HEADER_LEN, Record};
-use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla_wire::messages::{ApiVersionsRequest, FetchRequest, ProduceRequest};
+use ottla_wire::messages::{ApiVersionsRequest, ProduceRequest};
 use ottla_wire::{Records, Str};
 use rustix::fs::{Advice, fadvise};
 
 use crate::connection::Connection;
+use crate::requests::{FETCH, fetch};
 
-/// Versions in which requests name topics; later ones give their ids.
-pub(crate) const FETCH: i16 = 11;
+/// A version in which requests name topics; later ones give their ids.
 const PRODUCE: i16 = 8;
 /// How many batches a large frame has, each for a partition of its own, and the bytes of each. The frame
 /// stays just below the default `socket.request.max.bytes`, and each batch just below the default
@@ -182,25 +181,6 @@ fn next_offset(records: &Bytes) -> anyhow::Result<Option<i64>> {
         rest = rest.get(header.size_in_bytes()..).unwrap_or_default();
     }
     Ok(next)
-}
-
-pub(crate) fn fetch(topic: &str, fetch_offset: i64, bytes: i32) -> FetchRequest {
-    let partition = FetchPartition {
-        partition: 0,
-        fetch_offset,
-        partition_max_bytes: bytes,
-        ..FetchPartition::default()
-    };
-    let topic = FetchTopic { topic: Str::from(topic), partitions: vec![partition], ..FetchTopic::default() };
-    FetchRequest {
-        replica_id: -1,
-        max_wait_ms: 500,
-        min_bytes: 1,
-        max_bytes: bytes,
-        session_epoch: -1,
-        topics: vec![topic],
-        ..FetchRequest::default()
-    }
 }
 
 fn large_frame(connection: &Connection, topic: &str) -> anyhow::Result<Vec<u8>> {

@@ -11,14 +11,13 @@ use anyhow::Context as _;
 use serde::Serialize;
 
 use self::loads::Strain;
-pub(crate) use self::loads::{FETCH, fetch};
 use crate::cgroup::{GroupUsage, MemoryLimit};
 use crate::client::{Target, Topic};
-use crate::compare::usage::{self, MemoryPeak};
 use crate::compare::{Kind, Node, Place, Programs, ended, home, prepared};
 use crate::connection::Connection;
 use crate::load::flood::{FloodOptions, flood};
 use crate::load::{self, MB, Outcome, Priority};
+use crate::usage::{self, MemoryPeak};
 
 /// The topic that is read from disk, and the one that large frames are written to.
 const COLD: &str = "cold";

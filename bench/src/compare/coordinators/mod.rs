@@ -22,8 +22,9 @@ use ottla_wire::{ErrorCode, Records, Request, Str};
 
 use super::node::{Kind, Node, Place, Programs};
 use super::results::{median, spread};
-use super::{BROKER_CPU, GENERATOR_CPU, home, usage};
+use super::{BROKER_CPU, GENERATOR_CPU, home};
 use crate::connection::Connection;
+use crate::usage;
 
 pub(super) const TOPIC: &str = "load";
 const PARTITIONS: i32 = 16;

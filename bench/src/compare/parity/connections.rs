@@ -11,7 +11,7 @@ use super::admin::NodeAdmin;
 use super::deadline::RunDeadline;
 use super::outcome::Problem;
 use crate::connection::Connection;
-use crate::strain::{FETCH, fetch};
+use crate::requests::{FETCH, fetch};
 
 const TOPIC: &str = "paused";
 const OPENERS: u8 = 6;

@@ -12,8 +12,9 @@ use crate::client::Target;
 use crate::compare::floor_process::FloorProcess;
 use crate::compare::phase::Phase;
 use crate::compare::scratch::{Identity, Scratch};
-use crate::compare::{BROKER_CPU, GENERATOR_CPU, Kind, Node, Place, Programs, READY, usage};
+use crate::compare::{BROKER_CPU, GENERATOR_CPU, Kind, Node, Place, Programs, READY};
 use crate::load::MB;
+use crate::usage;
 
 const SEGMENT_BYTES: &str = "33554432";
 const RETENTION_BYTES: &str = "67108864";

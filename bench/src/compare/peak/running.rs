@@ -7,7 +7,8 @@ use anyhow::{Context as _, ensure};
 
 use super::{Options, topic};
 use crate::client::Target;
-use crate::compare::{BROKER_CPU, usage};
+use crate::compare::BROKER_CPU;
+use crate::usage;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Running {

@@ -11,8 +11,8 @@ use super::load::{Load, Rate};
 use super::report::{Metric, Sample};
 use super::tool::Produced;
 use crate::compare::GIB;
-use crate::compare::usage::{MemoryPeak, total_cpu_seconds};
 use crate::load::MB;
+use crate::usage::{MemoryPeak, total_cpu_seconds};
 
 const RECORD_BYTES: u64 = 1024;
 /// A producer below this fraction of its rate causes a warning.

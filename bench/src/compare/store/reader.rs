@@ -11,7 +11,7 @@ use ottla_wire::{ErrorCode, Records, Str};
 use super::STEP_TIMEOUT;
 use super::partition::Partition;
 use crate::connection::Connection;
-use crate::strain::{FETCH, fetch};
+use crate::requests::{FETCH, fetch};
 
 /// The default `max.partition.fetch.bytes` of consumers.
 pub(crate) const FETCH_BYTES: i32 = 1 << 20;

@@ -7,8 +7,8 @@ use super::deployment::History;
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
 use crate::compare::store::{join, wait_for};
-use crate::compare::usage;
 use crate::load::MB;
+use crate::usage;
 
 const ALLOWANCE_MB: f64 = 32.0;
 

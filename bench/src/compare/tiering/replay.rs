@@ -14,7 +14,7 @@ use crate::compare::store::reader::FETCH_BYTES;
 use crate::compare::store::report::Report;
 use crate::connection::Connection;
 use crate::load::MB;
-use crate::strain::{FETCH, fetch};
+use crate::requests::{FETCH, fetch};
 
 const PARTITIONS: usize = 64;
 /// The default `fetch.max.bytes` of consumers.

@@ -9,11 +9,12 @@ use ottla_store::Store;
 
 use super::Options;
 use super::deployment::History;
+use crate::compare::GIB;
 use crate::compare::store::minio::KEY_PREFIX;
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
-use crate::compare::{GIB, usage};
 use crate::load::MB;
+use crate::usage;
 
 const RANGE_BYTES: u64 = 4 << 20;
 const MAX_MANIFEST_BYTES: usize = 1 << 20;

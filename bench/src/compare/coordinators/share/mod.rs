@@ -15,7 +15,8 @@ use ottla_wire::messages::{IncrementalAlterConfigsRequest, InitProducerIdRequest
 
 use self::member::{Member, Offsets};
 use super::{Figures, RETRY_TIMEOUT, Target, create, insist, produce};
-use crate::compare::{GIB, usage};
+use crate::compare::GIB;
+use crate::usage;
 
 const VALUE_BYTES: usize = 1_024;
 /// So many records fit into a batch of Java's producer, which has 16 KiB.

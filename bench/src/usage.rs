@@ -22,7 +22,7 @@ pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
 }
 
 /// The sum of [`cpu_seconds`] over several processes.
-pub(super) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
+pub(crate) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     pids.iter().copied().map(cpu_seconds).sum()
 }
 
@@ -48,13 +48,13 @@ pub fn resident(pid: u32) -> anyhow::Result<u64> {
 }
 
 /// The most resident memory that a process has had, in bytes.
-pub(super) fn resident_peak(pid: u32) -> anyhow::Result<u64> {
+pub(crate) fn resident_peak(pid: u32) -> anyhow::Result<u64> {
     let path = format!("/proc/{pid}/status");
     bytes_of(&std::fs::read_to_string(&path)?, "VmHWM:").context(path)
 }
 
 /// The bytes of memory that the machine can provide without swapping.
-pub(super) fn available_memory() -> anyhow::Result<u64> {
+pub(crate) fn available_memory() -> anyhow::Result<u64> {
     bytes_of(&std::fs::read_to_string("/proc/meminfo")?, "MemAvailable:").context("/proc/meminfo")
 }
 

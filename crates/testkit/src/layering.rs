@@ -148,6 +148,22 @@ mod tests {
 
     const LIB: (&str, &str) = ("lib.rs", "pub mod a;\nmod b;\npub(crate) mod c;\n");
 
+    /// Reads the sources from here, so that no crate needs a dependency on this one.
+    #[test]
+    fn workspace_crates_have_no_import_cycle() {
+        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let manifest = std::fs::read_to_string(workspace.join("Cargo.toml")).unwrap();
+        let (_, rest) = manifest.split_once("\nmembers = [").unwrap();
+        let (list, _) = rest.split_once(']').unwrap();
+        let members: Vec<_> = list.split('"').skip(1).step_by(2).collect();
+        assert!(members.contains(&"crates/testkit"), "{members:?}");
+
+        let with_own_test = ["broker", "crates/config", "crates/controller", "operator"];
+        for member in members.into_iter().filter(|member| !with_own_test.contains(member)) {
+            assert_eq!(cycle(&workspace.join(member)).unwrap(), None, "{member}");
+        }
+    }
+
     #[test]
     fn who_uses_each_other_is_named() {
         let down =

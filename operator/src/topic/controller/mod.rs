@@ -115,7 +115,6 @@ impl Controller {
             events: 0,
             memories: HashMap::new(),
             writes: Arc::new(Semaphore::new(status::AT_ONCE)),
-
             reports: FuturesUnordered::new(),
             is_warm,
         }

@@ -9,23 +9,6 @@ use crate::value::is_blank;
 const SENSITIVE_LEFTOVER: &str = "this security or retention setting is unknown or has no equivalent. Check \
     its spelling and position, or configure it in the output as docs/operations/convert.md describes";
 
-/// An outcome, the path of its field, and a message.
-pub type Note = (Outcome, String, String);
-
-/// One resource or values file.
-pub struct Document {
-    pub file: String,
-    pub from_directory: bool,
-    pub value: Value,
-    pub notes: RefCell<BTreeSet<Note>>,
-    /// Paths that are accounted for, with everything below them.
-    pub consumed: RefCell<BTreeSet<String>>,
-    /// Paths of the mappings and lists that the conversion has looked into.
-    pub opened: RefCell<BTreeSet<String>>,
-    /// Paths of the top-level keys that only hold YAML anchors.
-    pub anchor_holders: BTreeSet<String>,
-}
-
 impl Document {
     /// Reports the whole document as not converted.
     pub fn skip(&self, reason: &str) {

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use crate::Lookup;
 use crate::keys::{self, Scope};
-use crate::re2::Pattern;
+use crate::syntax::re2::Pattern;
 use crate::value::Value;
 
 const INTERVALS_MS: RangeInclusive<i32> = 100..=3_600_000;

@@ -7,7 +7,13 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use super::value::{self, Type, Valid, Value};
+use crate::listener;
+use crate::value::{self, Type, Valid, Value};
+
+/// Who may do everything, separated by semicolons.
+pub(super) const SUPER_USERS: &str = "super.users";
+/// Whether everybody may use what no access control entry is about.
+pub(super) const ALLOW_WITHOUT_ACLS: &str = "allow.everyone.if.no.acl.found";
 
 /// What a key configures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -182,7 +188,7 @@ pub fn broker(name: &str) -> Option<&'static Key> {
 
 /// The broker key that `listener.name.<listener>.[<mechanism>.]<key>` overrides.
 pub fn of_listener_override(name: &str) -> Option<&'static Key> {
-    super::listener::overridden(name).and_then(|_| broker(super::sasl::without_prefixes(name)))
+    listener::overridden(name).and_then(|_| broker(listener::without_prefixes(name)))
 }
 
 /// The topic key of that name.
@@ -243,7 +249,7 @@ pub(super) fn scope(text: &str) -> Scope {
 /// Keys whose names Kafka leaves open: overrides per listener, and the settings of plugins.
 pub fn passes_through(name: &str) -> bool {
     const PREFIXES: [&str; 6] = [
-        super::listener::OVERRIDES,
+        listener::OVERRIDES,
         "config.providers.",
         "rlmm.config.",
         "rsm.config.",
@@ -251,7 +257,7 @@ pub fn passes_through(name: &str) -> bool {
         "principal.builder.",
     ];
     let is_prefixed = PREFIXES.iter().any(|prefix| name.len() > prefix.len() && name.starts_with(prefix));
-    is_prefixed || super::authorizer::reads(name)
+    is_prefixed || is_authorizer_key(name)
 }
 
 /// (scope, name) → (proof, documentation).
@@ -315,4 +321,9 @@ pub(super) fn distance(a: &[u8], b: &[u8]) -> usize {
         }
     }
     row.last().copied().unwrap_or_default()
+}
+
+/// Whether the key is one that the authorizer reads.
+pub(super) fn is_authorizer_key(key: &str) -> bool {
+    [SUPER_USERS, ALLOW_WITHOUT_ACLS].contains(&key)
 }

@@ -4,82 +4,65 @@
 //! by itself against [`keys`]), and those one [`Config`] (typed, cross-checked), which the rest of the broker
 //! reads. Errors are reported once, at the start, each with the key, the reason and the place.
 
-mod authorizer;
-mod backslashes;
-mod backup;
+mod broker;
 mod client_metrics;
-mod client_racks;
-mod conflicts;
 mod dynamic;
-mod environment;
 mod error;
-#[cfg(test)]
-mod file_tests;
 mod group;
-mod inter_node;
-pub mod jaas;
-mod jaas_file;
-mod java_regex;
 pub mod keys;
 mod listener;
-mod mapping_rules;
-mod node;
-mod oauth;
-mod providers;
-pub mod re2;
 mod reader;
-#[cfg(test)]
-mod reading_tests;
-mod remote_storage;
-mod sasl;
-mod security_file;
-mod security_keys;
+mod security;
 mod settings;
-mod share;
-mod ssl;
+mod sources;
+mod storage;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod topic;
-mod typed;
-mod validation;
 pub mod value;
-#[cfg(test)]
-mod verdict_tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use authorizer::AuthorizerConfig;
-pub use backup::{BACKUP_STORE_PREFIX, BackupConfig, RESTORE_STORE_PREFIX, RestoreConfig, StoreProperties};
+pub use broker::build::RACK_AWARE;
+pub use broker::client_racks::{CLIENT_RACK_LISTENERS, CLIENT_RACK_SUBNETS, ClientRacks};
+use broker::node::{self, Assumed};
+pub use broker::reconfigure::{validate_broker_config, validate_broker_configs};
+pub use broker::security_reload::is_security_by_request;
+pub use broker::validation::has_repeats;
+use broker::{build, conflicts, validation};
 pub use client_metrics::{Subscription, SubscriptionError};
-pub use client_racks::{CLIENT_RACK_LISTENERS, CLIENT_RACK_SUBNETS, ClientRacks};
 pub use dynamic::{
     BrokerLayers, BrokerScope, ConfigSource, Lookup, Nothing, Synonym, is_dynamic, list_append,
-    list_subtract, stored, unreadable, validate_broker_config, validate_broker_configs,
-    validate_topic_config,
+    list_subtract, stored, unreadable, validate_topic_config,
 };
 pub use error::{ConfigError, ConfigErrors, Origin};
+pub use group::share::{OffsetReset, ShareCoordinator, ShareGroups};
 pub use group::{
     Bounds, ConsumerGroups, Group, Membership, StreamsGroups, group_synonyms, validate_group_configs,
 };
-pub use inter_node::{Calls, NodeLogin};
-pub use jaas_file::{JaasFile, JaasFileError};
-pub use java_regex::{JavaRegex, JavaRegexError};
 pub use keys::passes_through;
-pub use listener::{Listener, ListenerName, ProtocolMap, SecurityProtocol};
-pub use mapping_rules::{MappingRuleError, MappingRules};
-use node::Assumed;
-pub use oauth::{OAuth, TokenCheck};
-pub use remote_storage::RemoteStorageConfig;
-pub use sasl::{DelegationTokens, ListenerSasl, Mechanism, Sasl};
-pub use security_file::is_security_by_request;
-pub use settings::{Setting, Settings, Sources};
-pub use share::{OffsetReset, ShareCoordinator, ShareGroups};
-pub use ssl::{ClientAuth, ListenerTls, Secret, Store};
+pub use listener::{Listener, ListenerName, Mechanism, ProtocolMap, SecurityProtocol};
+pub use security::authorizer::AuthorizerConfig;
+pub use security::inter_node::{Calls, NodeLogin};
+use security::key_checks;
+pub use security::oauth::{OAuth, TokenCheck};
+pub use security::sasl::{DelegationTokens, ListenerSasl, Sasl};
+pub use security::ssl::{ClientAuth, ListenerTls, Secret, Store};
+pub use settings::{Setting, Settings};
+pub use sources::Sources;
+use sources::environment;
+pub use storage::backup::{
+    BACKUP_STORE_PREFIX, BackupConfig, RESTORE_STORE_PREFIX, RestoreConfig, StoreProperties,
+};
+pub use storage::remote_storage::RemoteStorageConfig;
+pub use syntax::jaas_file::{JaasFile, JaasFileError};
+pub use syntax::java_regex::{JavaRegex, JavaRegexError};
+pub use syntax::mapping_rules::{MappingRuleError, MappingRules};
+pub use syntax::{jaas, re2};
 pub use topic::{TopicConfig, topic_synonyms, topic_value, validate_topic_configs};
-pub use typed::RACK_AWARE;
-pub use validation::has_repeats;
 pub use value::{PARTITION_LIMITS, partition_limits};
 
 /// What a node is configured to be and do.
@@ -500,9 +483,9 @@ impl Config {
         }
         settings.mirror("node.id", "broker.id");
         let assumed = node::assume_single_node(&mut settings);
-        let mut config = typed::config(&settings, &sources.host_name)?;
-        let mut unmet = security_keys::of_unknown_listeners(&settings, &settings);
-        unmet.extend(security_keys::unmet_variables(&config, &sources.environment));
+        let mut config = build::config(&settings, &sources.host_name)?;
+        let mut unmet = key_checks::of_unknown_listeners(&settings, &settings);
+        unmet.extend(key_checks::unmet_variables(&config, &sources.environment));
         if !unmet.is_empty() {
             return Err(ConfigErrors(unmet));
         }

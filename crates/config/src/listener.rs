@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::value::list;
+use crate::value::list;
 
 /// Begins the keys that hold for one listener alone.
 pub(super) const OVERRIDES: &str = "listener.name.";
@@ -224,6 +224,52 @@ pub(super) fn check_ports(listeners: &[Listener]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// A SASL mechanism.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Mechanism {
+    /// A name and a password, in plain text.
+    Plain,
+    /// A proof that the client knows the password (RFC 7677).
+    ScramSha256,
+    /// The same with a longer hash.
+    ScramSha512,
+    /// A token of an identity provider (RFC 7628).
+    OAuthBearer,
+}
+
+impl Mechanism {
+    /// All that there are here.
+    pub const EACH: [Self; 4] = [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer];
+
+    /// Its registered name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::ScramSha256 => "SCRAM-SHA-256",
+            Self::ScramSha512 => "SCRAM-SHA-512",
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// The mechanism of that name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::EACH.into_iter().find(|mechanism| mechanism.name() == name)
+    }
+}
+
+impl fmt::Display for Mechanism {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// What a key is called without the listener and the mechanism that it is for.
+pub(super) fn without_prefixes(key: &str) -> &str {
+    let Some(key) = overridden(key) else { return key };
+    let is_mechanism = |name: &str| Mechanism::EACH.iter().any(|it| it.name().to_lowercase() == name);
+    key.split_once('.').filter(|(first, _)| is_mechanism(first)).map_or(key, |(_, rest)| rest)
 }
 
 #[cfg(test)]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ottla_wire::batch::Compression;
 
-use super::value::Value;
-use super::{ConfigError, Settings};
+use crate::value::Value;
+use crate::{ConfigError, Settings};
 
 /// A type of numbers that is narrower than what a key may hold.
 pub(super) trait Bounded: TryFrom<i64> + Default {

@@ -1,41 +1,12 @@
-//! The settings that somebody made, each with its origin: file, then environment, then `--override`; the last
-//! wins.
+//! A node's static settings, each with its origin.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_log::properties;
-
-use super::environment::{self, EnvironmentSetting};
-use super::error::{ConfigError, ConfigErrors, Origin};
-use super::providers::Providers;
-use super::value::Value;
-use super::{JaasFile, backslashes, keys, remote_storage, security_keys};
-
-/// Where a node's configuration comes from.
-#[derive(Debug, Clone, Default)]
-pub struct Sources {
-    /// `server.properties`.
-    pub file: Option<PathBuf>,
-    /// The content of a `server.properties` that is only to be checked, before a node has it.
-    pub text: Option<String>,
-    /// `--override key=value`.
-    pub overrides: Vec<(String, String)>,
-    /// The process's environment, all of it.
-    pub environment: Vec<(String, String)>,
-    /// This host's name, advertised where a listener has none.
-    pub host_name: String,
-}
-
-impl Sources {
-    /// Whether a file is only checked, before a node has it. Then what a node would warn about is an error,
-    /// and files of this machine do not count.
-    pub(super) fn is_judged(&self) -> bool {
-        self.text.is_some()
-    }
-}
+use crate::error::Origin;
+use crate::value::Value;
+use crate::{JaasFile, keys};
 
 /// A value with its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,107 +33,6 @@ impl fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Reads and merges all sources. Nothing is checked yet.
-    ///
-    /// # Errors
-    /// A file that cannot be read or is malformed.
-    pub fn gather(sources: &Sources, warnings: &mut Vec<String>) -> Result<Settings, ConfigErrors> {
-        let mut settings = Settings::default();
-        if let Some(path) = &sources.file {
-            settings.add_file(path)?;
-        }
-        if let Some(text) = &sources.text {
-            settings.add_text(Path::new("server.properties"), text.as_bytes())?;
-        }
-        // The plugin prefixes decide which variables are settings, and any source can set them.
-        let mut prefixes = settings.clone();
-        prefixes.add_environment_and_overrides(sources, &settings, &mut Vec::new());
-        settings.add_environment_and_overrides(sources, &prefixes, warnings);
-        settings.resolve(sources, warnings)?;
-        security_keys::resolve_listener_names(&mut settings);
-        let jvm_options = environment::variable(&sources.environment, "KAFKA_OPTS");
-        settings.jaas_file = jvm_options.and_then(JaasFile::named_by).map(Arc::new);
-        Ok(settings)
-    }
-
-    fn add_file(&mut self, path: &Path) -> Result<(), ConfigError> {
-        let read = |error: std::io::Error| ConfigError::Read { path: path.into(), reason: error.to_string() };
-        let text = std::fs::read(path).map_err(read)?;
-        self.add_text(path, &text)
-    }
-
-    pub(super) fn add_text(&mut self, path: &Path, text: &[u8]) -> Result<(), ConfigError> {
-        let shared: Arc<Path> = path.into();
-        let found =
-            properties::parse(text).map_err(|error| ConfigError::Properties { path: path.into(), error })?;
-        for property in found {
-            self.set(&property.key, &property.value, Origin::File(Arc::clone(&shared), property.line));
-        }
-        Ok(())
-    }
-
-    fn add_environment_and_overrides(
-        &mut self,
-        sources: &Sources,
-        prefixes: &Self,
-        warnings: &mut Vec<String>,
-    ) {
-        for (variable, value) in &sources.environment {
-            match environment::setting(variable, value, prefixes) {
-                EnvironmentSetting::Key(key) => {
-                    let (value, is_ambiguous) = backslashes::read(&key, value);
-                    warnings.extend(is_ambiguous.then(|| format!(
-                        "environment variable {variable} keeps a backslash that Apache Kafka's image would remove: if the value was written for that image, unescape it"
-                    )));
-                    self.set(&key, &value, Origin::Environment(variable.clone()));
-                }
-                EnvironmentSetting::Unknown(key) => warnings
-                    .push(format!("environment variable {variable} is ignored: unknown property {key}")),
-                EnvironmentSetting::Foreign => {}
-            }
-        }
-        for (key, value) in &sources.overrides {
-            self.set(key, value, Origin::Override);
-        }
-    }
-
-    /// Replaces variables in the values by what the providers of `config.providers` know.
-    fn resolve(&mut self, sources: &Sources, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
-        let providers = Providers::take(self, warnings, sources.is_judged())?;
-        if providers.is_empty() {
-            return Ok(());
-        }
-        let mut unknown = Vec::new();
-        let original = self.clone();
-        for (key, setting) in self.by_key.iter_mut().filter(|(_, setting)| setting.value.contains("${")) {
-            let is_secret = remote_storage::is_plugin_key(&original, key);
-            let resolved = providers.resolve(&setting.value, &sources.environment);
-            let resolved = resolved.map_err(|reason| ConfigError::Invalid {
-                key: key.clone(),
-                value: if is_secret { "[hidden]".into() } else { setting.value.clone() },
-                reason,
-                origin: setting.origin.clone(),
-            })?;
-            let told = |it: &String| {
-                format!(
-                    "{}{key}: {it} was not found, so the placeholder is left unchanged; check that the \
-                     variable, file or key exists and that the config provider allows it",
-                    setting.origin
-                )
-            };
-            warnings.extend(resolved.missing.iter().map(told));
-            if !resolved.missing.is_empty() {
-                unknown.push(key.clone());
-            }
-            resolved.text.trim().clone_into(&mut setting.value);
-        }
-        // Values that only the node can resolve cannot be checked before it runs.
-        if sources.is_judged() {
-            unknown.iter().for_each(|key| drop(self.by_key.remove(key)));
-        }
-        Ok(())
-    }
-
     /// Sets a key; an earlier setting of it is forgotten.
     pub fn set(&mut self, key: &str, value: &str, origin: Origin) {
         let setting = Setting { value: value.trim().to_owned(), origin };
@@ -208,6 +78,10 @@ impl Settings {
     /// All settings, by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
         self.by_key.iter().map(|(key, setting)| (key.as_str(), setting))
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&String, &mut Setting)> {
+        self.by_key.iter_mut()
     }
 
     /// Replaces each value by what `change` returns. If that is `None`, the setting is removed.

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use ipnet::IpNet;
+
 /// Type of a key, as Kafka names them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
@@ -188,9 +190,7 @@ impl Valid {
             (Valid::NotEmpty, Value::Text(text)) => !text.is_empty(),
             (Valid::ThrottledReplicas, Value::List(list)) => throttled_replicas(list),
             (Valid::PrefixLimits, Value::List(list)) => list.iter().all(|it| prefix_limit(it).is_some()),
-            (Valid::RackSubnets, Value::List(list)) => {
-                list.iter().all(|it| super::client_racks::subnet_and_rack(it).is_some())
-            }
+            (Valid::RackSubnets, Value::List(list)) => list.iter().all(|it| subnet_and_rack(it).is_some()),
             _ => true,
         };
         if holds { Ok(()) } else { Err(self.expected()) }
@@ -267,4 +267,10 @@ fn throttled_replicas(list: &[String]) -> bool {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     matches!(list, [one] if one == "*")
         || list.iter().all(|pair| pair.split_once(':').is_some_and(|(a, b)| is_number(a) && is_number(b)))
+}
+
+/// Reads one `CIDR=RACK` pair.
+pub(super) fn subnet_and_rack(pair: &str) -> Option<(IpNet, &str)> {
+    let (subnet, rack) = pair.split_once('=')?;
+    Some((subnet.trim().parse::<IpNet>().ok()?.trunc(), Some(rack.trim()).filter(|it| !it.is_empty())?))
 }

@@ -7,7 +7,8 @@ use ottla_wire::ErrorCode;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::{ControllerChannel, ControllerHandle, ControllerSettings, auto_join, controller_registration};
+use crate::quorum::controller_registration;
+use crate::{ControllerChannel, ControllerHandle, ControllerSettings, auto_join};
 
 /// Pause between two attempts.
 const AGAIN: Duration = Duration::from_millis(500);

@@ -9,7 +9,7 @@ use ottla_wire::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use ottla_wire::{ErrorCode, Uuid};
 use tracing::{info, warn};
 
-use super::{ControllerChannel, ControllerHandle, ControllerSettings};
+use crate::{ControllerChannel, ControllerHandle, ControllerSettings};
 
 const PAUSE: Duration = Duration::from_secs(1);
 const TIMEOUT_MS: i32 = 2_000;

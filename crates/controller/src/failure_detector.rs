@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::ControllerHandle;
+use crate::ControllerHandle;
 
 /// How long a listener may take to accept. A broker that does not answer at all is left to its session.
 const PROBE: Duration = Duration::from_millis(500);

@@ -10,8 +10,9 @@ use ottla_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_wire::records::metadata::FeatureLevelRecord;
 use ottla_wire::{ErrorCode, Str};
 
-use super::state::Controller;
-use super::{ControllerError, Decision, TopicError, elr};
+use crate::partitions::elr;
+use crate::state::Controller;
+use crate::{ControllerError, Decision, TopicError};
 
 /// What an update of features must know about the quorum.
 #[derive(Debug)]

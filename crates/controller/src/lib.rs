@@ -5,9 +5,9 @@
 //!
 //! One thread (`task`) owns the [`ottla_quorum::Quorum`] and takes requests from a queue. Each decision is a
 //! pure function from the metadata image, the request, the time and new IDs to a [`Decision`], which holds
-//! records and a response. The decisions are in `topics`, `configs`, `registration`, `heartbeat`,
-//! `alter_partition`, `reassignment`, `elections` and others. `brokers` has the broker state that is not
-//! persisted, and `upkeep` has the periodic work. `state` combines them without threads or clocks.
+//! records and a response. The decisions are in `topics`, `configs`, `brokers`, `partitions` and `features`.
+//! `brokers::sessions` has the broker state that is not persisted, and `upkeep` has the periodic work.
+//! `state` combines them without threads or clocks.
 //!
 //! The thread appends the records of all queued requests and syncs once. When the quorum has committed them,
 //! it publishes the new image and then responds. The rest of the node reads the last published image.
@@ -16,93 +16,52 @@
     allow(clippy::disallowed_methods, reason = "tests drive the code with real clocks and tasks")
 )]
 
-mod alter_partition;
 mod announce;
 mod auto_join;
 mod brokers;
-#[expect(clippy::disallowed_methods, reason = "calls the active controller")]
-mod channel;
+mod client;
 mod configs;
-mod controller_registration;
-mod describe;
-mod directories;
-mod draft;
-mod elections;
-mod elr;
 mod error;
 #[expect(clippy::disallowed_methods, reason = "a task that probes brokers")]
 mod failure_detector;
 mod features;
 #[expect(clippy::disallowed_methods, reason = "waits for the thread")]
 mod handle;
-#[expect(clippy::disallowed_methods, reason = "waits for the thread")]
-mod handle_cluster;
-mod heartbeat;
-mod leader_connection;
-mod leader_preference;
-mod leadership;
+mod metadata;
 mod mutation_quota;
 #[expect(clippy::disallowed_methods, reason = "connections to other voters")]
 mod network;
-mod partition_change;
+mod partitions;
 pub mod permits;
-mod producer_ids;
-mod quotas;
-mod reassignment;
-mod registration;
-mod remote;
-mod replace_configs;
+mod quorum;
 mod settings;
 #[cfg(feature = "testing")]
 pub mod simulated;
-pub mod stalled_directories;
 mod state;
 #[expect(clippy::disallowed_methods, reason = "the controller's thread")]
 mod task;
 mod topics;
 mod upkeep;
-mod view;
 
-#[cfg(test)]
-mod brokers_tests;
-#[cfg(test)]
-mod configs_tests;
-#[cfg(test)]
-mod features_tests;
-#[cfg(test)]
-mod handle_tests;
-#[cfg(test)]
-mod leader_preference_tests;
-#[cfg(test)]
-mod partition_change_tests;
-#[cfg(test)]
-mod partitions_tests;
-#[cfg(test)]
-mod permits_tests;
-#[cfg(test)]
-mod property_tests;
-#[cfg(test)]
-mod quorum_tests;
-#[cfg(test)]
-mod state_tests;
 #[cfg(test)]
 mod tests;
 
 use ottla_quorum::MetadataRecord;
 
 pub use announce::announce;
-pub use channel::{ControllerChannel, ControllerRequest};
+pub use brokers::producer_ids::ProducerIdBlock;
+pub use brokers::registration::BrokerRegistration;
+pub use brokers::stalled_directories;
+pub use client::channel::{ControllerChannel, ControllerRequest};
+pub use client::forwarding::{ControllerConnections, RemoteController};
+pub use configs::legacy_alter::response as refused_replacement;
+pub use configs::quotas::refuse_all as refused_quotas;
 pub use configs::{check_operations, response as refused_change, twice};
 pub use error::{ControllerError, TopicError};
 pub use failure_detector::connection_ended;
 pub use failure_detector::look_when_active;
 pub use handle::ControllerHandle;
 pub use mutation_quota::{MutationLimit, QuotaExceeded};
-pub use producer_ids::ProducerIdBlock;
-pub use quotas::refuse_all as refused_quotas;
-pub use registration::BrokerRegistration;
-pub use remote::{ControllerConnections, RemoteController};
-pub use replace_configs::response as refused_replacement;
 pub use settings::{ControllerIdentity, ControllerSettings};
 pub use state::Controller;
 pub use task::Leadership;
@@ -113,12 +72,12 @@ pub const MAX_CHANGES: usize = 10_000;
 
 /// The responses for requests about which nothing can be decided.
 pub mod refused {
-    pub use super::configs::refuse_all as incremental_alter_configs;
-    pub use super::features::refuse as update_features;
-    pub use super::quotas::refuse_all as alter_client_quotas;
-    pub use super::reassignment::refuse_alter as alter_partition_reassignments;
-    pub use super::replace_configs::refuse_all as alter_configs;
-    pub use super::topics::{
+    pub use crate::configs::legacy_alter::refuse_all as alter_configs;
+    pub use crate::configs::quotas::refuse_all as alter_client_quotas;
+    pub use crate::configs::refuse_all as incremental_alter_configs;
+    pub use crate::features::refuse as update_features;
+    pub use crate::partitions::reassignment::refuse_alter as alter_partition_reassignments;
+    pub use crate::topics::{
         refuse_create as create_topics, refuse_delete as delete_topics, refuse_grow as create_partitions,
     };
 }

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tracing::{debug, warn};
 
-use super::task::{Message, NetworkChannel};
+use crate::task::{Message, NetworkChannel};
 
 /// A request that waits for its turn.
 struct PendingRequest {

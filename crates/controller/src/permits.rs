@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_quorum::image::{PartitionImage, effective_min_isr};
 use ottla_wire::{Str, Uuid};
 
-use super::view::View;
+use crate::metadata::view::View;
 
 /// How long a permit is valid, in milliseconds.
 pub(crate) const LEASE_MS: i64 = 30_000;

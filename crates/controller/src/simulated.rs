@@ -14,11 +14,11 @@ use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopic
 use ottla_wire::records::metadata::PartitionChangeRecord;
 use ottla_wire::{Str, Uuid};
 
-use super::permits::Verdict;
-use super::state::Controller;
-use super::task::{Message, NetworkChannel, Task, now};
-use super::topics::{self, Context};
-use super::{ControllerHandle, ControllerSettings, Decision};
+use crate::permits::Verdict;
+use crate::state::Controller;
+use crate::task::{Message, NetworkChannel, Task, now};
+use crate::topics::{self, Context};
+use crate::{ControllerHandle, ControllerSettings, Decision};
 
 /// A request of the quorum to another node.
 pub type Sent = (Destination, Correlation, QuorumRequest);

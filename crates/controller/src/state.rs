@@ -1,5 +1,5 @@
 //! The controller's state machine: the node's metadata, and its decisions while it is active. It has no
-//! thread and no clock. [`super::task`] passes in jobs, messages from other nodes and the time.
+//! thread and no clock. [`crate::task`] passes in jobs, messages from other nodes and the time.
 //!
 //! A request that changes metadata is answered once the quorum has committed the change in the epoch in which
 //! it was decided. If the controller loses leadership first, it responds with NOT_CONTROLLER, whether or not
@@ -8,18 +8,21 @@
 use std::collections::VecDeque;
 
 use ottla_quorum::{
-    Failure, Inbound, MetadataImage, MetadataVersion, Now, Outbound, Quorum, QuorumError, VersionedRecord,
-    stall,
+    Failure, Inbound, MetadataImage, MetadataRecord, MetadataVersion, Now, Outbound, Quorum, QuorumError,
+    VersionedRecord, stall,
 };
+use ottla_wire::messages::create_topics_request::CreatableTopic;
+use ottla_wire::{Str, Uuid};
 
-use super::brokers::Brokers;
-use super::leader_connection::LeaderConnection;
-use super::leader_preference::ServingTimes;
-use super::permits::{self, Permits, Verdict, VoterState};
-use super::settings::ControllerSettings;
-use super::upkeep::Upkeep;
-use super::view::View;
-use super::{ControllerError, Decision, controller_registration};
+use crate::brokers::sessions::Brokers;
+use crate::metadata::leader_preference::ServingTimes;
+use crate::metadata::view::View;
+use crate::permits::{self, Permits, Verdict, VoterState};
+use crate::quorum::controller_registration;
+use crate::quorum::leader_connection::LeaderConnection;
+use crate::settings::ControllerSettings;
+use crate::upkeep::Upkeep;
+use crate::{ControllerError, Decision, topics};
 
 /// The epoch of a quorum's first leader, if its first candidate won.
 const FIRST_EPOCH: i32 = 1;
@@ -89,6 +92,22 @@ impl Controller {
         self.quorum.image()
     }
 
+    /// The records of a new topic with this ID and without configs. Nothing is written. They have only as
+    /// many of its partitions as one request can create.
+    ///
+    /// # Errors
+    /// The message with which CreateTopics would refuse it.
+    pub fn new_topic_records(
+        &self,
+        name: Str,
+        id: Uuid,
+        partitions: usize,
+        replication_factor: i16,
+    ) -> Result<Vec<MetadataRecord>, Str> {
+        let topic = CreatableTopic { name, replication_factor, ..Default::default() };
+        topics::topic_records(self.image(), &self.settings.config, topic, id, partitions)
+    }
+
     /// Whether this node is the active controller.
     pub(super) fn is_active(&self) -> bool {
         self.quorum.is_active() && self.active_epoch == self.quorum.epoch()
@@ -117,7 +136,7 @@ impl Controller {
         self.quorum.upgrade_voters(self.quorum_time(self.now))
     }
 
-    fn at_level(&self, records: Vec<ottla_quorum::MetadataRecord>) -> Vec<VersionedRecord> {
+    fn at_level(&self, records: Vec<MetadataRecord>) -> Vec<VersionedRecord> {
         let level = self.image().metadata_version().unwrap_or(MetadataVersion::LATEST);
         records.into_iter().map(|record| record.at(level)).collect()
     }

@@ -16,8 +16,8 @@ use ottla_quorum::{
 use ottla_wire::Str;
 use tokio::sync::{oneshot, watch};
 
-use super::ControllerError;
-use super::state::{Controller, Job};
+use crate::ControllerError;
+use crate::state::{Controller, Job};
 
 /// The most messages that share a sync.
 const MAX_BATCH: usize = 128;

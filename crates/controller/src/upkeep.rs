@@ -10,10 +10,11 @@ use ottla_config::Elections;
 use ottla_quorum::image::ClusterImage;
 use ottla_quorum::{MetadataImage, MetadataRecord};
 
-use super::brokers::Brokers;
-use super::leader_preference::ServingTimes;
-use super::view::View;
-use super::{elections, registration};
+use crate::brokers::registration;
+use crate::brokers::sessions::Brokers;
+use crate::metadata::leader_preference::ServingTimes;
+use crate::metadata::view::View;
+use crate::partitions::elections;
 
 /// Something that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,13 +8,13 @@ pub(super) mod tiering;
 use ottla_log::{CompressionLevels, CompressionType, LogConfig};
 use ottla_wire::batch::{Compression, TimestampType};
 
-use super::dynamic::{
+use crate::dynamic::{
     BrokerLayers, ConfigSource, Lookup, Nothing, Synonym, changed, only_new, validate_topic_config,
 };
-use super::error::{ConfigError, ConfigErrors};
-use super::keys;
-use super::reader::{Bounded, nearest};
-use super::value::{Value, list};
+use crate::error::{ConfigError, ConfigErrors};
+use crate::keys;
+use crate::reader::{Bounded, nearest};
+use crate::value::{Value, list};
 
 /// Every topic key, typed. Times in ms, sizes in bytes; -1 is unlimited where Kafka says so.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,7 +34,7 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// The effective configuration. For values that cannot be read see [`super::unreadable`].
+    /// The effective configuration. For values that cannot be read see [`crate::unreadable`].
     pub fn resolve(layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> TopicConfig {
         let read = Effective { layers, overrides };
         TopicConfig {
@@ -254,6 +254,6 @@ impl Effective<'_> {
 /// A topic's configuration on a node where nothing was set.
 impl Default for TopicConfig {
     fn default() -> TopicConfig {
-        TopicConfig::resolve(&BrokerLayers::fixed(&super::Settings::default()), &Nothing)
+        TopicConfig::resolve(&BrokerLayers::fixed(&crate::Settings::default()), &Nothing)
     }
 }

@@ -56,25 +56,7 @@ pub(crate) fn with_layers<R>(
     read(&BrokerLayers { broker: &*broker, cluster: &*cluster, fixed: &config.settings })
 }
 
-impl crate::Controller {
-    /// The records of a new topic with this ID and without configs. Nothing is written. They have only as
-    /// many of its partitions as one request can create.
-    ///
-    /// # Errors
-    /// The message with which CreateTopics would refuse it.
-    pub fn new_topic_records(
-        &self,
-        name: Str,
-        id: Uuid,
-        partitions: usize,
-        replication_factor: i16,
-    ) -> Result<Vec<MetadataRecord>, Str> {
-        let topic = CreatableTopic { name, replication_factor, ..Default::default() };
-        topic_records(self.image(), &self.settings.config, topic, id, partitions)
-    }
-}
-
-fn topic_records(
+pub(crate) fn topic_records(
     image: &MetadataImage,
     config: &Config,
     mut topic: CreatableTopic,

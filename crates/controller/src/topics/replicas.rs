@@ -5,7 +5,7 @@ use ottla_quorum::image::{MetadataImage, PartitionImage};
 use ottla_wire::{ErrorCode, Uuid};
 
 use crate::TopicError;
-use crate::view::default_directory;
+use crate::metadata::view::default_directory;
 
 /// Checks the brokers that a client has chosen for a partition. Those in `held` have the partition already,
 /// so they may keep it even if all their log directories are cordoned. A cordoned broker gets nothing new,

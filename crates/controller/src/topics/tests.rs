@@ -13,7 +13,7 @@ use proptest::prelude::*;
 
 use super::placement::place;
 use super::*;
-use crate::registration::BrokerRegistration;
+use crate::brokers::registration::BrokerRegistration;
 use crate::tests::{apply, cluster, directory, fence_broker, register_broker, unfence_broker, uuid};
 
 fn topic(name: &str, partitions: i32, replication_factor: i16) -> CreatableTopic {

@@ -1,0 +1,113 @@
+//! Validates and applies changes to the configuration of a running broker (KIP-226).
+
+use super::security_reload::is_security_by_request;
+use super::{build, conflicts};
+use crate::dynamic::{BrokerScope, Lookup, changed, check, is_dynamic, only_new, unknown};
+use crate::error::{ConfigError, ConfigErrors, Origin};
+use crate::keys::{self, Scope, UpdateMode, passes_through};
+use crate::security::key_checks;
+use crate::value::list;
+use crate::{Config, Settings, topic};
+
+impl Config {
+    /// This configuration with the changes that were made while the broker ran: first those for all brokers,
+    /// then those for this one. Values that cannot be read (another version may have written them) are left
+    /// out, and [`crate::unreadable`] names them.
+    ///
+    /// # Errors
+    /// When values do not fit together, which can happen because each resource is checked by itself when it
+    /// changes.
+    pub fn with_dynamic(&self, cluster: &dyn Lookup, broker: &dyn Lookup) -> Result<Config, ConfigErrors> {
+        let mut settings = self.settings.clone();
+        for layer in [cluster, broker] {
+            lay_over(&mut settings, layer, |key, value| key != build::CORDONED || self.may_cordon(value));
+        }
+        Ok(Config {
+            cluster_id: self.cluster_id.clone(),
+            format_if_empty: self.format_if_empty,
+            default_ports: self.default_ports,
+            settings: self.settings.clone(),
+            ..build::config(&settings, &self.host_name)?
+        })
+    }
+
+    /// Whether this node can have this value of `cordoned.log.dirs`. Which directories other nodes have is
+    /// not known here.
+    pub fn may_cordon(&self, value: &str) -> bool {
+        build::may_be_cordoned(&list(value), &self.log_dirs)
+    }
+}
+
+/// Sets those values of `configs` that this broker can read and that may change while it runs.
+fn lay_over(settings: &mut Settings, configs: &dyn Lookup, is_meant: impl Fn(&str, &str) -> bool) {
+    for name in configs.keys() {
+        let Some(key) = keys::broker(name).filter(|key| is_dynamic(key)) else { continue };
+        let value = configs.lookup(name).and_then(|value| key.understood(value).ok());
+        if let Some(value) = value.filter(|value| is_meant(name, value)) {
+            settings.set(name, &value, Origin::Request);
+        }
+    }
+}
+
+/// Checks one key of a broker resource before it is written.
+///
+/// # Errors
+/// An unknown key, one that may not be changed this way, or a value that does not fit.
+pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Result<(), ConfigError> {
+    key_checks::refusal(key, value, &Origin::Request).map_or(Ok(()), Err)?;
+    let Some(known) = keys::broker(key) else {
+        if scope == BrokerScope::Cluster && is_security_by_request(key) {
+            return Err(ConfigError::NotDynamic {
+                key: key.into(),
+                how: "as a cluster-wide default: set it per broker",
+            });
+        }
+        return if passes_through(key) { Ok(()) } else { Err(unknown(Scope::Broker, key)) };
+    };
+    if !is_dynamic(known) {
+        return Err(ConfigError::NotDynamic {
+            key: key.into(),
+            how: "dynamically: set it in the broker's configuration and restart the broker",
+        });
+    }
+    if scope == BrokerScope::Cluster && known.mode == UpdateMode::PerBroker {
+        return Err(ConfigError::NotDynamic {
+            key: key.into(),
+            how: "as a cluster-wide default: set it per broker",
+        });
+    }
+    check(known, value)
+}
+
+/// Checks a change of a broker resource's configs. Values that do not change are not checked: another release
+/// may have written them. `cluster` has the cluster-wide defaults, which one broker's values can rely on.
+///
+/// # Errors
+/// Everything that is wrong with what changes, and with how it fits to the rest.
+pub fn validate_broker_configs(
+    config: &Config,
+    cluster: &dyn Lookup,
+    before: &dyn Lookup,
+    after: &dyn Lookup,
+    scope: BrokerScope,
+) -> Result<(), ConfigErrors> {
+    let judged = |(key, value)| validate_broker_config(key, value, scope).err();
+    let errors: Vec<_> = changed(before, after).filter_map(judged).collect();
+    if !errors.is_empty() {
+        return Err(ConfigErrors(errors));
+    }
+    let faults = |configs: &dyn Lookup| {
+        let mut settings = config.settings.clone();
+        // `cordoned.log.dirs` names directories of the broker that it is for, which may be another one.
+        lay_over(&mut settings, configs, |key, _| key != build::CORDONED);
+        let refused = build::config(&settings, &config.host_name).err();
+        let mut errors = refused.map(|errors| errors.0).unwrap_or_default();
+        errors.extend(conflicts::tolerated(&settings));
+        if scope == BrokerScope::PerBroker {
+            lay_over(&mut settings, cluster, |key, _| configs.lookup(key).is_none());
+        }
+        errors.extend(topic::tiering::conflicting_defaults(&settings));
+        errors
+    };
+    only_new(faults(before), faults(after))
+}

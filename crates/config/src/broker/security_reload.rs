@@ -1,0 +1,154 @@
+//! The keys of security that change while a node runs: those in the file `ottla.security.config.path`, and
+//! over them those that requests have set for this broker.
+
+use super::{build, validation};
+use crate::listener::{OVERRIDES, without_prefixes};
+use crate::security::{authorizer, oauth, sasl, ssl};
+use crate::{Config, ConfigError, ConfigErrors, Lookup, Origin, Settings, is_dynamic, keys};
+
+impl Config {
+    /// This configuration with the `text` of its security file, and with the dynamic configs of this
+    /// `broker`. The `settings` of the result have the file's keys.
+    ///
+    /// # Errors
+    /// The file has a key that cannot change like this, or the result is not valid.
+    pub fn with_security(&self, text: &[u8], broker: &dyn Lookup) -> Result<Config, ConfigErrors> {
+        let fixed = self.with_file(text)?;
+        let mut settings = fixed.clone();
+        for key in broker.keys().into_iter().filter(|key| is_security_by_request(key)) {
+            settings.set(key, broker.lookup(key).unwrap_or_default(), Origin::Request);
+        }
+        let config = build::config(&settings, &self.host_name)?;
+        let calls = |config: &Config| {
+            [&config.to_brokers, &config.to_controllers].map(|it| {
+                (it.tls.is_some(), it.login.clone().filter(|_| !self.node_tls_skips_sasl || it.tls.is_some()))
+            })
+        };
+        if calls(&config) != calls(self) {
+            let reason = "the protocol and credentials for connections between nodes cannot change without a restart: set them in server.properties";
+            return Err(ConfigError::Conflict(reason.to_owned()).into());
+        }
+        Ok(Config { settings: fixed, ..config })
+    }
+
+    /// Whether `key` is an override for a listener that this node does not have. Kafka stores such a dynamic
+    /// config without applying it.
+    pub fn lacks_listener_of(&self, key: &str) -> bool {
+        let is_known = self.listeners.iter().any(|listener| key.starts_with(&listener.name.key("")));
+        key.starts_with(OVERRIDES) && !is_known
+    }
+
+    fn with_file(&self, text: &[u8]) -> Result<Settings, ConfigErrors> {
+        let mut file = Settings::default();
+        file.add_text(self.security_file.as_deref().unwrap_or("security.properties".as_ref()), text)?;
+        let mut settings = self.settings.clone();
+        for (key, setting) in file.iter() {
+            let is_login = self.node_tls_skips_sasl && key.starts_with("sasl.mechanism.");
+            if !belongs_in_file(key) && !is_login {
+                let origin = &setting.origin;
+                let reason = format!(
+                    "{origin}{key} is not a security property that can be reloaded without a restart: \
+                     move it to the node's main configuration file"
+                );
+                return Err(ConfigError::Conflict(reason).into());
+            }
+            settings.set(key, &setting.value, setting.origin.clone());
+        }
+        let mut errors = validation::judge(&mut settings, false, &mut Vec::new());
+        // Keys of `server.properties` may outlast a listener that the file's map no longer has.
+        let unknown = crate::security::key_checks::of_unknown_listeners(&settings, &file);
+        errors.extend(unknown);
+        if errors.is_empty() { Ok(settings) } else { Err(ConfigErrors(errors)) }
+    }
+}
+
+fn is_of_listeners(key: &str) -> bool {
+    let is_common = key.starts_with("ssl.") || key == "sasl.enabled.mechanisms" || oauth::reads(key);
+    ssl::reads(key) || sasl::reads(key) || (is_common && keys::broker(key).is_some())
+}
+
+fn belongs_in_file(key: &str) -> bool {
+    const OTHERS: [&str; 6] = [
+        authorizer::CLASS,
+        authorizer::TRIAL,
+        "connections.max.reauth.ms",
+        "listener.security.protocol.map",
+        "ottla.nodes.plaintext.enable",
+        "ottla.sasl.plain.scram.credentials",
+    ];
+    is_of_listeners(key) || keys::is_authorizer_key(key) || OTHERS.contains(&key)
+}
+
+/// Whether a request that sets this key on a broker changes the security of its listeners. As in Kafka, no
+/// request changes the authorizer or the identity provider.
+pub fn is_security_by_request(key: &str) -> bool {
+    is_of_listeners(key) && keys::broker(without_prefixes(key)).is_some_and(is_dynamic)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::tests::{TUTORIAL, from_file};
+    use crate::{ListenerName, Nothing};
+
+    const CLOSED: &str = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:SASL_PLAINTEXT\n\
+        sasl.enabled.mechanisms=SCRAM-SHA-512\n";
+
+    fn open() -> Config {
+        let listeners = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,OUT://:9094\n\
+            listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:PLAINTEXT\n";
+        from_file(&format!("{TUTORIAL}{listeners}"), &[]).unwrap().config
+    }
+
+    #[test]
+    fn overrides_for_a_missing_listener_are_recognized() {
+        let lacks = |prefix: &str| open().lacks_listener_of(&format!("{prefix}ssl.client.auth"));
+        assert!(!lacks("") && !lacks("listener.name.out."));
+        assert!(lacks("listener.name.outside.") && lacks("listener.name.OUT."));
+    }
+
+    #[test]
+    fn the_file_is_read_as_people_save_it() {
+        for text in [CLOSED.to_owned(), format!("\u{feff}{}", CLOSED.replace('\n', " \r\n"))] {
+            assert_eq!(open().with_security(text.as_bytes(), &Nothing).unwrap().sasl.listeners.len(), 1);
+        }
+    }
+
+    #[test]
+    fn a_request_changes_mechanisms_and_lets_nobody_in_unasked() {
+        let set = BTreeMap::from([
+            ("listener.name.out.sasl.enabled.mechanisms", "SCRAM-SHA-256"),
+            ("listener.name.out.ottla.anonymous.enable", "true"),
+        ]);
+        let config = open().with_security(CLOSED.as_bytes(), &set).unwrap();
+        let listener = &config.sasl.listeners[&ListenerName::new("out")];
+        assert!(listener.mechanisms.keys().eq([&crate::Mechanism::ScramSha256]) && !listener.takes_anonymous);
+        for key in ["super.users", "listener.name.out.oauthbearer.sasl.oauthbearer.jwks.endpoint.url"] {
+            assert!(!is_security_by_request(key), "{key}");
+        }
+    }
+
+    #[test]
+    fn what_would_protect_nothing_is_refused_by_name() {
+        let oauth = "sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url=file:/keys\n";
+        for (lines, expected) in [
+            ("num.partitions=3", "num.partitions is not a security property"),
+            ("ssl.client.aut=required", "ssl.client.aut is not a security property"),
+            ("listener.name.OUT.ssl.client.auth=required", "there is no listener OUT"),
+            ("authorizer.class.name=Mine", "authorizer is not supported"),
+            ("listener.name.out.ottla.anonymous.enable=no", "must be true or false"),
+            ("sasl.enabled.mechanisms=OAUTHBEARER", "unsigned tokens are not supported"),
+            (oauth, "set sasl.oauthbearer.expected.issuer"),
+            (&format!("{oauth}sasl.oauthbearer.expected.issuer=a"), "set sasl.oauthbearer.expected.audience"),
+            (
+                &format!("{oauth}listener.name.out.oauthbearer.sasl.server.callback.handler.class=a.B"),
+                "handler a.B is not supported",
+            ),
+        ] {
+            let error = open().with_security(format!("{CLOSED}{lines}").as_bytes(), &Nothing).unwrap_err();
+            assert!(error.to_string().contains(expected), "{lines}: {error}");
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Validates each property on its own: it is accepted, ignored with a warning, or rejected.
+//!
+//! A node starts with every file that Kafka starts with. Unsupported properties are ignored with a warning
+//! that names them. An unsupported property that controls client access is rejected instead, because its lack
+//! of effect would go unnoticed.
+
+use crate::error::ConfigError;
+use crate::keys::{self, Key, Scope, Status, Visibility};
+use crate::security::{authorizer, key_checks, sasl, ssl};
+use crate::settings::{Setting, Settings};
+use crate::storage::{backup, remote_storage};
+use crate::value::{self, Type, Valid};
+
+enum Verdict {
+    /// It stays, with this value and these warnings.
+    Kept(String, Vec<String>),
+    /// It is ignored, with this warning.
+    PassedOver(String),
+    Refused(ConfigError),
+}
+
+/// Judges all settings. If `strictly`, keys that a node would ignore are refused, but for a few of older
+/// Kafkas.
+pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<String>) -> Vec<ConfigError> {
+    // A file without roles may be meant for a cluster with ZooKeeper.
+    let strictly_removed = strictly || !settings.is_set("process.roles");
+    let has_authorizer = settings.text(authorizer::CLASS).is_some_and(|class| !class.is_empty());
+    // The security file may name one at any time.
+    let has_authorizer = has_authorizer || settings.is_set("ottla.security.config.path");
+    let mut errors = Vec::new();
+    let original = settings.clone();
+    settings.amend(|name, setting| {
+        if let Some(error) = key_checks::refusal(name, &setting.value, &setting.origin) {
+            errors.push(error);
+            return None;
+        }
+        let verdict = match keys::broker(name).filter(|key| key.visibility != Visibility::DynamicOnly) {
+            Some(key) => known(key, setting),
+            None if keys::is_authorizer_key(name) && !has_authorizer => unknown(name, setting, strictly),
+            None if keys::is_authorizer_key(name) || sasl::reads(name) || ssl::reads(name) => {
+                Verdict::Kept(setting.value.clone(), Vec::new())
+            }
+            None if remote_storage::reads(&original, name) || backup::is_store_key(name) => {
+                Verdict::Kept(setting.value.clone(), Vec::new())
+            }
+            None if keys::passes_through(name) || remote_storage::is_plugin_key(&original, name) => {
+                let warning = format!("{}{name} has no effect", setting.origin);
+                Verdict::Kept(setting.value.clone(), vec![warning])
+            }
+            None => match keys::removed(name) {
+                Some(removed) if removed.ignored || !strictly_removed => {
+                    Verdict::PassedOver(format!("{}{name} is ignored: {}", setting.origin, removed.advice))
+                }
+                Some(removed) => Verdict::Refused(ConfigError::Removed {
+                    key: name.to_owned(),
+                    origin: setting.origin.clone(),
+                    advice: removed.remedy,
+                }),
+                // A mistyped time would restore the wrong point.
+                None => unknown(name, setting, strictly || name.starts_with("ottla.restore.")),
+            },
+        };
+        match verdict {
+            Verdict::Kept(value, more) => {
+                warnings.extend(more);
+                Some(value)
+            }
+            Verdict::PassedOver(warning) => {
+                warnings.push(warning);
+                None
+            }
+            Verdict::Refused(error) => {
+                errors.push(error);
+                None
+            }
+        }
+    });
+    errors
+}
+
+fn known(key: &Key, setting: &Setting) -> Verdict {
+    let refused = |reason: String| {
+        Verdict::Refused(ConfigError::Invalid {
+            key: key.name.to_owned(),
+            value: if key.is_sensitive() { "[hidden]".into() } else { setting.value.clone() },
+            reason,
+            origin: setting.origin.clone(),
+        })
+    };
+    let value = match key.understood(&setting.value) {
+        Ok(value) => value,
+        Err(reason) => return refused(reason),
+    };
+    if let Some(reason) = authorizer::refusal(&value).filter(|_| key.name == authorizer::CLASS) {
+        return refused(reason);
+    }
+    let mut warnings = Vec::new();
+    if has_repeats(key, &setting.value) {
+        warnings.push(format!("{}{}: ignoring duplicate entries in {value}", setting.origin, key.name));
+    }
+    if key.status == Status::NoEffect {
+        let risk = risk_of_ignoring(key.name).map(|risk| format!(": {risk}")).unwrap_or_default();
+        warnings.push(format!("{}{} has no effect{risk}", setting.origin, key.name));
+    }
+    Verdict::Kept(value, warnings)
+}
+
+/// What to know about an ignored key that protects something in Kafka. Released versions start with these.
+fn risk_of_ignoring(key: &str) -> Option<&'static str> {
+    Some(match key {
+        "create.topic.policy.class.name" | "alter.config.policy.class.name" => {
+            "requests that the policy forbids are accepted. Restrict them with ACLs"
+        }
+        "client.quota.callback.class" => "its quotas are not enforced. Set quotas with kafka-configs",
+        "max.connection.creation.rate" => "set the quota connection_creation_rate per IP address instead",
+        _ => return None,
+    })
+}
+
+/// Whether elements of a list are dropped from the value because they are there already.
+pub fn has_repeats(key: &Key, value: &str) -> bool {
+    let elements = || value::list(value);
+    key.value_type == Type::List
+        && matches!(key.valid, Valid::List { .. })
+        && value::distinct(elements()).len() < elements().len()
+}
+
+fn unknown(name: &str, setting: &Setting, strictly: bool) -> Verdict {
+    let suggestion = keys::nearest(Scope::Broker, name);
+    if strictly || suggestion == Some(authorizer::CLASS) {
+        let key = name.to_owned();
+        let origin = setting.origin.clone();
+        return Verdict::Refused(ConfigError::Unknown { key, origin, suggestion });
+    }
+    if keys::is_authorizer_key(name) {
+        let reason = format!("{} is not set, so every client has full access", authorizer::CLASS);
+        return Verdict::PassedOver(format!("{}{name} is ignored: {reason}", setting.origin));
+    }
+    let meant = suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"));
+    Verdict::PassedOver(format!("{}{name} is ignored: unknown property{meant}", setting.origin))
+}

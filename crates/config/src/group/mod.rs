@@ -1,0 +1,258 @@
+//! What a broker allows groups, and the configs that a group has of its own.
+
+pub(crate) mod share;
+
+use std::time::Duration;
+
+use self::share::{OffsetReset, ShareGroups};
+use crate::dynamic::{BrokerLayers, ConfigSource, Lookup, Synonym, changed, check, only_new, unknown};
+use crate::error::{ConfigError, ConfigErrors, Origin};
+use crate::keys::{self, Key, Scope};
+use crate::reader::Reader;
+
+/// Groups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Group {
+    /// `group.min.session.timeout.ms`.
+    pub min_session_timeout: Duration,
+    /// `group.max.session.timeout.ms`.
+    pub max_session_timeout: Duration,
+    /// `group.initial.rebalance.delay.ms`.
+    pub initial_rebalance_delay: Duration,
+    /// `group.max.size`.
+    pub max_size: i32,
+    /// `group.consumer.*`. The keys above are for classic groups.
+    pub consumer: ConsumerGroups,
+    /// `group.streams.*`.
+    pub streams: StreamsGroups,
+    /// `group.share.*`.
+    pub share: ShareGroups,
+}
+
+/// What consumer, share and streams groups each have, under `group.KIND`. Times are milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Membership {
+    /// `session.timeout.ms`.
+    pub session_timeout_ms: i32,
+    /// What a group may have instead.
+    pub session_timeouts: Bounds,
+    /// `heartbeat.interval.ms`.
+    pub heartbeat_interval_ms: i32,
+    /// What a group may have instead.
+    pub heartbeat_intervals: Bounds,
+    /// `assignment.interval.ms`.
+    pub assignment_interval_ms: i32,
+    /// What a group may have instead.
+    pub assignment_intervals: Bounds,
+    /// `max.size`.
+    pub max_size: i32,
+}
+
+/// Groups of Kafka Streams (KIP-1071). Times are milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StreamsGroups {
+    /// `group.coordinator.rebalance.protocols` has `streams`.
+    pub is_enabled: bool,
+    /// Sessions, heartbeats and size.
+    pub membership: Membership,
+    /// `group.streams.initial.rebalance.delay.ms`.
+    pub initial_rebalance_delay_ms: i32,
+    /// `group.streams.num.standby.replicas`.
+    pub standby_replicas: i32,
+    /// `group.streams.max.standby.replicas`.
+    pub max_standby_replicas: i32,
+    /// `group.streams.rack.aware.assignment.tags`, with commas between them.
+    pub rack_tags: String,
+    /// `group.streams.task.offset.interval.ms`.
+    pub task_offset_interval_ms: i32,
+    /// `group.streams.acceptable.recovery.lag`.
+    pub acceptable_recovery_lag: i64,
+}
+
+/// Groups of the consumer protocol (KIP-848). Times are milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
+pub struct ConsumerGroups {
+    /// `group.coordinator.rebalance.protocols` has `consumer`.
+    pub is_enabled: bool,
+    /// Sessions, heartbeats and size.
+    pub membership: Membership,
+    /// `group.consumer.assignor.offload.enable`.
+    pub offloads_assignor: bool,
+    /// `group.consumer.regex.refresh.interval.ms`.
+    pub regex_refresh_interval_ms: i32,
+    /// `group.consumer.assignors`.
+    pub assignors: Vec<String>,
+    /// `group.consumer.migration.policy` is `upgrade` or `bidirectional`.
+    pub upgrades: bool,
+    /// It is `downgrade` or `bidirectional`.
+    pub downgrades: bool,
+}
+
+/// The least and the most that a group may have for a config.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bounds(pub i32, pub i32);
+
+impl Bounds {
+    pub(super) fn read(read: &Reader<'_>, kind: &str, name: &str) -> Self {
+        let bound = |end| read.number(&format!("group.{kind}.{end}.{name}"));
+        Self(bound("min"), bound("max"))
+    }
+
+    /// The value within the bounds that is nearest.
+    pub fn nearest(self, value: i32) -> i32 {
+        value.min(self.1).max(self.0)
+    }
+}
+
+impl Group {
+    pub(super) fn read(read: &Reader<'_>) -> Self {
+        Self {
+            min_session_timeout: read.millis("group.min.session.timeout.ms"),
+            max_session_timeout: read.millis("group.max.session.timeout.ms"),
+            initial_rebalance_delay: read.millis("group.initial.rebalance.delay.ms"),
+            max_size: read.number("group.max.size"),
+            consumer: ConsumerGroups::read(read),
+            streams: StreamsGroups::read(read),
+            share: ShareGroups::read(read),
+        }
+    }
+}
+
+impl Membership {
+    pub(super) fn read(read: &Reader<'_>, kind: &str) -> Self {
+        let number = |name: &str| read.number(&format!("group.{kind}.{name}"));
+        Self {
+            session_timeout_ms: number("session.timeout.ms"),
+            session_timeouts: Bounds::read(read, kind, "session.timeout.ms"),
+            heartbeat_interval_ms: number("heartbeat.interval.ms"),
+            heartbeat_intervals: Bounds::read(read, kind, "heartbeat.interval.ms"),
+            assignment_interval_ms: number("assignment.interval.ms"),
+            assignment_intervals: Bounds::read(read, kind, "assignment.interval.ms"),
+            max_size: number("max.size"),
+        }
+    }
+}
+
+impl StreamsGroups {
+    fn read(read: &Reader<'_>) -> Self {
+        Self {
+            is_enabled: is_enabled(read, "streams"),
+            membership: Membership::read(read, "streams"),
+            initial_rebalance_delay_ms: read.number("group.streams.initial.rebalance.delay.ms"),
+            standby_replicas: read.number("group.streams.num.standby.replicas"),
+            max_standby_replicas: read.number("group.streams.max.standby.replicas"),
+            rack_tags: read.list("group.streams.rack.aware.assignment.tags").join(","),
+            task_offset_interval_ms: read.number("group.streams.task.offset.interval.ms"),
+            acceptable_recovery_lag: read.number("group.streams.acceptable.recovery.lag"),
+        }
+    }
+}
+
+fn is_enabled(read: &Reader<'_>, protocol: &str) -> bool {
+    read.list("group.coordinator.rebalance.protocols").iter().any(|it| it == protocol)
+}
+
+impl ConsumerGroups {
+    fn read(read: &Reader<'_>) -> Self {
+        let policy = read.text("group.consumer.migration.policy").to_ascii_lowercase();
+        Self {
+            is_enabled: is_enabled(read, "consumer"),
+            membership: Membership::read(read, "consumer"),
+            offloads_assignor: read.flag("group.consumer.assignor.offload.enable"),
+            regex_refresh_interval_ms: read.number("group.consumer.regex.refresh.interval.ms"),
+
+            assignors: read.list("group.consumer.assignors"),
+            upgrades: ["upgrade", "bidirectional"].contains(&&*policy),
+            downgrades: ["downgrade", "bidirectional"].contains(&&*policy),
+        }
+    }
+}
+
+/// Everywhere that a group's key is set, strongest first, down to its default.
+pub fn group_synonyms(key: &Key, layers: &BrokerLayers<'_>, own: &dyn Lookup) -> Vec<Synonym> {
+    let at = |source, value: &str| Synonym { name: key.name, value: value.to_owned(), source };
+    let default = key.default_text().filter(|_| key.synonyms.is_empty());
+    let own = own.lookup(key.name).map(|value| at(ConfigSource::DynamicGroup, value));
+    own.into_iter()
+        .chain(layers.synonyms(&key.synonyms))
+        .chain(default.map(|it| at(ConfigSource::Default, it)))
+        .collect()
+}
+
+/// Checks a change of a group's configs. Settings that do not change are not checked: the broker's bounds may
+/// have been others when they were made.
+///
+/// # Errors
+/// Unknown keys, values outside of the broker's bounds, a session that ends between two heartbeats.
+pub fn validate_group_configs(
+    layers: &BrokerLayers<'_>,
+    before: &dyn Lookup,
+    after: &dyn Lookup,
+) -> Result<(), ConfigErrors> {
+    let judged = |(name, value): (&str, &str)| match keys::find(Scope::Group, name) {
+        Some(key) => check(key, value)
+            .and_then(|()| check_text(key, value))
+            .and_then(|()| check_bounds(key, value, layers))
+            .err(),
+        None => Some(unknown(Scope::Group, name)),
+    };
+    let errors: Vec<_> = changed(before, after).filter_map(judged).collect();
+    if !errors.is_empty() {
+        return Err(ConfigErrors(errors));
+    }
+    only_new(conflicts(layers, before), conflicts(layers, after))
+}
+
+/// What the type of a key does not say.
+fn check_text(key: &Key, value: &str) -> Result<(), ConfigError> {
+    let reason = match key.name {
+        "share.auto.offset.reset" if OffsetReset::parse(value).is_none() => {
+            "must be earliest, latest, or by_duration:DURATION, such as by_duration:P1DT12H"
+        }
+        "errors.deadletterqueue.topic.name" if value.trim().starts_with("__") => {
+            "must not begin with __, which is reserved for internal topics"
+        }
+        "streams.assignor.name" if value.trim() != "sticky" => "must be sticky, the only supported assignor",
+        _ => return Ok(()),
+    };
+    Err(invalid(key, value, reason.to_owned()))
+}
+
+fn invalid(key: &Key, value: &str, reason: String) -> ConfigError {
+    ConfigError::Invalid { key: key.name.into(), value: value.into(), reason, origin: Origin::Request }
+}
+
+/// `consumer.x` lies between `group.consumer.min.x` and `group.consumer.max.x`, and so for other kinds.
+fn check_bounds(key: &Key, value: &str, layers: &BrokerLayers<'_>) -> Result<(), ConfigError> {
+    let (Some((kind, rest)), Ok(number)) = (key.name.split_once('.'), value.trim().parse::<i64>()) else {
+        return Ok(());
+    };
+    let rest = rest.strip_prefix("num.").unwrap_or(rest);
+    for (end, sign, words) in [("min", -1, "at least"), ("max", 1, "at most")] {
+        let Some(bound) = keys::broker(&format!("group.{kind}.{end}.{rest}")) else { continue };
+        if let Some(limit) = first_number(&layers.synonyms(&[bound.name]))
+            .filter(|it| number.saturating_sub(*it).signum() == sign)
+        {
+            let reason =
+                format!("must be {words} {limit}, the limit set by the broker property {}", bound.name);
+            return Err(invalid(key, value, reason));
+        }
+    }
+    Ok(())
+}
+
+fn conflicts(layers: &BrokerLayers<'_>, own: &dyn Lookup) -> Vec<ConfigError> {
+    let number = |name: &str| first_number(&group_synonyms(keys::find(Scope::Group, name)?, layers, own));
+    let conflict = |kind: &str| {
+        let session = format!("{kind}.session.timeout.ms");
+        let heartbeat = format!("{kind}.heartbeat.interval.ms");
+        (number(&session)? <= number(&heartbeat)?)
+            .then(|| ConfigError::Conflict(format!("{session} must be more than {heartbeat}")))
+    };
+    ["consumer", "share", "streams"].into_iter().filter_map(conflict).collect()
+}
+
+fn first_number(found: &[Synonym]) -> Option<i64> {
+    found.iter().find_map(|synonym| synonym.value.trim().parse().ok())
+}

@@ -1,0 +1,149 @@
+//! Settings for connections to other nodes: the protocol of their listener, and this node's keystores and
+//! SASL user for that listener name.
+
+use super::sasl;
+use super::ssl::{self, ListenerTls, Secret};
+use crate::listener::ProtocolMap;
+use crate::reader::Reader;
+use crate::{ConfigError, ListenerName, Mechanism, SecurityProtocol};
+
+/// The mechanism by which brokers are called.
+const TO_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
+/// That for controllers.
+const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
+
+/// How other nodes are called on one of their listeners.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Calls {
+    /// What is shown and believed, if the listener has TLS.
+    pub tls: Option<ListenerTls>,
+    /// As whom they are called, if the listener has SASL.
+    pub login: Option<NodeLogin>,
+}
+
+/// A user and how that is proven.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeLogin {
+    /// The mechanism.
+    pub mechanism: Mechanism,
+    /// The user.
+    pub user: String,
+    /// The user's password.
+    pub password: Secret,
+}
+
+/// How brokers are called on `inter.broker.listener.name`.
+///
+/// # Errors
+/// Something is missing for that.
+pub(crate) fn to_brokers(
+    read: &Reader<'_>,
+    protocols: &ProtocolMap,
+    listener: &ListenerName,
+) -> Result<Calls, ConfigError> {
+    calls(read, protocols, listener, TO_BROKERS)
+}
+
+/// How controllers are called on the first of `controller.listener.names`.
+///
+/// # Errors
+/// Something is missing for that, or they are to know passwords that are in the metadata, which they have
+/// only once they have found each other.
+pub(crate) fn to_controllers(
+    read: &Reader<'_>,
+    protocols: &ProtocolMap,
+    listener: &ListenerName,
+) -> Result<Calls, ConfigError> {
+    let calls = calls(read, protocols, listener, TO_CONTROLLERS)?;
+    if calls.login.as_ref().is_some_and(|login| login.mechanism != Mechanism::Plain) {
+        let reason = "SCRAM credentials are not available until the controller quorum has formed: use PLAIN, or a \
+         listener with SSL and ssl.client.auth=required";
+        return Err(read.invalid(TO_CONTROLLERS, reason.to_owned()));
+    }
+    Ok(calls)
+}
+
+fn calls(
+    read: &Reader<'_>,
+    protocols: &ProtocolMap,
+    listener: &ListenerName,
+    mechanism: &str,
+) -> Result<Calls, ConfigError> {
+    let protocol = protocols.get(listener).copied().unwrap_or(SecurityProtocol::Plaintext);
+    let tls = protocol.has_tls().then(|| ssl::of_listener(read, listener, protocol)).transpose()?;
+    if tls.as_ref().is_some_and(|tls| tls.truststore.is_none()) {
+        return Err(ConfigError::Conflict(format!(
+            "listener {listener} uses TLS between nodes, but no CA is trusted: set ssl.truststore.location"
+        )));
+    }
+    let login = protocol.has_sasl().then(|| login(read, listener, mechanism)).transpose()?;
+    Ok(Calls { tls, login })
+}
+
+fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLogin, ConfigError> {
+    let named = read.text(key);
+    let by_password = Mechanism::from_name(&named).filter(|it| *it != Mechanism::OAuthBearer);
+    let mechanism = by_password.ok_or_else(|| {
+        let known = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512";
+        read.invalid(key, format!("{named} is not supported between nodes: use one of {known}"))
+    })?;
+    let (key, module) = sasl::login_module(read, listener, mechanism)?;
+    let option = |name: &str| module.options.get(name).cloned();
+    match (option("username"), option("password")) {
+        (Some(user), Some(password)) => Ok(NodeLogin { mechanism, user, password: Secret(password) }),
+        _ => {
+            Err(read
+                .secret(&key, "username and password are required to authenticate to other nodes".to_owned()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{TUTORIAL, from_file};
+
+    const LISTENERS: &str = "listeners=INTERNAL://:9092,CONTROLLER://:9093\n\
+        advertised.listeners=INTERNAL://localhost:9092\ninter.broker.listener.name=INTERNAL\n\
+        listener.security.protocol.map=INTERNAL:SASL_SSL,CONTROLLER:SSL\n\
+        sasl.enabled.mechanisms=SCRAM-SHA-512\nssl.keystore.location=/keys.p12\n";
+    const SCRAM: &str = "sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n";
+    const TRUST: &str = "ssl.truststore.location=/trust.p12\n";
+    const LOGIN: &str = "listener.name.internal.scram-sha-512.sasl.jaas.config=\
+        org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"secret\";\n";
+
+    fn load(lines: &str) -> Result<(Calls, Calls), String> {
+        let loaded = from_file(&format!("{TUTORIAL}{LISTENERS}{lines}"), &[]);
+        loaded.map(|it| (it.config.to_brokers, it.config.to_controllers)).map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn other_nodes_are_called_as_their_listeners_want_it() {
+        let (brokers, controllers) = load(&format!("{SCRAM}{TRUST}{LOGIN}")).unwrap();
+        assert!(brokers.tls.is_some() && controllers.tls.is_some());
+        let login = brokers.login.clone().unwrap();
+        assert_eq!((login.mechanism, &*login.user), (Mechanism::ScramSha512, "admin"));
+        assert_eq!(controllers.login, None);
+        assert!(!format!("{brokers:?}").contains("secret"));
+    }
+
+    #[test]
+    fn what_is_missing_for_that_is_told() {
+        let controllers = "listener.security.protocol.map=INTERNAL:SSL,CONTROLLER:SASL_SSL\n\
+            sasl.mechanism.controller.protocol=SCRAM-SHA-512\nlistener.name.controller.scram-sha-512.sasl.jaas.config=\
+            org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"secret\";\n";
+        for (lines, expected) in [
+            (format!("{SCRAM}{LOGIN}"), "no CA is trusted: set ssl.truststore.location"),
+            (TRUST.to_owned(), "GSSAPI is not supported between nodes"),
+            (format!("{SCRAM}{TRUST}"), "listener.name.internal.scram-sha-512.sasl.jaas.config"),
+            (
+                format!("{SCRAM}{TRUST}{}", LOGIN.replace("username", "name")),
+                "username and password are required",
+            ),
+            (format!("{TRUST}{controllers}"), "SCRAM credentials are not available until"),
+        ] {
+            let error = load(&lines).map(|_| ()).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("secret"), "{lines}: {error}");
+        }
+    }
+}

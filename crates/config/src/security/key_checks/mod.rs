@@ -1,0 +1,184 @@
+//! A security key that is set either has its effect or stops the start. Ignoring one could let in clients
+//! that Kafka would refuse.
+
+use super::{oauth, sasl, ssl};
+use crate::keys::{self, Status};
+use crate::listener::{OVERRIDES, without_prefixes};
+use crate::{ClientAuth, Config, ConfigError, Mechanism, Origin, Settings};
+
+/// Prefixes of keys that are ignored, because they do not decide who gets in.
+const HARMLESS: [&str; 18] = [
+    // Kafka ignores it without the prefix of a mechanism.
+    "sasl.jaas.config",
+    // GSSAPI is refused.
+    "sasl.kerberos.",
+    // For obtaining tokens, and OAUTHBEARER between nodes is refused.
+    "sasl.login.connect.",
+    "sasl.login.read.",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "sasl.oauthbearer.assertion.",
+    "sasl.oauthbearer.client.",
+    "sasl.oauthbearer.jwt.retriever.",
+    "sasl.oauthbearer.token.",
+    // Kafka's authorizer does not use scopes.
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.jwks.endpoint.retry.",
+    // The format is detected.
+    "ssl.keystore.type",
+    "ssl.truststore.type",
+    // On a listener, `ssl.enabled.protocols` decides.
+    "ssl.protocol",
+    "ssl.keymanager.algorithm",
+    "ssl.secure.random.implementation",
+    // Kafka ignores these with a listener's prefix.
+    "sasl.mechanism.",
+];
+
+/// Built-in Java classes and algorithms. Classes are below `org.apache.kafka.common.security`.
+const BUILT_IN: [&str; 16] = [
+    "PKIX",
+    "SunJSSE",
+    "SunX509",
+    "X509",
+    "authenticator.DefaultKafkaPrincipalBuilder",
+    "authenticator.DefaultLogin",
+    "authenticator.SaslClientCallbackHandler",
+    "oauthbearer.BrokerJwtValidator",
+    "oauthbearer.DefaultJwtValidator",
+    "oauthbearer.OAuthBearerLoginCallbackHandler",
+    "oauthbearer.OAuthBearerValidatorCallbackHandler",
+    "oauthbearer.secured.OAuthBearerLoginCallbackHandler",
+    "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+    "plain.internals.PlainServerCallbackHandler",
+    "scram.internals.ScramServerCallbackHandler",
+    "ssl.DefaultSslEngineFactory",
+];
+
+/// The known security key with which `name` ends, whatever prefix it has.
+fn base_key(name: &str) -> Option<&'static keys::Key> {
+    let tails = name.match_indices('.').map(|(index, _)| &name[index + 1..]);
+    let key =
+        [name].into_iter().chain(tails.filter(|_| name.starts_with(OVERRIDES))).find_map(keys::broker)?;
+    let families = ["ssl.", "sasl.", "security.providers", "principal.", "connections.max.reauth."];
+    families.iter().any(|family| key.name.starts_with(family)).then_some(key)
+}
+
+fn is_harmless(key: &keys::Key) -> bool {
+    HARMLESS.iter().any(|prefix| key.name.starts_with(prefix))
+}
+
+/// Whether an unknown key is probably meant to require client certificates.
+pub(crate) fn misspells_client_auth(name: &str) -> bool {
+    let bare = without_prefixes(name);
+    bare.len() < 20 && (1..=2).contains(&keys::distance(bare.as_bytes(), b"ssl.client.auth"))
+}
+
+/// Why a setting is refused, judged by itself.
+pub(crate) fn refusal(name: &str, value: &str, origin: &Origin) -> Option<ConfigError> {
+    if misspells_client_auth(name) {
+        let suggestion = Some("ssl.client.auth");
+        return Some(ConfigError::Unknown { key: name.to_owned(), origin: origin.clone(), suggestion });
+    }
+    let key = base_key(name).filter(|key| !is_harmless(key) && !value.is_empty())?;
+    let is_built_in = BUILT_IN.contains(&value.trim_start_matches("org.apache.kafka.common.security."));
+    let reason = match key.status {
+        Status::NoEffect if is_built_in => return None,
+        Status::NoEffect if key.name == oauth::HANDLER => {
+            format!(
+                "handler {value} is not supported, because Ottla runs no Java plugins. Use SCRAM, or OAUTHBEARER with {}",
+                oauth::VALIDATOR
+            )
+        }
+        Status::NoEffect => format!(
+            "Ottla runs no Java plugins such as {value}. Remove the property only if Kafka's default \
+             admits the same clients with the same principals"
+        ),
+        Status::InUse if name == key.name || ssl::reads(name) || sasl::reads(name) => return None,
+        Status::InUse if name.contains(".gssapi.") => return None,
+        Status::InUse => {
+            format!("it is not read with this prefix. Check the listener's name, or set {}", key.name)
+        }
+    };
+    Some(ConfigError::Conflict(format!("{origin}{name} cannot be applied: {reason}")))
+}
+
+/// The names of all listeners that the settings mention, in lower case.
+fn listener_names(settings: &Settings) -> Vec<String> {
+    let lists = ["listeners", "listener.security.protocol.map", "controller.listener.names"];
+    let items = lists.iter().filter_map(|key| settings.text(key)).flat_map(|list| list.split(','));
+    let names = items.filter_map(|item| item.split(':').next());
+    names
+        .chain(["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"])
+        .map(|it| it.trim().to_lowercase())
+        .collect()
+}
+
+/// Renames keys from variables in which a single underscore stands for the `_` or `-` of a listener's or a
+/// mechanism's name, as in Bitnami's image. An exactly spelled variable wins.
+pub(crate) fn resolve_listener_names(settings: &mut Settings) {
+    let listeners = listener_names(settings);
+    let dotted = |name: &str| name.replace(['_', '-'], ".");
+    let mechanisms = Mechanism::EACH.map(|it| format!("{}.", it.name().to_lowercase()));
+    let mut prefixes = Vec::new();
+    for listener in &listeners {
+        let all = mechanisms.iter().map(String::as_str).chain([""]);
+        prefixes.extend(all.map(|mechanism| format!("{OVERRIDES}{listener}.{mechanism}")));
+    }
+    let spellings = |name: &str| {
+        let name = dotted(name);
+        let key = |prefix: &String| Some(format!("{prefix}{}", name.strip_prefix(&dotted(prefix))?));
+        let is_known = |key: &String| ssl::reads(key) || keys::broker(without_prefixes(key)).is_some();
+        prefixes.iter().filter_map(key).filter(is_known).collect::<Vec<_>>()
+    };
+    let variables = settings.iter().filter(|(_, setting)| matches!(setting.origin, Origin::Environment(_)));
+    for name in variables.map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
+        let spellings = spellings(&name);
+        if let Some(key) = spellings.first().filter(|_| !spellings.contains(&name))
+            && let Some(setting) = settings.remove(&name)
+            && settings.get(key).is_none_or(|other| matches!(other.origin, Origin::File(..)))
+        {
+            settings.set(key, &setting.value, setting.origin);
+        }
+    }
+}
+
+/// Security keys for a listener that does not exist, which is usually a typo. A controller often gets the
+/// keys of the brokers' listeners, too, so there only a near miss counts.
+pub(crate) fn of_unknown_listeners(settings: &Settings, checked: &Settings) -> Vec<ConfigError> {
+    let listeners = listener_names(settings);
+    let is_broker = settings.text("process.roles") != Some("controller");
+    let is_near = |name: &str| {
+        listeners
+            .iter()
+            .any(|it| keys::distance(it.as_bytes(), name.to_lowercase().as_bytes()) <= it.len() / 5)
+    };
+    let unknown = checked.iter().filter_map(|(name, setting)| {
+        base_key(name).filter(|key| !is_harmless(key))?;
+        let (listener, _) = name.strip_prefix(OVERRIDES)?.split_once('.')?;
+        let advice = "Use a name from listener.security.protocol.map in lower case, or remove the property";
+        let reason =
+            format!("{}{name} cannot be applied: there is no listener {listener}. {advice}", setting.origin);
+        (listeners.iter().all(|it| it != listener) && (is_broker || is_near(listener)))
+            .then_some(ConfigError::Conflict(reason))
+    });
+    unknown.collect()
+}
+
+/// Listeners for which one of Bitnami's own variables requires client certificates, and no key does.
+pub(crate) fn unmet_variables(config: &Config, environment: &[(String, String)]) -> Vec<ConfigError> {
+    let open = config.tls.iter().filter(|(_, tls)| tls.client_auth != ClientAuth::Required);
+    let unmet = open.filter_map(|(listener, _)| {
+        let names = [format!("KAFKA_TLS_{listener}_CLIENT_AUTH"), "KAFKA_TLS_CLIENT_AUTH".to_owned()];
+        let (name, value) = names.iter().find_map(|name| environment.iter().find(|it| it.0 == *name))?;
+        let key = listener.key("ssl.client.auth");
+        let reason = format!(
+            "environment variable {name} is not read: set {key}=required to require client certificates"
+        );
+        (value.trim() == "required" && !config.settings.is_set(&key)).then_some(ConfigError::Conflict(reason))
+    });
+    unmet.collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,123 @@
+//! OAUTHBEARER on a listener: who vouches for tokens, and what they must say (KIP-768).
+
+use std::time::Duration;
+
+use crate::keys::{self, Scope, Status};
+use crate::reader::Reader;
+use crate::{ConfigError, ListenerName, Secret, Settings};
+
+const JWKS: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const INTROSPECTION: &str = "ottla.oauthbearer.introspection.endpoint.url";
+pub(crate) const HANDLER: &str = "sasl.server.callback.handler.class";
+/// Kafka's handler that checks signatures. Its default takes tokens that nobody has signed.
+pub(crate) const VALIDATOR: &str =
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
+
+/// Which tokens count on one listener.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OAuth {
+    /// How the identity provider vouches for a token.
+    pub check: TokenCheck,
+    /// The provider's authorities in PEM; `None` for the public ones.
+    pub authorities: Option<String>,
+    /// The issuer that a token must name; `None` for any.
+    pub issuer: Option<String>,
+    /// A token must be meant for one of these; empty for any.
+    pub audiences: Vec<String>,
+    /// The claim that names the user.
+    pub user_claim: String,
+    /// By how much the provider's clock may differ.
+    pub clock_skew: Duration,
+}
+
+/// How an identity provider vouches for a token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TokenCheck {
+    /// It has signed the token.
+    Signature {
+        /// Where it publishes its keys.
+        url: String,
+        /// The age at which they are fetched again.
+        refresh: Duration,
+    },
+    /// It is asked (RFC 7662).
+    Introspection {
+        /// Where.
+        url: String,
+        /// Who asks.
+        client: String,
+        /// That client's password.
+        secret: Secret,
+    },
+}
+
+/// Whether this module reads the key, which is without listener and mechanism.
+pub(crate) fn reads(key: &str) -> bool {
+    let is_in_use = || keys::broker(key).is_some_and(|key| key.status == Status::InUse);
+    key == HANDLER || (key.contains(".oauthbearer.") && is_in_use())
+}
+
+/// Reads the keys of a listener with OAUTHBEARER.
+///
+/// # Errors
+/// Nobody would vouch for tokens, or tokens for other services would count.
+pub(crate) fn of_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<OAuth, ConfigError> {
+    let settings = most_special(all, listener)?;
+    let read = Reader(&settings);
+    if settings.text(HANDLER).is_some_and(|class| class.replace(".secured.", ".") != VALIDATOR) {
+        return Err(read.invalid(HANDLER, format!("this callback handler is not supported: use {VALIDATOR}")));
+    }
+    let check = check(&read, listener)?;
+    for claim in ["issuer", "audience"] {
+        let expected = format!("sasl.oauthbearer.expected.{claim}");
+        if !read.is_set(&expected) && !read.flag(&format!("sasl.oauthbearer.allow.unverified.{claim}")) {
+            return Err(ConfigError::Conflict(format!(
+                "listener {listener} would accept tokens with any {claim}: set {expected}"
+            )));
+        }
+    }
+    Ok(OAuth {
+        check,
+        authorities: read.optional_text("ottla.oauthbearer.truststore.certificates"),
+        issuer: read.optional_text("sasl.oauthbearer.expected.issuer"),
+        audiences: read.list("sasl.oauthbearer.expected.audience"),
+        user_claim: read.text("sasl.oauthbearer.sub.claim.name"),
+        clock_skew: Duration::from_secs(read.number("sasl.oauthbearer.clock.skew.seconds")),
+    })
+}
+
+/// Each key as it is set for the mechanism on this listener, else for the listener, else for all.
+fn most_special(read: &Reader<'_>, listener: &ListenerName) -> Result<Settings, ConfigError> {
+    let mut settings = Settings::default();
+    for key in keys::all(Scope::Broker).filter(|key| reads(key.name)) {
+        let names =
+            [listener.key(&format!("oauthbearer.{}", key.name)), listener.key(key.name), key.name.to_owned()];
+        let found = names.iter().find_map(|name| Some((name, read.0.get(name)?)));
+        if let Some((name, setting)) = found.filter(|(_, setting)| !setting.value.is_empty()) {
+            key.parse(&setting.value).map_err(|reason| read.invalid(name, reason))?;
+            settings.set(key.name, &setting.value, setting.origin.clone());
+        }
+    }
+    Ok(settings)
+}
+
+fn check(read: &Reader<'_>, listener: &ListenerName) -> Result<TokenCheck, ConfigError> {
+    let url = |key: &str, schemes: &[&str]| {
+        let url = Some(read.text(key)).filter(|url| schemes.iter().any(|it| url.starts_with(it)));
+        url.ok_or_else(|| read.invalid(key, format!("must begin with {}", schemes.join(" or "))))
+    };
+    match (read.is_set(JWKS), read.is_set(INTROSPECTION)) {
+        (true, false) => Ok(TokenCheck::Signature {
+            url: url(JWKS, &["https://", "http://", "file:"])?,
+            refresh: read.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
+        }),
+        (false, true) => Ok(TokenCheck::Introspection {
+            url: url(INTROSPECTION, &["https://", "http://"])?,
+            client: read.text("ottla.oauthbearer.introspection.client.id"),
+            secret: Secret(read.text("ottla.oauthbearer.introspection.client.secret")),
+        }),
+        _ => Err(ConfigError::Conflict(format!(
+            "listener {listener} enables OAUTHBEARER, but unsigned tokens are not supported: set either {JWKS} or {INTROSPECTION}"
+        ))),
+    }
+}

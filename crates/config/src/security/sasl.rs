@@ -1,0 +1,288 @@
+//! SASL on listeners: by which mechanisms clients say who they are, and who they can be.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use super::oauth::{self, OAuth};
+use crate::listener::{Mechanism, TAKES_ANONYMOUS, overridden, without_prefixes};
+use crate::reader::{Reader, nearest};
+use crate::syntax::jaas;
+use crate::{ConfigError, JaasFile, JaasFileError, Listener, ListenerName, Secret};
+
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const JAAS: &str = "sasl.jaas.config";
+const MAX_REAUTH: &str = "connections.max.reauth.ms";
+const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+/// Options of the PLAIN module that are users.
+const USER: &str = "user_";
+
+/// How clients of one listener say who they are.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct ListenerSasl {
+    /// The mechanisms that they may choose from, with how long they are believed
+    /// (`connections.max.reauth.ms`).
+    pub mechanisms: BTreeMap<Mechanism, Option<Duration>>,
+    /// Passwords by user, for PLAIN.
+    pub users: BTreeMap<String, String>,
+    /// `ottla.sasl.plain.scram.credentials`: PLAIN checks passwords against SCRAM credentials instead.
+    pub plain_uses_scram: bool,
+    /// Which tokens count, for OAUTHBEARER.
+    pub oauth: Option<OAuth>,
+    /// `ottla.anonymous.enable`: clients that choose no mechanism still get in.
+    pub takes_anonymous: bool,
+}
+
+/// Without the passwords.
+impl fmt::Debug for ListenerSasl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { mechanisms, users, plain_uses_scram, oauth, takes_anonymous } = self;
+        f.debug_struct("ListenerSasl")
+            .field("mechanisms", mechanisms)
+            .field("users", &users.keys())
+            .field("plain_uses_scram", plain_uses_scram)
+            .field("oauth", oauth)
+            .field("takes_anonymous", takes_anonymous)
+            .finish()
+    }
+}
+
+/// SASL of all listeners.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Sasl {
+    /// By listener; those without SASL are not in it.
+    pub listeners: BTreeMap<ListenerName, ListenerSasl>,
+    /// `sasl.server.max.receive.size`: the longest message of a client that has not said who it is, in bytes.
+    pub max_receive_bytes: usize,
+    /// `connection.failed.authentication.delay.ms`: who has failed learns of it this much later.
+    pub failure_delay: Duration,
+    /// Delegation tokens; `None` where there are none.
+    pub tokens: Option<DelegationTokens>,
+}
+
+/// `delegation.token.*` (KIP-48).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DelegationTokens {
+    /// The passwords of tokens are made from it.
+    pub key: Secret,
+    /// How long a token lasts unless it is renewed.
+    pub expiry_ms: i64,
+    /// How long it lasts at most.
+    pub max_lifetime_ms: i64,
+    /// Pause between two removals of tokens that have ended.
+    pub check_interval: Duration,
+}
+
+/// Reads what listeners with SASL are configured to ask for.
+///
+/// # Errors
+/// A listener has no mechanism that is there, or PLAIN and no users.
+pub(crate) fn sasl(read: &Reader<'_>, listeners: &[Listener]) -> Result<Sasl, ConfigError> {
+    let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
+    let of = |listener: &Listener| Ok((listener.name.clone(), of_listener(read, &listener.name)?));
+    Ok(Sasl {
+        listeners: with_sasl.map(of).collect::<Result<_, ConfigError>>()?,
+        max_receive_bytes: read.number("sasl.server.max.receive.size"),
+        failure_delay: read.millis("connection.failed.authentication.delay.ms"),
+        tokens: tokens(read),
+    })
+}
+
+fn tokens(read: &Reader<'_>) -> Option<DelegationTokens> {
+    Some(DelegationTokens {
+        key: Secret(read.optional_text("delegation.token.secret.key").filter(|key| !key.is_empty())?),
+        expiry_ms: read.number("delegation.token.expiry.time.ms"),
+        max_lifetime_ms: read.number("delegation.token.max.lifetime.ms"),
+        check_interval: read.millis("delegation.token.expiry.check.interval.ms"),
+    })
+}
+
+/// Whether the key is one of a single listener, or of a mechanism on it, that is read here.
+pub(crate) fn reads(key: &str) -> bool {
+    let Some(own) = overridden(key) else { return false };
+    let bare = without_prefixes(key);
+    [MECHANISMS, MAX_REAUTH].contains(&own)
+        || (bare != own && [MAX_REAUTH, JAAS].contains(&bare))
+        || oauth::reads(bare)
+}
+
+fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, ConfigError> {
+    let of_listener = name.key(MECHANISMS);
+    let key = if read.is_set(&of_listener) { &of_listener } else { MECHANISMS };
+    let named = match read.0.text(key) {
+        Some(text) => crate::value::list(text),
+        None => read.list(MECHANISMS),
+    };
+    let takes_anonymous = read.unchecked_flag(&name.key(TAKES_ANONYMOUS))?;
+    let mut sasl = ListenerSasl { takes_anonymous, ..ListenerSasl::default() };
+    for named in named {
+        let Some(mechanism) = Mechanism::from_name(&named) else {
+            let known = Mechanism::EACH.map(Mechanism::name).join(", ");
+            let reason = format!("{named} is not supported: listener {name} can use {known}");
+            return Err(read.invalid(key, reason));
+        };
+        let prefix = name.key(&format!("{}.", mechanism.name().to_lowercase()));
+        sasl.mechanisms.insert(mechanism, max_session(read, name, &prefix)?);
+        match mechanism {
+            Mechanism::Plain if plain_uses_scram(read, name) => sasl.plain_uses_scram = true,
+            Mechanism::Plain => sasl.users = users(read, name)?,
+            Mechanism::OAuthBearer => sasl.oauth = Some(oauth::of_listener(read, name)?),
+            Mechanism::ScramSha256 | Mechanism::ScramSha512 => {}
+        }
+    }
+    if sasl.mechanisms.is_empty() {
+        return Err(read.invalid(
+            key,
+            format!(
+                "listener {name} uses SASL, but no mechanism is enabled: list at least one, such as \
+                 SCRAM-SHA-512"
+            ),
+        ));
+    }
+    Ok(sasl)
+}
+
+/// How long a client is believed; for ever where that is not limited.
+fn max_session(
+    read: &Reader<'_>,
+    listener: &ListenerName,
+    prefix: &str,
+) -> Result<Option<Duration>, ConfigError> {
+    let key = format!("{prefix}{MAX_REAUTH}");
+    let key = if read.is_set(&key) { key } else { listener.key(MAX_REAUTH) };
+    let millis = match read.0.text(&key) {
+        None => read.number(MAX_REAUTH),
+        Some(text) => match text.parse() {
+            Ok(millis) => nearest::<u64>(millis),
+            Err(_) => return Err(read.invalid(&key, "must be a number of milliseconds".to_owned())),
+        },
+    };
+    Ok((millis > 0).then(|| Duration::from_millis(millis)))
+}
+
+/// A listener with a JAAS configuration keeps to the users listed there.
+fn plain_uses_scram(read: &Reader<'_>, listener: &ListenerName) -> bool {
+    let has_jaas = read.0.jaas_file.is_some() || read.is_set(&jaas_key(listener, Mechanism::Plain));
+    read.flag("ottla.sasl.plain.scram.credentials") && !has_jaas
+}
+
+/// The users of PLAIN, which are options of its login module.
+fn users(read: &Reader<'_>, listener: &ListenerName) -> Result<BTreeMap<String, String>, ConfigError> {
+    let modules = match from_file(read, listener, Mechanism::Plain, JaasFile::section)? {
+        Some(modules) if modules.iter().any(|module| module.class == PLAIN_MODULE) => modules.to_vec(),
+        Some(_) => {
+            let reason = format!(
+                "listener {listener} enables PLAIN but has no users: add {PLAIN_MODULE} to the JAAS file"
+            );
+            return Err(ConfigError::Conflict(reason));
+        }
+        None => vec![login_module(read, listener, Mechanism::Plain)?.1],
+    };
+    let user = |(name, password): (String, String)| Some((name.strip_prefix(USER)?.to_owned(), password));
+    // The first module that names a user decides.
+    let plain = modules.into_iter().rev().filter(|module| module.class == PLAIN_MODULE);
+    Ok(plain.flat_map(|module| module.options).filter_map(user).collect())
+}
+
+fn jaas_key(listener: &ListenerName, mechanism: Mechanism) -> String {
+    listener.key(&format!("{}.{JAAS}", mechanism.name().to_lowercase()))
+}
+
+/// Looks into the listener's section of the JAAS file. `None` without a file, or if a key overrides it.
+fn from_file<'a, T>(
+    read: &Reader<'a>,
+    listener: &ListenerName,
+    mechanism: Mechanism,
+    look: fn(&'a JaasFile, &[&str]) -> Result<T, JaasFileError>,
+) -> Result<Option<T>, ConfigError> {
+    let file = read.0.jaas_file.as_deref().filter(|_| !read.is_set(&jaas_key(listener, mechanism)));
+    let own = format!("{}.KafkaServer", listener.as_str().to_lowercase());
+    let found = file.map(|file| look(file, &[&own, "KafkaServer"])).transpose();
+    found.map_err(|error| ConfigError::Conflict(error.to_string()))
+}
+
+/// The login module of a mechanism on a listener, and the key that has it.
+///
+/// # Errors
+/// There is none, or another mechanism's.
+pub(crate) fn login_module(
+    read: &Reader<'_>,
+    listener: &ListenerName,
+    mechanism: Mechanism,
+) -> Result<(String, jaas::LoginModule), ConfigError> {
+    let key = jaas_key(listener, mechanism);
+    if let Some(module) = from_file(read, listener, mechanism, JaasFile::login)? {
+        return Ok((key, module.clone()));
+    }
+    let (class, example) = match mechanism {
+        Mechanism::Plain => (PLAIN_MODULE, "user_ada"),
+        _ => (SCRAM_MODULE, "username=\"admin\" password"),
+    };
+    let text = read.0.text(&key).ok_or_else(|| {
+        let example = format!("{key}={class} required {example}=\"PASSWORD\";");
+        ConfigError::Conflict(format!("{mechanism} is enabled but has no users: set {example}"))
+    })?;
+    let module = jaas::parse(text).map_err(|reason| read.secret(&key, reason))?;
+    if module.class != class {
+        return Err(read.secret(&key, format!("the login module for {mechanism} must be {class}")));
+    }
+    Ok((key, module))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{TUTORIAL, from_file};
+
+    const LISTENER: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,OPEN://:9094\n\
+        advertised.listeners=PLAINTEXT://localhost:9092,OPEN://localhost:9094\n\
+        listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OPEN:SASL_PLAINTEXT\n";
+    const USERS: &str = "listener.name.open.plain.sasl.jaas.config=\
+        org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"x\" \
+        user_ada=\"lovelace\";\n";
+
+    fn load(lines: &str) -> Result<(Sasl, Vec<String>), String> {
+        let loaded = from_file(&format!("{TUTORIAL}{LISTENER}{lines}"), &[]);
+        loaded.map(|it| (it.config.sasl, it.warnings)).map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn a_listener_has_its_own_mechanisms_and_users() {
+        let mechanisms = "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512\nconnections.max.reauth.ms=5000\n";
+        let own = "listener.name.open.scram-sha-512.connections.max.reauth.ms=0\n";
+        let (sasl, warnings) = load(&format!("{mechanisms}{own}{USERS}")).unwrap();
+        let [(name, listener)] = sasl.listeners.iter().collect::<Vec<_>>()[..] else { panic!("{sasl:?}") };
+        assert_eq!(name.as_str(), "OPEN");
+        assert_eq!(listener.users, [("ada".to_owned(), "lovelace".to_owned())].into());
+        let plain = Mechanism::Plain;
+        let scram = Mechanism::ScramSha512;
+        assert_eq!(listener.mechanisms, [(plain, Some(Duration::from_secs(5))), (scram, None)].into());
+        assert!(!format!("{sasl:?}").contains("lovelace"));
+        assert!(!warnings.iter().any(|it| it.contains("sasl") || it.contains("reauth")), "{warnings:?}");
+
+        let own =
+            "sasl.enabled.mechanisms=GSSAPI\nlistener.name.open.sasl.enabled.mechanisms=SCRAM-SHA-256\n";
+        let (sasl, _) = load(own).unwrap();
+        assert!(sasl.listeners.values().all(|it| it.mechanisms.keys().eq([&Mechanism::ScramSha256])));
+    }
+
+    #[test]
+    fn what_would_let_nobody_in_is_refused() {
+        for (lines, expected) in [
+            ("", "GSSAPI is not supported: listener OPEN can use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512"),
+            ("sasl.enabled.mechanisms=PLAIN\n", "PLAIN is enabled but has no users"),
+            (
+                "sasl.enabled.mechanisms=PLAIN\nlistener.name.open.plain.sasl.jaas.config=a.B required x=\"secret\";\n",
+                "the login module for PLAIN must be",
+            ),
+            (
+                "sasl.enabled.mechanisms=SCRAM-SHA-256\ninter.broker.listener.name=OPEN\n",
+                "GSSAPI is not supported between nodes: use one of",
+            ),
+        ] {
+            let error = load(lines).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("secret"), "{lines}: {error}");
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! TLS on listeners: what a node shows to its clients, and which of them it believes.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use crate::listener::{TAKES_ANONYMOUS, TAKES_PLAIN_TEXT, overridden};
+use crate::reader::Reader;
+use crate::{ConfigError, Listener, ListenerName, SecurityProtocol, value};
+
+/// The versions that there are here.
+const VERSIONS: [&str; 2] = ["TLSv1.2", "TLSv1.3"];
+/// Cipher suites, by Java's names.
+const SUITES: [&str; 9] = [
+    "TLS_AES_256_GCM_SHA384",
+    "TLS_AES_128_GCM_SHA256",
+    "TLS_CHACHA20_POLY1305_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384",
+    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
+];
+
+/// A text that is never shown.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("[hidden]")
+    }
+}
+
+/// Where keys or certificates are.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Store {
+    /// A file: PEM, PKCS12 or JKS, whatever it is called.
+    File {
+        /// Its path.
+        path: PathBuf,
+        /// The password of the whole file.
+        password: Option<Secret>,
+    },
+    /// PEM in the configuration itself.
+    Text(Secret),
+}
+
+/// Whether clients show a certificate.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// They are not asked.
+    #[default]
+    None,
+    /// They may.
+    Requested,
+    /// They are to, but those without one still get in (`ottla.anonymous.enable`).
+    Expected,
+    /// They have to.
+    Required,
+}
+
+/// TLS of one listener.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListenerTls {
+    /// The node's key and certificates.
+    pub keystore: Store,
+    /// The password of the key itself, where that is another one (`ssl.key.password`).
+    pub key_password: Option<Secret>,
+    /// The authorities whose clients are believed.
+    pub truststore: Option<Store>,
+    /// `ssl.client.auth`.
+    pub client_auth: ClientAuth,
+    /// `ssl.enabled.protocols`, as far as they are there.
+    pub versions: Vec<&'static str>,
+    /// `ssl.cipher.suites`; none is all.
+    pub cipher_suites: Vec<&'static str>,
+    /// `ssl.principal.mapping.rules`.
+    pub mapping_rules: String,
+    /// Whether other nodes must have a certificate for their host (`ssl.endpoint.identification.algorithm`).
+    pub checks_names: bool,
+    /// `ottla.plaintext.enable`: clients without TLS still get in.
+    pub takes_plain_text: bool,
+    /// `ssl.allow.dn.changes`.
+    pub subject_may_change: bool,
+    /// `ssl.allow.san.changes`.
+    pub names_may_change: bool,
+}
+
+/// Reads what listeners with TLS are configured to show and believe.
+///
+/// # Errors
+/// A listener has no certificate, or nothing is left of its protocols or cipher suites.
+pub(crate) fn tls(
+    read: &Reader<'_>,
+    listeners: &[Listener],
+) -> Result<BTreeMap<ListenerName, ListenerTls>, ConfigError> {
+    let with_tls = listeners.iter().filter(|listener| listener.protocol.has_tls());
+    with_tls
+        .map(|listener| Ok((listener.name.clone(), of_listener(read, &listener.name, listener.protocol)?)))
+        .collect()
+}
+
+/// The settings of one listener: its own, else those of all.
+struct Keys<'a> {
+    read: &'a Reader<'a>,
+    listener: &'a ListenerName,
+}
+
+impl Keys<'_> {
+    /// Name and text of what is set.
+    fn set(&self, key: &str) -> Option<(String, &str)> {
+        let own = self.listener.key(key);
+        let found = self.read.0.text(&own).map(|text| (own, text));
+        found.or_else(|| Some((key.to_owned(), self.read.0.text(key)?))).filter(|(_, text)| !text.is_empty())
+    }
+
+    fn text(&self, key: &str) -> Option<&str> {
+        self.set(key).map(|(_, text)| text)
+    }
+
+    fn secret(&self, key: &str) -> Option<Secret> {
+        self.text(key).map(|text| Secret(text.to_owned()))
+    }
+
+    /// A store from its file, or from the PEM in the keys `inline`. The listener's own keys win.
+    fn store(&self, prefix: &str, inline: &[&str]) -> Result<Option<Store>, ConfigError> {
+        let set = |name: &str| self.set(&format!("{prefix}.{name}"));
+        let is_own = |(key, _): &(String, &str)| overridden(key).is_some();
+        let parts: Vec<_> = inline.iter().filter_map(|name| set(name)).collect();
+        match (set("location"), parts.iter().max_by_key(|part| is_own(part))) {
+            (None, None) => Ok(None),
+            (Some(file), Some(part)) if is_own(&file) == is_own(part) => {
+                Err(ConfigError::Conflict(format!("{} and {} are both set: remove one", file.0, part.0)))
+            }
+            (Some((_, path)), part) if !part.is_some_and(is_own) => Ok(Some(Store::File {
+                path: path.into(),
+                password: self.secret(&format!("{prefix}.password")),
+            })),
+            _ if parts.len() < inline.len() => Ok(None),
+            _ => Ok(Some(Store::Text(Secret(parts.iter().map(|it| it.1).collect::<Vec<_>>().join("\n"))))),
+        }
+    }
+
+    /// Those elements of a list that are known; an error if none is.
+    fn known(&self, key: &str, all: &[&'static str]) -> Result<Vec<&'static str>, ConfigError> {
+        let Some((name, text)) = self.set(key) else { return Ok(Vec::new()) };
+        let wanted = value::list(text);
+        let known: Vec<_> = all.iter().copied().filter(|known| wanted.iter().any(|it| it == known)).collect();
+        if known.is_empty() {
+            let note =
+                if key == "ssl.cipher.suites" { " (it has no CBC, DHE or static RSA suites)" } else { "" };
+            let reason = format!("Ottla supports none of these{note}, only {}", all.join(", "));
+            return Err(self.read.invalid(&name, reason));
+        }
+        Ok(known)
+    }
+}
+
+/// The settings for a listener of this name.
+///
+/// # Errors
+/// As [`tls`].
+pub(crate) fn of_listener(
+    read: &Reader<'_>,
+    name: &ListenerName,
+    protocol: SecurityProtocol,
+) -> Result<ListenerTls, ConfigError> {
+    let keys = Keys { read, listener: name };
+    let keystore = keys.store("ssl.keystore", &["key", "certificate.chain"])?.ok_or_else(|| {
+        ConfigError::Conflict(format!(
+            "listener {name} uses TLS but has no certificate: set ssl.keystore.location to a file with the key and certificate"
+        ))
+    })?;
+    let truststore = keys.store("ssl.truststore", &["certificates"])?;
+    let client_auth = client_auth(&keys, protocol)?;
+    if matches!(client_auth, ClientAuth::Expected | ClientAuth::Required) && truststore.is_none() {
+        return Err(ConfigError::Conflict(format!(
+            "listener {name} requires client certificates, but no CA is trusted: set ssl.truststore.location"
+        )));
+    }
+    let versions = keys.known("ssl.enabled.protocols", &VERSIONS)?;
+    Ok(ListenerTls {
+        keystore,
+        key_password: keys.secret("ssl.key.password"),
+        truststore,
+        client_auth,
+        versions: if versions.is_empty() { VERSIONS.to_vec() } else { versions },
+        cipher_suites: keys.known("ssl.cipher.suites", &SUITES)?,
+        checks_names: checks_names(&keys)?,
+        takes_plain_text: read.unchecked_flag(&name.key(TAKES_PLAIN_TEXT))?,
+        subject_may_change: read.flag("ssl.allow.dn.changes"),
+        names_may_change: read.flag("ssl.allow.san.changes"),
+        mapping_rules: keys.text("ssl.principal.mapping.rules").unwrap_or("DEFAULT").to_owned(),
+    })
+}
+
+/// `ssl.endpoint.identification.algorithm`: `https`, or nothing.
+fn checks_names(keys: &Keys<'_>) -> Result<bool, ConfigError> {
+    const KEY: &str = "ssl.endpoint.identification.algorithm";
+    let settings = keys.read.0;
+    let own = keys.listener.key(KEY);
+    let name = if settings.text(&own).is_some() { &own } else { KEY };
+    match settings.text(name).map(str::to_ascii_lowercase).as_deref() {
+        None | Some("https") => Ok(true),
+        Some("") => Ok(false),
+        Some(_) => Err(keys.read.invalid(name, "must be https or empty".to_owned())),
+    }
+}
+
+/// `ssl.client.auth`. On a listener with SASL it counts only where it is set for that listener (KIP-684).
+fn client_auth(keys: &Keys<'_>, protocol: SecurityProtocol) -> Result<ClientAuth, ConfigError> {
+    let set =
+        keys.set("ssl.client.auth").filter(|(name, _)| !protocol.has_sasl() || name.starts_with("listener."));
+    let Some((name, text)) = set else { return Ok(ClientAuth::None) };
+    match text.to_ascii_lowercase().as_str() {
+        "none" => Ok(ClientAuth::None),
+        "requested" => Ok(ClientAuth::Requested),
+        "required" if keys.read.unchecked_flag(&keys.listener.key(TAKES_ANONYMOUS))? => {
+            Ok(ClientAuth::Expected)
+        }
+        "required" => Ok(ClientAuth::Required),
+        _ => Err(keys.read.invalid(&name, "must be none, requested or required".to_owned())),
+    }
+}
+
+/// Whether the key is one of a single listener that is read here.
+pub(crate) fn reads(key: &str) -> bool {
+    const READ: [&str; 17] = [
+        TAKES_ANONYMOUS,
+        TAKES_PLAIN_TEXT,
+        "ssl.cipher.suites",
+        "ssl.client.auth",
+        "ssl.enabled.protocols",
+        "ssl.endpoint.identification.algorithm",
+        "ssl.key.password",
+        "ssl.keystore.certificate.chain",
+        "ssl.keystore.key",
+        "ssl.keystore.location",
+        "ssl.keystore.password",
+        "ssl.keystore.type",
+        "ssl.principal.mapping.rules",
+        "ssl.truststore.certificates",
+        "ssl.truststore.location",
+        "ssl.truststore.password",
+        "ssl.truststore.type",
+    ];
+    overridden(key).is_some_and(|key| READ.contains(&key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{TUTORIAL, from_file};
+
+    const LISTENER: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9094,SASL_SSL://:9095\n\
+        advertised.listeners=PLAINTEXT://localhost:9092,SSL://localhost:9094,SASL_SSL://localhost:9095\n\
+        sasl.enabled.mechanisms=SCRAM-SHA-512\n";
+    const KEYS: &str = "ssl.keystore.location=/keys.jks\nssl.keystore.password=changeit\nssl.key.password=other\n\
+        ssl.truststore.location=/trust.jks\nssl.truststore.password=changeit\n";
+
+    fn load(lines: &str) -> Result<BTreeMap<ListenerName, ListenerTls>, String> {
+        let loaded = from_file(&format!("{TUTORIAL}{LISTENER}{lines}"), &[]);
+        loaded.map(|it| it.config.tls).map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn a_listener_has_its_own_keys_or_those_of_all() {
+        let own = "listener.name.ssl.ssl.keystore.location=/own.pem\nssl.client.auth=required\n\
+            ssl.enabled.protocols=TLSv1.3,TLSv1.1\nssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_CBC_SHA\n";
+        let found = load(&format!("{KEYS}{own}")).unwrap();
+        let ssl = &found[&ListenerName::new("SSL")];
+        let sasl = &found[&ListenerName::new("SASL_SSL")];
+        let file = |path: &str| Store::File { path: path.into(), password: Some(Secret("changeit".into())) };
+        assert_eq!((&ssl.keystore, &sasl.keystore), (&file("/own.pem"), &file("/keys.jks")));
+        assert_eq!((ssl.client_auth, sasl.client_auth), (ClientAuth::Required, ClientAuth::None));
+        assert_eq!(
+            (&ssl.versions[..], &ssl.cipher_suites[..]),
+            (&["TLSv1.3"][..], &["TLS_AES_128_GCM_SHA256"][..])
+        );
+        assert!(!format!("{found:?}").contains("changeit"));
+        let text = "ssl.keystore.type=PEM\nssl.keystore.key=K\nssl.keystore.certificate.chain=C\n";
+        assert_eq!(
+            load(text).unwrap()[&ListenerName::new("SSL")].keystore,
+            Store::Text(Secret("K\nC".into()))
+        );
+    }
+
+    #[test]
+    fn what_would_let_nobody_in_is_refused() {
+        let location = "ssl.keystore.location=/keys.jks\n";
+        for (lines, expected) in [
+            ("", "listener SSL uses TLS but has no certificate"),
+            (&*format!("{location}ssl.client.auth=required\n"), "listener SSL requires client certificates"),
+            (&*format!("{location}ssl.enabled.protocols=TLSv1.1\n"), "only TLSv1.2, TLSv1.3"),
+            (&*format!("{location}listener.name.ssl.ssl.client.auth=yes\n"), "none, requested or required"),
+        ] {
+            let error = load(lines).map(|_| ()).unwrap_err();
+            assert!(error.contains(expected), "{lines}: {error}");
+        }
+    }
+}

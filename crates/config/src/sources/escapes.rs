@@ -1,0 +1,91 @@
+//! Backslashes in `KAFKA_*` variables. Apache's image writes a value into a properties file, which unescapes
+//! it. Earlier releases of Ottla took it literally, so that reading stays wherever it is valid.
+
+use ottla_log::properties;
+
+use crate::keys;
+use crate::listener::without_prefixes;
+use crate::syntax::jaas;
+
+/// Text keys in which a backslash is never valid.
+const WITHOUT_BACKSLASH: [&str; 8] = [
+    "listeners",
+    ".protocol.map",
+    ".quorum.voters",
+    ".bootstrap.servers",
+    ".url",
+    ".keystore.key",
+    ".certificate.chain",
+    ".truststore.certificates",
+];
+
+/// The value that a variable gives to `key`, and whether Apache's image would use another valid one.
+pub(crate) fn read(key: &str, literal: &str) -> (String, bool) {
+    let joined = join_lines(literal);
+    let unescaped = literal.contains('\\').then(|| unescape(&joined)).flatten();
+    if key.ends_with("ssl.principal.mapping.rules") {
+        let rules = joined.replace(r"\\", r"\");
+        let rules =
+            unescaped.clone().filter(|it| is_valid(key, it) && !is_valid(key, &rules)).unwrap_or(rules);
+        let differs = unescaped.is_some_and(|it| it != rules && is_valid(key, &it));
+        return (rules, differs);
+    }
+    match unescaped {
+        Some(unescaped) if joined != literal || !is_valid(key, literal) => (unescaped, false),
+        unescaped => (literal.to_owned(), unescaped.is_some_and(|it| is_valid(key, &it))),
+    }
+}
+
+fn is_valid(key: &str, value: &str) -> bool {
+    match key {
+        _ if key.ends_with("sasl.jaas.config") => jaas::parse(value).is_ok(),
+        _ if key.ends_with("ssl.principal.mapping.rules") => crate::MappingRules::parse(value).is_ok(),
+        _ if WITHOUT_BACKSLASH.iter().any(|end| key.ends_with(end)) => !value.contains('\\'),
+        _ => keys::broker(without_prefixes(key)).is_none_or(|known| known.parse(value).is_ok()),
+    }
+}
+
+/// Continues each line that ends in an unescaped backslash with the next.
+fn join_lines(text: &str) -> String {
+    let mut joined = String::new();
+    let mut continues = false;
+    for line in text.split_inclusive('\n') {
+        let line = if continues { line.trim_start_matches([' ', '\t']) } else { line };
+        let content = line.trim_end_matches(['\r', '\n']);
+        continues = content != line && content.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1;
+        joined.push_str(content.strip_suffix('\\').filter(|_| continues).unwrap_or(line));
+    }
+    joined
+}
+
+fn unescape(text: &str) -> Option<String> {
+    let line = format!("key={}", text.replace('\n', r"\n").replace('\r', r"\r"));
+    Some(properties::parse(line.as_bytes()).ok()?.pop()?.value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_is_unescaped_only_if_it_is_not_valid_as_it_stands() {
+        let jaas = "listener.name.a.plain.sasl.jaas.config";
+        let rules = "ssl.principal.mapping.rules";
+        for (key, literal, expected, warns) in [
+            (jaas, "M required \\\r\n   a=\"b\" \\\n  c=d;", "M required a=\"b\" c=d;", false),
+            (jaas, r#"M required \ a=\"b\";"#, r#"M required  a="b";"#, false),
+            (jaas, r#"M required a="b\"c";"#, r#"M required a="b\"c";"#, false),
+            (jaas, r#"M required a="b\\c";"#, r#"M required a="b\\c";"#, true),
+            ("ssl.keystore.key", r"-----BEGIN A-----\nb\n", "-----BEGIN A-----\nb\n", false),
+            ("ssl.key.password", r"a\b\", r"a\b\", true),
+            ("ssl.key.password", r"a\user", r"a\user", false),
+            ("advertised.listeners", r"A\://b\:1", "A://b:1", false),
+            ("super.users", "User:a;\\\n  User:b", "User:a;User:b", false),
+            (rules, r"RULE:CN=[\\s]*(.*)/$1/", r"RULE:CN=[\s]*(.*)/$1/", false),
+            (rules, r"RULE:CN=(\w+)/$1/", r"RULE:CN=(\w+)/$1/", true),
+            (rules, r"RULE:a/b/,\ DEFAULT", "RULE:a/b/, DEFAULT", false),
+        ] {
+            assert_eq!(read(key, literal), (expected.to_owned(), warns), "{literal}");
+        }
+    }
+}

@@ -1,0 +1,356 @@
+//! Variables in values, `${provider:path:key}` or `${provider:key}`, and the providers that resolve them
+//! (KIP-297, KIP-421). `config.providers` names providers, `config.providers.NAME.class` says what each is,
+//! `config.providers.NAME.param.…` how it is set up. There are three of Kafka's providers: variables of the
+//! environment, keys of a properties file, and files of a directory.
+//!
+//! As in Kafka the text of a variable that is not found stays as it is. What cannot be read at all is an
+//! error.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use crate::{JavaRegex, value};
+use ottla_log::properties;
+
+use crate::error::ConfigError;
+use crate::settings::Settings;
+
+const CLASSES: &str = "org.apache.kafka.common.config.provider.";
+const ALLOWED_PATHS: &str = "allowed.paths";
+
+/// One of `config.providers`.
+#[derive(Debug)]
+enum Provider {
+    /// `EnvVarConfigProvider`: variables whose whole name matches.
+    Environment(JavaRegex),
+    /// `FileConfigProvider`: a key of a properties file.
+    File(AllowedPaths),
+    /// `DirectoryConfigProvider`: the content of a file in a directory.
+    Directory(AllowedPaths),
+    /// Reads files that are on another machine.
+    Elsewhere,
+}
+
+/// Real paths below which files may be read; `None` is everywhere.
+#[derive(Debug)]
+struct AllowedPaths(Option<Vec<PathBuf>>);
+
+/// The configured providers, by name.
+#[derive(Debug, Default)]
+pub(crate) struct Providers {
+    named: Vec<(String, Provider)>,
+}
+
+/// A value with its variables replaced.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Resolved {
+    /// The value.
+    pub(crate) text: String,
+    /// Variables that providers were asked for and do not have: their text is still there.
+    pub(crate) missing: Vec<String>,
+}
+
+impl Providers {
+    /// The providers that `settings` configure. Their own settings are removed. If `elsewhere`, the settings
+    /// are for another machine, whose files cannot be read here.
+    ///
+    /// # Errors
+    /// A parameter that makes no sense.
+    pub(crate) fn take(
+        settings: &mut Settings,
+        warnings: &mut Vec<String>,
+        elsewhere: bool,
+    ) -> Result<Self, ConfigError> {
+        let mut named = Vec::new();
+        for name in value::list(settings.text("config.providers").unwrap_or_default()) {
+            let class = format!("config.providers.{name}.class");
+            let Some(kind) = settings.text(&class).and_then(|text| text.strip_prefix(CLASSES)) else {
+                warnings.push(format!(
+                    "config.providers: {name} has no effect, because {class} is not one of \
+                     {CLASSES}{{EnvVar,File,Directory}}ConfigProvider"
+                ));
+                continue;
+            };
+            let provider = match kind {
+                "EnvVarConfigProvider" => allowed_names(settings, &name).map(Provider::Environment),
+                "FileConfigProvider" | "DirectoryConfigProvider" if elsewhere => {
+                    settings.remove(&format!("config.providers.{name}.param.{ALLOWED_PATHS}"));
+                    Ok(Provider::Elsewhere)
+                }
+                "FileConfigProvider" => allowed_paths(settings, &name).map(Provider::File),
+                "DirectoryConfigProvider" => allowed_paths(settings, &name).map(Provider::Directory),
+                other => {
+                    warnings.push(format!(
+                        "config.providers: {name} has no effect, because {other} is not supported"
+                    ));
+                    continue;
+                }
+            }?;
+            settings.remove(&class);
+            named.push((name, provider));
+        }
+        Ok(Self { named })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.named.is_empty()
+    }
+
+    /// Replaces the variables that are found. Variables within a replacement are not resolved.
+    ///
+    /// # Errors
+    /// A file or directory that cannot be read.
+    pub(crate) fn resolve(&self, text: &str, environment: &[(String, String)]) -> Result<Resolved, String> {
+        let mut resolved = Resolved::default();
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once("${") {
+            resolved.text.push_str(before);
+            let Some((variable, behind)) = Variable::read(after) else {
+                resolved.text.push_str("${");
+                rest = after;
+                continue;
+            };
+            let provider = self.named.iter().find(|(name, _)| name == variable.provider);
+            match provider.map(|(_, provider)| provider.get(&variable, environment)).transpose()?.flatten() {
+                Some(value) => resolved.text.push_str(&value),
+                None => {
+                    let text = variable.to_string();
+                    resolved.text.push_str(&text);
+                    resolved.missing.extend(provider.map(|_| text));
+                }
+            }
+            rest = behind;
+        }
+        resolved.text.push_str(rest);
+        Ok(resolved)
+    }
+}
+
+/// `${provider:path:key}`, or without a path.
+struct Variable<'a> {
+    whole: &'a str,
+    provider: &'a str,
+    path: &'a str,
+    key: &'a str,
+}
+
+impl<'a> Variable<'a> {
+    /// What follows `${`, and the text behind the variable.
+    fn read(after: &'a str) -> Option<(Self, &'a str)> {
+        let (whole, behind) = after.split_once('}')?;
+        let (provider, rest) = whole.split_once(':')?;
+        let (path, key) = rest.split_once(':').unwrap_or(("", rest));
+        Some((Self { whole, provider, path, key }, behind))
+    }
+}
+
+impl fmt::Display for Variable<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "${{{}}}", self.whole)
+    }
+}
+
+impl Provider {
+    fn get(
+        &self,
+        variable: &Variable<'_>,
+        environment: &[(String, String)],
+    ) -> Result<Option<String>, String> {
+        match self {
+            Self::Elsewhere => Ok(None),
+            Self::Environment(_) if !variable.path.is_empty() => Err(format!(
+                "{variable} contains a path, which EnvVarConfigProvider does not accept: write it in the \
+                 form ${{env:NAME}}"
+            )),
+            Self::Environment(allowed) => {
+                // The last one is in force, as for a process.
+                let found = environment.iter().rev().find(|(name, _)| name == variable.key);
+                Ok(found.filter(|(name, _)| allowed.is_match(name)).map(|(_, value)| value.clone()))
+            }
+            Self::File(allowed) => {
+                let Some(path) = allowed.find(variable.path) else { return Ok(None) };
+                let found = properties::parse(&read(&path)?);
+                let found = found.map_err(|error| format!("{}: {error}", path.display()))?;
+                let last = found.into_iter().rev().find(|property| property.key == variable.key);
+                Ok(last.map(|property| property.value))
+            }
+            Self::Directory(allowed) => {
+                let is_name = !variable.key.contains('/') && !matches!(variable.key, "" | "." | "..");
+                let directory = allowed.find(variable.path).filter(|_| is_name);
+                let file = directory.map(|path| path.join(variable.key)).filter(|file| file.is_file());
+                let Some(file) = file else { return Ok(None) };
+                let text = String::from_utf8(read(&file)?);
+                text.map(Some).map_err(|_| format!("{} is not UTF-8 text", file.display()))
+            }
+        }
+    }
+}
+
+impl AllowedPaths {
+    /// The path, if it may be read.
+    fn find(&self, path: &str) -> Option<PathBuf> {
+        let path = Path::new(path);
+        match &self.0 {
+            _ if path.as_os_str().is_empty() => None,
+            None => Some(path.to_owned()),
+            Some(allowed) => {
+                let real = path.canonicalize().ok()?;
+                allowed.iter().any(|allowed| real.starts_with(allowed)).then_some(real)
+            }
+        }
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))
+}
+
+/// Takes out a parameter of a provider.
+fn parameter<T>(
+    settings: &mut Settings,
+    provider: &str,
+    name: &str,
+    read: impl FnOnce(&str) -> Result<T, String>,
+) -> Result<Option<T>, ConfigError> {
+    let key = format!("config.providers.{provider}.param.{name}");
+    let Some(setting) = settings.remove(&key).filter(|setting| !setting.value.is_empty()) else {
+        return Ok(None);
+    };
+    read(&setting.value).map(Some).map_err(|reason| ConfigError::Invalid {
+        key,
+        value: setting.value,
+        reason,
+        origin: setting.origin,
+    })
+}
+
+fn allowed_names(settings: &mut Settings, provider: &str) -> Result<JavaRegex, ConfigError> {
+    let given = parameter(settings, provider, "allowlist.pattern", |pattern| {
+        JavaRegex::new(pattern).map_err(|_| "must be a regular expression".to_owned())
+    })?;
+    Ok(given.unwrap_or_else(|| JavaRegex::new(".*").expect("this is a regular expression")))
+}
+
+fn allowed_paths(settings: &mut Settings, provider: &str) -> Result<AllowedPaths, ConfigError> {
+    let real = |path: &str| match Path::new(path) {
+        path if !path.is_absolute() => Err(format!("{} is not an absolute path", path.display())),
+        path => path.canonicalize().map_err(|error| format!("{}: {error}", path.display())),
+    };
+    let read = |paths: &str| value::list(paths).iter().map(|path| real(path)).collect();
+    parameter(settings, provider, ALLOWED_PATHS, read).map(AllowedPaths)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::Origin;
+
+    fn providers(settings: &[(&str, &str)]) -> Result<(Providers, Vec<String>), String> {
+        let mut all = Settings::default();
+        for (key, value) in settings {
+            all.set(key, value, Origin::Override);
+        }
+        let mut warnings = Vec::new();
+        let providers = Providers::take(&mut all, &mut warnings, false).map_err(|error| error.to_string())?;
+        Ok((providers, warnings))
+    }
+
+    const ENVIRONMENT: [(&str, &str); 2] = [
+        ("config.providers", "env"),
+        ("config.providers.env.class", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
+    ];
+
+    #[test]
+    fn variables_are_replaced_where_a_provider_knows_them() {
+        let environment = [("A", "one"), ("B", "${env:A}"), ("A", "two")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let (providers, _) = providers(&ENVIRONMENT).unwrap();
+        for (text, expected, missing) in [
+            ("", "", 0),
+            ("x://[${env:A}]:1,y://${env:A}:2", "x://[two]:1,y://two:2", 0),
+            ("${env:B}", "${env:A}", 0),
+            ("${env:C} ${env:A}", "${env:C} two", 1),
+            ("${file:A} ${A} ${env:A", "${file:A} ${A} ${env:A", 0),
+            // What is between `${` and the next `}` is one variable, of a provider that there is not.
+            ("${${env:A}}", "${${env:A}}", 0),
+            ("$ { ${", "$ { ${", 0),
+            ("${env::A}", "two", 0),
+        ] {
+            let resolved = providers.resolve(text, &environment).unwrap();
+            assert_eq!((resolved.text.as_str(), resolved.missing.len()), (expected, missing), "{text}");
+        }
+        assert!(providers.resolve("${env:/path:A}", &environment).unwrap_err().contains("contains a path"));
+    }
+
+    #[test]
+    fn variables_of_the_environment_may_be_limited_by_name() {
+        let limited =
+            [ENVIRONMENT[0], ENVIRONMENT[1], ("config.providers.env.param.allowlist.pattern", "A.*|B")];
+        let environment = [("AB", "1"), ("B", "2"), ("BA", "3")].map(|(a, b)| (a.to_owned(), b.to_owned()));
+        let (providers, _) = providers(&limited).unwrap();
+        let text = providers.resolve("${env:AB}${env:B}${env:BA}", &environment).unwrap().text;
+        assert_eq!(text, "12${env:BA}");
+        let wrong = [ENVIRONMENT[0], ENVIRONMENT[1], ("config.providers.env.param.allowlist.pattern", "(")];
+        assert!(
+            self::providers(&wrong).unwrap_err().contains("config.providers.env.param.allowlist.pattern")
+        );
+    }
+
+    #[test]
+    fn files_and_directories_know_variables_where_they_may_be_read() {
+        let open = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
+        for root in [&open, &other] {
+            std::fs::write(root.path().join("secrets.properties"), "user=me\nuser = you\nodd:key=3\n")
+                .unwrap();
+            std::fs::write(root.path().join("password"), "secret\n").unwrap();
+        }
+        std::os::unix::fs::symlink(other.path(), open.path().join("away")).unwrap();
+        let allowed = open.path().display().to_string();
+        let settings = [
+            ("config.providers", "f, d"),
+            ("config.providers.f.class", "org.apache.kafka.common.config.provider.FileConfigProvider"),
+            ("config.providers.d.class", "org.apache.kafka.common.config.provider.DirectoryConfigProvider"),
+        ];
+        let limit = ["f", "d"].map(|name| format!("config.providers.{name}.param.allowed.paths"));
+        let limits = limit.iter().map(|key| (key.as_str(), allowed.as_str()));
+        let limited: Vec<_> = settings.into_iter().chain(limits).collect();
+        let resolve = |settings: &[(&str, &str)], text: &str| {
+            let text = text.replace("OPEN", &allowed).replace("OTHER", &other.path().display().to_string());
+            let (providers, warnings) = providers(settings).unwrap();
+            assert_eq!(warnings, Vec::<String>::new());
+            providers.resolve(&text, &[]).map(|resolved| resolved.text.replace(&allowed, "OPEN"))
+        };
+        for settings in [&settings[..], &limited] {
+            let found = |text| resolve(settings, text).unwrap();
+            assert_eq!(found("${f:OPEN/secrets.properties:user}!"), "you!");
+            assert_eq!(found("${f:OPEN/secrets.properties:none}"), "${f:OPEN/secrets.properties:none}");
+            assert_eq!(found("${d:OPEN:password}"), "secret\n");
+            assert_eq!(
+                found("${d:OPEN:none} ${d:OPEN:away} ${d:OPEN:../x} ${f:user}").matches("${").count(),
+                4
+            );
+        }
+        let elsewhere = "${d:OTHER:password}${f:OTHER/secrets.properties:user}${d:OPEN/away:password}";
+        assert_eq!(resolve(&settings, elsewhere).unwrap(), "secret\nyousecret\n");
+        assert_eq!(resolve(&limited, elsewhere).unwrap().matches("${").count(), 3);
+        assert!(resolve(&settings, "${f:/nowhere:x}").unwrap_err().contains("/nowhere cannot be read"));
+        for (paths, reason) in
+            [("here", "here is not an absolute path"), ("/nowhere", "/nowhere: No such file")]
+        {
+            let wrong = [settings[0], settings[1], (limit[0].as_str(), paths)];
+            assert!(providers(&wrong).unwrap_err().contains(reason));
+        }
+    }
+
+    #[test]
+    fn a_provider_that_is_not_there_is_warned_about() {
+        let (none, warnings) = providers(&[
+            ("config.providers", "vault,secrets"),
+            ("config.providers.vault.class", "com.example.VaultConfigProvider"),
+        ])
+        .unwrap();
+        assert!(none.is_empty());
+        assert!(warnings[0].contains("vault has no effect") && warnings[1].contains("secrets has no effect"));
+    }
+}

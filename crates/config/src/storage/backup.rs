@@ -1,0 +1,108 @@
+//! A broker's settings for backup and restore.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::Settings;
+use crate::reader::Reader;
+
+/// The prefix of the properties of the store that the cluster is backed up to.
+pub const BACKUP_STORE_PREFIX: &str = "ottla.backup.store.";
+/// The prefix of the properties of the store with other clusters' backups.
+pub const RESTORE_STORE_PREFIX: &str = "ottla.restore.store.";
+
+/// A store's properties without their prefix. `Debug` hides the values, which can be credentials.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct StoreProperties(pub BTreeMap<String, String>);
+
+/// `ottla.backup.*`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BackupConfig {
+    /// `ottla.backup.enable`.
+    pub is_enabled: bool,
+    /// `ottla.backup.store.*`.
+    pub store: StoreProperties,
+    /// `ottla.backup.interval.ms`.
+    pub interval_ms: i64,
+    /// `ottla.backup.retention.ms`.
+    pub retention_ms: i64,
+    /// `ottla.backup.exclude.topics`.
+    pub excluded_topics: Option<String>,
+}
+
+/// `ottla.restore.*`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreConfig {
+    /// `ottla.restore.brokers`. A new cluster restores a backup if this is not 0.
+    pub brokers: usize,
+    /// `ottla.restore.store.*`.
+    pub store: StoreProperties,
+    /// `ottla.restore.cluster.id`.
+    pub cluster_id: Option<String>,
+    /// `ottla.restore.time`.
+    pub time: Option<String>,
+    /// `ottla.restore.hold.retention.ms`.
+    pub hold_retention_ms: i64,
+    /// `ottla.restore.allow.partial`.
+    pub allows_partial: bool,
+    /// `ottla.restore.allow.outdated`.
+    pub allows_outdated: bool,
+    /// `ottla.restore.allow.damaged`.
+    pub allows_damaged: bool,
+    /// `ottla.restore.drill`.
+    pub is_drill: bool,
+}
+
+impl BackupConfig {
+    pub(crate) fn read(read: &Reader<'_>) -> Self {
+        Self {
+            is_enabled: read.flag("ottla.backup.enable"),
+            store: StoreProperties::under(read.0, BACKUP_STORE_PREFIX),
+            interval_ms: read.number("ottla.backup.interval.ms"),
+            retention_ms: read.number("ottla.backup.retention.ms"),
+            excluded_topics: non_empty(read, "ottla.backup.exclude.topics"),
+        }
+    }
+}
+
+impl RestoreConfig {
+    pub(crate) fn read(read: &Reader<'_>) -> Self {
+        Self {
+            brokers: read.number("ottla.restore.brokers"),
+            store: StoreProperties::under(read.0, RESTORE_STORE_PREFIX),
+            cluster_id: non_empty(read, "ottla.restore.cluster.id"),
+            // An unset template variable must not select the newest point.
+            time: read.optional_text("ottla.restore.time"),
+            hold_retention_ms: read.number("ottla.restore.hold.retention.ms"),
+            allows_partial: read.flag("ottla.restore.allow.partial"),
+            allows_outdated: read.flag("ottla.restore.allow.outdated"),
+            allows_damaged: read.flag("ottla.restore.allow.damaged"),
+            is_drill: read.flag("ottla.restore.drill"),
+        }
+    }
+}
+
+impl StoreProperties {
+    fn under(settings: &Settings, prefix: &str) -> Self {
+        Self(
+            settings
+                .iter()
+                .filter_map(|(name, it)| Some((name.strip_prefix(prefix)?.to_owned(), it.value.clone())))
+                .collect(),
+        )
+    }
+}
+
+impl fmt::Debug for StoreProperties {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.keys()).finish()
+    }
+}
+
+pub(crate) fn is_store_key(name: &str) -> bool {
+    [BACKUP_STORE_PREFIX, RESTORE_STORE_PREFIX].iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn non_empty(read: &Reader<'_>, key: &str) -> Option<String> {
+    read.optional_text(key).filter(|it| !it.is_empty())
+}

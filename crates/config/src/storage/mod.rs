@@ -1,0 +1,4 @@
+//! Settings for object storage: tiered storage, backup and restore.
+
+pub(crate) mod backup;
+pub(crate) mod remote_storage;

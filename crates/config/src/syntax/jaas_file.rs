@@ -1,0 +1,104 @@
+//! The JAAS file that `-Djava.security.auth.login.config` in `KAFKA_OPTS` names.
+
+use std::collections::BTreeMap;
+
+use ottla_log::properties;
+
+use super::jaas::{self, LoginModule};
+
+/// Why a JAAS file cannot be used. The message holds no password.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the JAAS file {path} in KAFKA_OPTS: {reason}")]
+pub struct JaasFileError {
+    path: String,
+    reason: String,
+}
+
+/// The sections of a JAAS file. A file that cannot be read is an error only when a section is needed.
+#[derive(Clone, PartialEq, Eq)]
+pub struct JaasFile {
+    path: String,
+    sections: Result<BTreeMap<String, Vec<LoginModule>>, String>,
+}
+
+impl JaasFile {
+    /// Reads the file that these JVM options name, if any. Blocks.
+    pub fn named_by(options: &str) -> Option<Self> {
+        let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
+        let system: BTreeMap<_, _> =
+            words.filter_map(|word| word.strip_prefix("-D")?.split_once('=')).collect();
+        // A second `=` tells Java to read no other file.
+        let path = system.get("java.security.auth.login.config")?.trim_start_matches(['=', '"', '\'']);
+        let bytes = std::fs::read(path.strip_prefix("file:").unwrap_or(path)).map_err(|it| it.to_string());
+        let mut sections = bytes
+            .and_then(|it| jaas::parse_sections(properties::decoded(&it).trim_start_matches('\u{feff}')));
+        let modules = sections.iter_mut().flat_map(BTreeMap::values_mut).flatten();
+        let mut values: Vec<_> = modules.flat_map(|module| module.options.values_mut()).collect();
+        let expanded = values.iter_mut().try_for_each(|value| expand(value, &system).map(|it| **value = it));
+        Some(Self { path: path.to_owned(), sections: expanded.and(sections) })
+    }
+
+    /// The login modules of the first of these sections that exists.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has none of them.
+    pub fn section(&self, names: &[&str]) -> Result<&[LoginModule], JaasFileError> {
+        let sections = self.sections.as_ref().map_err(|reason| self.error(reason.clone()))?;
+        let found = names.iter().find_map(|name| sections.get(*name)).map(Vec::as_slice);
+        found.ok_or_else(|| {
+            self.error(format!("a required section is missing: add a section {}", names.join(" or ")))
+        })
+    }
+
+    /// The module with which a client logs in. As in Kafka: the first with a user, whatever its class.
+    ///
+    /// # Errors
+    /// As [`Self::section`], or there is no such module.
+    pub fn login(&self, names: &[&str]) -> Result<&LoginModule, JaasFileError> {
+        let has_user =
+            |it: &&LoginModule| ["username", "password"].iter().all(|key| it.options.contains_key(*key));
+        let found = self.section(names)?.iter().find(has_user);
+        found.ok_or_else(|| {
+            self.error(format!(
+                "the login has no credentials: add username and password to {}",
+                names.join(" or ")
+            ))
+        })
+    }
+
+    fn error(&self, reason: String) -> JaasFileError {
+        JaasFileError { path: self.path.clone(), reason }
+    }
+}
+
+impl std::fmt::Debug for JaasFile {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("JaasFile").field(&self.path).finish()
+    }
+}
+
+/// Replaces `${name}` by a system property and `${/}` by a slash. An unknown name must not become a password.
+fn expand(mut value: &str, system: &BTreeMap<&str, &str>) -> Result<String, String> {
+    let mut expanded = String::new();
+    while let Some((before, (name, after))) =
+        value.split_once("${").and_then(|it| Some((it.0, it.1.split_once('}')?)))
+    {
+        let property = if name == "/" { Some("/") } else { system.get(name).copied() };
+        let property = property.ok_or("a value refers to ${...}, which no -D option in KAFKA_OPTS sets")?;
+        expanded.extend([before, property]);
+        value = after;
+    }
+    Ok(expanded + value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_refer_to_system_properties_and_the_file_separator() {
+        let system = BTreeMap::from([("home", "/etc")]);
+        assert_eq!(expand("${home}${/}pa$$w{0}rd", &system).unwrap(), "/etc/pa$$w{0}rd");
+        assert!(expand("${other}", &system).is_err());
+    }
+}

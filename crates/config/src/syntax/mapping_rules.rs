@@ -1,0 +1,117 @@
+//! `ssl.principal.mapping.rules`: from a certificate's subject to a user's name (KIP-371).
+
+use super::java_regex::{JavaRegex, JavaRegexError};
+
+/// Why rules cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum MappingRuleError {
+    /// The text from the wrong rule on.
+    #[error("{0:?} does not begin with DEFAULT or RULE:pattern/replacement/")]
+    Syntax(String),
+    /// A rule's pattern.
+    #[error("{0} is not a valid regular expression: {1}")]
+    Pattern(String, JavaRegexError),
+}
+
+/// The first rule that matches decides.
+#[derive(Debug, Clone)]
+pub struct MappingRules(Vec<MappingRule>);
+
+#[derive(Debug, Clone)]
+enum MappingRule {
+    Default,
+    Replace { pattern: JavaRegex, replacement: String, case: Option<char> },
+}
+
+impl MappingRules {
+    /// Reads `RULE:pattern/replacement/[L|U]` and `DEFAULT`, separated by commas.
+    ///
+    /// # Errors
+    /// A rule is malformed. Kafka skips some of those, which would give users other names than intended.
+    pub fn parse(text: &str) -> Result<Self, MappingRuleError> {
+        let is_separator = |letter: char| letter == ',' || letter.is_whitespace();
+        let mut rules = Vec::new();
+        let mut rest = text.trim_matches(is_separator);
+        while !rest.is_empty() {
+            let (rule, after) = first_rule(rest)?;
+            if !after.is_empty() && !after.trim_start().starts_with(',') {
+                return Err(MappingRuleError::Syntax(rest.to_owned()));
+            }
+            rules.push(rule);
+            rest = after.trim_start_matches(is_separator);
+        }
+        Ok(Self(rules))
+    }
+
+    /// The user's name; `None` if no rule matches, or if one takes too long.
+    pub fn apply(&self, subject: &str) -> Option<String> {
+        for rule in &self.0 {
+            let MappingRule::Replace { pattern, replacement, case } = rule else {
+                return Some(subject.to_owned());
+            };
+            match (pattern.replace_if_match(subject, replacement).ok()?, case) {
+                (None, _) => {}
+                (Some(name), Some('L')) => return Some(name.to_lowercase()),
+                (Some(name), Some(_)) => return Some(name.to_uppercase()),
+                (name, None) => return name,
+            }
+        }
+        None
+    }
+}
+
+fn first_rule(text: &str) -> Result<(MappingRule, &str), MappingRuleError> {
+    if let Some(rest) = text.strip_prefix("DEFAULT") {
+        return Ok((MappingRule::Default, rest));
+    }
+    let malformed = || MappingRuleError::Syntax(text.to_owned());
+    let (pattern, rest) = text.strip_prefix("RULE:").and_then(until_slash).ok_or_else(malformed)?;
+    let (replacement, rest) = until_slash(rest).ok_or_else(malformed)?;
+    let pattern =
+        JavaRegex::new(pattern).map_err(|error| MappingRuleError::Pattern(pattern.to_owned(), error))?;
+    let case = rest.chars().next().filter(|it| matches!(it, 'L' | 'U'));
+    let rule = MappingRule::Replace { pattern, replacement: replacement.to_owned(), case };
+    Ok((rule, rest.strip_prefix(['L', 'U']).unwrap_or(rest)))
+}
+
+/// Splits at the first slash that is not escaped.
+fn until_slash(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|letter| {
+        let ends = letter == '/' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        ends
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_rule_that_matches_names_the_user() {
+        let three = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/L , RULE:^CN=(.*?), *OU=(.*?)$/$1@$2/U,DEFAULT";
+        for (rules, subject, name) in [
+            (three, "CN=Ada,OU=ServiceUsers,O=Shop", Some("ada")),
+            (three, "CN=ada, OU=Admins", Some("ADA@ADMINS")),
+            ("RULE:(?i)^CN=([a-z]+)$/$1/L", "CN=\u{212A}afka", None),
+            ("RULE:(?i)^CN=([a-z]+)$/$1/L,DEFAULT", "CN=\u{212A}afka", Some("CN=\u{212A}afka")),
+            (r"RULE:(?iu)^CN=([\w.]+)$/$1/L", "CN=\u{212A}afka", None),
+            ("RULE:(?i)^cn=JÜRGEN.*$/admin/,DEFAULT", "CN=Jürgen Groß", Some("CN=Jürgen Groß")),
+            (three, "O=Shop", Some("O=Shop")),
+            (r"RULE:CN=(\w+)\/x/$1x\/$12$3/", "CN=ada/x", Some("adax/ada2$3")),
+            (r"RULE:CN=(\w+)\/x/$1x/", "CN=ada", None),
+            (r",RULE:CN=(?<user>[\w-.]+)/${user}/,,", "CN=a-b", Some("a-b")),
+            ("RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/L", r"CN=mallory,OU=CN\=admin", Some("mallory")),
+        ] {
+            assert_eq!(MappingRules::parse(rules).unwrap().apply(subject).as_deref(), name, "{rules}");
+        }
+    }
+
+    #[test]
+    fn malformed_rules_are_refused() {
+        for wrong in ["RULE", "RULE:a/b", "DEFAULTS", "DEFAULT RULE:a/b/", "RULE:(/b/", "x"] {
+            assert!(MappingRules::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! An accepted value has the same effect wherever it is set, and a value that cannot be read causes no
+//! deletion.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+
+use super::{load, needed_by, shown};
+use crate::keys::{self, Key, Scope, Status, Visibility};
+use crate::value::{Type, Value};
+use crate::*;
+
+/// Values of every type, good and bad; and lists with repeats.
+fn values() -> impl Iterator<Item = &'static str> {
+    let judged = include_str!("../../keys/verdicts.tsv").lines().next().unwrap_or_default().split('\t');
+    judged.chain(["compact,compact", "delete,compact,delete", "0:1,0:1,1:2", "-5", "9", "1048577", "0.25"])
+}
+
+/// Those that the key accepts, one text of each value.
+fn accepted(key: &Key) -> Vec<(&'static str, Value)> {
+    let mut found: Vec<(&str, Value)> = Vec::new();
+    for text in values() {
+        if let Ok(value) = key.parse(text)
+            && found.iter().all(|(_, other)| *other != value)
+        {
+            found.push((text, value));
+        }
+    }
+    found
+}
+
+fn layers<'a>(config: &'a Config, broker: &'a dyn Lookup, cluster: &'a dyn Lookup) -> BrokerLayers<'a> {
+    BrokerLayers { broker, cluster, fixed: &config.settings }
+}
+
+#[test]
+fn every_value_that_a_topic_takes_is_in_effect() {
+    let config = Config::default_single_node();
+    for key in keys::all(Scope::Topic) {
+        for (text, value) in accepted(key) {
+            let own = BTreeMap::from([(key.name, text)]);
+            let effective = topic_value(key.name, &config.layers(), &own).expect("it is set");
+            assert_eq!(key.parse(&effective), Ok(value), "{} = {text:?}", key.name);
+        }
+    }
+}
+
+/// In a topic's unit: hours and minutes are milliseconds there, any negative retention is -1, and a negative
+/// flush none.
+fn for_topics(key: &str, value: &Value) -> Value {
+    let factor = match key.rsplit_once('.') {
+        Some((_, "hours")) => 3_600_000,
+        Some((_, "minutes")) => 60_000,
+        _ => 1,
+    };
+    match value {
+        Value::Number(number) if *number < 0 && key.starts_with("log.retention.") => Value::Number(-1),
+        Value::Number(number) if *number < 0 && key.starts_with("log.flush.") => Value::Number(i64::MAX),
+        Value::Number(number) => Value::Number(number.saturating_mul(factor)),
+        other => other.clone(),
+    }
+}
+
+#[test]
+fn every_value_that_brokers_take_is_what_their_topics_have() {
+    let nothing = Config::default_single_node();
+    for topic_key in keys::all(Scope::Topic) {
+        for key in topic_key.synonyms.iter().filter_map(|name| keys::broker(name)) {
+            for (text, value) in accepted(key) {
+                let expected = Ok(for_topics(key.name, &value));
+                let set = BTreeMap::from([(key.name, text)]);
+                let effective = |layers: &BrokerLayers<'_>| {
+                    topic_key.parse(&topic_value(topic_key.name, layers, &Nothing).expect("it is set"))
+                };
+                let told = format!("{} of {} = {text:?}", topic_key.name, key.name);
+                let overrides = vec![(key.name.to_owned(), text.to_owned())];
+                if let Ok(loaded) = Config::load(&Sources { overrides, ..Sources::default() }) {
+                    let found = effective(&loaded.config.layers());
+                    let is_told =
+                        || loaded.warnings.iter().any(|it| it.contains(&format!(" for {}: ", key.name)));
+                    assert!(found == expected || is_told(), "{told} is {found:?}");
+                }
+                if validate_broker_configs(&nothing, &Nothing, &Nothing, &set, BrokerScope::Cluster).is_ok() {
+                    assert_eq!(effective(&layers(&nothing, &Nothing, &set)), expected, "{told}, all brokers");
+                    assert_eq!(effective(&layers(&nothing, &set, &Nothing)), expected, "{told}, one broker");
+                }
+            }
+        }
+    }
+}
+
+/// Makes values equal that mean the same. Many numbers mean unlimited, or no time at all. Names of listeners
+/// have no case. In most lists neither repeats nor the order count.
+fn in_effect(key: &Key, value: &Value) -> Value {
+    match value {
+        // As many as there are directories.
+        Value::Number(..=0) if key.name == "num.replica.alter.log.dirs.threads" => Value::Number(1),
+        // No such codec. Earlier releases started with it and did not compress.
+        Value::Number(5..) if key.name.ends_with(".compression.codec") => Value::Number(0),
+        // As wide as in a request.
+        Value::Number(number) if key.name == "default.replication.factor" => {
+            Value::Number((*number).clamp(0, i16::MAX.into()))
+        }
+        Value::Number(number) if *number < 0 && key.name.starts_with("log.flush.") => Value::Number(i64::MAX),
+        Value::Number(number) => Value::Number((*number).max(0)),
+        Value::List(names) => {
+            let is_listener = key.name.contains("listener");
+            let names = names.iter().map(|name| if is_listener { name.to_uppercase() } else { name.clone() });
+            let distinct: BTreeSet<_> = names.collect();
+            Value::List(distinct.into_iter().collect())
+        }
+        // These prefixes match no key.
+        Value::Text(_) if key.name.ends_with(".impl.prefix") => Value::Text(String::new()),
+        Value::Text(name) if key.name.contains("inter.broker") => Value::Text(name.to_uppercase()),
+        Value::Text(text) => Value::Text(text.trim_end_matches(',').to_owned()),
+        other => other.clone(),
+    }
+}
+
+#[test]
+fn different_values_of_a_brokers_key_are_different_in_effect() {
+    let mut alike = Vec::new();
+    for key in keys::all(Scope::Broker) {
+        let is_in_file = key.visibility != Visibility::DynamicOnly && key.name != "config.providers";
+        let is_in_file = is_in_file && !key.is_sensitive();
+        if key.status != Status::InUse || !is_in_file {
+            continue;
+        }
+        let mut seen: BTreeMap<String, Value> = BTreeMap::new();
+        for (text, value) in accepted(key) {
+            let settings = [needed_by(key.name), vec![(key.name, text)]].concat();
+            let Ok(config) = load(&settings) else { continue };
+            if let Some(other) = seen.insert(shown(Ok(config)), value.clone())
+                && in_effect(key, &value) != in_effect(key, &other)
+            {
+                alike.push(format!("{}: {value:?} and {other:?}", key.name));
+            }
+        }
+    }
+    assert!(alike.is_empty(), "{}", alike.join("\n"));
+}
+
+/// Without the settings that it comes from, and so without those of topics.
+fn itself(config: Config) -> String {
+    format!("{:?}", Config { settings: Settings::default(), ..config })
+}
+
+#[test]
+fn every_value_that_is_taken_while_a_broker_runs_is_in_effect() {
+    let config = Config::default_single_node();
+    for key in keys::all(Scope::Broker).filter(|key| key.status == Status::InUse && is_dynamic(key)) {
+        for (text, _) in accepted(key) {
+            let set = BTreeMap::from([(key.name, text)]);
+            if validate_broker_configs(&config, &Nothing, &Nothing, &set, BrokerScope::PerBroker).is_err() {
+                continue;
+            }
+            let changed = config.with_dynamic(&Nothing, &set).unwrap();
+            // What exists only while the broker runs cannot be in a file.
+            if key.visibility != Visibility::DynamicOnly && key.name != "cordoned.log.dirs" {
+                let configured = load(&[(key.name, text)]).unwrap();
+                assert_eq!(itself(changed), itself(configured), "{} = {text:?}", key.name);
+            }
+        }
+    }
+}
+
+/// The same value as people write it: with blanks, repeats, other capitals.
+fn spelled(key: &Key, text: &str, blanks: (&str, &str), times: usize) -> String {
+    let (before, after) = blanks;
+    match key.value_type {
+        Type::Boolean => format!("{before}{}{after}", text.to_uppercase()),
+        Type::List if matches!(key.valid, value::Valid::List { .. }) && !text.trim().is_empty() => {
+            let elements = value::list(text).into_iter().map(|element| format!("{before}{element}{after}"));
+            vec![elements.collect::<Vec<_>>().join(","); times].join(",")
+        }
+        _ => format!("{before}{text}{after}"),
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_value_is_read_alike_however_it_is_spelled(
+        index in any::<prop::sample::Index>(), before in "[ \t]{0,2}", after in "[ \t\n]{0,2}", times in 1..4_usize
+    ) {
+        let all: Vec<_> = keys::all(Scope::Topic).chain(keys::all(Scope::Broker)).collect();
+        let key = *index.get(&all);
+        let nothing = Config::default_single_node();
+        for (text, value) in accepted(key) {
+            let odd = spelled(key, text, (&before, &after), times);
+            prop_assert_eq!(key.parse(&odd), Ok(value.clone()), "{} = {:?}", key.name, odd);
+            let kept = stored(key.scope, key.name, &odd);
+            prop_assert_eq!(kept.trim(), &kept, "{}", key.name);
+            prop_assert!(!has_repeats(key, &kept), "{} = {:?}", key.name, kept);
+            prop_assert_eq!(key.parse(&kept), Ok(value), "{} = {:?}", key.name, kept);
+            if key.scope == Scope::Topic {
+                let resolve = |text: &str| TopicConfig::resolve(&nothing.layers(), &BTreeMap::from([(key.name, text)]));
+                prop_assert_eq!(resolve(&odd), resolve(text), "{} = {:?}", key.name, odd);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_policy_that_nobody_can_read_deletes_nothing() {
+    let config = load(&[("log.retention.ms", "1000"), ("log.cleanup.policy", "delete")]).unwrap();
+    for (key, value) in [
+        ("cleanup.policy", "delete,archive"),
+        ("retention.ms", "1 week"),
+        ("retention.bytes", "1GB"),
+        ("unclean.leader.election.enable", "perhaps"),
+    ] {
+        let own = BTreeMap::from([(key, value)]);
+        assert_eq!(unreadable(Scope::Topic, &own).len(), 1);
+        let read = TopicConfig::resolve(&config.layers(), &own);
+        let deletes = read.log.delete && (read.log.retention_ms >= 0 || read.log.retention_bytes >= 0);
+        assert!(!deletes || key == "unclean.leader.election.enable" || key == "retention.bytes", "{key}");
+        assert!(!read.unclean_leader_election && read.log.retention_bytes == -1 && !read.log.compact);
+    }
+    // Set for all topics, by another release.
+    let cluster = BTreeMap::from([("log.cleanup.policy", "archive"), ("log.retention.ms", "soon")]);
+    assert_eq!(unreadable(Scope::Broker, &cluster).len(), 2);
+    let read = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &Nothing).log;
+    assert_eq!((read.delete, read.compact, read.retention_ms), (false, false, -1));
+    // A stronger value that can be read counts.
+    let own = BTreeMap::from([("cleanup.policy", "compact"), ("retention.ms", "5")]);
+    let read = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &own).log;
+    assert_eq!((read.delete, read.compact, read.retention_ms), (false, true, 5));
+    assert!(unreadable(Scope::Topic, &own).is_empty());
+}
+
+/// Wherever it is set.
+#[test]
+fn compacted_twice_is_compacted() {
+    let set = |key| BTreeMap::from([(key, "compact,compact")]);
+    let config = Config::default_single_node();
+    assert!(validate_topic_configs(&config.layers(), &Nothing, &set("cleanup.policy")).is_ok());
+    for (own, cluster, file) in [(1, 0, 0), (0, 1, 0), (0, 0, 1)] {
+        let pick = |yes: i32, key| if yes == 1 { set(key) } else { BTreeMap::new() };
+        let overrides = if file == 1 { vec![("log.cleanup.policy", "compact,compact")] } else { Vec::new() };
+        let config = load(&overrides).unwrap();
+        let own = pick(own, "cleanup.policy");
+        let cluster = pick(cluster, "log.cleanup.policy");
+        let log = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &own).log;
+        assert_eq!((log.compact, log.delete), (true, false));
+    }
+    assert_eq!(stored(Scope::Topic, "cleanup.policy", " compact , compact "), "compact");
+    assert_eq!(stored(Scope::Topic, "min.insync.replicas", " 1"), "1");
+}

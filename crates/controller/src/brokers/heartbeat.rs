@@ -1,0 +1,184 @@
+//! BrokerHeartbeat: renews a broker's session, and takes its requested state and failed log directories. The
+//! response says whether the broker is fenced and whether it may shut down.
+//!
+//! ```text
+//! fenced ──(caught up, wants no fence)──> unfenced ──(wants to shut down, leads partitions)──> shutting down
+//!    ^──────(wants the fence, or must stop now)──┴──(leads nothing, and all brokers know it)────────┘
+//! ```
+//!
+//! If the cluster cannot stay available without a broker that wants to shut down, the shutdown request is
+//! removed from its heartbeat before it arrives here. A broker that will wait no longer also requests a
+//! fence. Its shutdown request is then kept, and its leadership moves to other brokers.
+
+use ottla_quorum::MetadataRecord;
+use ottla_quorum::image::BrokerImage;
+use ottla_wire::messages::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use ottla_wire::{ErrorCode, Uuid};
+
+use super::sessions::Brokers;
+use super::{registration, stalled_directories};
+use crate::metadata::draft::Draft;
+use crate::metadata::view::View;
+use crate::partitions::leadership;
+use crate::{ControllerError, Decision};
+use BrokerControlState::{ControlledShutdown, Fenced, ShutdownNow, Unfenced};
+
+/// What a broker is to the controller, by Kafka's names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BrokerControlState {
+    Fenced,
+    Unfenced,
+    /// The broker leads nothing any more, but not all others know it yet.
+    ControlledShutdown,
+    /// The broker may stop at once. It is fenced.
+    ShutdownNow,
+}
+
+/// Takes a heartbeat, and brings the broker into its next state.
+///
+/// # Errors
+/// `STALE_BROKER_EPOCH`: the broker is not registered with this epoch.
+pub(crate) fn heartbeat(
+    view: &View<'_>,
+    brokers: &mut Brokers,
+    request: &BrokerHeartbeatRequest,
+    next_offset: i64,
+    now: i64,
+) -> Result<Decision<BrokerHeartbeatResponse>, ControllerError> {
+    let id = request.broker_id;
+    let epoch = request.broker_epoch;
+    let broker = view.broker_at(id, epoch)?;
+    let registered_at = brokers.registered_at(id, epoch);
+    let before = current(brokers, broker);
+    // A broker that has begun to stop does not come back in the same run.
+    let ready = request.current_metadata_offset >= registered_at && !broker.in_controlled_shutdown;
+    let next = next(view, brokers, before, request, ready);
+    let mut draft = Draft::new(view.image);
+    if next != before {
+        draft.push(transition(view, next, id, epoch)?);
+    }
+    brokers.heartbeat(id, epoch, request.current_metadata_offset, now);
+    offline_directories(view, &mut draft, request);
+    leave_stalled_directories(view, &mut draft, request);
+    cordoned_directories(view, &mut draft, request);
+    let records = draft.into_records();
+    let end = next_offset.saturating_add(i64::try_from(records.len()).unwrap_or(i64::MAX));
+    let last_offset = end.saturating_sub(1);
+    match next {
+        ControlledShutdown if before != next => brokers.begin_shutdown(id, epoch, last_offset, now),
+        Fenced => brokers.fenced(id),
+        ShutdownNow => brokers.end(id),
+        ControlledShutdown | Unfenced => {}
+    }
+    let response = BrokerHeartbeatResponse {
+        is_caught_up: request.current_metadata_offset >= registered_at,
+        is_fenced: matches!(next, Fenced | ShutdownNow),
+        should_shut_down: next == ShutdownNow,
+        unknown_tagged_fields: stalled_directories::confirm(request, last_offset),
+        ..Default::default()
+    };
+    Ok(Decision { records, response })
+}
+
+/// The answer if nothing is done.
+pub(crate) fn refuse(code: ErrorCode) -> BrokerHeartbeatResponse {
+    BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() }
+}
+
+fn current(brokers: &Brokers, broker: &BrokerImage) -> BrokerControlState {
+    if broker.fenced {
+        Fenced
+    } else if broker.in_controlled_shutdown && brokers.shutdown_offset(broker.id, broker.epoch).is_some() {
+        // Checks the metadata, too, because the change may not have been written.
+        ControlledShutdown
+    } else {
+        Unfenced
+    }
+}
+
+fn next(
+    view: &View<'_>,
+    brokers: &Brokers,
+    before: BrokerControlState,
+    request: &BrokerHeartbeatRequest,
+    ready: bool,
+) -> BrokerControlState {
+    let leads = || leadership::leads(view, request.broker_id);
+    match before {
+        Fenced if request.want_shut_down => ShutdownNow,
+        Fenced if request.want_fence || !ready => Fenced,
+        Fenced => Unfenced,
+        Unfenced if request.want_fence && !request.want_shut_down => Fenced,
+        Unfenced if !request.want_shut_down => Unfenced,
+        Unfenced if leads() => ControlledShutdown,
+        Unfenced => ShutdownNow,
+        ControlledShutdown if leads() || !everybody_knows(view, brokers, request) => ControlledShutdown,
+        ControlledShutdown | ShutdownNow => ShutdownNow,
+    }
+}
+
+/// Whether all active brokers have the metadata in which others lead this broker's partitions.
+fn everybody_knows(view: &View<'_>, brokers: &Brokers, request: &BrokerHeartbeatRequest) -> bool {
+    let needed = brokers.shutdown_offset(request.broker_id, request.broker_epoch);
+    match (needed, brokers.lowest_active_offset(view.image)) {
+        (Some(needed), Some(lowest)) => needed <= lowest,
+        _ => true,
+    }
+}
+
+fn transition(
+    view: &View<'_>,
+    next: BrokerControlState,
+    id: i32,
+    epoch: i64,
+) -> Result<Vec<MetadataRecord>, ControllerError> {
+    let decision = match next {
+        Fenced | ShutdownNow => registration::fence_broker(view, id, epoch),
+        Unfenced => registration::unfence_broker(view, id, epoch),
+        ControlledShutdown => registration::controlled_shutdown(view, id, epoch),
+    };
+    Ok(decision?.records)
+}
+
+/// Takes the broker's leadership away for partitions in log directories that have failed (KIP-858).
+fn offline_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
+    let Some(broker) = view.image.broker(request.broker_id) else { return };
+    let failed = |directory: &Uuid| request.offline_log_dirs.contains(directory);
+    let (lost, online): (Vec<Uuid>, Vec<Uuid>) = broker.log_dirs.iter().partition(|it| failed(it));
+    if lost.is_empty() || online.is_empty() || !view.level().has_directory_assignment() {
+        return;
+    }
+    let changes = leadership::leave_directories(&view.over(draft.image()), broker.id, &lost);
+    draft.push(changes);
+    draft.push([registration::change(broker.id, broker.epoch, |record| record.log_dirs = online)]);
+}
+
+/// Hands the partitions in stalled log directories to their other in-sync replicas.
+fn leave_stalled_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
+    let Some(broker) = view.image.broker(request.broker_id) else { return };
+    let stalled: Vec<Uuid> =
+        broker.log_dirs.iter().copied().filter(|id| stalled_directories::contains(request, id)).collect();
+    if !stalled.is_empty() {
+        let changes = leadership::leave_stalled(&view.over(draft.image()), broker, &stalled);
+        draft.push(changes);
+    }
+}
+
+/// Notes which log directories get no new partitions, if `metadata.version` has a place for it.
+fn cordoned_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
+    let (Some(broker), Some(cordoned)) = (view.image.broker(request.broker_id), &request.cordoned_log_dirs)
+    else {
+        return;
+    };
+    let mut known = broker.cordoned_log_dirs.clone().unwrap_or_default();
+    let mut wanted = cordoned.clone();
+    known.sort_unstable();
+    wanted.sort_unstable();
+    if known == wanted || !view.level().has_cordoned_log_dirs() {
+        return;
+    }
+    let change = registration::change(broker.id, broker.epoch, |record| {
+        record.cordoned_log_dirs = Some(cordoned.clone());
+    });
+    draft.push([change]);
+}

@@ -1,0 +1,213 @@
+//! How this node's broker reaches the active controller: by a call if that is this node, otherwise over a
+//! connection.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_client::{CallError, Connection, Options, Versions, address};
+use ottla_common::clock;
+use ottla_common::peer::{AsksForIsrs, PeerError};
+use ottla_quorum::MetadataImage;
+use ottla_security::connect_to_node;
+use ottla_wire::messages::{
+    AllocateProducerIdsRequest, AlterPartitionRequest, AlterPartitionResponse, AssignReplicasToDirsRequest,
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, ControllerRegistrationRequest, CreateTopicsRequest,
+};
+use ottla_wire::{ErrorCode, Request, Str};
+use parking_lot::Mutex;
+
+use crate::handle::ControllerHandle;
+use crate::mutation_quota::Unlimited;
+use crate::task::Leadership;
+
+/// The longest response of a controller, in bytes.
+const LONGEST_ANSWER: usize = 16 << 20;
+
+/// A request of a broker to the active controller.
+pub trait ControllerRequest: Request + Send + Sync {
+    /// Decides the request, if this node is the active controller.
+    fn decide(
+        self,
+        controller: &ControllerHandle,
+        version: i16,
+    ) -> impl Future<Output = Self::Response> + Send;
+
+    /// The error of the whole response, if it has one.
+    fn error_code(response: &Self::Response) -> i16;
+}
+
+/// Sends requests to the active controller, one at a time. Clone it for another connection.
+#[derive(Debug)]
+pub struct ControllerChannel {
+    controller: ControllerHandle,
+    options: Options,
+    connection: Option<(Leadership, Connection)>,
+    /// What the controller serves to which a clone has last connected.
+    served: Arc<Mutex<Option<Served>>>,
+}
+
+/// A controller, by its leadership, and the versions that it serves.
+type Served = (Leadership, Arc<Versions>);
+
+impl Clone for ControllerChannel {
+    fn clone(&self) -> Self {
+        let controller = self.controller.clone();
+        let options = self.options.clone();
+        Self { controller, options, connection: None, served: Arc::clone(&self.served) }
+    }
+}
+
+impl ControllerChannel {
+    /// The channel calls itself `client_id`. It gives up a controller that does not answer within `deadline`.
+    pub fn new(controller: ControllerHandle, client_id: Str, deadline: Duration) -> Self {
+        let security = controller.links().to_controllers();
+        let options = Options { client_id, deadline, longest_answer: LONGEST_ANSWER, security };
+        Self { controller, options, connection: None, served: Arc::default() }
+    }
+
+    /// The newest metadata that this node knows to be committed.
+    pub fn image(&self) -> Arc<MetadataImage> {
+        self.controller.image()
+    }
+
+    /// The versions that the active controller serves, if that is another node to which there was a
+    /// connection.
+    pub fn served(&self) -> Option<Arc<Versions>> {
+        let leader = self.controller.leader();
+        let now = leader.borrow();
+        let served = self.served.lock();
+        let (_, versions) = served.as_ref().filter(|(of, _)| *of == *now && !now.is_active_here)?;
+        Some(Arc::clone(versions))
+    }
+
+    /// Sends a request once. `build` makes it for the version in which it is sent.
+    ///
+    /// # Errors
+    /// No controller is active or can be reached, or the node that was asked is not the active controller.
+    /// The request may be repeated after [`ControllerChannel::pause`].
+    pub async fn call<R: ControllerRequest>(
+        &mut self,
+        build: impl FnOnce(i16) -> R + Send,
+    ) -> Result<R::Response, PeerError> {
+        let response = if self.controller.is_active() {
+            let version = *R::VERSIONS.end();
+            build(version).decide(&self.controller, version).await
+        } else {
+            self.remote(build).await?
+        };
+        if R::error_code(&response) == ErrorCode::NotController.code() {
+            self.connection = None;
+            return Err(PeerError("the contacted node is not the active controller".to_owned()));
+        }
+        Ok(response)
+    }
+
+    /// As [`ControllerChannel::call`], for any request, and for a controller on another node.
+    ///
+    /// # Errors
+    /// As [`ControllerChannel::call`]. But the response may say that the node is not the active controller.
+    pub async fn remote<R: Request + Send>(
+        &mut self,
+        build: impl FnOnce(i16) -> R + Send,
+    ) -> Result<R::Response, PeerError> {
+        let told = |error: CallError| PeerError(error.to_string());
+        let leader = self.controller.leader().borrow().clone();
+        // Taken out while it is in use: a call that is cancelled halfway must not leave a half-read
+        // connection.
+        let known = self.connection.take().filter(|(known, _)| *known == leader);
+        let exchange = async {
+            let mut connection = match known {
+                Some((_, connection)) => connection,
+                None => {
+                    let (host, port) = leader.address.as_ref().ok_or_else(nobody)?;
+                    let opened = connect_to_node(&address(host, *port), self.options.clone()).await;
+                    let opened = opened.map_err(told)?;
+                    *self.served.lock() = Some((leader.clone(), Arc::clone(opened.versions())));
+                    opened
+                }
+            };
+            let result = connection.send_for(build).await;
+            Ok((connection, result))
+        };
+        let (connection, result) = tokio::select! {
+            exchanged = exchange => exchanged?,
+            () = self.overtaken(&leader) => return Err(PeerError("the active controller changed during the request".to_owned())),
+        };
+        if result.as_ref().err().is_none_or(CallError::is_harmless) {
+            self.connection = Some((leader, connection));
+        }
+        result.map_err(told)
+    }
+
+    /// Returns when another node leads. The node that was asked may then never answer.
+    async fn overtaken(&self, asked: &Leadership) {
+        let mut leader = self.controller.leader();
+        // This fails only if the node's own controller has ended. The answer may still come.
+        if leader.wait_for(|now| now.id != asked.id && now.id.is_some()).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Returns when another controller may be active, or after `time`.
+    pub async fn pause(&self, time: Duration) {
+        let mut leader = self.controller.leader();
+        leader.mark_unchanged();
+        // This fails only if the node's own controller has ended. The caller must not repeat its request
+        // without any pause then.
+        let changed = async {
+            if leader.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        };
+        let _ = tokio::time::timeout(time, changed).await;
+    }
+}
+
+fn nobody() -> PeerError {
+    PeerError("no active controller is known".to_owned())
+}
+
+impl AsksForIsrs for ControllerChannel {
+    async fn alter_partition(
+        &mut self,
+        build: impl FnOnce(i16) -> AlterPartitionRequest + Send,
+    ) -> Result<AlterPartitionResponse, PeerError> {
+        self.call(build).await
+    }
+}
+
+macro_rules! asked_by_brokers {
+    ($($request:ident => |$controller:ident, $it:ident, $version:ident| $decide:expr;)+) => {
+        $(impl ControllerRequest for $request {
+            async fn decide(self, $controller: &ControllerHandle, $version: i16) -> Self::Response {
+                let $it = self;
+                $decide.await
+            }
+
+            fn error_code(response: &Self::Response) -> i16 {
+                response.error_code
+            }
+        })+
+    };
+}
+
+asked_by_brokers! {
+    BrokerRegistrationRequest => |controller, it, version| controller.broker_registration(it, version);
+    BrokerHeartbeatRequest => |controller, it, _version| controller.broker_heartbeat(it, clock::monotonic_ms());
+    ControllerRegistrationRequest => |controller, it, _version| controller.controller_registration(it);
+    AlterPartitionRequest => |controller, it, version| controller.alter_partition(it, version);
+    AllocateProducerIdsRequest => |controller, it, _version| controller.allocate_producer_ids_for(it);
+    AssignReplicasToDirsRequest => |controller, it, _version| controller.assign_replicas_to_dirs(it);
+}
+
+impl ControllerRequest for CreateTopicsRequest {
+    async fn decide(self, controller: &ControllerHandle, _: i16) -> Self::Response {
+        controller.create_topics(self, Unlimited).await
+    }
+
+    /// Each topic has its own error. If no controller is active, all have the same.
+    fn error_code(response: &Self::Response) -> i16 {
+        response.topics.first().map_or(0, |topic| topic.error_code)
+    }
+}

@@ -1,0 +1,278 @@
+//! IncrementalAlterConfigs: changes the configs of topics, brokers, groups and subscriptions to metrics.
+
+pub(crate) mod legacy_alter;
+pub(crate) mod quotas;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_config::keys::{self, Scope};
+use ottla_config::{
+    BrokerScope, Config, ConfigError, Subscription, SubscriptionError, list_append, list_subtract, stored,
+    topic_value, validate_broker_configs, validate_group_configs, validate_topic_configs,
+};
+use ottla_quorum::image::{ConfigResource, MetadataImage, resource_type};
+use ottla_quorum::{MetadataRecord, MetadataVersion};
+use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_wire::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use ottla_wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use ottla_wire::records::metadata::ConfigRecord;
+use ottla_wire::{ErrorCode, Str};
+
+use crate::partitions::elr;
+use crate::topics::{name, with_layers};
+use crate::{Decision, TopicError};
+
+/// The key that cordons log directories.
+const CORDONED: &str = "cordoned.log.dirs";
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+const APPEND: i8 = 2;
+const SUBTRACT: i8 = 3;
+
+/// Applies APPEND or SUBTRACT. Takes the scope, the key, its current value and the given one.
+type Edit = fn(Scope, &str, Option<&str>, &str) -> Result<String, ConfigError>;
+
+/// The resource whose configs are changed, which decides how they are checked.
+pub(super) enum Target {
+    Topic,
+    Broker(BrokerScope),
+    Group,
+    ClientMetrics,
+}
+
+impl Target {
+    pub(super) fn scope(&self) -> Scope {
+        match self {
+            Self::Topic => Scope::Topic,
+            Self::Broker(_) => Scope::Broker,
+            Self::Group => Scope::Group,
+            Self::ClientMetrics => Scope::ClientMetrics,
+        }
+    }
+}
+
+/// Changes configs. Resources that cannot be changed are refused one by one.
+pub(crate) fn incremental_alter_configs(
+    image: &MetadataImage,
+    request: &IncrementalAlterConfigsRequest,
+    config: &Config,
+) -> Decision<IncrementalAlterConfigsResponse> {
+    let twice = twice(request.resources.iter().map(|it| (it.resource_type, &it.resource_name)));
+    let mut records = Vec::new();
+    let mut responses = Vec::new();
+    for resource in &request.resources {
+        let outcome = if twice.contains(&(resource.resource_type, &resource.resource_name)) {
+            Err(TopicError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
+        } else {
+            alter_resource(image, resource, config)
+        };
+        match outcome {
+            Ok(changes) => {
+                records.extend(changes);
+                responses.push(response(resource, None));
+            }
+            Err(error) => responses.push(response(resource, Some(&error))),
+        }
+    }
+    records.extend(elr::cleared(image, &records, config));
+    if request.validate_only {
+        records.clear();
+    }
+    Decision { records, response: IncrementalAlterConfigsResponse { responses, ..Default::default() } }
+}
+
+/// The answer if nothing can be changed at all.
+pub fn refuse_all(
+    request: &IncrementalAlterConfigsRequest,
+    error: &TopicError,
+) -> IncrementalAlterConfigsResponse {
+    let responses = request.resources.iter().map(|resource| response(resource, Some(error))).collect();
+    IncrementalAlterConfigsResponse { responses, ..Default::default() }
+}
+
+/// The resources, by type and name, that a request has more than once.
+pub fn twice<'a>(resources: impl Iterator<Item = (i8, &'a Str)>) -> BTreeSet<(i8, &'a Str)> {
+    let mut seen = BTreeSet::new();
+    resources.filter(|id| !seen.insert(*id)).collect()
+}
+
+fn alter_resource(
+    image: &MetadataImage,
+    resource: &AlterConfigsResource,
+    config: &Config,
+) -> Result<Vec<MetadataRecord>, TopicError> {
+    let target = target(image, resource.resource_type, &resource.resource_name)?;
+    check_operations(&resource.configs)?;
+    let id = ConfigResource { resource_type: resource.resource_type, name: resource.resource_name.clone() };
+    let current = image.configs.get(&id).map(|configs| (**configs).clone()).unwrap_or_default();
+    let mut changed = current.clone();
+    let mut records = Vec::new();
+    for change in &resource.configs {
+        let value = new_value(image, &target, &current, change, config)?;
+        match &value {
+            Some(value) => changed.insert(change.name.clone(), value.clone()),
+            None => changed.remove(&change.name),
+        };
+        // A value is written even if it stays the same: brokers then read their key stores again.
+        records.push(MetadataRecord::Config(ConfigRecord {
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+            name: change.name.clone(),
+            value,
+            ..Default::default()
+        }));
+    }
+    elr::check(image, &records)?;
+    check_result(image, &target, &current, &changed, config)?;
+    Ok(records)
+}
+
+pub(super) fn target(image: &MetadataImage, kind: i8, name: &Str) -> Result<Target, TopicError> {
+    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
+    match kind {
+        resource_type::TOPIC if name.is_empty() => {
+            invalid("Default topic resources are not allowed.".to_owned())
+        }
+        resource_type::TOPIC if name::check(name).is_err() => name::check(name).map(|()| Target::Topic),
+        resource_type::TOPIC if image.topics.by_name(name).is_none() => Err(TopicError::new(
+            ErrorCode::UnknownTopicOrPartition,
+            format!("The topic '{name}' does not exist."),
+        )),
+        resource_type::TOPIC => Ok(Target::Topic),
+        resource_type::BROKER if name.is_empty() => Ok(Target::Broker(BrokerScope::Cluster)),
+        resource_type::BROKER => match name.parse() {
+            Ok(id) if image.broker(id).is_some() || image.cluster.controllers.contains_key(&id) => {
+                Ok(Target::Broker(BrokerScope::PerBroker))
+            }
+            Ok(id) => invalid(format!("No broker with id {id} is registered.")),
+            Err(_) => invalid(format!("Node id must be an integer, but it is: {name}")),
+        },
+        resource_type::GROUP if name.is_empty() => {
+            invalid("Default group resources are not allowed.".to_owned())
+        }
+        resource_type::GROUP => Ok(Target::Group),
+        resource_type::CLIENT_METRICS if name.is_empty() => {
+            invalid("A client metrics subscription requires a name.".to_owned())
+        }
+        resource_type::CLIENT_METRICS => Ok(Target::ClientMetrics),
+        other => invalid(format!("Configs of resource type {other} cannot be altered.")),
+    }
+}
+
+/// Checks the changes of a resource: each operation is known and has what it needs, and no key is there
+/// twice.
+pub fn check_operations(changes: &[AlterableConfig]) -> Result<(), TopicError> {
+    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
+    let mut seen = BTreeSet::new();
+    if changes.iter().any(|change| !seen.insert(&change.name)) {
+        return invalid("Error due to duplicate config keys".to_owned());
+    }
+    let without_value: Vec<&str> = changes
+        .iter()
+        .filter(|change| change.config_operation != DELETE && change.value.is_none())
+        .map(|change| &*change.name)
+        .collect();
+    if !without_value.is_empty() {
+        return invalid(format!("Null value not supported for : {}", without_value.join(", ")));
+    }
+    match changes.iter().find(|change| !(SET..=SUBTRACT).contains(&change.config_operation)) {
+        Some(change) => invalid(format!(
+            "Unknown config operation type {}: expected SET (0), DELETE (1), APPEND (2) or SUBTRACT (3)",
+            change.config_operation
+        )),
+        None => Ok(()),
+    }
+}
+
+/// The value after the change, `None` if the key is unset.
+fn new_value(
+    image: &MetadataImage,
+    target: &Target,
+    current: &BTreeMap<Str, Str>,
+    change: &AlterableConfig,
+    config: &Config,
+) -> Result<Option<Str>, TopicError> {
+    let given = change.value.as_deref().unwrap_or_default();
+    let (edit, verb): (Edit, _) = match change.config_operation {
+        APPEND => (list_append, "APPEND"),
+        SUBTRACT => (list_subtract, "SUBTRACT"),
+        SET => return Ok(Some(stored(target.scope(), &change.name, given).into())),
+        _ => return Ok(None),
+    };
+    let base = match target {
+        Target::Topic => with_layers(config, image, |layers| topic_value(&change.name, layers, current)),
+        Target::Group | Target::ClientMetrics => current.get(&change.name).map(ToString::to_string),
+        Target::Broker(_) => {
+            let own = current.get(&change.name).map(ToString::to_string);
+            let fixed = || {
+                let names = &keys::broker(&change.name)?.synonyms;
+                let found = config.layers().synonyms(names);
+                found.into_iter().next().map(|synonym| synonym.value)
+            };
+            own.or_else(fixed)
+        }
+    };
+    edit(target.scope(), &change.name, base.as_deref(), given).map(|value| Some(Str::from(value))).map_err(
+        |_| {
+            TopicError::new(
+                ErrorCode::InvalidConfig,
+                format!("Can't {verb} to key {} because its type is not LIST.", change.name),
+            )
+        },
+    )
+}
+
+/// Checks a resource's configs as the change leaves them.
+pub(super) fn check_result(
+    image: &MetadataImage,
+    target: &Target,
+    current: &BTreeMap<Str, Str>,
+    changed: &BTreeMap<Str, Str>,
+    config: &Config,
+) -> Result<(), TopicError> {
+    let (code, result) = match target {
+        Target::Topic => (
+            ErrorCode::InvalidConfig,
+            with_layers(config, image, |layers| validate_topic_configs(layers, current, changed)),
+        ),
+        Target::Group => (
+            ErrorCode::InvalidConfig,
+            with_layers(config, image, |layers| validate_group_configs(layers, current, changed)),
+        ),
+        Target::ClientMetrics => return check_subscription(changed),
+        Target::Broker(_) if changed.contains_key(CORDONED) && !knows_cordons(image) => {
+            let message = "cordoned.log.dirs requires metadata.version 4.3-IV0 or later";
+            return Err(TopicError::new(ErrorCode::InvalidConfig, message));
+        }
+        Target::Broker(scope) => {
+            let cluster = image.configs.default_broker();
+            (ErrorCode::InvalidRequest, validate_broker_configs(config, &*cluster, current, changed, *scope))
+        }
+    };
+    result.map_err(|errors| TopicError::new(code, errors.to_string()))
+}
+
+fn check_subscription(configs: &BTreeMap<Str, Str>) -> Result<(), TopicError> {
+    Subscription::read(configs).map(drop).map_err(|error| {
+        let code = match error {
+            SubscriptionError::Unknown(_) | SubscriptionError::Interval(_) => ErrorCode::InvalidRequest,
+            SubscriptionError::Invalid { .. } => ErrorCode::InvalidConfig,
+        };
+        TopicError::new(code, error.to_string())
+    })
+}
+
+fn knows_cordons(image: &MetadataImage) -> bool {
+    image.metadata_version().is_some_and(MetadataVersion::has_cordoned_log_dirs)
+}
+
+/// The answer for one resource.
+pub fn response(resource: &AlterConfigsResource, error: Option<&TopicError>) -> AlterConfigsResourceResponse {
+    AlterConfigsResourceResponse {
+        error_code: error.map_or(ErrorCode::None, |error| error.code).code(),
+        error_message: error.map(|error| error.message.clone()),
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        ..Default::default()
+    }
+}

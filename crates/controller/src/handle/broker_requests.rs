@@ -1,0 +1,237 @@
+//! The requests that brokers send to the active controller.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_wire::Str;
+use ottla_wire::messages::{
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, AlterPartitionReassignmentsRequest,
+    AlterPartitionReassignmentsResponse, AlterPartitionRequest, AlterPartitionResponse,
+    AssignReplicasToDirsRequest, AssignReplicasToDirsResponse, BrokerHeartbeatRequest,
+    BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
+    ControllerRegistrationRequest, ControllerRegistrationResponse, ElectLeadersRequest, ElectLeadersResponse,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, UnregisterBrokerRequest,
+    UnregisterBrokerResponse,
+};
+
+use super::ControllerHandle;
+use crate::brokers::{heartbeat, producer_ids, registration};
+use crate::partitions::{alter_partition, directories, elections, reassignment};
+use crate::permits::Verdict;
+use crate::quorum::controller_registration;
+use crate::state::Controller;
+use crate::{ControllerError, ProducerIdBlock};
+
+impl ControllerHandle {
+    /// BrokerRegistration. `version` is that of the request.
+    pub async fn broker_registration(
+        &self,
+        request: BrokerRegistrationRequest,
+        version: i16,
+    ) -> BrokerRegistrationResponse {
+        let result = self.ask(move |task| task.register(&request, version)).await;
+        match result {
+            Ok(broker_epoch) => BrokerRegistrationResponse { broker_epoch, ..Default::default() },
+            Err(error) => BrokerRegistrationResponse {
+                error_code: error.code().code(),
+                broker_epoch: -1,
+                ..Default::default()
+            },
+        }
+    }
+
+    /// BrokerHeartbeat. It arrived at `arrived_ms` of [`monotonic_ms`](ottla_common::clock::monotonic_ms).
+    pub async fn broker_heartbeat(
+        &self,
+        mut request: BrokerHeartbeatRequest,
+        arrived_ms: i64,
+    ) -> BrokerHeartbeatResponse {
+        let result = self.ask(move |task| {
+            let asks = request.want_shut_down && !request.want_fence;
+            request.want_shut_down &= !(asks && task.is_held_back(request.broker_id, request.broker_epoch));
+            let response = task.carry_out(|view, brokers, next_offset| {
+                heartbeat::heartbeat(view, brokers, &request, next_offset, arrived_ms)
+            })?;
+            if task.quorum.high_watermark() < task.quorum.next_offset() {
+                task.brokers.await_commit(request.broker_id, task.quorum.next_offset());
+            }
+            Ok(response)
+        });
+        result.await.unwrap_or_else(|error| heartbeat::refuse(error.code()))
+    }
+
+    /// ControllerRegistration.
+    pub async fn controller_registration(
+        &self,
+        request: ControllerRegistrationRequest,
+    ) -> ControllerRegistrationResponse {
+        let result = self.ask(move |task| {
+            let decision = controller_registration::register(task.image(), &request)?;
+            Ok(task.write(decision)?)
+        });
+        match result.await {
+            Ok(()) => ControllerRegistrationResponse::default(),
+            Err(error) => ControllerRegistrationResponse {
+                error_code: error.code().code(),
+                error_message: Some(Str::from(error.to_string())),
+                ..Default::default()
+            },
+        }
+    }
+
+    /// UnregisterBroker.
+    pub async fn unregister_broker(&self, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
+        let result = self.ask(move |task| {
+            task.carry_out(|view, brokers, _| {
+                registration::unregister_broker(view, brokers, request.broker_id)
+            })
+        });
+        match result.await {
+            Ok(()) => UnregisterBrokerResponse::default(),
+            Err(error) => UnregisterBrokerResponse {
+                error_code: error.code().code(),
+                error_message: Some(Str::from(error.to_string())),
+                ..Default::default()
+            },
+        }
+    }
+
+    /// ElectLeaders. A broker that has just come back gets leadership only when clients have found it, see
+    /// `leader_preference`. The answer waits for that, if the request's timeout allows it.
+    pub async fn elect_leaders(&self, request: ElectLeadersRequest) -> ElectLeadersResponse {
+        let request = Arc::new(request);
+        let asked = Arc::clone(&request);
+        let patience = self.ask(move |task| task.look(|view| elections::patience(view, &asked))).await;
+        match patience.map(|ms| Duration::from_millis(ms.unsigned_abs())) {
+            Ok(Duration::ZERO) => {}
+            Ok(patience) => tokio::time::sleep(patience).await,
+            Err(error) => return elections::refuse(error.code()),
+        }
+        let result =
+            self.ask(move |task| task.carry_out(|view, _, _| Ok(elections::elect_leaders(view, &request))));
+        result.await.unwrap_or_else(|error| elections::refuse(error.code()))
+    }
+
+    /// Whether the node may stop now, if up to `at_a_time` nodes may be away at once. See
+    /// [`permits`](crate::permits).
+    ///
+    /// # Errors
+    /// The controller has stopped, or is not the active one.
+    pub async fn ask_restart_permit(&self, node: i32, at_a_time: usize) -> Result<Verdict, ControllerError> {
+        self.ask(move |task| Ok(task.ask_permit(node, at_a_time))).await
+    }
+
+    /// Takes back the permit of a node that does not stop after all.
+    ///
+    /// # Errors
+    /// As [`ControllerHandle::ask_restart_permit`].
+    pub async fn return_restart_permit(&self, node: i32) -> Result<(), ControllerError> {
+        self.ask(move |task| {
+            task.permits.give_back(node);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Fences a broker that is known to be gone, for example because its connections have ended. Does nothing
+    /// if the broker was heard since `since_ms` of `clock::monotonic_ms`. Returns whether the broker is
+    /// fenced.
+    ///
+    /// # Errors
+    /// The broker is not registered with this epoch, or the controller cannot write.
+    pub async fn broker_gone(&self, id: i32, epoch: i64, since_ms: i64) -> Result<bool, ControllerError> {
+        self.ask(move |task| {
+            if task.brokers.was_heard(id, epoch, since_ms) {
+                return Ok(false);
+            }
+            task.carry_out(|view, brokers, _| {
+                let decision = registration::fence_broker(view, id, epoch)?;
+                brokers.end(id);
+                Ok(decision)
+            })?;
+            Ok(true)
+        })
+        .await
+    }
+
+    /// Whether the node has fetched metadata from this controller since that is active.
+    pub async fn is_followed_by(&self, node: i32) -> bool {
+        self.ask(move |task| Ok(task.is_followed_by(node))).await.unwrap_or(false)
+    }
+
+    /// The previous quorum leader, if this node's connection to it closed before the election.
+    pub(crate) async fn take_disconnected_leader(&self) -> Option<i32> {
+        self.ask(|task| Ok(task.leader_connection.take_closed())).await.ok().flatten()
+    }
+
+    /// AllocateProducerIds.
+    pub async fn allocate_producer_ids_for(
+        &self,
+        request: AllocateProducerIdsRequest,
+    ) -> AllocateProducerIdsResponse {
+        let id = request.broker_id;
+        let epoch = request.broker_epoch;
+        producer_ids::response(self.ask(move |task| task.allocate_producer_ids(id, epoch)).await)
+    }
+
+    /// AlterPartition. `version` is that of the request.
+    pub async fn alter_partition(
+        &self,
+        request: AlterPartitionRequest,
+        version: i16,
+    ) -> AlterPartitionResponse {
+        let result = self.ask(move |task| {
+            task.carry_out(|view, _, _| alter_partition::alter_partition(view, &request, version))
+        });
+        result.await.unwrap_or_else(|error| alter_partition::refuse(error.code()))
+    }
+
+    /// AlterPartitionReassignments.
+    pub async fn alter_partition_reassignments(
+        &self,
+        request: AlterPartitionReassignmentsRequest,
+    ) -> AlterPartitionReassignmentsResponse {
+        let job = |controller: &mut Controller, request: &AlterPartitionReassignmentsRequest| {
+            let decision =
+                controller.decide(|view, _, _| Ok(reassignment::alter_reassignments(view, request)))?;
+            Ok(controller.write(decision)?)
+        };
+        self.decide(request, reassignment::refuse_alter, job).await
+    }
+
+    /// ListPartitionReassignments, from the newest committed image.
+    pub fn list_partition_reassignments(
+        &self,
+        request: &ListPartitionReassignmentsRequest,
+    ) -> ListPartitionReassignmentsResponse {
+        reassignment::list_reassignments(&self.image(), request)
+    }
+
+    /// AssignReplicasToDirs.
+    pub async fn assign_replicas_to_dirs(
+        &self,
+        request: AssignReplicasToDirsRequest,
+    ) -> AssignReplicasToDirsResponse {
+        let result =
+            self.ask(move |task| task.carry_out(|view, _, _| directories::assign_replicas(view, &request)));
+        result.await.unwrap_or_else(|error| directories::refuse(error.code()))
+    }
+}
+
+impl Controller {
+    fn allocate_producer_ids(&mut self, id: i32, epoch: i64) -> Result<ProducerIdBlock, ControllerError> {
+        let decision = self.decide(|view, _, _| producer_ids::allocate(view, id, epoch))?;
+        Ok(self.write(decision)?)
+    }
+
+    pub(crate) fn register(
+        &mut self,
+        request: &BrokerRegistrationRequest,
+        version: i16,
+    ) -> Result<i64, ControllerError> {
+        let now = self.now.monotonic;
+        self.carry_out(|view, brokers, next_offset| {
+            registration::register_broker(view, brokers, request, version, next_offset, now)
+        })
+    }
+}

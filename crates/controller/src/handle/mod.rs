@@ -1,0 +1,391 @@
+//! The node's interface to its controller: submits requests and reads the published metadata.
+
+mod broker_requests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread;
+use std::time::Instant;
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use ottla_client::Options;
+use ottla_common::random_uuid;
+use ottla_log::disk::Disk;
+use ottla_quorum::image::SecurityImage;
+use ottla_quorum::{
+    DiskReserve, MetadataImage, Quorum, QuorumConfig, QuorumError, QuorumRequest, QuorumResponse,
+    QuorumStatus,
+};
+use ottla_security::NodeLinks;
+use ottla_wire::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest, AlterConfigsResponse,
+    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
+};
+use ottla_wire::{ErrorCode, Str, Uuid};
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+
+use crate::configs::{legacy_alter, quotas};
+use crate::mutation_quota::{MutationLimit, QuotaExceeded};
+use crate::network::Network;
+use crate::quorum::describe;
+use crate::settings::ControllerSettings;
+use crate::state::{Answer, Controller};
+use crate::task::{Leadership, Message, Publisher, Task, now};
+use crate::topics::{self, Context};
+use crate::{ControllerError, TopicError, configs, features};
+
+/// A handle to this node's controller. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct ControllerHandle {
+    jobs: Sender<Message>,
+    current: Arc<ArcSwap<MetadataImage>>,
+    stale_security: Arc<ArcSwapOption<SecurityImage>>,
+    changes: watch::Receiver<Arc<MetadataImage>>,
+    leadership: watch::Receiver<Leadership>,
+    links: NodeLinks,
+}
+
+/// The longest response of another node in the quorum, in bytes. It has room for a part of the log or of a
+/// snapshot.
+const LONGEST_ANSWER: usize = 64 << 20;
+
+impl ControllerHandle {
+    /// Opens the metadata log, joins the quorum, and starts the controller's thread. If this node is the only
+    /// voter, it is the active controller when this returns. Blocks on I/O. `runtime` runs the connections to
+    /// other nodes.
+    ///
+    /// # Errors
+    /// The log directory cannot be used, and nothing was written; or writing has failed.
+    pub fn start(
+        settings: ControllerSettings,
+        disk: Arc<dyn Disk>,
+        disk_reserve: DiskReserve,
+        runtime: Handle,
+    ) -> Result<Self, QuorumError> {
+        let options = Options {
+            client_id: Str::from(format!("raft-client-{}", settings.config.node_id)),
+            deadline: settings.config.quorum.request_timeout,
+            longest_answer: LONGEST_ANSWER,
+            security: settings.links.to_controllers(),
+        };
+        let config = QuorumConfig { disk_reserve, ..settings.quorum() };
+        let quorum = Quorum::open(config, disk, now())?;
+        let (mut handle, publisher, messages) = Self::wired(settings.identity.cluster_id.clone());
+        handle.stale_security.store(Some(Arc::clone(&quorum.local_image().security)));
+        handle.links = settings.links.clone();
+        let controller = Controller::new(quorum, settings, now())?;
+        let network = Network::new(runtime, options, handle.jobs.clone());
+        let task = Task::begin(controller, publisher, network);
+        thread::Builder::new()
+            .name("controller".to_owned())
+            .spawn(move || task.run(&messages))
+            .map_err(|cause| QuorumError::Io { path: "controller thread".into(), cause })?;
+        Ok(handle)
+    }
+
+    /// A handle without a controller behind it.
+    #[cfg(feature = "testing")]
+    pub fn detached() -> Self {
+        Self::wired("cluster".into()).0
+    }
+
+    /// A handle, and the other ends of its channels for the controller's thread.
+    pub(super) fn wired(cluster_id: Str) -> (Self, Publisher, Receiver<Message>) {
+        let empty = Arc::new(MetadataImage::empty(cluster_id));
+        let current = Arc::new(ArcSwap::new(Arc::clone(&empty)));
+        let (sender, changes) = watch::channel(empty);
+        let (leaders, leadership) = watch::channel(Leadership::default());
+        let stale_security = Arc::default();
+        let publisher = Publisher {
+            stale_security: Arc::clone(&stale_security),
+            current: Arc::clone(&current),
+            changes: sender,
+            leadership: leaders,
+        };
+        let (jobs, messages) = channel();
+        (
+            Self { jobs, current, stale_security, changes, leadership, links: NodeLinks::default() },
+            publisher,
+            messages,
+        )
+    }
+
+    /// Sends a message to the controller.
+    #[cfg(feature = "testing")]
+    pub(super) fn tell(&self, message: Message) {
+        drop(self.jobs.send(message));
+    }
+
+    /// How this node and others reach each other.
+    pub fn links(&self) -> &NodeLinks {
+        &self.links
+    }
+
+    /// The newest committed metadata.
+    #[inline]
+    pub fn image(&self) -> Arc<MetadataImage> {
+        self.current.load_full()
+    }
+
+    /// The ACLs in this node's own log at its start, until [`Self::has_caught_up`].
+    #[inline]
+    pub fn stale_security(&self) -> Option<Arc<SecurityImage>> {
+        self.stale_security.load_full()
+    }
+
+    /// Whether [`Self::image`] has what the quorum had committed when this node started.
+    pub fn has_caught_up(&self) -> bool {
+        self.stale_security.load().is_none()
+    }
+
+    /// Receives every new image. A slow reader sees only the newest.
+    pub fn image_changes(&self) -> watch::Receiver<Arc<MetadataImage>> {
+        self.changes.clone()
+    }
+
+    /// The quorum's leader. The receiver learns of changes.
+    pub fn leader(&self) -> watch::Receiver<Leadership> {
+        self.leadership.clone()
+    }
+
+    /// Whether this node is the active controller.
+    pub fn is_active(&self) -> bool {
+        // After the thread has ended, its last word means nothing.
+        self.leadership.has_changed().is_ok() && self.leadership.borrow().is_active_here
+    }
+
+    /// Passes another node's request to the quorum. The response to a fetch may take as long as the fetch is
+    /// willing to wait.
+    ///
+    /// # Errors
+    /// The controller has stopped.
+    pub async fn quorum_request(&self, request: QuorumRequest) -> Result<QuorumResponse, ControllerError> {
+        let (caller, answered) = oneshot::channel();
+        self.jobs.send(Message::Asked(request, caller)).map_err(|_| ControllerError::Stopped)?;
+        answered.await.map_err(|_| ControllerError::Stopped)
+    }
+
+    /// Returns when the controller has stopped, on request or because its log has failed.
+    pub async fn stopped(&self) {
+        let mut changes = self.changes.clone();
+        while changes.changed().await.is_ok() {}
+    }
+
+    /// CreateTopics, see `topics`. `quota` is charged for the partitions. All topics that could be created
+    /// are in the image when this returns.
+    pub async fn create_topics(
+        &self,
+        request: CreateTopicsRequest,
+        quota: impl MutationLimit,
+    ) -> CreateTopicsResponse {
+        if request.timeout_ms <= 0 {
+            return topics::refuse_create(&request, &TopicError::out_of_time());
+        }
+        let job = move |controller: &mut Controller, request: &CreateTopicsRequest| {
+            let mut context = Context {
+                config: &controller.settings.config,
+                fresh_id: &mut fresh_id,
+                charge: &mut |partitions| charge(&quota, partitions),
+            };
+            let decision = topics::create_topics(controller.quorum.image(), request, &mut context);
+            Ok(controller.write(decision)?)
+        };
+        self.decide(request, topics::refuse_create, job).await
+    }
+
+    /// DeleteTopics. `quota` is charged for the partitions.
+    pub async fn delete_topics(
+        &self,
+        request: DeleteTopicsRequest,
+        quota: impl MutationLimit,
+    ) -> DeleteTopicsResponse {
+        if request.timeout_ms <= 0 {
+            return topics::refuse_delete(&request, &TopicError::out_of_time());
+        }
+        let job = move |controller: &mut Controller, request: &DeleteTopicsRequest| {
+            let enabled = controller.settings.config.topics.delete_enable;
+            let mut charge = |partitions| charge(&quota, partitions);
+            let decision = topics::delete_topics(controller.image(), request, enabled, &mut charge);
+            Ok(controller.write(decision)?)
+        };
+        self.decide(request, topics::refuse_delete, job).await
+    }
+
+    /// CreatePartitions. `quota` is charged for the partitions.
+    pub async fn create_partitions(
+        &self,
+        request: CreatePartitionsRequest,
+        quota: impl MutationLimit,
+    ) -> CreatePartitionsResponse {
+        let job = move |controller: &mut Controller, request: &CreatePartitionsRequest| {
+            let mut charge = |partitions| charge(&quota, partitions);
+            let config = &controller.settings.config;
+            let decision = topics::create_partitions(controller.image(), request, config, &mut charge);
+            Ok(controller.write(decision)?)
+        };
+        self.decide(request, topics::refuse_grow, job).await
+    }
+
+    /// IncrementalAlterConfigs.
+    pub async fn incremental_alter_configs(
+        &self,
+        request: IncrementalAlterConfigsRequest,
+    ) -> IncrementalAlterConfigsResponse {
+        let job = |controller: &mut Controller, request: &IncrementalAlterConfigsRequest| {
+            let decision =
+                configs::incremental_alter_configs(controller.image(), request, &controller.settings.config);
+            Ok(controller.write(decision)?)
+        };
+        self.decide(request, configs::refuse_all, job).await
+    }
+
+    /// AlterConfigs.
+    pub async fn alter_configs(&self, request: AlterConfigsRequest) -> AlterConfigsResponse {
+        let job = |controller: &mut Controller, request: &AlterConfigsRequest| {
+            let decision =
+                legacy_alter::alter_configs(controller.image(), request, &controller.settings.config);
+            Ok(controller.write(decision)?)
+        };
+        self.decide(request, legacy_alter::refuse_all, job).await
+    }
+
+    /// AlterClientQuotas. `unknown_hosts` are those in the request that have no address.
+    pub async fn alter_client_quotas(
+        &self,
+        request: AlterClientQuotasRequest,
+        unknown_hosts: BTreeSet<Str>,
+    ) -> AlterClientQuotasResponse {
+        let job = move |controller: &mut Controller, request: &AlterClientQuotasRequest| {
+            let decision = quotas::alter_client_quotas(controller.image(), request, &unknown_hosts);
+            Ok(controller.write(decision)?)
+        };
+        self.decide(request, quotas::refuse_all, job).await
+    }
+
+    /// UpdateFeatures. `version` is that of the request.
+    pub async fn update_features(
+        &self,
+        request: UpdateFeaturesRequest,
+        version: i16,
+    ) -> UpdateFeaturesResponse {
+        let result = self.ask(move |task| task.update_features(&request, version)).await;
+        result.unwrap_or_else(|error| features::refuse(&refusal(&error)))
+    }
+
+    /// DescribeQuorum.
+    pub async fn describe_quorum(&self, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+        match self.quorum_status().await {
+            Ok(status) => describe::describe_quorum(&request, &status),
+            Err(error) => describe::refuse(error.code()),
+        }
+    }
+
+    /// The quorum's leader and voters, and how far they are.
+    ///
+    /// # Errors
+    /// The controller has stopped.
+    pub async fn quorum_status(&self) -> Result<QuorumStatus, ControllerError> {
+        self.inspect(|task| Ok(task.quorum.status())).await
+    }
+
+    /// Writes a snapshot of the metadata now, if there is anything new.
+    ///
+    /// # Errors
+    /// The snapshot cannot be written.
+    pub async fn snapshot(&self) -> Result<(), ControllerError> {
+        self.inspect(|task| {
+            task.quorum.snapshot(task.now.wall)?;
+            Ok(())
+        })
+        .await
+    }
+
+    /// Closes the metadata log and ends the controller's thread.
+    ///
+    /// # Errors
+    /// The log cannot be closed cleanly, or the controller had stopped before.
+    pub async fn stop(&self) -> Result<(), ControllerError> {
+        let (done, stopped) = oneshot::channel();
+        let message = Message::Stop(Box::new(move |result| {
+            // The caller may have gone.
+            let _ = done.send(result);
+        }));
+        self.jobs.send(message).map_err(|_| ControllerError::Stopped)?;
+        stopped.await.map_err(|_| ControllerError::Stopped)?
+    }
+
+    /// Lets the active controller decide about a request. Returns the response when the decision is
+    /// committed. `refuse` makes the response if this node is not the active controller, or loses that role
+    /// before the commit.
+    pub async fn decide<Q: Send + Sync + 'static, R: Send + 'static>(
+        &self,
+        request: Q,
+        refuse: impl FnOnce(&Q, &TopicError) -> R,
+        job: impl FnOnce(&mut Controller, &Q) -> Result<R, ControllerError> + Send + 'static,
+    ) -> R {
+        let request = Arc::new(request);
+        let asked = Arc::clone(&request);
+        let result = self.ask(move |controller| job(controller, &asked)).await;
+        result.unwrap_or_else(|error| refuse(&request, &refusal(&error)))
+    }
+
+    /// Runs a job on the active controller. Its result arrives when everything decided so far is committed.
+    ///
+    /// # Errors
+    /// The job's own error, at once. Or this node is not the active controller, or loses that role before the
+    /// commit.
+    pub(super) async fn ask<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut Controller) -> Result<T, ControllerError> + Send + 'static,
+    ) -> Result<T, ControllerError> {
+        let (answer, answered) = oneshot::channel();
+        // The caller may have gone, here and below.
+        let run =
+            move |controller: &mut Controller| match controller.check_active().and_then(|()| job(controller))
+            {
+                Ok(result) => Some(Box::new(move |committed: Result<(), ControllerError>| {
+                    let _ = answer.send(committed.map(|()| result));
+                }) as Answer),
+                Err(error) => {
+                    let _ = answer.send(Err(error));
+                    None
+                }
+            };
+        self.jobs.send(Message::Run(Box::new(run))).map_err(|_| ControllerError::Stopped)?;
+        answered.await.map_err(|_| ControllerError::Stopped)?
+    }
+
+    /// Runs a job that decides nothing, so that any node can do it.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        job: impl FnOnce(&mut Controller) -> Result<T, ControllerError> + Send + 'static,
+    ) -> Result<T, ControllerError> {
+        let (answer, answered) = oneshot::channel();
+        let run = move |controller: &mut Controller| {
+            // The caller may have gone.
+            let _ = answer.send(job(controller));
+            None
+        };
+        self.jobs.send(Message::Run(Box::new(run))).map_err(|_| ControllerError::Stopped)?;
+        answered.await.map_err(|_| ControllerError::Stopped)?
+    }
+}
+
+fn fresh_id() -> Result<Uuid, TopicError> {
+    random_uuid().map_err(|error| TopicError::new(ErrorCode::UnknownServerError, error.to_string()))
+}
+
+fn charge(quota: &impl MutationLimit, partitions: usize) -> Result<(), TopicError> {
+    let refused =
+        |error: QuotaExceeded| TopicError::new(ErrorCode::ThrottlingQuotaExceeded, error.to_string());
+    quota.charge(partitions, Instant::now()).map_err(refused)
+}
+
+fn refusal(error: &ControllerError) -> TopicError {
+    TopicError::new(error.code(), error.to_string())
+}

@@ -1,0 +1,208 @@
+//! Leader elections that clients request (ElectLeaders, KIP-460), and the controller's periodic ones.
+//! Periodic elections restore preferred leaders and, if configured, elect unclean leaders for offline
+//! partitions.
+
+use std::sync::Arc;
+
+use ottla_quorum::MetadataRecord;
+use ottla_quorum::image::{NO_LEADER, PartitionImage, TopicImage};
+use ottla_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+use ottla_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use ottla_wire::{ErrorCode, Str};
+
+use super::change::{Election, PartitionChange};
+use crate::metadata::view::View;
+use crate::{Decision, TopicError};
+
+/// The most elections that one request may ask for, as in Kafka.
+const MAX_ELECTIONS: usize = 10_000;
+/// The most elections that the controller holds at a time by itself.
+pub(crate) const MAX_AT_ONCE: usize = 1000;
+
+const PREFERRED: i8 = 0;
+const UNCLEAN: i8 = 1;
+
+/// Elects leaders for the partitions in the request, or for all that need it.
+pub(crate) fn elect_leaders(
+    view: &View<'_>,
+    request: &ElectLeadersRequest,
+) -> Decision<ElectLeadersResponse> {
+    let election = match request.election_type {
+        PREFERRED => Election::Preferred,
+        UNCLEAN => Election::Unclean,
+        _ => return Decision::answer(refuse(ErrorCode::InvalidRequest)),
+    };
+    let mut records = Vec::new();
+    let replica_election_results = match &request.topic_partitions {
+        None => elect_all(view, election, &mut records),
+        Some(topics) => topics
+            .iter()
+            .map(|asked| {
+                let elect = |index: &i32| {
+                    let outcome = elect(view, &asked.topic, *index, election);
+                    result(*index, outcome.map(|record| records.push(record)).err())
+                };
+                let partition_result = asked.partitions.iter().map(elect).collect();
+                ReplicaElectionResult { topic: asked.topic.clone(), partition_result, ..Default::default() }
+            })
+            .collect(),
+    };
+    if records.len() > MAX_ELECTIONS {
+        return Decision::answer(refuse(ErrorCode::PolicyViolation));
+    }
+    // A partition that the request names twice gets one election.
+    let mut held = std::collections::BTreeSet::new();
+    records.retain(|record| match record {
+        MetadataRecord::PartitionChange(change) => held.insert((change.topic_id, change.partition_id)),
+        _ => true,
+    });
+    let response = ElectLeadersResponse { replica_election_results, ..Default::default() };
+    Decision { records, response }
+}
+
+/// The answer if nothing is changed.
+pub(crate) fn refuse(code: ErrorCode) -> ElectLeadersResponse {
+    ElectLeadersResponse { error_code: code.code(), ..Default::default() }
+}
+
+/// Gives leadership back to preferred replicas that may lead, if clients have found them. Changes at most
+/// [`MAX_AT_ONCE`] partitions.
+pub(crate) fn rebalance(view: &View<'_>) -> Vec<MetadataRecord> {
+    let due = |_: &TopicImage, partition: &PartitionImage| still_sought(view, partition) == Some(0);
+    hold(view, Election::Preferred, due)
+}
+
+/// In how many ms leadership can go back to a preferred replica that clients still look for. `None` if there
+/// is no such replica.
+pub(crate) fn until_balanced(view: &View<'_>) -> Option<i64> {
+    let partitions = view.image.topics.iter().flat_map(|topic| topic.partitions.values());
+    partitions.filter_map(|partition| still_sought(view, partition)).filter(|wait| *wait > 0).min()
+}
+
+/// How many ms to wait before the requested elections, until clients have found all future leaders. 0 if the
+/// request's timeout does not leave enough time for that.
+pub(crate) fn patience(view: &View<'_>, request: &ElectLeadersRequest) -> i64 {
+    if request.election_type != PREFERRED {
+        return 0;
+    }
+    let wait = |partition: &Arc<PartitionImage>| still_sought(view, partition).unwrap_or(0);
+    let longest = match &request.topic_partitions {
+        None => view.image.topics.iter().flat_map(|topic| topic.partitions.values()).map(wait).max(),
+        Some(topics) => topics
+            .iter()
+            .filter_map(|asked| Some((view.image.topics.by_name(&asked.topic)?, &asked.partitions)))
+            .flat_map(|(topic, indexes)| indexes.iter().filter_map(|index| topic.partitions.get(index)))
+            .map(wait)
+            .max(),
+    };
+    longest.filter(|wait| *wait <= i64::from(request.timeout_ms) / 2).unwrap_or(0)
+}
+
+/// How many ms clients may still look for the preferred replica, if it is active and another replica leads.
+fn still_sought(view: &View<'_>, partition: &PartitionImage) -> Option<i64> {
+    let preferred = partition.preferred_leader().filter(|preferred| *preferred != partition.leader)?;
+    view.image.active_broker(preferred)?;
+    let is_led = partition.leader != NO_LEADER;
+    Some(if is_led { view.service.still_sought(preferred, partition.leader) } else { 0 })
+}
+
+/// Elects any live replica for partitions without a leader, if that is configured. Changes at most
+/// [`MAX_AT_ONCE`] partitions.
+pub(crate) fn elect_uncleanly(view: &View<'_>) -> Vec<MetadataRecord> {
+    let leaderless = |topic: &TopicImage, partition: &PartitionImage| {
+        partition.leader == NO_LEADER && view.rules(topic).unclean
+    };
+    hold(view, Election::Unclean, leaderless)
+}
+
+fn hold(
+    view: &View<'_>,
+    election: Election,
+    wanted: impl Fn(&TopicImage, &PartitionImage) -> bool,
+) -> Vec<MetadataRecord> {
+    let all =
+        view.image.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(move |(index, partition)| (topic, *index, partition))
+        });
+    all.filter(|(topic, _, partition)| wanted(topic, partition))
+        .filter_map(|(topic, index, partition)| {
+            let change = PartitionChange::of(view, topic, index, partition, view.rules(topic));
+            change.election(election).record()
+        })
+        .map(MetadataRecord::PartitionChange)
+        .take(MAX_AT_ONCE)
+        .collect()
+}
+
+fn elect_all(
+    view: &View<'_>,
+    election: Election,
+    records: &mut Vec<MetadataRecord>,
+) -> Vec<ReplicaElectionResult> {
+    let mut results = Vec::new();
+    for topic in view.image.topics.iter() {
+        let mut partition_result = Vec::new();
+        for index in topic.partitions.keys() {
+            match elect(view, &topic.name, *index, election) {
+                Ok(record) => {
+                    records.push(record);
+                    partition_result.push(result(*index, None));
+                }
+                Err(error) if error.code == ErrorCode::ElectionNotNeeded => {}
+                Err(error) => partition_result.push(result(*index, Some(error))),
+            }
+        }
+        results.push(ReplicaElectionResult {
+            topic: topic.name.clone(),
+            partition_result,
+            ..Default::default()
+        });
+    }
+    results
+}
+
+fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result<MetadataRecord, TopicError> {
+    let refused = |code: ErrorCode| TopicError::from(code);
+    let unknown = |what: String| TopicError::new(ErrorCode::UnknownTopicOrPartition, what);
+    let found =
+        view.image.topics.by_name(topic).ok_or_else(|| unknown(format!("No such topic as {topic}")))?;
+    let partition = found
+        .partitions
+        .get(&index)
+        .ok_or_else(|| unknown(format!("No such partition as {topic}-{index}")))?;
+    let needless = match election {
+        Election::Preferred => partition.preferred_leader() == Some(partition.leader),
+        _ => partition.leader != NO_LEADER,
+    };
+    if needless {
+        return Err(refused(ErrorCode::ElectionNotNeeded));
+    }
+    if let Some(wait) =
+        still_sought(view, partition).filter(|wait| *wait > 0 && election == Election::Preferred)
+    {
+        let reason = format!(
+            "The preferred leader has just restarted and clients may not have reconnected yet. Retry in {wait} ms."
+        );
+        return Err(TopicError::new(ErrorCode::PreferredLeaderNotAvailable, reason));
+    }
+    let change = PartitionChange::of(view, found, index, partition, view.rules(found));
+    let unavailable = match election {
+        Election::Preferred => ErrorCode::PreferredLeaderNotAvailable,
+        _ => ErrorCode::EligibleLeadersNotAvailable,
+    };
+    let record = change.election(election).record().ok_or_else(|| refused(unavailable))?;
+    Ok(MetadataRecord::PartitionChange(record))
+}
+
+fn result(index: i32, error: Option<TopicError>) -> PartitionResult {
+    let (code, message): (_, Option<Str>) = match error {
+        Some(error) => (error.code, Some(error.message)),
+        None => (ErrorCode::None, None),
+    };
+    PartitionResult {
+        partition_id: index,
+        error_code: code.code(),
+        error_message: message,
+        ..Default::default()
+    }
+}

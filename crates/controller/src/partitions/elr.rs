@@ -1,0 +1,125 @@
+//! How eligible leader replicas (KIP-966) depend on `min.insync.replicas`. A replica that is eligible under
+//! one value may not be under another, so a change of the value clears the ELR. And the value must be the
+//! same for the whole cluster, so no broker may have its own.
+
+use std::sync::Arc;
+
+use ottla_config::{Config, Nothing, topic_value};
+use ottla_quorum::image::{
+    ConfigResource, MetadataImage, PartitionImage, TopicImage, effective_min_isr, resource_type,
+};
+use ottla_quorum::{MetadataRecord, features};
+use ottla_wire::records::metadata::{ClearElrRecord, ConfigRecord, PartitionChangeRecord};
+use ottla_wire::{ErrorCode, Str};
+
+use crate::TopicError;
+use crate::metadata::view::View;
+
+const MIN_ISR: &str = "min.insync.replicas";
+
+/// Whether the cluster keeps an ELR.
+fn is_kept(image: &MetadataImage) -> bool {
+    image.features.level(features::ELIGIBLE_LEADER_REPLICAS) > 0
+}
+
+/// Refuses config changes after which brokers would have different values, or the cluster none.
+pub(crate) fn check(image: &MetadataImage, changes: &[MetadataRecord]) -> Result<(), TopicError> {
+    if !is_kept(image) {
+        return Ok(());
+    }
+    let refused = |message: &str| Err(TopicError::new(ErrorCode::InvalidConfig, message));
+    for change in min_isr_changes(changes).filter(|it| it.resource_type == resource_type::BROKER) {
+        if !change.resource_name.is_empty() {
+            return refused("Broker-level min.insync.replicas cannot be altered while ELR is enabled.");
+        }
+        if change.value.is_none() {
+            return refused("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.");
+        }
+    }
+    Ok(())
+}
+
+/// The records that clear the ELR after config changes, and those that keep replicas which are eligible under
+/// the new value, too.
+pub(crate) fn cleared(
+    image: &MetadataImage,
+    changes: &[MetadataRecord],
+    config: &Config,
+) -> Vec<MetadataRecord> {
+    let changed: Vec<_> = min_isr_changes(changes).filter(|_| is_kept(image)).collect();
+    if changed.is_empty() {
+        return Vec::new();
+    }
+    let topic_name = |change: &ConfigRecord| {
+        let is_of_topic = change.resource_type == resource_type::TOPIC;
+        if is_of_topic { change.resource_name.clone() } else { Str::default() }
+    };
+    let names: Vec<Str> = changed.into_iter().map(topic_name).collect();
+    let mut after = image.clone();
+    // Changes that do not fit are refused when they are written.
+    changes.iter().for_each(|change| drop(after.apply(change)));
+    let view = View::new(&after, config);
+    let is_cleared =
+        |topic: &&Arc<TopicImage>| names.iter().any(|name| name.is_empty() || *name == topic.name);
+    let kept = image.topics.iter().filter(is_cleared).flat_map(|topic| still_eligible(&view, topic));
+    let kept: Vec<_> = kept.collect();
+    let clear = |topic_name| MetadataRecord::ClearElr(ClearElrRecord { topic_name, ..Default::default() });
+    names.into_iter().map(clear).chain(kept).collect()
+}
+
+/// The ELR that stays for partitions without any replica in sync. Its members still have all acknowledged
+/// records. Without an ELR the partition could never have a clean leader again. As many members stay as must
+/// be in sync from now on: whichever of them leads acknowledges nothing without the others.
+fn still_eligible(view: &View<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
+    let min_isr = view.rules(topic).min_isr;
+    let is_left = |partition: &PartitionImage| {
+        partition.isr.is_empty() && !(partition.elr.is_empty() && partition.last_known_elr.is_empty())
+    };
+    let left = topic.partitions.iter().filter(|(_, partition)| is_left(partition));
+    let record = |(index, partition): (&i32, &Arc<PartitionImage>)| {
+        let mut elr = partition.elr.clone();
+        elr.sort_by_key(|id| !partition.last_known_elr.contains(id));
+        elr.truncate(effective_min_isr(min_isr, &partition.replicas));
+        elr.sort_unstable();
+        MetadataRecord::PartitionChange(PartitionChangeRecord {
+            topic_id: topic.id,
+            partition_id: *index,
+            eligible_leader_replicas: Some(elr),
+            last_known_elr: Some(partition.last_known_elr.clone()),
+            ..Default::default()
+        })
+    };
+    left.map(record).collect()
+}
+
+/// The records to write before the cluster keeps an ELR. They set one value for the whole cluster, and remove
+/// the values of single brokers.
+pub(crate) fn prepared(image: &MetadataImage, config: &Config) -> Vec<MetadataRecord> {
+    let record = |name: Str, value: Option<Str>| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: resource_type::BROKER,
+            resource_name: name,
+            name: MIN_ISR.into(),
+            value,
+            ..Default::default()
+        })
+    };
+    let mut records = Vec::new();
+    if !image.configs.default_broker().contains_key(MIN_ISR) {
+        let fixed = topic_value(MIN_ISR, &config.layers(), &Nothing).unwrap_or_else(|| "1".to_owned());
+        records.push(record(Str::default(), Some(Str::from(fixed))));
+    }
+    let of_a_broker = |resource: &ConfigResource| {
+        resource.resource_type == resource_type::BROKER && !resource.name.is_empty()
+    };
+    let own = image.configs.iter().filter(|(it, configs)| of_a_broker(it) && configs.contains_key(MIN_ISR));
+    records.extend(own.map(|(resource, _)| record(resource.name.clone(), None)));
+    records
+}
+
+fn min_isr_changes(changes: &[MetadataRecord]) -> impl Iterator<Item = &ConfigRecord> {
+    changes.iter().filter_map(|change| match change {
+        MetadataRecord::Config(record) if &*record.name == MIN_ISR => Some(record),
+        _ => None,
+    })
+}

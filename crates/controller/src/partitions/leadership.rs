@@ -1,0 +1,91 @@
+//! Builds the leader and ISR changes of all affected partitions when a broker is fenced or unfenced.
+//!
+//! A list of records contains each partition at most once, so every record is valid for the original image.
+
+use ottla_quorum::MetadataRecord;
+use ottla_quorum::image::{BrokerImage, NO_LEADER, PartitionImage};
+use ottla_wire::Uuid;
+use ottla_wire::records::metadata::PartitionChangeRecord;
+
+use super::change::{Election, PartitionChange};
+use crate::metadata::view::View;
+
+/// The broker leaves all ISRs and leads nothing: it is fenced, it shuts down, or it has started anew.
+pub(crate) fn leave(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
+    changes(view, |partition| partition.isr.contains(&broker), |change| change.leaving(broker))
+}
+
+/// As [`leave`], for the replicas in these log directories.
+pub(crate) fn leave_directories(view: &View<'_>, broker: i32, lost: &[Uuid]) -> Vec<MetadataRecord> {
+    let there = |partition: &PartitionImage| {
+        partition.directory_of(broker).is_some_and(|directory| lost.contains(&directory))
+    };
+    changes(view, there, |change| change.leaving(broker))
+}
+
+/// As [`leave_directories`], but only where another in-sync replica can lead. The disk may recover, so it
+/// must not cause an offline partition or an unclean election.
+pub(crate) fn leave_stalled(view: &View<'_>, broker: &BrokerImage, stalled: &[Uuid]) -> Vec<MetadataRecord> {
+    // This also covers replicas whose directory is not assigned yet.
+    let are_all_stalled = broker.log_dirs.iter().all(|directory| stalled.contains(directory));
+    let concerned = |partition: &PartitionImage| {
+        let can_lead = |id: &i32| {
+            let is_online =
+                |other: &BrokerImage| partition.directory_of(*id).is_none_or(|it| other.has_online(it));
+            *id != broker.id && view.image.active_broker(*id).is_some_and(|other| is_online(other))
+        };
+        partition.isr.contains(&broker.id)
+            && (are_all_stalled || partition.directory_of(broker.id).is_some_and(|it| stalled.contains(&it)))
+            && partition.isr.iter().any(can_lead)
+    };
+    changes(view, concerned, |change| change.leaving(broker.id))
+}
+
+/// As [`leave`], and the broker leaves all ELRs, too: it was not shut down cleanly (KIP-966).
+pub(crate) fn leave_uncleanly(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
+    let concerned =
+        |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
+    changes(view, concerned, |change| change.unclean_shutdown(broker))
+}
+
+/// The broker leaves the cluster for good.
+pub(crate) fn leave_for_good(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
+    let concerned =
+        |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
+    changes(view, concerned, |change| change.leaving(broker))
+}
+
+/// The broker may lead again. Partitions without a leader may have waited for it.
+pub(crate) fn join(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
+    changes(view, |partition| partition.leader == NO_LEADER, |change| change.joining(broker))
+}
+
+/// Whether the broker leads any partition.
+pub(crate) fn leads(view: &View<'_>, broker: i32) -> bool {
+    let partitions = view.image.topics.iter().flat_map(|topic| topic.partitions.values());
+    partitions.into_iter().any(|partition| partition.leader == broker)
+}
+
+/// The change of each partition that is `concerned`. Where unclean elections are configured, any live replica
+/// leads rather than none.
+fn changes(
+    view: &View<'_>,
+    concerned: impl Fn(&PartitionImage) -> bool,
+    change: impl for<'c> Fn(PartitionChange<'c>) -> PartitionChange<'c>,
+) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    for topic in view.image.topics.iter() {
+        let mut rules = None;
+        for (index, partition) in &topic.partitions {
+            if !concerned(partition) {
+                continue;
+            }
+            let rules = *rules.get_or_insert_with(|| view.rules(topic));
+            let begun = PartitionChange::of(view, topic, *index, partition, rules);
+            let record: Option<PartitionChangeRecord> =
+                change(begun.election(Election::allowed(rules))).record();
+            records.extend(record.map(MetadataRecord::PartitionChange));
+        }
+    }
+    records
+}

@@ -1,0 +1,123 @@
+//! Which config changes are stored, and which are refused.
+
+use std::collections::BTreeMap;
+
+use ottla_config::Config;
+use ottla_quorum::MetadataRecord;
+use ottla_quorum::image::MetadataImage;
+use ottla_wire::messages::AlterConfigsRequest;
+use ottla_wire::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_wire::records::metadata::ConfigRecord;
+use ottla_wire::{ErrorCode, Str};
+
+use super::{alter, apply, with_topic};
+use crate::configs::legacy_alter::alter_configs;
+
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+fn of_topic(image: &MetadataImage) -> BTreeMap<String, String> {
+    let configs = image.configs.topic("t");
+    configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+}
+
+fn pairs(configs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+/// The whole of a topic's configs in place of what there is.
+fn replace(image: &mut MetadataImage, configs: &[(&str, &str)]) -> ErrorCode {
+    let configs = configs.iter().map(|(name, value)| AlterableConfig {
+        name: (*name).into(),
+        value: Some((*value).into()),
+        ..Default::default()
+    });
+    let configs = configs.collect();
+    let resource = AlterConfigsResource {
+        resource_type: TOPIC,
+        resource_name: "t".into(),
+        configs,
+        ..Default::default()
+    };
+    let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    let decision = alter_configs(image, &request, &Config::default_single_node());
+    apply(image, &decision.records);
+    ErrorCode::try_from(decision.response.responses[0].error_code).expect("a code")
+}
+
+/// Apache's controller reads `" 1"` as no number.
+#[test]
+fn what_was_understood_is_stored() {
+    let asked = [
+        ("min.insync.replicas", " 1"),
+        ("cleanup.policy", "compact, compact ,delete"),
+        ("preallocate", "TRUE"),
+        ("compression.type", "zstd\n"),
+    ];
+    let understood = pairs(&[
+        ("min.insync.replicas", "1"),
+        ("cleanup.policy", "compact,delete"),
+        ("preallocate", "true"),
+        ("compression.type", "zstd"),
+    ]);
+    let mut image = with_topic(&[1], &[1]);
+    let changes = asked.map(|(key, value)| (key, SET, Some(value)));
+    assert_eq!(alter(&mut image, TOPIC, "t", &changes).0, ErrorCode::None);
+    assert_eq!(of_topic(&image), understood);
+    let mut image = with_topic(&[1], &[1]);
+    assert_eq!(replace(&mut image, &asked), ErrorCode::None);
+    assert_eq!(of_topic(&image), understood);
+    let changed = alter(&mut image, BROKER, "", &[("log.cleanup.policy", SET, Some("compact,compact"))]);
+    assert_eq!(changed.0, ErrorCode::None);
+    assert_eq!(
+        image.configs.default_broker().get("log.cleanup.policy").map(|value| &**value),
+        Some("compact")
+    );
+}
+
+/// Configs as Kafka 3 has left them, with keys that Kafka 4 does not know and a value that it refuses.
+#[test]
+fn a_topic_of_an_older_kafka_can_be_changed() {
+    let old = [("message.format.version", "3.0-IV1"), ("segment.bytes", "1000")];
+    let mut image = with_topic(&[1], &[1]);
+    let records = old.map(|(key, value)| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: TOPIC,
+            resource_name: "t".into(),
+            name: key.into(),
+            value: Some(Str::from(value)),
+            ..Default::default()
+        })
+    });
+    apply(&mut image, &records);
+    let set = |value| [("retention.ms", SET, Some(value))];
+    assert_eq!(alter(&mut image, TOPIC, "t", &set("5")), (ErrorCode::None, None));
+    assert_eq!(replace(&mut image, &[old[0], old[1], ("retention.ms", "6")]), ErrorCode::None);
+    assert_eq!(of_topic(&image), pairs(&[old[0], old[1], ("retention.ms", "6")]));
+    let again = [("message.format.version", SET, Some("2.8"))];
+    assert_eq!(alter(&mut image, TOPIC, "t", &again).0, ErrorCode::InvalidConfig);
+    let gone = [("message.format.version", DELETE, None), ("segment.bytes", SET, Some("1048576"))];
+    assert_eq!(alter(&mut image, TOPIC, "t", &gone), (ErrorCode::None, None));
+    assert_eq!(of_topic(&image), pairs(&[("segment.bytes", "1048576"), ("retention.ms", "6")]));
+}
+
+#[test]
+fn removing_remote_storage_enable_requires_consent_to_delete() {
+    let mut image = with_topic(&[1], &[1]);
+    let tiered = ConfigRecord {
+        resource_type: TOPIC,
+        resource_name: "t".into(),
+        name: "remote.storage.enable".into(),
+        value: Some("true".into()),
+        ..Default::default()
+    };
+    apply(&mut image, &[MetadataRecord::Config(tiered)]);
+    let remove = ("remote.storage.enable", DELETE, None);
+    assert_eq!(alter(&mut image, TOPIC, "t", &[remove]).0, ErrorCode::InvalidConfig);
+    assert_eq!(replace(&mut image, &[("retention.ms", "5")]), ErrorCode::InvalidConfig);
+    assert_eq!(of_topic(&image), pairs(&[("remote.storage.enable", "true")]));
+    let consent = ("remote.log.delete.on.disable", SET, Some("true"));
+    assert_eq!(alter(&mut image, TOPIC, "t", &[remove, consent]), (ErrorCode::None, None));
+}

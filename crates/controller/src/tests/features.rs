@@ -1,0 +1,143 @@
+//! UpdateFeatures: rejected updates and their error messages.
+
+use ottla_quorum::MetadataRecord;
+use ottla_quorum::features::ELIGIBLE_LEADER_REPLICAS;
+use ottla_wire::ErrorCode;
+use ottla_wire::messages::UpdateFeaturesRequest;
+use ottla_wire::messages::update_features_request::FeatureUpdateKey;
+use ottla_wire::records::metadata::FeatureLevelRecord;
+
+use super::brokers::Controller;
+use super::registration;
+use crate::features::{Voting, update_features};
+
+const METADATA: &str = "metadata.version";
+const UPGRADE: i8 = 1;
+const SAFE_DOWNGRADE: i8 = 2;
+
+struct Outcome {
+    code: ErrorCode,
+    message: String,
+    records: Vec<MetadataRecord>,
+}
+
+fn controller_at(level: i16) -> Controller {
+    let mut controller = Controller::new(&[1], &[]);
+    controller.write(&[finalised(METADATA, level)]);
+    controller
+}
+
+fn finalised(name: &str, level: i16) -> MetadataRecord {
+    FeatureLevelRecord { name: name.into(), feature_level: level, ..Default::default() }.into()
+}
+
+fn voting() -> Voting {
+    Voting { voters: Vec::new(), upgrade: Ok(()) }
+}
+
+fn ask(
+    controller: &Controller,
+    updates: &[(&str, i16, i8)],
+    validate_only: bool,
+    voting: &Voting,
+) -> Outcome {
+    let update = |(feature, level, upgrade_type): &(&str, i16, i8)| FeatureUpdateKey {
+        feature: (*feature).into(),
+        max_version_level: *level,
+        upgrade_type: *upgrade_type,
+        ..Default::default()
+    };
+    let feature_updates = updates.iter().map(update).collect();
+    let request = UpdateFeaturesRequest { feature_updates, validate_only, ..Default::default() };
+    let decision = update_features(&controller.image, &request, 1, &controller.config, voting);
+    Outcome {
+        code: ErrorCode::try_from(decision.response.error_code).expect("a code"),
+        message: decision.response.error_message.unwrap_or_default().to_string(),
+        records: decision.records,
+    }
+}
+
+#[test]
+fn a_feature_is_raised_when_all_nodes_serve_the_level() {
+    let mut controller = controller_at(25);
+    let mut old = registration(2, 1).request("cluster".into());
+    old.features.iter_mut().for_each(|feature| feature.max_supported_version = 28);
+    controller.register(&old).expect("serves what is finalised");
+    assert_eq!(ask(&controller, &[(METADATA, 28, UPGRADE)], false, &voting()).code, ErrorCode::None);
+    let asked = ask(&controller, &[(METADATA, 29, UPGRADE)], false, &voting());
+    assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
+    assert!(asked.message.contains("Broker 2 only supports levels 7 to 28."), "{}", asked.message);
+}
+
+#[test]
+fn a_voter_that_has_not_registered_may_not_serve_the_level() {
+    let controller = controller_at(25);
+    let voting = Voting { voters: vec![7], ..voting() };
+    let asked = ask(&controller, &[(METADATA, 26, UPGRADE)], false, &voting);
+    assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
+    assert!(asked.message.contains("Controller 7 has not registered"), "{}", asked.message);
+}
+
+/// Records of partitions have no place for eligible leader replicas before 4.0-IV1: once they were kept,
+/// nothing could be written.
+#[test]
+fn a_feature_is_not_raised_before_what_it_needs() {
+    let elr = (ELIGIBLE_LEADER_REPLICAS, 1, UPGRADE);
+    for validate_only in [true, false] {
+        let asked = ask(&controller_at(22), &[elr], validate_only, &voting());
+        assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
+        assert!(asked.records.is_empty());
+        let reason = "Invalid update version 1 for feature eligible.leader.replicas.version. \
+             eligible.leader.replicas.version=1 needs metadata.version=23 (4.0-IV1) or higher, not metadata.version=22 (4.0-IV0).";
+        assert!(asked.message.ends_with(reason), "{}", asked.message);
+
+        let asked = ask(&controller_at(22), &[elr, (METADATA, 23, UPGRADE)], validate_only, &voting());
+        assert_eq!(asked.code, ErrorCode::None, "both at once: {}", asked.message);
+        assert_eq!(asked.records.is_empty(), validate_only);
+    }
+    assert_eq!(ask(&controller_at(23), &[elr], false, &voting()).code, ErrorCode::None);
+}
+
+/// Kafka refuses the same, as the records of 4.0-IV1 cannot be expressed below it, whatever else is
+/// finalised.
+#[test]
+fn what_a_feature_needs_is_not_taken_from_it() {
+    let mut controller = controller_at(25);
+    controller.write(&[finalised(ELIGIBLE_LEADER_REPLICAS, 1)]);
+    let asked = ask(&controller, &[(METADATA, 22, SAFE_DOWNGRADE)], false, &voting());
+    assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
+    assert_eq!(ask(&controller, &[(METADATA, 24, SAFE_DOWNGRADE)], false, &voting()).code, ErrorCode::None);
+}
+
+/// A cluster can have come there by an earlier release of ours. It lives on without eligible leader replicas,
+/// and gets out.
+#[test]
+fn what_should_not_have_been_finalised_is_mended_by_either_feature() {
+    let mut controller = controller_at(20);
+    controller.write(&[finalised(ELIGIBLE_LEADER_REPLICAS, 1)]);
+    assert!(!controller.image.features.keeps_eligible_leader_replicas());
+    for update in
+        [(METADATA, 21, UPGRADE), (METADATA, 25, UPGRADE), (ELIGIBLE_LEADER_REPLICAS, 0, SAFE_DOWNGRADE)]
+    {
+        assert_eq!(ask(&controller, &[update], false, &voting()).code, ErrorCode::None, "{update:?}");
+    }
+}
+
+#[test]
+fn kraft_version_is_raised_when_the_quorum_can_write_its_voters_down() {
+    let controller = controller_at(25);
+    let raise = |upgrade, level, kind| {
+        let asked =
+            ask(&controller, &[("kraft.version", level, kind)], false, &Voting { upgrade, ..voting() });
+        assert!(asked.records.is_empty(), "it is no record of the metadata");
+        (asked.code, asked.message)
+    };
+    assert_eq!(raise(Ok(()), 1, UPGRADE).0, ErrorCode::None);
+    assert_eq!(raise(Err("x".into()), 0, UPGRADE).0, ErrorCode::None, "nothing changes");
+    let (code, message) = raise(Err("controller 3 is away".into()), 1, UPGRADE);
+    assert_eq!(code, ErrorCode::InvalidUpdateVersion);
+    assert!(
+        message.ends_with("Invalid update version 1 for feature kraft.version. controller 3 is away."),
+        "{message}"
+    );
+}

@@ -299,8 +299,8 @@ mod tests {
 
     use super::*;
 
-    /// Thirty brokers with staggered heartbeats. Those below `silent` send none from 5 s on. With `commit_at`,
-    /// the responses to their last ones wait until then. Returns how many are fenced by `end`.
+    /// Thirty brokers with staggered heartbeats. Those below `silent` send none from 5 s on. With
+    /// `commit_at`, the responses to their last ones wait until then. Returns how many are fenced by `end`.
     fn fenced(silent: i32, commit_at: Option<i64>, end: i64) -> usize {
         let mut brokers = Brokers::new(9_000);
         let mut fenced = BTreeSet::new();

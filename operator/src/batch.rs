@@ -32,8 +32,6 @@ pub trait BatchController {
     const METADATA_DEBOUNCE: Duration;
     /// The interval between calls of [`Self::on_tick`], if any.
     const TICK: Option<Duration> = None;
-    /// Whether a cluster that is due wakes the loop even at the concurrency limit.
-    const WAKES_AT_LIMIT: bool = true;
 
     /// The clusters that a resync reconciles.
     fn all_keys(&self) -> BTreeSet<ClusterKey>;
@@ -106,7 +104,8 @@ impl BatchLoop {
                 running.push(start(&mut controller, key));
             }
 
-            let awaits_queue = is_ready && (C::WAKES_AT_LIMIT || running.len() < C::CONCURRENCY);
+            // At the limit, an overdue cluster would wake the loop continuously.
+            let awaits_queue = is_ready && running.len() < C::CONCURRENCY;
             let Sources { reports, events } = controller.sources();
 
             // Rare events come first, so that a flood of watch events cannot starve them. The fixed order
@@ -168,4 +167,59 @@ async fn next_item<S: Stream + Unpin>(stream: Option<&mut S>) -> Option<S::Item>
 
 async fn next_tick(interval: Option<&mut Interval>) -> Option<Instant> {
     Some(interval?.tick().await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    /// Has two clusters, and needs ten seconds for each.
+    #[derive(Default)]
+    struct SlowController {
+        iterations: Cell<usize>,
+        finished: Cell<usize>,
+    }
+
+    impl BatchController for &SlowController {
+        type Event = ();
+        type Outcome = ();
+
+        const CONCURRENCY: usize = 1;
+        const METADATA_DEBOUNCE: Duration = Duration::ZERO;
+
+        fn all_keys(&self) -> BTreeSet<ClusterKey> {
+            ["a", "b"].map(|name| ClusterKey { namespace: "kafka".into(), name: name.into() }).into()
+        }
+
+        fn is_ready(&self) -> bool {
+            self.iterations.update(|count| count + 1);
+            assert!(self.iterations.get() < 20, "the loop spins");
+            true
+        }
+
+        fn start(&mut self, _: ClusterKey) -> BoxFuture<'static, ()> {
+            tokio::time::sleep(Duration::from_secs(10)).boxed()
+        }
+
+        fn finish(&mut self, (): ()) {
+            self.finished.update(|count| count + 1);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overdue_cluster_waits_for_a_free_slot_without_spinning() {
+        let controller = SlowController::default();
+        let batches = BatchLoop {
+            triggers: Triggers::default(),
+            metadata: stream::pending().boxed(),
+            leadership: None,
+            stop: CancellationToken::new(),
+        };
+
+        let run = batches.run(&controller, future::ready(()));
+        tokio::time::timeout(Duration::from_secs(21), run).await.unwrap_err();
+
+        assert_eq!(controller.finished.get(), 2);
+    }
 }

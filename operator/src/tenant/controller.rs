@@ -165,7 +165,6 @@ impl BatchController for TenantController {
 
     const CONCURRENCY: usize = 4;
     const METADATA_DEBOUNCE: Duration = METADATA_DEBOUNCE;
-    const WAKES_AT_LIMIT: bool = false;
 
     fn all_keys(&self) -> BTreeSet<ClusterKey> {
         let clusters = self.clusters.iter().flat_map(Store::state).map(|it| ClusterKey::of(&*it));

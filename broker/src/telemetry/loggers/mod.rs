@@ -57,15 +57,15 @@ const LOGGERS: &[&str] = &[
 ];
 
 /// The former and the current path of each module that has moved. A level that is set for the former path, or
-/// for a module below it, applies to the current path.
+/// for a module below it, applies to the current path. Later rows take precedence.
 const RENAMED: &[(&str, &str)] = &[
     ("ottla_broker::admin::questions", "ottla_broker::admin::handlers"),
     ("ottla_broker::controller", "ottla_controller"),
     ("ottla_broker::controller::witness", "ottla_controller::failure_detector"),
     ("ottla_broker::coordinator::runtime", "ottla_coordinators::runtime"),
     ("ottla_broker::group", "ottla_coordinators::group"),
-    ("ottla_broker::inter_broker_sender", "ottla_broker::cluster_client::inter_broker_sender"),
     ("ottla_broker::outbox", "ottla_broker::cluster_client::inter_broker_sender"),
+    ("ottla_broker::inter_broker_sender", "ottla_broker::cluster_client::inter_broker_sender"),
     ("ottla_broker::partition::partitions", "ottla_broker::partition::replica_manager"),
     (
         "ottla_broker::partition::partitions::moving",
@@ -194,7 +194,10 @@ impl Levels {
         let inherited = |(module, from): &(&str, &str)| Some(((*module).to_owned(), *self.own.get(*from)?));
         let mut all = BTreeMap::new();
         all.extend(INHERITED.iter().filter_map(inherited));
-        all.extend(self.own.iter().filter_map(|(name, level)| Some((renamed(name)?, *level))));
+        for (former, _) in RENAMED {
+            let levels = self.own.iter().filter(|(name, _)| below(name, former).is_some());
+            all.extend(levels.filter_map(|(name, level)| Some((renamed(name)?, *level))));
+        }
         all.extend(self.own.clone().into_iter().filter(|(name, _)| renamed(name).is_none()));
         if all.contains_key(LOOKALIKES.0) {
             all.insert(LOOKALIKES.1.to_owned(), self.nearest(&all, LOOKALIKES.1));

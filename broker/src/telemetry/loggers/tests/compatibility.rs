@@ -97,3 +97,15 @@ fn a_current_name_wins_over_a_former_name_and_both_report_their_own_level() {
     loggers.set([("ottla_controller".into(), level("TRACE"))]);
     assert_eq!((is_debug(), both()), (true, ("WARN", "TRACE")));
 }
+
+#[test]
+fn the_newer_of_two_former_names_wins() {
+    let loggers = Loggers::default();
+    loggers.set([
+        ("ottla_broker.outbox".into(), level("ERROR")),
+        ("ottla_broker.inter_broker_sender".into(), level("DEBUG")),
+    ]);
+
+    let module = "ottla_broker::cluster_client::inter_broker_sender";
+    assert!(loggers.targets().would_enable(module, &Level::DEBUG));
+}

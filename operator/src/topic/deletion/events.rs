@@ -9,6 +9,9 @@ use kube::{Resource, ResourceExt, runtime::events::EventType};
 use ottla_api::KafkaCluster;
 use std::collections::BTreeSet;
 
+/// The released name of this module in `RUST_LOG` filters.
+const LOG_TARGET: &str = "ottla_operator::topic::deletion_events";
+
 /// Topics that an event names.
 const NAMED: usize = 5;
 
@@ -19,7 +22,7 @@ pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, 
         "kept {} topic(s) without a KafkaTopic, because the KafkaCluster or the CRD was re-created, or a tenant's namespace was deleted: {named}{more}. Apply their KafkaTopics to manage them again",
         topics.len()
     );
-    tracing::info!(cluster = cluster.name_any(), "{note}");
+    tracing::info!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicsRetained", note).await;
 }
 
@@ -50,7 +53,7 @@ pub async fn tell_held(
         cluster.namespace().unwrap_or_default(),
         plan::CONFIRM
     );
-    tracing::warn!(cluster = cluster.name_any(), "{note}");
+    tracing::warn!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicDeletionHeld", note).await;
 }
 
@@ -78,7 +81,7 @@ pub async fn tell_deleted(cluster: &KafkaCluster, topics: &[&str], context: &Con
             format!("deleted {} topics, because their KafkaTopics were deleted: {named}{more}", topics.len())
         }
     };
-    tracing::info!(cluster = cluster.name_any(), "{note}");
+    tracing::info!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicDeleted", note).await;
 }
 
@@ -87,7 +90,7 @@ pub async fn tell_kept(cluster: &KafkaCluster, topic: &str, error: &KafkaError, 
         "failed to delete topic {topic} after its KafkaTopic was deleted: {error}; the topic and its \
          records still exist"
     );
-    tracing::warn!(
+    tracing::warn!(target: LOG_TARGET,
         cluster = cluster.name_any(), topic, %error,
         "failed to delete a topic after its KafkaTopic was deleted; the topic and its records still exist"
     );

@@ -6,8 +6,6 @@
 //! The public modules have the rules that an adoption shares with a conversion.
 
 mod anchors;
-#[cfg(test)]
-mod api_tests;
 mod bitnami;
 mod cluster;
 mod config;
@@ -24,6 +22,8 @@ mod report;
 mod sensitive;
 mod strimzi;
 pub mod super_users;
+#[cfg(test)]
+mod tests;
 pub mod tls;
 mod validation;
 mod value;

@@ -24,6 +24,4 @@ pub mod status;
 pub mod volumes;
 
 #[cfg(test)]
-mod backup_tests;
-#[cfg(test)]
-mod tiering_tests;
+mod tests;

@@ -3,6 +3,4 @@
 pub mod yaml;
 
 #[cfg(test)]
-mod cel_tests;
-#[cfg(test)]
-mod wrong_specs;
+mod tests;

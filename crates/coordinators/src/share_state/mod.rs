@@ -11,14 +11,12 @@
 mod acknowledge;
 mod acquire;
 mod coordinator;
-#[cfg(test)]
-mod coordinator_tests;
 mod limits;
 mod partition;
-#[cfg(test)]
-mod partition_tests;
 mod record;
 mod spans;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 

@@ -86,5 +86,105 @@ fn of_listener(
 }
 
 #[cfg(test)]
-#[path = "certificate_names_tests.rs"]
-mod tests;
+mod tests {
+    use super::*;
+    use crate::{
+        cluster::build::{properties::advertised_listeners, service},
+        fixtures::{cluster, validated},
+    };
+    use k8s_openapi::api::core::v1::Service;
+    use serde_json::{Value, json};
+
+    fn of_listener(listener: &Value) -> ValidatedCluster {
+        let listeners = |spec: &mut Value| spec["listeners"] = json!([listener]);
+        validated(&cluster(listeners), &Observed::default()).unwrap()
+    }
+
+    /// Every Service with an address, as Kubernetes would assign them.
+    fn assigned(cluster: &ValidatedCluster) -> Addresses {
+        let number = |service: &mut Service, index: usize| {
+            let spec = service.spec.as_mut().unwrap();
+            spec.cluster_ip = Some(format!("10.96.0.{index}"));
+            spec.ports.iter_mut().flatten().for_each(|port| port.node_port = Some(31_000));
+            if spec.type_.as_deref() == Some("LoadBalancer") {
+                let status = json!({"loadBalancer": {"ingress": [{"ip": format!("192.0.2.{index}")}]}});
+                service.status = serde_json::from_value(status).unwrap();
+            }
+        };
+        let mut services = service::build(cluster, &Observed::default());
+        services.iter_mut().enumerate().for_each(|(index, service)| number(service, index));
+        Addresses::of(&services, None)
+    }
+
+    fn pod() -> Observed {
+        let pod = json!({
+            "metadata": {"name": "demo-main-0-0", "labels": {names::BROKER: "true"}},
+            "spec": {"containers": [], "nodeName": "m0"},
+            "status": {"hostIP": "10.0.0.7", "podIP": "10.244.0.9"},
+        });
+        Observed { pods: vec![serde_json::from_value(pod).unwrap()], ..Observed::default() }
+    }
+
+    /// What the certificate names beside Services.
+    fn others(listener: &Value, observed: &Observed) -> Vec<String> {
+        let cluster = of_listener(listener);
+        let all = of(&cluster, &cluster.nodes[0], &assigned(&cluster), observed);
+        all.into_iter().filter(|name| !name.starts_with("demo-")).collect()
+    }
+
+    #[test]
+    fn a_certificate_names_all_that_clients_are_told() {
+        let listener = |type_: &str| json!({"name": "out", "port": 9094, "type": type_, "tls": true});
+        for (type_, expected) in [
+            ("internal", &["10.96.0.2"][..]),
+            // The third Service is that for the beginning, the fourth the node's own.
+            ("cluster-ip", &["10.96.0.2", "10.96.0.3"]),
+            ("loadbalancer", &["10.96.0.2", "192.0.2.2", "192.0.2.3"]),
+            ("nodeport", &["10.0.0.7", "10.96.0.2"]),
+            ("pod-ip", &["10.244.0.9", "10.96.0.2"]),
+        ] {
+            assert_eq!(others(&listener(type_), &pod()), expected, "{type_}");
+        }
+        let mut named = listener("loadbalancer");
+        named["advertised"] = json!([{"node": 0, "host": "kafka-0.example.org"}]);
+        named["alternativeNames"] = json!(["kafka.example.org"]);
+        let found = others(&named, &pod());
+        assert_eq!(found, ["10.96.0.2", "192.0.2.2", "kafka-0.example.org", "kafka.example.org"]);
+    }
+
+    #[test]
+    fn services_are_named_as_clients_write_them() {
+        let cluster = of_listener(&json!({"name": "out", "port": 9094, "type": "internal", "tls": true}));
+        let all = of(&cluster, &cluster.nodes[0], &Addresses::default(), &Observed::default());
+        for service in ["demo-main-0", "demo-out-bootstrap"] {
+            for end in ["", ".shop", ".shop.svc", ".shop.svc.cluster.local"] {
+                assert!(all.contains(&format!("{service}{end}")), "{service}{end}");
+            }
+        }
+        let plain = of_listener(&json!({"name": "out", "port": 9094, "type": "nodeport"}));
+        let among_nodes = ["", ".shop", ".shop.svc"]
+            .map(|end| [format!("demo-main-0{end}"), format!("demo-replication-bootstrap{end}")])
+            .concat();
+        assert_eq!(
+            of(&plain, &plain.nodes[0], &assigned(&plain), &pod()),
+            among_nodes.into_iter().collect::<BTreeSet<_>>()
+        );
+    }
+
+    #[test]
+    fn a_broker_does_not_begin_with_an_address_that_its_certificate_may_not_name() {
+        let told = |type_: &str, tls: bool, observed: &Observed| {
+            let cluster = of_listener(&json!({"name": "out", "port": 9094, "type": type_, "tls": tls}));
+            let text =
+                advertised_listeners(&cluster, &cluster.nodes[0], &assigned(&cluster), observed.pods.first());
+            text.split(',').find_map(|it| it.strip_prefix("OUT://")).map(str::to_owned)
+        };
+        let none = Observed::default();
+        assert_eq!(told("pod-ip", false, &none).unwrap(), "[${env:OTTLA_POD_IP}]:9094");
+        assert_eq!(told("pod-ip", true, &pod()), None, "the next pod has another one");
+        assert_eq!(told("nodeport", false, &pod()).unwrap(), "[${env:HOST_IP}]:31000");
+        assert_eq!(told("nodeport", true, &none), None);
+        assert_eq!(told("nodeport", true, &pod()).unwrap(), "10.0.0.7:31000", "it likely stays there");
+        assert_eq!(told("cluster-ip", true, &none).unwrap(), "10.96.0.3:9094");
+    }
+}

@@ -209,5 +209,4 @@ pub fn metadata(cluster: &ValidatedCluster, name: String, labels: BTreeMap<Strin
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

@@ -1,8 +1,8 @@
 //! The shipped procedure of `kubectl ottla adopt` and the shipped operator take over a modeled cluster.
 
-mod handover_tests;
 mod platform;
 pub(super) mod source;
+mod tests;
 
 use super::{
     TAIL,

@@ -15,7 +15,7 @@ mod effects;
 mod join;
 mod member;
 #[cfg(test)]
-mod properties;
+mod proptests;
 mod rebalance;
 mod roster;
 mod session;

@@ -274,7 +274,7 @@ fn elections(image: &MetadataImage, noted: &[String]) -> Vec<(Str, i32)> {
 }
 
 #[cfg(test)]
-mod properties;
+mod proptests;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

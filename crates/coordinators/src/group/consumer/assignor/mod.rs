@@ -2,7 +2,7 @@
 //! topic goes to exactly one of its subscribers. The same input gives the same result.
 
 #[cfg(test)]
-mod properties;
+mod proptests;
 mod range;
 mod uniform;
 

@@ -1,0 +1,153 @@
+//! Translates the nodes' effective properties into `spec.config`, `spec.nodeConfig` and `spec.authorization`.
+
+use ottla_api::ConfigMapping;
+use ottla_api::cluster::{Authorization, AuthorizationType, NodeConfig};
+use ottla_config::keys::{self, UpdateMode};
+use ottla_convert::property::{PREALLOCATION, PropertyClass, classify, normalized};
+use ottla_convert::super_users;
+
+use super::node::SourceNode;
+use crate::findings::Findings;
+use crate::plan::{ALLOW_EVERYONE, SUPER_USERS};
+use crate::platform::KafkaProperties;
+
+/// Their defaults differ between Kafka versions, or the operator derives them from the cluster's size.
+const ALWAYS_PINNED: [&str; 6] = [
+    "default.replication.factor",
+    "log.message.timestamp.after.max.ms",
+    "min.insync.replicas",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
+];
+
+/// The fields of the spec with these names.
+pub(super) struct ClusterConfig {
+    pub config: ConfigMapping,
+    pub node_config: Vec<NodeConfig>,
+    pub authorization: Option<Authorization>,
+}
+
+/// Whether the operator sets a property in the metadata. All others are in the nodes' files.
+pub(crate) fn is_cluster_wide(key: &str) -> bool {
+    keys::broker(key).is_some_and(|it| ottla_config::is_dynamic(it) && it.mode == UpdateMode::ClusterWide)
+}
+
+pub(super) fn translate(nodes: &[SourceNode], findings: &mut Findings) -> ClusterConfig {
+    let authorization = authorization(nodes, findings);
+    let all: Vec<_> = nodes.iter().map(|node| (node, kept(node, nodes, findings))).collect();
+
+    let mut common = all.iter().find(|it| it.0.is_broker()).map(|it| it.1.clone()).unwrap_or_default();
+    common.retain(|key, value| {
+        let is_shared = all.iter().all(|(node, own)| !node.is_broker() || own.get(key) == Some(value));
+        // A dedicated controller has no client listeners.
+        is_shared && (!key.starts_with("listener.name.") || nodes.iter().all(SourceNode::is_broker))
+    });
+
+    let mut node_config = Vec::new();
+    for (node, mut own) in all {
+        own.retain(|key, value| common.get(key) != Some(value));
+        if !node.is_broker() {
+            let replaced = own.keys().filter(|key| is_cluster_wide(key));
+            findings.notes.extend(replaced.map(|key| format!("controllers get the brokers' {key}")));
+            own.retain(|key, _| !is_cluster_wide(key));
+            own.extend(authorization.iter().flat_map(|it| controller_access(node, it, &common)));
+        }
+        if !own.is_empty() {
+            node_config.push(NodeConfig { node: node.id, config: mapping(own) });
+        }
+    }
+    ClusterConfig { config: mapping(common), node_config, authorization }
+}
+
+fn mapping(properties: KafkaProperties) -> ConfigMapping {
+    ConfigMapping(properties.into_iter().map(|(key, value)| (key, value.into())).collect())
+}
+
+/// A key that any broker sets is read from all of them. Strimzi applies changes dynamically, so only the pods
+/// that have restarted since have them in their files.
+fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
+    let of_brokers = nodes.iter().filter(|it| it.is_broker()).flat_map(SourceNode::keys);
+    let pinned = ALWAYS_PINNED.into_iter().chain(of_brokers).filter(|key| !node.get(key).is_empty());
+
+    let keys = node.keys().chain(pinned).filter(|key| is_kept(node, key, findings));
+    keys.map(|key| (key.to_owned(), normalized(key, node.get(key)))).collect()
+}
+
+/// Reports a property that is neither kept nor expressed by another field.
+fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
+    let mut note = |why: &str| {
+        findings.notes.insert(format!("{key} is dropped: {why}"));
+        false
+    };
+    let obstacle = match classify(key, node.get(key)) {
+        PropertyClass::Portable => return true,
+        PropertyClass::Managed | PropertyClass::Security | PropertyClass::Default => return false,
+        PropertyClass::NoEffect | PropertyClass::Unknown => return note("it has no effect in Ottla"),
+        // A dynamic value is in the metadata, and applies whatever the spec says.
+        PropertyClass::Preallocation if node.effective.dynamic.contains_key(key) => PREALLOCATION,
+        PropertyClass::Preallocation => return note(PREALLOCATION),
+        PropertyClass::Plugin => "Ottla cannot load Java plugins",
+        PropertyClass::TieredStorage => "a cluster with tiered storage cannot be adopted",
+        PropertyClass::Cordoned => "the paths of log directories change",
+        PropertyClass::Secret => "its value is secret, and cannot be copied into a KafkaCluster",
+    };
+    findings.refusals.insert(format!("{key} is set, but {obstacle}: remove it first"));
+    false
+}
+
+fn authorization(nodes: &[SourceNode], findings: &mut Findings) -> Option<Authorization> {
+    let is_enabled = |node: &SourceNode| !node.get("authorizer.class.name").is_empty();
+    if !nodes.iter().any(is_enabled) {
+        return None;
+    }
+    if !nodes.iter().all(is_enabled) {
+        findings.refusals.insert("only some nodes have an authorizer: set it on all of them".to_owned());
+    }
+
+    let lists = |of_brokers: bool| -> Vec<&str> {
+        nodes.iter().filter(|it| it.is_broker() == of_brokers).map(|it| it.get(SUPER_USERS)).collect()
+    };
+    let users = super_users::by_role(&lists(true), &lists(false));
+    for name in &users.on_some_brokers {
+        findings.refusals.insert(format!(
+            "User:{name} is a super user only on some brokers: give all of them the same {SUPER_USERS}"
+        ));
+    }
+    for name in &users.only_on_controllers {
+        findings.notes.insert(format!(
+            "User:{name} is a super user only on dedicated controllers, and the commit ends that"
+        ));
+    }
+    for name in &users.new_on_controllers {
+        findings.notes.insert(format!(
+            "User:{name} is a super user on the brokers, and the commit makes it one on the controllers too"
+        ));
+    }
+    for entry in &users.malformed {
+        findings.notes.insert(format!("{entry} is dropped from {SUPER_USERS}: it is not User:NAME"));
+    }
+    Some(Authorization { type_: AuthorizationType::Simple, super_users: users.names })
+}
+
+/// The overrides with which a dedicated controller authorizes as before. The old nodes and this plugin need
+/// its super users until the commit, which removes that override.
+fn controller_access(
+    node: &SourceNode,
+    brokers: &Authorization,
+    common: &KafkaProperties,
+) -> KafkaProperties {
+    let mut overrides = KafkaProperties::new();
+    let own = super_users::by_role(&[node.get(SUPER_USERS)], &[]).names;
+    if own != brokers.super_users {
+        let principals: Vec<_> = own.iter().map(|name| format!("User:{name}")).collect();
+        overrides.insert(SUPER_USERS.to_owned(), principals.join(";"));
+    }
+    if common.contains_key(ALLOW_EVERYONE) && node.get(ALLOW_EVERYONE).is_empty() {
+        overrides.insert(ALLOW_EVERYONE.to_owned(), "false".to_owned());
+    }
+    overrides
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,165 @@
+//! Whether a certificate chain is trusted. Only CAs are trust anchors, and every entry matches itself.
+
+use std::sync::Arc;
+
+use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
+use rustls::{CertificateError, DistinguishedName, OtherError};
+use webpki::{EndEntityCert, KeyUsage};
+
+use super::rules::{self, PeerRole};
+use super::{PkixError, hostname, normalized};
+
+/// Trusted certificates.
+#[derive(Debug, Default)]
+pub struct Truststore {
+    entries: Vec<CertificateDer<'static>>,
+    /// With normalized names.
+    anchors: Vec<TrustAnchor<'static>>,
+    /// Tells clients which certificate to choose.
+    pub(super) hints: Vec<DistinguishedName>,
+}
+
+impl Truststore {
+    /// Leaves out entries that cannot be parsed.
+    ///
+    /// # Errors
+    /// None is left.
+    pub fn new(entries: Vec<CertificateDer<'static>>) -> Result<Self, PkixError> {
+        let mut store = Self::default();
+        for entry in entries {
+            let Ok(parsed) = rules::parse(&entry) else { continue };
+            store.hints.push(parsed.subject().as_raw().to_vec().into());
+            if let Some(copy) = normalized::issuer(&entry).filter(|_| rules::is_ca(&parsed)) {
+                store.anchors.extend(webpki::anchor_from_trusted_cert(&copy).map(|it| it.to_owned()));
+            }
+            store.entries.push(entry);
+        }
+        if store.entries.is_empty() { Err(PkixError::Malformed) } else { Ok(store) }
+    }
+
+    /// Trusts a list of public CAs.
+    pub fn of_anchors(anchors: &[TrustAnchor<'static>]) -> Self {
+        let normalize = |anchor: &TrustAnchor<'static>| {
+            Some(TrustAnchor { subject: normalized::name(&anchor.subject)?.into(), ..anchor.clone() })
+        };
+        Self { anchors: anchors.iter().filter_map(normalize).collect(), ..Self::default() }
+    }
+
+    pub(super) fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        (role, host): (PeerRole, Option<&ServerName<'_>>),
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        let parsed = rules::parse(leaf)?;
+        rules::check_key(&parsed)?;
+        // As in the JDK, an entry is trusted whatever its validity period and its usages are.
+        if !self.entries.contains(leaf) {
+            let is_constrained = |der: &CertificateDer<'_>| {
+                let has_constraints = rules::parse(der).is_ok_and(|it| it.name_constraints() != Ok(None));
+                has_constraints && !self.entries.contains(der)
+            };
+            let uses_name =
+                matches!(host, Some(ServerName::DnsName(_))) || intermediates.iter().any(is_constrained);
+            let copy = normalized::leaf(leaf, hostname::fallback(&parsed).filter(|_| uses_name).as_deref())?;
+            if let Err(error) = self.find_path(&copy, intermediates, now) {
+                self.explain(leaf, intermediates)?;
+                return Err(certificate_error(error, rules::name(&parsed)).into());
+            }
+            rules::check_usage(&parsed, role)?;
+        }
+        Ok(host.map_or(Ok(()), |host| hostname::check(&parsed, host))?)
+    }
+
+    fn find_path(
+        &self,
+        copy: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), webpki::Error> {
+        let issuers = intermediates.iter().filter(|der| rules::parse(der).is_ok_and(|it| rules::is_ca(&it)));
+        let issuers: Vec<_> = issuers.filter_map(|der| normalized::issuer(der)).collect();
+        // Copies have no extended key usage, so either purpose passes.
+        let leaf = EndEntityCert::try_from(copy)?;
+        let usage = KeyUsage::client_auth();
+        leaf.verify_for_usage(&normalized::ALGORITHMS, &self.anchors, &issuers, now, usage, None, None)
+            .map(drop)
+    }
+
+    /// Follows the issuers' names to find a more useful reason than "unknown issuer" or "bad signature".
+    fn explain(&self, leaf: &[u8], intermediates: &[CertificateDer<'_>]) -> Result<(), PkixError> {
+        let mut current = rules::parse(leaf)?;
+        let mut others: Vec<_> = intermediates.iter().filter_map(|der| rules::parse(der).ok()).collect();
+        while !rules::is_self_issued(&current) {
+            rules::check_digest(&current)?;
+            let name = current.issuer().as_raw();
+            let entry = self.hints.iter().zip(&self.entries).find(|(subject, _)| subject.as_ref() == name);
+            let issuer = match (entry, others.iter().position(|it| it.subject().as_raw() == name)) {
+                (Some((_, entry)), _) => rules::parse(entry)?,
+                (None, Some(index)) => others.swap_remove(index),
+                (None, None) => break,
+            };
+            rules::check_key(&issuer)?;
+            if !rules::is_ca(&issuer) {
+                return Err(PkixError::NotCa(rules::name(&issuer)));
+            }
+            if entry.is_some() {
+                break;
+            }
+            current = issuer;
+        }
+        Ok(())
+    }
+}
+
+/// The variant decides which alert the peer gets.
+fn certificate_error(error: webpki::Error, subject: String) -> CertificateError {
+    match error {
+        webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
+        webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
+        webpki::Error::CertExpired { time, not_after } => {
+            CertificateError::ExpiredContext { time, not_after }
+        }
+        webpki::Error::CertNotValidYet { time, not_before } => {
+            CertificateError::NotValidYetContext { time, not_before }
+        }
+        other => CertificateError::Other(OtherError(Arc::new(PkixError::Chain(subject, problem(&other))))),
+    }
+}
+
+/// `webpki` displays its errors as their debug output.
+fn problem(error: &webpki::Error) -> String {
+    use webpki::Error as E;
+    let words = match error {
+        E::InvalidCertValidity => "has a certificate that expired before its validity began: reissue it",
+        E::UnsupportedCriticalExtension => {
+            "has an unsupported critical extension: reissue it without that extension"
+        }
+        E::NameConstraintViolation => {
+            "has a name that the name constraints of its CA forbid: reissue it with permitted names"
+        }
+        E::PathLenConstraintViolated => "has more intermediate CAs than a CA's path length constraint allows",
+        E::UnsupportedSignatureAlgorithmContext(_)
+        | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
+            "has an unsupported signature algorithm: reissue it with SHA-256, and for RSA-PSS with a salt as \
+             long as the digest (openssl -sigopt rsa_pss_saltlen:digest)"
+        }
+        E::MaximumPathDepthExceeded
+        | E::MaximumPathBuildCallsExceeded
+        | E::MaximumSignatureChecksExceeded
+        | E::MaximumNameConstraintComparisonsExceeded => "is too long or too complex to validate",
+        other => return format!("has a malformed certificate ({other})"),
+    };
+    words.to_owned()
+}
+
+/// Not `InvalidCertificate`, which would print the variant instead of the message.
+impl From<PkixError> for rustls::Error {
+    fn from(error: PkixError) -> Self {
+        Self::Other(OtherError(Arc::new(error)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

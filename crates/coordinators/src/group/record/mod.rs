@@ -1,0 +1,221 @@
+//! The records of `__consumer_offsets`, in the versions that Kafka 4.4 writes.
+
+use bytes::Bytes;
+use ottla_wire::records::group::{
+    GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue,
+    group_metadata_value::MemberMetadata,
+};
+use ottla_wire::records::{encode_key, encode_value, split_prefix};
+use ottla_wire::{EncodeError, Record as _};
+
+use super::Str;
+use super::classic::{GroupSnapshot, MemberSnapshot};
+use super::consumer::{self, Consumer};
+use super::modern::Entry;
+use super::offsets::{CommittedOffset, TopicIndex};
+use super::share::{self, Share};
+use super::streams::{self, Streams};
+use crate::record::{KeyValue, RecordError, decode_key, decode_value};
+
+/// The version of a group's value that has instance ids.
+const GROUP_VERSION: i16 = 3;
+/// The version of an offset's value that has a topic id.
+const OFFSET_VERSION: i16 = 4;
+/// The version of an offset's value that has an expiry time.
+const EXPIRING_OFFSET_VERSION: i16 = 1;
+
+/// A record of `__consumer_offsets`.
+#[derive(Debug, Clone, PartialEq)]
+pub enum GroupRecord {
+    /// An entry of a consumer, share or streams group.
+    Modern {
+        /// The group's id.
+        group: Str,
+        /// The entry.
+        entry: AnyEntry,
+    },
+    /// A classic group. Without a snapshot, this is its tombstone.
+    Group {
+        /// Its id.
+        group: Str,
+        /// Its state.
+        snapshot: Option<GroupSnapshot>,
+    },
+    /// A committed offset. Without one, this is its tombstone.
+    Offset {
+        /// The group's id.
+        group: Str,
+        /// Topic and partition.
+        index: TopicIndex,
+        /// The offset.
+        offset: Option<CommittedOffset>,
+    },
+    /// The end of a producer's transaction. The partition writes it.
+    Marker {
+        /// The producer.
+        producer_id: i64,
+        /// Whether the transaction's offsets count.
+        commit: bool,
+    },
+}
+
+/// An entry, of whichever kind of group.
+#[derive(Debug, Clone, PartialEq)]
+pub enum AnyEntry {
+    /// Of a consumer group.
+    Consumer(Entry<Consumer>),
+    /// Of a share group.
+    Share(Entry<Share>),
+    /// Of a streams group.
+    Streams(Entry<Streams>),
+}
+
+impl GroupRecord {
+    /// The key and the value for the log.
+    ///
+    /// # Errors
+    /// A string or an array is too long for the format.
+    pub fn encode(&self) -> Result<KeyValue, EncodeError> {
+        match self {
+            Self::Group { group, snapshot } => {
+                let key = encode_key(&GroupMetadataKey { group: group.clone() })?;
+                let value =
+                    snapshot.as_ref().map(|snapshot| encode_value(&group_value(snapshot), GROUP_VERSION));
+                Ok((key, value.transpose()?))
+            }
+            Self::Offset { group, index, offset } => {
+                let key =
+                    OffsetCommitKey { group: group.clone(), topic: index.0.clone(), partition: index.1 };
+                let value = offset.as_ref().map(encode_offset);
+                Ok((encode_key(&key)?, value.transpose()?))
+            }
+            Self::Modern { group, entry } => match entry {
+                AnyEntry::Consumer(entry) => consumer::record::encode(group, entry),
+                AnyEntry::Share(entry) => share::record::encode(group, entry),
+                AnyEntry::Streams(entry) => streams::record::encode(group, entry),
+            },
+            Self::Marker { .. } => Ok((Bytes::new(), None)),
+        }
+    }
+
+    /// Reads a record; `None` if it is of another kind. The result does not keep the buffer alive.
+    ///
+    /// # Errors
+    /// Key or value of a known kind cannot be read.
+    pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, RecordError> {
+        let (kind, key) = split_prefix(key)?;
+        match kind {
+            LegacyOffsetCommitKey::API_KEY => {
+                let key: LegacyOffsetCommitKey = decode_key(key)?;
+                decode_offset(&key.group, &key.topic, key.partition, value).map(Some)
+            }
+            OffsetCommitKey::API_KEY => {
+                let key: OffsetCommitKey = decode_key(key)?;
+                decode_offset(&key.group, &key.topic, key.partition, value).map(Some)
+            }
+            GroupMetadataKey::API_KEY => {
+                let key: GroupMetadataKey = decode_key(key)?;
+                let value = value.map(decode_value::<GroupMetadataValue>).transpose()?;
+                Ok(Some(Self::Group { group: owned(&key.group), snapshot: value.map(group_snapshot) }))
+            }
+            _ => Ok(decode_entry(kind, key, value)?.map(|(group, entry)| Self::Modern { group, entry })),
+        }
+    }
+}
+
+fn decode_entry(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, AnyEntry)>, RecordError> {
+    if let Some((group, entry)) = consumer::record::decode(kind, key.clone(), value.clone())? {
+        return Ok(Some((group, AnyEntry::Consumer(entry))));
+    }
+    let value = value.map(|value| Bytes::copy_from_slice(&value));
+    if let Some((group, entry)) = share::record::decode(kind, key.clone(), value.clone())? {
+        return Ok(Some((group, AnyEntry::Share(entry))));
+    }
+    Ok(streams::record::decode(kind, key, value)?.map(|(group, entry)| (group, AnyEntry::Streams(entry))))
+}
+
+fn encode_offset(offset: &CommittedOffset) -> Result<Bytes, EncodeError> {
+    let value = OffsetCommitValue {
+        offset: offset.offset,
+        leader_epoch: offset.leader_epoch,
+        metadata: offset.metadata.clone(),
+        commit_timestamp: offset.commit_timestamp_ms,
+        expire_timestamp: offset.expire_timestamp_ms.unwrap_or(-1),
+        topic_id: offset.topic_id,
+        ..Default::default()
+    };
+    let version = if offset.expire_timestamp_ms.is_some() { EXPIRING_OFFSET_VERSION } else { OFFSET_VERSION };
+    encode_value(&value, version)
+}
+
+fn decode_offset(
+    group: &Str,
+    topic: &Str,
+    partition: i32,
+    value: Option<Bytes>,
+) -> Result<GroupRecord, RecordError> {
+    let value = value.map(decode_value::<OffsetCommitValue>).transpose()?;
+    let offset = value.map(|value| CommittedOffset {
+        offset: value.offset,
+        leader_epoch: value.leader_epoch,
+        metadata: owned(&value.metadata),
+        commit_timestamp_ms: value.commit_timestamp,
+        expire_timestamp_ms: (value.expire_timestamp != -1).then_some(value.expire_timestamp),
+        topic_id: value.topic_id,
+        sequence: 0,
+    });
+    Ok(GroupRecord::Offset { group: owned(group), index: (owned(topic), partition), offset })
+}
+
+fn group_value(snapshot: &GroupSnapshot) -> GroupMetadataValue {
+    let member = |member: &MemberSnapshot| MemberMetadata {
+        member_id: member.member_id.clone(),
+        group_instance_id: member.instance_id.clone(),
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        rebalance_timeout: member.rebalance_timeout_ms,
+        session_timeout: member.session_timeout_ms,
+        subscription: member.subscription.clone(),
+        assignment: member.assignment.clone(),
+        ..Default::default()
+    };
+    GroupMetadataValue {
+        protocol_type: snapshot.protocol_type.clone().unwrap_or_default(),
+        generation: snapshot.generation,
+        protocol: snapshot.protocol_name.clone(),
+        leader: snapshot.leader.clone(),
+        current_state_timestamp: snapshot.state_timestamp_ms,
+        members: snapshot.members.iter().map(member).collect(),
+        ..Default::default()
+    }
+}
+
+fn group_snapshot(value: GroupMetadataValue) -> GroupSnapshot {
+    let member = |member: MemberMetadata| MemberSnapshot {
+        member_id: owned(&member.member_id),
+        instance_id: member.group_instance_id.as_ref().map(owned),
+        client_id: owned(&member.client_id),
+        client_host: owned(&member.client_host),
+        rebalance_timeout_ms: member.rebalance_timeout,
+        session_timeout_ms: member.session_timeout,
+        subscription: Bytes::copy_from_slice(&member.subscription),
+        assignment: Bytes::copy_from_slice(&member.assignment),
+    };
+    GroupSnapshot {
+        protocol_type: Some(owned(&value.protocol_type)).filter(|name| !name.is_empty()),
+        generation: value.generation,
+        protocol_name: value.protocol.as_ref().map(owned),
+        leader: value.leader.as_ref().map(owned),
+        state_timestamp_ms: value.current_state_timestamp,
+        members: value.members.into_iter().map(member).collect(),
+    }
+}
+
+/// A copy that does not keep the buffer alive which it was read from.
+#[inline]
+pub fn owned(text: &Str) -> Str {
+    Str::from(String::from(&**text))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,206 @@
+//! One partition of `__consumer_offsets`, with its groups and their offsets, as a [`StateMachine`].
+//!
+//! Offsets, modern groups and the removal of groups change only by their records. A classic group changes
+//! with every event, and its record follows where the next coordinator must know of the change. An id names
+//! one group, of whichever kind.
+
+mod admin;
+mod config;
+mod consumers;
+mod expiry;
+mod members;
+mod modern;
+mod offsets;
+mod requests;
+mod shares;
+mod streams;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_common::clock::Now;
+use ottla_wire::EncodeError;
+
+pub use admin::{DescribedGroup, DescribedMember, ListFilter, ListedGroup};
+pub use config::ShardConfig;
+pub use expiry::deleted_topics;
+pub use modern::Hosted;
+pub use requests::{Commit, CommitPartition, Fetch, FetchedOffset, FetchedTopic, GroupProgress, WantedTopic};
+
+use super::Str;
+use super::classic::{ClassicGroup, GroupSnapshot};
+use super::consumer::{Consumer, Work};
+use super::offsets::{CommittedOffset, OffsetStore, Replaced};
+use super::record::{AnyEntry, GroupRecord};
+use super::share::Share;
+use super::streams::Streams;
+use super::timers::Timers;
+use crate::placement::OFFSETS_TOPIC;
+use crate::record::{KeyValue, RecordError};
+use crate::runtime::{StateMachine, WriteContext};
+use modern::Groups;
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Shard {
+    config: ShardConfig,
+    groups: BTreeMap<Str, ClassicGroup>,
+    consumers: Groups<Consumer>,
+    shares: Groups<Share>,
+    streams: Groups<Streams>,
+    offsets: OffsetStore,
+    waiting: members::Waiting,
+    deadlines: Timers<Str>,
+
+    next_sweep: i64,
+}
+
+/// What a record has changed, as it was before.
+#[derive(Debug)]
+pub enum Change {
+    /// An offset.
+    Offset(Replaced),
+    /// A whole group, or its absence.
+    Group(Str, Option<Box<ClassicGroup>>),
+    /// A classic group has written itself. The snapshot is there if the group can go back to it.
+    Written(Str, Option<GroupSnapshot>),
+    /// An entry of a consumer, share or streams group.
+    Entry(Str, AnyEntry),
+}
+
+impl Shard {
+    /// The classic groups, by id.
+    pub fn groups(&self) -> impl Iterator<Item = &ClassicGroup> {
+        self.groups.values()
+    }
+
+    /// The offset that a group has committed for a partition, replicated or not.
+    pub fn committed(&self, group: &Str, topic: &Str, partition: i32) -> Option<&CommittedOffset> {
+        self.offsets.get(group, topic, partition)
+    }
+
+    /// Puts a group in another's place. Members that wait for the other are told to ask again.
+    fn replace_group(&mut self, id: Str, group: Option<ClassicGroup>) -> Change {
+        self.deadlines.set(&id, group.as_ref().and_then(ClassicGroup::next_deadline));
+        let previous = match group {
+            Some(group) => self.groups.insert(id.clone(), group),
+            None => self.groups.remove(&id),
+        };
+        previous.iter().flat_map(ClassicGroup::waiting).for_each(|token| self.waiting.forget(token));
+        Change::Group(id, previous.map(Box::new))
+    }
+
+    /// Makes the group if it is missing. A group that never had members has no record of its own.
+    fn ensure_group(&mut self, id: &Str, now: Now) -> Option<Change> {
+        let is_new = !self.has_group(id);
+        is_new.then(|| self.replace_group(id.clone(), Some(ClassicGroup::new(id.clone(), now))))
+    }
+}
+
+impl StateMachine for Shard {
+    const TOPIC: &str = OFFSETS_TOPIC;
+    type Config = ShardConfig;
+    type Record = GroupRecord;
+    type Undo = Vec<Change>;
+    type Command = (Str, Work);
+
+    fn new(config: ShardConfig, now: Now) -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            consumers: Groups::new(config.consumer.clone()),
+            shares: Groups::new(config.share.clone()),
+            streams: Groups::new(config.streams.clone()),
+            offsets: OffsetStore::default(),
+            waiting: members::Waiting::default(),
+            deadlines: Timers::default(),
+            next_sweep: now.monotonic_ms + config.retention_check_interval_ms,
+            config,
+        }
+    }
+
+    fn encode(record: &GroupRecord) -> Result<KeyValue, EncodeError> {
+        record.encode()
+    }
+
+    fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<GroupRecord>, RecordError> {
+        GroupRecord::decode(key, value)
+    }
+
+    fn marker(producer_id: i64, commit: bool) -> Option<GroupRecord> {
+        Some(GroupRecord::Marker { producer_id, commit })
+    }
+
+    fn apply(&mut self, record: GroupRecord, transaction: Option<i64>, now: Now) -> Vec<Change> {
+        let changes = |replaced: Vec<Replaced>| replaced.into_iter().map(Change::Offset).collect();
+        match record {
+            GroupRecord::Offset { group, index, offset: Some(offset) } => {
+                let made = self.ensure_group(&group, now);
+                let replaced = self.offsets.put(group, index, offset, transaction);
+                made.into_iter().chain([Change::Offset(replaced)]).collect()
+            }
+            GroupRecord::Offset { group, index, offset: None } => changes(self.offsets.remove(group, index)),
+            GroupRecord::Marker { producer_id, commit } => {
+                changes(self.offsets.end_transaction(producer_id, commit))
+            }
+            GroupRecord::Modern { group, entry } => self.apply_entry(group, entry, now),
+            GroupRecord::Group { group, snapshot } => {
+                let loaded = snapshot.map(|snapshot| ClassicGroup::from_snapshot(group.clone(), snapshot));
+                vec![self.replace_group(group, loaded)]
+            }
+        }
+    }
+
+    fn undo(&mut self, changes: Vec<Change>, now: Now) {
+        for change in changes.into_iter().rev() {
+            match change {
+                Change::Offset(replaced) => drop(self.offsets.set(replaced)),
+                Change::Group(id, previous) => drop(self.replace_group(id, previous.map(|group| *group))),
+                Change::Written(id, before) => self.unwrite(id, before, now),
+                Change::Entry(id, earlier) => drop(self.apply_entry(id, earlier, now)),
+            }
+        }
+    }
+
+    fn on_loaded(&mut self, turn: &mut WriteContext<Self>) {
+        // Offsets may have outlived the record of their group.
+        for id in self.offsets.groups().cloned().collect::<Vec<_>>() {
+            self.ensure_group(&id, turn.now);
+        }
+        // A group that has had no generation existed only for its offsets.
+        let offsets = &self.offsets;
+        self.groups.retain(|id, group| group.generation() != 0 || offsets.has_any(id));
+        let limits = self.config.limits;
+        let now = turn.now;
+        for id in self.groups.keys().cloned().collect::<Vec<_>>() {
+            self.with_group(&id, turn, |group, effects| group.on_loaded(&limits, now, effects));
+            turn.split();
+        }
+        self.with_each::<Consumer>(turn, |group, step| group.on_loaded(step));
+        self.with_each::<Streams>(turn, |group, step| group.on_loaded(step));
+        self.with_each::<Share>(turn, |group, step| group.on_loaded(step));
+    }
+
+    fn next_deadline(&self) -> i64 {
+        let all =
+            [&self.deadlines, &self.consumers.deadlines, &self.shares.deadlines, &self.streams.deadlines];
+        all.into_iter().filter_map(Timers::next).fold(self.next_sweep, i64::min)
+    }
+
+    fn on_deadline(&mut self, turn: &mut WriteContext<Self>) {
+        let limits = self.config.limits;
+        let now = turn.now;
+        while let Some(id) = self.deadlines.pop_due(now.monotonic_ms) {
+            self.with_group(&id, turn, |group, effects| group.on_deadline(&limits, now, effects));
+            turn.split();
+        }
+        self.fence_overdue::<Consumer>(turn);
+        self.fence_overdue::<Share>(turn);
+        self.fence_overdue::<Streams>(turn);
+        if now.monotonic_ms >= self.next_sweep {
+            self.next_sweep = now.monotonic_ms + self.config.retention_check_interval_ms;
+            self.sweep(turn);
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Compares the state of a shard with a replay of its log, whatever happens.
+
+use ottla_wire::{ErrorCode, Uuid};
+use proptest::prelude::*;
+
+use super::{Joining, World, commit, join, sync};
+use crate::group::classic::{ClassicGroupState, Join, Leaving, Limits, Sync, Synced};
+use crate::group::shard::*;
+use crate::testing::{Asked, SETTINGS};
+
+fn hasty() -> ShardConfig {
+    ShardConfig {
+        limits: Limits {
+            min_session_timeout_ms: 10,
+            max_session_timeout_ms: 1_800_000,
+            initial_rebalance_delay_ms: 5,
+            max_size: 100,
+        },
+        offset_metadata_max_bytes: 8,
+        offsets_retention_ms: 200,
+        retention_check_interval_ms: 40,
+        runtime: SETTINGS,
+        ..super::config()
+    }
+}
+
+const GROUPS: [&str; 3] = ["a", "b", "c"];
+
+#[derive(Debug, Clone)]
+enum Event {
+    Join { group: usize, member: usize, instance: bool },
+    Sync { group: usize, member: usize },
+    Leave { group: usize, member: usize },
+    Commit { group: usize, member: Option<usize>, partition: i32, offset: i64 },
+    Delete { group: usize },
+    Forget { group: usize, partition: i32 },
+    Pass { ms: i64 },
+    Progress { batches: usize },
+    Disk { works: bool },
+}
+
+fn event() -> impl Strategy<Value = Event> {
+    let group = 0..GROUPS.len();
+    prop_oneof![
+        4 => (group.clone(), 0..4_usize, prop::bool::weighted(0.4))
+            .prop_map(|(group, member, instance)| Event::Join { group, member, instance }),
+        4 => (group.clone(), 0..4_usize).prop_map(|(group, member)| Event::Sync { group, member }),
+        1 => (group.clone(), 0..4_usize).prop_map(|(group, member)| Event::Leave { group, member }),
+        1 => group.clone().prop_map(|group| Event::Delete { group }),
+        1 => (group.clone(), 0..3_i32).prop_map(|(group, partition)| Event::Forget { group, partition }),
+        4 => (group, prop::option::of(0..4_usize), 0..3_i32, 0..1_000_i64)
+            .prop_map(|(group, member, partition, offset)| Event::Commit { group, member, partition, offset }),
+        3 => (1..60_i64).prop_map(|ms| Event::Pass { ms }),
+        4 => (0..6_usize).prop_map(|batches| Event::Progress { batches }),
+        1 => prop::bool::weighted(0.7).prop_map(|works| Event::Disk { works }),
+    ]
+}
+
+/// Requests queue until time passes or the log moves, so that a refusal hits several decisions at once.
+struct Model {
+    world: World,
+    joins: Vec<(usize, Joining)>,
+    syncs: Vec<Asked<Synced>>,
+}
+
+impl Model {
+    fn group(&self, group: usize) -> Option<&ClassicGroup> {
+        self.world.machine().groups().find(|found| &**found.id() == GROUPS[group])
+    }
+
+    /// One of the ids that were given out last, with its instance id.
+    fn member(&mut self, group: usize, nth: usize) -> (Str, Option<Str>) {
+        let joins = self.joins.iter_mut().rev().filter(|(of, _)| *of == group);
+        let id =
+            joins.filter_map(|(_, it)| Some(it.answer()?.ok()?.ok()?.member_id)).nth(nth).unwrap_or_default();
+        let instance_id = self.group(group).and_then(|group| group.roster().get(&id)?.instance_id.clone());
+        (id, instance_id)
+    }
+
+    fn join(&mut self, group: usize, member: usize, instance: bool) {
+        let (member_id, held) = self.member(group, member);
+        let fresh =
+            (instance && (member_id.is_empty() || member == 3)).then(|| Str::from(format!("i{member}")));
+        let join = Join {
+            member_id: if fresh.is_some() { Str::default() } else { member_id },
+            instance_id: fresh.or(held),
+            session_timeout_ms: 100,
+            rebalance_timeout_ms: 50,
+            ..join(&format!("m{}", self.joins.len()), None)
+        };
+        let asked =
+            self.world.queue(|shard, turn, reply| shard.join(&GROUPS[group].into(), join, reply, turn));
+        self.joins.push((group, asked));
+    }
+
+    fn sync(&mut self, group: usize, member: usize) {
+        let (member_id, instance_id) = self.member(group, member);
+        let sync =
+            Sync { instance_id, ..sync(&member_id, self.group(group).map_or(0, ClassicGroup::generation)) };
+        self.syncs.push(
+            self.world.queue(|shard, turn, reply| shard.sync(&GROUPS[group].into(), sync, reply, turn)),
+        );
+    }
+
+    fn queue<T>(
+        &mut self,
+        group: usize,
+        decision: impl FnOnce(&mut Shard, &Str, &mut WriteContext<Shard>) -> T,
+    ) {
+        self.world.queue::<()>(|shard, turn, _| drop(decision(shard, &GROUPS[group].into(), turn)));
+    }
+
+    fn step(&mut self, event: &Event) {
+        match *event {
+            Event::Join { group, member, instance } => self.join(group, member, instance),
+            Event::Sync { group, member } => self.sync(group, member),
+            Event::Leave { group, member } => {
+                let (member_id, instance_id) = self.member(group, member);
+                self.queue(group, |shard, id, turn| {
+                    shard.leave(id, &[Leaving { member_id, instance_id }], turn)
+                });
+            }
+            Event::Commit { group, member, partition, offset } => {
+                let (id, instance_id) = member.map(|member| self.member(group, member)).unwrap_or_default();
+                let generation = member.and(self.group(group)).map_or(-1, ClassicGroup::generation);
+                let commit = Commit {
+                    group: GROUPS[group].into(),
+                    instance_id,
+                    ..commit(&id, generation, partition, offset)
+                };
+                self.queue(group, |shard, _, turn| shard.commit(commit, turn));
+            }
+            Event::Delete { group } => self.queue(group, Shard::delete),
+            Event::Forget { group, partition } => {
+                self.queue(group, |shard, id, turn| {
+                    shard.delete_offsets(id, &[("t".into(), partition)], turn)
+                });
+            }
+            Event::Pass { ms } => self.world.pass(ms),
+            Event::Progress { batches } => self.world.replicate(batches),
+            Event::Disk { works } => {
+                self.world.refuse((!works).then_some(ErrorCode::CoordinatorNotAvailable));
+            }
+        }
+    }
+}
+
+/// The offsets that clients are shown.
+fn offsets(world: &mut World) -> Vec<Vec<Option<(i64, i64)>>> {
+    let of_group = |group: &str| {
+        let topic = WantedTopic { name: "t".into(), topic_id: Uuid::ZERO, partitions: vec![0, 1, 2] };
+        let fetch = Fetch {
+            group: group.into(),
+            member_id: None,
+            member_epoch: -1,
+            topics: Some(vec![topic]),
+            require_stable: false,
+        };
+        let topics = world.queue(|shard, turn, reply| shard.fetch(&fetch, reply, turn)).answer();
+        let seen = |(_, offset): &(i32, FetchedOffset)| match offset {
+            FetchedOffset::Committed(offset) => Some((offset.offset, offset.commit_timestamp_ms)),
+            FetchedOffset::Absent | FetchedOffset::Unstable => None,
+        };
+        topics.unwrap().unwrap()[0].partitions.iter().map(seen).collect()
+    };
+    GROUPS.map(of_group).into()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
+
+    #[test]
+    fn what_is_seen_is_what_would_be_loaded(events in prop::collection::vec(event(), 1..150)) {
+        let mut model = Model { world: World::new(hasty(), SETTINGS), joins: Vec::new(), syncs: Vec::new() };
+        for event in &events {
+            model.step(event);
+            prop_assert_eq!(offsets(&mut model.world.successor()), offsets(&mut model.world));
+        }
+        // Once all is replicated, the next coordinator would find a stable group as it is.
+        model.world.turn();
+        model.world.settle();
+        let next = model.world.successor();
+        for group in model.world.machine().groups().filter(|group| group.state() == ClassicGroupState::Stable) {
+            let loaded = next.machine().groups().find(|loaded| loaded.id() == group.id());
+            prop_assert_eq!(Some(group.snapshot()), loaded.map(ClassicGroup::snapshot));
+        }
+        // All clients go silent. All requests are answered, and unused groups are removed here and from the
+        // log.
+        model.world.refuse(None);
+        for _ in 0..60 {
+            model.world.pass(50);
+            model.world.settle();
+        }
+        prop_assert!(model.joins.iter_mut().all(|(_, asked)| asked.answer().is_some()));
+        prop_assert!(model.syncs.iter_mut().all(|asked| asked.answer().is_some()));
+        prop_assert_eq!(model.world.machine().groups().count(), 0);
+        prop_assert_eq!(model.world.successor().machine().groups().count(), 0);
+    }
+}

@@ -1,0 +1,266 @@
+//! Reads a KafkaCluster and its pods, topics and users, also those of an older or newer operator.
+
+pub mod members;
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use k8s_openapi::api::core::v1::PodStatus;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use ottla_api::cluster::{AdoptedNode, AdoptionPhase, Stage};
+use ottla_api::conditions::{self, ConditionType};
+use ottla_api::rollout::{PlanStatus, RolloutState, RolloutStatus};
+use ottla_api::{
+    KafkaCluster, KafkaClusterSpec, KafkaClusterStatus, KafkaTenant, KafkaTopic, KafkaUser, names,
+};
+use serde::Deserialize;
+use serde::de::Error as _;
+use serde_json::{Value, json};
+
+use super::kubectl::Kubectl;
+use super::lenient;
+
+const CLUSTERS: &str = "kafkaclusters.ottla.dev";
+/// The kinds that belong to a cluster by `spec.cluster`.
+pub const MEMBERS: &str = "kafkatopics.ottla.dev,kafkausers.ottla.dev";
+
+/// The metadata that every stored object has.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Metadata {
+    pub name: String,
+    pub namespace: String,
+    pub uid: String,
+    pub generation: i64,
+    pub labels: BTreeMap<String, String>,
+}
+
+/// The parts of a KafkaCluster that this release can read.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct Cluster {
+    pub metadata: Metadata,
+    pub spec: KafkaClusterSpec,
+    pub status: KafkaClusterStatus,
+    /// The JSON pointers of the parts that are missing from `spec` and `status`.
+    pub unreadable: Vec<String>,
+    /// It was found by searching all namespaces, so it may not be the one that the user means.
+    pub is_in_other_namespace: bool,
+}
+
+/// What a KafkaTopic, a KafkaUser and a KafkaTenant have in common.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct Member {
+    pub kind: String,
+    pub metadata: Metadata,
+    cluster: String,
+    cluster_namespace: Option<String>,
+    pub conditions: Vec<Condition>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Pod {
+    pub metadata: Metadata,
+    status: PodStatus,
+}
+
+impl Metadata {
+    fn of(object: &Value) -> serde_json::Result<Self> {
+        Self::deserialize(object.get("metadata").unwrap_or(&Value::Null))
+    }
+}
+
+impl TryFrom<Value> for Cluster {
+    type Error = serde_json::Error;
+
+    fn try_from(object: Value) -> serde_json::Result<Self> {
+        let base = json!({"metadata": {}, "spec": {"nodePools": [], "listeners": []}});
+        let read = lenient::read::<KafkaCluster>(&object, base)?;
+
+        Ok(Self {
+            metadata: Metadata::of(&object)?,
+            spec: read.value.spec,
+            status: read.value.status.unwrap_or_default(),
+            unreadable: read.skipped,
+            is_in_other_namespace: false,
+        })
+    }
+}
+
+impl TryFrom<Value> for Member {
+    type Error = serde_json::Error;
+
+    fn try_from(object: Value) -> serde_json::Result<Self> {
+        let metadata = Metadata::of(&object)?;
+        let base = json!({"metadata": {}, "spec": {"cluster": ""}});
+
+        match object.get("kind").and_then(Value::as_str).unwrap_or_default() {
+            kind @ "KafkaTopic" => {
+                let KafkaTopic { spec, status, .. } = lenient::read(&object, base)?.value;
+                Ok(Self {
+                    kind: kind.to_owned(),
+                    metadata,
+                    cluster: spec.cluster,
+                    cluster_namespace: spec.cluster_namespace,
+                    conditions: status.unwrap_or_default().conditions,
+                })
+            }
+            kind @ "KafkaUser" => {
+                let KafkaUser { spec, status, .. } = lenient::read(&object, base)?.value;
+                Ok(Self {
+                    kind: kind.to_owned(),
+                    metadata,
+                    cluster: spec.cluster,
+                    cluster_namespace: spec.cluster_namespace,
+                    conditions: status.unwrap_or_default().conditions,
+                })
+            }
+            kind @ "KafkaTenant" => {
+                let KafkaTenant { spec, status, .. } = read_tenant(&object)?;
+                Ok(Self {
+                    kind: kind.to_owned(),
+                    metadata,
+                    cluster: spec.cluster,
+                    cluster_namespace: None,
+                    conditions: status.unwrap_or_default().conditions,
+                })
+            }
+            kind => {
+                Err(serde_json::Error::custom(format!("{} has the unexpected kind {kind}", metadata.name)))
+            }
+        }
+    }
+}
+
+/// The parts of a KafkaTenant that this release can read.
+pub fn read_tenant(object: &Value) -> serde_json::Result<KafkaTenant> {
+    let base = json!({"metadata": {}, "spec": {"cluster": "", "namespaces": [], "prefix": ""}});
+    Ok(lenient::read(object, base)?.value)
+}
+
+impl Pod {
+    pub fn is_ready(&self) -> bool {
+        self.status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True")
+    }
+
+    pub fn is_broker(&self) -> bool {
+        self.metadata.labels.contains_key(names::BROKER)
+    }
+}
+
+impl Member {
+    pub fn refers_to(&self, cluster: &Cluster) -> bool {
+        let namespace = self.cluster_namespace.as_ref().unwrap_or(&self.metadata.namespace);
+        self.cluster == cluster.metadata.name && *namespace == cluster.metadata.namespace
+    }
+
+    /// One that serves as it did before may be `Ready`, and still not be as its spec says.
+    pub fn waits(&self) -> bool {
+        let is_abnormal =
+            |type_| conditions::of(type_, &self.conditions).is_some_and(conditions::is_abnormal);
+        !conditions::is_ready(&self.conditions)
+            || is_abnormal(ConditionType::Degraded)
+            || is_abnormal(ConditionType::Progressing)
+    }
+}
+
+impl Cluster {
+    /// The cluster of that name, or the only one. Unless the user has named a namespace, all are searched
+    /// when the current one has none. `kubectl` then looks in the cluster's.
+    pub fn find(kubectl: &mut Kubectl, name: Option<&str>) -> anyhow::Result<Self> {
+        let is_meant = |it: &Self| name.is_none_or(|name| it.metadata.name == name);
+        let mut found: Vec<_> = Self::all(kubectl)?.into_iter().filter(is_meant).collect();
+        if found.is_empty() && kubectl.namespace.is_none() {
+            let everywhere = kubectl.list(&[CLUSTERS, "--all-namespaces"]).unwrap_or_default();
+            found = everywhere.into_iter().filter(is_meant).collect();
+            found.iter_mut().for_each(|it| it.is_in_other_namespace = true);
+        }
+        let choices = found.iter().map(|it| format!("-n {} -k {}", it.metadata.namespace, it.metadata.name));
+        ensure!(
+            found.len() < 2,
+            "found several KafkaClusters; add one of:\n  {}",
+            Vec::from_iter(choices).join("\n  ")
+        );
+        let Some(cluster) = found.pop() else {
+            bail!("no matching KafkaCluster found; list them with `kubectl get {CLUSTERS} -A`");
+        };
+        *kubectl = kubectl.within(&cluster.metadata.namespace);
+        Ok(cluster)
+    }
+
+    /// Those of the namespace.
+    pub fn all(kubectl: &Kubectl) -> anyhow::Result<Vec<Self>> {
+        kubectl.list(&[CLUSTERS])
+    }
+
+    /// As it is now.
+    pub fn again(&self, kubectl: &Kubectl) -> anyhow::Result<Self> {
+        let name = format!("--field-selector=metadata.name={}", self.metadata.name);
+        kubectl.list(&[CLUSTERS, &name])?.pop().context("the cluster has been deleted")
+    }
+
+    /// Its name for kubectl.
+    pub fn reference(&self) -> String {
+        format!("{CLUSTERS}/{}", self.metadata.name)
+    }
+
+    /// kubectl's option for what the operator has made for it.
+    pub fn selector(&self) -> String {
+        format!("--selector={}={}", names::CLUSTER, self.metadata.name)
+    }
+
+    pub fn pods(&self, kubectl: &Kubectl) -> anyhow::Result<Vec<Pod>> {
+        kubectl.list(&["pods", &self.selector()])
+    }
+
+    /// Whether the status speaks of the spec as it is now.
+    pub fn is_observed(&self) -> bool {
+        self.status.observed_generation.unwrap_or_default() == self.metadata.generation
+    }
+
+    /// The plan, if it waits for somebody.
+    pub fn held(&self) -> Option<(&PlanStatus, &RolloutStatus)> {
+        self.status
+            .plan
+            .as_ref()
+            .zip(self.status.rollout.as_ref().filter(|it| it.state == RolloutState::Held))
+    }
+
+    /// Whether an adoption can still be rolled back, so that the operator does not manage the cluster yet.
+    pub fn is_migrating(&self) -> bool {
+        self.spec.adoption.as_ref().is_some_and(|it| it.phase == AdoptionPhase::Migrating)
+    }
+
+    /// The nodes in `spec.adoption`.
+    pub fn adoption_nodes(&self) -> &[AdoptedNode] {
+        self.spec.adoption.as_ref().map_or(&[], |it| &it.nodes)
+    }
+
+    /// Whether the inter-broker port uses TLS. It does in every stage but `Absent`, also in an unknown one.
+    pub fn has_inter_broker_tls(&self) -> bool {
+        let stage = self.status.security.as_ref().and_then(|it| it.protections.get("nodes"));
+        stage.is_some_and(|it| *it != Stage::Absent)
+            || self.spec.adoption.is_some()
+            || !self.is_readable("/status/security/protections/nodes")
+    }
+
+    /// Fails if the field was not read in full. Call this before you act on the absence of a value.
+    pub fn ensure_readable(&self, pointer: &str) -> anyhow::Result<()> {
+        ensure!(
+            self.is_readable(pointer),
+            "cannot read {pointer} of KafkaCluster {}; install the plugin of the operator's release",
+            self.metadata.name
+        );
+        Ok(())
+    }
+
+    fn is_readable(&self, pointer: &str) -> bool {
+        let overlaps = |other: &String| other.split('/').zip(pointer.split('/')).all(|(a, b)| a == b);
+        !self.unreadable.iter().any(overlaps)
+    }
+}
+
+#[cfg(test)]
+mod tests;

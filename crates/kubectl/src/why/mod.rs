@@ -1,0 +1,260 @@
+//! `kubectl ottla why`. The operator reports each problem, and [`ottla_api::reasons`] has its fix.
+
+use ottla_api::conditions::{self, ConditionType};
+use ottla_api::export::STARTED_EMPTY;
+use ottla_api::reasons::{NextStep, Reason};
+use regex::Regex;
+
+use super::cluster::{Cluster, Member, Metadata, members::ClusterMembers};
+use super::held_topics;
+use super::kubectl::Kubectl;
+use super::screen::say;
+
+const CLUSTER: &str = "KafkaCluster";
+/// The most topics or users that one finding lists by name.
+const NAMED: usize = 5;
+/// Starts the exit message of a broker that rejects `spec.restore`.
+const RESTORE_FAILURE: &str = "cannot restore the backup: ";
+
+/// One difference between a resource and its spec.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Finding {
+    reason: String,
+    message: String,
+    advice: Option<String>,
+    /// Arguments of a kubectl command that fixes the problem or shows details.
+    command: Option<String>,
+    /// The namespace for that command. Default: the cluster's.
+    namespace: Option<String>,
+}
+
+impl Finding {
+    pub fn headline(&self) -> String {
+        format!("{}: {}", self.reason, self.message)
+    }
+
+    fn new(kind: &str, reason: &str, message: &str, command: Option<String>) -> Self {
+        Self {
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            advice: advice(kind, reason),
+            command,
+            namespace: None,
+        }
+    }
+}
+
+pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+    let members = ClusterMembers::read(kubectl, cluster)?;
+    let found = all_findings(kubectl, cluster, &members);
+    report(kubectl, cluster, &members, found).into_iter().for_each(say);
+    Ok(())
+}
+
+/// The lines to print. An empty start comes first, because it explains what else is missing.
+fn report(
+    kubectl: &Kubectl,
+    cluster: &Cluster,
+    members: &ClusterMembers,
+    mut found: Vec<Finding>,
+) -> Vec<String> {
+    let (causes, others): (Vec<_>, Vec<_>) =
+        warnings(cluster, members).into_iter().partition(|it| it.starts_with(STARTED_EMPTY));
+
+    let mut lines = Vec::from_iter(causes.iter().map(|warning| format!("Warning: {warning}")));
+    if found.is_empty() && causes.is_empty() {
+        let caveat = if others.is_empty() { "" } else { ", apart from the warnings below" };
+        lines.push(format!("No problems found in KafkaCluster {}{caveat}.", cluster.metadata.name));
+    }
+
+    // A topic with a misspelled `spec.cluster` would otherwise be reported for no cluster.
+    found.extend(of_members(cluster, &members.strays));
+    for finding in found {
+        let kubectl = kubectl.within(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
+        let options = Vec::from_iter(kubectl.options()).join(" ");
+        lines.push(finding.headline());
+        lines.extend(finding.advice.map(|advice| format!("  what to do: {advice}")));
+        lines.extend(finding.command.map(|command| format!("  kubectl {command} {options}")));
+    }
+
+    lines.extend(others.iter().map(|warning| format!("Warning: {warning}")));
+    lines
+}
+
+/// [`findings`], followed by the tasks that wait for the cluster's owner.
+pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembers) -> Vec<Finding> {
+    let held = held_topics::message(kubectl, cluster);
+
+    let mut found = findings(cluster, &members.waiting);
+    found.extend(held.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
+    found.extend(of_export(cluster));
+    found
+}
+
+/// Facts that need attention, although every resource may match its spec.
+pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
+    let mut warnings = cluster.status.warnings.clone();
+    if let Some(restore) = cluster.status.restore.as_ref().filter(|it| !it.revoked.is_empty()) {
+        warnings
+            .push(format!("status.restore.revoked: the restore brought back {}", abridged(&restore.revoked)));
+    }
+
+    for tenant in &members.tenants {
+        if let Some(status) = tenant.status.as_ref().filter(|it| !it.unmanaged_users.is_empty()) {
+            warnings.push(format!(
+                "KafkaTenant {}: status.unmanagedUsers lists users that have access but no KafkaUser: {}",
+                tenant.metadata.name.as_deref().unwrap_or_default(),
+                abridged(&status.unmanaged_users)
+            ));
+        }
+    }
+
+    warnings.extend_from_slice(&members.unchecked);
+    warnings
+}
+
+/// The causes, the cluster's before those of its tenants, topics and users.
+pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if !cluster.is_observed() {
+        let command = "get pods --all-namespaces --selector=app.kubernetes.io/name=ottla-operator".to_owned();
+        found.push(Finding::new(
+            CLUSTER,
+            "NotSeen",
+            "the operator has not reconciled the current spec yet",
+            Some(command),
+        ));
+    }
+    for condition in cluster
+        .status
+        .conditions
+        .iter()
+        .filter(|it| conditions::is_abnormal(it) && it.reason != "RolloutHeld")
+    {
+        for (reason, message) in conditions::problems(condition) {
+            let finding = of_problem(cluster, reason, message);
+            if !found.contains(&finding) {
+                found.push(finding);
+            }
+        }
+    }
+    if let Some(cause) = of_failed_restore(cluster, &found) {
+        found.retain(|it| it.reason != cause.reason);
+        // `NotSeen` stays first, because the spec may be corrected already.
+        found.insert(usize::from(!cluster.is_observed()), cause);
+    }
+
+    found.extend(of_plan(cluster));
+    found.extend(of_nodes(cluster, &found));
+    let closing = cluster.status.security.as_ref().map(|it| it.waiting.join("; ")).unwrap_or_default();
+    found.extend((!closing.is_empty()).then(|| Finding::new(CLUSTER, "Closing", &closing, None)));
+    found.extend(of_members(cluster, waiting));
+    found
+}
+
+fn of_problem(cluster: &Cluster, reason: &str, message: &str) -> Finding {
+    let pod = cluster.status.nodes.iter().map(|node| node.pod()).find(|pod| message.contains(pod));
+    let pods = pod.unwrap_or_else(|| cluster.selector());
+
+    let next_step = Reason::find(CLUSTER, reason).and_then(|it| it.next_step);
+    let command = next_step.map(|step| match step {
+        NextStep::DescribePod => format!("describe pod {pods}"),
+        NextStep::ReadLogs => format!("logs --tail=50 {pods}"),
+        NextStep::DescribeStatefulSets => format!("describe statefulset {}", cluster.selector()),
+        NextStep::DescribeServices => format!("describe service {}", cluster.selector()),
+        NextStep::DescribePvcs => format!("describe pvc {}", cluster.selector()),
+        NextStep::ListStorageClasses => "get storageclasses".to_owned(),
+        NextStep::EditCluster => format!("edit {}", cluster.reference()),
+        NextStep::AbortHanging => format!("ottla abort-hanging --kafka={}", cluster.metadata.name),
+    });
+    Finding::new(CLUSTER, reason, message, command)
+}
+
+/// The conditions have this cause only at the end of a consequence, such as `QuorumLost` or `PodFailing`.
+fn of_failed_restore(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
+    let (_, rest) = found.iter().find_map(|it| it.message.rsplit_once(RESTORE_FAILURE))?;
+    let cause = rest.lines().next()?;
+
+    Some(Finding {
+        reason: "RestorePending".to_owned(),
+        message: format!("{RESTORE_FAILURE}{cause}"),
+        advice: Some("Correct `spec.restore` as the message says. The brokers exit until then.".to_owned()),
+        command: Some(format!("edit {}", cluster.reference())),
+        namespace: None,
+    })
+}
+
+/// Approval starts a plan that awaits approval or a window. It does not end a pause or unblock a single node.
+fn of_plan(cluster: &Cluster) -> Option<Finding> {
+    let (plan, rollout) = cluster.held()?;
+    let command = match rollout.node {
+        Some(_) => None,
+        None if cluster.spec.rollout.paused => Some(format!("edit {}", cluster.reference())),
+        None => (!plan.approved).then(|| format!("ottla approve --kafka={}", cluster.metadata.name)),
+    };
+    let node = rollout.node.map(|id| format!("node {id} is not being restarted: ")).unwrap_or_default();
+    let reason = rollout.reason.as_deref().unwrap_or_default();
+    Some(Finding::new(CLUSTER, "RolloutHeld", &format!("{node}{reason}"), command))
+}
+
+/// Nodes that wait outside of a plan, as for a drain, unless that is `said` already.
+fn of_nodes(cluster: &Cluster, said: &[Finding]) -> Vec<Finding> {
+    let is_planned = |id| cluster.status.plan.iter().flat_map(|it| &it.nodes).any(|it| it.node == id);
+    let nodes = cluster.status.nodes.iter().filter(|node| !is_planned(node.id));
+    let waits = nodes.filter_map(|node| Some(format!("node {} {}", node.id, node.pending.as_ref()?)));
+    let news = waits.filter(|wait| said.iter().all(|it| !it.message.contains(wait)));
+    news.map(|wait| Finding::new(CLUSTER, "NodeWaits", &wait, None)).collect()
+}
+
+/// The backup alone cannot restore the CAs and the Secrets. An export is refused before the first point.
+fn of_export(cluster: &Cluster) -> Option<Finding> {
+    let reason = cluster.status.backup.as_ref().filter(|it| it.newest_point.is_some())?.secrets.as_str();
+    let message = match reason {
+        "NotExported" => "the Secrets and resources that a restore needs have not been exported",
+        "ExportOutdated" => "Secrets or resources that a restore needs have changed since the last export",
+        _ => return None,
+    };
+
+    let command = format!("ottla backup export FILE --kafka={}", cluster.metadata.name);
+    Some(Finding::new(CLUSTER, reason, message, Some(command)))
+}
+
+/// One finding for all that wait for the same thing.
+fn of_members(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
+    let mut alike = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
+    for Member { kind, metadata, conditions, .. } in members {
+        let ready = conditions::of(ConditionType::Ready, conditions);
+        let (reason, message) =
+            ready.map_or(("NotSeen", "not reconciled by the operator yet"), |it| (&it.reason, &it.message));
+        alike.entry((kind.as_str(), reason, message)).or_default().push(metadata);
+    }
+
+    let qualified = |it: &&Metadata| match it.namespace == cluster.metadata.namespace {
+        true => it.name.clone(),
+        false => format!("{}/{}", it.namespace, it.name),
+    };
+    let finding = |((kind, reason, message), group): ((&str, &str, &str), Vec<&Metadata>)| {
+        let names = abridged(&Vec::from_iter(group.iter().map(qualified)));
+        let command =
+            group.first().map(|it| format!("describe {}.ottla.dev/{}", kind.to_lowercase(), it.name));
+        let namespace = group.first().map(|it| it.namespace.clone());
+        Finding { namespace, ..Finding::new(kind, reason, &format!("{kind} {names}: {message}"), command) }
+    };
+    alike.into_iter().map(finding).collect()
+}
+
+fn abridged(names: &[String]) -> String {
+    match names.split_at_checked(NAMED) {
+        Some((named, rest)) if !rest.is_empty() => format!("{} and {} more", named.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// The reason's advice, with links as paths.
+fn advice(kind: &str, reason: &str) -> Option<String> {
+    let remedy = Reason::find(kind, reason)?.advice;
+    Some(Regex::new(r"\[(.*?)\]\((.*?)\)").ok()?.replace_all(remedy, "$1 (docs/operations/$2)").into_owned())
+}
+
+#[cfg(test)]
+mod tests;

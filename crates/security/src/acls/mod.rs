@@ -1,0 +1,271 @@
+//! ACLs, indexed by principal and resource (KIP-11, KIP-290).
+//!
+//! The rules are those of Kafka's `StandardAuthorizer`: a matching deny ACL wins over any allow ACL. Without
+//! a matching ACL, access is denied unless the node is configured otherwise.
+
+use std::borrow::Cow;
+use std::collections::{BTreeSet, HashMap};
+use std::fmt;
+use std::net::IpAddr;
+
+use ottla_client::pkix::subject::respelled;
+use ottla_wire::Str;
+use ottla_wire::records::metadata::AccessControlEntryRecord;
+
+use super::hosts::Hosts;
+use super::{Operation, Principal, Resource, ResourceType};
+
+/// Stands for every name of a type, and for every host.
+pub(super) const WILDCARD: &str = "*";
+const LITERAL: i8 = 3;
+pub(super) const PREFIXED: i8 = 4;
+const DENY: i8 = 2;
+pub(super) const ALLOW: i8 = 3;
+/// What [`without_new_escapes`] replaces.
+const NEW_ESCAPES: [(&str, &str); 5] =
+    [(r"\=", "="), (r"\#", "#"), (r"\ ", " "), ("\\\r", "\r"), (r"\00", "\0")];
+
+/// All access control entries of a cluster.
+#[derive(Debug, Default)]
+pub struct Acls {
+    by_type: HashMap<ResourceType, OfType>,
+}
+
+/// The entries about resources of one type.
+#[derive(Debug, Default)]
+struct OfType {
+    /// ALLOW entries by principal.
+    grants: HashMap<Principal, Patterns<Entry>>,
+    /// DENY entries by [`without_new_escapes`], so that those in the spelling of release bebfa6a still match.
+    denials: HashMap<Principal, Patterns<Entry>>,
+    /// Those for `User:*`.
+    everybody: Patterns<Entry>,
+    /// What there are entries about at all.
+    all: Patterns<()>,
+}
+
+impl OfType {
+    fn of<'a>(
+        &'a self,
+        principal: &Principal,
+    ) -> impl Iterator<Item = &'a Patterns<Entry>> + Clone + use<'a> {
+        let denials = (!self.denials.is_empty()).then(|| self.denials.get(&*without_new_escapes(principal)));
+        self.grants.get(principal).into_iter().chain(denials.flatten()).chain([&self.everybody])
+    }
+}
+
+/// Removes the escapes that Java writes in a subject and release bebfa6a did not. This also works on the part
+/// of a subject that a mapping rule has kept.
+fn without_new_escapes(principal: &Principal) -> Cow<'_, Principal> {
+    let name = &principal.name;
+    if !name.contains('\\') || !NEW_ESCAPES.iter().any(|(escape, _)| name.contains(escape)) {
+        return Cow::Borrowed(principal);
+    }
+    let unescape =
+        |part: &str| NEW_ESCAPES.iter().fold(part.to_owned(), |part, (from, to)| part.replace(from, to));
+    let parts: Vec<_> = name.split(r"\\").map(unescape).collect();
+    Cow::Owned(Principal { kind: principal.kind.clone(), name: parts.join(r"\\").into() })
+}
+
+/// One access control entry.
+#[derive(Debug)]
+pub struct Entry {
+    hosts: Hosts,
+    operation: Operation,
+    allows: bool,
+    /// As it is stored.
+    record: AccessControlEntryRecord,
+}
+
+/// Things by the names of the resources that they are about.
+#[derive(Debug)]
+struct Patterns<T> {
+    by_name: HashMap<Str, Vec<T>>,
+    by_prefix: HashMap<Str, Vec<T>>,
+    /// Lengths of the prefixes in bytes.
+    lengths: BTreeSet<usize>,
+    /// Those about every name.
+    any: Vec<T>,
+}
+
+impl<T> Default for Patterns<T> {
+    fn default() -> Self {
+        Self { by_name: HashMap::new(), by_prefix: HashMap::new(), lengths: BTreeSet::new(), any: Vec::new() }
+    }
+}
+
+impl<T> Patterns<T> {
+    fn add(&mut self, record: &AccessControlEntryRecord, item: T) {
+        let name = record.resource_name.clone();
+        let place = match record.pattern_type {
+            LITERAL if &*name == WILDCARD => &mut self.any,
+            LITERAL => self.by_name.entry(name).or_default(),
+            PREFIXED => {
+                self.lengths.insert(name.len());
+                self.by_prefix.entry(name).or_default()
+            }
+            // Kafka writes no other.
+            _ => return,
+        };
+        place.push(item);
+    }
+
+    /// What is about a resource of this name, the most special first.
+    fn about<'a, 'n>(&'a self, name: &'n str) -> impl Iterator<Item = &'a T> + use<'a, 'n, T> {
+        let prefixes = self.lengths.iter().rev().filter_map(|length| name.get(..*length));
+        let by_prefix = prefixes.filter_map(|prefix| self.by_prefix.get(prefix)).flatten();
+        self.by_name.get(name).into_iter().flatten().chain(by_prefix).chain(&self.any)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &T> {
+        self.by_name.values().chain(self.by_prefix.values()).flatten().chain(&self.any)
+    }
+}
+
+impl Entry {
+    fn of(record: &AccessControlEntryRecord) -> Option<Self> {
+        Some(Self {
+            hosts: Hosts::of(&record.host),
+            operation: Operation::from_code(record.operation)?,
+            allows: match record.permission_type {
+                ALLOW => true,
+                DENY => false,
+                _ => return None,
+            },
+            record: record.clone(),
+        })
+    }
+
+    /// Whether it allows what it is about, rather than denying it.
+    pub fn allows(&self) -> bool {
+        self.allows
+    }
+
+    /// Whether it is about this operation. Allowing Read, Write, Delete or Alter also allows Describe.
+    /// Denying them does not deny it.
+    fn is_about(&self, operation: Operation) -> bool {
+        use Operation as O;
+        let implied = match operation {
+            O::Describe => matches!(self.operation, O::Read | O::Write | O::Delete | O::Alter),
+            O::DescribeConfigs => self.operation == O::AlterConfigs,
+            _ => false,
+        };
+        self.names(operation) || (self.allows && implied)
+    }
+
+    fn names(&self, operation: Operation) -> bool {
+        self.operation == Operation::All || self.operation == operation
+    }
+}
+
+/// As Kafka's audit log names it.
+impl fmt::Display for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let AccessControlEntryRecord { resource_type, resource_name, pattern_type, principal, host, .. } =
+            &self.record;
+        let kind = ResourceType::from_code(*resource_type).map(ResourceType::constant).unwrap_or_default();
+        let pattern = if *pattern_type == PREFIXED { "PREFIXED" } else { "LITERAL" };
+        let permission = if self.allows { "ALLOW" } else { "DENY" };
+        write!(f, "StandardAcl[resourceType={kind}, resourceName={resource_name}, patternType={pattern}, ")?;
+        write!(
+            f,
+            "principal={principal}, host={host}, operation={}, permissionType={permission}]",
+            self.operation
+        )
+    }
+}
+
+impl Acls {
+    /// From the records of the metadata log.
+    pub fn of<'a>(records: impl Iterator<Item = &'a AccessControlEntryRecord>) -> Self {
+        let mut acls = Self::default();
+        for record in records {
+            let Some(kind) = ResourceType::from_code(record.resource_type) else { continue };
+            let of_type = acls.by_type.entry(kind).or_default();
+            of_type.all.add(record, ());
+            let (Some(principal), Some(entry)) = (Principal::parse(&record.principal), Entry::of(record))
+            else {
+                continue;
+            };
+            let patterns = if principal.is_everybody() {
+                &mut of_type.everybody
+            } else if entry.allows {
+                of_type.grants.entry(principal).or_default()
+            } else {
+                let name = respelled(&principal.name)
+                    .map(|name| Principal { name: name.into(), ..principal.clone() });
+                if let Some((principal, entry)) = name.zip(Entry::of(record)) {
+                    of_type
+                        .denials
+                        .entry(without_new_escapes(&principal).into_owned())
+                        .or_default()
+                        .add(record, entry);
+                }
+                of_type.denials.entry(without_new_escapes(&principal).into_owned()).or_default()
+            };
+            patterns.add(record, entry);
+        }
+        acls
+    }
+
+    /// Whether there is an entry about this resource, whoever it is for.
+    pub fn has_any(&self, resource: Resource<'_>) -> bool {
+        self.by_type.get(&resource.kind()).is_some_and(|of| of.all.about(resource.name()).next().is_some())
+    }
+
+    /// The entry that decides, if one does: one that denies before all that allow.
+    pub fn deciding(
+        &self,
+        principal: &Principal,
+        client: IpAddr,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Option<&Entry> {
+        let of_type = self.by_type.get(&resource.kind())?;
+        let patterns = of_type.of(principal);
+        let entries = || {
+            let about = patterns.clone().flat_map(|patterns| patterns.about(resource.name()));
+            about.filter(|entry| entry.is_about(operation) && entry.hosts.contains(client))
+        };
+        entries().find(|entry| !entry.allows).or_else(|| entries().next())
+    }
+
+    /// Whether the entries let the principal do this to some resource of the type, whichever that is.
+    pub fn allow_some(
+        &self,
+        principal: &Principal,
+        client: IpAddr,
+        operation: Operation,
+        kind: ResourceType,
+    ) -> bool {
+        let Some(of_type) = self.by_type.get(&kind) else { return false };
+        let patterns = of_type.of(principal);
+        // Here, no operation implies another.
+        let entries: Vec<_> = patterns
+            .flat_map(Patterns::all)
+            .filter(|entry| entry.names(operation) && entry.hosts.contains(client))
+            .collect();
+        let denied = |pattern: i8, name: &str| {
+            let is_it = |entry: &&Entry| {
+                let record = &entry.record;
+                !entry.allows && record.pattern_type == pattern && *record.resource_name == *name
+            };
+            entries.iter().copied().any(|entry| is_it(&entry))
+        };
+        let is_left = |record: &AccessControlEntryRecord| {
+            let name = &*record.resource_name;
+            let ends = name.char_indices().map(|(start, letter)| start + letter.len_utf8());
+            let mut prefixes = ends.filter_map(|end| name.get(..end));
+            let is_denied = record.pattern_type == LITERAL && denied(LITERAL, name);
+            !is_denied && !prefixes.any(|prefix| denied(PREFIXED, prefix))
+        };
+        let is_wildcard = |record: &AccessControlEntryRecord| {
+            record.pattern_type == LITERAL && &*record.resource_name == WILDCARD
+        };
+        let mut allowing = entries.iter().filter(|entry| entry.allows).map(|entry| &entry.record);
+        !denied(LITERAL, WILDCARD) && allowing.any(|record| is_wildcard(record) || is_left(record))
+    }
+}
+
+#[cfg(test)]
+mod tests;

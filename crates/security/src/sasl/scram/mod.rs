@@ -1,0 +1,211 @@
+//! SCRAM: the client proves that it knows the password, and the node that it knows the client (RFC 5802,
+//! 7677). Neither sends anything from which the password could be found.
+
+use std::num::NonZeroU32;
+use std::sync::LazyLock;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::rand;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_client::ScramHash;
+use ottla_config::Mechanism;
+
+use super::{Credentials, Denied, Identity, Step};
+
+/// Bytes of a nonce.
+const NONCE: usize = 24;
+/// Iterations that are told for users that there are not: the least that users have.
+const ITERATIONS: i32 = super::FEWEST_ITERATIONS;
+
+/// What is stored of a password.
+#[derive(Clone)]
+pub struct ScramCredential {
+    /// Made the password's hash different from that of the same password elsewhere.
+    pub salt: Vec<u8>,
+    /// The client proves that it knows what this is the hash of.
+    pub stored_key: Vec<u8>,
+    /// By this the node proves that it knows the client.
+    pub server_key: Vec<u8>,
+    /// How often the password was hashed.
+    pub iterations: i32,
+}
+
+/// One authentication.
+#[derive(Debug)]
+pub struct Scram {
+    mechanism: Mechanism,
+    begun: Option<Begun>,
+}
+
+/// What the first messages said.
+#[derive(Debug)]
+struct Begun {
+    identity: Identity,
+    credential: ScramCredential,
+    /// The header by which the client began, to be repeated.
+    header: String,
+    /// Both nonces, the client's first.
+    nonce: String,
+    /// What older versions of librdkafka repeat: the client's nonce once more before both. It holds the
+    /// server's nonce, so that it cannot come from another exchange.
+    doubled_nonce: String,
+    /// The client's and the server's first message, which the proof is about.
+    messages: String,
+}
+
+/// Without the keys.
+impl std::fmt::Debug for ScramCredential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ScramCredential").field("iterations", &self.iterations).finish_non_exhaustive()
+    }
+}
+
+impl Scram {
+    pub(super) fn new(mechanism: Mechanism) -> Self {
+        Self { mechanism, begun: None }
+    }
+
+    pub(super) fn take(&mut self, message: &[u8], known: &dyn Credentials) -> Result<Step, Denied> {
+        let invalid = || Denied::invalid(self.mechanism);
+        let text = std::str::from_utf8(message).map_err(|_| invalid())?;
+        if let Some(begun) = self.begun.take() {
+            return begun.finish(self.mechanism, text).ok_or_else(invalid);
+        }
+        let mut random = [0; NONCE];
+        rand::fill(&mut random).map_err(|_| invalid())?;
+        let (begun, challenge) = Begun::new(self.mechanism, text, &BASE64.encode(random), known)?;
+        self.begun = Some(begun);
+        Ok(Step::Challenge(challenge.into_bytes()))
+    }
+}
+
+impl Begun {
+    /// From the client's first message, `n,[a=NAME],n=NAME,r=NONCE`; and what is answered.
+    fn new(
+        mechanism: Mechanism,
+        first: &str,
+        random: &str,
+        known: &dyn Credentials,
+    ) -> Result<(Self, String), Denied> {
+        let invalid = || Denied::invalid(mechanism);
+        let (on_behalf_of, bare) =
+            first.strip_prefix("n,").and_then(|rest| rest.split_once(',')).ok_or_else(invalid)?;
+        let mut fields = bare.split(',').skip_while(|field| field.starts_with("m="));
+        let user =
+            fields.next().and_then(|field| unescaped(field.strip_prefix("n=")?)).ok_or_else(invalid)?;
+        let own = fields.next().and_then(|field| field.strip_prefix("r=")).filter(|nonce| !nonce.is_empty());
+        let own = own.ok_or_else(invalid)?;
+        let nonce = format!("{own}{random}");
+        let doubled_nonce = format!("{own}{nonce}");
+        if !on_behalf_of.is_empty()
+            && on_behalf_of.strip_prefix("a=").and_then(unescaped) != Some(user.clone())
+        {
+            return Err(Denied::because(
+                "Authentication failed: Client requested an authorization id that is different from username",
+            ));
+        }
+        let found = match fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
+            true => known.delegated(mechanism, &user),
+            false => known.scram(mechanism, &user).map(|known| (known, Identity::user(&user))),
+        };
+        let nobody = || (ScramCredential::of_nobody(mechanism, &user), Identity::user(&user));
+        let (credential, identity) =
+            found.filter(|(known, _)| known.iterations >= ITERATIONS).unwrap_or_else(nobody);
+        let challenge =
+            format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
+        let messages = format!("{bare},{challenge}");
+        let header = format!("n,{on_behalf_of},");
+        Ok((Self { identity, credential, header, nonce, doubled_nonce, messages }, challenge))
+    }
+
+    /// Checks the client's last message, `c=HEADER,r=NONCE,p=PROOF`.
+    fn finish(&self, mechanism: Mechanism, last: &str) -> Option<Step> {
+        let (signed, proof) = last.rsplit_once(",p=")?;
+        let mut fields = signed.split(',');
+        let header = BASE64.decode(fields.next()?.strip_prefix("c=")?).ok()?;
+        let nonce = fields.next()?.strip_prefix("r=")?;
+        let repeats =
+            header == self.header.as_bytes() && (nonce == self.nonce || nonce == self.doubled_nonce);
+        let messages = format!("{},{signed}", self.messages);
+        let hash = hash(mechanism);
+        let signature = hash.sign(&self.credential.stored_key, messages.as_bytes());
+        let proof = BASE64.decode(proof).ok().filter(|proof| proof.len() == signature.len())?;
+        let client_key: Vec<_> = proof.iter().zip(&signature).map(|(proof, sign)| proof ^ sign).collect();
+        let is_known =
+            verify_slices_are_equal(&hash.stored_key(&client_key), &self.credential.stored_key).is_ok();
+        let own = BASE64.encode(hash.sign(&self.credential.server_key, messages.as_bytes()));
+        let last = format!("v={own}").into_bytes();
+        (repeats && is_known).then(|| Step::Authenticated(self.identity.clone(), last))
+    }
+}
+
+impl ScramCredential {
+    /// From a password that was hashed with the salt so often.
+    pub fn of(mechanism: Mechanism, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
+        let hash = hash(mechanism);
+        let stored_key = hash.stored_key(&hash.client_key(salted));
+        Self { salt, stored_key, server_key: hash.server_key(salted), iterations }
+    }
+
+    /// From a password.
+    pub fn of_password(mechanism: Mechanism, password: &str, salt: Vec<u8>, iterations: i32) -> Self {
+        let rounds = u32::try_from(iterations).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN);
+        let salted = hash(mechanism).salted(password, &salt, rounds);
+        Self::of(mechanism, &salted, salt, iterations)
+    }
+
+    /// What a user that there is not could have. Nobody learns from the answer that there is none: it is the
+    /// same each time, and no password fits.
+    fn of_nobody(mechanism: Mechanism, user: &str) -> Self {
+        static SECRET: LazyLock<[u8; 32]> = LazyLock::new(|| {
+            let mut secret = [0; 32];
+            // Without randomness no nonce is made, and nobody gets here.
+            let _ = rand::fill(&mut secret);
+            secret
+        });
+        let derived = |what: &str| hash(mechanism).sign(&*SECRET, format!("{what} {user}").as_bytes());
+        let mut salt = BASE64.encode(derived("salt")).into_bytes();
+        salt.truncate(25);
+        Self { salt, stored_key: derived("stored"), server_key: derived("server"), iterations: ITERATIONS }
+    }
+}
+
+/// Checks a password against the user's strongest credential. An unknown user costs a hash too, so that the
+/// response time does not reveal who exists.
+pub(super) fn verify_password(user: &str, password: &str, known: &dyn Credentials) -> bool {
+    let [strongest, other] = [Mechanism::ScramSha512, Mechanism::ScramSha256];
+    let stored = |mechanism| Some((mechanism, known.scram(mechanism, user)?));
+    let (mechanism, stored) = stored(strongest)
+        .or_else(|| stored(other))
+        .filter(|(_, it)| (ITERATIONS..=super::MOST_ITERATIONS).contains(&it.iterations))
+        .unwrap_or_else(|| (strongest, ScramCredential::of_nobody(strongest, user)));
+    let given = ScramCredential::of_password(mechanism, password, stored.salt, stored.iterations);
+    verify_slices_are_equal(&given.stored_key, &stored.stored_key).is_ok()
+}
+
+fn hash(mechanism: Mechanism) -> ScramHash {
+    match mechanism {
+        Mechanism::ScramSha512 => ScramHash::Sha512,
+        _ => ScramHash::Sha256,
+    }
+}
+
+/// A name as SCRAM writes it: a comma is `=2C`, an equals sign `=3D`.
+pub(super) fn unescaped(name: &str) -> Option<String> {
+    let mut parts = name.split('=');
+    let mut plain = parts.next()?.to_owned();
+    for part in parts {
+        let (sign, rest) = part.split_at_checked(2)?;
+        plain.push(match sign {
+            "2C" => ',',
+            "3D" => '=',
+            _ => return None,
+        });
+        plain.push_str(rest);
+    }
+    (!plain.is_empty()).then_some(plain)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,203 @@
+//! Renders nodes that keep what they have while a change waits. An object that such a node has lost is made
+//! again as it was. Its disk is formatted where that is due, and it finds the controllers of today.
+
+use super::{CONTROLLERS, NodeWorkload, Workload, names, stateful_set};
+use crate::cluster::{
+    observe::{
+        Observed,
+        last_served::{self, LastServed},
+        pod::is_ready,
+    },
+    spec::{Node, ValidatedCluster, unknown_fields},
+};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{ConfigMap, Container, PodTemplateSpec},
+};
+use kube::{Resource, ResourceExt};
+use ottla_api::ids::NodeId;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+const ROLES: &str = "process.roles=";
+
+/// With what a node is made whole that is not to change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keeps {
+    /// With what its StatefulSet has, or had when it was lost.
+    Present,
+    /// With what it last served with: what it has is not what it is to have, and does not work.
+    Served,
+}
+
+impl Workload {
+    /// The ConfigMaps to write: of nodes that are `released` as they are rendered, of the others as they are,
+    /// with the addresses of today.
+    pub fn config_maps(
+        &self,
+        released: &BTreeSet<NodeId>,
+        mended: &BTreeMap<NodeId, Keeps>,
+        observed: &Observed,
+    ) -> Vec<ConfigMap> {
+        let map = |node: &NodeWorkload| {
+            let mut map = node.config_map.clone();
+            if !released.contains(&node.id) {
+                let had = configuration(node, mended.get(&node.id).copied(), observed)?;
+                map.data = Some(kept(&had, map.data.as_ref()?)?);
+            }
+            Some(map)
+        };
+        self.nodes.iter().filter_map(map).collect()
+    }
+
+    /// The StatefulSets of nodes that are `mended`, each as it is sent where that is more than its type can
+    /// say.
+    pub fn mended_sets(
+        &self,
+        cluster: &ValidatedCluster,
+        mended: &BTreeMap<NodeId, Keeps>,
+        observed: &Observed,
+    ) -> Vec<(StatefulSet, Option<Value>)> {
+        let set = |rendered: &NodeWorkload| {
+            let node = cluster.nodes.iter().find(|node| node.id == rendered.id)?;
+            let served = noted(rendered, observed);
+            let present = present(&rendered.config_map.name_any(), observed)?;
+            let is_current = |it: &&BTreeMap<String, String>| {
+                it.get(names::SERVED) == present.annotations().get(names::TEMPLATE)
+            };
+            let served = match mended.get(&rendered.id)? {
+                Keeps::Present => served.filter(is_current),
+                Keeps::Served => served,
+            };
+            // One that has not served with what it has: nothing is noted of that.
+            let former =
+                served.and_then(LastServed::noted).or_else(|| LastServed::of(present, &BTreeMap::new()))?;
+            let mut set = former.stateful_set(&rendered.config_map.metadata);
+            format(&mut set.spec.as_mut()?.template, cluster, node);
+            let sent = former.newer().map(|newer| unknown_fields::whole(&set, newer));
+            Some((set, sent))
+        };
+        self.nodes.iter().filter_map(set).collect()
+    }
+}
+
+/// The node's StatefulSet, also one that was lost.
+pub fn present<'a>(name: &str, observed: &'a Observed) -> Option<&'a StatefulSet> {
+    observed.stateful_sets.iter().chain(&observed.lost_sets).find(|set| set.name_any() == name)
+}
+
+/// The annotations in which it is noted what the node last served with.
+pub fn noted<'a>(node: &NodeWorkload, observed: &'a Observed) -> Option<&'a BTreeMap<String, String>> {
+    last_served::newest(present(&node.config_map.name_any(), observed), config_map(node, observed))
+}
+
+fn config_map<'a>(node: &NodeWorkload, observed: &'a Observed) -> Option<&'a ConfigMap> {
+    observed.config_maps.iter().find(|map| map.meta().name == node.config_map.metadata.name)
+}
+
+/// What the node was configured with. Where nobody knows, which no node starts with, it gets what it is to
+/// have.
+fn configuration(
+    node: &NodeWorkload,
+    mended: Option<Keeps>,
+    observed: &Observed,
+) -> Option<BTreeMap<String, String>> {
+    let set = present(&node.config_map.name_any(), observed);
+    let has = set.and_then(|set| set.annotations().get(names::TEMPLATE));
+    let is_wanted =
+        |served: Option<&String>| mended == Some(Keeps::Served) || (has.is_some() && served == has);
+    let served = noted(node, observed).filter(|it| is_wanted(it.get(names::SERVED)));
+    if let Some(former) = served.and_then(LastServed::noted) {
+        return Some(former.config().clone());
+    }
+    let rendered = || node.config_map.data.clone().filter(|_| set.is_some());
+    config_map(node, observed).and_then(|map| map.data.clone()).or_else(rendered)
+}
+
+/// What a node that is not released starts with: its properties as they were, with the controllers of today,
+/// as all of them may be others by now. It tells clients the addresses of today, unless those belong to other
+/// roles.
+fn kept(
+    before: &BTreeMap<String, String>,
+    rendered: &BTreeMap<String, String>,
+) -> Option<BTreeMap<String, String>> {
+    let old = before.get(names::CONFIG_FILE)?;
+    let new = rendered.get(names::CONFIG_FILE)?;
+    let line = |text: &str, key: &str| text.lines().find(|l| l.starts_with(key)).map(str::to_owned);
+    let mut kept = rendered.clone();
+    if line(old, ROLES) != line(new, ROLES) {
+        kept.extend(before.get_key_value(names::ADDRESSES).map(|(key, value)| (key.clone(), value.clone())));
+    }
+    let properties = match (line(old, CONTROLLERS), line(new, CONTROLLERS)) {
+        (Some(before), Some(now)) => old.replacen(&before, &now, 1),
+        _ => old.clone(),
+    };
+    kept.insert(names::CONFIG_FILE.to_owned(), properties);
+    Some(kept)
+}
+
+/// Ids of the directories that a pod of this template has to format first, joined by commas.
+pub fn to_format(template: &PodTemplateSpec, node: &Node) -> Option<String> {
+    let volumes = template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let claims: Vec<_> =
+        volumes.filter_map(|it| Some(&it.persistent_volume_claim.as_ref()?.claim_name)).collect();
+    let due =
+        node.volumes.iter().filter(|volume| !volume.directory.formatted && claims.contains(&&volume.claim));
+    let ids: Vec<_> = due.map(|volume| volume.directory.id.to_string()).collect();
+    (!ids.is_empty()).then(|| ids.join(","))
+}
+
+/// Has the template format what is to be formatted now, and nothing else.
+fn format(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &Node) {
+    last_served::unformatted(template);
+    let Some((ids, container)) = to_format(template, node).zip(stateful_set::format_container(cluster, node))
+    else {
+        return;
+    };
+    let annotations = template.metadata.get_or_insert_default().annotations.get_or_insert_default();
+    annotations.insert(names::FORMATS.to_owned(), ids);
+    let Some(spec) = &mut template.spec else { return };
+    let broker = spec.containers.iter().find(|it| it.name == names::BROKER_CONTAINER);
+    let container = broker.map(|broker| beside(broker, container.clone())).unwrap_or(container);
+    spec.init_containers.get_or_insert_default().insert(0, container);
+}
+
+/// The `container` that formats, of the release and with the volumes of the `broker` that follows it.
+fn beside(broker: &Container, container: Container) -> Container {
+    let is_wanted = |name: &str| name == "config" || name.starts_with("data-");
+    let mounts = broker.volume_mounts.iter().flatten().filter(|mount| is_wanted(&mount.name)).cloned();
+    Container {
+        image: broker.image.clone(),
+        volume_mounts: Some(mounts.collect()),
+        resources: broker.resources.clone(),
+        security_context: broker.security_context.clone(),
+        ..container
+    }
+}
+
+/// What to note of a node: what it serves with, if it does; otherwise what was noted before.
+pub fn note(rendered: &NodeWorkload, observed: &Observed) -> Option<BTreeMap<String, String>> {
+    let name = rendered.config_map.name_any();
+    let set = last_served::named(&observed.stateful_sets, &name);
+    let map = last_served::named(&observed.config_maps, &name);
+    let has = set.and_then(|set| set.annotations().get(names::TEMPLATE));
+    let before = last_served::newest(set, map);
+    let is_current = has.is_some() && before.and_then(|it| it.get(names::SERVED)) == has;
+    let pod = last_served::named(&observed.pods, &names::pod(&name)).filter(|pod| is_ready(pod));
+    let serves = has.is_some() && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE) == has);
+    if is_current || !serves {
+        return before.and_then(last_served::noted);
+    }
+    let (config, newer) = match rendered.stateful_set.annotations().get(names::TEMPLATE) == has {
+        true => (rendered.config_map.data.as_ref(), rendered.newer.clone()),
+        false => (map.and_then(|map| map.data.as_ref()), None),
+    };
+    let former = LastServed::of(set?, config?)?.with_newer(newer);
+    let text = serde_json::to_string(&former).ok()?;
+    let note = [(names::SERVED, has?.clone()), (names::FORMER, text)];
+    let is_short = note.iter().all(|(_, text)| text.len() <= last_served::LONGEST);
+    is_short.then(|| note.map(|(key, value)| (key.to_owned(), value)).into())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,233 @@
+//! A node's `security.properties`: how it encrypts, asks clients who they are, and decides what they may do.
+//! The file lies in the node's Secret, so that it arrives together with the certificates that it names. The
+//! node follows it while it runs (docs/decisions/0020).
+
+use super::{names, properties};
+use crate::cluster::spec::{Node, ValidatedCluster, configuration, protections};
+use ottla_api::cluster::{Listener, OAuth, SaslMechanism, Stage};
+use ottla_client::admin::Lack;
+use std::{collections::BTreeMap, fmt};
+
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const PROTOCOLS: &str = "listener.security.protocol.map";
+/// Checks PLAIN passwords against the SCRAM credentials. It is in this file, and not in `server.properties`,
+/// so that a node never has the mechanism without it.
+const PLAIN_BY_SCRAM: &str = "ottla.sasl.plain.scram.credentials";
+/// The keys with which a listener admits clients that lack TLS or authentication.
+const PERMISSIVE_KEYS: [(Lack, &str); 2] =
+    [(Lack::Tls, "ottla.plaintext.enable"), (Lack::Authentication, "ottla.anonymous.enable")];
+
+/// In `server.properties` of a cluster with protections. A release that does not follow the security file
+/// would serve everybody. With these lines it does not start, or allows nothing. They restart no node.
+pub const LATCH: [&str; 2] = [
+    "ottla.security.config.path=/etc/ottla-admin/security.properties",
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+];
+
+/// The lines of the file, by key.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct SecurityFile(BTreeMap<String, String>);
+
+impl SecurityFile {
+    /// What follows from the spec alone. What the user sets in `spec.config` is left out, and so holds.
+    pub fn of(cluster: &ValidatedCluster, node: &Node) -> Self {
+        let mut file = Self::default();
+        let own = [cluster.replication_listener(), cluster.controller_listener()]
+            .map(|name| format!("{name}:PLAINTEXT"));
+        let mut protocols = Vec::from(own);
+        for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
+            protocols.push(format!(
+                "{}:{}",
+                names::kafka_listener(&listener.name),
+                listener.security_protocol()
+            ));
+            file.add_listener(cluster, listener);
+            if listener.offers(SaslMechanism::Plain) {
+                file.set(PLAIN_BY_SCRAM, "true");
+            }
+        }
+        file.set(PROTOCOLS, &protocols.join(","));
+        file.add_authorizer(cluster);
+        if cluster.has(protections::NODES, Stage::Enforced) {
+            file.set(names::PLAINTEXT_BETWEEN_NODES, "false");
+        }
+        if node.container().is_some_and(|it| it.env_from.iter().flatten().next().is_some()) {
+            file.pin_defaults(cluster, node);
+        }
+        let asked = configuration::fixed(cluster, node);
+        file.0.retain(|key, _| !asked.contains_key(key.as_str()));
+        file
+    }
+
+    /// Reads a file that was written here.
+    pub fn read(text: &str) -> Self {
+        Self(
+            text.lines()
+                .filter_map(|line| Some((line.split_once('=')?.0.to_owned(), line.to_owned())))
+                .collect(),
+        )
+    }
+
+    /// The names of the listeners, in lower case.
+    pub fn listeners(&self) -> impl Iterator<Item = String> {
+        let pairs = self.value(PROTOCOLS).unwrap_or_default().split(',');
+        pairs.filter_map(|pair| Some(pair.split_once(':')?.0.to_lowercase()))
+    }
+
+    /// Sets a key of one listener.
+    pub fn set_on(&mut self, listener: &str, key: &str, value: &str) {
+        self.set(&key_of(listener, key), value);
+    }
+
+    /// The PEM that a key of a listener holds.
+    pub fn pem(&self, listener: &str, key: &str) -> Option<String> {
+        Some(self.value(&key_of(listener, key))?.replace("\\n", "\n"))
+    }
+
+    /// Takes over the keys of a listener that begin with `prefix`, as they were `before`.
+    pub fn keep(&mut self, before: &Self, listener: &str, prefix: &str) {
+        let prefix = key_of(listener, prefix);
+        let kept = before.0.iter().filter(|(key, _)| key.starts_with(&prefix));
+        self.0.extend(kept.map(|(key, line)| (key.clone(), line.clone())));
+    }
+
+    /// Keeps the listeners that have left the spec as they were `before`, as long as the node `binds` them.
+    pub fn keep_leaving(&mut self, before: &Self, binds: impl Fn(&str) -> bool) {
+        let mut protocols = self.value(PROTOCOLS).unwrap_or_default().to_owned();
+        let pairs = before.value(PROTOCOLS).unwrap_or_default().split(',');
+        for (name, protocol) in pairs.filter_map(|pair| pair.split_once(':')) {
+            let stays = protocols.split(',').any(|pair| pair.split(':').next() == Some(name));
+            if !stays && binds(&name.to_lowercase()) {
+                protocols = format!("{protocols},{name}:{protocol}");
+                self.keep(before, &name.to_lowercase(), "");
+                if let Some(value) = before.value(PLAIN_BY_SCRAM) {
+                    self.set(PLAIN_BY_SCRAM, value);
+                }
+            }
+        }
+        self.set(PROTOCOLS, &protocols);
+    }
+
+    /// Takes over the SASL settings that an adopted node shares with the old nodes, which use no TLS.
+    pub fn inherit_sasl(&mut self, old: &Self) {
+        let inherited = || old.value(PROTOCOLS).unwrap_or_default().split(',');
+        let own = self.value(PROTOCOLS).unwrap_or_default().split(',');
+        let pairs = own.map(|pair| {
+            inherited().find(|it| it.split(':').next() == pair.split(':').next()).unwrap_or(pair)
+        });
+        let protocols = Vec::from_iter(pairs).join(",");
+        self.set(PROTOCOLS, &protocols);
+        let prefixes: Vec<_> =
+            self.listeners().map(|it| key_of(&it, "")).chain(["sasl.mechanism.".to_owned()]).collect();
+        let lines = old
+            .0
+            .iter()
+            .filter(|(key, _)| key.contains("sasl.") && prefixes.iter().any(|it| key.starts_with(it)));
+        self.0.extend(lines.map(|(key, line)| (key.clone(), line.clone())));
+        if old.0.is_empty() || old.value(names::PLAINTEXT_BETWEEN_NODES).is_some() {
+            self.set(names::PLAINTEXT_BETWEEN_NODES, "false");
+        }
+    }
+
+    fn set(&mut self, key: &str, value: &str) {
+        self.0.insert(key.to_owned(), properties::line(key, value));
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        Some(self.0.get(key)?.split_once('=')?.1)
+    }
+
+    fn add_listener(&mut self, cluster: &ValidatedCluster, listener: &Listener) {
+        let mut set = |key: &str, value: &str| self.set_on(&listener.name, key, value);
+        if listener.tls {
+            set("ssl.keystore.location", &path(names::KEY_STORE_FILE));
+        }
+        if listener.asks_for_certificates() {
+            set("ssl.client.auth", "required");
+            set("ssl.truststore.location", &path(names::CLIENTS_AUTHORITIES_FILE));
+        }
+        let mechanisms = listener.mechanisms();
+        if !mechanisms.is_empty() {
+            set("sasl.enabled.mechanisms", &mechanisms.join(","));
+        }
+        let oauth = listener.authentication.iter().flat_map(|it| &it.oauth);
+        oauth.flat_map(of_provider).for_each(|(key, value)| set(key, value));
+        for (lack, key) in PERMISSIVE_KEYS {
+            if cluster.has(&protections::name(&listener.name, lack), Stage::Trial) {
+                set(key, "true");
+            }
+        }
+    }
+
+    /// Variables from `envFrom` cannot be validated. This file overrides them, so it states the secure values
+    /// that are otherwise left to the broker's defaults.
+    fn pin_defaults(&mut self, cluster: &ValidatedCluster, node: &Node) {
+        let is_enforced = |name: &str| cluster.has(name, Stage::Enforced);
+        for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
+            for (lack, key) in PERMISSIVE_KEYS {
+                if is_enforced(&protections::name(&listener.name, lack)) {
+                    self.set_on(&listener.name, key, "false");
+                }
+            }
+        }
+        if is_enforced(protections::AUTHORIZATION) {
+            self.set("ottla.authorizer.trial.enable", "false");
+        }
+    }
+
+    /// On all nodes, controllers among them: they decide on what is forwarded to them.
+    fn add_authorizer(&mut self, cluster: &ValidatedCluster) {
+        // An empty class overrides the latch.
+        self.set("authorizer.class.name", cluster.authorization.as_ref().map_or("", |_| AUTHORIZER));
+        if let Some(authorization) = &cluster.authorization {
+            let users: Vec<_> = authorization.super_users.iter().map(|user| format!("User:{user}")).collect();
+            self.set("super.users", &users.join(";"));
+        }
+        if cluster.has(protections::AUTHORIZATION, Stage::Trial) {
+            self.set("ottla.authorizer.trial.enable", "true");
+        }
+    }
+}
+
+impl fmt::Display for SecurityFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.values().try_for_each(|line| writeln!(f, "{line}"))
+    }
+}
+
+/// Where a pod has a file of its node's Secret.
+pub fn path(file: &str) -> String {
+    format!("{}/{file}", names::ADMIN_DIRECTORY)
+}
+
+/// The properties with which the tools in a pod connect to the nodes' own listeners, as that node. Host names
+/// are not verified, so that `localhost` works: only nodes have server certificates of the cluster CA.
+pub fn client_properties() -> String {
+    let lines = [
+        ("security.protocol", "SSL"),
+        ("ssl.keystore.type", "PEM"),
+        ("ssl.keystore.location", &path(names::KEY_STORE_FILE)),
+        ("ssl.truststore.type", "PEM"),
+        ("ssl.truststore.location", &path(names::AUTHORITIES_FILE)),
+        ("ssl.endpoint.identification.algorithm", ""),
+    ];
+    lines.map(|(key, value)| properties::line(key, value) + "\n").concat()
+}
+
+fn key_of(listener: &str, key: &str) -> String {
+    format!("listener.name.{listener}.{key}")
+}
+
+fn of_provider(oauth: &OAuth) -> impl Iterator<Item = (&'static str, &String)> {
+    let keys = [
+        ("sasl.oauthbearer.expected.issuer", Some(&oauth.issuer)),
+        ("sasl.oauthbearer.expected.audience", Some(&oauth.audience)),
+        ("sasl.oauthbearer.sub.claim.name", oauth.user_claim.as_ref()),
+        ("sasl.oauthbearer.jwks.endpoint.url", oauth.jwks_url.as_ref()),
+        ("ottla.oauthbearer.introspection.endpoint.url", oauth.introspection_url.as_ref()),
+    ];
+    keys.into_iter().filter_map(|(key, value)| Some((key, value?)))
+}
+
+#[cfg(test)]
+mod tests;

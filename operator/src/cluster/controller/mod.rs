@@ -1,0 +1,407 @@
+//! The reconcile of a `KafkaCluster`, and the watches that call it.
+
+use super::{
+    act::{self, dynamic_config, spec_record},
+    build::{self, address::Addresses},
+    check,
+    observe::{self, Observed, api, resource::Unparsed},
+    spec::{self, Invalid, ValidatedCluster},
+    status::{
+        self, Findings, Rejection,
+        reporting::{self, Interruption, ReconcileError, key},
+    },
+    volumes,
+};
+use crate::{
+    context::{Context, RECONCILE_DEADLINE, report},
+    fault_injection::Bug,
+    ids,
+    lease::HOLD,
+    triggers::ClusterKey,
+};
+use futures::{Stream, StreamExt, TryStreamExt, future, stream::BoxStream};
+use k8s_openapi::api::{
+    apps::v1::StatefulSet,
+    core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service},
+    networking::v1::NetworkPolicy,
+    policy::v1::PodDisruptionBudget,
+};
+use kube::{
+    Client, Resource, ResourceExt,
+    core::{NamespaceResourceScope, PartialObjectMeta, error_boundary::InvalidObject},
+    runtime::{
+        Controller, WatchStreamExt,
+        controller::{self, Action, Config},
+        reflector::{self, ObjectRef, Store},
+        watcher,
+    },
+};
+use ottla_api::{
+    Guarded, KafkaCluster,
+    cluster::{AdoptionPhase, Mode},
+    names,
+};
+use std::{fmt::Debug, sync::Arc, time::Duration};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+type Watched<K> = BoxStream<'static, watcher::Result<K>>;
+
+/// Watches clusters in `namespace` (all without one) until `stop`. The store is for whoever else needs to
+/// know the clusters.
+pub fn run(
+    context: Arc<Context>,
+    namespace: Option<&str>,
+    again: impl Stream<Item = ()> + Send + 'static,
+    stop: CancellationToken,
+) -> (Store<Guarded>, impl Future<Output = ()>) {
+    let client = context.writer.client().clone();
+    let changed = context.metadata.changes(namespace);
+    let changed = changed.map(|key| ObjectRef::new(&key.name).within(&key.namespace));
+    let (store, writer) = reflector::store();
+    let clusters = watcher(api::<Guarded>(&client, namespace), watcher::Config::default().page_size(100));
+    let clusters = retried(clusters.reflect(writer).applied_objects());
+    let children = Controller::for_stream(clusters, store.clone())
+        .with_config(Config::default().debounce(Duration::from_millis(50)).concurrency(16))
+        .watches_stream(watch_children::<StatefulSet>(&client, namespace), parent)
+        .watches_stream(watch_children::<Service>(&client, namespace), parent)
+        .watches_stream(watch_children::<ConfigMap>(&client, namespace), parent)
+        .watches_stream(watch_children::<PersistentVolumeClaim>(&client, namespace), parent)
+        .watches_stream(watch_children::<PodDisruptionBudget>(&client, namespace), parent)
+        .watches_stream(watch_children::<NetworkPolicy>(&client, namespace), parent)
+        .watches_stream(watch_children::<Pod>(&client, namespace), parent)
+        .reconcile_all_on(again)
+        .reconcile_on(changed)
+        .graceful_shutdown_on(stop.cancelled_owned());
+    let run = children.run(reconcile, on_error, Arc::clone(&context)).for_each(move |result| {
+        if let Err(error) = result {
+            tracing::debug!(%error, "controller");
+            forget_gone(&error, &context);
+        }
+        future::ready(())
+    });
+    (store, run)
+}
+
+/// The metadata of the objects of a kind that belong to any cluster, whenever one changes.
+fn watch_children<K>(client: &Client, namespace: Option<&str>) -> Watched<PartialObjectMeta<K>>
+where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Send + 'static,
+{
+    let ours = watcher::Config::default().labels(&names::any_cluster_selector()).page_size(100);
+    retried(watcher(api::<PartialObjectMeta<K>>(client, namespace), ours).touched_objects())
+}
+
+/// Gives a watch its own backoff, and hides its errors from the controller. The controller has one backoff
+/// for all triggers: when all watches expire at once, it would ignore every change for minutes.
+fn retried<K>(watch: impl Stream<Item = watcher::Result<K>> + Send + 'static) -> Watched<K>
+where
+    K: Resource<DynamicType = ()> + Send + 'static,
+{
+    let log = |error: &watcher::Error| {
+        tracing::warn!(
+            kind = %K::kind(&()), %error,
+            "watch of Kubernetes resources failed; will retry"
+        );
+    };
+    watch.default_backoff().inspect_err(log).filter(|it| future::ready(it.is_ok())).boxed()
+}
+
+/// What a deleted cluster leaves behind goes one by one, and each calls for a pass over a cluster that is not
+/// there.
+fn forget_gone<R, Q>(error: &controller::Error<R, Q>, context: &Context) {
+    let controller::Error::ObjectNotFound(gone) = error else { return };
+    if let Some(namespace) = gone.namespace.clone() {
+        let key = ClusterKey { namespace, name: gone.name.clone() };
+        context.remove_cluster(&key);
+        // Its topics are to say that it is gone.
+        context.triggers.call(key, Duration::ZERO);
+    }
+}
+
+/// The cluster that a child belongs to, by its label: kept claims have no owner.
+fn parent<K: Resource>(child: K) -> Option<ObjectRef<Guarded>> {
+    let cluster = child.labels().get(names::CLUSTER)?;
+    Some(ObjectRef::new(cluster).within(&child.namespace()?))
+}
+
+async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action, ReconcileError> {
+    if object.meta().deletion_timestamp.is_some() {
+        // What is deleted is collected by owner reference.
+        return Ok(Action::await_change());
+    }
+    if context.writer.is_leading().is_err() {
+        context.metrics.certificates.forget(&object.namespace().unwrap_or_default(), &object.name_any());
+        // On taking over, everything is reconciled; but a hold that lapses and is renewed is not taken over.
+        return Ok(Action::requeue(HOLD));
+    }
+    let start = Instant::now();
+    let result = tokio::time::timeout(RECONCILE_DEADLINE, async {
+        match &object.0 {
+            Ok(cluster) => {
+                context.clusters.clear_substitute(&ClusterKey::of(cluster));
+                pass_and_report(cluster.clone(), None, &context).await
+            }
+            Err(invalid) => Box::pin(unparsed(&ClusterKey::of(&*object), invalid, &context)).await,
+        }
+    });
+    let result = result.await.unwrap_or(Err(ReconcileError::Deadline));
+    let label = result.as_ref().map_or_else(ReconcileError::label, |_| "ok");
+    context.metrics.reconciled("KafkaCluster", label, start.elapsed());
+    if result.is_ok() {
+        context.backoff.succeeded(&key(&*object));
+    }
+    result
+}
+
+fn on_error(object: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>) -> Action {
+    let delay = context.backoff.failed(&key(&*object));
+    tracing::warn!(
+        cluster = key(&*object), %error, retry_in = ?delay,
+        "failed to reconcile a KafkaCluster; will retry"
+    );
+    Action::requeue(delay)
+}
+
+async fn pass_and_report(
+    mut cluster: KafkaCluster,
+    rejected: Option<Invalid>,
+    context: &Context,
+) -> Result<Action, ReconcileError> {
+    let mut observed = Observed::default();
+    match pass(&mut cluster, rejected, &mut observed, context).await {
+        Ok(again) => Ok(Action::requeue(again)),
+        Err(why) => reporting::interrupted(&cluster, &observed, why, context).await,
+    }
+}
+
+/// Reconciles a cluster that does not parse, as after a rollback of the operator, like one with an invalid
+/// spec.
+async fn unparsed(
+    key: &ClusterKey,
+    invalid: &InvalidObject,
+    context: &Context,
+) -> Result<Action, ReconcileError> {
+    let found = observe::resource::unparsed(key, invalid.metadata.generation, context.writer.client()).await;
+    let Some(Unparsed { mut cluster, has_valid_status }) = found.map_err(Box::new)? else {
+        return Ok(Action::requeue(reporting::UNDER_WAY));
+    };
+    let observed = observe::observe(&cluster, context).await.map_err(Box::new)?;
+    if has_valid_status
+        && let Some(last) = spec_record::read(&cluster, &observed, context).await.map_err(Box::new)?
+    {
+        cluster.spec = last.spec;
+        context.clusters.set_substitute(cluster.clone());
+        return pass_and_report(cluster, Some(Invalid::Unparsed(invalid.error.clone())), context).await;
+    }
+    context.clusters.clear_substitute(key);
+    act::resume::renew_certificates(&cluster, &observed, context).await;
+    report::invalid::<KafkaCluster>(invalid, context).await?;
+    act::apply::close_budgets(&key.namespace, &observed, context).await?;
+    Ok(Action::requeue(reporting::UNDER_WAY))
+}
+
+/// One pass over one cluster: when to look at it again. `cluster` has the status that was written last.
+/// `rejected` is set if its spec is already known to be invalid.
+async fn pass(
+    cluster: &mut KafkaCluster,
+    rejected: Option<Invalid>,
+    observed: &mut Observed,
+    context: &Context,
+) -> Result<Duration, Interruption> {
+    act::kubectl::respond(cluster, context).await;
+
+    *observed = observe::observe(cluster, context).await?;
+    if let Some(it) = cluster.spec.adoption.as_ref().filter(|it| it.phase == AdoptionPhase::Migrating) {
+        return Box::pin(super::adoption::reconcile(cluster, it, observed, context)).await;
+    }
+
+    // A running cluster needs these even if its spec is rejected.
+    act::keep_serving(cluster, observed, context).await?;
+    act::resume::carry_out(cluster, observed, context).await?;
+    let volumes = volumes::look_after(cluster, observed, context).await;
+
+    let (wanted, rejected) = choose_spec(cluster, rejected, observed, context).await?;
+    let (rejection, why) = rejected.unzip();
+
+    dynamic_config::note(cluster, &wanted, context).await.map_err(ReconcileError::from)?;
+    let done = act::carry_out(&wanted, observed, cluster, context).await?;
+
+    let findings = Findings { rejection, ..Findings::new(cluster, &wanted, observed, &done) };
+    let again = status::tell(findings, volumes, context).await.map_err(ReconcileError::from)?;
+    match why {
+        None => Ok(again),
+        Some(Interruption::Unchecked(error)) => Err(ReconcileError::from(error).into()),
+        // A missing Secret may appear, and no watch reports that.
+        Some(_) => Ok(again.min(reporting::UNDER_WAY)),
+    }
+}
+
+/// The spec to reconcile: the current one, or else the last valid one with the reason for the rejection.
+async fn choose_spec(
+    cluster: &KafkaCluster,
+    rejected: Option<Invalid>,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(ValidatedCluster, Option<(Rejection, Interruption)>), Interruption> {
+    let current = match rejected {
+        None => current_spec(cluster, observed, context).await,
+        Some(why) => Err(why.into()),
+    };
+    let why = match current {
+        Ok(wanted) => return Ok((wanted, None)),
+        Err(why) => why,
+    };
+
+    match last_valid_spec(cluster, observed, &why, context).await {
+        Some((wanted, rejection)) => Ok((wanted, Some((rejection, why)))),
+        None => Err(why),
+    }
+}
+
+/// The current spec, checked and recorded as the last valid one.
+async fn current_spec(
+    cluster: &KafkaCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<ValidatedCluster, Interruption> {
+    let wanted = accept_spec(cluster, SpecSource::Current, observed, context).await?;
+    spec_record::write(cluster, &wanted, observed, context).await?;
+    Ok(wanted)
+}
+
+/// The spec to reconcile instead of a rejected one, if one is recorded and still passes the checks.
+async fn last_valid_spec(
+    cluster: &KafkaCluster,
+    observed: &Observed,
+    why: &Interruption,
+    context: &Context,
+) -> Option<(ValidatedCluster, Rejection)> {
+    if Bug::CertificateLoadedLate.is_injected() || Bug::InvalidSpecStopsRenewal.is_injected() {
+        return None;
+    }
+    let (reason, message) = why.rejection()?;
+    let last = spec_record::read(cluster, observed, context).await.ok()??;
+    let wanted = accept_spec(&last, SpecSource::LastValid, observed, context).await.ok()?;
+    Some((wanted, Rejection { reason, message, last_valid: last.metadata.generation }))
+}
+
+/// Checks a spec against the operator's policy, which may have changed since the spec was last applied.
+fn check_policy(cluster: &KafkaCluster, context: &Context) -> Result<(), Invalid> {
+    match context.requires_authentication {
+        true => spec::security::require_authentication(&cluster.spec),
+        false => Ok(()),
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SpecSource {
+    Current,
+    LastValid,
+}
+
+/// A valid spec that has not been checked against the running cluster yet.
+struct Candidate {
+    wanted: ValidatedCluster,
+    /// The object store differs from the one in the status.
+    is_new_store: bool,
+    /// The backup settings differ from those in the status.
+    is_new_backup: bool,
+}
+
+/// Resolves and checks a spec, and records its object stores if it passes.
+async fn accept_spec(
+    cluster: &KafkaCluster,
+    source: SpecSource,
+    observed: &Observed,
+    context: &Context,
+) -> Result<ValidatedCluster, Interruption> {
+    let mut candidate = resolve_spec(cluster, observed, context).await?;
+    let wanted = &candidate.wanted;
+
+    // Only a running broker can check settings that are new to it, and the operator has to reach it first.
+    let new_settings = check::configuration::news(wanted, observed);
+    if !new_settings.is_empty() && wanted.mode == Mode::Running {
+        apply_network_policies(cluster, wanted, observed, context).await?;
+        match check::configuration::ask(wanted, observed, &context.kafka).await.map_err(Interruption::from) {
+            Ok(keys) => check::configuration::judge_by_kinds(&new_settings, &keys)?,
+            // It has passed this check before, and applying it may be what makes the broker reachable again.
+            Err(Interruption::Unchecked(_)) if source == SpecSource::LastValid => {}
+            Err(why) => return Err(why),
+        }
+    }
+    check_workload(cluster, &mut candidate.wanted, observed, context).await?;
+
+    record_stores(cluster, &candidate, context).await?;
+    Ok(candidate.wanted)
+}
+
+/// Validates a spec, and resolves its node IDs and object stores. It changes no resource, but reports a
+/// skipped node ID in an event.
+async fn resolve_spec(
+    cluster: &KafkaCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<Candidate, Interruption> {
+    check_policy(cluster, context)?;
+
+    let mut wanted = act::node_ids::validate(cluster, observed, context).await??;
+    let is_new_store = act::object_store::resolve(&mut wanted, cluster, observed, context).await??;
+    let is_new_backup = Box::pin(act::backup::resolve(&mut wanted, cluster, observed, context)).await??;
+
+    check::configuration::judge(&wanted)?;
+    Ok(Candidate { wanted, is_new_store, is_new_backup })
+}
+
+/// Checks that the pods would start, and adds the warnings to `wanted`. It changes no resource.
+async fn check_workload(
+    cluster: &KafkaCluster,
+    wanted: &mut ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), Interruption> {
+    let addresses = Addresses::of(&observed.services, observed.kube_nodes.clone());
+    let workload = build::workload(wanted, observed, &addresses);
+    let missing = check::references::check(wanted, &workload, observed, context.writer.client()).await??;
+    check::pod_fields::judge(wanted, &workload, observed, &context.writer).await??;
+
+    wanted.warnings.extend(volumes::expansion::warnings(cluster, observed));
+    let address_warnings = addresses.warnings(wanted, observed);
+    wanted.warnings.extend(address_warnings);
+    wanted.warnings.extend(missing);
+    Ok(())
+}
+
+/// Applies the NetworkPolicies that let the operator reach the brokers.
+async fn apply_network_policies(
+    cluster: &KafkaCluster,
+    wanted: &ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), Interruption> {
+    // An unchecked spec may yet be rejected. Its policies would then alternate with the last valid ones.
+    let validate = |last| spec::validate(&last, observed, &context.default_image, ids::random).ok();
+    let last = spec_record::read(cluster, observed, context).await?;
+    let last = last.filter(|it| check_policy(it, context).is_ok()).and_then(validate);
+
+    act::apply::network_policies(last.as_ref().unwrap_or(wanted), observed, context).await?;
+    Ok(())
+}
+
+/// Writes changed object store and backup settings to the status, before any node gets them.
+async fn record_stores(
+    cluster: &KafkaCluster,
+    candidate: &Candidate,
+    context: &Context,
+) -> Result<(), Interruption> {
+    if candidate.is_new_store {
+        act::object_store::record(&candidate.wanted, cluster, context).await?;
+    }
+    if candidate.is_new_backup {
+        Box::pin(act::backup::record(&candidate.wanted, cluster, context)).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,138 @@
+//! Which voter is added or removed now: a function of who shall vote and of the quorum as its leader
+//! describes it, at most one step at a time (KIP-853).
+//!
+//! A step is taken only where a majority of the voters *after* it has kept up with the leader, so that the
+//! change can be committed and nothing stands still. Additions come before removals, but for a voter whose
+//! disk was replaced: its id votes again only after its old directory is out.
+
+use crate::kafka::quorum::{Quorum, Replica};
+use ottla_wire::Uuid;
+use std::{cmp::Reverse, collections::BTreeSet};
+
+/// What to do about the voters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Plan {
+    /// Those that shall vote do, and no others.
+    Settled,
+    /// One step.
+    Step(Step),
+    /// A step is due, and not yet possible, for this reason.
+    Waits(String),
+}
+
+/// A change of one voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The node votes from now on.
+    Add {
+        /// Its id.
+        id: i32,
+        /// The directory of its metadata log.
+        directory: Uuid,
+    },
+    /// The directory of the node votes no more.
+    Remove {
+        /// Its id.
+        id: i32,
+        /// The directory of its metadata log.
+        directory: Uuid,
+    },
+}
+
+/// The next step towards `wanted`.
+pub fn plan(wanted: &BTreeSet<i32>, quorum: &Quorum) -> Plan {
+    let view = View { quorum };
+    let to_add: Vec<i32> = wanted.iter().copied().filter(|id| view.voter(*id).is_none()).collect();
+    let replaced = wanted.iter().find_map(|id| view.replaced(*id));
+    let to_remove: Vec<&Replica> = quorum.voters.iter().filter(|v| !wanted.contains(&v.id)).collect();
+    if to_add.is_empty() && to_remove.is_empty() && replaced.is_none() {
+        return Plan::Settled;
+    }
+    if quorum.leader.is_none() {
+        return Plan::Waits("there is no active controller; check the controller pods".to_owned());
+    }
+    if quorum.voters.iter().any(|v| v.directory.is_zero()) {
+        return Plan::Waits(
+            "the voters are static (kraft.version 0) and cannot be changed; upgrade the feature \
+             kraft.version to 1, or revert the change to spec.nodePools"
+                .to_owned(),
+        );
+    }
+    if let Some(old) = replaced {
+        return match quorum.has_caught_up(old) {
+            true => Plan::Waits(format!(
+                "controller {} has a new volume; waiting a few seconds for its old voter entry to become \
+                 inactive",
+                old.id
+            )),
+            false => view.remove(old),
+        };
+    }
+    if let Some(candidate) = to_add.iter().find_map(|id| view.candidate(*id)) {
+        return view.add(candidate);
+    }
+    if let Some(id) = to_add.first() {
+        return Plan::Waits(format!(
+            "controller {id} has not started as a controller yet, or has not caught up with the metadata log"
+        ));
+    }
+    match view.first_to_go(to_remove) {
+        Some(voter) => view.remove(voter),
+        None => Plan::Settled,
+    }
+}
+
+struct View<'a> {
+    quorum: &'a Quorum,
+}
+
+impl<'a> View<'a> {
+    fn voter(&self, id: i32) -> Option<&'a Replica> {
+        self.quorum.voters.iter().find(|v| v.id == id)
+    }
+
+    /// A voter's old directory, where the node is there again with another one.
+    fn replaced(&self, id: i32) -> Option<&'a Replica> {
+        let voter = self.voter(id)?;
+        let is_back = |o: &&Replica| o.id == id && o.directory != voter.directory && self.quorum.is_recent(o);
+        self.quorum.observers.iter().find(is_back).map(|_| voter)
+    }
+
+    fn candidate(&self, id: i32) -> Option<&'a Replica> {
+        let is_ready = |o: &&Replica| o.id == id && !o.directory.is_zero() && self.quorum.has_caught_up(o);
+        self.quorum.observers.iter().find(is_ready)
+    }
+
+    /// Those that are gone anyway, then the highest id; the active controller, which hands over, last.
+    fn first_to_go(&self, mut voters: Vec<&'a Replica>) -> Option<&'a Replica> {
+        voters
+            .sort_by_key(|v| (Some(v.id) == self.quorum.leader, self.quorum.has_caught_up(v), Reverse(v.id)));
+        voters.first().copied()
+    }
+
+    fn add(&self, candidate: &Replica) -> Plan {
+        let up = self.quorum.voters.iter().filter(|v| self.quorum.has_caught_up(v)).count() + 1;
+        let step = Step::Add { id: candidate.id, directory: candidate.directory };
+        let voters = self.quorum.voters.len() + 1;
+        self.if_majority(step, up, voters, || format!("controller {} will be added once", candidate.id))
+    }
+
+    fn remove(&self, voter: &Replica) -> Plan {
+        let is_it = |v: &&Replica| v.id == voter.id && v.directory == voter.directory;
+        let others = self.quorum.voters.iter().filter(|v| !is_it(v));
+        let up = others.filter(|v| self.quorum.has_caught_up(v)).count();
+        let step = Step::Remove { id: voter.id, directory: voter.directory };
+        let voters = self.quorum.voters.len() - 1;
+        self.if_majority(step, up, voters, || format!("controller {} will be removed once", voter.id))
+    }
+
+    fn if_majority(&self, step: Step, up: usize, voters: usize, what: impl Fn() -> String) -> Plan {
+        if voters > 0 && up > voters / 2 {
+            return Plan::Step(step);
+        }
+        Plan::Waits(format!("{} a majority of the other controllers has caught up", what()))
+    }
+}
+
+#[cfg(test)]
+mod tests;

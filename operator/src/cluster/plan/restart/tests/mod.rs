@@ -1,0 +1,790 @@
+use super::*;
+use crate::{
+    cluster::{
+        build::{address::Addresses, workload},
+        plan::reassignment::world::World as Metadata,
+    },
+    fixtures::{cluster, validated},
+    kafka::{Partition, Placement, Quorum, quorum::Replica},
+};
+use jiff::SignedDuration;
+use k8s_openapi::{
+    api::{apps::v1::StatefulSet, core::v1::Pod},
+    apimachinery::pkg::apis::meta::v1::Time,
+};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+mod drain;
+mod mending;
+mod proptests;
+mod resume;
+
+/// A cluster of nodes, what is rendered for it, what is there, and what the brokers say.
+struct World {
+    cluster: ValidatedCluster,
+    workload: Workload,
+    observed: Observed,
+    answers: KafkaState,
+}
+
+fn three(s: &mut Value) {
+    s["nodePools"][0]["replicas"] = json!(3);
+}
+
+/// Brokers 0 and 1, controllers 2, 3 and 4.
+fn apart(s: &mut Value) {
+    let mut controllers = s["nodePools"][0].clone();
+    s["nodePools"][0]["roles"] = json!(["broker"]);
+    s["nodePools"][0]["replicas"] = json!(2);
+    controllers["name"] = json!("quorum");
+    controllers["roles"] = json!(["controller"]);
+    controllers["replicas"] = json!(3);
+    s["nodePools"].as_array_mut().unwrap().push(controllers);
+}
+
+/// All serve with what `before` says, all is in sync, the first controller leads; then `after` is asked for.
+fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
+    let old = validated(&cluster(&before), &Observed::default()).unwrap();
+    let made = workload(&old, &Observed::default(), &Addresses::default());
+    let mut observed = Observed::default();
+    for node in made.nodes {
+        let mut set = node.stateful_set;
+        set.metadata.generation = Some(1);
+        set.status = Some(serde_json::from_value(json!({"observedGeneration": 1, "replicas": 1})).unwrap());
+        observed.pods.push(pod(&set, true));
+        observed.stateful_sets.push(set);
+        observed.config_maps.push(node.config_map);
+    }
+    note(&old, &mut observed);
+    let mut new = cluster(|s| {
+        before(s);
+        after(s);
+    });
+    // Every release lists the nodes of a running cluster. A cluster without them counts as restored.
+    let nodes =
+        old.nodes.iter().map(|it| json!({"id": it.id.0, "name": it.name, "pool": it.pool, "ready": true}));
+    new.status.get_or_insert_default().nodes = serde_json::from_value(nodes.collect()).unwrap();
+    let cluster = validated(&new, &observed).unwrap();
+    let workload = workload(&cluster, &observed, &Addresses::default());
+    let voters: Vec<_> = cluster.controllers().map(|n| replica(n.id.0)).collect();
+    let quorum = Quorum { leader: voters.first().map(|v| v.id), voters, observers: Vec::new() };
+    let brokers: Vec<_> = cluster.brokers().map(|n| n.id.0).collect();
+    let partition = Partition { name: "orders-0".into(), replicas: brokers.clone(), isr: brokers };
+    let answers = KafkaState {
+        quorum: Some(quorum),
+        placement: Some(Placement(vec![partition])),
+        ..KafkaState::default()
+    };
+    World { cluster, workload, observed, answers }
+}
+
+/// Nodes that serve have it noted with what.
+fn note(cluster: &ValidatedCluster, observed: &mut Observed) {
+    let is_noted =
+        |set: &StatefulSet| set.annotations().get(names::SERVED) == set.annotations().get(names::TEMPLATE);
+    if observed.stateful_sets.iter().all(is_noted) {
+        return;
+    }
+    for node in workload(cluster, observed, &Addresses::default()).nodes {
+        let name = node.stateful_set.name_any();
+        let noted = node
+            .stateful_set
+            .annotations()
+            .iter()
+            .filter(|(key, _)| [names::SERVED, names::FORMER].contains(&key.as_str()));
+        let noted: Vec<_> = noted.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let set = observed.stateful_sets.iter_mut().find(|it| it.name_any() == name);
+        set.into_iter().for_each(|it| it.annotations_mut().extend(noted.clone()));
+        let map = observed.config_maps.iter_mut().find(|it| it.name_any() == name);
+        map.into_iter().for_each(|it| it.annotations_mut().extend(noted.clone()));
+    }
+}
+
+fn replica(id: i32) -> Replica {
+    Replica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
+}
+
+fn pod(set: &StatefulSet, ready: bool) -> Pod {
+    let name = names::pod(&set.name_any());
+    let template = set.spec.as_ref().unwrap().template.metadata.as_ref().unwrap();
+    let mut annotations = template.annotations.clone().unwrap();
+    annotations.insert(names::TEMPLATE.to_owned(), set.annotations()[names::TEMPLATE].clone());
+    let ready = if ready { "True" } else { "False" };
+    serde_json::from_value(json!({
+        "metadata": {"uid": format!("uid-{name}"), "name": name, "annotations": annotations},
+        "status": {
+            "conditions": [{"type": "Ready", "status": ready}],
+            "containerStatuses": [{
+                "name": names::BROKER_CONTAINER, "image": "", "imageID": "", "ready": ready == "True", "restartCount": 0,
+                "state": {"running": {}}
+            }],
+        }
+    }))
+    .unwrap()
+}
+
+fn more_partitions(s: &mut Value) {
+    s["config"]["num.partitions"] = json!(7);
+}
+
+impl World {
+    fn plan(&self) -> Plan {
+        plan(&self.cluster, &self.workload, &self.observed, &self.answers)
+    }
+
+    /// What a pass writes is there afterwards, and the StatefulSet controller knows it.
+    fn written(&mut self, plan: &Plan) {
+        let chosen = self.workload.nodes.iter().filter(|n| plan.write.contains(&n.id));
+        let chosen = chosen.map(|node| node.stateful_set.clone());
+        let mended = self.workload.mended_sets(&self.cluster, &plan.mend, &self.observed);
+        let mended = mended.into_iter().map(|(set, _)| set);
+        for new in chosen.chain(mended).collect::<Vec<_>>() {
+            let sets = &mut self.observed.stateful_sets;
+            match sets.iter_mut().find(|set| set.name_any() == new.name_any()) {
+                Some(set) => (set.metadata.annotations, set.spec) = (new.metadata.annotations, new.spec),
+                None => sets.push(new),
+            }
+        }
+        self.observed.config_maps = self.workload.config_maps(&plan.write, &plan.mend, &self.observed);
+        self.observed.lost_sets.clear();
+        note(&self.cluster, &mut self.observed);
+    }
+
+    /// So many seconds after the pod became ready.
+    fn plan_after_ready(&mut self, index: usize, seconds: i64) -> Plan {
+        let readied: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+        let status = self.observed.pods[index].status.as_mut().unwrap();
+        status.conditions.as_mut().unwrap()[0].last_transition_time = Some(Time(readied));
+        self.observed.at = readied + SignedDuration::from_secs(seconds);
+        self.plan()
+    }
+
+    fn made_by_another_release(&mut self) {
+        let sets = &mut self.observed.stateful_sets;
+        let pods = &mut self.observed.pods;
+        let sets = sets.iter_mut().map(ResourceExt::annotations_mut);
+        for annotations in sets.chain(pods.iter_mut().map(ResourceExt::annotations_mut)) {
+            annotations.insert(names::TEMPLATE.into(), "as before".into());
+            annotations.insert(names::CONTENT.into(), "as before".into());
+        }
+    }
+
+    fn unready(&mut self, index: usize) {
+        let set = self.observed.stateful_sets[index].clone();
+        self.observed.pods[index] = pod(&set, false);
+    }
+
+    /// The broker of the pod waits to be started again.
+    fn crash(&mut self, index: usize) {
+        self.ends(index, json!({"waiting": {"reason": "CrashLoopBackOff"}}));
+    }
+
+    fn ends(&mut self, index: usize, state: Value) {
+        self.unready(index);
+        let status = self.observed.pods[index].status.as_mut().unwrap();
+        let containers = status.container_statuses.as_mut().unwrap();
+        containers[0].state = serde_json::from_value(state).unwrap();
+    }
+}
+
+impl Plan {
+    /// Where one at most goes at a time.
+    fn restart(&self) -> Option<Restart> {
+        assert!(self.restarts.len() <= 1, "{:?}", self.restarts);
+        self.restarts.first().cloned()
+    }
+}
+
+fn ids(plan: &Plan) -> Vec<i32> {
+    plan.write.iter().map(|id| id.0).collect()
+}
+
+#[test]
+fn an_unchanged_cluster_is_left_alone() {
+    let plan = world(three, |_| {}).plan();
+    assert_eq!((ids(&plan), plan.restart(), plan.pending.len()), (vec![0, 1, 2], None, 0));
+}
+
+#[test]
+fn a_changed_spec_is_taken_by_one_node_after_the_other_the_active_controller_last() {
+    for (shape, order) in [(three as fn(&mut Value), vec![1, 2, 0]), (apart, vec![3, 4, 2, 0, 1])] {
+        let mut world = world(shape, more_partitions);
+        let mut taken = Vec::new();
+        for _ in 0..order.len() {
+            let release = world.plan();
+            assert_eq!(release.restart(), None, "first the template, then the pod");
+            world.written(&release);
+            let restart = world.plan().restart().expect("a released node restarts");
+            let index = world.observed.pods.iter().position(|p| p.name_any() == restart.pod).unwrap();
+            assert_eq!(restart.uid, format!("uid-{}", restart.pod));
+            taken.push(world.cluster.nodes[index].id.0);
+            // While it is away, and while it starts, nobody else goes.
+            let set = world.observed.stateful_sets[index].clone();
+            world.observed.pods[index] = pod(&set, false);
+            let meanwhile = world.plan();
+            assert_eq!(meanwhile.restart(), None);
+            assert_eq!(meanwhile.away, BTreeSet::from([restart.node]), "which is no outage");
+            assert!(meanwhile.write.len() <= taken.len(), "{:?}", meanwhile.write);
+            world.observed.pods[index] = pod(&set, true);
+        }
+        assert_eq!(taken, order);
+        assert_eq!(world.plan().pending.len(), 0);
+    }
+}
+
+#[test]
+fn who_waits_is_named_with_the_reason() {
+    let mut world = world(three, more_partitions);
+    let release = world.plan();
+    world.written(&release);
+    world.unready(1);
+    let plan = world.plan();
+    assert!(plan.is_asked && plan.restart().is_none() && ids(&plan) == [1]);
+    assert_eq!(plan.pending.len(), 2);
+    let why = "pod demo-main-1-0 is not ready";
+    assert!(plan.pending[&NodeId(2)].contains(why), "{plan:?}");
+    let rollout = RolloutStatus { state: RolloutState::Waiting, node: Some(2), reason: Some(why.to_owned()) };
+    assert_eq!(plan.rollout, Some(rollout));
+}
+
+#[test]
+fn who_does_not_serve_goes_first_as_the_change_may_mend_it() {
+    let mut world = world(three, more_partitions);
+    world.unready(2);
+    let release = world.plan();
+    assert_eq!(ids(&release), [2]);
+    world.written(&release);
+    let restart = world.plan().restart().unwrap();
+    assert!(restart.is_running && !restart.is_ready && restart.node == NodeId(2), "{restart:?}");
+}
+
+#[test]
+fn where_none_serves_all_take_the_change_one_after_the_other() {
+    let mut world = world(three, more_partitions);
+    (0..3).for_each(|index| world.unready(index));
+    let answers = std::mem::take(&mut world.answers);
+    for (index, id) in [0, 1, 2].into_iter().enumerate() {
+        let release = world.plan();
+        assert_eq!(release.write.last(), Some(&NodeId(id)), "{release:?}");
+        world.written(&release);
+        assert_eq!(world.plan().restart().unwrap().node, NodeId(id));
+        world.unready(index);
+        assert_eq!((ids(&world.plan()).len(), world.plan().restart()), (index + 1, None), "it is waited for");
+        let set = world.observed.stateful_sets[index].clone();
+        world.observed.pods[index] = pod(&set, true);
+        world.answers = answers.clone();
+    }
+    assert_eq!(world.plan().to_come, None);
+}
+
+#[test]
+fn nodes_that_only_serve_together_are_not_waited_for_one_by_one_for_ever() {
+    let mut world = world(three, more_partitions);
+    (0..3).for_each(|index| world.unready(index));
+    world.answers = KafkaState::default();
+    let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+    for id in 0..3 {
+        world.observed.at = made + SignedDuration::from_secs(61);
+        let release = world.plan();
+        assert_eq!(release.write.last(), Some(&NodeId(id)), "{release:?}");
+        world.written(&release);
+        let index = usize::try_from(id).unwrap();
+        world.unready(index);
+        world.observed.pods[index].metadata.creation_timestamp = Some(Time(made));
+        world.observed.at = made + SignedDuration::from_secs(59);
+        assert!(id == 2 || world.plan().pending[&NodeId(id + 1)].contains("is not ready"));
+    }
+    assert_eq!(world.plan().to_come, None);
+}
+
+#[test]
+fn voters_that_are_stuck_take_what_mends_them_though_no_controller_is_active() {
+    let mut world = world(three, more_partitions);
+    [1, 2].into_iter().for_each(|index| world.unready(index));
+    let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+    for pod in &mut world.observed.pods {
+        pod.metadata.creation_timestamp = Some(Time(made));
+    }
+    world.answers.quorum = None;
+    world.answers.placement.as_mut().unwrap().0[0].isr = vec![0];
+    world.observed.at = made + SignedDuration::from_secs(59);
+    assert!(world.plan().write.is_empty());
+    world.observed.at = made + SignedDuration::from_secs(61);
+    assert_eq!(ids(&world.plan()), [1]);
+}
+
+#[test]
+fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
+    let shape = |s: &mut Value| {
+        apart(s);
+        s["nodePools"][0]["replicas"] = json!(4);
+        s["nodePools"][1]["replicas"] = json!(1);
+    };
+    let mut world = world(shape, |s| {
+        more_partitions(s);
+        s["rollout"] = json!({"maxUnavailable": 2});
+    });
+    let pairs = [vec![0, 1], vec![2, 3]];
+    let partition = |replicas: Vec<i32>| Partition { name: "pairs".into(), isr: replicas.clone(), replicas };
+    world.answers.placement = Some(Placement(pairs.map(partition).into()));
+    let go = |world: &mut World, together: &[usize]| {
+        let release = world.plan();
+        world.written(&release);
+        let restarts: Vec<_> = world.plan().restarts.iter().map(|it| it.node.0).collect();
+        assert_eq!(restarts, together.iter().map(|id| i32::try_from(*id).unwrap()).collect::<Vec<_>>());
+        together.iter().for_each(|id| world.unready(*id));
+    };
+    let back = |world: &mut World, id: usize| {
+        world.observed.pods[id] = pod(&world.observed.stateful_sets[id].clone(), true);
+    };
+    for first in [4, 0] {
+        go(&mut world, &[first]);
+        let meanwhile = world.plan();
+        assert!(meanwhile.restarts.is_empty() && !meanwhile.write.contains(&NodeId(2)), "{meanwhile:?}");
+        back(&mut world, first);
+    }
+    go(&mut world, &[1, 2]);
+    let third = world.plan();
+    assert!(third.restarts.is_empty() && !third.write.contains(&NodeId(3)), "{third:?}");
+    back(&mut world, 2);
+    assert!(world.plan().write.contains(&NodeId(3)), "the one that is away has none of its partitions");
+}
+
+#[test]
+fn brokers_of_the_same_rack_are_the_first_to_go_together() {
+    const ZONE: &str = "topology.kubernetes.io/zone";
+    let shape = |s: &mut Value| {
+        apart(s);
+        s["nodePools"][0]["replicas"] = json!(4);
+        s["nodePools"][1]["replicas"] = json!(1);
+        s["rack"] = json!({"topologyKey": ZONE});
+    };
+    let mut world = world(shape, |s| {
+        more_partitions(s);
+        s["rollout"] = json!({"maxUnavailable": 2});
+    });
+    world.answers.placement = Some(Placement(Vec::new()));
+    for node in [4, 0] {
+        let release = world.plan();
+        world.written(&release);
+        world.observed.pods[node] = pod(&world.observed.stateful_sets[node].clone(), true);
+    }
+    for (pod, rack) in world.observed.pods.iter_mut().zip(["b", "a", "b", "a"]) {
+        let labels = [(names::BROKER, "true"), (ZONE, rack)];
+        pod.labels_mut().extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    }
+    assert_eq!(ids(&world.plan()), [0, 1, 3, 4]);
+}
+
+#[test]
+fn a_change_is_not_proven_by_brokers_that_it_is_not_for() {
+    let shape = |s: &mut Value| {
+        apart(s);
+        let mut other = s["nodePools"][0].clone();
+        other["name"] = json!("other");
+        s["nodePools"].as_array_mut().unwrap().push(other);
+        s["rollout"] = json!({"maxUnavailable": 2});
+    };
+    let mut world = world(shape, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
+    world.answers.placement = Some(Placement(Vec::new()));
+    let release = world.plan();
+    world.written(&release);
+    assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
+    world.unready(0);
+    assert!(!world.plan().write.contains(&NodeId(1)));
+}
+
+#[test]
+fn whoever_is_not_to_restart_without_need_is_left_out_and_holds_up_nobody() {
+    let wait = |s: &mut Value| {
+        more_partitions(s);
+        s["rollout"] = json!({"unprotected": "wait"});
+    };
+    let mut world = world(three, wait);
+    let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
+    metadata.topic("audit", &[&[1]]);
+    world.answers.image = Some(Arc::new(metadata.image));
+    for id in [2, 0] {
+        let release = world.plan();
+        assert!(release.is_asked && release.write.contains(&NodeId(id)), "{release:?}");
+        world.written(&release);
+        let index = usize::try_from(id).unwrap();
+        world.observed.pods[index] = pod(&world.observed.stateful_sets[index].clone(), true);
+    }
+    let rest = world.plan();
+    assert!(!rest.is_asked && !rest.write.contains(&NodeId(1)));
+    let told = "is not being restarted: partition audit-0 would drop below min.insync.replicas without \
+        this node, and spec.rollout.unprotected is set to wait";
+    assert_eq!(rest.pending[&NodeId(1)], told);
+    assert_eq!(rest.rollout.unwrap().state, RolloutState::Held);
+}
+
+#[test]
+fn the_plan_tells_who_goes_when_for_what_and_what_it_costs() {
+    let mut world = world(apart, more_partitions);
+    let plan = world.plan().to_come.unwrap();
+    let told: Vec<_> = plan.nodes.iter().map(|it| it.node).collect();
+    assert_eq!(told, [3, 4, 2, 0, 1]);
+    assert_eq!(plan.nodes[0].changes, ["config num.partitions"]);
+    assert_eq!(plan.nodes[0].at_risk, None);
+    world.answers.quorum.as_mut().unwrap().voters.truncate(2);
+    let cost = world.plan().to_come.unwrap().nodes[1].at_risk.clone();
+    assert_eq!(cost, None, "4 does not vote");
+    let cost = world.plan().to_come.unwrap().nodes[0].at_risk.clone();
+    assert!(cost.unwrap().contains("no majority"));
+}
+
+#[test]
+fn its_id_stays_until_all_have_taken_it_and_another_spec_has_another() {
+    let mut world = world(three, more_partitions);
+    let id = |world: &World| world.plan().to_come.unwrap().id;
+    let first = id(&world);
+    let release = world.plan();
+    world.written(&release);
+    assert_eq!(id(&world), first);
+    assert_ne!(
+        id(&crate::cluster::plan::restart::tests::world(three, |s| s["image"] = json!("another"))),
+        first
+    );
+}
+
+#[test]
+fn what_is_held_changes_no_node_not_even_one_that_does_not_run() {
+    let mut world = world(three, |s| {
+        more_partitions(s);
+        s["rollout"] = json!({"approval": "manual"});
+    });
+    world.crash(2);
+    let held = world.plan();
+    assert!(held.write.is_empty() && held.restart().is_none() && !held.is_asked);
+    let id = held.to_come.unwrap().id;
+    let rollout = held.rollout.unwrap();
+    assert_eq!(rollout.state, RolloutState::Held);
+    assert!(rollout.reason.unwrap().ends_with(&format!("ottla.dev/approve={id}")));
+    world.cluster.approved.insert("another".to_owned());
+    assert!(world.plan().write.is_empty());
+    world.cluster.approved.insert(id);
+    assert_eq!(ids(&world.plan()), [2]);
+}
+
+#[test]
+fn a_change_that_was_taken_back_needs_no_consent_where_it_broke_a_node() {
+    for rollout in [json!({"approval": "manual"}), json!({"paused": true})] {
+        let mut world = world(three, |s| s["rollout"] = rollout.clone());
+        let broken = world.observed.stateful_sets[2].annotations_mut();
+        for key in [names::TEMPLATE, names::REQUEST] {
+            broken.insert(key.to_owned(), "what broke it".to_owned());
+        }
+        world.observed.pods[2] = pod(&world.observed.stateful_sets[2], true);
+        assert_eq!(ids(&world.plan()), [0, 1], "it serves all the same");
+        world.crash(2);
+        let undone = world.plan();
+        assert_eq!(ids(&undone), [0, 1, 2]);
+        world.written(&undone);
+        assert_eq!(world.plan().restart().unwrap().node, NodeId(2));
+    }
+}
+
+#[test]
+fn consent_is_enough_for_what_nobody_has_asked_for() {
+    let mut world = world(three, |_| {});
+    world.made_by_another_release();
+    let plan = world.plan();
+    assert!(plan.write.is_empty() && !plan.is_asked && plan.held.is_none());
+    assert_eq!(plan.rollout.unwrap().state, RolloutState::Held);
+    world.cluster.approved.insert(plan.to_come.unwrap().id);
+    assert_eq!(ids(&world.plan()), [1]);
+}
+
+#[test]
+fn a_pod_with_the_annotation_restarts_alone_whatever_is_held() {
+    let mut world = world(three, |s| {
+        more_partitions(s);
+        s["rollout"] = json!({"paused": true});
+    });
+    assert_eq!(world.plan().restart(), None);
+    world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
+    let plan = world.plan();
+    assert_eq!(plan.restart().unwrap().node, NodeId(1));
+    assert!(plan.write.is_empty(), "with the template that it has");
+    world.unready(2);
+    world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
+    assert_eq!(world.plan().restart(), None, "not while another one is away");
+}
+
+#[test]
+fn all_nodes_restart_for_another_value_of_the_annotation_and_not_when_it_goes() {
+    let mut world = world(three, |_| {});
+    let ask = |world: &mut World, value: Option<&str>| {
+        let mut wanted = cluster(three);
+        wanted.metadata.annotations = value.map(|v| [(names::RESTART.to_owned(), v.to_owned())].into());
+        world.cluster = validated(&wanted, &world.observed).unwrap();
+        world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
+        world.plan()
+    };
+    assert_eq!(ids(&ask(&mut world, Some("monday"))), [1]);
+    world.observed.stateful_sets.iter_mut().zip(&world.workload.nodes).for_each(|(set, node)| {
+        let status = set.status.take();
+        *set = StatefulSet { status, ..node.stateful_set.clone() };
+    });
+    for pod in &mut world.observed.pods {
+        let set = world.observed.stateful_sets.iter().find(|s| names::pod(&s.name_any()) == pod.name_any());
+        pod.metadata.annotations =
+            set.unwrap().spec.as_ref().unwrap().template.metadata.as_ref().unwrap().annotations.clone();
+    }
+    let after = ask(&mut world, None);
+    assert_eq!((ids(&after), after.is_asked, after.to_come), (vec![0, 1, 2], false, None));
+    assert!(ask(&mut world, Some("tuesday")).is_asked);
+}
+
+#[test]
+fn nobody_goes_until_the_last_one_has_been_ready_for_a_while() {
+    let mut world = world(three, more_partitions);
+    for settling in [-1, 0, 3] {
+        let plan = world.plan_after_ready(2, settling);
+        assert!(plan.write.is_empty() && plan.restart().is_none());
+        assert!(plan.pending[&NodeId(1)].contains("demo-main-2-0 has been ready for less than"), "{plan:?}");
+    }
+    for settled in [4, 3600, -3600] {
+        assert_eq!(
+            ids(&world.plan_after_ready(2, settled)),
+            vec![1],
+            "a clock that is far off does not block"
+        );
+    }
+}
+
+#[test]
+fn a_broker_that_is_back_leads_again_before_another_one_goes() {
+    let mut world = world(three, more_partitions);
+    let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
+    metadata.topic("orders", &[&[2, 0, 1], &[0, 1, 2], &[1, 2, 0]]);
+    metadata.lead("orders", 0, 1);
+    metadata.lead("orders", 1, 2);
+    world.answers.image = Some(Arc::new(metadata.image));
+    let settling = world.plan_after_ready(2, 3);
+    assert!(settling.lead.is_empty() && settling.is_settling);
+
+    let plan = world.plan_after_ready(2, 4);
+    assert_eq!(plan.lead, [("orders".into(), 0)], "the other one's leader has not been away");
+    assert!(plan.is_settling && plan.write.is_empty());
+    assert!(plan.pending[&NodeId(1)].contains("partition orders-0 is moving back"), "{plan:?}");
+    assert_eq!(world.plan_after_ready(2, 299).lead, plan.lead, "it may have had much to catch up with");
+    let later = world.plan_after_ready(2, 300);
+    assert!(later.lead.is_empty() && !later.is_settling && ids(&later) == [1], "left to Kafka");
+
+    world.cluster.config.insert("auto.leader.rebalance.enable".into(), "false".into());
+    assert!(world.plan_after_ready(2, 4).lead.is_empty());
+}
+
+#[test]
+fn nobody_goes_while_a_replica_elsewhere_is_not_in_sync() {
+    let mut world = world(three, more_partitions);
+    world.answers.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
+    let first = world.plan();
+    assert_eq!(ids(&first), [2], "its own restart may mend that");
+    world.written(&first);
+    world.observed.pods[2] = pod(&world.observed.stateful_sets[2].clone(), true);
+    let plan = world.plan();
+    assert_eq!(ids(&plan), [2]);
+    assert!(plan.pending[&NodeId(1)].contains("orders-0"), "{plan:?}");
+}
+
+#[test]
+fn nobody_goes_unless_the_brokers_and_the_controllers_answer() {
+    for forget in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
+        let mut world = world(three, more_partitions);
+        forget(&mut world.answers);
+        assert!(world.plan().write.is_empty());
+    }
+}
+
+#[test]
+fn nobody_goes_that_the_quorum_needs() {
+    let mut world = world(three, more_partitions);
+    world.answers.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
+    let plan = world.plan();
+    assert!(plan.write.is_empty() && plan.pending[&NodeId(1)].contains("controllers"), "{plan:?}");
+}
+
+#[test]
+fn of_two_controllers_each_goes_while_the_other_one_is_well() {
+    let mut world = world(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
+    assert_eq!(ids(&world.plan()), [1]);
+    let release = world.plan();
+    world.written(&release);
+    world.observed.pods[1] = pod(&world.observed.stateful_sets[1], true);
+    world.answers.quorum.as_mut().unwrap().voters[1].caught_up_ms = -1;
+    let plan = world.plan();
+    assert!(ids(&plan) == [1] && plan.pending[&NodeId(0)].contains("controllers"), "{plan:?}");
+}
+
+#[test]
+fn who_is_to_restart_anyway_takes_the_newest_spec_or_is_spared() {
+    let mut world = world(three, more_partitions);
+    let release = world.plan();
+    world.written(&release);
+    let ask = |world: &mut World, change: fn(&mut Value)| {
+        let wanted = cluster(|s| {
+            three(s);
+            change(s);
+        });
+        world.cluster = validated(&wanted, &world.observed).unwrap();
+        world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
+        world.plan()
+    };
+    let again = ask(&mut world, |s| s["image"] = json!("ottla-broker:2"));
+    assert_eq!((ids(&again), again.restart()), (vec![1], None), "the template first");
+    let back = ask(&mut world, |_| {});
+    world.written(&back);
+    assert_eq!((ids(&back), back.restart()), (vec![0, 1, 2], None));
+    assert_eq!(world.plan().to_come, None, "nobody had to restart");
+}
+
+#[test]
+fn a_broker_that_was_killed_while_another_restarts_is_started_again_as_it_is() {
+    let mut world = world(three, more_partitions);
+    let first = world.plan();
+    world.written(&first);
+    world.unready(1);
+    world.crash(2);
+    assert!(world.plan().write.contains(&NodeId(2)), "it does not come up by itself");
+    world.ends(2, json!({"terminated": {"exitCode": 137}}));
+    assert!(!world.plan().write.contains(&NodeId(2)));
+}
+
+#[test]
+fn a_pod_that_waits_for_its_readiness_gate_is_waited_for_however_long() {
+    let mut world = world(three, more_partitions);
+    let release = world.plan();
+    world.written(&release);
+    world.unready(1);
+    let pod = &mut world.observed.pods[1];
+    pod.spec = serde_json::from_value(
+        json!({"containers": [], "readinessGates": [{"conditionType": "balancer/target"}]}),
+    )
+    .unwrap();
+    let conditions = pod.status.as_mut().unwrap().conditions.as_mut().unwrap();
+    conditions[0].last_transition_time = Some(Time("2026-03-01T12:00:00Z".parse().unwrap()));
+    conditions.push(serde_json::from_value(json!({"type": "ContainersReady", "status": "True"})).unwrap());
+    world.observed.at = "2026-03-01T12:30:00Z".parse().unwrap();
+    let plan = world.plan();
+    assert!(plan.restarts.is_empty() && plan.away.contains(&NodeId(1)), "{plan:?}");
+    assert!(
+        plan.pending[&NodeId(2)].contains("demo-main-1-0 is waiting for its readiness gate balancer/target"),
+        "{plan:?}"
+    );
+}
+
+#[test]
+fn what_does_not_run_takes_a_changed_spec_at_once() {
+    let mut world = world(three, more_partitions);
+    (0..3).for_each(|index| world.crash(index));
+    world.answers = KafkaState::default();
+    let release = world.plan();
+    assert_eq!(ids(&release), [0, 1, 2], "a spec that kept all of them from starting is mended");
+    world.written(&release);
+    assert_eq!(world.plan().restart().unwrap().pod, "demo-main-0-0");
+}
+
+#[test]
+fn a_lone_node_asks_nobody() {
+    let mut world = world(|_| {}, more_partitions);
+    world.answers = KafkaState::default();
+    world.unready(0);
+    let release = world.plan();
+    assert_eq!(ids(&release), [0]);
+    world.written(&release);
+    assert_eq!(world.plan().restart().unwrap().pod, "demo-main-0-0");
+}
+
+#[test]
+fn a_template_that_the_statefulset_controller_does_not_know_yet_is_waited_for() {
+    let mut world = world(|_| {}, more_partitions);
+    let release = world.plan();
+    world.written(&release);
+    world.observed.stateful_sets[0].metadata.generation = Some(2);
+    assert_eq!(world.plan().restart(), None);
+    world.observed.stateful_sets[0].status.as_mut().unwrap().observed_generation = Some(2);
+    assert!(world.plan().restart().is_some());
+}
+
+#[test]
+fn a_pod_on_its_way_out_is_not_deleted_again() {
+    let mut world = world(|_| {}, more_partitions);
+    let release = world.plan();
+    world.written(&release);
+    world.observed.pods[0].metadata.deletion_timestamp =
+        Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
+    assert_eq!(world.plan().restart(), None);
+}
+
+#[test]
+fn more_nodes_are_made_at_once_and_the_others_stay_as_they_are() {
+    let world = world(|_| {}, three);
+    let plan = world.plan();
+    assert_eq!(ids(&plan), [1, 2], "node 0 would be told of the new ones, which can wait");
+    assert!(!plan.is_asked && plan.pending[&NodeId(0)].contains("number of nodes"), "{plan:?}");
+}
+
+#[test]
+fn another_pool_restarts_nobody() {
+    let world = world(three, |s| {
+        let mut other = s["nodePools"][0].clone();
+        other["name"] = json!("other");
+        other["roles"] = json!(["broker"]);
+        s["nodePools"].as_array_mut().unwrap().push(other);
+    });
+    assert!(!world.plan().is_asked);
+}
+
+#[test]
+fn another_release_alone_restarts_nothing() {
+    let mut world = world(three, |_| {});
+    world.made_by_another_release();
+    let waiting = world.plan();
+    assert!(waiting.write.is_empty() && waiting.restart().is_none() && !waiting.is_asked);
+    assert_eq!(waiting.pending.len(), 3);
+    world.observed.stateful_sets[1].annotations_mut().insert(names::REQUEST.into(), "another".into());
+    assert_eq!(ids(&world.plan()), [1]);
+}
+
+#[test]
+fn an_address_that_changes_is_no_change_of_a_node() {
+    for (field, value) in [
+        ("advertised", json!([{"node": 1, "host": "kafka-1.example", "port": 443}])),
+        ("nodePort", json!(32_000)),
+        ("preferredAddressTypes", json!(["ExternalIP"])),
+        ("metadata", json!({"annotations": {"a": "b"}})),
+    ] {
+        let world = world(three, |s| s["listeners"][1][field] = value.clone());
+        let plan = plan(&world.cluster, &world.workload, &world.observed, &world.answers);
+        assert_eq!((plan.restart(), plan.is_asked), (None, false), "{field}");
+        assert!(plan.pending.is_empty() && plan.write.len() == 3, "{field}");
+    }
+}
+
+#[test]
+fn brokers_that_are_all_stuck_are_mended_while_the_controllers_serve() {
+    let mut world = world(apart, more_partitions);
+    [0, 1].into_iter().for_each(|index| world.unready(index));
+    world.answers = KafkaState::default();
+    assert_eq!(ids(&world.plan()), [0]);
+}
+
+#[test]
+fn controllers_that_only_serve_together_are_mended_while_brokers_are_ready() {
+    let mut world = world(apart, more_partitions);
+    (2..5).for_each(|index| world.unready(index));
+    world.answers.quorum = None;
+    let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+    world.observed.at = made + SignedDuration::from_secs(61);
+    for (index, id) in [(2, 2), (3, 3), (4, 4)] {
+        world.observed.pods.iter_mut().for_each(|pod| pod.metadata.creation_timestamp = Some(Time(made)));
+        let release = world.plan();
+        assert_eq!(release.write.last(), Some(&NodeId(id)), "{release:?}");
+        world.written(&release);
+        world.unready(index);
+    }
+}

@@ -1,0 +1,54 @@
+//! Pools whose roles change. A node takes on a role by a restart, and votes only after it. It gives up a role
+//! before the restart, because the others count on it until then.
+
+use crate::{
+    cluster::{
+        observe::{KafkaState, Observed, pod},
+        spec::Node,
+    },
+    kafka::{Quorum, quorum::Replica},
+};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::ResourceExt;
+use ottla_api::names;
+
+/// Why `node` has to stay as `set` starts it, with a role that it is to lose.
+pub fn held(node: &Node, set: &StatefulSet, answers: &KafkaState) -> Option<String> {
+    if pod::starts(set, names::CONTROLLER) && !node.is_controller() {
+        let Some(quorum) = &answers.quorum else {
+            return Some("keeps the controller role until the active controller is known".to_owned());
+        };
+        if quorum.voters.iter().any(|v| v.id == node.id.0) {
+            return Some("keeps the controller role until it has been removed from the voters".to_owned());
+        }
+    }
+    if pod::starts(set, names::BROKER) && !node.is_broker() {
+        let Some(placement) = &answers.placement else {
+            return Some(
+                "keeps the broker role until the operator can confirm that it has no replicas".to_owned(),
+            );
+        };
+        if let Some(partition) = placement.on(node.id.0).next() {
+            return Some(format!(
+                "keeps the broker role: it still has a replica of partition {}",
+                partition.name
+            ));
+        }
+    }
+    None
+}
+
+/// The quorum without the observers that cannot vote as they run now: brokers follow the metadata, too.
+pub fn of_controllers(quorum: &Quorum, observed: &Observed) -> Quorum {
+    let runs_as_controller = |replica: &&Replica| {
+        let id = replica.id.to_string();
+        observed.pods.iter().any(|pod| {
+            pod.labels().get(names::NODE) == Some(&id) && pod.labels().contains_key(names::CONTROLLER)
+        })
+    };
+    let observers = quorum.observers.iter().filter(runs_as_controller).copied().collect();
+    Quorum { observers, ..quorum.clone() }
+}
+
+#[cfg(test)]
+mod tests;

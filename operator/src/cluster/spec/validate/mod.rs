@@ -1,0 +1,345 @@
+//! Resolves a spec into a [`ValidatedCluster`], by what is there. What is wrong is named by its field.
+
+use super::{
+    Invalid, Node, NodeVolume, ValidatedCluster, configuration, enforcement, ephemeral,
+    identity::{self, Directory, Identity},
+    overrides, pods, protections, quantity, reassignment, request, security, warnings,
+};
+use crate::{cluster::observe::Observed, fault_injection::Bug};
+use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
+use kube::{Resource, ResourceExt};
+use ottla_api::{
+    ConfigMapping, KafkaCluster,
+    cluster::{AdoptedNode, Listener, NodePool, ReplicationDefaults, Volume},
+    ids::Uuid,
+    names,
+    pods::Resources,
+    properties::owned_hint,
+};
+use ottla_config::keys::{self, Visibility};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Judges `cluster` by what is there. `fresh` is asked for each id that is not assigned yet.
+///
+/// # Errors
+/// The first thing that is wrong.
+pub fn validate(
+    cluster: &KafkaCluster,
+    observed: &Observed,
+    default_image: &str,
+    fresh: impl FnMut() -> Uuid,
+) -> Result<ValidatedCluster, Invalid> {
+    let ending = || observed.claims.iter().filter(|c| c.metadata.deletion_timestamp.is_some());
+    let is_own = |c: &&PersistentVolumeClaim| {
+        c.owner_references().iter().any(|o| Some(&o.uid) == cluster.meta().uid.as_ref())
+    };
+    if let Some(claim) = ending().find(|c| !is_own(c)) {
+        return Err(Invalid::ClaimTerminating(claim.name_any()));
+    }
+    let config = rendered("spec.config", &cluster.spec.config)?;
+    listeners(&cluster.spec.listeners)?;
+    ephemeral::check(cluster, observed)?;
+    let mut identity = identity::assign(cluster, &observed.claims, &ephemeral::known_sets(observed), fresh)?;
+    // Those of nodes that have left concern nobody, unless they are to come back.
+    let is_asked = |c: &&PersistentVolumeClaim| {
+        names::pool_and_id(*c).is_some_and(|(_, id)| identity.nodes.contains_key(&id))
+    };
+    if let Some(claim) = ending().find(is_asked) {
+        return Err(Invalid::ClaimTerminating(claim.name_any()));
+    }
+    identity.note_formatted(&observed.pods);
+    let nodes = nodes(cluster, &identity, observed)?;
+    nodes.iter().try_for_each(|node| name_lengths(node, &cluster.spec.listeners))?;
+    super::hosts::check(&cluster.spec.listeners, &nodes)?;
+    super::adoption::check(cluster, &nodes, observed)?;
+    let security_overrides = enforcement::check(&cluster.spec, &config, &nodes)?;
+    let image = cluster.spec.image.clone();
+    let image = image.unwrap_or_else(|| of_release(default_image, cluster.spec.version.as_deref()));
+    let chooses = |node: &Node| node.container().is_some_and(|c| c.image.is_some());
+    let version = cluster.spec.version.as_deref();
+    let closes_nodes = security::closes_nodes(cluster, &image, &nodes, observed);
+    let image_is_chosen = version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(chooses);
+    let mut validated = ValidatedCluster {
+        name: cluster.name_any(),
+        namespace: cluster.namespace().unwrap_or_default(),
+        owner: cluster.controller_owner_ref(&()).ok_or_else(|| spec("metadata.uid", "is missing"))?,
+        mode: cluster.spec.mode,
+        cluster_id: ephemeral::cluster_id(&nodes, observed).unwrap_or(identity.cluster_id),
+        first_voters: first_voters(cluster, &identity),
+        reassignment: reassignment::Reassignment::of(cluster)?,
+        replication_defaults: replication_defaults(cluster, &nodes, &config, observed),
+        adoption: cluster.spec.adoption.clone(),
+        stranded: Vec::new(),
+        store: None,
+        backup: super::backup::AppliedBackup::default(),
+        store_problem: None,
+        rollout: cluster.spec.rollout.clone(),
+        approved: approved(cluster),
+        restart: wish_to_restart(cluster).cloned(),
+        warnings: [
+            warnings::of(&nodes),
+            Vec::from_iter(super::adoption::warning(cluster)),
+            security::warnings(&cluster.spec, &security_overrides),
+            configuration::warnings(cluster, &nodes),
+        ]
+        .concat(),
+        nodes,
+        listeners: cluster.spec.listeners.clone(),
+        config,
+        loggers: cluster.spec.loggers.iter().map(|(k, v)| (k.clone(), v.as_str().to_owned())).collect(),
+        network_policies: cluster.spec.network_policies,
+        rack: cluster.spec.rack.as_ref().map(|r| r.topology_key),
+        image_is_chosen,
+        security_overrides,
+        authorization: cluster.spec.authorization.clone(),
+        security: cluster.spec.security.clone().unwrap_or_default(),
+        protections: protections::of(cluster, closes_nodes),
+        image,
+    };
+    super::client_racks::apply(&mut validated, cluster.spec.rack.as_ref(), observed.kube_nodes.as_ref())?;
+    Ok(validated)
+}
+
+/// A status of an earlier release has no size, so that upgrading the operator restarts no node.
+fn replication_defaults(
+    cluster: &KafkaCluster,
+    nodes: &[Node],
+    config: &BTreeMap<String, String>,
+    observed: &Observed,
+) -> ReplicationDefaults {
+    let brokers: i32 = nodes.iter().filter(|node| node.is_broker()).take(3).map(|_| 1).sum();
+    let before = cluster.status.as_ref().and_then(|status| status.replication_defaults);
+    let before = before.filter(|_| !Bug::DefaultsIgnoreScaling.is_injected());
+    // A restore loses the status, but can bring back the ConfigMaps of another size.
+    let is_restored = cluster.status.as_ref().is_none_or(|it| it.nodes.is_empty());
+    let files = observed.config_maps.iter().filter_map(|it| it.data.as_ref()?.get(names::CONFIG_FILE));
+    let is_outdated = |(key, value): (&str, &str)| {
+        ["default.replication.factor", "offsets.topic.replication.factor"].contains(&key)
+            && !config.contains_key(key)
+            && !nodes.iter().any(|node| node.config.contains_key(key))
+            && value.parse() != Ok(brokers)
+    };
+    let pending = match before {
+        Some(before) => before.pending || before.brokers != brokers,
+        None => {
+            is_restored
+                && files.flat_map(|it| it.lines()).filter_map(|it| it.split_once('=')).any(is_outdated)
+        }
+    };
+    ReplicationDefaults { brokers, pending }
+}
+
+/// The image, with the tag of another release where one is asked for.
+fn of_release(image: &str, version: Option<&str>) -> String {
+    let Some(version) = version else { return image.to_owned() };
+    let name = image.split_once('@').map_or(image, |(name, _)| name);
+    // A colon before the last slash is that of the registry's port.
+    let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
+    format!("{name}:{version}")
+}
+
+fn first_voters(cluster: &KafkaCluster, identity: &Identity) -> String {
+    let namespace = cluster.namespace().unwrap_or_default();
+    let voters = identity.first_voters.iter().map(|voter| {
+        let name = names::node(&cluster.name_any(), &voter.pool, voter.id);
+        format!("{}@{}:{}", voter.id, names::voter_address(&name, &namespace), voter.directory)
+    });
+    voters.collect::<Vec<_>>().join(",")
+}
+
+fn spec(field: impl Into<String>, reason: impl Into<String>) -> Invalid {
+    Invalid::Spec { field: field.into(), reason: reason.into() }
+}
+
+/// The `config` in `field`, as Kafka takes it.
+///
+/// # Errors
+/// The first entry that is no value, or the operator's own.
+pub fn rendered(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, String>, Invalid> {
+    let config = config.rendered().map_err(|e| spec(format!("{field}[{}]", e.key), e.reason))?;
+    for key in config.keys() {
+        let owned = owned_hint(key);
+        let family = ["controller.quorum.voters", "listener.name.controller.", "listener.name.replication."];
+        if let Some(hint) = owned {
+            return Err(spec(format!("{field}[{key}]"), format!("is set by the operator: {hint}")));
+        }
+        if family.iter().any(|prefix| key.starts_with(prefix)) {
+            return Err(spec(format!("{field}[{key}]"), "is set by the operator"));
+        }
+        if keys::broker(key).is_some_and(|k| k.visibility == Visibility::DynamicOnly) {
+            return Err(spec(
+                format!("{field}[{key}]"),
+                "is a replication throttle, which is only set dynamically during a partition reassignment: \
+                 remove it",
+            ));
+        }
+    }
+    Ok(config)
+}
+
+/// What no CEL rule can see: node ports across listeners, keys of labels.
+fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
+    let mut ports = BTreeSet::new();
+    for listener in listeners {
+        let nodes = listener
+            .advertised
+            .iter()
+            .filter_map(|a| a.node_port.map(|p| (format!("advertised[{}].", a.node), p)));
+        let field = format!("spec.listeners[{}]", listener.name);
+        for map in [&listener.metadata.labels, &listener.metadata.annotations] {
+            pods::keys(&format!("{field}.metadata"), map)?;
+        }
+        for given in &listener.advertised {
+            pods::keys(&format!("{field}.advertised[{}].annotations", given.node), &given.annotations)?;
+        }
+        let own = listener.node_port.map(|p| (String::new(), p));
+        for (part, port) in own.into_iter().chain(nodes) {
+            if !ports.insert(port) {
+                let field = format!("spec.listeners[{}].{part}nodePort", listener.name);
+                return Err(spec(field, format!("port {port} is used more than once")));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks the names that grow with the node ID, which admission does not know.
+fn name_lengths(node: &Node, listeners: &[Listener]) -> Result<(), Invalid> {
+    let exposed = listeners.iter().filter(|it| node.is_broker() && it.type_.has_node_services());
+    let services =
+        exposed.map(|it| ("Service", names::node_listener(&node.name, &it.name), names::MAX_LABEL));
+    let mut all = [("StatefulSet", node.name.clone(), names::MAX_NODE_NAME)].into_iter().chain(services);
+    let Some((kind, name, limit)) = all.find(|(_, name, limit)| name.len() > *limit) else { return Ok(()) };
+    let reason = format!(
+        "the name of {kind} {name} would have {} characters, but Kubernetes allows {limit}: use a pool{} with \
+         a shorter name",
+        name.len(),
+        if kind == "Service" { " or a listener" } else { "" }
+    );
+    Err(spec(format!("spec.nodePools[{}].name", node.pool), reason))
+}
+
+fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Result<Vec<Node>, Invalid> {
+    let pool_of = |name: &str| cluster.spec.node_pools.iter().find(|p| p.name == name);
+    let pools = identity.nodes.iter().filter_map(|(id, node)| Some((*id, node, pool_of(&node.pool)?)));
+    pools
+        .map(|(id, node, pool)| {
+            let name = names::node(&cluster.name_any(), &pool.name, id);
+            let adopted = cluster.spec.adoption.as_ref().and_then(|it| it.node(&pool.name, id.0));
+            let volumes = match pool.storage.is_ephemeral() {
+                true => vec![ephemeral::volume()],
+                false => volumes(pool, (&name, adopted), &node.directories, &observed.claims)?,
+            };
+            let claim_metadata = pool.storage.metadata.clone();
+            for map in [&claim_metadata.labels, &claim_metadata.annotations] {
+                pods::keys(&format!("spec.nodePools[{}].storage.metadata", pool.name), map)?;
+            }
+            let config = configuration::overrides(cluster, pool, id)?;
+            let (overrides, newer) = overrides::parse(pool)?;
+            Ok(Node {
+                id,
+                pool: pool.name.clone(),
+                roles: pool.roles.clone(),
+                deletion_policy: pool.storage.deletion_policy,
+                ephemeral: ephemeral::source(pool),
+                claim_metadata,
+                resources: resources(cluster, pool)?,
+                pods: pods::resolve(cluster, pool)?,
+                overrides,
+                newer,
+                restart: restart(cluster, &name, observed),
+                first_voter: identity.first_voters.iter().any(|v| v.id == id),
+                request: request::digest_of(cluster, pool, &config, &volumes),
+                config,
+                volumes,
+                name,
+            })
+        })
+        .collect()
+}
+
+/// The volumes of a node: the one with the metadata log first, then by id. So it changes nothing in the pod
+/// whether one of them is asked for or on its way out. A claim that is there keeps its size and class;
+/// [`crate::cluster::volumes`] has it grow.
+fn volumes(
+    pool: &NodePool,
+    (node, adopted): (&str, Option<&AdoptedNode>),
+    directories: &BTreeMap<i32, Directory>,
+    claims: &[PersistentVolumeClaim],
+) -> Result<Vec<NodeVolume>, Invalid> {
+    let asked = |id: i32| pool.storage.volumes.iter().find(|v| v.id == id);
+    let first = pool.storage.volumes.first().map(|v| v.id);
+    let volume = |(id, directory): (&i32, &Directory)| {
+        let adopted = adopted.and_then(|it| it.volume(*id));
+        let name = adopted.map_or_else(|| names::claim(node, *id), |it| it.claim.clone());
+        let claim = claims.iter().find(|c| c.name_any() == name);
+        let has = claim.and_then(|c| c.spec.as_ref());
+        let size = asked(*id).map(|v| size(pool, v)).transpose()?;
+        let present = has.and_then(|s| s.resources.as_ref()?.requests.as_ref()?.get("storage")).cloned();
+        Ok(NodeVolume {
+            id: *id,
+            size: present
+                .or(size)
+                .ok_or_else(|| spec("spec.nodePools", "a volume has no size; set storage.volumes[].size"))?,
+            class: match has {
+                Some(has) => has.storage_class_name.clone(),
+                None => asked(*id).and_then(|v| v.class.clone()),
+            },
+            claim: name,
+            sub_path: adopted.map(|it| it.path.clone()),
+            directory: *directory,
+        })
+    };
+    let mut all = directories.iter().map(volume).collect::<Result<Vec<_>, Invalid>>()?;
+    all.sort_by_key(|v| (Some(v.id) != first, v.id));
+    Ok(all)
+}
+
+fn size(pool: &NodePool, volume: &Volume) -> Result<Quantity, Invalid> {
+    let field = || format!("spec.nodePools[{}].storage.volumes[{}].size", pool.name, volume.id);
+    let asked = Quantity(volume.size.clone());
+    match quantity::bytes(&asked) {
+        None => Err(spec(field(), format!("{} is not a valid size, such as 10Gi", volume.size))),
+        Some(0) => Err(spec(field(), "must be greater than zero")),
+        Some(_) => Ok(asked),
+    }
+}
+
+/// What the annotation consents to, and what it has consented to: a tool that keeps the resource as it is in
+/// a repository takes it back meanwhile.
+fn approved(cluster: &KafkaCluster) -> BTreeSet<String> {
+    let begun = cluster.status.as_ref().and_then(|status| status.plan.as_ref()).filter(|plan| plan.approved);
+    cluster.annotations().get(names::APPROVE).into_iter().chain(begun.map(|plan| &plan.id)).cloned().collect()
+}
+
+/// What the annotation says, or has said where that is still being carried out.
+pub fn wish_to_restart(cluster: &KafkaCluster) -> Option<&String> {
+    let begun = || cluster.status.as_ref()?.plan.as_ref()?.restart.as_ref();
+    cluster.annotations().get(names::RESTART).or_else(begun)
+}
+
+/// As the annotation says. One that is taken away again is no wish to restart: what the node has stays.
+fn restart(cluster: &KafkaCluster, node: &str, observed: &Observed) -> Option<String> {
+    let set = observed.stateful_sets.iter().find(|set| set.name_any() == node);
+    let template = set.and_then(|set| set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref());
+    wish_to_restart(cluster).or_else(|| template?.get(names::RESTART)).cloned()
+}
+
+/// The pool's, or else the cluster's.
+fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources>, Invalid> {
+    let (field, given) = match &pool.resources {
+        Some(own) => (format!("spec.nodePools[{}].resources", pool.name), Some(own)),
+        None => ("spec.resources".to_owned(), cluster.spec.resources.as_ref()),
+    };
+    let parts = given.into_iter().flat_map(|r| [("requests", &r.requests), ("limits", &r.limits)]);
+    let mut amounts =
+        parts.flat_map(|(part, amounts)| amounts.iter().map(move |(name, amount)| (part, name, amount)));
+    if let Some((part, name, amount)) = amounts.find(|(_, _, amount)| quantity::bytes(amount).is_none()) {
+        let reason = format!("{} is not a quantity, such as 500m, 2 or 4Gi", amount.0);
+        return Err(spec(format!("{field}.{part}[{name}]"), reason));
+    }
+    Ok(given.cloned())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,203 @@
+//! Offline partitions and unreachable listeners, which set `Degraded` whatever else is in progress.
+//!
+//! `Ready` and `Progressing` stay as they are, because topics, users and `kubectl wait` depend on them.
+
+use super::{Findings, nodes};
+use crate::{
+    clock,
+    context::{Context, OutageKey, report::event},
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{
+    cluster::Mode,
+    conditions::{self, ConditionType, Outcome, State},
+    names,
+};
+use ottla_quorum::{MetadataImage, image::PartitionImage};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::Instant;
+
+const OFFLINE: &str = "PartitionsOffline";
+
+/// Enough for an election, or for a Gateway to see a new Service.
+const SHORT_GRACE: Duration = Duration::from_secs(30);
+/// A pod that has moved can be unschedulable, or wait for its volume, for a moment.
+const STUCK_POD_GRACE: Duration = Duration::from_secs(60);
+/// A Gateway reports within seconds, unless its controller is restarting.
+const ROUTE_GRACE: Duration = Duration::from_secs(120);
+/// Image pulls and load balancers take minutes.
+const LONG_GRACE: Duration = Duration::from_secs(300);
+
+/// The current outages, each with its message.
+type CurrentOutages = BTreeMap<OutageKey, String>;
+
+/// The outages at this moment. `listeners` has the reason and message of a false `ListenersReady`.
+pub fn find(
+    found: &Findings<'_>,
+    image: Option<&MetadataImage>,
+    listeners: Option<(&'static str, String)>,
+) -> CurrentOutages {
+    if found.cluster.mode == Mode::Paused {
+        return CurrentOutages::new();
+    }
+
+    let mut outages = match image {
+        Some(image) => offline_partitions(found, image),
+        None => without_metadata(found).into_iter().collect(),
+    };
+    if let Some((reason, message)) = listeners
+        && let Some(grace) = listener_grace(found, reason)
+    {
+        outages.insert(OutageKey { reason, grace, broker: None }, message);
+    }
+    outages.extend(missing_service(found));
+    outages
+}
+
+/// Returns `Degraded` if an outage has outlasted its grace period, and the time until the next one does.
+pub async fn report(
+    found: &Findings<'_>,
+    outages: &CurrentOutages,
+    outcome: &Outcome,
+    context: &Context,
+) -> (Option<Condition>, Option<Duration>) {
+    let keys = Vec::from_iter(outages.keys().copied());
+    let left =
+        context.clusters.update(&found.cluster.key(), |state| state.outages.track(&keys, Instant::now()));
+    let previous = found.conditions();
+
+    // A restart of the operator must not withdraw a report.
+    let mut lasting = BTreeMap::new();
+    for ((key, message), left) in outages.iter().zip(&left) {
+        if left.is_zero() || reported(previous, key.reason).is_some() {
+            lasting.entry(key.reason).or_insert(message.as_str());
+        }
+    }
+
+    let degraded = combine(outcome, lasting);
+    if let Some((reason, message)) = &degraded
+        && *reason != outcome.reason
+        && reported(previous, reason).is_none()
+    {
+        event(context, &found.resource.object_ref(&()), EventType::Warning, reason, message.clone()).await;
+    }
+
+    let generation = found.resource.metadata.generation;
+    let condition = degraded.map(|it| {
+        conditions::about(ConditionType::Degraded, true, Some(it), previous, generation, clock::now())
+    });
+    (condition, left.into_iter().filter(|it| !it.is_zero()).min())
+}
+
+/// The reason and the message of `Degraded`. The outcome's own problem comes first, as it is often the cause.
+fn combine(outcome: &Outcome, mut lasting: BTreeMap<&'static str, &str>) -> Option<(&'static str, String)> {
+    let (reason, first) = if matches!(outcome.state, State::Degraded | State::ReadyDegraded) {
+        lasting.remove(outcome.reason);
+        (outcome.reason, outcome.message.as_str())
+    } else {
+        lasting.pop_first()?
+    };
+
+    let mut messages = vec![first.to_owned()];
+    messages.extend(lasting.iter().map(|(reason, message)| format!("{reason}: {message}")));
+    Some((reason, messages.join(conditions::ALSO)))
+}
+
+/// The message that `Degraded` has for this reason.
+fn reported<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
+    let degraded = conditions::of(ConditionType::Degraded, conditions)?;
+    conditions::problems(degraded).into_iter().find(|(it, _)| *it == reason).map(|(_, message)| message)
+}
+
+fn offline_partitions(found: &Findings<'_>, image: &MetadataImage) -> CurrentOutages {
+    let down = down_brokers(found);
+    let mut count = 0_usize;
+    let mut examples = BTreeMap::new();
+    for topic in image.topics.iter() {
+        for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.leader < 0) {
+            count += 1;
+            let brokers = candidates(partition);
+            if let Some(key) = offline_key(&brokers, &down) {
+                examples.entry(key).or_insert_with(|| {
+                    format!("{}-{index} needs one of the brokers {brokers:?}", topic.name)
+                });
+            }
+        }
+    }
+
+    examples
+        .into_iter()
+        .map(|(key, it)| (key, format!("{count} partition(s) have no leader; {it}")))
+        .collect()
+}
+
+/// With no controller to ask, either every broker is down, or the last report stands.
+fn without_metadata(found: &Findings<'_>) -> Option<(OutageKey, String)> {
+    let down = down_brokers(found);
+    let brokers: Vec<_> = found.cluster.brokers().map(|it| it.id.0).collect();
+    let has_served =
+        found.observed.stateful_sets.iter().any(|it| it.annotations().contains_key(names::SERVED));
+    if has_served && brokers.iter().all(|id| down.contains_key(id)) {
+        return Some((
+            offline_key(&brokers, &down)?,
+            "all partitions are offline, because no broker is ready".to_owned(),
+        ));
+    }
+
+    let message = reported(found.conditions(), OFFLINE)?;
+    Some((OutageKey { reason: OFFLINE, grace: SHORT_GRACE, broker: None }, message.to_owned()))
+}
+
+/// The brokers that the partition's next leader has to come from.
+fn candidates(partition: &PartitionImage) -> Vec<i32> {
+    let complete = [partition.isr.as_slice(), partition.elr.as_slice()].concat();
+    if complete.is_empty() { partition.replicas.clone() } else { complete }
+}
+
+/// The nodes that are not ready, each with its grace period. A node in a rolling restart needs none.
+fn down_brokers(found: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
+    let grace = |id: i32| match found.cluster.nodes.iter().find(|it| it.id.0 == id) {
+        Some(node) if nodes::is_stuck(node, found.observed) => Some(STUCK_POD_GRACE),
+        Some(node) if found.done.restart.away.contains(&node.id) => None,
+        _ => Some(LONG_GRACE),
+    };
+    found.nodes.iter().filter(|it| !it.ready).map(|it| (it.id, grace(it.id))).collect()
+}
+
+/// Any of `brokers` can end the outage, so the longest grace period applies. `None` in a rolling restart.
+fn offline_key(brokers: &[i32], down: &BTreeMap<i32, Option<Duration>>) -> Option<OutageKey> {
+    let mut key = OutageKey { reason: OFFLINE, grace: SHORT_GRACE, broker: None };
+    for (id, grace) in brokers.iter().filter_map(|id| down.get_key_value(id)) {
+        key = key.max(OutageKey { reason: OFFLINE, grace: (*grace)?, broker: Some(*id) });
+    }
+    Some(key)
+}
+
+/// Clients of an adopted cluster use its inherited Services. The operator normally re-creates one at once.
+fn missing_service(found: &Findings<'_>) -> Option<(OutageKey, String)> {
+    let inherited = &found.observed.inherited;
+    let mut recorded = inherited.record.as_ref()?.data.as_ref()?.keys();
+    let name = recorded.find(|name| inherited.services.iter().all(|it| it.name_any() != **name))?;
+
+    let message = format!("the inherited Service {name} was deleted or replaced; see status.warnings");
+    Some((OutageKey { reason: "ServiceMissing", grace: SHORT_GRACE, broker: None }, message))
+}
+
+/// `None` if this reason of `ListenersReady` is no outage of a listener.
+fn listener_grace(found: &Findings<'_>, reason: &str) -> Option<Duration> {
+    // A Gateway may report a Service as unresolved while its broker restarts.
+    let is_restart = found.done.addresses.routes.problems.values().all(|it| it.is_accepted)
+        && found.nodes.iter().any(|it| !it.ready);
+
+    match reason {
+        "RoutePending" | "RouteRejected" if is_restart => None,
+        "RouteRejected" | "RouteForbidden" | "GatewayApiMissing" => Some(SHORT_GRACE),
+        "RoutePending" => Some(ROUTE_GRACE),
+        "AddressPending" | "CertificatePending" => Some(LONG_GRACE),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,241 @@
+//! What a cluster has come to: one function of all findings. Of several that apply, [`ORDER`] says which one
+//! is told.
+
+use super::{
+    Findings, ephemeral,
+    health::Trouble,
+    nodes::{UNSCHEDULABLE, pod_not_ready, volume_not_bound},
+};
+use crate::cluster::{
+    act::{
+        dynamic_config::{PENDING, UNREACHED},
+        security::NOT_IN_FORCE,
+    },
+    plan::{pause, quorum},
+};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::ResourceExt;
+use ottla_api::{
+    cluster::Mode,
+    conditions::{self, ConditionType, Outcome, State},
+    ids::NodeId,
+    names,
+    rollout::{RolloutState, RolloutStatus},
+};
+use std::collections::BTreeSet;
+
+type Finding = fn(&Findings<'_>) -> Option<Outcome>;
+
+/// From what keeps a cluster from serving at all to what changes while it serves.
+const ORDER: [Finding; 16] = [
+    paused,
+    ephemeral::quorum_lost,
+    quorum_lost,
+    volume_not_bound,
+    pod_not_ready,
+    route_pending,
+    foreign_claim,
+    scale_down_blocked,
+    quorum_changing,
+    scaling_down,
+    restarting,
+    rebalancing,
+    defaults_pending,
+    configuration_pending,
+    trouble,
+    store_not_applied,
+];
+
+/// The outcome of a pass. Where nothing else applies the cluster is ready.
+pub fn outcome(found: &Findings<'_>) -> Outcome {
+    let outcome = ORDER.iter().find_map(|finding| finding(found)).unwrap_or_else(|| ready(found));
+    let hint = former_controllers(found).or_else(|| ephemeral::hint(found));
+    match hint.filter(|_| outcome.state == State::Progressing) {
+        Some(hint) => Outcome { message: format!("{}; {hint}", outcome.message), ..outcome },
+        None => outcome,
+    }
+}
+
+/// What serves goes on serving meanwhile.
+fn progressing(reason: &'static str, message: String) -> Outcome {
+    Outcome { reason, message, state: State::ReadyProgressing }
+}
+
+fn paused(found: &Findings<'_>) -> Option<Outcome> {
+    if found.cluster.mode != Mode::Paused {
+        return None;
+    }
+    let pods: Vec<_> = found.observed.pods.iter().map(ResourceExt::name_any).collect();
+    if pods.is_empty() && found.observed.stateful_sets.iter().all(|set| pause::replicas(set) == 0) {
+        let message =
+            "hibernated by spec.mode: all nodes are stopped; volumes, IDs and addresses are kept".to_owned();
+        return Some(Outcome { reason: "Paused", message, state: State::Stopped });
+    }
+    Some(Outcome::progressing(
+        "Pausing",
+        format!("hibernating because of spec.mode: waiting for {} to stop", pods.join(", ")),
+    ))
+}
+
+/// Nodes fail, and nobody answers for the quorum any more. That is what stands still, and the first node's
+/// problem is its cause. A cluster that merely starts is waited for.
+fn quorum_lost(found: &Findings<'_>) -> Option<Outcome> {
+    let (serving, majority) = found.minority().filter(|_| found.done.voters.is_none())?;
+    let cause = volume_not_bound(found).or_else(|| pod_not_ready(found))?;
+    let is_failure = cause.state == State::Degraded || cause.reason == UNSCHEDULABLE;
+    let message = format!(
+        "{serving} of {} controllers are ready, but {majority} are needed to elect leaders and change \
+         topics: {}",
+        found.voters.len(),
+        cause.message
+    );
+    is_failure.then(|| Outcome::degraded("QuorumLost", message, false))
+}
+
+fn route_pending(found: &Findings<'_>) -> Option<Outcome> {
+    let (id, problem) = found.done.addresses.routes.held.iter().next()?;
+    let message = format!("broker {id} starts once its route is accepted: {}", problem.message());
+    Some(match problem.reason {
+        "RoutePending" => progressing(problem.reason, message),
+        reason => Outcome::degraded(reason, message, true),
+    })
+}
+
+fn foreign_claim(found: &Findings<'_>) -> Option<Outcome> {
+    let claim = found.observed.foreign_claims.first()?;
+    let label = names::CLUSTER;
+    let message = format!(
+        "PVC {claim} has this cluster's label {label}, but its name matches none of the cluster's nodes, \
+         so it is ignored; remove the label"
+    );
+    Some(Outcome::degraded("ClaimConflict", message, true))
+}
+
+fn scale_down_blocked(found: &Findings<'_>) -> Option<Outcome> {
+    let done = found.done;
+    let (id, why) = done.scale_down.held.iter().find(|(id, _)| done.scale_down.blocked.contains(id))?;
+    let pool = done.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
+    let message = format!(
+        "spec.nodePools[{pool}].replicas: node {id} {why}; lower the topic's replication factor, or \
+         set the pool back to its previous number of nodes"
+    );
+    Some(Outcome::degraded("ScaleDownBlocked", message, true))
+}
+
+fn quorum_changing(found: &Findings<'_>) -> Option<Outcome> {
+    let what = match found.done.quorum.as_ref()? {
+        quorum::Plan::Settled => return None,
+        quorum::Plan::Waits(why) => format!("waiting to change the controller quorum: {why}"),
+        quorum::Plan::Step(quorum::Step::Add { id, .. }) => format!("added controller {id} to the voters"),
+        quorum::Plan::Step(quorum::Step::Remove { id, .. }) => {
+            format!("removed controller {id} from the voters")
+        }
+    };
+    Some(progressing("QuorumChanging", what))
+}
+
+fn scaling_down(found: &Findings<'_>) -> Option<Outcome> {
+    let (id, why) = found.done.scale_down.held.iter().next()?;
+    Some(progressing("ScalingDown", format!("node {id} {why}")))
+}
+
+fn restarting(found: &Findings<'_>) -> Option<Outcome> {
+    let restart = &found.done.restart;
+    let coming = restart.away.iter().filter(|id| !restart.pending.contains_key(id));
+    let coming = coming.map(|id| format!("node {id} is starting with the new spec"));
+    let message = || coming.chain(pending(found)).collect::<Vec<_>>().join("; ");
+    let is_under_way = restart.is_asked || !restart.away.is_empty();
+    is_under_way.then(|| progressing("Restarting", message()))
+}
+
+fn rebalancing(found: &Findings<'_>) -> Option<Outcome> {
+    let moves = found.done.moves.told(found.cluster.reassignment.rebalance);
+    moves.map(|what| progressing("Rebalancing", what))
+}
+
+/// Between the last replica move and the restart that follows, the spec is not in effect yet.
+fn defaults_pending(found: &Findings<'_>) -> Option<Outcome> {
+    let restart = &found.done.restart;
+    let message =
+        "a rolling restart will follow, to apply the replication defaults for the new number of brokers";
+    let is_next =
+        found.cluster.replication_defaults.pending && restart.awaits_scaling && restart.to_come.is_some();
+    is_next.then(|| progressing("Restarting", message.to_owned()))
+}
+
+/// What single nodes wait for.
+fn pending(found: &Findings<'_>) -> impl Iterator<Item = String> {
+    let pending = |(id, why): (&NodeId, &String)| format!("node {id} {why}");
+    found.done.restart.pending.iter().map(pending)
+}
+
+/// A cluster is not ready before all that is set while it runs was in effect once: no topic is made under
+/// other defaults. Later on it is not ready for a changed spec before that has happened.
+fn configuration_pending(found: &Findings<'_>) -> Option<Outcome> {
+    let (reason, message) = found.done.not_in_effect()?;
+    let before = found.conditions();
+    let was_applied = conditions::holds(ConditionType::ConfigurationApplied, before);
+    match reason {
+        PENDING | UNREACHED if !was_applied && !conditions::is_ready(before) => {
+            Some(Outcome::progressing(reason, message))
+        }
+        PENDING | UNREACHED if conditions::carried_out(before) != found.resource.metadata.generation => {
+            Some(progressing(reason, message))
+        }
+        NOT_IN_FORCE => Some(Outcome::degraded(reason, message, true)),
+        _ => None,
+    }
+}
+
+fn trouble(found: &Findings<'_>) -> Option<Outcome> {
+    match found.trouble.as_ref()? {
+        Trouble::Lasting(outcome) => Some(outcome.clone()),
+        Trouble::Passing { told_before } => told_before.clone(),
+    }
+}
+
+fn store_not_applied(found: &Findings<'_>) -> Option<Outcome> {
+    let problem = found.cluster.store_problem.as_ref()?;
+    Some(Outcome::degraded(
+        problem.reason(),
+        format!("brokers keep their previous store settings: {problem}"),
+        true,
+    ))
+}
+
+fn ready(found: &Findings<'_>) -> Outcome {
+    let restart = &found.done.restart;
+    let keeps = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
+    let (rest, is_held) = match &restart.held {
+        Some(held) => (vec![format!("the spec change is not applied yet: {held}")], true),
+        None => (pending(found).collect(), restart.rollout.as_ref().is_some_and(keeps)),
+    };
+    let message = [vec!["all nodes are ready".to_owned()], rest].concat().join("; ");
+    Outcome { reason: if is_held { "RolloutHeld" } else { "Ready" }, message, state: State::Ready }
+}
+
+/// A cluster that is made again over kept claims, with other nodes than it had, may wait for its old
+/// controllers for ever. Those are named while no voter is known.
+fn former_controllers(found: &Findings<'_>) -> Option<String> {
+    let cluster = found.cluster;
+    let is_first = |claim: &&PersistentVolumeClaim| {
+        claim.annotations().get(names::FIRST_VOTER).is_some_and(|it| it == "true")
+    };
+    let claimed = found.observed.claims.iter().filter(is_first).map(ResourceExt::name_any);
+    let nodes = claimed.filter_map(|claim| names::claimed(&cluster.name, &claim));
+    let first: BTreeSet<_> = nodes.map(|(_, pool, id)| names::node(&cluster.name, &pool, id)).collect();
+    let is_missed = |node: &&String| cluster.controllers().all(|it| it.name != **node);
+    let missed: Vec<_> = first.iter().filter(is_missed).map(String::as_str).collect();
+    let is_told = found.voters.is_empty() && !missed.is_empty() && missed.len() * 2 >= first.len();
+    is_told.then(|| {
+        format!(
+            "retained PVCs belong to controllers {}, which are missing from spec.nodePools; if the cluster \
+             does not start, add them back by restoring their pool with its previous name and the \
+             controller role",
+            missed.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests;

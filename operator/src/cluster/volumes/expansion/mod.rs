@@ -1,0 +1,181 @@
+//! Expands PVCs to the size in the spec. This works even if the rest of the spec is invalid or no node is
+//! running.
+
+use super::{Note, PresentVolume, present, requested};
+use crate::{
+    cluster::{observe::Observed, spec::quantity},
+    context::{Context, report},
+};
+use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
+use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::KafkaCluster;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// A claim that is to grow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Growth {
+    /// Name of the claim.
+    pub claim: String,
+    /// What it asks for.
+    pub from: String,
+    /// What it is to ask for.
+    pub to: String,
+}
+
+/// Has claims grow, and says what keeps them from it.
+pub(super) async fn carry_out(
+    cluster: &KafkaCluster,
+    observed: &mut Observed,
+    context: &Context,
+) -> Vec<Note> {
+    let namespace = cluster.namespace().unwrap_or_default();
+    let mut notes = Vec::new();
+    for growth in due(&present(cluster, observed)) {
+        let size = json!({"spec": {"resources": {"requests": {"storage": growth.to}}}});
+        match context.writer.amend::<PersistentVolumeClaim>(&namespace, &growth.claim, &size).await {
+            Ok(claim) => {
+                super::replace(observed, claim);
+                let note = format!("expanding PVC {} from {} to {}", growth.claim, growth.from, growth.to);
+                tracing::info!(cluster = cluster.name_any(), "{note}");
+                report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeGrown", note)
+                    .await;
+            }
+            Err(error) => {
+                let why = error.refusal().unwrap_or_else(|| error.to_string());
+                tracing::warn!(
+                    cluster = cluster.name_any(), pvc = growth.claim, %error,
+                    "failed to expand a PVC; retrying at the next reconciliation. The KafkaCluster's \
+                     VolumesReady condition has the fix"
+                );
+                notes.push(refused(&growth.claim, &growth.to, &why));
+            }
+        }
+    }
+    notes.extend(present(cluster, observed).iter().filter_map(told));
+    notes
+}
+
+/// What the API server's refusal of an expansion comes to.
+pub fn refused(claim: &str, to: &str, why: &str) -> Note {
+    let way = "set allowVolumeExpansion on its StorageClass if the driver supports expansion; otherwise \
+        add a volume or a node pool with another StorageClass";
+    Note::wrong("ExpansionRefused", format!("PVC {claim} cannot be expanded to {to}: {way} ({why})"))
+}
+
+/// Bound claims that ask for less than the spec; others take no other size. Those that have more were grown
+/// by somebody else, and stay, unless their storage has refused it: then the spec may ask for less again.
+pub fn due(volumes: &[PresentVolume<'_>]) -> Vec<Growth> {
+    let of = |volume: &PresentVolume<'_>| {
+        let has = requested(volume.claim)?;
+        let asks = &volume.asked?.size;
+        let is_bound = volume.claim.status.as_ref()?.phase.as_deref() == Some("Bound");
+        let size = quantity::bytes(has)?;
+        let wanted = wanted(volume)?;
+        let is_other = wanted > size || (wanted < size && may_go_back(volume));
+        let is_there = volume.claim.metadata.deletion_timestamp.is_none();
+        let growth = Growth { claim: volume.claim_name(), from: has.0.clone(), to: asks.clone() };
+        (is_bound && is_other && is_there).then_some(growth)
+    };
+    volumes.iter().filter_map(of).collect()
+}
+
+/// What the spec says that is less than there is, by the field: one claim of each pool's volume is named.
+pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
+    let mut told = BTreeMap::new();
+    for volume in
+        present(cluster, observed).iter().filter(|it| it.asked.is_some_and(|it| it.auto_grow.is_none()))
+    {
+        let size = requested(volume.claim).filter(|has| quantity::bytes(has) > wanted(volume));
+        let Some(has) = size.filter(|_| capacity(volume) > wanted(volume)) else { continue };
+        let field = format!("spec.nodePools[{}].storage.volumes[{}].size", volume.pool.name, volume.id);
+        let why = format!("PVC {} stays at {}, because volumes cannot shrink", volume.claim_name(), has.0);
+        told.entry(field).or_insert(why);
+    }
+    told.into_iter().map(|(field, why)| format!("{field}: {why}")).collect()
+}
+
+/// What the spec asks for, in bytes.
+fn wanted(volume: &PresentVolume<'_>) -> Option<u64> {
+    quantity::bytes(&Quantity(volume.asked?.size.clone()))
+}
+
+/// What there is, in bytes.
+fn capacity(volume: &PresentVolume<'_>) -> Option<u64> {
+    quantity::bytes(volume.claim.status.as_ref()?.capacity.as_ref()?.get("storage")?)
+}
+
+/// What a claim itself says about its size and its class.
+fn told(volume: &PresentVolume<'_>) -> Option<Note> {
+    let name = volume.claim_name();
+    let asked = volume.asked;
+    let size = match is_refused(volume.claim) {
+        false => pending(volume.claim),
+        true if may_go_back(volume) || asked.is_some_and(|it| it.auto_grow.is_some()) => {
+            let way = "the storage driver rejected this size; request a size that it supports, or add \
+                another volume or node pool";
+            Some(Note::wrong("ExpansionRefused", format!("PVC {name} cannot be expanded: {way}")))
+        }
+        // Nobody asks for it any more.
+        true => None,
+    };
+    size.or_else(|| {
+        let asks = asked?.class.as_ref()?;
+        let has = volume.claim.spec.as_ref()?.storage_class_name.as_ref().filter(|has| *has != asks)?;
+        let field = format!("spec.nodePools[{}].storage.volumes[{}].class", volume.pool.name, volume.id);
+        let way = "a PVC cannot change its StorageClass: add a volume or a node pool with the new class";
+        Some(Note::wrong(
+            "ClassKept",
+            format!("{field}: PVC {name} has StorageClass {has}, not {asks}; {way}"),
+        ))
+    })
+}
+
+/// Whether the storage has said that the volume cannot be as large as its claim asks for.
+fn is_refused(claim: &PersistentVolumeClaim) -> bool {
+    let statuses = claim.status.as_ref().and_then(|it| it.allocated_resource_statuses.as_ref());
+    statuses.and_then(|all| all.get("storage")).is_some_and(|status| status.ends_with("Infeasible"))
+}
+
+/// Whether the claim may ask for what the spec says, which is less: after a refusal Kubernetes allows that
+/// down to what there is, exclusively.
+fn may_go_back(volume: &PresentVolume<'_>) -> bool {
+    is_refused(volume.claim) && wanted(volume) > capacity(volume)
+}
+
+/// Under way: the storage has not grown the volume yet, or the machine not its file system.
+fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
+    let status = claim.status.as_ref()?;
+    let asks = requested(claim)?;
+    let has = status.capacity.as_ref()?.get("storage")?;
+    if quantity::bytes(has)? >= quantity::bytes(asks)? {
+        return None;
+    }
+    let conditions = status.conditions.iter().flatten();
+    let on_machine = conditions.clone().any(|c| c.type_ == "FileSystemResizePending" && c.status == "True");
+    let failed = conditions.filter(|c| c.type_.ends_with("ResizeError") && c.status == "True");
+    let error =
+        failed.filter_map(|c| c.message.as_deref()).next().map(|m| format!(": {m}")).unwrap_or_default();
+    let name = claim.name_any();
+    let has = &has.0;
+    let asks = &asks.0;
+    Some(match on_machine {
+        true => {
+            let way = "waiting for the kubelet to resize it; if the storage driver cannot resize a mounted \
+                file system, delete the pod";
+            let message = format!(
+                "PVC {name} was expanded to {asks}, but its file system is still {has}: {way}{error}"
+            );
+            Note::lacking("FileSystemResizePending", message)
+        }
+        false => {
+            let message = format!(
+                "PVC {name} is waiting for the storage driver to expand it from {has} to {asks}{error}"
+            );
+            Note::lacking("ExpansionPending", message)
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,322 @@
+//! Rebuilds nodes whose volume is gone, or empty although something was in it. A node begins anew from the
+//! other replicas, where nothing is lost by that or where somebody consents.
+//!
+//! Its directory gets a new id and no list of voters. So the node neither votes nor leads before it has
+//! everything. [`crate::cluster::plan::quorum`] removes its old vote.
+
+use super::{Note, PresentVolume, present};
+use crate::{
+    clock,
+    cluster::observe::{Observed, pod},
+    context::{Context, report},
+    ids,
+    kafka::{Placement, Quorum},
+    triggers::ClusterKey,
+};
+use k8s_openapi::{
+    api::core::v1::{PersistentVolumeClaim, Pod},
+    apimachinery::pkg::apis::meta::v1::Time,
+};
+use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{
+    KafkaCluster,
+    cluster::Role,
+    ids::{NodeId, Uuid},
+    names,
+};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// For the question who votes.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// What became of a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// Its claim says that the volume does not exist any more.
+    Lost,
+    /// The node finds nothing in it. It does not start: whoever had everything must not vote or lead with
+    /// nothing.
+    Empty,
+}
+
+/// A volume that was lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lost {
+    /// Name of its claim.
+    pub claim: String,
+    /// Uid of the claim.
+    pub uid: String,
+    /// Id of the directory that was in it.
+    pub directory: String,
+    /// The node.
+    pub node: NodeId,
+    /// The node holds partitions.
+    pub is_broker: bool,
+    /// The node votes.
+    pub is_controller: bool,
+    /// What became of it.
+    pub loss: Loss,
+    /// Somebody said that it may begin anew, whatever is missing.
+    pub is_asked: bool,
+    /// Name and uid of the pod that waits for it.
+    pub pod: Option<(String, String)>,
+}
+
+/// What the others have.
+#[derive(Clone, Debug, Default)]
+pub struct Others {
+    /// All partitions.
+    pub placement: Option<Placement>,
+    /// The metadata quorum.
+    pub quorum: Option<Quorum>,
+    /// Nodes that the spec asks for.
+    pub nodes: i32,
+    /// Those among them that vote.
+    pub controllers: i32,
+}
+
+/// Has one node begin anew, if it may, and says what is wrong with each.
+pub(super) async fn carry_out(
+    cluster: &KafkaCluster,
+    observed: &mut Observed,
+    context: &Context,
+) -> Vec<Note> {
+    let mut notes = leaving_claims(&present(cluster, observed));
+    let all = lost(&present(cluster, observed));
+    if all.is_empty() {
+        return notes;
+    }
+    let others = ask(cluster, context).await;
+    let mut is_free = true;
+    for volume in all {
+        let verdict = judge(&volume, &others);
+        if let (Ok(()), true) = (&verdict, is_free) {
+            is_free = false;
+            let done = begin_anew(cluster, &volume, &others, observed, context).await;
+            notes.extend(done.err());
+        } else {
+            let next = || RebuildBlocker::Passing("another node is being rebuilt first".to_owned());
+            notes.push(note(&volume, &verdict.err().unwrap_or_else(next)));
+        }
+    }
+    notes
+}
+
+/// Volumes that are gone or empty, and that no process uses any more.
+pub fn lost(volumes: &[PresentVolume<'_>]) -> Vec<Lost> {
+    let of = |volume: &PresentVolume<'_>| {
+        let annotation = |key: &str| volume.claim.annotations().get(key).cloned();
+        let is_formatted = annotation(names::FORMATTED).as_deref() == Some("true");
+        let loss = match phase(volume) {
+            _ if volume.pod.is_some_and(pod::is_ready) => return None,
+            Some("Lost") => Loss::Lost,
+            _ if is_formatted && volume.pod.is_some_and(|p| finds_nothing_in(p, volume.id)) => Loss::Empty,
+            _ => return None,
+        };
+        let directory = annotation(names::DIRECTORY_ID)?;
+        Some(Lost {
+            claim: volume.claim_name(),
+            uid: volume.claim.uid()?,
+            node: volume.node,
+            is_broker: volume.is_broker(),
+            is_controller: volume.pool.roles.contains(&Role::Controller),
+            loss,
+            is_asked: annotation(names::REBUILD).is_some_and(|id| id == directory),
+            directory,
+            pod: volume.pod.and_then(|p| Some((p.name_any(), p.uid()?))),
+        })
+    };
+    let there =
+        volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_none() || is_half_rebuilt(v));
+    there.filter_map(of).collect()
+}
+
+fn phase<'a>(volume: &PresentVolume<'a>) -> Option<&'a str> {
+    volume.claim.status.as_ref()?.phase.as_deref()
+}
+
+/// A rebuild deletes the PVC and then the pod. If it is interrupted in between, the pod keeps the PVC from
+/// being removed. A pod that is not scheduled does not.
+fn is_half_rebuilt(volume: &PresentVolume<'_>) -> bool {
+    let is_scheduled = |it: &Pod| it.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
+    let blocks = |it: &Pod| is_scheduled(it) && !pod::is_ready(it) && !pod::is_leaving(it);
+    phase(volume) == Some("Lost") && volume.is_mounted() && volume.pod.is_some_and(blocks)
+}
+
+/// The broker's last words, when it was refused its directory.
+fn finds_nothing_in(pod: &Pod, volume: i32) -> bool {
+    let words = format!("log directory {} is not formatted", names::log_directory(volume));
+    let states = pod::container(pod).into_iter().flat_map(|it| [&it.state, &it.last_state]);
+    states.flatten().any(|state| {
+        let ended = state.terminated.as_ref().and_then(|t| t.message.as_ref());
+        ended.is_some_and(|message| message.contains(&words))
+    })
+}
+
+/// The reason why a lost volume is not rebuilt automatically. It determines the advice to the user: a
+/// temporary failure must not suggest a command that discards records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RebuildBlocker {
+    /// The cluster cannot recover without this volume.
+    Indispensable(String),
+    /// No other node has all of its data. The user can accept the loss.
+    Alone(String),
+    /// A temporary condition: other nodes are unhealthy or do not respond.
+    Passing(String),
+}
+
+/// Whether the others have everything that the node had.
+///
+/// # Errors
+/// What they lack, or that nobody says.
+pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
+    let id = volume.node.0;
+    let passing = |why: &str| RebuildBlocker::Passing(why.to_owned());
+    if volume.is_controller && others.controllers == 1 && others.nodes > 1 {
+        let why = "it was the only controller, so no other node has the metadata and the cluster cannot \
+            recover without this volume";
+        return Err(RebuildBlocker::Indispensable(why.to_owned()));
+    }
+    if volume.is_asked {
+        return Ok(());
+    }
+    if others.nodes == 1 {
+        return Err(RebuildBlocker::Alone("there is no other node to replicate from".to_owned()));
+    }
+    if volume.is_broker {
+        let placement = others
+            .placement
+            .as_ref()
+            .ok_or_else(|| passing("the operator has not loaded the cluster's metadata"))?;
+        let is_alone = |p: &&crate::kafka::Partition| !p.isr.iter().any(|r| *r != id);
+        if let Some(partition) = placement.on(id).find(is_alone) {
+            let why = format!("partition {} has no other in-sync replica", partition.name);
+            return Err(RebuildBlocker::Alone(why));
+        }
+    }
+    if volume.is_controller {
+        let quorum = others.quorum.as_ref().ok_or_else(|| passing("the active controller is unknown"))?;
+        let (up, majority) = quorum.majority_without(id);
+        if quorum.leader.is_none() || up < majority {
+            return Err(passing("too few of the other controllers have caught up to form a majority"));
+        }
+    }
+    Ok(())
+}
+
+fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
+    let claim = &volume.claim;
+    let node = volume.node;
+    let (reason, what) = match volume.loss {
+        Loss::Lost => ("VolumeLost", "its PersistentVolume no longer exists"),
+        Loss::Empty => ("VolumeEmpty", "its volume was formatted before, but is now empty"),
+    };
+    let (why, way) = match blocker {
+        RebuildBlocker::Indispensable(why) => {
+            (why, "Restore the volume, from a backup if necessary".to_owned())
+        }
+        RebuildBlocker::Passing(why) => (
+            why,
+            "The rebuild starts once that is resolved; check the other nodes, and do not change this one"
+                .to_owned(),
+        ),
+        RebuildBlocker::Alone(why) => {
+            let command =
+                format!("kubectl annotate pvc {claim} {}={} --overwrite", names::REBUILD, volume.directory);
+            let cost = "rebuilds the node, and permanently loses the records that only this node had";
+            (why, format!("Restore the volume. Only if that is impossible: {command} {cost}"))
+        }
+    };
+    Note::wrong(
+        reason,
+        format!("PVC {claim}: {what}. Node {node} is not being rebuilt automatically, because {why}. {way}"),
+    )
+}
+
+async fn ask(cluster: &KafkaCluster, context: &Context) -> Others {
+    let key = ClusterKey::of(cluster);
+    let admin = context.kafka.any_broker(&key);
+    let quorum = tokio::time::timeout(DEADLINE, admin.quorum()).await;
+    let pools = &cluster.spec.node_pools;
+    let controllers = pools.iter().filter(|p| p.roles.contains(&Role::Controller));
+    Others {
+        placement: context.metadata.image(&key).as_deref().map(Placement::from),
+        quorum: quorum.ok().and_then(Result::ok),
+        nodes: pools.iter().map(|p| p.replicas).sum(),
+        controllers: controllers.map(|p| p.replicas).sum(),
+    }
+}
+
+/// What an emptied directory's claim says from now on: another id, to be formatted, and no longer what the
+/// quorum began with, unless there was nobody else.
+pub fn anew(others: &Others, id: Uuid) -> Value {
+    json!({"metadata": {"annotations": {
+        names::DIRECTORY_ID: id.to_string(),
+        names::FORMATTED: null,
+        names::GROWN_FROM: null,
+        names::FIRST_VOTER: (others.nodes == 1).to_string(),
+    }}})
+}
+
+async fn begin_anew(
+    cluster: &KafkaCluster,
+    volume: &Lost,
+    others: &Others,
+    observed: &mut Observed,
+    context: &Context,
+) -> Result<(), Note> {
+    let namespace = cluster.namespace().unwrap_or_default();
+    let writer = &context.writer;
+    let done = match volume.loss {
+        Loss::Empty => {
+            let claim = writer
+                .amend::<PersistentVolumeClaim>(&namespace, &volume.claim, &anew(others, ids::random()))
+                .await;
+            claim.map(|claim| super::replace(observed, claim))
+        }
+        Loss::Lost => {
+            let claim = writer.delete::<PersistentVolumeClaim>(&namespace, &volume.claim, volume.uid.clone());
+            match (claim.await, &volume.pod) {
+                (Ok(()), Some((pod, uid))) => writer.delete::<Pod>(&namespace, pod, uid.clone()).await,
+                (result, _) => result,
+            }
+        }
+    };
+    let refused = |error| RebuildBlocker::Passing(format!("a request to the API server failed: {error}"));
+    done.map_err(|error| note(volume, &refused(error)))?;
+    if volume.loss == Loss::Lost {
+        let gone = observed.claims.iter_mut().find(|c| c.name_any() == volume.claim);
+        gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(clock::now())));
+    }
+    let from =
+        if volume.is_asked { "as requested by the PVC's annotation" } else { "from the other replicas" };
+    let news = format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.claim, volume.node);
+    tracing::warn!(cluster = cluster.name_any(), "{news}");
+    report::event(context, &cluster.object_ref(&()), EventType::Warning, "VolumeRebuilt", news).await;
+    Ok(())
+}
+
+/// Claims that somebody has deleted while their node runs.
+fn leaving_claims(volumes: &[PresentVolume<'_>]) -> Vec<Note> {
+    let deleted = volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_some() && v.is_mounted());
+    let note = |volume: &PresentVolume<'_>| {
+        let pod = volume.pod.map(ResourceExt::name_any).unwrap_or_default();
+        let of = volume.claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or("VOLUME");
+        let keep =
+            format!(r#"kubectl patch pv {of} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#);
+        let message = format!(
+            "PVC {} was deleted and will be removed when pod {pod} stops using it; until then the operator \
+             applies no other change to the cluster. To keep its data, run: {keep}. Then, once all of its \
+             partitions are in sync on other nodes, delete the pod: node {} is rebuilt from the other \
+             replicas",
+            volume.claim_name(),
+            volume.node
+        );
+        Note::wrong("ClaimDeleted", message)
+    };
+    deleted.filter(|v| !is_half_rebuilt(v)).map(note).collect()
+}
+
+#[cfg(test)]
+mod tests;

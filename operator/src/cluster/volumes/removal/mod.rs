@@ -1,0 +1,301 @@
+//! Removes volumes that are no longer in the spec. The broker stops placing new partitions in the log
+//! directory, moves its replicas to its other directories, and then restarts without the volume.
+//!
+//! Progress is recorded on the PVC ([`Removal`]), so each reconciliation resumes where the last one ended,
+//! and reverting the spec cancels the removal.
+
+use super::{Note, PresentVolume, present};
+use crate::{
+    cluster::{
+        observe::{Observed, pod},
+        spec::identity::Removal,
+    },
+    context::{Context, report},
+    kafka::{
+        KafkaError, LogDirectory,
+        log_dirs::{Move, Replica},
+    },
+    triggers::ClusterKey,
+};
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{DeletionPolicy, KafkaCluster, names};
+use serde_json::json;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// For what a broker is asked.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// What stays free where replicas move to, as a part of the file system: more than what the broker keeps for
+/// itself.
+const MARGIN: u64 = 10;
+
+/// What this pass does about the volumes of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// All directories that get no new partitions from now on, where that is to change.
+    pub cordon: Option<Vec<String>>,
+    /// Moves to begin.
+    pub moves: Vec<Move>,
+    /// What claims say from now on, by volume.
+    pub marks: BTreeMap<i32, Removal>,
+    /// How far it is.
+    pub notes: Vec<Note>,
+}
+
+/// Takes the steps that are possible now.
+pub(super) async fn carry_out(
+    cluster: &KafkaCluster,
+    observed: &mut Observed,
+    context: &Context,
+) -> Vec<Note> {
+    let due = due(cluster, observed);
+    let asked = due.into_iter().map(async |(name, is_asked)| {
+        let directories = if is_asked { ask(cluster, &name, context).await } else { None };
+        (name, directories)
+    });
+    let mut notes = Vec::new();
+    for (name, directories) in join_all(asked).await {
+        notes.extend(one(cluster, &name, directories.as_deref(), observed, context).await);
+    }
+    notes
+}
+
+/// What is in the directories of a node, where it says so in time.
+async fn ask(cluster: &KafkaCluster, node: &str, context: &Context) -> Option<Vec<LogDirectory>> {
+    let key = ClusterKey::of(cluster);
+    let admin = context.kafka.admin(&key, &names::replication_address(node, &key.namespace));
+    tokio::time::timeout(DEADLINE, admin.log_directories(true)).await.ok().and_then(Result::ok)
+}
+
+/// Names of the nodes whose volumes are not those of the spec, and whether they are brokers that serve. Those
+/// without a pod wait until they have one.
+fn due(cluster: &KafkaCluster, observed: &Observed) -> BTreeMap<String, bool> {
+    let all = present(cluster, observed);
+    let serves = |v: &PresentVolume<'_>| v.is_broker() && v.pod.is_some_and(pod::is_ready);
+    all.iter().filter(|v| is_due(v) && v.pod.is_some()).map(|v| (v.node_name(cluster), serves(v))).collect()
+}
+
+fn is_due(volume: &PresentVolume<'_>) -> bool {
+    match volume.asked {
+        Some(_) => volume.removal != Removal::No,
+        None => volume.removal != Removal::Gone,
+    }
+}
+
+async fn one(
+    cluster: &KafkaCluster,
+    name: &str,
+    directories: Option<&[LogDirectory]>,
+    observed: &mut Observed,
+    context: &Context,
+) -> Vec<Note> {
+    let key = ClusterKey::of(cluster);
+    let admin = context.kafka.admin(&key, &names::replication_address(name, &key.namespace));
+    let all = present(cluster, observed);
+    let volumes: Vec<_> = all.into_iter().filter(|v| v.node_name(cluster) == name).collect();
+    let Some(first) = volumes.first() else { return Vec::new() };
+    let node = first.node;
+    let mut plan = plan(&volumes, directories);
+    let claims: BTreeMap<i32, (String, Option<String>, DeletionPolicy)> = volumes
+        .iter()
+        .map(|v| (v.id, (v.claim_name(), v.claim.uid(), v.pool.storage.deletion_policy)))
+        .collect();
+    if let Err(error) = begin(&admin, node.0, &plan).await {
+        tracing::warn!(
+            cluster = cluster.name_any(), node = node.0, %error,
+            "failed to move partitions off a log directory whose volume is being removed; retrying at the \
+             next reconciliation"
+        );
+        plan.notes.push(Note::harmless(
+            "VolumeLeaving",
+            format!(
+                "failed to move partitions off a volume of node {node} that is being removed: {error}; will \
+                 retry"
+            ),
+        ));
+        return plan.notes;
+    }
+    for (id, mark) in plan.marks {
+        let Some((claim, uid, policy)) = claims.get(&id) else { continue };
+        let done = match (mark, policy, uid) {
+            (Removal::Gone, DeletionPolicy::Delete, Some(uid)) => {
+                context.writer.delete::<PersistentVolumeClaim>(&key.namespace, claim, uid.clone()).await
+            }
+            _ => {
+                let mark = json!({"metadata": {"annotations": {names::LEAVING: mark.as_str()}}});
+                let amended =
+                    context.writer.amend::<PersistentVolumeClaim>(&key.namespace, claim, &mark).await;
+                amended.map(|claim| super::replace(observed, claim))
+            }
+        };
+        if let Err(error) = done {
+            plan.notes.push(Note::harmless(
+                "VolumeLeaving",
+                format!(
+                    "failed to update or delete PVC {claim}, whose volume is being removed: {error}; will \
+                     retry"
+                ),
+            ));
+        } else if mark == Removal::Gone {
+            observed.claims.retain(|c| c.name_any() != *claim || *policy == DeletionPolicy::Retain);
+            let what = if *policy == DeletionPolicy::Retain { "retained its PVC" } else { "deleted its PVC" };
+            let news = format!("removed volume {id} from node {node}; {what} {claim}");
+            report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeRemoved", news).await;
+        }
+    }
+    plan.notes
+}
+
+async fn begin(admin: &crate::kafka::Admin, node: i32, plan: &Plan) -> Result<(), KafkaError> {
+    if let Some(paths) = &plan.cordon {
+        admin.cordon(node, paths).await?;
+    }
+    match plan.moves.as_slice() {
+        [] => Ok(()),
+        moves => admin.move_replicas(moves).await,
+    }
+}
+
+/// Plans the pass for the `volumes` of one node. Without `directories` nobody knows what is in them.
+pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>) -> Plan {
+    let mut plan = Plan::default();
+    let is_broker = volumes.iter().any(PresentVolume::is_broker);
+    let is_ready = volumes.iter().any(|v| v.pod.is_some_and(pod::is_ready));
+    if is_broker && directories.is_none() {
+        // Neither is anything moved while the node restarts, nor anything concluded.
+        let all: Vec<_> = volumes.iter().filter(|v| is_due(v)).map(PresentVolume::claim_name).collect();
+        let message = format!("PVC {}: removal is waiting for its broker to respond", all.join(", "));
+        plan.notes.push(Note::harmless("VolumeLeaving", message));
+        return plan;
+    }
+    let directories = directories.unwrap_or_default();
+    let closed = closed(volumes, directories);
+    let is_open = |d: &&LogDirectory| !closed.contains(&d.path);
+    let open: Vec<&LogDirectory> = directories.iter().filter(is_open).collect();
+    plan.cordon = is_broker.then(|| cordon(volumes, directories, &closed)).flatten();
+    for volume in volumes.iter().filter(|v| is_due(v)) {
+        match (volume.asked, volume.removal) {
+            (Some(_), _) => {
+                plan.marks.insert(volume.id, Removal::No);
+            }
+            (None, Removal::Empty) if is_ready && !volume.is_mounted() => {
+                plan.marks.insert(volume.id, Removal::Gone);
+            }
+            (None, Removal::Empty) => {
+                let message = format!(
+                    "PVC {}: the volume is empty, and is removed when its node restarts",
+                    volume.claim_name()
+                );
+                plan.notes.push(Note::harmless("VolumeLeaving", message));
+            }
+            (None, _) => empty(volume, directories, &open, &mut plan),
+        }
+    }
+    plan
+}
+
+/// The directories that are to get no new partitions: those on their way out beside what users have closed
+/// themselves.
+fn closed(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) -> BTreeSet<String> {
+    let mut closed: BTreeSet<String> =
+        directories.iter().filter(|d| d.is_cordoned).map(|d| d.path.clone()).collect();
+    for volume in volumes.iter().filter(|v| is_due(v)) {
+        let path = names::log_directory(volume.id);
+        match volume.asked {
+            None if directories.iter().any(|d| d.path == path) => closed.insert(path),
+            _ => closed.remove(&path),
+        };
+    }
+    closed
+}
+
+/// All that are to be closed, where the broker has to be told.
+fn cordon(
+    volumes: &[PresentVolume<'_>],
+    directories: &[LogDirectory],
+    closed: &BTreeSet<String>,
+) -> Option<Vec<String>> {
+    // A directory that the node has no longer is still named in its configuration.
+    let is_named =
+        |v: &PresentVolume<'_>| v.asked.is_none() && v.removal == Removal::Empty && !v.is_mounted();
+    let is_so = directories.iter().all(|d| d.is_cordoned == closed.contains(&d.path));
+    (!is_so || volumes.iter().any(is_named)).then(|| closed.iter().cloned().collect())
+}
+
+/// Moves what is in a volume, or notes that nothing is.
+fn empty(volume: &PresentVolume<'_>, directories: &[LogDirectory], open: &[&LogDirectory], plan: &mut Plan) {
+    if volume.removal == Removal::No {
+        plan.marks.insert(volume.id, Removal::Emptying);
+    }
+    let path = names::log_directory(volume.id);
+    let claim = volume.claim_name();
+    let Some(directory) = directories.iter().find(|d| d.path == path) else {
+        if volume.is_broker() {
+            let message = format!(
+                "PVC {claim} cannot be removed: its log directory has failed and may still hold \
+                 partitions; repair the volume"
+            );
+            plan.notes.push(Note::wrong("VolumeStuck", message));
+        } else {
+            plan.marks.insert(volume.id, Removal::Empty);
+        }
+        return;
+    };
+    if directory.replicas.is_empty() {
+        if directory.is_cordoned {
+            plan.marks.insert(volume.id, Removal::Empty);
+        } else {
+            let message = format!(
+                "PVC {claim}: cordoning its log directory before removal, so that it gets no new partitions"
+            );
+            plan.notes.push(Note::harmless("VolumeLeaving", message));
+        }
+        return;
+    }
+    let (moves, without_room) = moves(directory, directories, open);
+    plan.moves.extend(moves);
+    let count = directory.replicas.len();
+    plan.notes.push(match without_room {
+        0 => Note::harmless(
+            "VolumeLeaving",
+            format!("PVC {claim}: moving {count} partition(s) to the node's other volumes"),
+        ),
+        bytes => Note::wrong(
+            "VolumeStuck",
+            format!(
+                "PVC {claim} cannot be removed: the node's other volumes have no space for {} MiB of its \
+                 data; expand them, or add this volume back to the spec",
+                bytes.div_ceil(1 << 20)
+            ),
+        ),
+    });
+}
+
+/// Where each replica goes that is not on its way: to the open directory with most room. And how many bytes
+/// find none.
+fn moves(from: &LogDirectory, all: &[LogDirectory], open: &[&LogDirectory]) -> (Vec<Move>, u64) {
+    let key = |r: &Replica| (r.topic.clone(), r.partition);
+    let moving: BTreeSet<_> = all.iter().flat_map(|d| &d.replicas).filter(|r| r.is_future).map(key).collect();
+    let mut room: Vec<(u64, &str)> =
+        open.iter().map(|d| (d.usable.saturating_sub(d.total / MARGIN), d.path.as_str())).collect();
+    let mut moves = Vec::new();
+    let mut without = 0;
+    for replica in from.replicas.iter().filter(|r| !moving.contains(&key(r))) {
+        match room.iter_mut().max_by_key(|(room, _)| *room).filter(|(room, _)| *room > replica.size) {
+            Some((room, path)) => {
+                *room -= replica.size;
+                let (topic, partition) = key(replica);
+                moves.push(Move { topic, partition, to: (*path).to_owned() });
+            }
+            None => without += replica.size.max(1),
+        }
+    }
+    (moves, without)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,2 @@
+mod cel;
+mod wrong_specs;

@@ -1,0 +1,225 @@
+//! Histories with tiered storage, and invariant 6: no broker starts without the location of the remote
+//! segments, and the store's credentials never leave their Secret.
+
+use super::{
+    api::{Actor, CLUSTERS, Object, SECRETS, STORES, text},
+    harness::Verdict,
+    history::{History, Step},
+    kafka::{Kafka, Node},
+    manifests::{CLUSTER, key},
+    play::{Player, Wanted, ensure},
+    world::World,
+};
+use crate::{certificates, cluster::spec::tiering::INTERNAL_TOPICS, metadata};
+use ottla_api::names;
+use ottla_client::admin::StoreState;
+use ottla_testkit::Rng;
+use serde_json::{Value, json};
+
+/// The name of the `KafkaObjectStore` and of its Secret.
+pub const STORE: &str = "bucket";
+/// The tiered topic. No other step deletes it.
+pub const TOPIC: &str = "archive";
+const KEY_START: &str = "store-password-";
+
+#[derive(Clone, Copy, Debug)]
+pub enum StoreStep {
+    /// Applies the Secret, the store, `spec.tieredStorage` and a tiered topic at once.
+    Enable,
+    /// Turns off the topic's tiering and removes `spec.tieredStorage`.
+    Disable,
+    /// Replaces the current mistake.
+    Make(Mistake),
+    /// Changes the store without changing its location.
+    EditRegion,
+    RotateKey,
+    ToggleOutage,
+    ForeignClaim,
+    /// Copies the objects to the other bucket, and confirms that.
+    ConfirmMove,
+    TakeOver,
+    /// Waits until a condition of the cluster has a reason.
+    Expect(&'static str, &'static str),
+}
+
+/// The user corrects it before the cluster has to converge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    NoStore,
+    NoSecret,
+    InvalidStore,
+    OtherBucket,
+    WrongKey,
+    NoTieredStorage,
+    NoTopicConfig,
+}
+
+#[derive(Clone, Default)]
+pub struct WantedStore {
+    is_disabled: bool,
+    mistake: Option<Mistake>,
+    bucket: usize,
+    region: usize,
+    key: usize,
+}
+
+impl WantedStore {
+    fn has(&self, mistake: Mistake) -> bool {
+        self.mistake == Some(mistake)
+    }
+
+    /// Adds tiering to the manifest of the cluster or of the tiered topic.
+    pub fn amend(&self, name: &str, spec: &mut Value) {
+        if name == CLUSTER && !self.is_disabled && !self.has(Mistake::NoTieredStorage) {
+            spec["tieredStorage"] = json!({"store": STORE});
+        }
+        if name == CLUSTER {
+            spec["config"]["rlmm.config.remote.log.metadata.topic.num.partitions"] = json!(1);
+        }
+        if name == TOPIC {
+            spec["config"] = json!({"remote.log.delete.on.disable": true});
+            if !self.has(Mistake::NoTopicConfig) {
+                spec["config"]["remote.storage.enable"] = json!(!self.is_disabled);
+            }
+        }
+    }
+
+    pub fn apply(&self, world: &mut World) {
+        let accepted = format!("{KEY_START}{}", self.key);
+        let given = certificates::bytes(if self.has(Mistake::WrongKey) { "wrong" } else { &accepted });
+        world.clusters.values_mut().for_each(|it| it.object_store.key.clone_from(&accepted));
+        let secret = json!({"apiVersion": "v1", "kind": "Secret",
+            "data": {"access-key-id": certificates::bytes("id"), "secret-access-key": given}});
+        let bucket = format!("bucket-{}", self.bucket + usize::from(self.has(Mistake::OtherBucket)));
+        let endpoint = if self.has(Mistake::InvalidStore) { "http://store:99999" } else { "http://store" };
+        let s3 = json!({"bucket": bucket, "region": self.region.to_string(), "endpoint": endpoint});
+        let store = json!({"apiVersion": "ottla.dev/v1alpha1", "kind": "KafkaObjectStore",
+            "spec": {"s3": s3, "credentials": {"secret": STORE}}});
+        for (kind, object, omitted) in
+            [(SECRETS, secret, Mistake::NoSecret), (STORES, store, Mistake::NoStore)]
+        {
+            let key = key(kind, STORE);
+            if self.has(omitted) {
+                drop(world.store.delete(&key, Actor::User));
+            } else if world.store.patch(&key, Actor::User, &object).is_err() {
+                world.store.create(&key, object, Actor::User).unwrap();
+            }
+        }
+    }
+}
+
+impl Player {
+    pub fn take_store_step(&mut self, step: StoreStep) -> Verdict {
+        if let StoreStep::Expect(type_, reason) = step {
+            return self.harness.run_until(150, |world| {
+                let found = condition(world, type_);
+                ensure(found["reason"] == reason, format!("{type_} is {found}, not {reason}"))
+            });
+        }
+        let wanted = self.wanted.store.get_or_insert_default();
+        let mut world = self.harness.world.lock();
+        let store = &mut world.clusters.values_mut().next().unwrap().object_store;
+        match step {
+            StoreStep::Enable => self.wanted.topics.extend([(TOPIC, 1)]),
+            StoreStep::Disable => wanted.is_disabled = true,
+            StoreStep::Make(mistake) => wanted.mistake = Some(mistake),
+            StoreStep::EditRegion => wanted.region += 1,
+            StoreStep::RotateKey => wanted.key += 1,
+            StoreStep::ToggleOutage => store.is_down ^= true,
+            StoreStep::ForeignClaim => store.foreign_claim = Some(42),
+            StoreStep::ConfirmMove => {
+                let [from, to] = [0, 1].map(|it| format!("bucket-{}", wanted.bucket + it));
+                store.uploaded_to = store.uploaded_to.as_ref().map(|it| it.replace(&from, &to));
+                (wanted.bucket, wanted.mistake) = (wanted.bucket + 1, None);
+                annotate_as_advised(&mut world, "Degraded", names::STORE_CHANGE);
+            }
+            StoreStep::TakeOver => annotate_as_advised(&mut world, "StoreFenced", names::STORE_TAKEOVER),
+            StoreStep::Expect(..) => {}
+        }
+        world.ledger.has_disabled_tiering = wanted.is_disabled;
+        Ok(())
+    }
+
+    pub fn repair_store(&mut self) {
+        self.wanted.store.iter_mut().for_each(|it| it.mistake = None);
+        self.harness.world.lock().clusters.values_mut().for_each(|it| it.object_store.is_down = false);
+    }
+}
+
+fn condition(world: &World, type_: &str) -> Value {
+    world.store.get(&key(CLUSTERS, CLUSTER)).map(|it| it.condition(type_).clone()).unwrap_or_default()
+}
+
+fn annotate_as_advised(world: &mut World, type_: &str, annotation: &str) {
+    let condition = condition(world, type_);
+    let (_, value) = text(&condition["message"]).split_once(&format!("{annotation}=")).unwrap();
+    let patch = json!({"metadata": {"annotations": {annotation: value}}});
+    world.store.patch(&key(CLUSTERS, CLUSTER), Actor::User, &patch).unwrap();
+}
+
+impl World {
+    pub fn check_store_location(&mut self, node: &Node) {
+        let needed = self.kafka().and_then(|it| it.object_store.uploaded_to.clone());
+        let found = node.store_location();
+        if needed.is_some() && needed != found {
+            self.violate(format!(
+                "6: node {} starts with {found:?}, but the segments are in {needed:?}",
+                node.id
+            ));
+        }
+    }
+
+    pub fn check_store_key_is_hidden(&mut self, object: &Object) {
+        if self.kafka().is_some_and(|it| !it.object_store.key.is_empty()) && object.json().contains(KEY_START)
+        {
+            self.violate(format!("6: {} contains the store's key", object.key));
+        }
+    }
+}
+
+impl Wanted {
+    pub fn check_store(&self, world: &World, kafka: &Kafka) -> Verdict {
+        let found =
+            ["StoreReachable", "StoreFenced"].map(|it| text(&condition(world, it)["status"]).to_owned());
+        let Some(wanted) = self.store.as_ref().filter(|it| !it.is_disabled) else {
+            let is_off = kafka.nodes.values().all(|it| it.store_location().is_none());
+            return ensure(is_off && found == ["", ""], "tiered storage is still on");
+        };
+        ensure(found == ["True", "False"], format!("StoreReachable and StoreFenced are {found:?}"))?;
+        ensure(metadata::tiered_topics(&kafka.image).eq([TOPIC]), "the topic is not tiered")?;
+        for node in kafka.nodes.values() {
+            let is_current = kafka.store_report(node).state == StoreState::Ready
+                && node.store_location() == kafka.object_store.uploaded_to
+                && node.config.remote_storage.store["storage.s3.region"] == wanted.region.to_string();
+            ensure(is_current, format!("node {} does not use the current store", node.id))?;
+        }
+        INTERNAL_TOPICS.iter().try_for_each(|name| {
+            let minimum = kafka.image.configs.topic(name).get("min.insync.replicas").cloned();
+            let expected = if self.spec.replicas >= 3 { "2" } else { "1" };
+            ensure(minimum.as_deref() == Some(expected), format!("{name} has a minimum ISR of {minimum:?}"))
+        })
+    }
+}
+
+/// A random history on a tiered cluster, with store steps between the others.
+fn generate(seed: u64) -> History {
+    use Mistake::{InvalidStore, NoSecret, NoStore, NoTieredStorage, NoTopicConfig, OtherBucket, WrongKey};
+    let mistakes = [NoStore, NoSecret, InvalidStore, OtherBucket, WrongKey, NoTieredStorage, NoTopicConfig];
+    let others = [StoreStep::EditRegion, StoreStep::RotateKey, StoreStep::ToggleOutage];
+    let all = [&mistakes.map(StoreStep::Make)[..], &others].concat();
+    let mut history = History::generate(seed);
+    let mut rng = Rng::new(!seed);
+    for step in std::mem::replace(&mut history.steps, vec![Step::Store(StoreStep::Enable), Step::Settle]) {
+        history.steps.extend(rng.one_in(2).then(|| Step::Store(all[rng.below(all.len())])));
+        history.steps.push(step);
+    }
+    // A re-created cluster that has not started yet rightly refuses to start without its store.
+    let re_creates =
+        |it: &Step| matches!(it, Step::Reapply | Step::ReapplyWithoutUser(_) | Step::RestoreWithoutTopic(_));
+    if !history.steps.iter().any(re_creates) && rng.one_in(2) {
+        history.steps.push(Step::Store(StoreStep::Disable));
+    }
+    history
+}
+
+mod tests;

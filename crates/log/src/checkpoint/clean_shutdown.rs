@@ -5,28 +5,27 @@ use crate::disk::Disk;
 use crate::error::LogError;
 use std::path::Path;
 
-/// What a clean shutdown left behind.
+/// The contents of the clean shutdown marker file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// Epoch of the broker that shut down; -1 if it did not say.
+    /// Epoch of the broker that shut down, or -1 if the file has none.
     pub broker_epoch: i64,
 }
 
 impl CleanShutdown {
-    /// Its name in the log directory.
+    /// The file name in the log directory.
     pub const FILE: &'static str = ".kafka_cleanshutdown";
 
-    /// What the directory says, `None` if it was not shut down cleanly.
+    /// Reads the marker. Returns `None` if the directory was not shut down cleanly.
     ///
     /// # Errors
-    /// When the file is there and cannot be read. Content that makes no sense counts as epoch -1, as in
-    /// Kafka.
+    /// When the file exists but cannot be read. Malformed content yields epoch -1, as in Kafka.
     pub fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<Self>, LogError> {
         let text = super::read_text(disk, &log_dir.join(Self::FILE))?;
         Ok(text.map(|text| Self { broker_epoch: json_number(&text, "brokerEpoch").unwrap_or(-1) }))
     }
 
-    /// Notes a clean shutdown, durably.
+    /// Writes the marker durably.
     ///
     /// # Errors
     /// When the file cannot be written.
@@ -35,7 +34,7 @@ impl CleanShutdown {
         super::replace(disk, &log_dir.join(Self::FILE), text.as_bytes())
     }
 
-    /// Deletes it, durably: from now on a crash is a crash.
+    /// Deletes the marker durably, so that a later crash is detected as an unclean shutdown.
     ///
     /// # Errors
     /// When the file cannot be removed.
@@ -46,7 +45,7 @@ impl CleanShutdown {
     }
 }
 
-/// The number behind `"key":` in a flat object.
+/// Parses the number after `"key":` in a flat JSON object.
 fn json_number(text: &str, key: &str) -> Option<i64> {
     let (_, after) = text.split_once(&format!("\"{key}\""))?;
     let value = after.trim_start().strip_prefix(':')?.trim_start();

@@ -1,4 +1,4 @@
-//! The format that Kafka's checkpoints share: version, number of entries, then an entry a line.
+//! The common format of Kafka's checkpoint files: a version, the entry count, then one entry per line.
 
 use super::corrupt;
 use crate::disk::Disk;
@@ -8,7 +8,7 @@ use std::path::Path;
 
 const VERSION: &str = "0";
 
-/// Reads the entries, `None` if there is no file. `parse` is given the fields of a line.
+/// Reads the entries, or returns `None` if the file is missing. `parse` receives the fields of each line.
 pub(crate) fn read_entries<T>(
     disk: &dyn Disk,
     path: &Path,
@@ -25,22 +25,25 @@ pub(crate) fn decode<T>(text: &str, parse: impl Fn(&[&str]) -> Option<T>) -> Res
     if version.trim() != VERSION {
         return Err(format!("checkpoint file has unknown version {version:?}"));
     }
+
     let count = lines.next().ok_or("damaged checkpoint file: missing entry count")?;
     let count: usize =
         count.trim().parse().map_err(|_| format!("damaged checkpoint file: malformed count {count:?}"))?;
+
     let mut entries = Vec::new();
     for line in lines {
         let fields: Vec<_> = line.split_whitespace().collect();
         entries
             .push(parse(&fields).ok_or_else(|| format!("damaged checkpoint file: malformed line {line:?}"))?);
     }
+
     if entries.len() != count {
         return Err(format!("damaged checkpoint file: {count} entries expected, {} found", entries.len()));
     }
     Ok(entries)
 }
 
-/// Replaces the file by these lines.
+/// Atomically replaces the file with these entries.
 pub(crate) fn write_entries(
     disk: &dyn Disk,
     path: &Path,
@@ -49,7 +52,7 @@ pub(crate) fn write_entries(
     super::replace(disk, path, render(lines).as_bytes())
 }
 
-/// A file of these lines.
+/// Renders the entries, preceded by the version and count lines.
 pub(crate) fn render(lines: impl ExactSizeIterator<Item = String>) -> String {
     let mut text = format!("{VERSION}\n{}\n", lines.len());
     for line in lines {

@@ -17,15 +17,15 @@ pub struct MetaProperties {
     pub node_id: Option<i32>,
     /// `directory.id`, a UUID in Kafka's base64.
     pub directory_id: Option<String>,
-    /// Everything else, version aside.
+    /// All other properties except `version`.
     pub others: BTreeMap<String, String>,
 }
 
 impl MetaProperties {
-    /// Its name in the log directory.
+    /// The file name in the log directory.
     pub const FILE: &'static str = "meta.properties";
 
-    /// What the directory says; `None` if it is not formatted.
+    /// Reads the file. Returns `None` if the directory is not formatted.
     ///
     /// # Errors
     /// When the file cannot be read or is of an unknown version.
@@ -39,21 +39,24 @@ impl MetaProperties {
         let found = properties::parse(text.as_bytes()).map_err(|error| error.to_string())?;
         let mut others: BTreeMap<_, _> =
             found.into_iter().map(|property| (property.key, property.value)).collect();
+
         let version = others.remove("version").unwrap_or_else(|| "0".into());
         if version != "0" && version != "1" {
             return Err(format!("unknown version {version}; expected version=0 or version=1"));
         }
+
         let node_id = others.remove("node.id");
         let broker_id = others.remove("broker.id");
         let node_id = if version == "1" { node_id } else { broker_id };
         let node_id = node_id
             .map(|id| id.parse().map_err(|_| format!("malformed node.id {id:?}; expected an integer")))
             .transpose()?;
+
         let cluster_id = others.remove("cluster.id");
         Ok(Self { cluster_id, node_id, directory_id: others.remove("directory.id"), others })
     }
 
-    /// Replaces the file, durably.
+    /// Replaces the file durably.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -66,6 +69,7 @@ impl MetaProperties {
             ("directory.id", self.directory_id.clone()),
         ];
         all.extend(known.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+
         let mut text = String::from("#\n");
         for (key, value) in all {
             // Writing to a string cannot fail.

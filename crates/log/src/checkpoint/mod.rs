@@ -1,7 +1,7 @@
 //! The small text files of a log directory, in Kafka's formats, each replaced atomically.
 //!
-//! New content is written to a file beside the old one and synced. Then it is renamed over the old file, and
-//! the directory is synced. So a reader finds the old content or the new, never a mixture.
+//! New content is written to a temporary file and synced. That file is renamed over the old one, and the
+//! directory is synced. A reader therefore sees either the old or the new content, never a mixture.
 
 mod clean_shutdown;
 mod lines;
@@ -37,35 +37,36 @@ pub const LEADER_EPOCH: &str = "leader-epoch-checkpoint";
 /// `ottla-resume-point` in a partition's directory: where a recovery starts within the active segment.
 pub const RESUME_POINT: &str = "ottla-resume-point";
 
-/// Largest file of these kinds that is read, in bytes; guards memory against a wrong file under the name.
+/// Size limit for reading these files, in bytes. Bounds memory use if an unrelated file has the same name.
 pub(crate) const MAX_LEN: u64 = 256 << 20;
 
-/// Replaces the file's content, durably.
+/// Replaces the file's content atomically and durably.
 ///
 /// # Errors
-/// When any step fails; then the old content is still there or the new one is.
+/// When any step fails. The file then has either the old or the new content.
 pub fn replace(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), LogError> {
     let file = stage(disk, path, content)?;
     file.sync().map_err(|e| LogError::io("sync", path, e))?;
+
     publish(disk, path)?;
     let dir = path.parent().unwrap_or(Path::new("."));
     disk.sync_dir(dir).map_err(|e| LogError::io("sync", dir, e))
 }
 
-/// The first step of [`replace`]: writes the content beside the file. It has to be durable before
+/// The first step of [`replace`]: writes the content to a temporary file, which must be synced before
 /// [`publish`].
 pub(crate) fn stage(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<Arc<dyn DiskFile>, LogError> {
     let new = beside(path);
     let file = disk.open(&new, OpenMode::Truncate).map_err(|e| LogError::io("create", &new, e))?;
     if let Err(error) = file.write_at(&[IoSlice::new(content)], 0) {
-        // On a full disk the half-written file would only take up room that somebody tries to make.
+        // On a full disk, the partial file would waste space that an administrator is trying to free.
         disk.remove_file(&new).map_err(|e| LogError::io("remove", &new, e))?;
         return Err(LogError::io("write", &new, error));
     }
     Ok(file)
 }
 
-/// The second step of [`replace`]: renames the new content into place. The name is not durable yet.
+/// The second step of [`replace`]: renames the temporary file into place. The rename is not durable yet.
 pub(crate) fn publish(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
     let new = beside(path);
     disk.rename(&new, path).map_err(|e| LogError::io("rename", &new, e))
@@ -86,6 +87,7 @@ pub(crate) fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, 
         }
         Some(_) => {}
     }
+
     match disk.read(path) {
         Ok(raw) => String::from_utf8(raw)
             .map(Some)

@@ -1,4 +1,4 @@
-//! Checkpoints of one offset for each partition of a log directory.
+//! Checkpoint files that store one offset per partition of a log directory.
 
 use super::{read_entries, write_entries};
 use crate::disk::Disk;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 /// Topic and partition.
 pub type PartitionKey = (String, i32);
 
-/// One file of lines `topic partition offset`.
+/// A checkpoint file with `topic partition offset` lines.
 #[derive(Clone, Debug)]
 pub struct OffsetCheckpoint {
     path: PathBuf,
@@ -19,13 +19,14 @@ pub struct OffsetCheckpoint {
 }
 
 impl OffsetCheckpoint {
-    /// The checkpoint in this file; [`super::RECOVERY_POINT`] and the like name it.
+    /// Creates a handle for the file at `path`. See [`super::RECOVERY_POINT`] and its siblings for the file
+    /// names.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
         Self { path, disk }
     }
 
-    /// All offsets; none if there is no file.
+    /// Reads all offsets. A missing file yields an empty map.
     ///
     /// # Errors
     /// When the file cannot be read or is malformed.
@@ -33,7 +34,7 @@ impl OffsetCheckpoint {
         Ok(read_entries(&*self.disk, &self.path, parse)?.unwrap_or_default().into_iter().collect())
     }
 
-    /// Replaces all offsets, durably.
+    /// Replaces all offsets durably.
     ///
     /// # Errors
     /// When the file cannot be written.

@@ -13,10 +13,10 @@ pub struct PartitionMetadata {
 }
 
 impl PartitionMetadata {
-    /// Its name in the partition's directory.
+    /// The file name in the partition directory.
     pub const FILE: &'static str = "partition.metadata";
 
-    /// What the directory says. `None` if the file is missing or empty: a power cut can leave an empty one.
+    /// Reads the file. Returns `None` if it is missing or empty, which a power loss can cause.
     ///
     /// # Errors
     /// When the file cannot be read or is malformed.
@@ -26,6 +26,7 @@ impl PartitionMetadata {
         if text.is_empty() {
             return Ok(None);
         }
+
         Self::parse(&text).map(Some).map_err(|reason| corrupt(&path, reason))
     }
 
@@ -34,6 +35,7 @@ impl PartitionMetadata {
         if lines.next().map(str::trim) != Some("version: 0") {
             return Err("unknown version".into());
         }
+
         let id = lines.next().and_then(|line| line.strip_prefix("topic_id:")).map(str::trim);
         let id = id.filter(|id| !id.is_empty()).ok_or("no topic_id")?;
         Ok(Self { topic_id: id.to_owned() })

@@ -11,8 +11,10 @@ fn offsets_are_lines_of_topic_partition_offset() {
     let path = dir.path().join(RECOVERY_POINT);
     let checkpoint = OffsetCheckpoint::new(Arc::new(StdDisk), path.clone());
     assert!(checkpoint.read().unwrap().is_empty());
+
     std::fs::write(&path, "").unwrap();
     assert!(checkpoint.read().unwrap().is_empty(), "as Kafka creates it");
+
     let offsets =
         BTreeMap::from([(("a".to_owned(), 3), Offset(7)), (("b-c".to_owned(), 0), Offset(1 << 40))]);
     checkpoint.write(&offsets).unwrap();
@@ -28,6 +30,7 @@ fn malformed_checkpoints_are_errors() {
     {
         assert!(decode(text, number).is_err(), "{text:?}");
     }
+
     let mut state = 7u64;
     for _ in 0..5_000 {
         let mut raw = b"0\n2\ntopic 3 7\nother 0 99\n".to_vec();
@@ -44,10 +47,13 @@ fn malformed_checkpoints_are_errors() {
 fn clean_shutdown_names_the_broker_epoch() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(CleanShutdown::read(&StdDisk, dir.path()).unwrap(), None);
+
     CleanShutdown { broker_epoch: 42 }.write(&StdDisk, dir.path()).unwrap();
     assert_eq!(CleanShutdown::read(&StdDisk, dir.path()).unwrap(), Some(CleanShutdown { broker_epoch: 42 }));
+
     std::fs::write(dir.path().join(CleanShutdown::FILE), "").unwrap();
     assert_eq!(CleanShutdown::read(&StdDisk, dir.path()).unwrap(), Some(CleanShutdown { broker_epoch: -1 }));
+
     CleanShutdown::remove(&StdDisk, dir.path()).unwrap();
     assert_eq!(CleanShutdown::read(&StdDisk, dir.path()).unwrap(), None);
 }
@@ -57,11 +63,14 @@ fn meta_properties_round_trip_with_unknown_keys() {
     let dir = tempfile::tempdir().unwrap();
     let text = "#\n#Sat Nov 21\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\ndirectory.id=abc\\:d\nnode.id=1\nversion=1\nx.y: z\n";
     std::fs::write(dir.path().join(MetaProperties::FILE), text).unwrap();
+
     let read = MetaProperties::read(&StdDisk, dir.path()).unwrap().unwrap();
     assert_eq!((read.node_id, read.directory_id.as_deref()), (Some(1), Some("abc:d")));
     assert_eq!(read.others, BTreeMap::from([("x.y".to_owned(), "z".to_owned())]));
+
     read.write(&StdDisk, dir.path()).unwrap();
     assert_eq!(MetaProperties::read(&StdDisk, dir.path()).unwrap().unwrap(), read);
+
     std::fs::write(dir.path().join(MetaProperties::FILE), "version=9\n").unwrap();
     assert!(MetaProperties::read(&StdDisk, dir.path()).is_err());
 }
@@ -72,6 +81,7 @@ fn meta_properties_of_version_0_have_a_broker_id() {
     std::fs::write(dir.path().join(MetaProperties::FILE), "version=0\nbroker.id=3\nnode.id=x\n").unwrap();
     let read = MetaProperties::read(&StdDisk, dir.path()).unwrap().unwrap();
     assert_eq!(read, MetaProperties { node_id: Some(3), ..MetaProperties::default() });
+
     read.write(&StdDisk, dir.path()).unwrap();
     assert_eq!(MetaProperties::read(&StdDisk, dir.path()).unwrap().unwrap(), read);
 }
@@ -82,6 +92,7 @@ fn meta_properties_are_written_in_ascii() {
     let others = BTreeMap::from([("ä b".to_owned(), " 😀\t=".to_owned())]);
     let written = MetaProperties { others, ..MetaProperties::default() };
     written.write(&StdDisk, dir.path()).unwrap();
+
     assert!(std::fs::read(dir.path().join(MetaProperties::FILE)).unwrap().is_ascii());
     assert_eq!(MetaProperties::read(&StdDisk, dir.path()).unwrap().unwrap(), written);
 }
@@ -92,8 +103,10 @@ fn partition_metadata_round_trips() {
     let metadata = PartitionMetadata { topic_id: "nDsUiWNBTjSxSAuoUPvWQw".into() };
     metadata.write(&StdDisk, dir.path()).unwrap();
     assert_eq!(PartitionMetadata::read(&StdDisk, dir.path()).unwrap(), Some(metadata));
+
     std::fs::write(dir.path().join(PartitionMetadata::FILE), "").unwrap();
     assert_eq!(PartitionMetadata::read(&StdDisk, dir.path()).unwrap(), None, "as a power cut may leave it");
+
     for text in ["version: 1\ntopic_id: x\n", "version: 0\n", "version: 0\ntopic_id:\n"] {
         std::fs::write(dir.path().join(PartitionMetadata::FILE), text).unwrap();
         assert!(PartitionMetadata::read(&StdDisk, dir.path()).is_err(), "{text:?}");

@@ -1,4 +1,4 @@
-//! Reading the dirty segments into the offset map.
+//! Builds the offset map from the dirty segments.
 
 use super::filter::{for_each_record, offset};
 use super::round::ReadMeter;
@@ -9,7 +9,7 @@ use crate::types::Offset;
 use ottla_wire::batch::Batch;
 
 impl Cleaning {
-    /// The last offset of each key from the first dirty offset on, until the map is full.
+    /// Maps each key to its latest offset, starting at the first dirty offset. Stops when the map is full.
     pub(super) fn build_map(
         &self,
         buffers: &Buffers,
@@ -19,6 +19,7 @@ impl Cleaning {
         let dirty = self.upper.0.saturating_sub(self.first_dirty.0);
         let keys = usize::try_from(dirty).unwrap_or(usize::MAX);
         let mut map = OffsetMap::new(buffers.dedupe_bytes, buffers.load_factor, keys, self.first_dirty);
+
         for source in self.sources.iter().filter(|source| source.next_base > self.first_dirty) {
             let from = if source.base < self.first_dirty { self.dirty_position } else { 0 };
             let mut reader = source.read(&*self.disk, from, buffers.io_bytes)?;
@@ -28,18 +29,21 @@ impl Cleaning {
                     return Ok(map);
                 }
             }
-            // The segment's last offsets may have no batch: an earlier cleaning or the leader left them out.
+
+            // The segment may end in an offset gap, left by an earlier compaction here or on the leader.
             map.saw(source.next_base.plus(-1));
         }
+
         Ok(map)
     }
 
-    /// Puts the records of a batch into the map; false if it is full.
+    /// Adds a batch's records to the map. Returns `false` if the map is full.
     fn note(&self, batch: &Batch, map: &mut OffsetMap) -> Result<bool, compression::CompressionError> {
         let header = &batch.header;
         if !header.is_control() && !self.aborted.wrote(header) && header.record_count > 0 {
             let max = self.config.max_decompressed_bytes;
             let body = compression::decompress_bounded(header.compression()?, &batch.body(), max)?;
+
             let mut room = true;
             for_each_record(header, &body, |record| {
                 let offset = offset(header, record);
@@ -51,6 +55,7 @@ impl Cleaning {
                 return Ok(false);
             }
         }
+
         map.saw(Offset(header.last_offset()));
         Ok(true)
     }

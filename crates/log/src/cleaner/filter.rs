@@ -1,4 +1,4 @@
-//! Decides which records of a batch stay, and rewrites the batch.
+//! Decides which records of a batch are retained, and rewrites the batch.
 
 use super::markers::Part;
 use super::raw_record::RawRecord;
@@ -13,12 +13,12 @@ use ottla_wire::batch::{
 };
 use std::collections::HashMap;
 
-/// The rules of one cleaning.
+/// The retention rules of one compaction run.
 #[derive(Debug)]
 pub(super) struct Filter<'a> {
     pub map: &'a OffsetMap,
     pub aborted: &'a Aborted,
-    /// What must stay of each producer that the log remembers.
+    /// The last batch or marker of each active producer, which must be retained.
     pub producers: &'a HashMap<i64, Trace>,
     pub keeps_markers: bool,
     pub now: TimestampMs,
@@ -27,10 +27,10 @@ pub(super) struct Filter<'a> {
     pub levels: CompressionLevels,
 }
 
-/// What is left of a batch.
+/// The result of filtering one batch.
 #[derive(Debug)]
 pub(super) struct Filtered {
-    /// Header and bytes to be written; `None` if nothing is left.
+    /// The header and bytes to write, or `None` if the whole batch is discarded.
     pub batch: Option<(BatchHeader, Bytes)>,
     pub records: u64,
     pub kept: u64,
@@ -49,19 +49,19 @@ impl Filtered {
     }
 }
 
-/// What was counted while walking over the records of a batch.
+/// Statistics over the records of one batch.
 #[derive(Debug, Default)]
 struct Gathered {
     kept: i32,
     dropped: i32,
     keyless: u64,
-    /// A tombstone stays, and the offset map covers it.
+    /// Whether a tombstone within the offset map's range is retained.
     has_tombstone: bool,
     max_timestamp: i64,
 }
 
 impl Filter<'_> {
-    /// Filters a batch. With `keep_offsets` at least its header stays.
+    /// Filters a batch. With `keep_offsets`, at least its header is retained.
     pub(super) fn apply(
         &self,
         batch: &Batch,
@@ -71,6 +71,7 @@ impl Filter<'_> {
         let header = &batch.header;
         let keep_offsets = keep_offsets || self.is_trace(header);
         let is_covered = Offset(header.last_offset()) <= self.map.latest();
+
         match part {
             Part::Data if !self.aborted.wrote(header) => self.of_records(batch, keep_offsets),
             Part::Data if is_covered => Ok(Filtered::without_records(header, keep_offsets)),
@@ -79,7 +80,8 @@ impl Filter<'_> {
         }
     }
 
-    /// Where its offsets must stay, the marker stays whole: without its record a replay learns no epoch.
+    /// With `keep_offsets` the whole marker is retained, because a replay cannot recover the producer epoch
+    /// from an empty control batch.
     fn of_bare_marker(&self, batch: &Batch, keep_offsets: bool) -> Result<Filtered, CompressionError> {
         let header = &batch.header;
         match header.delete_horizon_ms() {
@@ -104,6 +106,7 @@ impl Filter<'_> {
         let header = &batch.header;
         let codec = header.compression()?;
         let body = compression::decompress_bounded(codec, &batch.body(), self.max_decompressed_bytes)?;
+
         let gathered = self.judge(header, &body)?;
         let horizon = self.new_horizon(header, &gathered);
         let rewritten = if gathered.kept == 0 {
@@ -113,6 +116,7 @@ impl Filter<'_> {
         } else {
             Some(self.rewrite(header, codec, &body, &gathered, horizon)?)
         };
+
         Ok(Filtered {
             batch: rewritten,
             records: count(header),
@@ -121,7 +125,7 @@ impl Filter<'_> {
         })
     }
 
-    /// Whether a replay needs this batch to learn its producer's epoch and sequence numbers.
+    /// Whether a replay needs this batch to recover its producer's epoch and sequence numbers.
     pub(super) fn is_trace(&self, header: &BatchHeader) -> bool {
         match self.producers.get(&header.producer_id) {
             Some(Trace::Batch(last_offset)) => last_offset.0 == header.last_offset(),
@@ -151,12 +155,13 @@ impl Filter<'_> {
         if offset > self.map.latest() || header.is_control() {
             return true;
         }
+
         let Some(key) = record.key else { return false };
         let superseded = self.map.get(key).is_some_and(|latest| offset < latest);
         !superseded && (record.has_value || header.delete_horizon_ms().is_none_or(|until| self.now.0 < until))
     }
 
-    /// The delete horizon (KIP-534) to give to a batch that has tombstones and no horizon yet.
+    /// The delete horizon (KIP-534) for a batch that has tombstones but no horizon yet.
     fn new_horizon(&self, header: &BatchHeader, gathered: &Gathered) -> Option<i64> {
         (gathered.has_tombstone && header.delete_horizon_ms().is_none()).then(|| self.horizon())
     }
@@ -165,8 +170,8 @@ impl Filter<'_> {
         self.now.0.saturating_add(self.delete_retention_ms.max(0))
     }
 
-    /// Rewrites the batch with the records that stay. Their offsets, the batch's last offset and its sequence
-    /// numbers do not change.
+    /// Rewrites the batch with only the retained records. Their offsets, the batch's last offset and its
+    /// sequence numbers do not change.
     fn rewrite(
         &self,
         before: &BatchHeader,
@@ -185,6 +190,7 @@ impl Filter<'_> {
                 record.copy_with_timestamp(timestamp.wrapping_sub(horizon), &mut records);
             }
         })?;
+
         if let Some(horizon) = horizon {
             header.set_delete_horizon_ms(horizon);
         }
@@ -192,11 +198,13 @@ impl Filter<'_> {
             header.max_timestamp = gathered.max_timestamp;
         }
         header.record_count = gathered.kept;
+
         let records = if codec == Compression::None {
             records
         } else {
             compression::compress(codec, self.levels, &records)?
         };
+
         let length = HEADER_LEN - LOG_OVERHEAD + records.len();
         header.batch_length =
             i32::try_from(length).map_err(|_| BatchError::Build("the compacted batch exceeds 2 GiB"))?;
@@ -233,5 +241,6 @@ pub(super) fn for_each_record(
         (record, rest) = RawRecord::parse(rest)?;
         each(&record);
     }
+
     if rest.is_empty() { Ok(()) } else { Err(BatchError::Record("unexpected bytes after the last record")) }
 }

@@ -1,4 +1,4 @@
-//! Which segments are written into one.
+//! Groups the source segments that are merged into one cleaned segment.
 
 use super::Source;
 use crate::config::LogConfig;
@@ -18,6 +18,7 @@ pub(super) fn group<'a>(sources: &'a [Source], config: &LogConfig, end: Offset) 
         };
         room.bytes = room.bytes.saturating_sub(first.size);
         room.index_bytes = room.index_bytes.saturating_sub(first.index_bytes);
+
         let more = rest.iter().skip(1).take_while(|source| room.take(source, end)).count();
         let (one, behind) = rest.split_at_checked(1 + more).unwrap_or((rest, &[]));
         groups.push(one);
@@ -54,6 +55,7 @@ impl Room {
         if !fits_index(self.base, last) {
             return false;
         }
+
         (self.bytes, self.index_bytes) = (bytes, index_bytes);
         true
     }

@@ -1,32 +1,32 @@
-//! Which markers still have a transaction.
+//! Tracks which transaction markers still have batches in the log.
 //!
-//! A cleaning reads the log from its first segment on. A marker is *bare* if no batch of its transaction came
-//! before it, not even an emptied one: a replay would take such a batch for an open transaction.
+//! Compaction reads the log from its first segment. A marker is an *orphan* if no batch of its transaction
+//! precedes it. Empty batches count too: without the marker, a replay would treat one as an open transaction.
 
 use crate::producer::Marker;
 use ottla_wire::batch::Batch;
 use std::collections::HashSet;
 
-/// What a batch is to transactions.
+/// The role of a batch with respect to transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part {
-    /// Records, in a transaction or not; or a batch without records.
+    /// A data batch, transactional or not, or any batch without records.
     Data,
-    /// A marker that ends batches which are still in the log.
+    /// A marker whose transaction still has batches in the log.
     Marker,
-    /// A marker whose transaction has left nothing.
+    /// A marker whose transaction has no batches left.
     BareMarker,
     /// A control batch of another kind.
     Control,
 }
 
-/// The producers of which a cleaning has met a transactional batch since their last marker. It lasts through
-/// all segments of the cleaning, and sees each batch once.
+/// The producers that have a transactional batch after their last marker. One instance spans all segments of
+/// a compaction run, and must see each batch exactly once.
 #[derive(Debug, Default)]
 pub(super) struct Met(HashSet<i64>);
 
 impl Met {
-    /// Takes in the log's next batch.
+    /// Classifies the log's next batch and updates the state.
     pub(super) fn see(&mut self, batch: &Batch) -> Part {
         let header = &batch.header;
         if !header.is_control() {
@@ -35,6 +35,7 @@ impl Met {
             }
             return Part::Data;
         }
+
         match Marker::parse(header, batch.body()).filter(|_| header.has_producer_id()) {
             Some(_) if self.0.remove(&header.producer_id) => Part::Marker,
             Some(_) => Part::BareMarker,

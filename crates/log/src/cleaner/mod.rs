@@ -1,26 +1,27 @@
-//! Compaction (`cleanup.policy=compact`): the last record of each key stays, at its offset and in its order.
+//! Log compaction (`cleanup.policy=compact`): retains the latest record of each key, preserving offsets and
+//! order.
 //!
-//! A cleaning has three steps. [`Log::cleaning`] takes a note of the segments, under the log's lock.
-//! [`Cleaning::run`] then reads the dirty segments into an [`OffsetMap`] and writes all segments below anew,
-//! without the records that a later one supersedes. It takes the lock again only to put each new segment in
-//! place of its sources.
+//! A compaction run has three steps. [`Log::cleaning`] snapshots the segment list under the log's lock.
+//! [`Cleaning::run`] reads the dirty segments into an [`OffsetMap`], and rewrites all segments up to the end
+//! of the map without the superseded records. It reacquires the lock only to swap each new segment in for its
+//! sources.
 //!
 //! Invariants:
-//! - nothing at or above min(last stable offset, active segment, `min.compaction.lag.ms`, recovery point)
-//!   changes;
-//! - a tombstone stays for `delete.retention.ms` after the first cleaning that saw it (KIP-534: the batch's
-//!   header has the time);
-//! - the last batch of each producer and the last batch of every written segment stay, if need be without
-//!   records: so sequence numbers are not lost, nor the offsets up to the next segment. Recovery takes the
-//!   range of an interrupted swap from that batch, and tiering takes an empty file for a lost segment;
-//! - a segment with nothing but the empty batch at its end is merged into the next one of the same cleaning,
-//!   without that batch. librdkafka fails after about ten responses that have batches but no records;
-//! - a crash at any step leaves the old segments or the new one, as `log/swap.rs` says.
+//! - Nothing at or above min(last stable offset, active segment, `min.compaction.lag.ms`, recovery point)
+//!   changes.
+//! - A tombstone is retained for `delete.retention.ms` after the first run that covered it. The batch header
+//!   stores this delete horizon (KIP-534).
+//! - The last batch of each producer and of each written segment is retained, if necessary as an empty batch.
+//!   This preserves sequence numbers and the offset range up to the next segment. Recovery derives the range
+//!   of an interrupted swap from that batch, and tiering treats an empty file as a lost segment.
+//! - A segment that contains only this final empty batch is merged into the next segment of the same run, and
+//!   the batch is dropped. librdkafka fails after about ten responses that have batches but no records.
+//! - A crash at any step leaves either the old segments or the new one. See `log/swap.rs`.
 //!
-//! Records of committed transactions are cleaned like all others. Those of aborted transactions go at once,
-//! and supersede nothing. A marker goes in two steps (`markers`): the first cleaning that meets no batch of
-//! its transaction gives it a delete horizon, and one after that time removes it. It stays while its
-//! producer's epoch is nowhere else in the log, and while the caller [keeps markers](Cleaning::keep_markers).
+//! Records of committed transactions are compacted like any others. Aborted records are removed immediately
+//! and supersede nothing. A marker is removed in two steps (see `markers`): the first run that finds no batch
+//! of its transaction sets a delete horizon, and a run after that time removes it. It is retained while no
+//! other batch records its producer's epoch, or while the caller [keeps markers](Cleaning::keep_markers).
 //!
 //! [`Log::cleaning`]: crate::Log::cleaning
 
@@ -44,15 +45,15 @@ pub use token_bucket::TokenBucket;
 
 use crate::log::cleaning::{Aborted, Replacement, Source};
 
-/// How much memory one cleaning may use.
+/// Memory limits of one compaction run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Buffers {
-    /// Bytes of the offset map: `log.cleaner.dedupe.buffer.size` divided by the threads.
+    /// Size of the offset map: `log.cleaner.dedupe.buffer.size` divided by the thread count.
     pub dedupe_bytes: usize,
     /// `log.cleaner.io.buffer.load.factor`: how full the map may become, above 0 and up to 1.
     pub load_factor: f64,
-    /// Bytes read and bytes written at a time: half of `log.cleaner.io.buffer.size` divided by the threads. A
-    /// larger batch is read whole.
+    /// Size of each read and write: half of `log.cleaner.io.buffer.size`, divided by the thread count. A
+    /// larger batch is still read in full.
     pub io_bytes: usize,
 }
 
@@ -62,14 +63,13 @@ impl Default for Buffers {
     }
 }
 
-/// Learns of every byte read and written. It may wait, to keep a cleaning within
-/// `log.cleaner.io.max.bytes.per.second`.
+/// Accounts for all cleaner I/O, and may block to enforce `log.cleaner.io.max.bytes.per.second`.
 pub trait Pace {
-    /// Called after `bytes` were read, or before they are written. False ends the cleaning.
+    /// Called after reading `bytes`, or before writing them. Returning `false` aborts the run.
     fn spend(&mut self, bytes: usize) -> bool;
 }
 
-/// Never waits: the cleaning is as fast as the disk.
+/// A throttler that never blocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Unhurried;
 

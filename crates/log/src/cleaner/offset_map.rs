@@ -1,7 +1,7 @@
 //! The last offset of each key, in bounded memory.
 //!
-//! An open hash table of 24 bytes a slot: a 128-bit hash stands for the key, whose bytes are not kept. The
-//! hash is keyed with the process's own randomness, so that no client can craft two keys with the same hash.
+//! An open-addressing hash table with 24 bytes per slot. It stores a 128-bit hash instead of the key. The
+//! hash is randomly keyed, so that clients cannot craft collisions.
 
 use crate::types::Offset;
 use std::fmt;
@@ -10,13 +10,13 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 /// Kafka's default of `log.cleaner.io.buffer.load.factor`.
 pub const DEFAULT_LOAD_FACTOR: f64 = 0.9;
 
-/// Two halves of the hash, and the offset plus one: all zero is an empty slot.
+/// The two halves of the hash, and the offset plus one. An empty slot is all zeros.
 type Slot = [u64; 3];
 
 const SLOT_BYTES: usize = size_of::<Slot>();
 const EMPTY: u64 = 0;
 
-/// From keys to their last offsets. Untouched pages of it cost no memory.
+/// Maps keys to their latest offsets. Untouched pages use no physical memory.
 pub struct OffsetMap {
     slots: Vec<Slot>,
     max_entries: usize,
@@ -36,16 +36,17 @@ impl fmt::Debug for OffsetMap {
 }
 
 impl OffsetMap {
-    /// A map of at most `bytes` bytes, and no more slots than `keys` keys need. Reading begins at offset
-    /// `start`.
+    /// Creates a map of at most `bytes` bytes, with no more slots than `keys` keys need. `start` is the first
+    /// offset to be mapped.
     #[must_use]
     pub fn new(bytes: usize, load_factor: f64, keys: usize, start: Offset) -> Self {
         let load_factor =
             if load_factor > 0.0 && load_factor <= 1.0 { load_factor } else { DEFAULT_LOAD_FACTOR };
         let needed = scale(keys, 1.0 / load_factor).saturating_add(1);
         let slots = (bytes / SLOT_BYTES).min(needed).max(2);
-        // One slot stays empty, so that every search ends.
+        // One slot stays empty, so that probing always terminates.
         let max_entries = scale(slots, load_factor).clamp(1, slots - 1);
+
         Self {
             slots: vec![[EMPTY; 3]; slots],
             max_entries,
@@ -55,24 +56,26 @@ impl OffsetMap {
         }
     }
 
-    /// Notes that `key` is at `offset`; false if there is no room for another key.
+    /// Records `offset` for `key`. Returns `false` if the key is new and the map is full.
     pub fn put(&mut self, key: &[u8], offset: Offset) -> bool {
         let hash = self.hash(key);
         let at = self.find(hash);
         let full = self.entries >= self.max_entries;
         let Some(slot) = self.slots.get_mut(at) else { return false };
+
         if slot[2] == EMPTY {
             if full {
                 return false;
             }
             self.entries += 1;
         }
+
         *slot = [hash.0, hash.1, stored(offset)];
         self.latest = self.latest.max(offset);
         true
     }
 
-    /// The last offset of `key`, if it was noted.
+    /// The latest offset of `key`, if it is in the map.
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Offset> {
         let slot = self.slots.get(self.find(self.hash(key)))?;
@@ -86,7 +89,7 @@ impl OffsetMap {
         self.latest
     }
 
-    /// Notes that all records up to `offset` were read.
+    /// Marks all offsets up to `offset` as covered.
     pub fn saw(&mut self, offset: Offset) {
         self.latest = self.latest.max(offset);
     }
@@ -103,13 +106,13 @@ impl OffsetMap {
         self.entries == 0
     }
 
-    /// Bytes of the table.
+    /// Size of the table in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.slots.len() * SLOT_BYTES
     }
 
-    /// Used part of the table, 0 to 1.
+    /// Fraction of the slots in use, from 0 to 1.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a share for people")]
     pub fn utilisation(&self) -> f64 {
@@ -163,6 +166,7 @@ mod tests {
     fn it_says_what_a_map_of_whole_keys_says() {
         let mut map = OffsetMap::new(24 * 1000, 0.9, usize::MAX, Offset(5));
         assert_eq!((map.latest(), map.bytes()), (Offset(4), 24_000));
+
         let mut model = HashMap::new();
         for i in 0..5_000u64 {
             let key = (i * 7919 % 800).to_be_bytes();
@@ -170,6 +174,7 @@ mod tests {
             assert!(map.put(&key, offset));
             model.insert(key, offset);
         }
+
         assert_eq!((map.len(), map.latest()), (model.len(), Offset(5004)));
         for (key, offset) in &model {
             assert_eq!(map.get(key), Some(*offset));
@@ -186,6 +191,7 @@ mod tests {
         assert!(put(&mut map, 3, 6));
         assert_eq!((map.get(&[3]), map.get(&[5]), map.latest()), (Some(Offset(6)), None, Offset(6)));
         assert_eq!((map.bytes(), map.len()), (240, 5));
+
         let mut full = OffsetMap::new(24 * 4, 1.0, usize::MAX, Offset::ZERO);
         assert!((0..3).all(|key| put(&mut full, key, 1)) && !put(&mut full, 9, 1));
         assert_eq!(full.get(&[200]), None, "a search ends");
@@ -194,6 +200,7 @@ mod tests {
     #[test]
     fn it_is_no_larger_than_the_keys_that_there_can_be() {
         assert!(OffsetMap::new(128 << 20, 0.9, 1000, Offset::ZERO).bytes() < 30_000);
+
         let mut one = OffsetMap::new(0, 0.9, 0, Offset::ZERO);
         assert!(one.put(b"k", Offset(1)), "there is progress in any case");
     }

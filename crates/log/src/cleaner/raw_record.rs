@@ -1,9 +1,9 @@
-//! A record as it lies in a batch's body: what the cleaner judges it by, and its bytes for copying.
+//! A zero-copy view of an encoded record: the fields that the cleaner filters on, and the raw bytes to copy.
 
 use bytes::BufMut;
 use ottla_wire::batch::{BatchError, read_varint, read_varlong, write_varint, write_varlong};
 
-/// One record. `tail` is what follows the timestamp.
+/// An encoded record. `tail` is the bytes after the timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RawRecord<'a> {
     bytes: &'a [u8],
@@ -16,29 +16,31 @@ pub(super) struct RawRecord<'a> {
 }
 
 impl<'a> RawRecord<'a> {
-    /// Parses the first record of `input`; also returns what follows it.
+    /// Parses the first record of `input`, and returns it with the remaining bytes.
     pub(super) fn parse(input: &'a [u8]) -> Result<(Self, &'a [u8]), BatchError> {
         let (length, rest) = read_varint(input)?;
         let length = usize::try_from(length).map_err(|_| BatchError::Record("negative length"))?;
         let (record, behind) =
             rest.split_at_checked(length).ok_or(BatchError::Record("record length exceeds the batch"))?;
         let bytes = input.get(..input.len() - behind.len()).unwrap_or_default();
+
         let (attributes, rest) = record.split_first().ok_or(BatchError::Record("empty record"))?;
         let (timestamp_delta, tail) = read_varlong(rest)?;
         let (offset_delta, rest) = read_varint(tail)?;
         let (key, rest) = nullable(rest)?;
         let (value, _) = nullable(rest)?;
+
         let attributes = *attributes;
         let has_value = value.is_some();
         Ok((Self { bytes, attributes, timestamp_delta, offset_delta, tail, key, has_value }, behind))
     }
 
-    /// Appends it as it is.
+    /// Appends the record unchanged.
     pub(super) fn copy(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(self.bytes);
     }
 
-    /// Appends it with another timestamp delta.
+    /// Appends the record with a new timestamp delta.
     pub(super) fn copy_with_timestamp(&self, delta: i64, out: &mut Vec<u8>) {
         let mut head = [0u8; 11];
         let mut rest = head.as_mut_slice();
@@ -46,6 +48,7 @@ impl<'a> RawRecord<'a> {
         write_varlong(&mut rest, delta);
         let used = 11 - rest.len();
         let head = head.get(..used).unwrap_or_default();
+
         write_varint(out, i32::try_from(head.len() + self.tail.len()).unwrap_or(i32::MAX));
         out.extend_from_slice(head);
         out.extend_from_slice(self.tail);

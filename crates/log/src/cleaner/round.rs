@@ -1,4 +1,4 @@
-//! One cleaning of one log: reads its segments, writes new ones, and puts them in place of the old.
+//! One compaction run on one log: reads its segments, writes cleaned segments, and swaps them in.
 
 use super::filter::Filter;
 use super::group::{can_start_at, group};
@@ -9,30 +9,30 @@ use crate::log::Log;
 use crate::types::{Offset, TimestampMs};
 use ottla_wire::batch::Batch;
 
-/// What a cleaning did.
+/// Statistics of a compaction run.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Cleaned {
-    /// Everything below is clean now: the first dirty offset of the next cleaning.
+    /// The end of the clean section, which is the next run's first dirty offset.
     pub end: Offset,
     /// Bytes read. The dirty part is read twice and counted twice.
     pub bytes_read: u64,
     /// Bytes of the segments before they were cleaned.
     pub bytes_before: u64,
-    /// Bytes of the segments that took their place.
+    /// Bytes of the replacement segments.
     pub bytes_after: u64,
-    /// Records that were looked at.
+    /// Records examined.
     pub records_before: u64,
-    /// Records that stayed.
+    /// Records retained.
     pub records_after: u64,
     /// Records without a key that were dropped.
     pub keyless: u64,
-    /// Used part of the offset map, 0 to 1.
+    /// Fraction of the offset map in use, from 0 to 1.
     pub map_utilisation: f64,
     /// Bytes of the offset map.
     pub map_bytes: usize,
 }
 
-/// What lasts through all segments of one cleaning.
+/// State shared by all segments of one run.
 struct Pass<'a> {
     filter: Filter<'a>,
     met: Met,
@@ -54,16 +54,16 @@ impl ReadMeter {
 }
 
 impl Cleaning {
-    /// This cleaning removes no marker, because another replica may not have it yet.
+    /// Prevents this run from removing markers, because another replica may not have them yet.
     pub fn keep_markers(&mut self) {
         self.keeps_markers = true;
     }
 
-    /// Cleans the log. It reads and writes without the log's lock, and takes the lock through `access` only
-    /// to put each new segment in place. `now` decides which tombstones and markers may go.
+    /// Compacts the log. I/O runs without the log's lock, which is acquired through `access` only to swap in
+    /// each new segment. `now` determines which tombstones and markers have expired.
     ///
     /// # Errors
-    /// See [`CleanError`]. Half-written files are removed; segments that were put in place stay.
+    /// See [`CleanError`]. Partially written files are removed. Completed swaps are not undone.
     pub fn run(
         &self,
         buffers: &Buffers,
@@ -72,7 +72,7 @@ impl Cleaning {
         now: TimestampMs,
     ) -> Result<Cleaned, CleanError> {
         let cleaned = self.try_run(buffers, pace, access, now);
-        // The disk has not failed if files are missing because the log was deleted or retention took them.
+        // Missing files are not a disk failure if the log was deleted or retention removed them.
         match cleaned {
             Err(CleanError::Log(error)) if !self.still_there(access) => {
                 tracing::debug!(dir = %self.dir.display(), %error, "log changed while it was being cleaned");
@@ -94,6 +94,7 @@ impl Cleaning {
         let end = map.latest().plus(1);
         let mut cleaned =
             Cleaned { end, map_utilisation: map.utilisation(), map_bytes: map.bytes(), ..Cleaned::default() };
+
         let below = self.sources.partition_point(|source| source.base < end);
         let sources = self.sources.get(..below).unwrap_or_default();
         let mut pass =
@@ -108,13 +109,13 @@ impl Cleaning {
                 return Err(error);
             }
 
-            // An emptied segment is put in place too, so its space is freed even if the next group fails.
+            // An emptied segment is swapped in too, so its space is freed even if the next group fails.
             emptied = writer.base_if_emptied(&pass.filter);
             writer.put_in_place(access, now, &mut cleaned)?;
         }
 
         cleaned.bytes_read = pass.meter.bytes_read;
-        // After a truncation other records may have taken the place of those that were cleaned.
+        // After a truncation, new records may occupy the offsets that were cleaned.
         match access.with_log(|log| log.note_cleaned(end, self.truncations)) {
             Some(true) => Ok(cleaned),
             _ => Err(CleanError::Changed),
@@ -156,14 +157,18 @@ impl Cleaning {
                 let is_last = at + 1 == group.len() && reader.at_end();
                 let left = pass.filter.apply(&batch, part, is_last);
                 let left = left.map_err(|reason| self.corrupt(&batch, &reason))?;
+
                 cleaned.records_before += left.records;
                 cleaned.records_after += left.kept;
                 cleaned.keyless += left.keyless;
+
                 match &left.batch {
                     Some((header, bytes)) => writer.push(header, bytes, &batch, pace)?,
                     None => writer.leave_out(&batch.header),
                 }
-                // An entry must not outlive its marker: readers would skip the producer's later transactions.
+
+                // An index entry must not outlive its marker, or consumers would skip the producer's later
+                // transactions.
                 if part == Part::Marker
                     && let Some(txn) = source.aborted_at(Offset(batch.header.base_offset))
                 {
@@ -171,6 +176,7 @@ impl Cleaning {
                 }
             }
         }
+
         writer.finish(pace)
     }
 }

@@ -1,6 +1,6 @@
-//! Keeps work at a rate, by telling how long to wait.
+//! A rate limiter that computes how long the caller must wait.
 
-/// Lets `rate` bytes pass in a second; after a pause, one second's worth at once. Has no clock of its own.
+/// Allows `rate` bytes per second, with a burst of one second's worth. The caller supplies the time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TokenBucket {
     rate: f64,
@@ -21,7 +21,7 @@ impl TokenBucket {
         self.rate
     }
 
-    /// Takes `bytes` out at `now_ms`; returns how many ms to wait before going on.
+    /// Consumes `bytes` tokens at `now_ms`, and returns the delay in milliseconds.
     #[expect(
         clippy::cast_precision_loss,
         clippy::cast_possible_truncation,
@@ -46,6 +46,7 @@ mod tests {
         for _ in 0..100 {
             now += bucket.take(100, now);
         }
+
         assert_eq!(now, 9_000, "10,000 bytes, of which a second's worth was there");
         assert_eq!(bucket.take(500, now + 60_000), 0, "after a rest");
         assert_eq!(bucket.take(1_000, now + 60_000), 500, "but not a minute's worth");

@@ -1,4 +1,4 @@
-//! Writes one cleaned segment, and has it put in the place of its sources.
+//! Writes one cleaned segment and swaps it in for its sources.
 
 use super::filter::Filter;
 use super::{CleanError, Cleaned, Cleaning, LogAccess, Pace, Replacement, Source};
@@ -63,13 +63,13 @@ impl<'a> Writer<'a> {
         if self.buffer.len() >= self.io_bytes { self.write(pace) } else { Ok(()) }
     }
 
-    /// Notes that nothing of a batch is written.
+    /// Records that a whole batch was discarded.
     pub(super) fn leave_out(&mut self, header: &BatchHeader) {
         self.changed = true;
         self.lacks_markers |= header.is_control();
     }
 
-    /// Lists an aborted transaction whose marker was pushed last.
+    /// Adds an aborted transaction to the index. Its marker must be the last batch pushed.
     pub(super) fn index(&mut self, txn: &AbortedTxn) -> Result<(), LogError> {
         self.segment.txn_index_mut().push(txn)
     }
@@ -78,15 +78,17 @@ impl<'a> Writer<'a> {
         if !pace.spend(self.buffer.len()) {
             return Err(CleanError::Interrupted);
         }
+
         self.segment.append(&[IoSlice::new(&self.buffer)], &self.infos, &self.cleaning.config)?;
-        // Gives back the memory that a very large batch took.
+
+        // Releases the extra memory after a very large batch.
         self.buffer.clear();
         self.buffer.shrink_to(self.io_bytes * 2);
         self.infos.clear();
         Ok(())
     }
 
-    /// Writes what is left in the buffer and the indexes, and syncs the segment if it will be used.
+    /// Writes the remaining buffer and the indexes, and syncs the segment if it will be swapped in.
     pub(super) fn finish(&mut self, pace: &mut dyn Pace) -> Result<(), CleanError> {
         if !self.infos.is_empty() {
             self.write(pace)?;
@@ -95,14 +97,16 @@ impl<'a> Writer<'a> {
         if !self.changed {
             return Ok(());
         }
+
         self.segment.sync().map_err(LogError::of_copy)?;
+
         let disk = &self.cleaning.disk;
         let [path, ..] = self.segment.paths();
         let modified = self.group.last().map_or(self.now, |source| source.modified);
         Ok(disk.set_modified_ms(&path, modified.0).map_err(|e| LogError::io("set the time of", &path, e))?)
     }
 
-    /// The base offset of the finished segment, if all it has is an empty batch that only marks its end.
+    /// The base offset of the finished segment, if it contains only the empty batch that marks its end.
     pub(super) fn base_if_emptied(&self, filter: &Filter<'_>) -> Option<Offset> {
         let only = self.last_batch.filter(|_| self.segment.size() == EMPTIED_SIZE)?;
         (!only.is_control() && !filter.is_trace(&only)).then(|| self.segment.base())
@@ -135,7 +139,7 @@ impl<'a> Writer<'a> {
         crate::log::swap(access, &*self.cleaning.disk, &self.cleaning.dir, replacement, now)
     }
 
-    /// Removes the half-written segment. If that fails, the next opening of the log removes it.
+    /// Removes the partially written segment. If that fails, it is removed when the log is next opened.
     pub(super) fn discard(mut self) {
         if let Err(error) = self.segment.remove() {
             tracing::warn!(%error, "failed to delete a partially written cleaned segment; \

@@ -1,4 +1,4 @@
-//! Cleaning small logs whose content is known, and a power cut at each step of it.
+//! Compaction of small handwritten logs, including a power loss at each step.
 
 mod emptied;
 mod proptests;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub(super) const HOUR: i64 = 3_600_000;
 
-/// A log behind a lock, as a cleaning needs it.
+/// A log behind a mutex, which the cleaner requires.
 #[derive(Debug)]
 pub(super) struct LockedLog(pub Mutex<Option<Log>>);
 
@@ -71,7 +71,7 @@ impl LockedLog {
         self.log(append).unwrap()
     }
 
-    /// One record a batch; an empty value is a tombstone.
+    /// Appends one batch per record. An empty value is a tombstone.
     pub(super) fn write(&self, records: &[(&str, &str)], now: i64) {
         for (key, value) in records {
             self.append(one(key, value, now).build(), now);
@@ -123,6 +123,7 @@ impl LockedLog {
             let body = compression::decompress_bounded(codec, &batch.body(), 1 << 30).unwrap();
             RecordIter::new(&batch.header, body).map(Result::unwrap).collect::<Vec<_>>()
         };
+
         let data = self.batches().into_iter().filter(|batch| !batch.header.is_control());
         data.flat_map(records)
             .map(|r| Seen { offset: r.offset, timestamp: r.timestamp, key: r.key, value: r.value })
@@ -185,10 +186,12 @@ fn the_last_record_of_each_key_stays_at_its_offset() {
     log.write(&[("a", "1"), ("b", "1"), ("a", "2"), ("c", "1"), ("b", "2")], 1);
     roll(&log);
     log.write(&[("a", "3")], 1);
+
     let cleaned = log.clean(Offset::ZERO, 2).unwrap();
     assert_eq!(log.text(), ["2:a=2", "3:c=1", "4:b=2", "5:a=3"], "the active segment counts for nothing");
     assert_eq!((cleaned.end, cleaned.records_before, cleaned.records_after), (Offset(5), 5, 3));
     assert!(cleaned.bytes_after < cleaned.bytes_before);
+
     roll(&log);
     log.clean(cleaned.end, 2).unwrap();
     assert_eq!(log.text(), ["3:c=1", "4:b=2", "5:a=3"]);
@@ -204,11 +207,14 @@ fn segments_are_joined_as_far_as_they_fit_and_old_files_go() {
     }
     log.write(&[("c", &"z".repeat(300))], 1);
     roll(&log);
+
     let cleaned = log.clean(Offset::ZERO, 2).unwrap();
-    // Each source was nearly full, so only the emptied ones are merged. What is left fits into one segment.
+    // Each source was nearly full, so only emptied segments are merged. The remainder fits into one segment.
     assert_eq!(log.log(|log| log.segment_count()), 3);
+
     log.clean(cleaned.end, 2).unwrap();
     assert_eq!(log.log(|log| log.segment_count()), 2);
+
     log.log(|log| log.purge(TimestampMs(3)).unwrap());
     let mut names = StdDisk.list(&dir.path().join("t-0")).unwrap();
     names.retain(|name| name.ends_with(".log") || name.contains(".deleted") || name.contains(".cleaned"));
@@ -223,6 +229,7 @@ fn tombstones_stay_for_as_long_as_configured_after_the_first_cleaning() {
     let log = plain(dir.path());
     log.write(&[("a", "1"), ("b", "1"), ("a", ""), ("never", "")], 7);
     roll(&log);
+
     let end = log.clean(Offset::ZERO, 1000).unwrap().end;
     assert_eq!(log.text(), ["1:b=1", "2:a=-", "3:never=-"]);
     assert!(log.seen().iter().all(|record| record.timestamp == 7), "counted from the horizon, but the same");
@@ -230,9 +237,11 @@ fn tombstones_stay_for_as_long_as_configured_after_the_first_cleaning() {
         log.batches().iter().filter_map(|b| b.header.delete_horizon_ms()).collect::<Vec<_>>()
     };
     assert_eq!(horizon(&log), [1000 + HOUR; 2]);
+
     log.clean(end, 999 + HOUR).unwrap();
     assert_eq!(log.text(), ["1:b=1", "2:a=-", "3:never=-"]);
     assert_eq!(horizon(&log), [1000 + HOUR; 2], "set once");
+
     log.clean(end, 1000 + HOUR).unwrap();
     assert_eq!(log.text(), ["1:b=1"]);
     let headers: Vec<_> =
@@ -253,6 +262,7 @@ fn parts_of_batches_are_kept_in_every_codec() {
         log.append(builder.build_with(codec, compress).unwrap(), 10);
         log.write(&[("d", "2")], 20);
         roll(&log);
+
         log.clean(Offset::ZERO, 30).unwrap();
         assert_eq!(log.text(), ["2:a=2", "3:c=-", "4:b=2", "6:d=2"], "{codec:?}");
         let first = log.batches().first().unwrap().header;
@@ -272,11 +282,13 @@ fn a_producers_last_batch_stays_without_records() {
     log.write(&[("a", "2"), ("b", "2")], 1);
     roll(&log);
     log.write(&[("c", "2")], 1);
+
     log.clean(Offset::ZERO, 2).unwrap();
     let batches = log.batches();
     let kept: Vec<_> = batches.iter().map(|b| (b.header.base_offset, b.header.record_count)).collect();
     assert_eq!(kept, [(2, 0), (3, 1), (4, 1), (5, 1)]);
     assert_eq!(batches[0].header.base_sequence, 2);
+
     let before = log.log(|log| log.producers().entries());
     drop(log);
     for name in StdDisk.list(&dir.path().join("t-0")).unwrap() {
@@ -284,12 +296,14 @@ fn a_producers_last_batch_stays_without_records() {
             std::fs::remove_file(dir.path().join("t-0").join(name)).unwrap();
         }
     }
+
     let log = plain(dir.path());
     let after = log.log(|log| log.producers().entries());
     assert_eq!(
         after.iter().map(|e| e.last_batch()).collect::<Vec<_>>(),
         before.iter().map(|e| e.last_batch()).collect::<Vec<_>>()
     );
+
     let repeat = one("a", "1", 1).producer(9, 2, 2).build();
     let again =
         log.log(|log| log.append_as_leader(repeat, LeaderEpoch(0), Origin::Client, TimestampMs(1)).unwrap());
@@ -302,6 +316,7 @@ fn what_aborted_transactions_wrote_supersedes_nothing_and_goes() {
     let log = plain(dir.path());
     let txn = |key, value, sequence| one(key, value, 1).producer(4, 0, sequence).transactional(true).build();
     let marker = |commit| marker(4, 0, commit, 1);
+
     log.write(&[("a", "committed"), ("b", "old")], 1);
     log.append(txn("a", "aborted", 0), 1);
     log.append(marker(false), 1);
@@ -311,16 +326,19 @@ fn what_aborted_transactions_wrote_supersedes_nothing_and_goes() {
     let undecided = txn("a", "undecided", 2);
     log.append(undecided, 1);
     roll(&log);
+
     let aborted =
         |log: &LockedLog| log.log(|log| log.aborted_transactions(Offset::ZERO, Offset::MAX).unwrap());
     let before = aborted(&log);
     assert_eq!(before.len(), 1);
+
     let cleaned = log.clean(Offset::ZERO, 2).unwrap();
     assert_eq!(cleaned.end, Offset(6), "not beyond the last stable offset");
     assert_eq!(log.text(), ["0:a=committed", "4:b=new", "6:a=undecided"]);
     let control: Vec<_> =
         log.batches().iter().filter(|b| b.header.is_control()).map(|b| b.header.base_offset).collect();
     assert_eq!((control, aborted(&log)), (vec![3, 5], before));
+
     // A marker may come in a later segment than its records.
     log.append(marker(false), 1);
     roll(&log);
@@ -342,6 +360,7 @@ fn a_marker_goes_in_two_steps_after_its_transaction_unless_it_is_needed() {
     }
     log.write(&[("b", "1")], 1);
     roll(&log);
+
     let markers_after = |now, keep| {
         let now = TimestampMs(now);
         let mut cleaning = log.log(|log| log.cleaning(&log.cleanable(log.end_offset(), now)?)).unwrap();
@@ -350,17 +369,20 @@ fn a_marker_goes_in_two_steps_after_its_transaction_unless_it_is_needed() {
         }
         cleaning.run(&Buffers::default(), &mut Unhurried, &log, now).unwrap();
         assert_eq!(log.text(), ["4:b=1"]);
+
         let markers = log.batches().into_iter().filter(|batch| batch.header.is_control());
         let time = |batch: &Batch| batch.records().unwrap().next().unwrap().unwrap().timestamp;
         let markers = markers.inspect(|batch| assert_eq!(time(batch), 1, "its own time stays"));
         markers.map(|batch| (batch.header.base_offset, batch.header.delete_horizon_ms())).collect::<Vec<_>>()
     };
+
     assert_eq!(markers_after(5, false), [(1, None), (3, None)]);
     let dated = [(1, Some(10 + HOUR)), (3, Some(10 + HOUR))];
     assert_eq!(markers_after(10, false), dated);
     assert_eq!(markers_after(9 + HOUR, false), dated);
     assert_eq!(markers_after(10 + HOUR, true), dated);
     assert_eq!(markers_after(10 + HOUR, false), dated[1..], "the last one has the producer's epoch");
+
     log.log(|log| log.expire_producers(TimestampMs(100 * HOUR)));
     assert_eq!(markers_after(100 * HOUR, false), []);
 }
@@ -375,6 +397,7 @@ fn a_full_map_cleans_what_it_holds_and_goes_on_next_time() {
         }
     }
     roll(&log);
+
     let buffers = Buffers { dedupe_bytes: 24 * 20, ..Buffers::default() };
     let mut checkpoint = Offset::ZERO;
     let mut rounds = 0;
@@ -384,6 +407,7 @@ fn a_full_map_cleans_what_it_holds_and_goes_on_next_time() {
         checkpoint = cleaned.end;
         rounds += 1;
     }
+
     assert!(rounds > 5, "{rounds}");
     let expected: Vec<_> = (0..50).map(|key| format!("{}:k{key}=v2", 100 + key)).collect();
     assert_eq!(log.text(), expected);
@@ -398,15 +422,18 @@ fn records_without_a_key_go_and_are_counted() {
         LogConfig { compact: false, ..config() },
         Opening::default(),
     );
+
     let mut builder = BatchBuilder::new(0);
     builder.push(Record { timestamp: 1, value: Some("v".into()), ..Record::default() });
     log.append(builder.build(), 1);
     log.write(&[("a", "1")], 1);
     roll(&log);
+
     log.log(|log| {
         log.update_config(config());
         log.flush(TimestampMs(1)).unwrap();
     });
+
     assert_eq!(log.clean(Offset::ZERO, 2).unwrap().keyless, 1);
     assert_eq!(log.text(), ["1:a=1"]);
 }
@@ -422,28 +449,37 @@ fn lags_and_ratios_say_what_is_cleaned_when() {
             log.cleanable(log.end_offset(), TimestampMs(now)).unwrap()
         })
     };
+
     log.write(&[("a", "1"), ("b", "1")], 1000);
     roll(&log);
     log.write(&[("a", "1"), ("b", "1")], 2000);
     roll(&log);
     log.write(&[("a", "1")], 3000);
+
     let all = cleanable(config(), None, 5000);
     assert_eq!((all.first_dirty, all.first_uncleanable, all.overdue_ms), (Offset(0), Offset(4), 0));
     assert!(all.is_due() && (all.ratio() - 1.0).abs() < f64::EPSILON);
+
     let half = cleanable(config(), Some(Offset(2)), 5000);
     assert!(!half.is_due() && (half.ratio() - 0.5).abs() < f64::EPSILON);
+
     let young = LogConfig { min_compaction_lag_ms: 3500, ..config() };
     assert_eq!(cleanable(young.clone(), None, 5000).first_uncleanable, Offset(2));
     assert_eq!(cleanable(young, None, 4000).first_uncleanable, Offset(0));
+
     let old = LogConfig { max_compaction_lag_ms: 2500, ..config() };
     assert_eq!(cleanable(old.clone(), Some(Offset(2)), 5000).overdue_ms, 500);
     assert!(cleanable(old, Some(Offset(2)), 5000).is_due());
+
     let done = cleanable(config(), Some(Offset(4)), 5000);
     assert!(!done.is_due() && done.dirty_bytes == 0);
+
     let wrong = cleanable(config(), Some(Offset(77)), 5000);
     assert_eq!(wrong.first_dirty, Offset(0));
+
     let stable = log.log(|log| log.cleanable(Offset(3), TimestampMs(5000)).unwrap());
     assert_eq!(stable.first_uncleanable, Offset(2), "whole segments below the last stable offset");
+
     assert_eq!(LogConfig { max_compaction_lag_ms: 10, ..config() }.max_segment_ms(), 10);
 }
 
@@ -453,17 +489,19 @@ fn a_damaged_segment_is_named_and_nothing_changes() {
     let log = plain(dir.path());
     log.write(&[("a", "1"), ("a", "2")], 1);
     roll(&log);
+
     let path = dir.path().join("t-0/00000000000000000000.log");
     let mut raw = std::fs::read(&path).unwrap();
     raw[70] ^= 1;
     std::fs::write(&path, &raw).unwrap();
+
     assert!(matches!(log.clean(Offset::ZERO, 2), Err(CleanError::Log(crate::LogError::Corrupt { .. }))));
     assert_eq!(std::fs::read(&path).unwrap(), raw);
     let left = StdDisk.list(&dir.path().join("t-0")).unwrap();
     assert!(!left.iter().any(|name| name.contains("cleaned")), "{left:?}");
 }
 
-/// Calls `meddle` once so many bytes were read and written.
+/// Calls `interfere` once, when `after` bytes have been read or written.
 struct Meddler<'a> {
     log: &'a LockedLog,
     after: usize,
@@ -491,12 +529,14 @@ fn what_happens_to_the_log_meanwhile_ends_the_cleaning() {
         (|log| log.0.lock().take().is_some(), |e| matches!(e, CleanError::Changed)),
         (|log| log.log(|log| log.rename_for_delete("x").is_ok()), |e| matches!(e, CleanError::Changed)),
     ];
+
     for (meddle, check) in cases {
         for after in [1, 300, 700, 1000] {
             let dir = tempfile::tempdir().unwrap();
             let log = plain(dir.path());
             log.write(&[("a", "1"), ("a", "2"), ("b", "1"), ("a", "3"), ("b", "2"), ("c", "1")], 1);
             roll(&log);
+
             let mut meddler = Meddler { log: &log, after, meddle };
             let error = log.clean_with(Offset::ZERO, 2, &Buffers::default(), &mut meddler).unwrap_err();
             assert!(check(&error), "{error:?}");
@@ -511,6 +551,7 @@ fn retention_and_truncation_get_out_of_the_way_of_a_swap_under_way() {
     log.write(&[("a", "1"), ("a", "2"), ("b", "1")], 1);
     roll(&log);
     log.write(&[("c", "1")], 1);
+
     let swap_names = || {
         let names = StdDisk.list(&dir.path().join("t-0")).unwrap();
         names.into_iter().filter(|name| name.ends_with(".swap")).count()
@@ -524,16 +565,18 @@ fn retention_and_truncation_get_out_of_the_way_of_a_swap_under_way() {
             log.truncate_to(Offset(2), TimestampMs(1)).unwrap();
         },
     };
+
     let cleaning = log.log(|log| {
         let cleanable = log.cleanable(log.end_offset(), TimestampMs(2)).unwrap();
         log.cleaning(&cleanable).unwrap()
     });
+
     let result = cleaning.run(&Buffers::default(), &mut Unhurried, &access, TimestampMs(2));
     assert!(matches!(result, Err(CleanError::Changed)), "{result:?}");
     assert_eq!((swap_names(), log.text()), (0, vec!["0:a=1".to_owned(), "1:a=2".to_owned()]));
 }
 
-/// Does something to the log between the two halves of a swap.
+/// Runs an action on the log between the two phases of a swap.
 struct HalfWay<'a> {
     log: &'a LockedLog,
     calls: Mutex<usize>,
@@ -551,7 +594,7 @@ impl LogAccess for HalfWay<'_> {
     }
 }
 
-/// A log in which a cleaning finds superseded records and a tombstone.
+/// Builds a log with superseded records and a tombstone.
 fn crash_scenario(disk: &FaultyDisk, dir: &Path) -> LockedLog {
     let log = LockedLog::open(Arc::new(disk.clone()), dir, config(), Opening::default());
     for round in 0..4 {
@@ -560,6 +603,7 @@ fn crash_scenario(disk: &FaultyDisk, dir: &Path) -> LockedLog {
             log.append(one(key, &value, 1).producer(i64::from(key.as_bytes()[0]), 0, round).build(), 1);
         }
     }
+
     log.write(&[("only", "here")], 1);
     roll(&log);
     log.write(&[("a", "active")], 1);
@@ -575,6 +619,7 @@ fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
     log.clean(Offset::ZERO, 2).unwrap();
     let new = log.seen();
     assert!(new.len() < old.len());
+
     let mut steps = 0;
     let mut olds = 0;
     let mut news = 0;
@@ -586,11 +631,13 @@ fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
             let disk = FaultyDisk::new(dir.path()).unwrap();
             let log = crash_scenario(&disk, dir.path());
             let producers = log.log(|log| log.producers().entries());
+
             disk.set_changes_left(Some(steps));
             finished = log.clean(Offset::ZERO, 2).is_ok();
             let recovery_point = log.log(|log| log.recovery_point());
             drop(log);
             disk.cut_power(seed).unwrap();
+
             let opening = Opening { recovery_point, ..Opening::default() };
             // With an odd seed the power is cut again during the recovery, and the log is opened once more.
             if seed % 2 == 1 {
@@ -605,12 +652,14 @@ fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
                 );
                 disk.cut_power(seed + 100).unwrap();
             }
+
             let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config(), opening);
             let seen = log.seen();
             let at = format!("step {steps} seed {seed}");
             assert!(new.iter().all(|record| seen.contains(record)), "{at}: lost");
             assert!(seen.iter().all(|record| old.contains(record)), "{at}: made up");
             assert!(seen.is_sorted_by_key(|record| record.offset), "{at}: out of order");
+
             let last = |log: &mut Log| {
                 log.producers()
                     .entries()
@@ -622,23 +671,28 @@ fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
                 producers.iter().map(|e| (e.producer_id, e.last_batch().copied())).collect();
             assert_eq!(log.log(last), expected, "{at}");
             log.log(|log| assert_eq!(log.end_offset(), Offset(18), "{at}"));
+
             let names = StdDisk.list(&dir.path().join("t-0")).unwrap();
             let leftover = names.iter().find(|name| name.ends_with(".swap") || name.ends_with(".cleaned"));
             assert_eq!(leftover, None, "{at}");
+
             match () {
                 () if seen == old => olds += 1,
                 () if seen == new => news += 1,
                 () => mixed += 1,
             }
-            // A new cleaning has the same outcome as one without a crash.
+
+            // Compacting again gives the same result as a run without a crash.
             log.clean(Offset::ZERO, 2).unwrap();
             assert_eq!(log.seen(), new, "{at}");
         }
+
         if finished {
             break;
         }
         steps += 1;
     }
+
     println!("{steps} steps; old {olds}, new {news}, some segments of each {mixed}");
     assert!(steps > 30 && olds > 20 && news > 5 && mixed > 20, "{steps} {olds} {news} {mixed}");
 }
@@ -649,9 +703,11 @@ fn a_full_disk_leaves_the_log_as_it_was() {
     let disk = FaultyDisk::new(dir.path()).unwrap();
     let log = crash_scenario(&disk, dir.path());
     let before = log.seen();
+
     disk.set_space_left(Some(100));
     let error = log.clean(Offset::ZERO, 2).unwrap_err();
     assert!(matches!(error, CleanError::Log(crate::LogError::NoSpace { .. })), "{error:?}");
+
     disk.set_space_left(None);
     log.write(&[("after", "wards")], 1);
     let seen = log.seen();

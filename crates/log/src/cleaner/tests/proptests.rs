@@ -1,4 +1,4 @@
-//! Random logs, cleaned at random times with maps of random sizes, against a model that knows every record.
+//! Compacts random logs at random times with random offset map sizes, and compares them with a model.
 
 use super::{LockedLog, Seen, config, one, record};
 use crate::cleaner::{Buffers, Unhurried};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 const RETENTION: i64 = 1000;
 
-/// Every record ever appended, and the time of the first cleaning that covered it.
+/// Every record ever appended, and the time of the first compaction run that covered it.
 struct Model {
     dir: PathBuf,
     records: Vec<Seen>,
@@ -27,16 +27,16 @@ struct Model {
 
 impl Model {
     fn open(&self) -> LockedLog {
-        // This disk never really syncs, which is quick.
+        // This disk skips the real fsync, which keeps the test fast.
         let disk = FaultyDisk::new(&self.dir).unwrap();
         let config = LogConfig { delete_retention_ms: RETENTION, segment_bytes: 2000, ..config() };
         let log = LockedLog::open(Arc::new(disk), &self.dir, config, Opening::default());
-        // What was recovered is not cleaned before it is durable.
+        // Recovered segments are not compacted until they are durable.
         log.log(|log| log.flush(TimestampMs(self.now)).unwrap());
         log
     }
 
-    /// One batch of some records of few keys, of a producer or none, in any codec.
+    /// Appends a batch with a random codec and keys from a small set, with or without a producer ID.
     fn append(&mut self, log: &LockedLog, rng: &mut Rng) {
         let mut builder = BatchBuilder::new(0);
         let count = 1 + i32::try_from(rng.below(6)).unwrap();
@@ -46,6 +46,7 @@ impl Model {
             builder = builder.producer(producer, 0, *sequence);
             *sequence += count;
         }
+
         let end = log.log(|log| log.end_offset());
         for i in 0..count {
             let key = format!("key-{}", rng.below(12));
@@ -61,6 +62,7 @@ impl Model {
             });
             builder.push(record);
         }
+
         let codec = Compression::ALL[rng.below(Compression::ALL.len())];
         let compress = |body: &[u8]| compression::compress(codec, CompressionLevels::default(), body);
         log.append(builder.build_with(codec, compress).unwrap(), self.now);
@@ -73,6 +75,7 @@ impl Model {
         let cleaned = log.clean_with(self.checkpoint, self.now, &buffers, &mut Unhurried).unwrap();
         assert!(cleaned.end >= self.checkpoint && cleaned.map_bytes <= buffers.dedupe_bytes);
         self.checkpoint = cleaned.end;
+
         let seen = log.seen();
         self.check_after_cleaning(&seen);
         for record in self.records.iter().filter(|record| record.offset < cleaned.end.0) {
@@ -86,7 +89,7 @@ impl Model {
         below.map(|record| (record.key.as_deref().unwrap(), record)).collect()
     }
 
-    /// What must hold right after a cleaning.
+    /// Checks the invariants that hold right after a compaction run.
     fn check_after_cleaning(&self, seen: &[Seen]) {
         let last = self.last_below(self.checkpoint);
         for record in seen.iter().filter(|record| record.offset < self.checkpoint.0) {
@@ -98,7 +101,7 @@ impl Model {
         }
     }
 
-    /// What must hold at any time.
+    /// Checks the invariants that always hold.
     fn check(&self, log: &LockedLog, seen: &[Seen]) {
         assert!(seen.is_sorted_by(|a, b| a.offset < b.offset));
         let at: HashMap<_, _> = seen.iter().map(|record| (record.offset, record)).collect();
@@ -106,9 +109,11 @@ impl Model {
             let index = usize::try_from(record.offset).unwrap();
             assert_eq!(record, &self.records[index], "a record changed");
         }
+
         for record in self.records.iter().filter(|record| record.offset >= self.checkpoint.0) {
             assert!(at.contains_key(&record.offset), "a record that was not cleaned is gone");
         }
+
         for record in self.last_below(self.checkpoint).values() {
             let since = self.first_cleaned.get(&record.offset);
             let may_go = record.value.is_none() && since.is_some_and(|since| self.now >= since + RETENTION);
@@ -117,11 +122,12 @@ impl Model {
                 "the last record of a key is gone: {record:?}"
             );
         }
+
         let ends = self.records.last().map_or(0, |record| record.offset + 1);
         log.log(|log| assert_eq!(log.end_offset(), Offset(ends)));
     }
 
-    /// Indexes say where the next record is, by offset and by time.
+    /// Checks lookups by offset and by timestamp.
     fn check_lookups(&self, log: &LockedLog, seen: &[Seen], rng: &mut Rng) {
         for _ in 0..10 {
             let offset = Offset(i64::try_from(rng.below(self.records.len())).unwrap());
@@ -130,6 +136,7 @@ impl Model {
             if let Some(next) = next {
                 assert!(slice.first_offset.0 <= next.offset, "{offset} {slice:?} {next:?}");
             }
+
             let time =
                 TimestampMs(i64::try_from(rng.below(usize::try_from(self.now).unwrap() + 60)).unwrap());
             let found = log.log(|log| log.view().offset_for_timestamp(time).unwrap());
@@ -138,18 +145,20 @@ impl Model {
         }
     }
 
-    /// Opens the log again as after a crash, without indexes or snapshots: everything is read again.
+    /// Reopens the log without indexes or snapshots, which forces a full recovery.
     fn reopen(&self, log: LockedLog) -> LockedLog {
         let before = log.log(|log| log.producers().entries());
         let seen = log.seen();
+
         drop(log);
         forget_everything_but_the_logs(&self.dir.join("t-0"));
         let log = self.open();
         assert_eq!(log.seen(), seen);
+
         let after = log.log(|log| log.producers().entries());
         let last = |entries: &[crate::producer::ProducerEntry]| {
-            // Not the batch's timestamp: a cleaning lowers it to that of the records that are left, as in
-            // Kafka.
+            // Ignores the batch timestamp: as in Kafka, compaction lowers it to the maximum of the retained
+            // records.
             let batch =
                 |e: &crate::producer::ProducerEntry| e.last_batch().map(|b| (b.last_sequence, b.last_offset));
             entries.iter().map(|e| (e.producer_id, e.epoch, batch(e))).collect::<Vec<_>>()
@@ -183,6 +192,7 @@ fn run(seed: u64) {
         now: 100,
     };
     let mut log = model.open();
+
     for _ in 0..60 {
         model.now += i64::try_from(rng.below(120)).unwrap();
         match rng.below(12) {
@@ -196,14 +206,17 @@ fn run(seed: u64) {
             _ => log = model.reopen(log),
         }
     }
+
     model.append(&log, &mut rng);
     log.append(one("end", "here", model.now).build(), model.now);
     let end = record("end", "here", model.now);
     let offset = model.records.last().unwrap().offset + 1;
     model.records.push(Seen { offset, timestamp: model.now, key: end.key, value: end.value });
+
     model.clean(&log, &mut rng);
     let seen = log.seen();
     model.check_lookups(&log, &seen, &mut rng);
+
     let log = model.reopen(log);
     model.check_lookups(&log, &seen, &mut rng);
 }

@@ -1,4 +1,4 @@
-//! Random transactions of both versions, cleaned at random times, against a model that knows how each ended.
+//! Compacts random transactions (versions 1 and 2) at random times, and compares the log with a model.
 
 use super::proptests::forget_everything_but_the_logs;
 use super::{LockedLog, bytes_of, config, marker, one};
@@ -29,7 +29,7 @@ struct Model {
     producers: [Producer; PRODUCERS],
     /// The key of each record that is committed or has no transaction, by offset.
     committed: BTreeMap<i64, usize>,
-    /// Producer, first offset and marker of each transaction that has ended.
+    /// Producer ID, first offset and marker offset of each completed transaction.
     ended: Vec<(i64, i64, i64)>,
     checkpoint: Offset,
     now: i64,
@@ -42,7 +42,7 @@ fn open(dir: &Path) -> LockedLog {
     log
 }
 
-/// The offsets of the records that a `read_committed` consumer shows, fetching up to `bytes` at a time.
+/// The offsets that a `read_committed` consumer returns when it fetches up to `bytes` at a time.
 fn consume(log: &Log, mut at: Offset, bytes: usize) -> BTreeSet<i64> {
     let stable = log.first_unstable_offset(log.end_offset()).unwrap_or(log.end_offset());
     let mut shown = BTreeSet::new();
@@ -51,6 +51,7 @@ fn consume(log: &Log, mut at: Offset, bytes: usize) -> BTreeSet<i64> {
         if slice.records.is_empty() {
             break;
         }
+
         let mut listed = log.aborted_transactions(at, slice.next_offset).unwrap();
         let mut skipped = HashSet::new();
         for batch in batches(&bytes_of(&slice.records)).map(Result::unwrap) {
@@ -71,25 +72,28 @@ fn consume(log: &Log, mut at: Offset, bytes: usize) -> BTreeSet<i64> {
 }
 
 impl Model {
-    /// Writes one record; in the producer's transaction if there is such a producer.
+    /// Writes one record in the transaction of producer `index`, or outside a transaction if `index` is out
+    /// of range.
     fn write(&mut self, log: &LockedLog, index: usize, key: usize) {
         let batch = one(&key.to_string(), "v", self.now);
         let Some(producer) = self.producers.get_mut(index) else {
             self.committed.insert(log.append(batch.build(), self.now).base_offset.0, key);
             return;
         };
+
         let batch = batch.producer(index.try_into().unwrap(), producer.epoch, producer.sequence);
         producer.sequence += 1;
         producer.open.push((log.append(batch.transactional(true).build(), self.now).base_offset.0, key));
     }
 
-    /// Ends a transaction, which may be empty. Every second producer speaks version 2.
+    /// Ends a transaction, which may be empty. Even-numbered producers use transaction version 2.
     fn end(&mut self, log: &LockedLog, index: usize, commit: bool) {
         let producer = &mut self.producers[index];
         let id = index.try_into().unwrap();
         if index.is_multiple_of(2) {
             (producer.epoch, producer.sequence) = (producer.epoch + 1, 0);
         }
+
         let at = log.append(marker(id, producer.epoch, commit, self.now), self.now).base_offset.0;
         let records = std::mem::take(&mut producer.open);
         self.ended.extend(records.first().map(|(first, _)| (id, *first, at)));
@@ -101,10 +105,11 @@ impl Model {
         self.checkpoint = log.clean_with(self.checkpoint, self.now, &buffers, &mut Unhurried).unwrap().end;
     }
 
-    /// Consumers see nothing but what is committed, and the last of each key.
+    /// Checks that consumers see only committed records, including the latest record of each key.
     fn check(&self, log: &LockedLog, rng: &mut Rng) {
         let first_open = self.producers.iter().filter_map(|producer| Some(producer.open.first()?.0)).min();
         assert_eq!(log.log(|log| log.first_open_offset()), first_open.map(Offset));
+
         let stable = self.committed.range(..first_open.unwrap_or(i64::MAX));
         let last: HashMap<_, _> = stable.map(|(offset, key)| (*key, *offset)).collect();
         for from in [0, rng.below(self.committed.len() + 1).try_into().unwrap()] {
@@ -120,11 +125,12 @@ impl Model {
         }
     }
 
-    /// A cut anywhere opens no transaction that had ended below it.
+    /// Checks that truncation does not reopen a transaction that ended below the truncation offset.
     fn check_cut(&self, log: &LockedLog, rng: &mut Rng) {
         log.log(|log| {
             let to = log.end_offset().0 * i64::try_from(50 + rng.below(50)).unwrap() / 100;
             log.truncate_to(Offset(to), TimestampMs(self.now)).unwrap();
+
             for producer in log.active_producers() {
                 let Some(Offset(start)) = producer.txn_start else { continue };
                 let is_it = |(id, first, marker): &&(i64, i64, i64)| {
@@ -137,7 +143,7 @@ impl Model {
     }
 }
 
-/// Opens the log again without indexes and snapshots: its batches alone must tell the same.
+/// Reopens the log without indexes and snapshots. Replaying the batches must restore the same state.
 fn replay(log: LockedLog, dir: &Path) -> LockedLog {
     let known = |log: &mut Log| {
         let producers = log.active_producers().into_iter();
@@ -145,6 +151,7 @@ fn replay(log: LockedLog, dir: &Path) -> LockedLog {
         (producers.collect::<Vec<_>>(), consume(log, Offset::ZERO, 1 << 20))
     };
     let before = log.log(known);
+
     drop(log);
     forget_everything_but_the_logs(&dir.join("t-0"));
     let log = open(dir);
@@ -157,6 +164,7 @@ fn run(seed: u64) {
     let mut rng = Rng::new(seed);
     let mut model = Model::default();
     let mut log = open(dir.path());
+
     for _ in 0..150 {
         model.now += i64::try_from(rng.below(40)).unwrap();
         match rng.below(40) {
@@ -170,6 +178,7 @@ fn run(seed: u64) {
             _ => {}
         }
     }
+
     (0..PRODUCERS).for_each(|index| model.end(&log, index, false));
     log.log(|log| log.roll(TimestampMs(model.now)).unwrap());
     for _ in 0..8 {
@@ -177,13 +186,16 @@ fn run(seed: u64) {
         model.clean(&log, 1000);
         model.check(&log, &mut rng);
     }
+
     assert!(
         log.seen().iter().all(|record| model.committed.contains_key(&record.offset)),
         "aborted records stay"
     );
-    // A marker stays for a key's last record, for a producer, or at the end of a segment.
+    // A marker is retained only for a key's latest record, for a producer's epoch, or at the end of a
+    // segment.
     let markers = log.batches().iter().filter(|batch| batch.header.is_control()).count();
     assert!(markers <= 10 + PRODUCERS + log.log(|log| log.segment_count()), "{markers} markers stay");
+
     if seed.is_multiple_of(2) {
         drop(replay(log, dir.path()));
     } else {

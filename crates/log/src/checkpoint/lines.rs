@@ -15,7 +15,9 @@ pub(crate) fn read_entries<T>(
     parse: impl Fn(&[&str]) -> Option<T>,
 ) -> Result<Option<Vec<T>>, LogError> {
     // Kafka creates the file empty, and writes it only when there is an entry.
-    let Some(text) = super::read_text(disk, path)?.filter(|it| !it.is_empty()) else { return Ok(None) };
+    let Some(text) = super::read_text(disk, path)?.filter(|content| !content.is_empty()) else {
+        return Ok(None);
+    };
     decode(&text, parse).map(Some).map_err(|reason| corrupt(path, reason))
 }
 

@@ -36,9 +36,9 @@ impl MetaProperties {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let found = properties::parse(text.as_bytes()).map_err(|error| error.to_string())?;
+        let parsed = properties::parse(text.as_bytes()).map_err(|error| error.to_string())?;
         let mut others: BTreeMap<_, _> =
-            found.into_iter().map(|property| (property.key, property.value)).collect();
+            parsed.into_iter().map(|property| (property.key, property.value)).collect();
 
         let version = others.remove("version").unwrap_or_else(|| "0".into());
         if version != "0" && version != "1" {

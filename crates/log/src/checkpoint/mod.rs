@@ -56,20 +56,21 @@ pub fn replace(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<(), LogEr
 /// The first step of [`replace`]: writes the content to a temporary file, which must be synced before
 /// [`publish`].
 pub(crate) fn stage(disk: &dyn Disk, path: &Path, content: &[u8]) -> Result<Arc<dyn DiskFile>, LogError> {
-    let new = beside(path);
-    let file = disk.open(&new, OpenMode::Truncate).map_err(|e| LogError::io("create", &new, e))?;
+    let temp_path = beside(path);
+    let file =
+        disk.open(&temp_path, OpenMode::Truncate).map_err(|e| LogError::io("create", &temp_path, e))?;
     if let Err(error) = file.write_at(&[IoSlice::new(content)], 0) {
         // On a full disk, the partial file would waste space that an administrator is trying to free.
-        disk.remove_file(&new).map_err(|e| LogError::io("remove", &new, e))?;
-        return Err(LogError::io("write", &new, error));
+        disk.remove_file(&temp_path).map_err(|e| LogError::io("remove", &temp_path, e))?;
+        return Err(LogError::io("write", &temp_path, error));
     }
     Ok(file)
 }
 
 /// The second step of [`replace`]: renames the temporary file into place. The rename is not durable yet.
 pub(crate) fn publish(disk: &dyn Disk, path: &Path) -> Result<(), LogError> {
-    let new = beside(path);
-    disk.rename(&new, path).map_err(|e| LogError::io("rename", &new, e))
+    let temp_path = beside(path);
+    disk.rename(&temp_path, path).map_err(|e| LogError::io("rename", &temp_path, e))
 }
 
 fn beside(path: &Path) -> PathBuf {

@@ -13,7 +13,7 @@ fn offsets_are_lines_of_topic_partition_offset() {
     assert!(checkpoint.read().unwrap().is_empty());
 
     std::fs::write(&path, "").unwrap();
-    assert!(checkpoint.read().unwrap().is_empty(), "as Kafka creates it");
+    assert!(checkpoint.read().unwrap().is_empty(), "Kafka creates the file empty");
 
     let offsets =
         BTreeMap::from([(("a".to_owned(), 3), Offset(7)), (("b-c".to_owned(), 0), Offset(1 << 40))]);
@@ -44,7 +44,7 @@ fn malformed_checkpoints_are_errors() {
 }
 
 #[test]
-fn clean_shutdown_names_the_broker_epoch() {
+fn clean_shutdown_marker_stores_the_broker_epoch() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(CleanShutdown::read(&StdDisk, dir.path()).unwrap(), None);
 
@@ -105,7 +105,7 @@ fn partition_metadata_round_trips() {
     assert_eq!(PartitionMetadata::read(&StdDisk, dir.path()).unwrap(), Some(metadata));
 
     std::fs::write(dir.path().join(PartitionMetadata::FILE), "").unwrap();
-    assert_eq!(PartitionMetadata::read(&StdDisk, dir.path()).unwrap(), None, "as a power cut may leave it");
+    assert_eq!(PartitionMetadata::read(&StdDisk, dir.path()).unwrap(), None, "empty after a power loss");
 
     for text in ["version: 1\ntopic_id: x\n", "version: 0\n", "version: 0\ntopic_id:\n"] {
         std::fs::write(dir.path().join(PartitionMetadata::FILE), text).unwrap();

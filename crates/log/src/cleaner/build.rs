@@ -13,7 +13,7 @@ impl Cleaning {
     pub(super) fn build_map(
         &self,
         buffers: &Buffers,
-        pace: &mut dyn Pace,
+        throttler: &mut dyn Pace,
         meter: &mut ReadMeter,
     ) -> Result<OffsetMap, CleanError> {
         let dirty = self.upper.0.saturating_sub(self.first_dirty.0);
@@ -24,7 +24,7 @@ impl Cleaning {
             let from = if source.base < self.first_dirty { self.dirty_position } else { 0 };
             let mut reader = source.read(&*self.disk, from, buffers.io_bytes)?;
             while let Some(batch) = reader.next()? {
-                meter.count(&batch, pace)?;
+                meter.count(&batch, throttler)?;
                 if !self.note(&batch, &mut map).map_err(|reason| self.corrupt(&batch, &reason))? {
                     return Ok(map);
                 }
@@ -44,14 +44,14 @@ impl Cleaning {
             let max = self.config.max_decompressed_bytes;
             let body = compression::decompress_bounded(header.compression()?, &batch.body(), max)?;
 
-            let mut room = true;
+            let mut has_capacity = true;
             for_each_record(header, &body, |record| {
                 let offset = offset(header, record);
-                if let Some(key) = record.key.filter(|_| room && offset >= self.first_dirty) {
-                    room = map.put(key, offset);
+                if let Some(key) = record.key.filter(|_| has_capacity && offset >= self.first_dirty) {
+                    has_capacity = map.put(key, offset);
                 }
             })?;
-            if !room {
+            if !has_capacity {
                 return Ok(false);
             }
         }

@@ -65,14 +65,14 @@ impl Filter<'_> {
     pub(super) fn apply(
         &self,
         batch: &Batch,
-        part: Part,
+        kind: Part,
         keep_offsets: bool,
     ) -> Result<Filtered, CompressionError> {
         let header = &batch.header;
         let keep_offsets = keep_offsets || self.is_trace(header);
         let is_covered = Offset(header.last_offset()) <= self.map.latest();
 
-        match part {
+        match kind {
             Part::Data if !self.aborted.wrote(header) => self.of_records(batch, keep_offsets),
             Part::Data if is_covered => Ok(Filtered::without_records(header, keep_offsets)),
             Part::BareMarker if is_covered => self.of_bare_marker(batch, keep_offsets),
@@ -86,14 +86,14 @@ impl Filter<'_> {
         let header = &batch.header;
         match header.delete_horizon_ms() {
             None => {
-                let gathered = Gathered {
+                let stats = Gathered {
                     kept: header.record_count,
                     max_timestamp: header.max_timestamp,
                     ..Gathered::default()
                 };
-                let dated =
-                    self.rewrite(header, Compression::None, &batch.body(), &gathered, Some(self.horizon()))?;
-                Ok(Filtered { batch: Some(dated), ..Filtered::whole(batch) })
+                let with_horizon =
+                    self.rewrite(header, Compression::None, &batch.body(), &stats, Some(self.horizon()))?;
+                Ok(Filtered { batch: Some(with_horizon), ..Filtered::whole(batch) })
             }
             Some(until) if self.now.0 < until || keep_offsets || self.keeps_markers => {
                 Ok(Filtered::whole(batch))
@@ -107,21 +107,21 @@ impl Filter<'_> {
         let codec = header.compression()?;
         let body = compression::decompress_bounded(codec, &batch.body(), self.max_decompressed_bytes)?;
 
-        let gathered = self.judge(header, &body)?;
-        let horizon = self.new_horizon(header, &gathered);
-        let rewritten = if gathered.kept == 0 {
+        let stats = self.judge(header, &body)?;
+        let horizon = self.new_horizon(header, &stats);
+        let rewritten = if stats.kept == 0 {
             keep_offsets.then(|| emptied(header))
-        } else if gathered.dropped == 0 && horizon.is_none() {
+        } else if stats.dropped == 0 && horizon.is_none() {
             Some((*header, batch.bytes.clone()))
         } else {
-            Some(self.rewrite(header, codec, &body, &gathered, horizon)?)
+            Some(self.rewrite(header, codec, &body, &stats, horizon)?)
         };
 
         Ok(Filtered {
             batch: rewritten,
             records: count(header),
-            kept: u64::try_from(gathered.kept).unwrap_or_default(),
-            keyless: gathered.keyless,
+            kept: u64::try_from(stats.kept).unwrap_or_default(),
+            keyless: stats.keyless,
         })
     }
 
@@ -135,19 +135,19 @@ impl Filter<'_> {
     }
 
     fn judge(&self, header: &BatchHeader, body: &[u8]) -> Result<Gathered, BatchError> {
-        let mut gathered = Gathered { max_timestamp: NO_TIMESTAMP, ..Gathered::default() };
+        let mut stats = Gathered { max_timestamp: NO_TIMESTAMP, ..Gathered::default() };
         for_each_record(header, body, |record| {
             if self.stays(header, record) {
-                gathered.kept += 1;
-                gathered.has_tombstone |= !record.has_value && offset(header, record) <= self.map.latest();
+                stats.kept += 1;
+                stats.has_tombstone |= !record.has_value && offset(header, record) <= self.map.latest();
                 let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta);
-                gathered.max_timestamp = gathered.max_timestamp.max(timestamp);
+                stats.max_timestamp = stats.max_timestamp.max(timestamp);
             } else {
-                gathered.dropped += 1;
-                gathered.keyless += u64::from(record.key.is_none());
+                stats.dropped += 1;
+                stats.keyless += u64::from(record.key.is_none());
             }
         })?;
-        Ok(gathered)
+        Ok(stats)
     }
 
     fn stays(&self, header: &BatchHeader, record: &RawRecord<'_>) -> bool {
@@ -162,8 +162,8 @@ impl Filter<'_> {
     }
 
     /// The delete horizon (KIP-534) for a batch that has tombstones but no horizon yet.
-    fn new_horizon(&self, header: &BatchHeader, gathered: &Gathered) -> Option<i64> {
-        (gathered.has_tombstone && header.delete_horizon_ms().is_none()).then(|| self.horizon())
+    fn new_horizon(&self, header: &BatchHeader, stats: &Gathered) -> Option<i64> {
+        (stats.has_tombstone && header.delete_horizon_ms().is_none()).then(|| self.horizon())
     }
 
     fn horizon(&self) -> i64 {
@@ -174,19 +174,19 @@ impl Filter<'_> {
     /// sequence numbers do not change.
     fn rewrite(
         &self,
-        before: &BatchHeader,
+        original: &BatchHeader,
         codec: Compression,
         body: &[u8],
-        gathered: &Gathered,
+        stats: &Gathered,
         horizon: Option<i64>,
     ) -> Result<(BatchHeader, Bytes), CompressionError> {
-        let mut header = *before;
+        let mut header = *original;
         let mut records = Vec::with_capacity(body.len());
-        for_each_record(before, body, |record| match horizon {
-            _ if !self.stays(before, record) => {}
+        for_each_record(original, body, |record| match horizon {
+            _ if !self.stays(original, record) => {}
             None => record.copy(&mut records),
             Some(horizon) => {
-                let timestamp = before.base_timestamp.wrapping_add(record.timestamp_delta);
+                let timestamp = original.base_timestamp.wrapping_add(record.timestamp_delta);
                 record.copy_with_timestamp(timestamp.wrapping_sub(horizon), &mut records);
             }
         })?;
@@ -195,9 +195,9 @@ impl Filter<'_> {
             header.set_delete_horizon_ms(horizon);
         }
         if header.timestamp_type() == TimestampType::CreateTime {
-            header.max_timestamp = gathered.max_timestamp;
+            header.max_timestamp = stats.max_timestamp;
         }
-        header.record_count = gathered.kept;
+        header.record_count = stats.kept;
 
         let records = if codec == Compression::None {
             records
@@ -214,8 +214,8 @@ impl Filter<'_> {
 }
 
 /// The batch without its records. It still covers the same offsets and sequence numbers.
-fn emptied(before: &BatchHeader) -> (BatchHeader, Bytes) {
-    let mut header = *before;
+fn emptied(original: &BatchHeader) -> (BatchHeader, Bytes) {
+    let mut header = *original;
     header.clear_records();
     header.seal(&[]);
     (header, Bytes::copy_from_slice(&header.to_bytes()))

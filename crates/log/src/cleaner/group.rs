@@ -11,18 +11,18 @@ pub(super) fn group<'a>(sources: &'a [Source], config: &LogConfig, end: Offset) 
     let mut groups = Vec::new();
     let mut rest = sources;
     while let Some(first) = rest.first() {
-        let mut room = Room {
+        let mut capacity = Room {
             base: first.base,
             bytes: u64::from(config.segment_bytes),
             index_bytes: u64::from(config.segment_index_bytes),
         };
-        room.bytes = room.bytes.saturating_sub(first.size);
-        room.index_bytes = room.index_bytes.saturating_sub(first.index_bytes);
+        capacity.bytes = capacity.bytes.saturating_sub(first.size);
+        capacity.index_bytes = capacity.index_bytes.saturating_sub(first.index_bytes);
 
-        let more = rest.iter().skip(1).take_while(|source| room.take(source, end)).count();
-        let (one, behind) = rest.split_at_checked(1 + more).unwrap_or((rest, &[]));
-        groups.push(one);
-        rest = behind;
+        let more = rest.iter().skip(1).take_while(|source| capacity.take(source, end)).count();
+        let (merged, remaining) = rest.split_at_checked(1 + more).unwrap_or((rest, &[]));
+        groups.push(merged);
+        rest = remaining;
     }
     groups
 }

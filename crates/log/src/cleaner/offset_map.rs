@@ -114,7 +114,7 @@ impl OffsetMap {
 
     /// Fraction of the slots in use, from 0 to 1.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "a share for people")]
+    #[expect(clippy::cast_precision_loss, reason = "an approximate ratio is enough")]
     pub fn utilisation(&self) -> f64 {
         self.entries as f64 / self.slots.len() as f64
     }
@@ -163,7 +163,7 @@ mod tests {
     use std::collections::HashMap;
 
     #[test]
-    fn it_says_what_a_map_of_whole_keys_says() {
+    fn matches_a_hash_map_of_full_keys() {
         let mut map = OffsetMap::new(24 * 1000, 0.9, usize::MAX, Offset(5));
         assert_eq!((map.latest(), map.bytes()), (Offset(4), 24_000));
 
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_one_takes_known_keys_only_and_stays_as_large_as_it_is() {
+    fn full_map_only_updates_existing_keys_and_does_not_grow() {
         let mut map = OffsetMap::new(24 * 10, 0.5, usize::MAX, Offset::ZERO);
         let put = |map: &mut OffsetMap, key: u8, offset| map.put(&[key], Offset(offset));
         assert!((0..5).all(|key| put(&mut map, key, i64::from(key))));
@@ -194,14 +194,14 @@ mod tests {
 
         let mut full = OffsetMap::new(24 * 4, 1.0, usize::MAX, Offset::ZERO);
         assert!((0..3).all(|key| put(&mut full, key, 1)) && !put(&mut full, 9, 1));
-        assert_eq!(full.get(&[200]), None, "a search ends");
+        assert_eq!(full.get(&[200]), None, "probing terminates");
     }
 
     #[test]
-    fn it_is_no_larger_than_the_keys_that_there_can_be() {
+    fn size_is_limited_by_the_possible_key_count() {
         assert!(OffsetMap::new(128 << 20, 0.9, 1000, Offset::ZERO).bytes() < 30_000);
 
         let mut one = OffsetMap::new(0, 0.9, 0, Offset::ZERO);
-        assert!(one.put(b"k", Offset(1)), "there is progress in any case");
+        assert!(one.put(b"k", Offset(1)), "at least one key always fits");
     }
 }

@@ -20,9 +20,9 @@ impl<'a> RawRecord<'a> {
     pub(super) fn parse(input: &'a [u8]) -> Result<(Self, &'a [u8]), BatchError> {
         let (length, rest) = read_varint(input)?;
         let length = usize::try_from(length).map_err(|_| BatchError::Record("negative length"))?;
-        let (record, behind) =
+        let (record, remaining) =
             rest.split_at_checked(length).ok_or(BatchError::Record("record length exceeds the batch"))?;
-        let bytes = input.get(..input.len() - behind.len()).unwrap_or_default();
+        let bytes = input.get(..input.len() - remaining.len()).unwrap_or_default();
 
         let (attributes, rest) = record.split_first().ok_or(BatchError::Record("empty record"))?;
         let (timestamp_delta, tail) = read_varlong(rest)?;
@@ -32,7 +32,7 @@ impl<'a> RawRecord<'a> {
 
         let attributes = *attributes;
         let has_value = value.is_some();
-        Ok((Self { bytes, attributes, timestamp_delta, offset_delta, tail, key, has_value }, behind))
+        Ok((Self { bytes, attributes, timestamp_delta, offset_delta, tail, key, has_value }, remaining))
     }
 
     /// Appends the record unchanged.

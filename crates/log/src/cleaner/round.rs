@@ -47,9 +47,9 @@ pub(super) struct ReadMeter {
 }
 
 impl ReadMeter {
-    pub(super) fn count(&mut self, batch: &Batch, pace: &mut dyn Pace) -> Result<(), CleanError> {
+    pub(super) fn count(&mut self, batch: &Batch, throttler: &mut dyn Pace) -> Result<(), CleanError> {
         self.bytes_read += u64::try_from(batch.bytes.len()).unwrap_or_default();
-        if pace.spend(batch.bytes.len()) { Ok(()) } else { Err(CleanError::Interrupted) }
+        if throttler.spend(batch.bytes.len()) { Ok(()) } else { Err(CleanError::Interrupted) }
     }
 }
 
@@ -67,13 +67,13 @@ impl Cleaning {
     pub fn run(
         &self,
         buffers: &Buffers,
-        pace: &mut dyn Pace,
+        throttler: &mut dyn Pace,
         access: &impl LogAccess,
         now: TimestampMs,
     ) -> Result<Cleaned, CleanError> {
-        let cleaned = self.try_run(buffers, pace, access, now);
+        let result = self.try_run(buffers, throttler, access, now);
         // Missing files are not a disk failure if the log was deleted or retention removed them.
-        match cleaned {
+        match result {
             Err(CleanError::Log(error)) if !self.still_there(access) => {
                 tracing::debug!(dir = %self.dir.display(), %error, "log changed while it was being cleaned");
                 Err(CleanError::Changed)
@@ -85,47 +85,47 @@ impl Cleaning {
     fn try_run(
         &self,
         buffers: &Buffers,
-        pace: &mut dyn Pace,
+        throttler: &mut dyn Pace,
         access: &impl LogAccess,
         now: TimestampMs,
     ) -> Result<Cleaned, CleanError> {
         let mut meter = ReadMeter::default();
-        let map = self.build_map(buffers, pace, &mut meter)?;
+        let map = self.build_map(buffers, throttler, &mut meter)?;
         let end = map.latest().plus(1);
-        let mut cleaned =
+        let mut stats =
             Cleaned { end, map_utilisation: map.utilisation(), map_bytes: map.bytes(), ..Cleaned::default() };
 
         let below = self.sources.partition_point(|source| source.base < end);
         let sources = self.sources.get(..below).unwrap_or_default();
-        let mut pass =
+        let mut state =
             Pass { filter: self.filter(&map, now), met: Met::default(), meter, io_bytes: buffers.io_bytes };
 
         let mut emptied = None;
         for group in group(sources, &self.config, self.upper) {
             let absorbed = emptied.filter(|base| can_start_at(group, *base));
             let mut writer = Writer::new(self, absorbed, group, buffers.io_bytes, now)?;
-            if let Err(error) = self.clean_group(group, &mut pass, &mut writer, pace, &mut cleaned) {
+            if let Err(error) = self.clean_group(group, &mut state, &mut writer, throttler, &mut stats) {
                 writer.discard();
                 return Err(error);
             }
 
             // An emptied segment is swapped in too, so its space is freed even if the next group fails.
-            emptied = writer.base_if_emptied(&pass.filter);
-            writer.put_in_place(access, now, &mut cleaned)?;
+            emptied = writer.base_if_emptied(&state.filter);
+            writer.put_in_place(access, now, &mut stats)?;
         }
 
-        cleaned.bytes_read = pass.meter.bytes_read;
+        stats.bytes_read = state.meter.bytes_read;
         // After a truncation, new records may occupy the offsets that were cleaned.
         match access.with_log(|log| log.note_cleaned(end, self.truncations)) {
-            Some(true) => Ok(cleaned),
+            Some(true) => Ok(stats),
             _ => Err(CleanError::Changed),
         }
     }
 
     fn still_there(&self, access: &impl LogAccess) -> bool {
         let first = self.sources.first().map(|source| source.base);
-        let there = |log: &mut Log| *log.dir() == self.dir && log.has_segment_since(self.truncations, first);
-        access.with_log(there).unwrap_or(false)
+        let exists = |log: &mut Log| *log.dir() == self.dir && log.has_segment_since(self.truncations, first);
+        access.with_log(exists).unwrap_or(false)
     }
 
     fn filter<'a>(&'a self, map: &'a OffsetMap, now: TimestampMs) -> Filter<'a> {
@@ -144,32 +144,32 @@ impl Cleaning {
     fn clean_group(
         &self,
         group: &[Source],
-        pass: &mut Pass<'_>,
+        state: &mut Pass<'_>,
         writer: &mut Writer<'_>,
-        pace: &mut dyn Pace,
-        cleaned: &mut Cleaned,
+        throttler: &mut dyn Pace,
+        stats: &mut Cleaned,
     ) -> Result<(), CleanError> {
         for (at, source) in group.iter().enumerate() {
-            let mut reader = source.read(&*self.disk, 0, pass.io_bytes)?;
+            let mut reader = source.read(&*self.disk, 0, state.io_bytes)?;
             while let Some(batch) = reader.next()? {
-                pass.meter.count(&batch, pace)?;
-                let part = pass.met.see(&batch);
+                state.meter.count(&batch, throttler)?;
+                let kind = state.met.see(&batch);
                 let is_last = at + 1 == group.len() && reader.at_end();
-                let left = pass.filter.apply(&batch, part, is_last);
-                let left = left.map_err(|reason| self.corrupt(&batch, &reason))?;
+                let filtered = state.filter.apply(&batch, kind, is_last);
+                let filtered = filtered.map_err(|reason| self.corrupt(&batch, &reason))?;
 
-                cleaned.records_before += left.records;
-                cleaned.records_after += left.kept;
-                cleaned.keyless += left.keyless;
+                stats.records_before += filtered.records;
+                stats.records_after += filtered.kept;
+                stats.keyless += filtered.keyless;
 
-                match &left.batch {
-                    Some((header, bytes)) => writer.push(header, bytes, &batch, pace)?,
+                match &filtered.batch {
+                    Some((header, bytes)) => writer.push(header, bytes, &batch, throttler)?,
                     None => writer.leave_out(&batch.header),
                 }
 
                 // An index entry must not outlive its marker, or consumers would skip the producer's later
                 // transactions.
-                if part == Part::Marker
+                if kind == Part::Marker
                     && let Some(txn) = source.aborted_at(Offset(batch.header.base_offset))
                 {
                     writer.index(txn)?;
@@ -177,6 +177,6 @@ impl Cleaning {
             }
         }
 
-        writer.finish(pace)
+        writer.finish(throttler)
     }
 }

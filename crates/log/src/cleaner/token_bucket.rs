@@ -28,9 +28,9 @@ impl TokenBucket {
         reason = "saturates; rates are rough"
     )]
     pub fn take(&mut self, bytes: usize, now_ms: i64) -> i64 {
-        let passed = now_ms.saturating_sub(self.at_ms).max(0) as f64 / 1000.0;
+        let elapsed_secs = now_ms.saturating_sub(self.at_ms).max(0) as f64 / 1000.0;
         self.at_ms = self.at_ms.max(now_ms);
-        self.level = (self.level + passed * self.rate).min(self.rate) - bytes as f64;
+        self.level = (self.level + elapsed_secs * self.rate).min(self.rate) - bytes as f64;
         if self.level >= 0.0 { 0 } else { (-self.level / self.rate * 1000.0).ceil() as i64 }
     }
 }
@@ -40,16 +40,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn work_goes_on_at_the_rate() {
+    fn limits_throughput_to_the_rate() {
         let mut bucket = TokenBucket::new(1000.0, 0);
         let mut now = 0;
         for _ in 0..100 {
             now += bucket.take(100, now);
         }
 
-        assert_eq!(now, 9_000, "10,000 bytes, of which a second's worth was there");
-        assert_eq!(bucket.take(500, now + 60_000), 0, "after a rest");
-        assert_eq!(bucket.take(1_000, now + 60_000), 500, "but not a minute's worth");
+        assert_eq!(now, 9_000, "10,000 bytes, minus the initial burst");
+        assert_eq!(bucket.take(500, now + 60_000), 0, "refilled while idle");
+        assert_eq!(bucket.take(1_000, now + 60_000), 500, "the burst is capped at one second");
         assert_eq!(TokenBucket::new(f64::MAX, 0).take(usize::MAX, 0), 0);
     }
 }

@@ -53,10 +53,10 @@ impl<'a> Writer<'a> {
         &mut self,
         header: &BatchHeader,
         bytes: &[u8],
-        before: &Batch,
+        original: &Batch,
         pace: &mut dyn Pace,
     ) -> Result<(), CleanError> {
-        self.changed |= *header != before.header;
+        self.changed |= *header != original.header;
         self.last_batch = Some(*header);
         self.buffer.extend_from_slice(bytes);
         self.infos.push(segment::info(header));
@@ -74,8 +74,8 @@ impl<'a> Writer<'a> {
         self.segment.txn_index_mut().push(txn)
     }
 
-    fn write(&mut self, pace: &mut dyn Pace) -> Result<(), CleanError> {
-        if !pace.spend(self.buffer.len()) {
+    fn write(&mut self, throttler: &mut dyn Pace) -> Result<(), CleanError> {
+        if !throttler.spend(self.buffer.len()) {
             return Err(CleanError::Interrupted);
         }
 
@@ -89,9 +89,9 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes the remaining buffer and the indexes, and syncs the segment if it will be swapped in.
-    pub(super) fn finish(&mut self, pace: &mut dyn Pace) -> Result<(), CleanError> {
+    pub(super) fn finish(&mut self, throttler: &mut dyn Pace) -> Result<(), CleanError> {
         if !self.infos.is_empty() {
-            self.write(pace)?;
+            self.write(throttler)?;
         }
         self.segment.finish()?;
         if !self.changed {
@@ -116,10 +116,10 @@ impl<'a> Writer<'a> {
         mut self,
         access: &impl LogAccess,
         now: TimestampMs,
-        cleaned: &mut Cleaned,
+        stats: &mut Cleaned,
     ) -> Result<(), CleanError> {
-        cleaned.bytes_before += self.group.iter().map(|source| source.size).sum::<u64>();
-        cleaned.bytes_after += self.segment.size();
+        stats.bytes_before += self.group.iter().map(|source| source.size).sum::<u64>();
+        stats.bytes_after += self.segment.size();
         if !self.changed {
             return Ok(self.segment.remove()?);
         }
@@ -127,7 +127,7 @@ impl<'a> Writer<'a> {
         let mut sources: Vec<_> = self.group.iter().map(|source| (source.base, source.size)).collect();
         if let Some(base) = self.absorbed {
             sources.insert(0, (base, EMPTIED_SIZE));
-            cleaned.bytes_after -= EMPTIED_SIZE;
+            stats.bytes_after -= EMPTIED_SIZE;
         }
 
         let replacement = Replacement {

@@ -87,7 +87,7 @@ impl LockedLog {
         checkpoint: Offset,
         now: i64,
         buffers: &Buffers,
-        pace: &mut dyn Pace,
+        throttler: &mut dyn Pace,
     ) -> Result<Cleaned, CleanError> {
         let now = TimestampMs(now);
         let cleaning = self.log(|log| {
@@ -96,7 +96,7 @@ impl LockedLog {
             let cleanable = log.cleanable(stable, now)?;
             log.cleaning(&cleanable)
         })?;
-        cleaning.run(buffers, pace, self, now)
+        cleaning.run(buffers, throttler, self, now)
     }
 
     pub(super) fn batches(&self) -> Vec<Batch> {
@@ -180,7 +180,7 @@ pub(super) fn roll(log: &LockedLog) {
 }
 
 #[test]
-fn the_last_record_of_each_key_stays_at_its_offset() {
+fn retains_the_latest_record_of_each_key_at_its_offset() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     log.write(&[("a", "1"), ("b", "1"), ("a", "2"), ("c", "1"), ("b", "2")], 1);
@@ -188,7 +188,7 @@ fn the_last_record_of_each_key_stays_at_its_offset() {
     log.write(&[("a", "3")], 1);
 
     let cleaned = log.clean(Offset::ZERO, 2).unwrap();
-    assert_eq!(log.text(), ["2:a=2", "3:c=1", "4:b=2", "5:a=3"], "the active segment counts for nothing");
+    assert_eq!(log.text(), ["2:a=2", "3:c=1", "4:b=2", "5:a=3"], "the active segment is ignored");
     assert_eq!((cleaned.end, cleaned.records_before, cleaned.records_after), (Offset(5), 5, 3));
     assert!(cleaned.bytes_after < cleaned.bytes_before);
 
@@ -199,7 +199,7 @@ fn the_last_record_of_each_key_stays_at_its_offset() {
 }
 
 #[test]
-fn segments_are_joined_as_far_as_they_fit_and_old_files_go() {
+fn merges_segments_that_fit_and_deletes_old_files() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     for _ in 0..20 {
@@ -224,7 +224,7 @@ fn segments_are_joined_as_far_as_they_fit_and_old_files_go() {
 }
 
 #[test]
-fn tombstones_stay_for_as_long_as_configured_after_the_first_cleaning() {
+fn retains_tombstones_until_the_delete_horizon() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     log.write(&[("a", "1"), ("b", "1"), ("a", ""), ("never", "")], 7);
@@ -232,7 +232,7 @@ fn tombstones_stay_for_as_long_as_configured_after_the_first_cleaning() {
 
     let end = log.clean(Offset::ZERO, 1000).unwrap().end;
     assert_eq!(log.text(), ["1:b=1", "2:a=-", "3:never=-"]);
-    assert!(log.seen().iter().all(|record| record.timestamp == 7), "counted from the horizon, but the same");
+    assert!(log.seen().iter().all(|record| record.timestamp == 7), "the horizon does not change timestamps");
     let horizon = |log: &LockedLog| {
         log.batches().iter().filter_map(|b| b.header.delete_horizon_ms()).collect::<Vec<_>>()
     };
@@ -250,7 +250,7 @@ fn tombstones_stay_for_as_long_as_configured_after_the_first_cleaning() {
 }
 
 #[test]
-fn parts_of_batches_are_kept_in_every_codec() {
+fn filters_records_within_a_batch_for_every_codec() {
     for codec in Compression::ALL {
         let dir = tempfile::tempdir().unwrap();
         let log = plain(dir.path());
@@ -273,7 +273,7 @@ fn parts_of_batches_are_kept_in_every_codec() {
 }
 
 #[test]
-fn a_producers_last_batch_stays_without_records() {
+fn retains_a_producers_last_batch_as_an_empty_batch() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     for sequence in 0..3 {
@@ -304,14 +304,14 @@ fn a_producers_last_batch_stays_without_records() {
         before.iter().map(|e| e.last_batch()).collect::<Vec<_>>()
     );
 
-    let repeat = one("a", "1", 1).producer(9, 2, 2).build();
-    let again =
-        log.log(|log| log.append_as_leader(repeat, LeaderEpoch(0), Origin::Client, TimestampMs(1)).unwrap());
-    assert!(again.duplicate, "the batch is recognised although its records are gone");
+    let retry = one("a", "1", 1).producer(9, 2, 2).build();
+    let appended =
+        log.log(|log| log.append_as_leader(retry, LeaderEpoch(0), Origin::Client, TimestampMs(1)).unwrap());
+    assert!(appended.duplicate, "the duplicate is detected although its records were removed");
 }
 
 #[test]
-fn what_aborted_transactions_wrote_supersedes_nothing_and_goes() {
+fn aborted_records_are_removed_and_supersede_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     let txn = |key, value, sequence| one(key, value, 1).producer(4, 0, sequence).transactional(true).build();
@@ -323,8 +323,8 @@ fn what_aborted_transactions_wrote_supersedes_nothing_and_goes() {
     log.append(txn("b", "new", 1), 1);
     log.append(marker(true), 1);
     roll(&log);
-    let undecided = txn("a", "undecided", 2);
-    log.append(undecided, 1);
+    let ongoing = txn("a", "undecided", 2);
+    log.append(ongoing, 1);
     roll(&log);
 
     let aborted =
@@ -347,11 +347,11 @@ fn what_aborted_transactions_wrote_supersedes_nothing_and_goes() {
     assert_eq!(cleaned.end, Offset(8));
     assert!(log.text().contains(&"0:a=committed".to_owned()));
     let firsts: Vec<_> = aborted(&log).iter().map(|txn| txn.first_offset).collect();
-    assert_eq!(firsts, [Offset(6)], "nothing is left of the first one");
+    assert_eq!(firsts, [Offset(6)], "the first transaction is fully removed");
 }
 
 #[test]
-fn a_marker_goes_in_two_steps_after_its_transaction_unless_it_is_needed() {
+fn removes_an_orphan_marker_in_two_steps_unless_it_is_needed() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     for epoch in 0..2 {
@@ -372,23 +372,23 @@ fn a_marker_goes_in_two_steps_after_its_transaction_unless_it_is_needed() {
 
         let markers = log.batches().into_iter().filter(|batch| batch.header.is_control());
         let time = |batch: &Batch| batch.records().unwrap().next().unwrap().unwrap().timestamp;
-        let markers = markers.inspect(|batch| assert_eq!(time(batch), 1, "its own time stays"));
+        let markers = markers.inspect(|batch| assert_eq!(time(batch), 1, "timestamp is unchanged"));
         markers.map(|batch| (batch.header.base_offset, batch.header.delete_horizon_ms())).collect::<Vec<_>>()
     };
 
     assert_eq!(markers_after(5, false), [(1, None), (3, None)]);
-    let dated = [(1, Some(10 + HOUR)), (3, Some(10 + HOUR))];
-    assert_eq!(markers_after(10, false), dated);
-    assert_eq!(markers_after(9 + HOUR, false), dated);
-    assert_eq!(markers_after(10 + HOUR, true), dated);
-    assert_eq!(markers_after(10 + HOUR, false), dated[1..], "the last one has the producer's epoch");
+    let with_horizon = [(1, Some(10 + HOUR)), (3, Some(10 + HOUR))];
+    assert_eq!(markers_after(10, false), with_horizon);
+    assert_eq!(markers_after(9 + HOUR, false), with_horizon);
+    assert_eq!(markers_after(10 + HOUR, true), with_horizon);
+    assert_eq!(markers_after(10 + HOUR, false), with_horizon[1..], "the last one has the producer's epoch");
 
     log.log(|log| log.expire_producers(TimestampMs(100 * HOUR)));
     assert_eq!(markers_after(100 * HOUR, false), []);
 }
 
 #[test]
-fn a_full_map_cleans_what_it_holds_and_goes_on_next_time() {
+fn full_offset_map_compacts_in_several_runs() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     for round in 0..3 {
@@ -414,7 +414,7 @@ fn a_full_map_cleans_what_it_holds_and_goes_on_next_time() {
 }
 
 #[test]
-fn records_without_a_key_go_and_are_counted() {
+fn drops_and_counts_records_without_a_key() {
     let dir = tempfile::tempdir().unwrap();
     let log = LockedLog::open(
         Arc::new(StdDisk),
@@ -439,7 +439,7 @@ fn records_without_a_key_go_and_are_counted() {
 }
 
 #[test]
-fn lags_and_ratios_say_what_is_cleaned_when() {
+fn compaction_lags_and_dirty_ratio_determine_the_cleanable_range() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     let cleanable = |config: LogConfig, checkpoint, now| {
@@ -484,7 +484,7 @@ fn lags_and_ratios_say_what_is_cleaned_when() {
 }
 
 #[test]
-fn a_damaged_segment_is_named_and_nothing_changes() {
+fn reports_a_corrupt_segment_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     log.write(&[("a", "1"), ("a", "2")], 1);
@@ -497,8 +497,8 @@ fn a_damaged_segment_is_named_and_nothing_changes() {
 
     assert!(matches!(log.clean(Offset::ZERO, 2), Err(CleanError::Log(crate::LogError::Corrupt { .. }))));
     assert_eq!(std::fs::read(&path).unwrap(), raw);
-    let left = StdDisk.list(&dir.path().join("t-0")).unwrap();
-    assert!(!left.iter().any(|name| name.contains("cleaned")), "{left:?}");
+    let names = StdDisk.list(&dir.path().join("t-0")).unwrap();
+    assert!(!names.iter().any(|name| name.contains("cleaned")), "{names:?}");
 }
 
 /// Calls `interfere` once, when `after` bytes have been read or written.
@@ -517,7 +517,7 @@ impl Pace for Meddler<'_> {
 }
 
 #[test]
-fn what_happens_to_the_log_meanwhile_ends_the_cleaning() {
+fn concurrent_log_changes_abort_compaction() {
     type Meddle = fn(&LockedLog) -> bool;
     type Check = fn(&CleanError) -> bool;
     let cases: [(Meddle, Check); 4] = [
@@ -530,22 +530,22 @@ fn what_happens_to_the_log_meanwhile_ends_the_cleaning() {
         (|log| log.log(|log| log.rename_for_delete("x").is_ok()), |e| matches!(e, CleanError::Changed)),
     ];
 
-    for (meddle, check) in cases {
+    for (interfere, check) in cases {
         for after in [1, 300, 700, 1000] {
             let dir = tempfile::tempdir().unwrap();
             let log = plain(dir.path());
             log.write(&[("a", "1"), ("a", "2"), ("b", "1"), ("a", "3"), ("b", "2"), ("c", "1")], 1);
             roll(&log);
 
-            let mut meddler = Meddler { log: &log, after, meddle };
-            let error = log.clean_with(Offset::ZERO, 2, &Buffers::default(), &mut meddler).unwrap_err();
+            let mut throttler = Meddler { log: &log, after, meddle: interfere };
+            let error = log.clean_with(Offset::ZERO, 2, &Buffers::default(), &mut throttler).unwrap_err();
             assert!(check(&error), "{error:?}");
         }
     }
 }
 
 #[test]
-fn retention_and_truncation_get_out_of_the_way_of_a_swap_under_way() {
+fn pending_swap_blocks_retention_and_is_canceled_by_truncation() {
     let dir = tempfile::tempdir().unwrap();
     let log = plain(dir.path());
     log.write(&[("a", "1"), ("a", "2"), ("b", "1")], 1);
@@ -612,17 +612,17 @@ fn crash_scenario(disk: &FaultyDisk, dir: &Path) -> LockedLog {
 }
 
 #[test]
-fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
-    let whole = tempfile::tempdir().unwrap();
-    let log = crash_scenario(&FaultyDisk::new(whole.path()).unwrap(), whole.path());
+fn power_loss_at_any_step_leaves_the_old_or_the_new_segments() {
+    let reference_dir = tempfile::tempdir().unwrap();
+    let log = crash_scenario(&FaultyDisk::new(reference_dir.path()).unwrap(), reference_dir.path());
     let old = log.seen();
     log.clean(Offset::ZERO, 2).unwrap();
     let new = log.seen();
     assert!(new.len() < old.len());
 
     let mut steps = 0;
-    let mut olds = 0;
-    let mut news = 0;
+    let mut all_old = 0;
+    let mut all_new = 0;
     let mut mixed = 0;
     loop {
         let mut finished = false;
@@ -654,11 +654,11 @@ fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
             }
 
             let log = LockedLog::open(Arc::new(StdDisk), dir.path(), config(), opening);
-            let seen = log.seen();
-            let at = format!("step {steps} seed {seed}");
-            assert!(new.iter().all(|record| seen.contains(record)), "{at}: lost");
-            assert!(seen.iter().all(|record| old.contains(record)), "{at}: made up");
-            assert!(seen.is_sorted_by_key(|record| record.offset), "{at}: out of order");
+            let recovered = log.seen();
+            let context = format!("step {steps} seed {seed}");
+            assert!(new.iter().all(|record| recovered.contains(record)), "{context}: lost");
+            assert!(recovered.iter().all(|record| old.contains(record)), "{context}: unexpected record");
+            assert!(recovered.is_sorted_by_key(|record| record.offset), "{context}: out of order");
 
             let last = |log: &mut Log| {
                 log.producers()
@@ -669,22 +669,22 @@ fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
             };
             let expected: Vec<_> =
                 producers.iter().map(|e| (e.producer_id, e.last_batch().copied())).collect();
-            assert_eq!(log.log(last), expected, "{at}");
-            log.log(|log| assert_eq!(log.end_offset(), Offset(18), "{at}"));
+            assert_eq!(log.log(last), expected, "{context}");
+            log.log(|log| assert_eq!(log.end_offset(), Offset(18), "{context}"));
 
             let names = StdDisk.list(&dir.path().join("t-0")).unwrap();
             let leftover = names.iter().find(|name| name.ends_with(".swap") || name.ends_with(".cleaned"));
-            assert_eq!(leftover, None, "{at}");
+            assert_eq!(leftover, None, "{context}");
 
             match () {
-                () if seen == old => olds += 1,
-                () if seen == new => news += 1,
+                () if recovered == old => all_old += 1,
+                () if recovered == new => all_new += 1,
                 () => mixed += 1,
             }
 
             // Compacting again gives the same result as a run without a crash.
             log.clean(Offset::ZERO, 2).unwrap();
-            assert_eq!(log.seen(), new, "{at}");
+            assert_eq!(log.seen(), new, "{context}");
         }
 
         if finished {
@@ -693,12 +693,12 @@ fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
         steps += 1;
     }
 
-    println!("{steps} steps; old {olds}, new {news}, some segments of each {mixed}");
-    assert!(steps > 30 && olds > 20 && news > 5 && mixed > 20, "{steps} {olds} {news} {mixed}");
+    println!("{steps} steps; old {all_old}, new {all_new}, some segments of each {mixed}");
+    assert!(steps > 30 && all_old > 20 && all_new > 5 && mixed > 20, "{steps} {all_old} {all_new} {mixed}");
 }
 
 #[test]
-fn a_full_disk_leaves_the_log_as_it_was() {
+fn full_disk_loses_no_records() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(dir.path()).unwrap();
     let log = crash_scenario(&disk, dir.path());
@@ -710,9 +710,9 @@ fn a_full_disk_leaves_the_log_as_it_was() {
 
     disk.set_space_left(None);
     log.write(&[("after", "wards")], 1);
-    let seen = log.seen();
+    let after = log.seen();
     let last =
         |key: &str| before.iter().rfind(|record| record.key.as_deref() == Some(key.as_bytes())).unwrap();
-    assert!(["a", "b", "c", "d", "only"].into_iter().all(|key| seen.contains(last(key))), "{seen:?}");
-    assert_eq!(seen.last().unwrap().offset, before.last().unwrap().offset + 1);
+    assert!(["a", "b", "c", "d", "only"].into_iter().all(|key| after.contains(last(key))), "{after:?}");
+    assert_eq!(after.last().unwrap().offset, before.last().unwrap().offset + 1);
 }

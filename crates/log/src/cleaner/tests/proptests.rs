@@ -76,12 +76,12 @@ impl Model {
         assert!(cleaned.end >= self.checkpoint && cleaned.map_bytes <= buffers.dedupe_bytes);
         self.checkpoint = cleaned.end;
 
-        let seen = log.seen();
-        self.check_after_cleaning(&seen);
+        let actual = log.seen();
+        self.check_after_cleaning(&actual);
         for record in self.records.iter().filter(|record| record.offset < cleaned.end.0) {
             self.first_cleaned.entry(record.offset).or_insert(self.now);
         }
-        self.check(log, &seen);
+        self.check(log, &actual);
     }
 
     fn last_below(&self, end: Offset) -> HashMap<&[u8], &Seen> {
@@ -90,49 +90,49 @@ impl Model {
     }
 
     /// Checks the invariants that hold right after a compaction run.
-    fn check_after_cleaning(&self, seen: &[Seen]) {
+    fn check_after_cleaning(&self, actual: &[Seen]) {
         let last = self.last_below(self.checkpoint);
-        for record in seen.iter().filter(|record| record.offset < self.checkpoint.0) {
+        for record in actual.iter().filter(|record| record.offset < self.checkpoint.0) {
             let key = record.key.as_deref().unwrap();
             assert_eq!(last[key].offset, record.offset, "a later record supersedes this one");
             let since = self.first_cleaned.get(&record.offset);
-            let over = since.is_some_and(|since| self.now >= since + RETENTION);
-            assert!(record.value.is_some() || !over, "tombstone at {} stayed too long", record.offset);
+            let expired = since.is_some_and(|since| self.now >= since + RETENTION);
+            assert!(record.value.is_some() || !expired, "tombstone at {} stayed too long", record.offset);
         }
     }
 
     /// Checks the invariants that always hold.
-    fn check(&self, log: &LockedLog, seen: &[Seen]) {
-        assert!(seen.is_sorted_by(|a, b| a.offset < b.offset));
-        let at: HashMap<_, _> = seen.iter().map(|record| (record.offset, record)).collect();
-        for record in seen {
+    fn check(&self, log: &LockedLog, actual: &[Seen]) {
+        assert!(actual.is_sorted_by(|a, b| a.offset < b.offset));
+        let by_offset: HashMap<_, _> = actual.iter().map(|record| (record.offset, record)).collect();
+        for record in actual {
             let index = usize::try_from(record.offset).unwrap();
             assert_eq!(record, &self.records[index], "a record changed");
         }
 
         for record in self.records.iter().filter(|record| record.offset >= self.checkpoint.0) {
-            assert!(at.contains_key(&record.offset), "a record that was not cleaned is gone");
+            assert!(by_offset.contains_key(&record.offset), "a record that was not cleaned is gone");
         }
 
         for record in self.last_below(self.checkpoint).values() {
             let since = self.first_cleaned.get(&record.offset);
-            let may_go = record.value.is_none() && since.is_some_and(|since| self.now >= since + RETENTION);
+            let expired = record.value.is_none() && since.is_some_and(|since| self.now >= since + RETENTION);
             assert!(
-                at.contains_key(&record.offset) || may_go,
+                by_offset.contains_key(&record.offset) || expired,
                 "the last record of a key is gone: {record:?}"
             );
         }
 
-        let ends = self.records.last().map_or(0, |record| record.offset + 1);
-        log.log(|log| assert_eq!(log.end_offset(), Offset(ends)));
+        let end_offset = self.records.last().map_or(0, |record| record.offset + 1);
+        log.log(|log| assert_eq!(log.end_offset(), Offset(end_offset)));
     }
 
     /// Checks lookups by offset and by timestamp.
-    fn check_lookups(&self, log: &LockedLog, seen: &[Seen], rng: &mut Rng) {
+    fn check_lookups(&self, log: &LockedLog, actual: &[Seen], rng: &mut Rng) {
         for _ in 0..10 {
             let offset = Offset(i64::try_from(rng.below(self.records.len())).unwrap());
             let slice = log.log(|log| log.read(offset, 1, Offset::MAX, true).unwrap());
-            let next = seen.iter().find(|record| record.offset >= offset.0);
+            let next = actual.iter().find(|record| record.offset >= offset.0);
             if let Some(next) = next {
                 assert!(slice.first_offset.0 <= next.offset, "{offset} {slice:?} {next:?}");
             }
@@ -140,7 +140,7 @@ impl Model {
             let time =
                 TimestampMs(i64::try_from(rng.below(usize::try_from(self.now).unwrap() + 60)).unwrap());
             let found = log.log(|log| log.view().offset_for_timestamp(time).unwrap());
-            let first = seen.iter().find(|record| record.timestamp >= time.0);
+            let first = actual.iter().find(|record| record.timestamp >= time.0);
             assert_eq!(found.map(|found| found.offset.0), first.map(|first| first.offset), "at {time}");
         }
     }
@@ -148,12 +148,12 @@ impl Model {
     /// Reopens the log without indexes or snapshots, which forces a full recovery.
     fn reopen(&self, log: LockedLog) -> LockedLog {
         let before = log.log(|log| log.producers().entries());
-        let seen = log.seen();
+        let records = log.seen();
 
         drop(log);
         forget_everything_but_the_logs(&self.dir.join("t-0"));
         let log = self.open();
-        assert_eq!(log.seen(), seen);
+        assert_eq!(log.seen(), records);
 
         let after = log.log(|log| log.producers().entries());
         let last = |entries: &[crate::producer::ProducerEntry]| {
@@ -214,14 +214,14 @@ fn run(seed: u64) {
     model.records.push(Seen { offset, timestamp: model.now, key: end.key, value: end.value });
 
     model.clean(&log, &mut rng);
-    let seen = log.seen();
-    model.check_lookups(&log, &seen, &mut rng);
+    let actual = log.seen();
+    model.check_lookups(&log, &actual, &mut rng);
 
     let log = model.reopen(log);
-    model.check_lookups(&log, &seen, &mut rng);
+    model.check_lookups(&log, &actual, &mut rng);
 }
 
 #[test]
-fn random_logs_hold_what_their_models_say() {
+fn random_logs_match_the_model() {
     (0..40).for_each(run);
 }

@@ -45,22 +45,22 @@ fn open(dir: &Path) -> LockedLog {
 /// The offsets that a `read_committed` consumer returns when it fetches up to `bytes` at a time.
 fn consume(log: &Log, mut at: Offset, bytes: usize) -> BTreeSet<i64> {
     let stable = log.first_unstable_offset(log.end_offset()).unwrap_or(log.end_offset());
-    let mut shown = BTreeSet::new();
+    let mut consumed = BTreeSet::new();
     while at < stable {
         let slice = log.read(at, bytes, stable, true).unwrap();
         if slice.records.is_empty() {
             break;
         }
 
-        let mut listed = log.aborted_transactions(at, slice.next_offset).unwrap();
+        let mut aborted = log.aborted_transactions(at, slice.next_offset).unwrap();
         let mut skipped = HashSet::new();
         for batch in batches(&bytes_of(&slice.records)).map(Result::unwrap) {
             let header = batch.header;
-            let begun = listed.extract_if(.., |txn| txn.first_offset.0 <= header.last_offset());
+            let begun = aborted.extract_if(.., |txn| txn.first_offset.0 <= header.last_offset());
             skipped.extend(begun.map(|txn| txn.producer_id));
             if !header.is_control() {
                 if header.record_count > 0 && !skipped.contains(&header.producer_id) {
-                    shown.insert(header.base_offset);
+                    consumed.insert(header.base_offset);
                 }
             } else if !Marker::parse(&header, batch.body()).unwrap().commit {
                 skipped.remove(&header.producer_id);
@@ -68,7 +68,7 @@ fn consume(log: &Log, mut at: Offset, bytes: usize) -> BTreeSet<i64> {
         }
         at = slice.next_offset;
     }
-    shown
+    consumed
 }
 
 impl Model {
@@ -113,14 +113,14 @@ impl Model {
         let stable = self.committed.range(..first_open.unwrap_or(i64::MAX));
         let last: HashMap<_, _> = stable.map(|(offset, key)| (*key, *offset)).collect();
         for from in [0, rng.below(self.committed.len() + 1).try_into().unwrap()] {
-            let shown = log.log(|log| consume(log, Offset(from), 1 + rng.below(700)));
+            let consumed = log.log(|log| consume(log, Offset(from), 1 + rng.below(700)));
             assert!(
-                shown.iter().all(|offset| self.committed.contains_key(offset)),
-                "{shown:?} has aborted records"
+                consumed.iter().all(|offset| self.committed.contains_key(offset)),
+                "{consumed:?} has aborted records"
             );
             assert!(
-                last.values().all(|offset| *offset < from || shown.contains(offset)),
-                "{shown:?} lacks {last:?}"
+                last.values().all(|offset| *offset < from || consumed.contains(offset)),
+                "{consumed:?} lacks {last:?}"
             );
         }
     }
@@ -133,11 +133,11 @@ impl Model {
 
             for producer in log.active_producers() {
                 let Some(Offset(start)) = producer.txn_start else { continue };
-                let is_it = |(id, first, marker): &&(i64, i64, i64)| {
+                let contains_start = |(id, first, marker): &&(i64, i64, i64)| {
                     *id == producer.producer_id && (*first..*marker).contains(&start)
                 };
-                let (.., marker) = self.ended.iter().find(is_it).unwrap();
-                assert!(*marker >= log.end_offset().0, "{producer:?} is open for ever");
+                let (.., marker) = self.ended.iter().find(contains_start).unwrap();
+                assert!(*marker >= log.end_offset().0, "{producer:?} has a hanging transaction");
             }
         });
     }
@@ -145,17 +145,19 @@ impl Model {
 
 /// Reopens the log without indexes and snapshots. Replaying the batches must restore the same state.
 fn replay(log: LockedLog, dir: &Path) -> LockedLog {
-    let known = |log: &mut Log| {
+    let state = |log: &mut Log| {
         let producers = log.active_producers().into_iter();
-        let producers = producers.map(|it| (it.producer_id, it.epoch, it.last_sequence, it.txn_start));
+        let producers = producers.map(|producer| {
+            (producer.producer_id, producer.epoch, producer.last_sequence, producer.txn_start)
+        });
         (producers.collect::<Vec<_>>(), consume(log, Offset::ZERO, 1 << 20))
     };
-    let before = log.log(known);
+    let before = log.log(state);
 
     drop(log);
     forget_everything_but_the_logs(&dir.join("t-0"));
     let log = open(dir);
-    assert_eq!(log.log(known), before);
+    assert_eq!(log.log(state), before);
     log
 }
 
@@ -189,7 +191,7 @@ fn run(seed: u64) {
 
     assert!(
         log.seen().iter().all(|record| model.committed.contains_key(&record.offset)),
-        "aborted records stay"
+        "aborted records were retained"
     );
     // A marker is retained only for a key's latest record, for a producer's epoch, or at the end of a
     // segment.
@@ -204,6 +206,6 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn cleaned_logs_show_what_was_committed_and_nothing_else() {
+fn compacted_logs_expose_only_committed_records() {
     (0..60).for_each(run);
 }

@@ -9,10 +9,7 @@ use crate::{
         observe::Observed,
         spec::{Invalid, ValidatedCluster, validate},
     },
-    context::{
-        Backoff, Context, FullVolumes, Outages, PodIds, Readings, RequestedReplication, Rolls, Troubles,
-        report::Events,
-    },
+    context::{Backoff, ClusterStates, Context, PodIds, report::Events},
     kafka::Pool,
     kube_nodes,
     lease::Leadership,
@@ -135,6 +132,7 @@ fn resource(kind: &str, namespace: &str, name: &str, age: i64, mut spec: Value) 
 pub fn context(client: Client) -> Context {
     let leadership = Leadership::always();
     let metrics = Arc::new(Metrics::default());
+    let clusters = ClusterStates::default();
     Context {
         writer: Writer::new(client.clone(), leadership.clone(), Arc::clone(&metrics)),
         events: Events::new(client.clone(), "test"),
@@ -147,15 +145,10 @@ pub fn context(client: Client) -> Context {
         kafka: Pool::new(leadership, Arc::clone(&metrics)),
         metadata: Metadata::new(Arc::clone(&metrics)),
         kube_nodes: kube_nodes::watch(&client, CancellationToken::new()).0,
-        requested_replication: RequestedReplication::default(),
-        full_volumes: FullVolumes::default(),
-        troubles: Troubles::default(),
-        outages: Outages::default(),
-        readings: Readings::default(),
-        rolls: Rolls::default(),
+        clusters: clusters.clone(),
+        lag_requested: tokio::sync::Notify::new(),
         secret_versions: crate::context::SecretVersions::default(),
-        substitutes: crate::context::Substitutes::default(),
-        tenants: crate::context::TenantState::default(),
+        tenants: crate::context::TenantState::new(clusters),
         triggers: Triggers::default(),
         metrics,
     }

@@ -3,10 +3,7 @@
 use crate::{
     broker_stats,
     cluster::{controller, status::unwatched, volumes},
-    context::{
-        Backoff, Context, FullVolumes, Outages, PodIds, Readings, RequestedReplication, Rolls,
-        SecretVersions, Substitutes, TenantState, Troubles, report::Events,
-    },
+    context::{Backoff, ClusterStates, Context, PodIds, SecretVersions, TenantState, report::Events},
     kafka::Pool,
     kube_nodes,
     lease::{Keeper, Leadership, REQUEST},
@@ -126,6 +123,7 @@ where
     let metrics = Arc::new(Metrics::default());
     let warm = Arc::new(AtomicBool::new(false));
     let (kube_nodes, watching) = kube_nodes::watch(&client, stop.clone());
+    let clusters = ClusterStates::default();
     let context = Arc::new(Context {
         writer: Writer::new(client.clone(), leadership.clone(), Arc::clone(&metrics)),
         events: Events::new(client, &options.identity),
@@ -138,15 +136,10 @@ where
         kafka: Pool::new(leadership.clone(), Arc::clone(&metrics)),
         metadata: Metadata::new(Arc::clone(&metrics)),
         kube_nodes,
-        requested_replication: RequestedReplication::default(),
-        full_volumes: FullVolumes::default(),
-        troubles: Troubles::default(),
-        outages: Outages::default(),
-        readings: Readings::default(),
-        rolls: Rolls::default(),
+        clusters: clusters.clone(),
+        lag_requested: tokio::sync::Notify::new(),
         secret_versions: SecretVersions::default(),
-        substitutes: Substitutes::default(),
-        tenants: TenantState::default(),
+        tenants: TenantState::new(clusters),
         triggers: Triggers::default(),
         metrics: Arc::clone(&metrics),
     });

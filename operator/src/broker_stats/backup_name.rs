@@ -61,7 +61,7 @@ impl BackupNaming {
 }
 
 fn publish(found: EarlierBackups, key: &ClusterKey, context: &Context) {
-    let old = context.readings.note(key, |it| it.earlier_backups.replace(found.clone()));
+    let old = context.clusters.update_reading(key, |it| it.earlier_backups.replace(found.clone()));
     if old != Some(found) {
         context.metadata.call(key);
     }

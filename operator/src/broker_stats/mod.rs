@@ -95,7 +95,7 @@ async fn follow_activity(context: &Context) {
             }
         });
         memories = join_all(rounds).await.into_iter().collect();
-        context.readings.retain(|key| memories.contains_key(key));
+        context.clusters.retain_readings(|key| memories.contains_key(key));
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -103,12 +103,14 @@ async fn follow_activity(context: &Context) {
 /// Takes one cluster after the other, since these answers may be large.
 async fn follow_lag(context: &Context) {
     loop {
-        context.readings.watched.notified().await;
+        context.lag_requested.notified().await;
         for cluster in clusters(context) {
             let (answers, _) = ask(&cluster, context, async |broker| broker.progress().await).await;
             let are_all = answers.len() == cluster.brokers.len();
             let lags = (!answers.is_empty()).then(|| lag::of(answers.into_values().collect(), are_all));
-            context.readings.note(&cluster.key, |it| it.lags = lags.map(|lags| (Instant::now(), lags)));
+            context
+                .clusters
+                .update_reading(&cluster.key, |it| it.lags = lags.map(|lags| (Instant::now(), lags)));
         }
         tokio::time::sleep(LAG_PAUSE).await;
     }
@@ -121,7 +123,10 @@ fn clusters(context: &Context) -> Vec<PolledCluster> {
 
     // A cluster that is left out loses its readings, and with them the last point of a hibernation.
     let all = context.metrics.clusters.all();
-    all.iter().filter_map(|it| context.substitutes.resolve(it)).map(|it| polled_cluster(&it)).collect()
+    all.iter()
+        .filter_map(|it| context.clusters.parsed_or_substitute(it))
+        .map(|it| polled_cluster(&it))
+        .collect()
 }
 
 fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
@@ -159,7 +164,7 @@ async fn round(cluster: &PolledCluster, memory: &mut Memory, context: &Context) 
     let late: BTreeSet<_> = answers.into_values().flat_map(|it: Activity| it.late_transactions).collect();
     let orphans = orphans(cluster, &late, context).await;
     let verdict = memory.suspects.judge(&late, orphans, is_complete);
-    let is_news = context.readings.note(&cluster.key, |reading| {
+    let is_news = context.clusters.update_reading(&cluster.key, |reading| {
         reading.rates.extend(rates);
         reading.rates.drain(..reading.rates.len().saturating_sub(RATES));
         let is_news = verdict.is_some() && verdict != reading.hanging;
@@ -173,7 +178,9 @@ async fn round(cluster: &PolledCluster, memory: &mut Memory, context: &Context) 
 
 async fn poll_store(cluster: &PolledCluster, memory: &mut Memory, context: &Context) {
     if !cluster.is_tiered {
-        return context.readings.note(&cluster.key, |it| (it.store_health, it.store_usage) = (None, None));
+        return context
+            .clusters
+            .update_reading(&cluster.key, |it| (it.store_health, it.store_usage) = (None, None));
     }
     let question = async |broker: AdminClient| match broker.tiering().await {
         Err(AdminError::Refused { code: 404, .. }) => Ok(TieringReport::default()),
@@ -183,12 +190,12 @@ async fn poll_store(cluster: &PolledCluster, memory: &mut Memory, context: &Cont
     let health = tiering::health(&reports, is_complete);
     let is_unreachable = health.as_ref().is_some_and(|it| it.unreachable.is_some());
     let age = memory.store_reported.map_or(Duration::MAX, |at| at.elapsed());
-    let old = context.readings.note(&cluster.key, |reading| {
+    let old = context.clusters.update_reading(&cluster.key, |reading| {
         reading.store_usage = health.as_ref().and_then(|it| it.usage);
         reading.store_health.clone()
     });
     if let Some(new) = health.filter(|new| old.is_none_or(|old| tiering::is_due(&old, new, age))) {
-        context.readings.note(&cluster.key, |it| it.store_health = Some(new));
+        context.clusters.update_reading(&cluster.key, |it| it.store_health = Some(new));
         memory.store_reported = Some(Instant::now());
         context.metadata.call(&cluster.key);
     } else if is_unreachable
@@ -203,14 +210,14 @@ async fn poll_store(cluster: &PolledCluster, memory: &mut Memory, context: &Cont
 async fn poll_backup(cluster: &PolledCluster, memory: &mut Memory, context: &Context) {
     let key = &cluster.key;
     let Some(interval) = cluster.backup_interval.filter(|_| !cluster.brokers.is_empty()) else {
-        return context.readings.note(key, |it| it.backup = None);
+        return context.clusters.update_reading(key, |it| it.backup = None);
     };
     let asked = cluster.brokers.values().map(async |name| {
         let broker = context.kafka.admin(key, &names::replication_address(name, &key.namespace));
         tokio::time::timeout(DEADLINE, broker.backup_status()).await.ok()?
     });
     let reports: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-    let old = context.readings.read(key, |it| it.backup.clone()).flatten();
+    let old = context.clusters.reading(key, |it| it.backup.clone()).flatten();
     let mut new = backup::health(&reports, old.as_ref(), interval, clock::now());
     if reports.is_empty() {
         // The last point keeps aging, but nothing else is known.
@@ -224,7 +231,7 @@ async fn poll_backup(cluster: &PolledCluster, memory: &mut Memory, context: &Con
     }
     let age = memory.backup_reported.map_or(Duration::MAX, |at| at.elapsed());
     let is_due = old.is_none_or(|old| backup::is_due(&old, &new, age));
-    context.readings.note(key, |it| it.backup = Some(new));
+    context.clusters.update_reading(key, |it| it.backup = Some(new));
     if is_due {
         memory.backup_reported = Some(Instant::now());
         context.metadata.call(key);
@@ -234,7 +241,7 @@ async fn poll_backup(cluster: &PolledCluster, memory: &mut Memory, context: &Con
 async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context: &Context) {
     let Some(window) = cluster.load_window else {
         *meter = load::LoadMeter::default();
-        return context.readings.note(&cluster.key, |it| it.load = None);
+        return context.clusters.update_reading(&cluster.key, |it| it.load = None);
     };
     if !meter.is_due(window, Instant::now()) {
         return;
@@ -244,8 +251,8 @@ async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context
         meter.sample(reports, window, Instant::now());
     }
     let load = meter.averages(window, Instant::now());
-    if context.readings.read(&cluster.key, |it| it.load.as_deref() != load).unwrap_or(true) {
-        context.readings.note(&cluster.key, |it| it.load = load.cloned().map(Arc::new));
+    if context.clusters.reading(&cluster.key, |it| it.load.as_deref() != load).unwrap_or(true) {
+        context.clusters.update_reading(&cluster.key, |it| it.load = load.cloned().map(Arc::new));
         context.metadata.call(&cluster.key);
     }
 }

@@ -1,41 +1,37 @@
 //! What every reconcile shares: how to write, how to tell, how long to wait after an error.
 
-mod full_volumes;
+mod clusters;
 pub mod load;
 mod outages;
 pub mod readings;
-mod replication;
 pub mod report;
 pub mod rolls;
 mod secret_versions;
-mod substitutes;
 pub mod tenants;
 mod troubles;
 
-pub use full_volumes::FullVolumes;
+pub use clusters::{ClusterState, ClusterStates, ReplicationFactors};
 pub use outages::{OutageKey, Outages};
-pub use readings::Readings;
-pub use replication::{ReplicationFactors, RequestedReplication};
-pub use rolls::Rolls;
 pub use secret_versions::SecretVersions;
-pub use substitutes::Substitutes;
 pub use tenants::TenantState;
 pub use troubles::Troubles;
 
 use report::Events;
 
 use crate::{
-    kafka::Pool, kube_nodes, metadata::Metadata, telemetry::Metrics, triggers::Triggers, write::Writer,
+    kafka::Pool,
+    kube_nodes,
+    metadata::Metadata,
+    telemetry::Metrics,
+    triggers::{ClusterKey, Triggers},
+    write::Writer,
 };
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::runtime::events::EventType;
 use ottla_api::conditions::{Outcome, State};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
-use tokio::time::Instant;
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc, time::Duration};
+use tokio::{sync::Notify, time::Instant};
 
 /// A reconcile that takes longer is broken off and tried again, so that others have their turn. Each request
 /// has a deadline of its own, and what was written before is not written again.
@@ -75,22 +71,12 @@ pub struct Context {
     pub metadata: Metadata,
     /// The watch of Kubernetes nodes.
     pub kube_nodes: kube_nodes::Watched,
-    /// What topics ask of their clusters.
-    pub requested_replication: RequestedReplication,
-    /// Volumes without room for producers.
-    pub full_volumes: FullVolumes,
-    /// What is wrong with clusters whose pods are ready.
-    pub troubles: Troubles,
-    /// The grace periods of offline partitions and unreachable listeners.
-    pub outages: Outages,
-    /// What brokers have reported about their clients and disks.
-    pub readings: Readings,
-    /// The last restarts.
-    pub rolls: Rolls,
+    /// The in-memory state of each cluster.
+    pub clusters: ClusterStates,
+    /// Notified when the web UI shows consumer lag. Brokers are only asked for it then.
+    pub lag_requested: Notify,
     /// Which Secrets have not changed.
     pub secret_versions: SecretVersions,
-    /// Stand-ins for clusters that do not parse.
-    pub substitutes: Substitutes,
     /// The tenants, and what depends on them.
     pub tenants: TenantState,
     /// Calls for passes over a cluster's topics.
@@ -100,6 +86,15 @@ pub struct Context {
 }
 
 impl Context {
+    /// Drops the state of a deleted cluster, and releases its metadata follower, TLS identity and metrics.
+    pub fn remove_cluster(&self, key: &ClusterKey) {
+        self.clusters.remove(key);
+
+        self.metadata.forget(key);
+        self.kafka.identities.forget(key);
+        self.metrics.certificates.forget(&key.namespace, &key.name);
+    }
+
     /// Tells what an object came to, where that is new. A failure to tell is logged and no more.
     pub async fn tell(&self, object: &ObjectReference, previous: &[Condition], outcome: &Outcome) {
         let ready = previous.iter().find(|c| c.type_ == "Ready");
@@ -132,7 +127,7 @@ impl Backoff {
 
     /// The delay after one more failure of `key`.
     pub fn failed(&self, key: &str) -> Duration {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let first = || Failures { count: 0, since: Instant::now() };
         let failures = all.entry(key.to_owned()).or_insert_with(first);
         failures.count = failures.count.saturating_add(1);
@@ -141,13 +136,13 @@ impl Backoff {
 
     /// How long `key` has only failed. Their number says nothing of that: news cut the delays short.
     pub fn failing_for(&self, key: &str) -> Duration {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         all.get(key).map_or(Duration::ZERO, |failures| failures.since.elapsed())
     }
 
     /// Forgets the failures of `key`.
     pub fn succeeded(&self, key: &str) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(key);
+        self.0.lock().remove(key);
     }
 }
 

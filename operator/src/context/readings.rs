@@ -1,28 +1,18 @@
 //! What brokers have reported lately. It is kept in memory alone, for conditions and for the page.
 
 use super::load::ClusterLoad;
-use crate::triggers::ClusterKey;
 use jiff::Timestamp;
 use ottla_api::cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage};
 use ottla_backup::protocol::EarlierBackup;
 use ottla_client::admin::LateTransaction;
 use serde::Serialize;
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
 };
-use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
-/// By cluster.
-#[derive(Debug, Default)]
-pub struct Readings {
-    clusters: Mutex<HashMap<ClusterKey, Reading>>,
-    /// Somebody looks at the page. Only then are brokers asked for the lag of groups.
-    pub watched: Notify,
-}
-
-/// Of one cluster.
+/// What the brokers of one cluster have reported.
 #[derive(Clone, Debug, Default)]
 pub struct Reading {
     /// The transactions that hang; none while that is not known.
@@ -171,25 +161,4 @@ pub struct Disk {
     pub usable: u64,
     /// Its broker refuses producers.
     pub is_full: bool,
-}
-
-impl Readings {
-    /// Reads what is known of a cluster.
-    pub fn read<T>(&self, cluster: &ClusterKey, read: impl FnOnce(&Reading) -> T) -> Option<T> {
-        self.lock().get(cluster).map(read)
-    }
-
-    /// Changes it.
-    pub fn note<T>(&self, cluster: &ClusterKey, change: impl FnOnce(&mut Reading) -> T) -> T {
-        change(self.lock().entry(cluster.clone()).or_default())
-    }
-
-    /// Forgets the clusters that do not `stay`.
-    pub fn retain(&self, stays: impl Fn(&ClusterKey) -> bool) {
-        self.lock().retain(|key, _| stays(key));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ClusterKey, Reading>> {
-        self.clusters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }

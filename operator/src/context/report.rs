@@ -14,12 +14,9 @@ use ottla_api::{
     conditions::{self, Outcome},
     names::FIELD_MANAGER,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -58,7 +55,7 @@ impl Events {
     }
 
     fn is_news(&self, told: Told, now: Instant) -> bool {
-        let mut all = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.told.lock();
         all.retain(|_, at| now.saturating_duration_since(*at) < AGAIN);
         let before = all.len();
         all.entry(told).or_insert(now);

@@ -1,19 +1,15 @@
 //! The restarts that this process has carried out, for the page. Nothing is decided by them.
 
-use crate::triggers::ClusterKey;
 use jiff::Timestamp;
 use serde::Serialize;
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
 
 /// Rolls that are remembered of each cluster.
 const KEPT: usize = 5;
 
-/// By cluster, the oldest first.
+/// The rolling restarts of a cluster, oldest first.
 #[derive(Debug, Default)]
-pub struct Rolls(Mutex<HashMap<ClusterKey, VecDeque<Roll>>>);
+pub struct Rolls(VecDeque<Roll>);
 
 /// Restarts that belong to one plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -43,9 +39,8 @@ pub struct Absence {
 
 impl Rolls {
     /// The pod `uid` of a node was deleted to take these changes.
-    pub fn began(&self, cluster: &ClusterKey, node: i32, uid: &str, changes: &[String], now: Timestamp) {
-        let mut all = self.lock();
-        let rolls = all.entry(cluster.clone()).or_default();
+    pub fn began(&mut self, node: i32, uid: &str, changes: &[String], now: Timestamp) {
+        let rolls = &mut self.0;
         if rolls.iter().flat_map(|it| &it.restarts).any(|it| it.uid == uid) {
             return;
         }
@@ -60,15 +55,8 @@ impl Rolls {
     }
 
     /// Ends the absences that `is_over` says so of. Without a plan a roll ends with its last absence.
-    pub fn observe(
-        &self,
-        cluster: &ClusterKey,
-        is_over: impl Fn(&Absence) -> bool,
-        has_plan: bool,
-        now: Timestamp,
-    ) {
-        let mut all = self.lock();
-        let Some(rolls) = all.get_mut(cluster) else { return };
+    pub fn observe(&mut self, is_over: impl Fn(&Absence) -> bool, has_plan: bool, now: Timestamp) {
+        let rolls = &mut self.0;
         let count = rolls.len();
         for (place, roll) in rolls.iter_mut().enumerate() {
             for absence in roll.restarts.iter_mut().filter(|it| it.until.is_none() && is_over(it)) {
@@ -79,18 +67,13 @@ impl Rolls {
         }
     }
 
-    /// Those of a cluster, the newest first.
-    pub fn of(&self, cluster: &ClusterKey) -> Vec<Roll> {
-        self.lock().get(cluster).into_iter().flatten().rev().cloned().collect()
+    /// All remembered rolling restarts.
+    pub fn newest_first(&self) -> Vec<Roll> {
+        self.0.iter().rev().cloned().collect()
     }
 
-    /// The cluster is gone.
-    pub fn forget(&self, cluster: &ClusterKey) {
-        self.lock().remove(cluster);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ClusterKey, VecDeque<Roll>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
@@ -98,26 +81,22 @@ impl Rolls {
 mod tests {
     use super::*;
 
-    fn key() -> ClusterKey {
-        ClusterKey { namespace: "shop".to_owned(), name: "demo".to_owned() }
-    }
-
     fn at(ms: i64) -> Timestamp {
         Timestamp::from_millisecond(ms).unwrap()
     }
 
     #[test]
     fn a_roll_has_the_restarts_of_one_plan_and_each_change_once() {
-        let rolls = Rolls::default();
+        let mut rolls = Rolls::default();
         let image = ["image".to_owned()];
-        rolls.began(&key(), 1, "a", &image, at(1));
-        rolls.began(&key(), 1, "a", &image, at(2));
-        rolls.observe(&key(), |_| false, false, at(3));
-        rolls.observe(&key(), |_| true, true, at(4));
-        rolls.began(&key(), 0, "b", &image, at(5));
-        rolls.observe(&key(), |_| true, false, at(6));
-        rolls.began(&key(), 2, "c", &[], at(7));
-        let [last, first] = &rolls.of(&key())[..] else { panic!("not two rolls") };
+        rolls.began(1, "a", &image, at(1));
+        rolls.began(1, "a", &image, at(2));
+        rolls.observe(|_| false, false, at(3));
+        rolls.observe(|_| true, true, at(4));
+        rolls.began(0, "b", &image, at(5));
+        rolls.observe(|_| true, false, at(6));
+        rolls.began(2, "c", &[], at(7));
+        let [last, first] = &rolls.newest_first()[..] else { panic!("not two rolls") };
         let times: Vec<_> = first.restarts.iter().map(|it| (it.node, it.from, it.until)).collect();
         assert_eq!(times, [(1, 1, Some(4)), (0, 5, Some(6))]);
         assert_eq!((&*first.changes, first.is_over, last.is_over), (&image[..], true, false));
@@ -125,9 +104,9 @@ mod tests {
 
     #[test]
     fn a_node_that_restarts_again_begins_a_roll_and_the_oldest_goes() {
-        let rolls = Rolls::default();
-        (0..9).for_each(|count| rolls.began(&key(), 0, &count.to_string(), &[], at(count)));
-        let begins: Vec<_> = rolls.of(&key()).iter().map(|it| it.restarts[0].from).collect();
+        let mut rolls = Rolls::default();
+        (0..9).for_each(|count| rolls.began(0, &count.to_string(), &[], at(count)));
+        let begins: Vec<_> = rolls.newest_first().iter().map(|it| it.restarts[0].from).collect();
         assert_eq!(begins, [8, 7, 6, 5, 4]);
     }
 }

@@ -5,10 +5,10 @@
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     hash::{BuildHasher, RandomState},
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 /// By watched namespace (`None` is all): the hash of a Secret's version, by the hash of its name.
@@ -24,7 +24,7 @@ pub struct SecretVersions {
 impl SecretVersions {
     /// Records a Secret's version, or with `None` its deletion.
     pub fn set(&self, scope: Option<&str>, namespace: &str, name: &str, version: Option<&str>) {
-        let mut scopes = self.lock();
+        let mut scopes = self.scopes.lock();
         let key = self.hasher.hash_one((namespace, name));
         let versions = scopes.entry(scope.map(str::to_owned)).or_default();
         match version {
@@ -35,12 +35,12 @@ impl SecretVersions {
 
     /// Forgets a scope whose watch starts over or has ended.
     pub fn clear(&self, scope: Option<&str>) {
-        self.lock().remove(&scope.map(str::to_owned));
+        self.scopes.lock().remove(&scope.map(str::to_owned));
     }
 
     /// Whether the watch shows the Secret at this version.
     pub fn is_at(&self, namespace: &str, name: &str, version: Option<&str>) -> bool {
-        let scopes = self.lock();
+        let scopes = self.scopes.lock();
         let key = self.hasher.hash_one((namespace, name));
         let scope = scopes.get(&None).or_else(|| scopes.get(&Some(namespace.to_owned())));
         let shown = scope.and_then(|versions| versions.get(&key));
@@ -62,10 +62,6 @@ impl SecretVersions {
             *copy = Api::namespaced(client.clone(), namespace).get_opt(name).await?;
         }
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Scopes> {
-        self.scopes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,11 +1,13 @@
 //! What the controllers of tenants, topics and users tell each other about tenants.
 
+use super::ClusterStates;
 use crate::triggers::{ClusterKey, Triggers};
 use kube::{ResourceExt, core::DeserializeGuard, runtime::reflector::Store};
 use ottla_api::KafkaTenant;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -28,34 +30,44 @@ pub struct Readers {
 }
 
 /// The shared state. Whatever is missing here is unknown, which is not the same as empty.
-#[derive(Default)]
 pub struct TenantState {
-    known: Mutex<Known>,
+    /// By watched namespace (`None` is all), once it has been listed.
+    stores: Mutex<BTreeMap<Option<String>, Store<GuardedTenant>>>,
+    clusters: ClusterStates,
     /// Requests for reconciliations of a cluster's users.
     pub user_triggers: Triggers,
     /// Requests for reconciliations of a cluster's tenants.
     pub tenant_triggers: Triggers,
 }
 
-#[derive(Default)]
-struct Known {
-    /// By watched namespace (`None` is all), once it has been listed.
-    stores: BTreeMap<Option<String>, Store<GuardedTenant>>,
-    readers: BTreeMap<ClusterKey, Arc<Readers>>,
-    users: BTreeMap<ClusterKey, UserCounts>,
-    unmanaged_users: BTreeMap<ClusterKey, Arc<UnmanagedUsers>>,
+/// What the topic and user controllers have derived about one cluster's tenants.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct TenantAccess {
+    readers: Option<Arc<Readers>>,
+    users: Option<UserCounts>,
+    unmanaged_users: Option<Arc<UnmanagedUsers>>,
 }
 
 impl TenantState {
+    /// Stores what it learns about each cluster in `clusters`.
+    pub fn new(clusters: ClusterStates) -> Self {
+        Self {
+            stores: Mutex::default(),
+            clusters,
+            user_triggers: Triggers::default(),
+            tenant_triggers: Triggers::default(),
+        }
+    }
+
     /// The tenants of a scope have been listed.
     pub fn set_store(&self, scope: Option<&str>, store: Store<GuardedTenant>) {
-        self.lock().stores.insert(scope.map(str::to_owned), store);
+        self.stores.lock().insert(scope.map(str::to_owned), store);
     }
 
     /// A cluster's tenants. `None` until they are listed, and while one in its namespace does not parse.
     pub fn of(&self, cluster: &ClusterKey) -> Option<Vec<KafkaTenant>> {
-        let known = self.lock();
-        let store = known.stores.get(&None).or_else(|| known.stores.get(&Some(cluster.namespace.clone())))?;
+        let stores = self.stores.lock();
+        let store = stores.get(&None).or_else(|| stores.get(&Some(cluster.namespace.clone())))?;
         let all = store.state();
         let here = all.iter().filter(|it| it.namespace().as_ref() == Some(&cluster.namespace));
         let mut parsed: Vec<_> = here.map(|it| it.0.as_ref().ok()).collect::<Option<_>>()?;
@@ -67,63 +79,61 @@ impl TenantState {
 
     /// Whether the operator watches this namespace.
     pub fn is_watched(&self, namespace: &str) -> bool {
-        self.lock().stores.keys().any(|it| it.as_deref().is_none_or(|it| it == namespace))
+        self.stores.lock().keys().any(|it| it.as_deref().is_none_or(|it| it == namespace))
     }
 
     /// The clusters that tenants refer to.
     pub fn clusters(&self) -> BTreeSet<ClusterKey> {
-        let all: Vec<_> = self.lock().stores.values().flat_map(Store::state).collect();
+        let all: Vec<_> = self.stores.lock().values().flat_map(Store::state).collect();
         all.iter().filter_map(|it| it.0.as_ref().ok()).map(cluster_of).collect()
     }
 
     /// `spec.readers` of a cluster's topics.
     pub fn readers(&self, cluster: &ClusterKey) -> Option<Arc<Readers>> {
-        self.lock().readers.get(cluster).cloned()
+        self.clusters.read(cluster, |it| it.tenant_access.readers.clone())?
     }
 
     /// Sets them, and has the users reconciled if they have changed.
     pub fn set_readers(&self, cluster: &ClusterKey, readers: Readers) {
         let readers = Arc::new(readers);
-        if self.lock().readers.insert(cluster.clone(), Arc::clone(&readers)) != Some(readers) {
+        let previous =
+            self.clusters.update(cluster, |it| it.tenant_access.readers.replace(Arc::clone(&readers)));
+        if previous != Some(readers) {
             self.user_triggers.call(cluster.clone(), Duration::ZERO);
         }
     }
 
     /// How many users a cluster's tenants have.
     pub fn user_counts(&self, cluster: &ClusterKey) -> Option<UserCounts> {
-        self.lock().users.get(cluster).cloned()
+        self.clusters.read(cluster, |it| it.tenant_access.users.clone())?
     }
 
     /// Sets them, and has the tenants reconciled if they have changed.
     pub fn set_user_counts(&self, cluster: &ClusterKey, counts: UserCounts) {
-        if self.lock().users.insert(cluster.clone(), counts.clone()) != Some(counts) {
+        let previous = self.clusters.update(cluster, |it| it.tenant_access.users.replace(counts.clone()));
+        if previous != Some(counts) {
             self.tenant_triggers.call(cluster.clone(), Duration::ZERO);
         }
     }
 
     /// The users of a cluster's tenants that have no resource.
     pub fn unmanaged_users(&self, cluster: &ClusterKey) -> Option<Arc<UnmanagedUsers>> {
-        self.lock().unmanaged_users.get(cluster).cloned()
+        self.clusters.read(cluster, |it| it.tenant_access.unmanaged_users.clone())?
     }
 
     /// Sets them, and has the tenants reconciled if they have changed.
     pub fn set_unmanaged_users(&self, cluster: &ClusterKey, users: UnmanagedUsers) {
         let users = Arc::new(users);
-        if self.lock().unmanaged_users.insert(cluster.clone(), Arc::clone(&users)) != Some(users) {
+        let previous =
+            self.clusters.update(cluster, |it| it.tenant_access.unmanaged_users.replace(Arc::clone(&users)));
+        if previous != Some(users) {
             self.tenant_triggers.call(cluster.clone(), Duration::ZERO);
         }
     }
 
     /// Drops what was derived for a cluster that is gone.
     pub fn forget(&self, cluster: &ClusterKey) {
-        let mut known = self.lock();
-        known.readers.remove(cluster);
-        known.users.remove(cluster);
-        known.unmanaged_users.remove(cluster);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.clusters.update(cluster, |it| it.tenant_access = TenantAccess::default());
     }
 }
 

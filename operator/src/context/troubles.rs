@@ -1,13 +1,8 @@
 //! Since when something is wrong. What is over by itself within seconds, as while nodes stop and start, is
 //! told to nobody: an alarm that comes with every rollout is one that people learn to overlook.
 
-use crate::triggers::ClusterKey;
 use ottla_api::conditions::ConditionType;
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 
 /// Nodes that do not answer, or do not hear each other.
@@ -22,32 +17,24 @@ const LONG: Duration = Duration::from_secs(300);
 /// What a condition says, and for which reason.
 type Trouble = (ConditionType, &'static str);
 
-/// By cluster.
+/// When each problem of a cluster was first seen.
 #[derive(Debug, Default)]
-pub struct Troubles(Mutex<HashMap<ClusterKey, HashMap<Trouble, Instant>>>);
+pub struct Troubles(HashMap<Trouble, Instant>);
 
 impl Troubles {
-    /// Whether this has been wrong for so long that somebody has to know.
-    pub fn lasts(&self, cluster: &ClusterKey, trouble: Trouble, now: Instant) -> bool {
-        let mut all = self.lock();
-        let since = *all.entry(cluster.clone()).or_default().entry(trouble).or_insert(now);
+    /// Records a problem. Returns whether it has lasted long enough to be reported.
+    pub fn lasts(&mut self, trouble: Trouble, now: Instant) -> bool {
+        let since = *self.0.entry(trouble).or_insert(now);
         now.duration_since(since) >= patience(trouble.1)
     }
 
-    /// Nothing keeps this condition from holding any more.
-    pub fn are_over(&self, cluster: &ClusterKey, condition: ConditionType) {
-        if let Some(all) = self.lock().get_mut(cluster) {
-            all.retain(|(about, _), _| *about != condition);
-        }
+    /// Clears the problems of a condition that holds again.
+    pub fn clear(&mut self, condition: ConditionType) {
+        self.0.retain(|(about, _), _| *about != condition);
     }
 
-    /// The cluster is gone.
-    pub fn forget(&self, cluster: &ClusterKey) {
-        self.lock().remove(cluster);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ClusterKey, HashMap<Trouble, Instant>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
@@ -64,24 +51,27 @@ fn patience(reason: &str) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{context::ClusterStates, triggers::ClusterKey};
 
     #[test]
     fn what_passes_is_not_told() {
-        let troubles = Troubles::default();
+        let states = ClusterStates::default();
         let start = Instant::now();
         let key = ClusterKey { namespace: "shop".to_owned(), name: "demo".to_owned() };
         let ready = ConditionType::Ready;
         let listeners = ConditionType::ListenersReady;
-        let lasts = |trouble, second| troubles.lasts(&key, trouble, start + Duration::from_secs(second));
+        let lasts = |trouble, second| {
+            states.update(&key, |it| it.troubles.lasts(trouble, start + Duration::from_secs(second)))
+        };
         let fenced = (ready, "BrokerFenced");
         assert!(!lasts(fenced, 0) && !lasts(fenced, 29) && lasts(fenced, 30));
         assert!(!lasts((ready, "PartitionsOffline"), 30), "that has only begun");
         assert!(!lasts((listeners, "AddressPending"), 30));
         assert!(lasts((ready, "ConfigurationRefused"), 30), "that does not go by itself");
         assert!(!lasts((listeners, "RoutePending"), 0) && lasts((listeners, "RoutePending"), 120));
-        troubles.are_over(&key, ready);
+        states.update(&key, |it| it.troubles.clear(ready));
         assert!(!lasts(fenced, 31) && lasts((listeners, "AddressPending"), 330));
-        troubles.forget(&key);
+        states.remove(&key);
         assert!(!lasts((listeners, "AddressPending"), 331));
     }
 }

@@ -5,10 +5,8 @@ use ottla_client::{
     ClientConfig, Encryption, Security,
     admin::{Identity, IdentityError},
 };
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc};
 
 /// Shared by all that talk to nodes. Cheap to clone.
 #[derive(Clone, Default)]
@@ -33,7 +31,7 @@ impl Identities {
         identity: &Identity,
         is_closed: bool,
     ) -> Result<(), IdentityError> {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let known = all.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
         known.encryption.set_needed(is_closed);
         if known.identity.as_ref().is_none_or(|(known, _)| known != identity) {
@@ -44,28 +42,28 @@ impl Identities {
 
     /// The identity for a cluster's admin ports, once a pass has made it known.
     pub fn of(&self, cluster: &ClusterKey) -> Option<Identity> {
-        Some(self.lock().get(cluster)?.identity.as_ref()?.0.clone())
+        Some(self.0.lock().get(cluster)?.identity.as_ref()?.0.clone())
     }
 
     /// Sets the cluster ID that nodes must report on plaintext connections, where no certificate identifies
     /// them.
     pub fn expect_id(&self, cluster: &ClusterKey, id: &str) {
-        self.lock().entry(cluster.clone()).or_insert_with(|| self.unknown(cluster)).cluster_id =
+        self.0.lock().entry(cluster.clone()).or_insert_with(|| self.unknown(cluster)).cluster_id =
             Some(id.to_owned());
     }
 
     pub(super) fn cluster_id(&self, cluster: &ClusterKey) -> Option<String> {
-        self.lock().get(cluster)?.cluster_id.clone()
+        self.0.lock().get(cluster)?.cluster_id.clone()
     }
 
     /// The cluster is gone.
     pub fn forget(&self, cluster: &ClusterKey) {
-        self.lock().remove(cluster);
+        self.0.lock().remove(cluster);
     }
 
     /// How the nodes of the cluster are spoken to: those of earlier releases in plain text.
     pub fn security(&self, cluster: &ClusterKey) -> Security {
-        let mut all = self.lock();
+        let mut all = self.0.lock();
         let known = all.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
         Security { encryption: Some(known.encryption.clone()), login: None }
     }
@@ -73,11 +71,7 @@ impl Identities {
     fn unknown(&self, cluster: &ClusterKey) -> Known {
         let all = self.clone();
         let cluster = cluster.clone();
-        let settings = move || Some(Arc::clone(&all.lock().get(&cluster)?.identity.as_ref()?.1));
+        let settings = move || Some(Arc::clone(&all.0.lock().get(&cluster)?.identity.as_ref()?.1));
         Known { identity: None, encryption: Encryption::new(settings, false).strict(), cluster_id: None }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<ClusterKey, Known>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

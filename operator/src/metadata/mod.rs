@@ -26,10 +26,11 @@ use ottla_quorum::{
     image::{ConfigResource, PartitionImage, TopicImage, resource_type},
 };
 use ottla_wire::Str;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -99,9 +100,9 @@ impl Metadata {
         if controllers.is_empty() {
             return self.forget(key);
         }
-        let mut clusters = lock(&self.clusters);
+        let mut clusters = self.clusters.lock();
         if let Some(known) = clusters.get(key).filter(|known| known.cluster.id == id) {
-            *lock(&known.cluster.controllers) = controllers;
+            *known.cluster.controllers.lock() = controllers;
             return;
         }
         let cluster = Arc::new(Cluster {
@@ -121,39 +122,39 @@ impl Metadata {
 
     /// Whether the cluster is being followed, even if no controller has responded yet.
     pub fn is_followed(&self, key: &ClusterKey) -> bool {
-        lock(&self.clusters).contains_key(key)
+        self.clusters.lock().contains_key(key)
     }
 
     /// Whether the cluster's metadata is unknown because it does not fit into the operator's memory.
     pub fn is_too_large(&self, key: &ClusterKey) -> bool {
-        lock(&self.clusters).get(key).is_some_and(|it| it.cluster.is_too_large.load(Ordering::Relaxed))
+        self.clusters.lock().get(key).is_some_and(|it| it.cluster.is_too_large.load(Ordering::Relaxed))
     }
 
     /// The cluster is gone.
     pub fn forget(&self, key: &ClusterKey) {
-        if lock(&self.clusters).remove(key).is_some() {
+        if self.clusters.lock().remove(key).is_some() {
             self.metrics.metadata.forget(&labels(key));
         }
     }
 
     /// The cluster's metadata; none where it is not known, or may not be what it was any more.
     pub fn image(&self, key: &ClusterKey) -> Option<Arc<MetadataImage>> {
-        let clusters = lock(&self.clusters);
-        let known = lock(&clusters.get(key)?.cluster.known);
+        let clusters = self.clusters.lock();
+        let known = clusters.get(key)?.cluster.known.lock();
         known.as_ref().filter(|known| known.is_fresh(Instant::now())).map(|known| Arc::clone(&known.image))
     }
 
     /// The address (`host:port`) of the controller that last confirmed the metadata, unless that is stale.
     pub fn active_controller(&self, key: &ClusterKey) -> Option<String> {
-        let clusters = lock(&self.clusters);
-        let known = lock(&clusters.get(key)?.cluster.known);
+        let clusters = self.clusters.lock();
+        let known = clusters.get(key)?.cluster.known.lock();
         known.as_ref().filter(|known| known.is_fresh(Instant::now())).map(|known| known.leader.clone())
     }
 
     /// The IDs of the voters, unless the metadata is stale.
     pub fn voters(&self, key: &ClusterKey) -> Option<Vec<i32>> {
-        let clusters = lock(&self.clusters);
-        let known = lock(&clusters.get(key)?.cluster.known);
+        let clusters = self.clusters.lock();
+        let known = clusters.get(key)?.cluster.known.lock();
         let voters = known.as_ref().filter(|known| known.is_fresh(Instant::now()))?.voters.as_ref()?;
         Some(voters.iter().map(|it| it.id).collect())
     }
@@ -177,7 +178,7 @@ impl Metadata {
     /// The clusters of a namespace (all without one) whose metadata has changed, each a moment after it has.
     pub fn changes(&self, namespace: Option<&str>) -> impl Stream<Item = ClusterKey> + Send + use<> {
         let triggers = Triggers::default();
-        lock(&self.calls.0).push((namespace.map(str::to_owned), triggers.clone()));
+        self.calls.0.lock().push((namespace.map(str::to_owned), triggers.clone()));
         triggers.calls()
     }
 }
@@ -187,19 +188,19 @@ impl Metadata {
     /// A leader has confirmed this.
     pub(crate) fn know(&self, key: &ClusterKey, image: MetadataImage) {
         self.follow(key, "id", vec!["127.0.0.1:1".to_owned()], Security::default());
-        let clusters = lock(&self.clusters);
+        let clusters = self.clusters.lock();
         let known = Known { image: Arc::new(image), voters: None, leader: String::new(), at: Instant::now() };
-        clusters.values().for_each(|it| *lock(&it.cluster.known) = Some(known.clone()));
+        clusters.values().for_each(|it| *it.cluster.known.lock() = Some(known.clone()));
         self.heard.notify_waiters();
     }
 
     /// Sets the metadata of one cluster as confirmed by `leader`, without connecting to it.
     pub(crate) fn know_from(&self, key: &ClusterKey, image: MetadataImage, leader: String) {
         self.follow(key, "id", vec![leader.clone()], Security::default());
-        let followed = &lock(&self.clusters)[key];
+        let followed = &self.clusters.lock()[key];
         followed.task.abort();
         let known = Known { image: Arc::new(image), voters: None, leader, at: Instant::now() };
-        *lock(&followed.cluster.known) = Some(known);
+        *followed.cluster.known.lock() = Some(known);
     }
 }
 
@@ -211,7 +212,7 @@ impl Drop for Followed {
 
 impl Cluster {
     fn controllers(&self) -> Vec<String> {
-        lock(&self.controllers).clone()
+        self.controllers.lock().clone()
     }
 
     fn count_fetch(&self) {
@@ -233,7 +234,7 @@ impl Cluster {
              resources.limits.memory"
         );
         self.is_too_large.store(true, Ordering::Relaxed);
-        *lock(&self.known) = None;
+        *self.known.lock() = None;
         self.calls.call(&self.key, DEBOUNCE);
         true
     }
@@ -244,7 +245,7 @@ impl Cluster {
         let voters = observer.voters();
         let at = Instant::now();
         self.is_too_large.store(false, Ordering::Relaxed);
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         let news = match &*known {
             Some(known) if known.is_fresh(at) && known.voters.as_ref() == voters => news(&known.image, image),
             _ => Some(DEBOUNCE),
@@ -275,7 +276,7 @@ impl Known {
 
 impl Calls {
     fn call(&self, key: &ClusterKey, after: Duration) {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let concerned = all.iter().filter(|(scope, _)| scope.as_ref().is_none_or(|it| *it == key.namespace));
         concerned.for_each(|(_, triggers)| triggers.call(key.clone(), after));
     }
@@ -331,8 +332,4 @@ pub fn claimant(image: &MetadataImage, partition: &PartitionImage) -> Option<i32
 
 fn labels(key: &ClusterKey) -> ClusterLabels {
     ClusterLabels { namespace: key.namespace.clone(), cluster: key.name.clone() }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -32,7 +32,7 @@ impl World {
     }
 
     fn cluster(&self) -> Arc<Cluster> {
-        Arc::clone(&lock(&self.metadata.clusters)[&key()].cluster)
+        Arc::clone(&self.metadata.clusters.lock()[&key()].cluster)
     }
 
     /// The leader sends a record, which is committed.
@@ -103,7 +103,7 @@ async fn the_active_controller_is_the_last_one_that_confirmed_the_metadata() {
     let metadata = Metadata::new(Arc::default());
     let observer = Observer::new("id".into(), 0);
     metadata.know_from(&key(), MetadataImage::default(), "first:9090".into());
-    let cluster = Arc::clone(&lock(&metadata.clusters)[&key()].cluster);
+    let cluster = Arc::clone(&metadata.clusters.lock()[&key()].cluster);
     cluster.confirm(&observer, "second:9090");
     assert_eq!(metadata.active_controller(&key()).as_deref(), Some("second:9090"));
     tokio::time::advance(STALE).await;
@@ -120,7 +120,7 @@ async fn another_cluster_of_the_name_is_another_cluster() {
     world.metadata.follow(&key(), "other", vec!["127.0.0.1:1".into()], Security::default());
     assert_eq!(world.metadata.image(&key()), None);
     world.metadata.follow(&key(), "other", Vec::new(), Security::default());
-    assert!(lock(&world.metadata.clusters).is_empty());
+    assert!(world.metadata.clusters.lock().is_empty());
 }
 
 #[tokio::test]

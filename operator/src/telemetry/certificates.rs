@@ -1,13 +1,14 @@
 //! When the CAs and certificates of each cluster expire. Only the instance that holds the Lease knows.
 
 use super::{ClusterLabels, clusters::gauges};
+use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet},
 };
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 /// Seconds since the Unix epoch, by the kind of a certificate and the name of its Secret or listener.
@@ -34,12 +35,12 @@ struct Labels {
 impl CertificateExpiries {
     /// Replaces the series of a cluster.
     pub fn set(&self, namespace: &str, cluster: &str, expiries: Expiries) {
-        lock(&self.clusters).insert(labels(namespace, cluster), expiries);
+        self.clusters.lock().insert(labels(namespace, cluster), expiries);
     }
 
     /// Replaces the series of a cluster's users.
     pub fn set_users(&self, namespace: &str, cluster: &str, expiries: Expiries) {
-        let mut users = lock(&self.users);
+        let mut users = self.users.lock();
         let of = labels(namespace, cluster);
         match expiries.is_empty() {
             true => users.remove(&of),
@@ -50,8 +51,8 @@ impl CertificateExpiries {
     /// The expiries of a cluster, plus the earliest of its users' certificates.
     pub fn of(&self, namespace: &str, cluster: &str) -> Expiries {
         let of = labels(namespace, cluster);
-        let mut all = lock(&self.clusters).get(&of).cloned().unwrap_or_default();
-        let users = lock(&self.users);
+        let mut all = self.clusters.lock().get(&of).cloned().unwrap_or_default();
+        let users = self.users.lock();
         let earliest = users.get(&of).into_iter().flatten().min_by_key(|(_, at)| **at);
         all.extend(earliest.map(|(key, at)| (key.clone(), *at)));
         all
@@ -59,12 +60,8 @@ impl CertificateExpiries {
 
     /// Removes the series of a cluster.
     pub fn forget(&self, namespace: &str, cluster: &str) {
-        lock(&self.clusters).remove(&labels(namespace, cluster));
+        self.clusters.lock().remove(&labels(namespace, cluster));
     }
-}
-
-fn lock(all: &ByCluster) -> MutexGuard<'_, HashMap<ClusterLabels, Expiries>> {
-    all.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn labels(namespace: &str, cluster: &str) -> ClusterLabels {
@@ -73,7 +70,7 @@ fn labels(namespace: &str, cluster: &str) -> ClusterLabels {
 
 impl Collector for CertificateExpiries {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        let all = lock(&self.clusters).clone().into_iter().flat_map(|(of, expiries)| {
+        let all = self.clusters.lock().clone().into_iter().flat_map(|(of, expiries)| {
             expiries.into_iter().map(move |((kind, name), at)| (Labels { of: of.clone(), kind, name }, at))
         });
         gauges(
@@ -83,7 +80,7 @@ impl Collector for CertificateExpiries {
             all,
         )?;
         // Other pods can read the metrics and must not see user names, so there is one series per cluster.
-        let users = lock(&self.users).clone().into_iter();
+        let users = self.users.lock().clone().into_iter();
         let earliest = users.filter_map(|(of, expiries)| Some((of, expiries.into_values().min()?)));
         let help = "Earliest expiry time among the cluster's KafkaUser certificates";
         gauges(&mut encoder, "user_certificate_expiry_timestamp_seconds", help, earliest)

@@ -132,7 +132,7 @@ impl TenantController {
         }
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
-        let cluster = cluster.and_then(|it| context.substitutes.resolve(&it));
+        let cluster = cluster.and_then(|it| context.clusters.parsed_or_substitute(&it));
         let start = Instant::now();
         let name = format!("KafkaTenant/{}/{}", key.namespace, key.name);
         let result =

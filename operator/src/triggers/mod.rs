@@ -5,10 +5,8 @@ mod queue;
 pub use queue::{ClusterKey, Queue};
 
 use futures::{Stream, stream};
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::Instant};
 
 /// Calls for passes. Cheap to clone.
@@ -82,6 +80,6 @@ impl Triggers {
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut Queue) -> T) -> T {
-        f(&mut self.0.queue.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.0.queue.lock())
     }
 }

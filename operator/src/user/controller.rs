@@ -140,7 +140,7 @@ impl Controller {
         users.sort_by_cached_key(|it| it.qualified_name());
         Input {
             key: key.clone(),
-            cluster: cluster.and_then(|it| self.context.substitutes.resolve(&it)),
+            cluster: cluster.and_then(|it| self.context.clusters.parsed_or_substitute(&it)),
             users,
             now: self.triggers.now(),
         }

@@ -79,7 +79,7 @@ async fn clusters(
     State(context): State<Arc<Context>>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
 ) -> Response {
-    context.readings.watched.notify_one();
+    context.lag_requested.notify_one();
     json(&views(&context, peer, |_| true))
 }
 
@@ -93,7 +93,7 @@ async fn cluster(
         let message = format!("KafkaCluster {}/{} was not found\n", wanted.namespace, wanted.name);
         return (StatusCode::NOT_FOUND, message).into_response();
     };
-    context.readings.watched.notify_one();
+    context.lag_requested.notify_one();
     json(&view)
 }
 

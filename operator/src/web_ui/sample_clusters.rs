@@ -100,10 +100,10 @@ fn upgrading(context: &Context) -> Value {
     status["nodes"][1]["ready"] = json!(false);
     status["plan"] = json!({"id": "1", "nodes": [{"node": 0, "changes": changes}]});
     status["rollout"] = json!({"state": "Restarting", "node": 1});
-    context.readings.note(&key, |it| it.nodes.get_mut(&2).unwrap().image = Some(new));
-    context.rolls.began(&key, 2, "first", &changes, time(-60));
-    context.rolls.observe(&key, |_| true, true, time(-48));
-    context.rolls.began(&key, 1, "second", &changes, time(-8));
+    context.clusters.update_reading(&key, |it| it.nodes.get_mut(&2).unwrap().image = Some(new));
+    context.clusters.update(&key, |state| state.rolls.began(2, "first", &changes, time(-60)));
+    context.clusters.update(&key, |state| state.rolls.observe(|_| true, true, time(-48)));
+    context.clusters.update(&key, |state| state.rolls.began(1, "second", &changes, time(-8)));
     let image = metadata(&[("clicks", &[&[0, 2][..]; 48])]);
     context.metadata.know_from(&key, image, names::voter_address("clicks-main-2", "analytics"));
     add_traffic(context, &key, 310_000, "sessions", 0..3);
@@ -133,7 +133,7 @@ fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcom
         let rack = format!("zone-{}", id % 3);
         nodes.push(json!({"id": id, "name": node, "pool": pool, "ready": true, "rack": rack}));
         let deployed = DeployedNode { image: Some(IMAGE.to_owned()), roles: roles.to_vec() };
-        context.readings.note(key, |it| it.nodes.insert(id, deployed));
+        context.clusters.update_reading(key, |it| it.nodes.insert(id, deployed));
     }
     let days = [("cluster-ca", 3400), ("clients-ca", 3400), ("operator", 71), ("node", 64)];
     let expiries: Expiries =
@@ -204,7 +204,7 @@ fn add_traffic(
     });
     let lag = Lag { name: group.to_owned(), members: 2, lag: 700, topic: Some(key.name.clone()) };
     let disk = Disk { volume: 0, total: 100 << 30, usable: 62 << 30, is_full: false };
-    context.readings.note(key, |it| {
+    context.clusters.update_reading(key, |it| {
         it.rates = rates.collect();
         it.lags = Some((Instant::now(), Lags { count: 1, named: vec![lag], is_partial: false }));
         it.disks = brokers.map(|id| (id, vec![disk.clone()])).collect();

@@ -124,7 +124,7 @@ async fn a_cluster_has_its_active_controller_offline_partitions_and_single_repli
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_not_observed_has_the_roles_of_its_pool() {
     let context = samples();
-    context.readings.retain(|_| false);
+    context.clusters.retain_readings(|_| false);
     let cluster = fetch_json(&context, DEGRADED, LOCAL[0]).await;
     assert_eq!(cluster["nodes"]["0"], json!({"image": null, "roles": ["broker", "controller"]}));
 }
@@ -140,7 +140,7 @@ async fn only_routes_that_show_consumer_lag_start_its_collection() {
     for (path, status, collects) in cases {
         let context = samples();
         assert_eq!(fetch(&context, path, LOCAL[0], false).await.0, status);
-        assert_eq!(context.readings.watched.notified().now_or_never().is_some(), collects, "{path}");
+        assert_eq!(context.lag_requested.notified().now_or_never().is_some(), collects, "{path}");
     }
 }
 

@@ -106,7 +106,7 @@ impl ClusterView {
         let resource = cluster.0.as_ref().ok();
         let image = context.metadata.image(&key);
         let mut status = resource.and_then(|it| it.status.clone());
-        let reading = context.readings.read(&key, Reading::clone).unwrap_or_default();
+        let reading = context.clusters.reading(&key, Reading::clone).unwrap_or_default();
         if let Some((backup, health)) = status.as_mut().and_then(|it| it.backup.as_mut()).zip(reading.backup)
         {
             health.set_points(backup);
@@ -131,7 +131,7 @@ impl ClusterView {
             rates: reading.rates.into(),
             groups: reading.lags.filter(|(at, _)| at.elapsed() < MAX_LAG_AGE).map(|(_, lags)| lags),
             disks: reading.disks,
-            rolls: context.rolls.of(&key),
+            rolls: context.clusters.read(&key, |it| it.rolls.newest_first()).unwrap_or_default(),
             now: clock::now().as_millisecond(),
             status,
             namespace: key.namespace,

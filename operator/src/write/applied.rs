@@ -5,12 +5,12 @@
 
 use crate::digest::digest;
 use kube::{Resource, ResourceExt};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
 use std::{
     collections::HashMap,
     hash::{DefaultHasher, Hash, Hasher},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -37,7 +37,7 @@ impl Applied {
         let Some(uid) = became.uid() else { return };
         let record =
             Record { sent: content(wanted), became: content(became), matched: None, seen: Instant::now() };
-        let mut records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.0.lock();
         records.retain(|_, record| record.seen.elapsed() < KEPT);
         records.insert(uid, record);
     }
@@ -48,7 +48,7 @@ impl Applied {
         let mut hasher = DefaultHasher::new();
         [wanted, present].map(|it| serde_json::to_vec(it).unwrap_or_default()).hash(&mut hasher);
         let hash = Some(hasher.finish());
-        let mut records = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut records = self.0.lock();
         let record = records
             .get_mut(&uid)
             .filter(|it| it.matched == hash || (it.sent == content(wanted) && it.became == content(present)));

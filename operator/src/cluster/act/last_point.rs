@@ -45,16 +45,16 @@ pub async fn delays_hibernation(
 ) -> bool {
     let key = cluster.key();
     if cluster.mode == Mode::Running || cluster.backup.backup.is_none() {
-        context.readings.note(&key, |it| it.last_point = None);
+        context.clusters.update_reading(&key, |it| it.last_point = None);
         return false;
     }
     if observed.stateful_sets.is_empty() || pause::has_begun(observed) {
         return false;
     }
 
-    let running = context.readings.read(&key, |it| it.last_point.clone()).flatten();
+    let running = context.clusters.reading(&key, |it| it.last_point.clone()).flatten();
     let mut progress = running.unwrap_or_else(|| start(ready_brokers(cluster, observed, context)));
-    context.readings.note(&key, |it| it.last_point = Some(progress.clone()));
+    context.clusters.update_reading(&key, |it| it.last_point = Some(progress.clone()));
     // This returns at once if the task has ended.
     let _ = timeout(WAIT, progress.changed()).await;
 

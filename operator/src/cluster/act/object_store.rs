@@ -92,7 +92,7 @@ fn obstacle(key: &ClusterKey, has_store: bool, context: &Context) -> Option<Stri
     if let Some(topic) = metadata::tiered_topics(&image).next() {
         return Some(format!("topic {topic} is tiered"));
     }
-    match context.readings.read(key, |it| it.store_usage).flatten() {
+    match context.clusters.reading(key, |it| it.store_usage).flatten() {
         Some(usage) => {
             (usage.remote_bytes > 0).then(|| "brokers are still deleting remote segments".to_owned())
         }

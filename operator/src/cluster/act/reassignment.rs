@@ -35,7 +35,7 @@ pub async fn carry_out(
     let Asking { cluster, observed, answers, .. } = *asking;
     let unknown = MetadataImage::default();
     let image = answers.image.as_deref();
-    let asked = context.requested_replication.of(&cluster.key());
+    let asked = context.clusters.requested_replication(&cluster.key());
     let are_topics_known = asked.is_some();
     let asked = asked.unwrap_or_default();
     let mut situation = Situation::new(cluster, observed, restart, leaving, asked, image.unwrap_or(&unknown));
@@ -62,7 +62,7 @@ pub async fn carry_out(
         // An operator that has just started would take back what is under way for them.
         return Ok(Plan::waiting(&situation.given, "the operator has not reconciled the KafkaTopics yet"));
     }
-    situation.load = context.readings.read(&cluster.key(), |it| it.load.clone()).flatten();
+    situation.load = context.clusters.reading(&cluster.key(), |it| it.load.clone()).flatten();
     let mut plan = plan(&situation);
     if !plan.has_requests() {
         return Ok(plan);

@@ -74,7 +74,9 @@ pub async fn carry_out(
             take_restart(asking, next, permit, context).await?;
             let planned = plan.to_come.iter().flat_map(|it| &it.nodes).find(|it| it.node == next.node.0);
             let changes = planned.map(|it| it.changes.as_slice()).unwrap_or_default();
-            context.rolls.began(&asking.cluster.key(), next.node.0, &next.uid, changes, clock::now());
+            context.clusters.update(&asking.cluster.key(), |state| {
+                state.rolls.began(next.node.0, &next.uid, changes, clock::now())
+            });
             Ok(None)
         }
         Err(why) => Ok(Some((next.node, why))),
@@ -94,7 +96,9 @@ pub fn note_returns(cluster: &KafkaCluster, observed: &Observed, context: &Conte
         let pod = observed.pods.iter().find(|it| it.name_any() == names::pod(&node.name));
         pod.is_some_and(|it| it.metadata.uid.as_ref() != Some(&absence.uid) && pod::is_ready(it))
     };
-    context.rolls.observe(&ClusterKey::of(cluster), is_over, status.plan.is_some(), observed.at);
+    context.clusters.update(&ClusterKey::of(cluster), |state| {
+        state.rolls.observe(is_over, status.plan.is_some(), observed.at)
+    });
 }
 
 async fn take_restart(

@@ -43,7 +43,7 @@ pub async fn report(
     if cluster.backup.stores().next().is_none() {
         return Vec::new();
     }
-    let health = context.readings.read(&cluster.key(), |it| it.backup.clone()).flatten();
+    let health = context.clusters.reading(&cluster.key(), |it| it.backup.clone()).flatten();
     let restore = health.as_ref().map(|it| it.restore.clone()).or_else(|| previous?.restore.clone());
     let restore = restore.unwrap_or_default();
     let is_requested = cluster.backup.restore.is_some();
@@ -61,13 +61,13 @@ pub async fn report(
         status.warnings.extend(earlier_backups::warning(found, &backup.location, context).await);
         if cluster.mode == Mode::Paused {
             // The reports of stopping brokers must not replace the result of the last point.
-            let progress = context.readings.read(&cluster.key(), |it| it.last_point.clone()).flatten();
+            let progress = context.clusters.reading(&cluster.key(), |it| it.last_point.clone()).flatten();
             let point = progress.map(|it| it.borrow().clone());
             verdicts.extend(point.and_then(|it| report_last_point(it, backup, &mut status.warnings)));
         } else if backup.newest_point.is_none() && !is_rolled_out(found, &applied.store) {
             // The brokers' reports may be about the previous store.
             let pending = Some(("BackupPending", "not all brokers run with this store yet".to_owned()));
-            context.readings.note(&cluster.key(), |it| {
+            context.clusters.update_reading(&cluster.key(), |it| {
                 it.backup.iter_mut().for_each(|it| (it.window, it.problem) = (None, pending.clone()));
             });
             verdicts.push((ConditionType::BackupCurrent, pending));

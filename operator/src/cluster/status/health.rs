@@ -30,10 +30,12 @@ pub fn trouble(found: &Findings<'_>, context: &Context) -> Option<Trouble> {
     let serves = outcome(found).state == State::Ready;
     let worst = serves.then(|| worst(found.cluster, context.metadata.image(&key).as_deref())).flatten();
     let Some(worst) = worst else {
-        context.troubles.are_over(&key, ConditionType::Ready);
+        context.clusters.update(&key, |state| state.troubles.clear(ConditionType::Ready));
         return None;
     };
-    let lasts = context.troubles.lasts(&key, (ConditionType::Ready, worst.reason), Instant::now());
+    let lasts = context
+        .clusters
+        .update(&key, |state| state.troubles.lasts((ConditionType::Ready, worst.reason), Instant::now()));
     Some(match lasts {
         true => Trouble::Lasting(worst),
         false => Trouble::Passing { told_before: told(found.conditions()) },

@@ -269,9 +269,10 @@ pub async fn about(
     let previous = cluster.status.as_ref().map(|s| s.conditions.as_slice());
     let previous = previous.unwrap_or_default();
     if lacking.is_none() {
-        context.troubles.are_over(&key, type_);
+        context.clusters.update(&key, |state| state.troubles.clear(type_));
     }
-    let lasts = |reason| context.troubles.lasts(&key, (type_, reason), Instant::now());
+    let lasts =
+        |reason| context.clusters.update(&key, |state| state.troubles.lasts((type_, reason), Instant::now()));
     // An operator that has just begun does not take back what was told before.
     let is_told = |reason| conditions::lacks(type_, reason, previous);
     let (lacking, severity) = match lacking {
@@ -339,7 +340,7 @@ pub async fn write(
 
 /// A reconciliation that ends early must not hide this.
 fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Context) -> Vec<Condition> {
-    let Some(health) = context.readings.read(&ClusterKey::of(cluster), |it| it.backup.clone()).flatten()
+    let Some(health) = context.clusters.reading(&ClusterKey::of(cluster), |it| it.backup.clone()).flatten()
     else {
         return Vec::new();
     };

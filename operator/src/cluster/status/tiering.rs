@@ -69,5 +69,5 @@ pub fn broker_warning(found: &Findings<'_>, context: &Context) -> Option<String>
 
 fn health(found: &Findings<'_>, context: &Context) -> Option<StoreHealth> {
     found.cluster.store.as_ref()?;
-    context.readings.read(&found.cluster.key(), |it| it.store_health.clone())?
+    context.clusters.reading(&found.cluster.key(), |it| it.store_health.clone())?
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 /// None where the last word stays: nothing is known yet, or nothing has ever hung.
 pub async fn condition(found: &Findings<'_>, context: &Context) -> Option<Condition> {
     let type_ = ConditionType::TransactionsEnding;
-    let hanging = context.readings.read(&found.cluster.key(), |it| it.hanging.clone())??;
+    let hanging = context.clusters.reading(&found.cluster.key(), |it| it.hanging.clone())??;
     if hanging.is_empty() {
         conditions::of(type_, found.conditions())?;
     }

@@ -22,7 +22,7 @@ pub(super) fn troubles(cluster: &KafkaCluster, observed: &Observed, context: &Co
         Some(image) => failed(&volumes, &image),
         None => told_before(cluster),
     };
-    let full = context.full_volumes.of(&key);
+    let full = context.clusters.full_volumes(&key);
     let is_full = |volume: &&PresentVolume<'_>| volume.asked.is_some() && full.contains(&volume.claim_name());
     notes.extend(volumes.iter().filter(is_full).map(told_full));
     notes

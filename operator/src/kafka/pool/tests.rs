@@ -46,7 +46,7 @@ async fn a_broker_that_lacked_an_api_is_asked_for_its_versions_again() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_nobody_asks_for_is_not_kept() {
     let pool = Pool::new(Leadership::always(), Arc::new(Metrics::default()));
-    let kept = || pool.slots.lock().unwrap().keys().cloned().collect::<std::collections::BTreeSet<_>>();
+    let kept = || pool.slots.lock().keys().cloned().collect::<std::collections::BTreeSet<_>>();
     let deleted = "deleted:9091";
     let other = "other:9091";
     pool.admin(&key(), deleted);

@@ -140,7 +140,7 @@ impl Controller {
         let deleted = if is_leading { self.topics.deletions.take(key) } else { FinalPolicies::new() };
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
-        let cluster = cluster.and_then(|it| self.context.substitutes.resolve(&it));
+        let cluster = cluster.and_then(|it| self.context.clusters.parsed_or_substitute(&it));
 
         let image = self.context.metadata.image(key);
         let image =

@@ -193,8 +193,8 @@ fn share_requests(input: &Input, claims: &Claims<'_>, image: &MetadataImage, con
     }
 
     // Reassignments wait until the replication factors are known.
-    let is_first = context.requested_replication.of(&input.key).is_none();
-    if context.requested_replication.note(&input.key, plan::replication_factors(claims, image))
+    let is_first = context.clusters.requested_replication(&input.key).is_none();
+    if context.clusters.set_requested_replication(&input.key, plan::replication_factors(claims, image))
         && (is_first || claims.values().any(|it| plan::lacking(it.owner, image).is_some()))
     {
         context.metadata.call(&input.key);

@@ -17,7 +17,7 @@ pub async fn warning(found: &Findings<'_>, location: &str, context: &Context) ->
     }
 
     let previous = found.resource.status.as_ref()?.warnings.iter().find(|it| it.starts_with(STARTED_EMPTY));
-    let reading = context.readings.read(&found.cluster.key(), |it| it.earlier_backups.clone()).flatten();
+    let reading = context.clusters.reading(&found.cluster.key(), |it| it.earlier_backups.clone()).flatten();
     let Some(reading) = reading.filter(|it| it.location == location) else { return previous.cloned() };
 
     let warning = message(&reading.backups)?;

@@ -1,0 +1,198 @@
+//! The operator's in-memory state of each cluster.
+
+use super::{outages::Outages, readings::Reading, rolls::Rolls, tenants::TenantAccess, troubles::Troubles};
+use crate::triggers::ClusterKey;
+use ottla_api::{Guarded, KafkaCluster};
+use ottla_wire::Str;
+use parking_lot::Mutex;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// The replication factor of each topic.
+pub type ReplicationFactors = BTreeMap<Str, usize>;
+
+/// What the controllers remember about one cluster between reconciliations.
+#[derive(Debug, Default)]
+pub struct ClusterState {
+    /// Since when each condition has been failing.
+    pub troubles: Troubles,
+    /// The grace periods of offline partitions and unreachable listeners.
+    pub outages: Outages,
+    /// The most recent rolling restarts.
+    pub rolls: Rolls,
+    pub(super) tenant_access: TenantAccess,
+    reading: Option<Reading>,
+    requested_replication: Option<ReplicationFactors>,
+    full_volumes: BTreeSet<String>,
+    substitute: Option<Box<KafkaCluster>>,
+}
+
+impl ClusterState {
+    fn is_empty(&self) -> bool {
+        // No `..`, so that a new field cannot be forgotten here.
+        let Self {
+            troubles,
+            outages,
+            rolls,
+            tenant_access,
+            reading,
+            requested_replication,
+            full_volumes,
+            substitute,
+        } = self;
+
+        troubles.is_empty()
+            && outages.is_empty()
+            && rolls.is_empty()
+            && *tenant_access == TenantAccess::default()
+            && reading.is_none()
+            && requested_replication.is_none()
+            && full_volumes.is_empty()
+            && substitute.is_none()
+    }
+}
+
+/// The states of all clusters. Clones share them.
+///
+/// The closures run under one lock, so they must not access the states again.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterStates(Arc<Mutex<BTreeMap<ClusterKey, ClusterState>>>);
+
+impl ClusterStates {
+    /// Reads the state of a cluster, if it has one.
+    pub fn read<T>(&self, key: &ClusterKey, read: impl FnOnce(&ClusterState) -> T) -> Option<T> {
+        self.0.lock().get(key).map(read)
+    }
+
+    /// Changes the state of a cluster. An empty state is dropped, so clearing a value never brings back the
+    /// entry of a deleted cluster.
+    pub fn update<T>(&self, key: &ClusterKey, change: impl FnOnce(&mut ClusterState) -> T) -> T {
+        let mut states = self.0.lock();
+        let state = states.entry(key.clone()).or_default();
+        let result = change(state);
+
+        if state.is_empty() {
+            states.remove(key);
+        }
+        result
+    }
+
+    pub(super) fn remove(&self, key: &ClusterKey) {
+        self.0.lock().remove(key);
+    }
+
+    /// Reads what the brokers of a cluster have reported.
+    pub fn reading<T>(&self, key: &ClusterKey, read: impl FnOnce(&Reading) -> T) -> Option<T> {
+        self.read(key, |state| state.reading.as_ref().map(read))?
+    }
+
+    /// Changes what the brokers of a cluster have reported.
+    pub fn update_reading<T>(&self, key: &ClusterKey, change: impl FnOnce(&mut Reading) -> T) -> T {
+        self.update(key, |state| change(state.reading.get_or_insert_with(Reading::default)))
+    }
+
+    /// Drops the readings of all other clusters, including those that a poll stored after a deletion.
+    pub fn retain_readings(&self, keep: impl Fn(&ClusterKey) -> bool) {
+        self.0.lock().retain(|key, state| {
+            if !keep(key) {
+                state.reading = None;
+            }
+            !state.is_empty()
+        });
+    }
+
+    /// The replication factors that a cluster's `KafkaTopic`s request. `None` until they are reconciled.
+    pub fn requested_replication(&self, key: &ClusterKey) -> Option<ReplicationFactors> {
+        self.read(key, |state| state.requested_replication.clone())?
+    }
+
+    /// Sets the requested replication factors. Returns whether they changed.
+    pub fn set_requested_replication(&self, key: &ClusterKey, factors: ReplicationFactors) -> bool {
+        self.update(key, |state| {
+            let previous = state.requested_replication.replace(factors);
+            previous != state.requested_replication
+        })
+    }
+
+    /// The names of a cluster's PVCs that have no space left for producers.
+    pub fn full_volumes(&self, key: &ClusterKey) -> BTreeSet<String> {
+        self.read(key, |state| state.full_volumes.clone()).unwrap_or_default()
+    }
+
+    /// Records whether a PVC is full. Returns whether that changed.
+    pub fn set_volume_full(&self, key: &ClusterKey, claim: &str, is_full: bool) -> bool {
+        self.update(key, |state| {
+            if is_full {
+                state.full_volumes.insert(claim.to_owned())
+            } else {
+                state.full_volumes.remove(claim)
+            }
+        })
+    }
+
+    /// Sets the substitute for a cluster that does not parse: the same cluster with its last valid spec. Its
+    /// topics and users are then still reconciled.
+    pub fn set_substitute(&self, cluster: KafkaCluster) {
+        let key = ClusterKey::of(&cluster);
+        self.update(&key, |state| state.substitute = Some(Box::new(cluster)));
+    }
+
+    /// Drops the substitute for a cluster.
+    pub fn clear_substitute(&self, key: &ClusterKey) {
+        self.update(key, |state| state.substitute = None);
+    }
+
+    /// The cluster if it parses, otherwise its substitute if it has one.
+    pub fn parsed_or_substitute(&self, cluster: &Guarded) -> Option<KafkaCluster> {
+        let invalid = match &cluster.0 {
+            Ok(cluster) => return Some(cluster.clone()),
+            Err(invalid) => invalid,
+        };
+
+        self.read(&ClusterKey::of(cluster), |state| {
+            // A cluster that was re-created under the same name must not inherit the substitute.
+            let known = state.substitute.as_deref().filter(|it| it.metadata.uid == invalid.metadata.uid)?;
+            Some(KafkaCluster { metadata: invalid.metadata.clone(), ..known.clone() })
+        })?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(name: &str) -> ClusterKey {
+        ClusterKey { namespace: "shop".to_owned(), name: name.to_owned() }
+    }
+
+    #[test]
+    fn late_updates_leave_no_entry_for_a_deleted_cluster() {
+        let states = ClusterStates::default();
+        let deleted = key("deleted");
+        states.set_volume_full(&deleted, "data-0", true);
+        states.remove(&deleted);
+
+        states.clear_substitute(&deleted);
+        assert!(states.0.lock().is_empty());
+
+        states.update_reading(&deleted, |it| it.load = None);
+        states.retain_readings(|_| false);
+        assert!(states.0.lock().is_empty());
+    }
+
+    #[test]
+    fn dropping_a_reading_or_another_cluster_keeps_the_rest_of_the_state() {
+        let states = ClusterStates::default();
+        let demo = key("demo");
+        states.set_volume_full(&demo, "data-0", true);
+        states.update_reading(&demo, |it| it.load = None);
+
+        states.retain_readings(|_| false);
+        states.remove(&key("other"));
+
+        assert!(states.reading(&demo, Reading::clone).is_none());
+        assert_eq!(states.full_volumes(&demo).len(), 1);
+    }
+}

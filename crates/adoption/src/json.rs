@@ -74,15 +74,9 @@ pub(crate) fn secret(name: &str, labels: &Value, data: &[(&str, &str)]) -> Value
 
 /// The object after a merge patch.
 pub(crate) fn merged(object: &Value, patch: &Value) -> Value {
-    let Value::Object(changes) = patch else { return patch.clone() };
-    let mut fields = object.entries("");
-    for (key, change) in changes {
-        let before = fields.remove(key).unwrap_or_default();
-        if !change.is_null() {
-            fields.insert(key.clone(), merged(&before, change));
-        }
-    }
-    fields.into()
+    let mut patched = object.clone();
+    json_patch::merge(&mut patched, patch);
+    patched
 }
 
 pub(crate) fn without_nulls(object: &Value) -> Value {

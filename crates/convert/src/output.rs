@@ -27,7 +27,7 @@ pub fn put(target: &mut Value, path: &str, value: impl Into<Value>) {
     }
 }
 
-/// Merges mappings recursively. Any other value replaces the target.
+/// Merges mappings recursively. Any other value replaces the target, even null, unlike in a merge patch.
 pub fn merge(target: &mut Value, value: Value) {
     match (target, value) {
         (Value::Object(target), Value::Object(map)) => {

@@ -1,6 +1,6 @@
-//! Merge patches and server-side apply. The operator is the only applier, and every list is atomic.
+//! Field ownership and server-side apply. The operator is the only applier, and every list is atomic.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::collections::BTreeSet;
 
 /// The owners of an object's fields, as JSON pointers.
@@ -33,24 +33,9 @@ impl Owners {
         for field in self.applied.difference(&fields).filter(|it| !self.updated.contains(*it)) {
             remove(object, field);
         }
-        merge(object, config);
+        json_patch::merge(object, config);
         self.applied = fields;
         Ok(())
-    }
-}
-
-/// Applies a JSON merge patch (RFC 7386).
-pub fn merge(target: &mut Value, patch: &Value) {
-    let Value::Object(fields) = patch else { return target.clone_from(patch) };
-    if !target.is_object() {
-        *target = Value::Object(Map::new());
-    }
-    let target = target.as_object_mut().unwrap();
-    for (key, value) in fields {
-        match value {
-            Value::Null => drop(target.remove(key)),
-            _ => merge(target.entry(key).or_insert(Value::Null), value),
-        }
     }
 }
 

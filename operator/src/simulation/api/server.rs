@@ -265,7 +265,7 @@ impl Store {
             if let Some(status) = it["status"].as_object_mut().filter(|_| is_apply) {
                 status.retain(|field, _| kept.contains(field));
             }
-            super::fields::merge(&mut it["status"], &body["status"]);
+            json_patch::merge(&mut it["status"], &body["status"]);
         })
     }
 }

@@ -1,10 +1,6 @@
 //! The API server's objects: UIDs, resource versions, generations, finalizers and graceful deletion.
 
-use super::{
-    CLAIMS, NAMESPACES, PODS, SERVICES,
-    fields::{self, Owners},
-    items, text,
-};
+use super::{CLAIMS, NAMESPACES, PODS, SERVICES, fields::Owners, items, text};
 use crate::clock;
 use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
@@ -173,7 +169,7 @@ impl Store {
     }
 
     pub fn patch(&mut self, key: &Key, by: Actor, patch: &Value) -> Written {
-        self.update(key, by, |value| fields::merge(value, patch))
+        self.update(key, by, |value| json_patch::merge(value, patch))
     }
 
     /// A server-side apply by the operator.
@@ -220,7 +216,7 @@ impl Store {
         }
         let uid = format!("uid-{:06}", self.changes.len());
         let own = json!({"name": key.name, "uid": uid, "generation": 1, "creationTimestamp": timestamp(0)});
-        fields::merge(&mut value["metadata"], &own);
+        json_patch::merge(&mut value["metadata"], &own);
         if !key.namespace.is_empty() {
             value["metadata"]["namespace"] = json!(key.namespace);
         }

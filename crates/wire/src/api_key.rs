@@ -17,7 +17,6 @@ pub(crate) struct ApiSpec {
     pub request_flexible_from: Option<i16>,
     pub response_flexible_from: Option<i16>,
     pub on_broker: bool,
-    pub on_controller: bool,
 }
 
 /// No request type has this key.
@@ -99,10 +98,5 @@ impl ApiKey {
     /// Whether brokers serve it on their listeners.
     pub const fn is_on_broker(self) -> bool {
         self.spec().on_broker
-    }
-
-    /// Whether controllers serve it on their listeners.
-    pub const fn is_on_controller(self) -> bool {
-        self.spec().on_controller
     }
 }

@@ -265,12 +265,6 @@ impl Log {
         self.segments.len()
     }
 
-    /// Number of producers remembered.
-    #[must_use]
-    pub fn producer_count(&self) -> usize {
-        self.producers.len()
-    }
-
     /// The producers remembered, by id.
     #[must_use]
     pub fn active_producers(&self) -> Vec<ActiveProducer> {

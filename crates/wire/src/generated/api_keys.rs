@@ -393,7 +393,6 @@ impl ApiKey {
                 request_flexible_from: Some(9),
                 response_flexible_from: Some(9),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::Fetch => ApiSpec {
                 name: "Fetch",
@@ -403,7 +402,6 @@ impl ApiKey {
                 request_flexible_from: Some(12),
                 response_flexible_from: Some(12),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::ListOffsets => ApiSpec {
                 name: "ListOffsets",
@@ -413,7 +411,6 @@ impl ApiKey {
                 request_flexible_from: Some(6),
                 response_flexible_from: Some(6),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::Metadata => ApiSpec {
                 name: "Metadata",
@@ -423,7 +420,6 @@ impl ApiKey {
                 request_flexible_from: Some(9),
                 response_flexible_from: Some(9),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::OffsetCommit => ApiSpec {
                 name: "OffsetCommit",
@@ -433,7 +429,6 @@ impl ApiKey {
                 request_flexible_from: Some(8),
                 response_flexible_from: Some(8),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::OffsetFetch => ApiSpec {
                 name: "OffsetFetch",
@@ -443,7 +438,6 @@ impl ApiKey {
                 request_flexible_from: Some(6),
                 response_flexible_from: Some(6),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::FindCoordinator => ApiSpec {
                 name: "FindCoordinator",
@@ -453,7 +447,6 @@ impl ApiKey {
                 request_flexible_from: Some(3),
                 response_flexible_from: Some(3),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::JoinGroup => ApiSpec {
                 name: "JoinGroup",
@@ -463,7 +456,6 @@ impl ApiKey {
                 request_flexible_from: Some(6),
                 response_flexible_from: Some(6),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::Heartbeat => ApiSpec {
                 name: "Heartbeat",
@@ -473,7 +465,6 @@ impl ApiKey {
                 request_flexible_from: Some(4),
                 response_flexible_from: Some(4),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::LeaveGroup => ApiSpec {
                 name: "LeaveGroup",
@@ -483,7 +474,6 @@ impl ApiKey {
                 request_flexible_from: Some(4),
                 response_flexible_from: Some(4),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::SyncGroup => ApiSpec {
                 name: "SyncGroup",
@@ -493,7 +483,6 @@ impl ApiKey {
                 request_flexible_from: Some(4),
                 response_flexible_from: Some(4),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::DescribeGroups => ApiSpec {
                 name: "DescribeGroups",
@@ -503,7 +492,6 @@ impl ApiKey {
                 request_flexible_from: Some(5),
                 response_flexible_from: Some(5),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ListGroups => ApiSpec {
                 name: "ListGroups",
@@ -513,7 +501,6 @@ impl ApiKey {
                 request_flexible_from: Some(3),
                 response_flexible_from: Some(3),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::SaslHandshake => ApiSpec {
                 name: "SaslHandshake",
@@ -523,7 +510,6 @@ impl ApiKey {
                 request_flexible_from: None,
                 response_flexible_from: None,
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::ApiVersions => ApiSpec {
                 name: "ApiVersions",
@@ -533,7 +519,6 @@ impl ApiKey {
                 request_flexible_from: Some(3),
                 response_flexible_from: Some(3),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::CreateTopics => ApiSpec {
                 name: "CreateTopics",
@@ -543,7 +528,6 @@ impl ApiKey {
                 request_flexible_from: Some(5),
                 response_flexible_from: Some(5),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DeleteTopics => ApiSpec {
                 name: "DeleteTopics",
@@ -553,7 +537,6 @@ impl ApiKey {
                 request_flexible_from: Some(4),
                 response_flexible_from: Some(4),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DeleteRecords => ApiSpec {
                 name: "DeleteRecords",
@@ -563,7 +546,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::InitProducerId => ApiSpec {
                 name: "InitProducerId",
@@ -573,7 +555,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::OffsetForLeaderEpoch => ApiSpec {
                 name: "OffsetForLeaderEpoch",
@@ -583,7 +564,6 @@ impl ApiKey {
                 request_flexible_from: Some(4),
                 response_flexible_from: Some(4),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::AddPartitionsToTxn => ApiSpec {
                 name: "AddPartitionsToTxn",
@@ -593,7 +573,6 @@ impl ApiKey {
                 request_flexible_from: Some(3),
                 response_flexible_from: Some(3),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::AddOffsetsToTxn => ApiSpec {
                 name: "AddOffsetsToTxn",
@@ -603,7 +582,6 @@ impl ApiKey {
                 request_flexible_from: Some(3),
                 response_flexible_from: Some(3),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::EndTxn => ApiSpec {
                 name: "EndTxn",
@@ -613,7 +591,6 @@ impl ApiKey {
                 request_flexible_from: Some(3),
                 response_flexible_from: Some(3),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::WriteTxnMarkers => ApiSpec {
                 name: "WriteTxnMarkers",
@@ -623,7 +600,6 @@ impl ApiKey {
                 request_flexible_from: Some(1),
                 response_flexible_from: Some(1),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::TxnOffsetCommit => ApiSpec {
                 name: "TxnOffsetCommit",
@@ -633,7 +609,6 @@ impl ApiKey {
                 request_flexible_from: Some(3),
                 response_flexible_from: Some(3),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::DescribeAcls => ApiSpec {
                 name: "DescribeAcls",
@@ -643,7 +618,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::CreateAcls => ApiSpec {
                 name: "CreateAcls",
@@ -653,7 +627,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DeleteAcls => ApiSpec {
                 name: "DeleteAcls",
@@ -663,7 +636,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DescribeConfigs => ApiSpec {
                 name: "DescribeConfigs",
@@ -673,7 +645,6 @@ impl ApiKey {
                 request_flexible_from: Some(4),
                 response_flexible_from: Some(4),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::AlterConfigs => ApiSpec {
                 name: "AlterConfigs",
@@ -683,7 +654,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::AlterReplicaLogDirs => ApiSpec {
                 name: "AlterReplicaLogDirs",
@@ -693,7 +663,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::DescribeLogDirs => ApiSpec {
                 name: "DescribeLogDirs",
@@ -703,7 +672,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::SaslAuthenticate => ApiSpec {
                 name: "SaslAuthenticate",
@@ -713,7 +681,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::CreatePartitions => ApiSpec {
                 name: "CreatePartitions",
@@ -723,7 +690,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::CreateDelegationToken => ApiSpec {
                 name: "CreateDelegationToken",
@@ -733,7 +699,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::RenewDelegationToken => ApiSpec {
                 name: "RenewDelegationToken",
@@ -743,7 +708,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::ExpireDelegationToken => ApiSpec {
                 name: "ExpireDelegationToken",
@@ -753,7 +717,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DescribeDelegationToken => ApiSpec {
                 name: "DescribeDelegationToken",
@@ -763,7 +726,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DeleteGroups => ApiSpec {
                 name: "DeleteGroups",
@@ -773,7 +735,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ElectLeaders => ApiSpec {
                 name: "ElectLeaders",
@@ -783,7 +744,6 @@ impl ApiKey {
                 request_flexible_from: Some(2),
                 response_flexible_from: Some(2),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::IncrementalAlterConfigs => ApiSpec {
                 name: "IncrementalAlterConfigs",
@@ -793,7 +753,6 @@ impl ApiKey {
                 request_flexible_from: Some(1),
                 response_flexible_from: Some(1),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::AlterPartitionReassignments => ApiSpec {
                 name: "AlterPartitionReassignments",
@@ -803,7 +762,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::ListPartitionReassignments => ApiSpec {
                 name: "ListPartitionReassignments",
@@ -813,7 +771,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::OffsetDelete => ApiSpec {
                 name: "OffsetDelete",
@@ -823,7 +780,6 @@ impl ApiKey {
                 request_flexible_from: None,
                 response_flexible_from: None,
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::DescribeClientQuotas => ApiSpec {
                 name: "DescribeClientQuotas",
@@ -833,7 +789,6 @@ impl ApiKey {
                 request_flexible_from: Some(1),
                 response_flexible_from: Some(1),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::AlterClientQuotas => ApiSpec {
                 name: "AlterClientQuotas",
@@ -843,7 +798,6 @@ impl ApiKey {
                 request_flexible_from: Some(1),
                 response_flexible_from: Some(1),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DescribeUserScramCredentials => ApiSpec {
                 name: "DescribeUserScramCredentials",
@@ -853,7 +807,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::AlterUserScramCredentials => ApiSpec {
                 name: "AlterUserScramCredentials",
@@ -863,7 +816,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::Vote => ApiSpec {
                 name: "Vote",
@@ -873,7 +825,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::BeginQuorumEpoch => ApiSpec {
                 name: "BeginQuorumEpoch",
@@ -883,7 +834,6 @@ impl ApiKey {
                 request_flexible_from: Some(1),
                 response_flexible_from: Some(1),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::EndQuorumEpoch => ApiSpec {
                 name: "EndQuorumEpoch",
@@ -893,7 +843,6 @@ impl ApiKey {
                 request_flexible_from: Some(1),
                 response_flexible_from: Some(1),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::DescribeQuorum => ApiSpec {
                 name: "DescribeQuorum",
@@ -903,7 +852,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::AlterPartition => ApiSpec {
                 name: "AlterPartition",
@@ -913,7 +861,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::UpdateFeatures => ApiSpec {
                 name: "UpdateFeatures",
@@ -923,7 +870,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::Envelope => ApiSpec {
                 name: "Envelope",
@@ -933,7 +879,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::FetchSnapshot => ApiSpec {
                 name: "FetchSnapshot",
@@ -943,7 +888,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::DescribeCluster => ApiSpec {
                 name: "DescribeCluster",
@@ -953,7 +897,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DescribeProducers => ApiSpec {
                 name: "DescribeProducers",
@@ -963,7 +906,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::BrokerRegistration => ApiSpec {
                 name: "BrokerRegistration",
@@ -973,7 +915,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::BrokerHeartbeat => ApiSpec {
                 name: "BrokerHeartbeat",
@@ -983,7 +924,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::UnregisterBroker => ApiSpec {
                 name: "UnregisterBroker",
@@ -993,7 +933,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::DescribeTransactions => ApiSpec {
                 name: "DescribeTransactions",
@@ -1003,7 +942,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ListTransactions => ApiSpec {
                 name: "ListTransactions",
@@ -1013,7 +951,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::AllocateProducerIds => ApiSpec {
                 name: "AllocateProducerIds",
@@ -1023,7 +960,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::ConsumerGroupHeartbeat => ApiSpec {
                 name: "ConsumerGroupHeartbeat",
@@ -1033,7 +969,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ConsumerGroupDescribe => ApiSpec {
                 name: "ConsumerGroupDescribe",
@@ -1043,7 +978,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ControllerRegistration => ApiSpec {
                 name: "ControllerRegistration",
@@ -1053,7 +987,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::GetTelemetrySubscriptions => ApiSpec {
                 name: "GetTelemetrySubscriptions",
@@ -1063,7 +996,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::PushTelemetry => ApiSpec {
                 name: "PushTelemetry",
@@ -1073,7 +1005,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::AssignReplicasToDirs => ApiSpec {
                 name: "AssignReplicasToDirs",
@@ -1083,7 +1014,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::ListConfigResources => ApiSpec {
                 name: "ListConfigResources",
@@ -1093,7 +1023,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::DescribeTopicPartitions => ApiSpec {
                 name: "DescribeTopicPartitions",
@@ -1103,7 +1032,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ShareGroupHeartbeat => ApiSpec {
                 name: "ShareGroupHeartbeat",
@@ -1113,7 +1041,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ShareGroupDescribe => ApiSpec {
                 name: "ShareGroupDescribe",
@@ -1123,7 +1050,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ShareFetch => ApiSpec {
                 name: "ShareFetch",
@@ -1133,7 +1059,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ShareAcknowledge => ApiSpec {
                 name: "ShareAcknowledge",
@@ -1143,7 +1068,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::AddRaftVoter => ApiSpec {
                 name: "AddRaftVoter",
@@ -1153,7 +1077,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::RemoveRaftVoter => ApiSpec {
                 name: "RemoveRaftVoter",
@@ -1163,7 +1086,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
             ApiKey::UpdateRaftVoter => ApiSpec {
                 name: "UpdateRaftVoter",
@@ -1173,7 +1095,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: false,
-                on_controller: true,
             },
             ApiKey::InitializeShareGroupState => ApiSpec {
                 name: "InitializeShareGroupState",
@@ -1183,7 +1104,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ReadShareGroupState => ApiSpec {
                 name: "ReadShareGroupState",
@@ -1193,7 +1113,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::WriteShareGroupState => ApiSpec {
                 name: "WriteShareGroupState",
@@ -1203,7 +1122,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::DeleteShareGroupState => ApiSpec {
                 name: "DeleteShareGroupState",
@@ -1213,7 +1131,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::ReadShareGroupStateSummary => ApiSpec {
                 name: "ReadShareGroupStateSummary",
@@ -1223,7 +1140,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::StreamsGroupHeartbeat => ApiSpec {
                 name: "StreamsGroupHeartbeat",
@@ -1233,7 +1149,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::StreamsGroupDescribe => ApiSpec {
                 name: "StreamsGroupDescribe",
@@ -1243,7 +1158,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::DescribeShareGroupOffsets => ApiSpec {
                 name: "DescribeShareGroupOffsets",
@@ -1253,7 +1167,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::AlterShareGroupOffsets => ApiSpec {
                 name: "AlterShareGroupOffsets",
@@ -1263,7 +1176,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::DeleteShareGroupOffsets => ApiSpec {
                 name: "DeleteShareGroupOffsets",
@@ -1273,7 +1185,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::StreamsGroupTopologyDescriptionUpdate => ApiSpec {
                 name: "StreamsGroupTopologyDescriptionUpdate",
@@ -1283,7 +1194,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: false,
             },
             ApiKey::UnregisterController => ApiSpec {
                 name: "UnregisterController",
@@ -1293,7 +1203,6 @@ impl ApiKey {
                 request_flexible_from: Some(0),
                 response_flexible_from: Some(0),
                 on_broker: true,
-                on_controller: true,
             },
         }
     }

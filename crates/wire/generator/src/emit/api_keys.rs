@@ -42,13 +42,12 @@ fn row(name: &str, request: &Schema, response: &Schema) -> String {
     let first = |versions: Versions| {
         if versions.is_empty() { "None".to_owned() } else { format!("Some({})", versions.from) }
     };
-    let listens = |role: &str| request.listeners.iter().any(|listener| listener == role);
+
     format!(
         "ApiSpec {{ name: \"{name}\", min: {from}, max: {stable}, latest: {to}, request_flexible_from: {}, \
-         response_flexible_from: {}, on_broker: {}, on_controller: {} }}",
+         response_flexible_from: {}, on_broker: {} }}",
         first(request.flexible_versions),
         first(response.flexible_versions),
-        listens("broker"),
-        listens("controller")
+        request.listeners.iter().any(|listener| listener == "broker")
     )
 }

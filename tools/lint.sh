@@ -23,6 +23,19 @@ comments() { # as wide as rustfmt makes code
   [ -z "$wide" ] || { echo "wider than 110 characters:"; echo "$wide"; return 1; }
 }
 
+unit_test_files() { # the convention is in CONTRIBUTING.md
+  local wrong
+  wrong=$(
+    git ls-files '*/src/*_tests.rs' | sed 's|$|: move it to tests.rs or tests/<subject>.rs|'
+    git grep -lE '^ *#\[path *=' -- '*/src/*.rs' | sed 's|$|: move the module instead of using #[path]|'
+    git grep -lE '^(#\[test\]|proptest!)' -- '*/src/properties.rs' '*/src/*/properties.rs' | sed 's|$|: rename it to proptests.rs|'
+    git ls-files '*/src/tests.rs' '*/src/*/tests.rs' | while read -r file; do
+      [ ! -d "${file%.rs}" ] || echo "$file: move it to tests/mod.rs"
+    done
+  )
+  [ -z "$wrong" ] || { echo "$wrong"; return 1; }
+}
+
 dependencies() { # licences, sources and banned crates; advisories need a database that is not in a package registry
   local tools=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/tools
   tools/install-tool.sh cargo-deny 0.19.0 "$tools" || return
@@ -59,6 +72,7 @@ alerts() { "$(tests/setup.sh)/promtool" test rules tests/alerts.yaml; }
 check "format" cargo fmt --all --check
 check "length of files" file_lengths
 check "width of comments" comments
+check "unit test files" unit_test_files
 check "dependencies" dependencies
 check "Python" python
 check "Python types" python_types

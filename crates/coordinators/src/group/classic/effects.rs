@@ -1,4 +1,4 @@
-//! The requests to a classic group, and their effects.
+//! The inputs and outputs of the classic group state machine.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use ottla_wire::ErrorCode;
 
 use crate::group::Str;
 
-/// Identifies a request whose answer may come later. The shard knows the client that waits.
+/// Identifies a request whose response may be deferred. The shard maps it to the waiting client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -25,20 +25,20 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Whether a member may ask for this session timeout, in milliseconds.
+    /// Whether this session timeout is within the allowed range.
     pub fn allows_session(&self, timeout_ms: i32) -> bool {
         (self.min_session_timeout_ms..=self.max_session_timeout_ms).contains(&timeout_ms)
     }
 }
 
-/// How long the join of a new member may wait, in ms. Then the member is taken for dead: its client may have
-/// left, and nobody notices while nothing is read from the connection.
+/// How long a new member's JoinGroup may stay pending before the member is considered dead. Its client may
+/// have disconnected, which goes unnoticed while the broker is not reading from the connection.
 pub const NEW_MEMBER_JOIN_TIMEOUT_MS: i64 = 300_000;
 
-/// A protocol that a member offers, with its metadata for it (for consumers: an assignor and a subscription).
+/// A protocol that a member supports, with its metadata (for consumers: an assignor and a subscription).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protocol {
-    /// Its name.
+    /// The protocol name.
     pub name: Str,
     /// Opaque to the broker.
     pub metadata: Bytes,
@@ -49,7 +49,7 @@ pub struct Protocol {
 pub struct Join {
     /// Empty for a member that has no id yet.
     pub member_id: Str,
-    /// The id for a member that has none yet. It was never used before.
+    /// A newly generated ID, used if `member_id` is empty.
     pub fresh_member_id: Str,
     /// Set by static members.
     pub instance_id: Option<Str>,
@@ -69,11 +69,11 @@ pub struct Join {
     pub requires_known_member_id: bool,
     /// From version 9 on, a returning static leader can be told to skip the assignment (KIP-814).
     pub supports_skip_assignment: bool,
-    /// Why the member joins, if the client says so.
+    /// The client's reason for joining, if it sent one.
     pub reason: Option<Str>,
 }
 
-/// The answer to a successful join.
+/// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
     /// The member's id.
@@ -88,38 +88,38 @@ pub struct Joined {
     pub leader: Str,
     /// The leader must not compute an assignment.
     pub skip_assignment: bool,
-    /// All members, for the leader alone.
+    /// All members. Empty unless the response is for the leader.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member, as the leader sees it.
+/// A member in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member ID.
     pub member_id: Str,
-    /// Its instance id.
+    /// The instance ID of a static member.
     pub instance_id: Option<Str>,
-    /// Its metadata for the selected protocol.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// The answer to a refused join.
+/// A JoinGroup error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRefused {
-    /// The id that the member must use from now on, or the one that it has sent. May be empty.
+    /// The ID that the member must use from now on, or the ID from its request. May be empty.
     pub member_id: Str,
-    /// Why.
+    /// The error code.
     pub error: ErrorCode,
 }
 
 /// A SyncGroup request, without the group's id.
 #[derive(Debug, Clone)]
 pub struct Sync {
-    /// The member.
+    /// The member ID.
     pub member_id: Str,
-    /// Its instance id.
+    /// The instance ID of a static member.
     pub instance_id: Option<Str>,
-    /// The member's generation, as far as it knows.
+    /// The last generation known to the member.
     pub generation: i32,
     /// From version 5 on; checked if given.
     pub protocol_type: Option<Str>,
@@ -129,7 +129,7 @@ pub struct Sync {
     pub assignments: BTreeMap<Str, Bytes>,
 }
 
-/// The answer to a successful sync.
+/// A successful SyncGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synced {
     /// The group's protocol type.
@@ -140,7 +140,7 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
-/// The member that a request says it comes from.
+/// The member ID and instance ID in a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Identity<'a> {
     /// The member id; may be empty.
@@ -149,7 +149,7 @@ pub struct Identity<'a> {
     pub instance_id: Option<&'a Str>,
 }
 
-/// A member that leaves. Its id may be empty if the instance id names it.
+/// A member in a LeaveGroup request. The member ID may be empty if the instance ID is set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leaving {
     /// The member id.
@@ -158,16 +158,16 @@ pub struct Leaving {
     pub instance_id: Option<Str>,
 }
 
-/// The answer to a request.
+/// The response to a request that can be deferred.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// To JoinGroup.
+    /// A JoinGroup response.
     Join(Result<Joined, JoinRefused>),
-    /// To SyncGroup.
+    /// A SyncGroup response.
     Sync(Result<Synced, ErrorCode>),
 }
 
-/// The state of a group, as its record has it.
+/// The group state that is persisted in the group metadata record.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupSnapshot {
     /// `None` in a group that only stores offsets.
@@ -184,40 +184,40 @@ pub struct GroupSnapshot {
     pub members: Vec<MemberSnapshot>,
 }
 
-/// A member as the group's record keeps it.
+/// The member state that is persisted in the group metadata record.
 #[derive(Debug, Clone, PartialEq)]
 pub struct MemberSnapshot {
-    /// Its id.
+    /// The member ID.
     pub member_id: Str,
-    /// Its instance id.
+    /// The instance ID of a static member.
     pub instance_id: Option<Str>,
-    /// Its client's id.
+    /// The client ID.
     pub client_id: Str,
-    /// Its client's address.
+    /// The client's address.
     pub client_host: Str,
     /// Milliseconds.
     pub rebalance_timeout_ms: i32,
     /// Milliseconds.
     pub session_timeout_ms: i32,
-    /// Its metadata for the selected protocol.
+    /// The member's metadata for the selected protocol.
     pub subscription: Bytes,
-    /// Its assignment.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
-/// The group's record is due.
+/// A request to write the group metadata record.
 #[derive(Debug, Clone, Default)]
 pub struct GroupWrite {
-    /// The stable group that it goes back to if the log refuses the record.
+    /// The stable state to roll back to if the append fails.
     pub before: Option<GroupSnapshot>,
 }
 
-/// What follows from an event: answers to send, and a record to write.
+/// The output of handling an event: responses to send, and a record to write.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// Answers, also to requests that have been waiting.
+    /// The responses, including those to earlier requests that were pending.
     pub answers: Vec<(Token, Answer)>,
-    /// Set if the group must be written, as it is after the event.
+    /// Set if the group's state after the event must be persisted.
     pub write: Option<GroupWrite>,
 }
 

@@ -10,7 +10,7 @@ use super::{
 use crate::group::Str;
 
 impl ClassicGroup {
-    /// Handles JoinGroup. The answer may come with a later event.
+    /// Handles JoinGroup. The response may be deferred until a later event.
     pub fn join(&mut self, token: Token, request: Join, limits: &Limits, now: Now, out: &mut Effects) {
         let refused = if !limits.allows_session(request.session_timeout_ms) {
             Some((request.member_id.clone(), ErrorCode::InvalidSessionTimeout))
@@ -22,6 +22,7 @@ impl ClassicGroup {
         } else {
             None
         };
+
         match refused {
             Some((member_id, error)) => out.refuse_join(token, member_id, error),
             None if request.member_id.is_empty() => self.join_new(token, request, limits, now, out),
@@ -51,19 +52,22 @@ impl ClassicGroup {
         if self.pending_joins.contains(&id) && request.instance_id.is_none() {
             return self.add_member(id, token, request, limits, now, out);
         }
+
         let from = Identity { member_id: &id, instance_id: request.instance_id.as_ref() };
         if let Err(error) = self.check_member(from) {
             return out.refuse_join(token, id, error);
         }
+
         let unchanged = self.roster.get(&id).is_some_and(|member| member.protocols == request.protocols);
         let keeps_generation = match self.state {
             ClassicGroupState::CompletingRebalance => unchanged,
-            // The leader rejoins to ask for a new assignment, for changes that only it sees.
+            // The leader rejoins to trigger a new assignment after changes that only it can detect.
             ClassicGroupState::Stable => unchanged && !self.roster.is_leader(&id),
             ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
         };
+
         if keeps_generation {
-            // The member may have missed the first answer.
+            // The member may have missed the first response.
             let joined = self.joined(&id);
             out.answers.push((token, Answer::Join(Ok(joined))));
         } else {
@@ -89,8 +93,10 @@ impl ClassicGroup {
         if self.roster.is_empty() {
             self.protocol_type = Some(request.protocol_type);
         }
+
         self.pending_joins.remove(&id);
         self.timers.schedule(Timer::Session(id.clone()), now.monotonic_ms + NEW_MEMBER_JOIN_TIMEOUT_MS);
+
         tracing::info!(group = %self.id, member = %id, instance = ?request.instance_id, client = %request.client_id,
             reason = request.reason.as_deref().unwrap_or("not given"), "member joined the group");
         self.roster.add(Member {
@@ -106,11 +112,12 @@ impl ClassicGroup {
             awaiting_join: Some(token),
             awaiting_sync: None,
         });
+
         self.rebalance_or_complete("a new member joined", limits, now, out);
     }
 
-    /// Stores what the member offers now, and lets its request wait. An earlier join request that still waits
-    /// is refused.
+    /// Updates the member's protocols and timeouts, and parks its request. Rejects its previous JoinGroup if
+    /// that is still pending.
     fn update_member(&mut self, id: &Str, token: Token, request: Join, out: &mut Effects) {
         let earlier = self.roster.update(id, |member| {
             member.protocols = request.protocols;
@@ -118,6 +125,7 @@ impl ClassicGroup {
             member.session_timeout_ms = request.session_timeout_ms;
             member.awaiting_join.replace(token)
         });
+
         if let Some(token) = earlier.flatten() {
             out.refuse_join(token, id.clone(), ErrorCode::RebalanceInProgress);
         }
@@ -135,6 +143,7 @@ impl ClassicGroup {
         let new_id = request.fresh_member_id.clone();
         let before = (self.state == ClassicGroupState::Stable).then(|| self.snapshot());
         tracing::info!(group = %self.id, old = %old_id, new = %new_id, instance = ?request.instance_id, "static member rejoined the group");
+
         self.fence(old_id, &new_id, out);
         let supports_skip_assignment = request.supports_skip_assignment;
         self.update_member(&new_id, token, request, out);
@@ -165,23 +174,25 @@ impl ClassicGroup {
         if let Some(token) = sync {
             out.answer_sync(token, Err(ErrorCode::FencedInstanceId));
         }
+
         self.timers.cancel(&Timer::Session(old_id.clone()));
         if self.pending_syncs.remove(old_id) {
             self.pending_syncs.insert(new_id.clone());
         }
     }
 
-    /// The answer to a static member that has returned to a stable group. Nobody assigns anew.
+    /// Builds the response for a static member that rejoins a stable group, which keeps its assignment.
     fn returned(&self, old_id: &Str, new_id: &Str, supports_skip_assignment: bool) -> Joined {
         let joined = self.joined(new_id);
         match (self.roster.is_leader(new_id), supports_skip_assignment) {
-            // An old client that knows itself to be the leader would assign. So its former id leads.
+            // An old client would compute an assignment if it knew that it is the leader, so report its
+            // previous ID as the leader.
             (true, false) => Joined { members: Vec::new(), leader: old_id.clone(), ..joined },
             (leads, _) => Joined { skip_assignment: leads, ..joined },
         }
     }
 
-    /// The answer that tells a member about the current generation.
+    /// Builds a member's JoinGroup response for the current generation.
     pub(super) fn joined(&self, id: &Str) -> Joined {
         let members = if self.roster.is_leader(id) { self.members_for_leader() } else { Vec::new() };
         Joined {
@@ -204,8 +215,8 @@ impl ClassicGroup {
         self.roster.iter().map(joined).collect()
     }
 
-    /// Whether the group has room for a member. During a join phase only members that have joined again
-    /// count. So if the limit was lowered, the last ones to return are turned away.
+    /// Whether the group has room for a member. During a join phase, only members that have rejoined are
+    /// counted. So if the limit was lowered, the last members to rejoin are rejected.
     fn has_room_for(&self, id: &Str, limits: &Limits) -> bool {
         match self.state {
             ClassicGroupState::Empty => true,
@@ -231,6 +242,7 @@ impl ClassicGroup {
         if self.state == ClassicGroupState::Empty || self.roster.is_empty() {
             return true;
         }
+
         self.protocol_type.as_ref() == Some(&request.protocol_type)
             && self.roster.supports_any(request.protocols.iter().map(|protocol| &protocol.name))
     }

@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::{Protocol, Token};
 use crate::group::Str;
 
-/// A member: what it offered when it joined, and which of its requests wait for an answer.
+/// A member's JoinGroup parameters, assignment and pending requests.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Member {
-    /// Its id in the group.
+    /// The member ID.
     pub id: Str,
     /// Set for a static member (KIP-345).
     pub instance_id: Option<Str>,
@@ -18,20 +18,20 @@ pub struct Member {
     pub client_host: Str,
     /// Milliseconds. The group waits for the longest timeout of its members.
     pub rebalance_timeout_ms: i32,
-    /// After so many milliseconds without a heartbeat the member is removed.
+    /// The member is removed after this long without a heartbeat.
     pub session_timeout_ms: i32,
     /// In the member's order of preference.
     pub protocols: Vec<Protocol>,
-    /// What the leader assigned in the current generation.
+    /// The leader's assignment for this member in the current generation.
     pub assignment: Bytes,
-    /// Whether the member still waits for the answer to its first join.
+    /// Whether the member's first JoinGroup is still pending.
     pub is_new: bool,
     pub(super) awaiting_join: Option<Token>,
     pub(super) awaiting_sync: Option<Token>,
 }
 
 impl Member {
-    /// The metadata that it offered for `protocol`, empty if it did not.
+    /// The member's metadata for `protocol`, or empty if it does not support the protocol.
     pub fn metadata(&self, protocol: Option<&Str>) -> Bytes {
         self.protocols
             .iter()
@@ -40,18 +40,18 @@ impl Member {
             .unwrap_or_default()
     }
 
-    /// Whether a join request of this member waits for its answer.
+    /// Whether the member has a pending JoinGroup request.
     pub fn is_awaiting_join(&self) -> bool {
         self.awaiting_join.is_some()
     }
 
-    /// Whether a sync request of this member waits for its answer.
+    /// Whether the member has a pending SyncGroup request.
     pub fn is_awaiting_sync(&self) -> bool {
         self.awaiting_sync.is_some()
     }
 
-    /// Whether the member may go without heartbeats, because it waits for an answer. A new member may not:
-    /// its client may have left unnoticed.
+    /// Whether the member is exempt from heartbeats because it is waiting for a response. New members are not
+    /// exempt, since their clients may have disconnected unnoticed.
     pub(super) fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.is_awaiting_join() || self.is_awaiting_sync())
     }

@@ -1,9 +1,9 @@
-//! The classic group: members join in rounds, and a leader assigns partitions to them (KIP-62, 134, 345, 394,
-//! 814).
+//! The classic rebalance protocol: all members join, and the group leader assigns the partitions (KIP-62,
+//! 134, 345, 394, 814).
 //!
-//! A pure state machine. Events and the time go in, answers and records come out ([`Effects`]). It has no
-//! timers, but tells when it must be called again ([`ClassicGroup::next_deadline`]). It says when its record
-//! is due ([`Effects::write`]); the answers that rest on that record wait for its replication.
+//! A pure state machine: its inputs are events and the current time, and its outputs are responses and
+//! records ([`Effects`]). The caller runs the timer ([`ClassicGroup::next_deadline`]) and writes the group's
+//! record ([`Effects::write`]). Responses that depend on that record are sent once it is replicated.
 //!
 //! ```text
 //!   Empty ─join─▶ PreparingRebalance ─all joined / timeout─▶ CompletingRebalance ─leader's sync────────▶ Stable
@@ -41,14 +41,14 @@ use super::{Str, timers::Timers};
 /// The protocol type of consumers; the broker can read its subscriptions.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-/// The state of a group, by Kafka's names.
+/// The state of a group, named as in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClassicGroupState {
     /// The group has no members, but may have offsets.
     Empty,
-    /// All members must join, or join again.
+    /// Waiting for all members to join or rejoin.
     PreparingRebalance,
-    /// All members have joined. The leader's assignment is awaited.
+    /// All members have joined and are waiting for the leader's assignment.
     CompletingRebalance,
     /// All members have their assignments.
     Stable,
@@ -68,7 +68,7 @@ impl ClassicGroupState {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// The member's session ends.
+    /// The member's session expires.
     Session(Str),
     /// The join phase ends.
     JoinPhase,
@@ -76,7 +76,7 @@ enum Timer {
     SyncPhase,
 }
 
-/// The first rebalance of a group waits for more members. Each new member prolongs the wait, up to the
+/// The first rebalance of a group waits for more members. Each new member extends the delay, up to the
 /// rebalance timeout.
 #[derive(Debug, Clone, Copy)]
 struct InitialDelay {
@@ -95,14 +95,14 @@ pub struct ClassicGroup {
     protocol_type: Option<Str>,
     protocol_name: Option<Str>,
     roster: Roster,
-    /// Member ids that were given out, but have not joined yet.
+    /// Member IDs that were issued but have not been used to join yet.
     pending_joins: BTreeSet<Str>,
     /// Members of this generation that have not sent SyncGroup yet.
     pending_syncs: BTreeSet<Str>,
     initial_delay: Option<InitialDelay>,
     new_member_added: bool,
-    /// Its record has members and no leader: a consumer group has left it with partitions to share out. This
-    /// ends with the next generation.
+    /// Set if the group's record has members but no leader, which means that it was downgraded from a
+    /// consumer group with partitions still to be assigned. Cleared by the next generation.
     is_unsettled: bool,
     timers: Timers<Timer>,
     /// The topics to which the consumers subscribe; `None` if unknown.
@@ -110,7 +110,7 @@ pub struct ClassicGroup {
 }
 
 impl ClassicGroup {
-    /// A group without members.
+    /// Creates an empty group.
     pub fn new(id: Str, now: Now) -> Self {
         Self {
             id,
@@ -131,7 +131,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The group that a record describes. [`ClassicGroup::on_loaded`] starts its sessions.
+    /// Restores a group from its record. [`ClassicGroup::on_loaded`] starts the session timers.
     pub fn from_snapshot(id: Str, snapshot: GroupSnapshot) -> Self {
         let mut group = Self::new(id, Now { monotonic_ms: 0, wall_ms: snapshot.state_timestamp_ms });
         group.state =
@@ -139,46 +139,48 @@ impl ClassicGroup {
         group.generation = snapshot.generation;
         group.protocol_type = snapshot.protocol_type.filter(|name| !name.is_empty());
         group.protocol_name = snapshot.protocol_name;
+
         for member in snapshot.members {
             group.roster.add(restored(member, group.protocol_name.as_ref()));
         }
+
         group.is_unsettled = snapshot.leader.is_none() && !group.roster.is_empty();
         group.roster.restore_leader(snapshot.leader);
         group.subscribed_topics = group.compute_subscribed_topics();
         group
     }
 
-    /// Its id.
+    /// The group ID.
     pub fn id(&self) -> &Str {
         &self.id
     }
 
-    /// Its state.
+    /// The current state.
     pub fn state(&self) -> ClassicGroupState {
         self.state
     }
 
-    /// Its generation. It never decreases.
+    /// The current generation, which never decreases.
     pub fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// Its protocol type; `None` if it only stores offsets.
+    /// The protocol type, or `None` if the group only stores offsets.
     pub fn protocol_type(&self) -> Option<&Str> {
         self.protocol_type.as_ref()
     }
 
-    /// The protocol of its generation.
+    /// The protocol selected for the current generation.
     pub fn protocol_name(&self) -> Option<&Str> {
         self.protocol_name.as_ref()
     }
 
-    /// Its members.
+    /// The group's members.
     pub fn roster(&self) -> &Roster {
         &self.roster
     }
 
-    /// Whether it has no members, and nobody is about to join.
+    /// Whether the group has neither members nor pending joins.
     pub fn is_vacant(&self) -> bool {
         self.state == ClassicGroupState::Empty && self.pending_joins.is_empty()
     }
@@ -188,12 +190,13 @@ impl ClassicGroup {
         self.timers.next()
     }
 
-    /// Starts the sessions of loaded members. If there are more than allowed, or none leads, a rebalance
-    /// begins.
+    /// Starts the session timers of loaded members. Rebalances if the group is too large or was stored
+    /// without a leader.
     pub fn on_loaded(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
         for id in self.roster.ids() {
             self.restart_session(&id, now);
         }
+
         if self.roster.len() > limits.max_size {
             self.prepare_rebalance("the loaded group is over its maximum size", limits, now, out);
         } else if self.is_unsettled {
@@ -201,25 +204,25 @@ impl ClassicGroup {
         }
     }
 
-    /// Rebalances if the group is stable on an assignment that the log has refused.
+    /// Handles a failure to write the assignment: rebalances if the group is stable.
     pub fn on_unwritten(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
         if self.state == ClassicGroupState::Stable {
             self.prepare_rebalance("failed to store the assignment", limits, now, out);
         }
     }
 
-    /// Whether a member with this generation is up to date. The members of a consumer group each had an
-    /// epoch of their own, which counts until they have joined again.
+    /// Whether a member's generation is valid. After a downgrade from a consumer group, each member's own
+    /// epoch is accepted until the members have rejoined.
     fn is_current(&self, generation: i32) -> bool {
         generation == self.generation || (self.is_unsettled && (0..self.generation).contains(&generation))
     }
 
-    /// The requests that wait in the group.
+    /// The tokens of all pending requests.
     pub fn waiting(&self) -> impl Iterator<Item = Token> {
         self.roster.iter().flat_map(|member| [member.awaiting_join, member.awaiting_sync]).flatten()
     }
 
-    /// The group's state for its record.
+    /// Returns the state to persist in the group's record.
     pub fn snapshot(&self) -> GroupSnapshot {
         let members = self.roster.iter().map(|member| MemberSnapshot {
             member_id: member.id.clone(),
@@ -231,6 +234,7 @@ impl ClassicGroup {
             subscription: member.metadata(self.protocol_name.as_ref()),
             assignment: member.assignment.clone(),
         });
+
         GroupSnapshot {
             protocol_type: self.protocol_type.clone(),
             generation: self.generation,
@@ -241,7 +245,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether a request comes from a member that is not fenced.
+    /// Checks that the member exists and is not fenced.
     fn check_member(&self, from: Identity<'_>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = from.instance_id {
             match self.roster.static_member(instance_id) {
@@ -250,6 +254,7 @@ impl ClassicGroup {
                 Some(_) => {}
             }
         }
+
         if self.roster.contains(from.member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
     }
 
@@ -267,11 +272,12 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member and its session. Refuses its requests that wait.
+    /// Removes a member, cancels its session timer and rejects its pending requests.
     fn remove_member(&mut self, id: &Str, out: &mut Effects) {
         self.timers.cancel(&Timer::Session(id.clone()));
         self.pending_joins.remove(id);
         self.pending_syncs.remove(id);
+
         if let Some(member) = self.roster.remove(id) {
             if let Some(token) = member.awaiting_join {
                 out.refuse_join(token, Str::default(), ErrorCode::UnknownMemberId);
@@ -290,6 +296,7 @@ fn restored(member: MemberSnapshot, protocol: Option<&Str>) -> Member {
         member.rebalance_timeout_ms
     };
     let protocols = protocol.map(|name| Protocol { name: name.clone(), metadata: member.subscription });
+
     Member {
         id: member.member_id,
         instance_id: member.instance_id,

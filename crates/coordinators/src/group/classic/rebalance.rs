@@ -9,7 +9,8 @@ use super::{
 use crate::group::Str;
 
 impl ClassicGroup {
-    /// Begins a rebalance. If one is in its join phase, completes that phase when all members are there.
+    /// Starts a rebalance. If one is already in its join phase, completes the phase once all members have
+    /// joined.
     pub(super) fn rebalance_or_complete(
         &mut self,
         reason: &str,
@@ -27,16 +28,18 @@ impl ClassicGroup {
         }
     }
 
-    /// Begins a rebalance. Members that wait for an assignment are told to join again.
+    /// Starts a rebalance. Pending SyncGroup requests are rejected, so that their members rejoin.
     pub(super) fn prepare_rebalance(&mut self, reason: &str, limits: &Limits, now: Now, out: &mut Effects) {
         if self.state == ClassicGroupState::CompletingRebalance {
             self.refuse_syncs(now, out);
         }
         self.pending_syncs.clear();
         self.timers.cancel(&Timer::SyncPhase);
+
         tracing::info!(group = %self.id, generation = self.generation, members = self.roster.len(), reason, "rebalance started");
         let first = self.state == ClassicGroupState::Empty;
         self.transition(ClassicGroupState::PreparingRebalance, now);
+
         if first {
             self.start_initial_delay(limits, now);
         } else if self.everybody_joined() {
@@ -46,7 +49,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Has the leader compute a new assignment, unless a rebalance is already in progress.
+    /// Triggers a rebalance, unless one is already in progress.
     pub fn rebalance_if_stable(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
         if self.state == ClassicGroupState::Stable {
             self.prepare_rebalance("an assigned topic is unknown", limits, now, out);
@@ -72,11 +75,13 @@ impl ClassicGroup {
         }
     }
 
-    /// Ends the join phase. The delay of the first rebalance is prolonged while new members arrive.
+    /// Handles the join phase timeout. The initial rebalance delay is extended while new members keep
+    /// joining.
     pub(super) fn on_join_phase_over(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
         if self.state != ClassicGroupState::PreparingRebalance {
             return;
         }
+
         if let Some(initial) = self.initial_delay
             && self.new_member_added
             && initial.remaining_ms > 0
@@ -98,6 +103,7 @@ impl ClassicGroup {
         if !syncing || self.pending_syncs.is_empty() {
             return;
         }
+
         for id in self.pending_syncs.clone() {
             tracing::info!(group = %self.id, member = %id, "removed a group member that did not send SyncGroup in time");
             self.remove_member(&id, out);
@@ -105,7 +111,7 @@ impl ClassicGroup {
         self.prepare_rebalance("members did not send SyncGroup in time", limits, now, out);
     }
 
-    /// Tells all members that wait to join again, because the group becomes a consumer group.
+    /// Rejects all pending requests so that the members rejoin. Called on an upgrade to a consumer group.
     pub fn dismiss_waiting(&mut self, now: Now, out: &mut Effects) {
         for id in self.roster.ids() {
             if let Some(token) = self.roster.take_join(&id) {
@@ -142,12 +148,14 @@ impl ClassicGroup {
         self.timers.cancel(&Timer::JoinPhase);
         self.remove_absent_members(out);
         if !self.roster.elect_joined_leader() && !self.roster.is_empty() {
-            // Only static members are left, and none of them has joined. They stay until their sessions end.
+            // Only static members are left, and none has rejoined. Keep them until their sessions expire.
             self.schedule_join_phase(self.rebalance_timeout(), now);
             return;
         }
+
         self.initial_delay = None;
         self.start_generation(now);
+
         if self.state == ClassicGroupState::Empty {
             tracing::info!(group = %self.id, generation = self.generation, "the group is empty");
             out.write = Some(GroupWrite::default());
@@ -158,7 +166,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes members that did not join again. Static members may be away until their session ends.
+    /// Removes dynamic members that did not rejoin. Static members stay until their sessions expire.
     fn remove_absent_members(&mut self, out: &mut Effects) {
         let absent = |member: &&Member| !member.is_awaiting_join() && member.instance_id.is_none();
         let ids: Vec<Str> = self.roster.iter().filter(absent).map(|member| member.id.clone()).collect();
@@ -172,6 +180,7 @@ impl ClassicGroup {
         self.is_unsettled = false;
         self.generation = if self.generation == i32::MAX { 1 } else { self.generation + 1 };
         self.pending_syncs.clear();
+
         let next = if self.roster.is_empty() {
             ClassicGroupState::Empty
         } else {
@@ -191,6 +200,7 @@ impl ClassicGroup {
             self.restart_session(&id, now);
             self.pending_syncs.insert(id);
         }
+
         self.timers.schedule(Timer::SyncPhase, now.monotonic_ms + self.rebalance_timeout());
     }
 

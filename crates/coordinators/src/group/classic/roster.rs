@@ -1,7 +1,9 @@
-//! The members of a group, and counts over them.
+//! The members of a classic group, with indexes and counters.
 //!
-//! Invariants: the leader is a member whenever there is one; every instance id points to a member that
-//! carries it; `awaiting_join` and `supporters` equal what counting would give.
+//! Invariants:
+//! - The leader, if any, is a member.
+//! - Every instance ID maps to a member with that instance ID.
+//! - The counters `awaiting_join` and `supporters` match the members.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +36,7 @@ impl Roster {
         self.members.contains_key(id)
     }
 
-    /// The member of that id.
+    /// Looks up a member by ID.
     pub fn get(&self, id: &Str) -> Option<&Member> {
         self.members.get(id)
     }
@@ -54,7 +56,7 @@ impl Roster {
         self.leader.as_ref()
     }
 
-    /// Whether `id` leads the group.
+    /// Whether `id` is the group leader.
     pub fn is_leader(&self, id: &Str) -> bool {
         self.leader.as_ref() == Some(id)
     }
@@ -64,7 +66,7 @@ impl Roster {
         self.static_ids.get(instance_id)
     }
 
-    /// How many members wait for the answer to a join.
+    /// The number of members with a pending JoinGroup.
     pub fn awaiting_join(&self) -> usize {
         self.awaiting_join
     }
@@ -77,6 +79,7 @@ impl Roster {
     /// Adds a member. The first one becomes the leader.
     pub fn add(&mut self, member: Member) {
         debug_assert!(!self.contains(&member.id), "a member is added once");
+
         if let Some(instance_id) = &member.instance_id {
             self.static_ids.insert(instance_id.clone(), member.id.clone());
         }
@@ -85,17 +88,18 @@ impl Roster {
         self.members.insert(member.id.clone(), member);
     }
 
-    /// Restores the leader that a loaded record names.
+    /// Restores the leader from a loaded record.
     pub fn restore_leader(&mut self, id: Option<Str>) {
         if let Some(id) = id.filter(|id| self.contains(id)) {
             self.leader = Some(id);
         }
     }
 
-    /// Removes a member. If it was the leader, another member becomes it.
+    /// Removes a member. If it was the leader, another member becomes the leader.
     pub fn remove(&mut self, id: &Str) -> Option<Member> {
         let member = self.members.remove(id)?;
         self.count_out(&member);
+
         if let Some(instance_id) = &member.instance_id
             && self.static_ids.get(instance_id) == Some(id)
         {
@@ -107,28 +111,31 @@ impl Roster {
         Some(member)
     }
 
-    /// Gives a static member a new id. Returns the tokens of its join and sync requests that wait: those
-    /// belong to the old id.
+    /// Changes a static member's ID. Returns the tokens of the old ID's pending JoinGroup and SyncGroup
+    /// requests.
     pub fn replace_static(&mut self, old_id: &Str, new_id: &Str) -> (Option<Token>, Option<Token>) {
         let Some(mut member) = self.members.remove(old_id) else {
             return (None, None);
         };
+
         self.count_out(&member);
         let parked = (member.awaiting_join.take(), member.awaiting_sync.take());
         member.id = new_id.clone();
         member.is_new = false;
+
         if let Some(instance_id) = &member.instance_id {
             self.static_ids.insert(instance_id.clone(), new_id.clone());
         }
         if self.is_leader(old_id) {
             self.leader = Some(new_id.clone());
         }
+
         self.count_in(&member);
         self.members.insert(new_id.clone(), member);
         parked
     }
 
-    /// Changes a member in place and keeps the counts right.
+    /// Modifies a member and updates the counters.
     pub fn update<R>(&mut self, id: &Str, change: impl FnOnce(&mut Member) -> R) -> Option<R> {
         let mut member = self.members.remove(id)?;
         self.count_out(&member);
@@ -138,25 +145,26 @@ impl Roster {
         Some(result)
     }
 
-    /// Takes the token of a join request that waits.
+    /// Removes and returns the token of the member's pending JoinGroup.
     pub fn take_join(&mut self, id: &Str) -> Option<Token> {
         let token = self.members.get_mut(id)?.awaiting_join.take()?;
         self.awaiting_join -= 1;
         Some(token)
     }
 
-    /// Takes the token of a sync request that waits.
+    /// Removes and returns the token of the member's pending SyncGroup.
     pub fn take_sync(&mut self, id: &Str) -> Option<Token> {
         self.members.get_mut(id)?.awaiting_sync.take()
     }
 
-    /// Makes sure that the leader has joined. If it has not, elects another member that has. Returns false if
-    /// nobody has joined.
+    /// Ensures that the leader is a member that has joined, electing a new leader if needed. Returns `false`
+    /// if no member has joined.
     pub fn elect_joined_leader(&mut self) -> bool {
         let joined = |id: &Str| self.members.get(id).is_some_and(Member::is_awaiting_join);
         if self.leader.as_ref().is_some_and(joined) {
             return true;
         }
+
         let elected =
             self.members.values().find(|member| member.is_awaiting_join()).map(|member| member.id.clone());
         let found = elected.is_some();
@@ -166,13 +174,13 @@ impl Roster {
         found
     }
 
-    /// Whether every member supports at least one of `names`.
+    /// Whether at least one of `names` is supported by every member.
     pub fn supports_any<'a>(&self, mut names: impl Iterator<Item = &'a Str>) -> bool {
         names.any(|name| self.supported_by_all(name))
     }
 
-    /// The protocol with the most votes. Each member votes for the first one in its list that all members
-    /// support. Ties go to the lesser name, so that the choice is the same on every run.
+    /// The protocol with the most votes. Each member votes for the first protocol in its list that all
+    /// members support. Ties are broken by name, so that the result is deterministic.
     pub fn select_protocol(&self) -> Option<Str> {
         let mut votes: BTreeMap<&Str, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -181,6 +189,7 @@ impl Roster {
                 *votes.entry(&protocol.name).or_default() += 1;
             }
         }
+
         let most = votes.values().max().copied()?;
         votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
     }

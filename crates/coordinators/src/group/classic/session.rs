@@ -1,4 +1,4 @@
-//! Heartbeats, offset commits, LeaveGroup, and the end of sessions.
+//! Heartbeats, offset commit validation, LeaveGroup and session expiry.
 
 use ottla_wire::ErrorCode;
 
@@ -9,12 +9,13 @@ impl ClassicGroup {
     /// Handles Heartbeat.
     ///
     /// # Errors
-    /// [`ErrorCode::RebalanceInProgress`] tells the member to join again. Other errors refuse it.
+    /// [`ErrorCode::RebalanceInProgress`] if the member must rejoin. Any other error rejects the heartbeat.
     pub fn heartbeat(&mut self, from: Identity<'_>, generation: i32, now: Now) -> Result<(), ErrorCode> {
         self.check_member(from)?;
         if !self.is_current(generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
+
         self.restart_session(from.member_id, now);
         if self.state == ClassicGroupState::PreparingRebalance {
             Err(ErrorCode::RebalanceInProgress)
@@ -23,13 +24,13 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether an offset commit may be taken. A member's commit counts as a heartbeat.
+    /// Validates an offset commit. A member's commit also acts as a heartbeat.
     ///
     /// A commit without member id and generation comes from a client that does not use groups, or from an
     /// administrator. It is allowed only while the group has no members.
     ///
     /// # Errors
-    /// The error that all partitions of the request get.
+    /// The error code for all partitions of the request.
     pub fn check_commit(&mut self, from: Identity<'_>, generation: i32, now: Now) -> Result<(), ErrorCode> {
         if self.state == ClassicGroupState::Empty && generation < 0 {
             return Ok(());
@@ -37,6 +38,7 @@ impl ClassicGroup {
         if generation < 0 && from.member_id.is_empty() && from.instance_id.is_none() {
             return Err(ErrorCode::UnknownMemberId);
         }
+
         self.check_member(from)?;
         if !self.is_current(generation) {
             return Err(ErrorCode::IllegalGeneration);
@@ -44,20 +46,22 @@ impl ClassicGroup {
         if self.state == ClassicGroupState::CompletingRebalance {
             return Err(ErrorCode::RebalanceInProgress);
         }
+
         self.restart_session(from.member_id, now);
         Ok(())
     }
 
-    /// Whether offsets may be committed in a transaction. Producers that do not name a member are not
-    /// checked, and none is told of a rebalance: clients take that for fatal.
+    /// Validates a transactional offset commit. Requests without a member ID are not checked.
+    /// `REBALANCE_IN_PROGRESS` is never returned, because producers treat it as fatal.
     ///
     /// # Errors
-    /// The error that all partitions of the request get.
+    /// The error code for all partitions of the request.
     pub fn check_transactional_commit(&self, from: Identity<'_>, generation: i32) -> Result<(), ErrorCode> {
         let is_nobody = from.member_id.is_empty() && from.instance_id.is_none();
         if generation < 0 && (is_nobody || self.state == ClassicGroupState::Empty) {
             return Ok(());
         }
+
         self.check_member(from)?;
         if self.is_current(generation) { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
     }
@@ -74,6 +78,7 @@ impl ClassicGroup {
             .iter()
             .map(|member| self.leave_one(member, out).err().unwrap_or(ErrorCode::None))
             .collect();
+
         if fates.contains(&ErrorCode::None) {
             match self.state {
                 ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
@@ -86,7 +91,7 @@ impl ClassicGroup {
         fates
     }
 
-    /// Handles everything whose deadline is not after `now`.
+    /// Fires all timers that are due.
     pub fn on_deadline(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
         while let Some(timer) = self.timers.pop_due(now.monotonic_ms) {
             match timer {
@@ -101,13 +106,16 @@ impl ClassicGroup {
         if self.pending_joins.remove(id) {
             return self.complete_join_after_removal(now, out);
         }
+
         let overdue = self.roster.get(id).is_some_and(|member| !Member::has_satisfied_heartbeat(member));
         if !overdue {
-            // The member waits for an answer, which will restart its session.
+            // The member is waiting for a response, and sending it will restart the session timer.
             return;
         }
+
         tracing::info!(group = %self.id, member = %id, "removed a group member whose session expired");
         self.remove_member(id, out);
+
         match self.state {
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
                 self.rebalance_or_complete("a member's session expired", limits, now, out);
@@ -119,7 +127,7 @@ impl ClassicGroup {
 
     fn leave_one(&mut self, leaving: &Leaving, out: &mut Effects) -> Result<(), ErrorCode> {
         let id = if leaving.member_id.is_empty() {
-            // An administrator names a static member by its instance id alone.
+            // An admin client identifies a static member by its instance ID only.
             let held =
                 leaving.instance_id.as_ref().and_then(|instance_id| self.roster.static_member(instance_id));
             held.cloned().ok_or(ErrorCode::UnknownMemberId)?
@@ -132,6 +140,7 @@ impl ClassicGroup {
             })?;
             leaving.member_id.clone()
         };
+
         tracing::info!(group = %self.id, member = %id, "member left the group");
         self.remove_member(&id, out);
         Ok(())

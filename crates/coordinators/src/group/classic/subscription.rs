@@ -1,5 +1,5 @@
-//! The topics to which consumers subscribe. They are read from the members' metadata, as far as all its
-//! versions agree.
+//! Parses the subscribed topics from the members' metadata, using only the prefix that is common to all
+//! versions.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicGroupState};
 use crate::group::Str;
 
 impl ClassicGroup {
-    /// Whether the group consumes a topic, or may do so. Then its offsets must not expire.
+    /// Whether the group is, or might be, subscribed to a topic. If so, the topic's offsets must not expire.
     pub fn may_consume(&self, topic: &Str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
@@ -17,12 +17,12 @@ impl ClassicGroup {
         }
     }
 
-    /// When the retention time of a committed offset begins, given the time of the commit. `None` while this
-    /// group's offsets do not expire.
+    /// The start of a committed offset's retention period, or `None` while the group's offsets do not expire.
     pub fn retention_start(&self, commit_timestamp_ms: i64) -> Option<i64> {
         if self.protocol_type.is_none() {
             return Some(commit_timestamp_ms);
         }
+
         match self.state {
             ClassicGroupState::Empty if self.state_timestamp_ms >= 0 => Some(self.state_timestamp_ms),
             ClassicGroupState::Empty => Some(commit_timestamp_ms),
@@ -33,7 +33,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether its members speak the consumer protocol.
+    /// Whether the protocol type is `consumer`.
     pub fn is_consumer(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
@@ -45,6 +45,7 @@ impl ClassicGroup {
         if self.roster.is_empty() {
             return Some(BTreeSet::new());
         }
+
         let protocol = self.protocol_name.as_ref()?;
         let mut topics = BTreeSet::new();
         for member in self.roster.iter() {
@@ -62,6 +63,7 @@ fn subscribed_topics(mut metadata: Bytes) -> Option<Vec<Str>> {
     if version < 0 || count > metadata.remaining() / 2 {
         return None;
     }
+
     let mut topics = Vec::with_capacity(count);
     for _ in 0..count {
         let length = usize::try_from(metadata.try_get_i16().ok()?).ok()?;

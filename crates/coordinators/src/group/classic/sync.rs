@@ -1,4 +1,4 @@
-//! SyncGroup: the leader sends the assignments, and all members get theirs.
+//! SyncGroup: distributes the leader's assignments to the members.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,12 @@ use super::{
 use crate::group::Str;
 
 impl ClassicGroup {
-    /// Handles SyncGroup. The answer may come with a later event.
+    /// Handles SyncGroup. The response may be deferred until a later event.
     pub fn sync(&mut self, token: Token, request: Sync, now: Now, out: &mut Effects) {
         if let Err(error) = self.check_sync(&request) {
             return out.answer_sync(token, Err(error));
         }
+
         match self.state {
             ClassicGroupState::Empty => {
                 out.answer_sync(token, Err(ErrorCode::UnknownMemberId));
@@ -31,7 +32,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The member's assignment in the current generation.
+    /// Builds a member's SyncGroup response for the current generation.
     pub(super) fn synced(&self, id: &Str) -> Result<Synced, ErrorCode> {
         let member = self.roster.get(id).ok_or(ErrorCode::UnknownMemberId)?;
         Ok(Synced {
@@ -49,6 +50,7 @@ impl ClassicGroup {
         if !self.is_current(request.generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
+
         let differs =
             |given: &Option<Str>, ours: &Option<Str>| given.is_some() && ours.is_some() && given != ours;
         if differs(&request.protocol_type, &self.protocol_type)
@@ -64,16 +66,18 @@ impl ClassicGroup {
         if let Some(token) = earlier.flatten() {
             out.answer_sync(token, Err(ErrorCode::RebalanceInProgress));
         }
+
         self.note_synced(&request.member_id);
         if self.roster.is_leader(&request.member_id) {
             self.assign(request.assignments, now, out);
         }
     }
 
-    /// Gives each member its assignment: an empty one if the leader has left it out.
+    /// Stores and sends each member's assignment, which is empty if the leader omitted the member.
     fn assign(&mut self, mut given: BTreeMap<Str, Bytes>, now: Now, out: &mut Effects) {
         self.transition(ClassicGroupState::Stable, now);
         out.write = Some(GroupWrite::default());
+
         for id in self.roster.ids() {
             self.roster.update(&id, |member| member.assignment = given.remove(&id).unwrap_or_default());
             if let Some(token) = self.roster.take_sync(&id) {

@@ -1,4 +1,4 @@
-//! Scenarios of single groups, told event by event.
+//! Scenario tests for a single classic group.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +13,7 @@ pub(super) const LIMITS: Limits = Limits {
     max_size: 1_000,
 };
 
-/// A group with a clock; answers are kept by token.
+/// A group with a manual clock. Records its responses by token.
 struct World {
     group: ClassicGroup,
     limits: Limits,
@@ -96,6 +96,7 @@ impl World {
             protocol_name: None,
             assignments,
         };
+
         let mut out = Effects::default();
         self.group.sync(token, sync, self.now(), &mut out);
         self.absorb(out);
@@ -151,7 +152,7 @@ impl World {
         !self.answers.contains_key(&token)
     }
 
-    /// Two members in a stable group: the leader and a follower.
+    /// Forms a stable group of two members, and returns the leader and the follower.
     fn stable_pair(&mut self) -> (Joined, Joined) {
         let a = self.join("");
         let b = self.join("");
@@ -163,8 +164,10 @@ impl World {
         let a = self.joined(a);
         let b = self.joined(b);
         let (leader, follower) = if a.leader == a.member_id { (a, b) } else { (b, a) };
+
         let second = self.sync(&follower, &[]);
         let first = self.sync(&leader, &[(&leader.member_id, "L"), (&follower.member_id, "F")]);
+
         assert_eq!(std::mem::take(&mut self.writes).len(), 1);
         assert_eq!(self.synced(first), Ok(Bytes::from_static(b"L")));
         assert_eq!(self.synced(second), Ok(Bytes::from_static(b"F")));
@@ -191,9 +194,11 @@ fn a_dynamic_member_of_a_new_client_joins_in_two_steps() {
     };
     assert_eq!(world.group.state(), ClassicGroupState::Empty);
     assert!(!world.group.is_vacant());
+
     let token = world.join(&id);
     world.advance(2_999);
     assert!(world.parked(token), "the first rebalance waits for others");
+
     world.advance(4_001);
     let joined = world.joined(token);
     assert_eq!((joined.generation, &joined.leader, joined.members.len()), (1, &id, 1));
@@ -205,8 +210,10 @@ fn an_id_that_is_never_used_is_forgotten() {
     let mut join = world.request("");
     join.requires_known_member_id = true;
     world.join_with(join);
+
     world.advance(10_000);
     assert!(world.group.is_vacant());
+
     let token = world.join("m1");
     assert_eq!(world.join_error(token), ErrorCode::UnknownMemberId);
 }
@@ -221,8 +228,10 @@ fn the_initial_delay_is_extended_for_each_newcomer_up_to_the_rebalance_timeout()
         tokens.push(world.join_with(join));
         world.advance(2_000);
     }
-    // Joined at 0, 2 and 4 s: 3 s, extended to 6 s, extended by what is left of 7 s.
+    // Members joined at 0, 2 and 4 s. The 3 s delay is extended to 6 s, and then by the remainder of the 7 s
+    // timeout.
     assert!(tokens.iter().all(|token| world.parked(*token)));
+
     world.advance(2_000);
     let generations: Vec<i32> = tokens.iter().map(|token| world.joined(*token).generation).collect();
     assert_eq!(generations, [1, 1, 1]);
@@ -239,6 +248,7 @@ fn two_members_share_and_a_third_makes_them_join_again() {
     assert_eq!(world.heartbeat(&follower), Err(ErrorCode::RebalanceInProgress));
     let first = world.join(&leader.member_id);
     assert!(world.parked(third) && world.parked(first));
+
     let second = world.join(&follower.member_id);
     for token in [first, second, third] {
         assert_eq!(world.joined(token).generation, 2);
@@ -250,11 +260,13 @@ fn two_members_share_and_a_third_makes_them_join_again() {
 fn who_does_not_rejoin_in_time_is_removed() {
     let mut world = World::new();
     let (leader, follower) = world.stable_pair();
+
     let again = world.join(&leader.member_id);
     for _ in 0..12 {
         world.advance(5_000);
         let _ = world.heartbeat(&follower);
     }
+
     assert_eq!(world.joined(again).members.len(), 1);
     let late = world.join(&follower.member_id);
     assert_eq!(world.join_error(late), ErrorCode::UnknownMemberId);
@@ -264,11 +276,14 @@ fn who_does_not_rejoin_in_time_is_removed() {
 fn a_silent_member_expires_and_the_others_rebalance() {
     let mut world = World::new();
     let (leader, follower) = world.stable_pair();
+
     world.advance(6_000);
     assert_eq!(world.heartbeat(&leader), Ok(()));
+
     world.advance(6_000);
     assert_eq!(world.heartbeat(&follower), Err(ErrorCode::UnknownMemberId));
     assert_eq!(world.heartbeat(&leader), Err(ErrorCode::RebalanceInProgress));
+
     let again = world.join(&leader.member_id);
     assert_eq!(world.joined(again).generation, 2);
 }
@@ -304,11 +319,13 @@ fn who_does_not_sync_in_time_is_removed() {
     let a = world.joined(a);
     let b = world.joined(b);
     let (leader, follower) = if a.leader == a.member_id { (a, b) } else { (b, a) };
+
     let token = world.sync(&follower, &[]);
     for _ in 0..12 {
         world.advance(5_000);
         let _ = world.heartbeat(&leader);
     }
+
     assert_eq!(world.synced(token), Err(ErrorCode::RebalanceInProgress));
     assert!(!world.group.roster().contains(&leader.member_id));
 }
@@ -317,10 +334,12 @@ fn who_does_not_sync_in_time_is_removed() {
 fn sync_checks_generation_protocol_and_state() {
     let mut world = World::new();
     let (leader, follower) = world.stable_pair();
+
     let token = world.sync_as(&follower.member_id, 7, &[]);
     assert_eq!(world.synced(token), Err(ErrorCode::IllegalGeneration));
     let token = world.sync_as("nobody", 1, &[]);
     assert_eq!(world.synced(token), Err(ErrorCode::UnknownMemberId));
+
     let mut out = Effects::default();
     let sync = Sync {
         member_id: follower.member_id.clone(),
@@ -333,6 +352,7 @@ fn sync_checks_generation_protocol_and_state() {
     world.group.sync(Token(900), sync, world.now(), &mut out);
     world.absorb(out);
     assert_eq!(world.synced(Token(900)), Err(ErrorCode::InconsistentGroupProtocol));
+
     world.join(&leader.member_id);
     let token = world.sync_as(&follower.member_id, 1, &[]);
     assert_eq!(world.synced(token), Err(ErrorCode::RebalanceInProgress));
@@ -348,10 +368,12 @@ fn the_protocol_is_voted_for_among_those_that_all_support() {
         join.protocols = offer.iter().map(|name| protocol(name, name)).collect();
         tokens.push(world.join_with(join));
     }
+
     let mut stranger = world.request("");
     stranger.protocols = vec![protocol("a", "")];
     let stranger = world.join_with(stranger);
     assert_eq!(world.join_error(stranger), ErrorCode::InconsistentGroupProtocol);
+
     world.advance(6_000);
     assert_eq!(world.joined(tokens[0]).protocol_name.as_deref(), Some("b"));
     let leader = tokens
@@ -369,6 +391,7 @@ fn another_protocol_type_or_none_is_refused() {
     join.protocols = Vec::new();
     let token = world.join_with(join);
     assert_eq!(world.join_error(token), ErrorCode::InconsistentGroupProtocol);
+
     world.join("");
     let mut join = world.request("");
     join.protocol_type = "connect".into();
@@ -385,6 +408,7 @@ fn session_timeouts_and_size_are_bounded() {
         let token = world.join_with(join);
         assert_eq!(world.join_error(token), ErrorCode::InvalidSessionTimeout);
     }
+
     world.limits.max_size = 2;
     let (leader, _) = world.stable_pair();
     let token = world.join("");
@@ -397,10 +421,13 @@ fn the_last_to_leave_empties_the_group_and_the_record_says_so() {
     let mut world = World::new();
     let (leader, follower) = world.stable_pair();
     assert_eq!(world.leave("nobody", None), [ErrorCode::UnknownMemberId]);
+
     assert_eq!(world.leave(&leader.member_id, None), [ErrorCode::None]);
     assert_eq!(world.group.roster().leader(), Some(&follower.member_id));
+
     assert_eq!(world.leave(&follower.member_id, None), [ErrorCode::None]);
     assert_eq!(world.group.state(), ClassicGroupState::Empty);
+
     let (written, _) = world.writes.remove(0);
     assert_eq!((written.generation, written.members.len(), &written.leader), (2, 0, &None));
     assert_eq!(written.protocol_type.as_deref(), Some("consumer"));
@@ -425,10 +452,12 @@ fn a_static_member_returns_without_a_rebalance_and_fences_its_former_self() {
             .assignment,
         "F"
     );
+
     let back = world.joined(token);
     assert_eq!((back.generation, &back.leader), (1, &leader.member_id));
     assert_ne!(back.member_id, follower.member_id);
     assert_eq!(world.group.state(), ClassicGroupState::Stable);
+
     let token = world.sync(&back, &[]);
     assert_eq!(world.synced(token), Ok(Bytes::from_static(b"F")));
 
@@ -449,6 +478,7 @@ fn a_static_leader_returns_and_is_told_not_to_assign() {
     let b = world.join_static("", "two");
     let (leader, _) = world.settle(a, b);
     let instance = world.group.roster().get(&leader.member_id).unwrap().instance_id.clone().unwrap();
+
     let token = world.join_static("", &instance);
     let back = world.joined(token);
     assert!(back.skip_assignment && back.leader == back.member_id && back.members.len() == 2);
@@ -470,12 +500,14 @@ fn a_static_member_that_changes_the_protocol_causes_a_rebalance() {
         assert!(world.parked(token));
     }
     world.settle(a, b);
+
     let mut join = world.request("");
     join.instance_id = Some("one".into());
     join.protocols = vec![protocol("roundrobin", "x"), protocol("range", "x")];
     world.join_with(join);
-    // "range" is still all that both support.
+    // "range" is still the only protocol that both members support.
     assert_eq!(world.group.state(), ClassicGroupState::Stable);
+
     let mut join = world.request("");
     join.instance_id = Some("two".into());
     join.protocols = vec![protocol("roundrobin", "x"), protocol("range", "x")];
@@ -491,9 +523,11 @@ fn a_static_member_may_be_away_for_its_session_but_not_longer() {
     let b = world.join_static("", "two");
     let (leader, follower) = world.settle(a, b);
     world.leave("", Some("nobody"));
+
     world.advance(9_000);
     assert_eq!(world.heartbeat(&leader), Ok(()));
     assert_eq!(world.group.state(), ClassicGroupState::Stable);
+
     world.advance(2_000);
     assert!(!world.group.roster().contains(&follower.member_id));
     assert_eq!(world.group.state(), ClassicGroupState::PreparingRebalance);
@@ -506,6 +540,7 @@ fn commits_are_fenced_by_member_and_generation() {
     let stranger = Identity { member_id: &nobody, instance_id: None };
     let now = world.now();
     assert_eq!(world.group.check_commit(stranger, -1, now), Ok(()), "nobody is in the group");
+
     let (leader, follower) = world.stable_pair();
     let now = world.now();
     assert_eq!(world.group.check_commit(stranger, -1, now), Err(ErrorCode::UnknownMemberId));
@@ -528,10 +563,12 @@ fn a_group_comes_back_from_its_record() {
     let mut group = ClassicGroup::from_snapshot("g".into(), snapshot.clone());
     assert_eq!(group.snapshot(), snapshot);
     assert_eq!((group.state(), group.generation()), (ClassicGroupState::Stable, 1));
+
     let mut out = Effects::default();
     group.on_loaded(&LIMITS, world.now(), &mut out);
     let from = Identity { member_id: &follower.member_id, instance_id: None };
     assert_eq!(group.heartbeat(from, 1, world.now()), Ok(()));
+
     let later = Now { monotonic_ms: world.clock + 10_000, ..world.now() };
     group.on_deadline(&LIMITS, later, &mut out);
     assert!(!group.roster().contains(&leader.member_id));
@@ -541,8 +578,10 @@ fn a_group_comes_back_from_its_record() {
 fn retention_is_counted_as_the_group_uses_its_offsets() {
     let mut world = World::new();
     assert_eq!(world.group.retention_start(5), Some(5), "a group that only stores offsets");
+
     let (leader, follower) = world.stable_pair();
     assert_eq!(world.group.retention_start(5), None, "the subscription cannot be read");
+
     world.leave(&leader.member_id, None);
     world.leave(&follower.member_id, None);
     assert_eq!(world.group.retention_start(5), Some(1_007_000));

@@ -1,5 +1,5 @@
-//! The assignors: functions from members and topics to each member's target. Every partition of a subscribed
-//! topic goes to exactly one of its subscribers. The same input gives the same result.
+//! Server-side assignors, which compute each member's target assignment. They are deterministic, and assign
+//! every partition of a subscribed topic to exactly one of its subscribers.
 
 #[cfg(test)]
 mod proptests;
@@ -16,12 +16,13 @@ use super::{Member, Resolved};
 use crate::group::Str;
 use crate::group::modern::Partitions;
 
-/// How a group's partitions are shared out.
+/// A partition assignment strategy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Assignor {
-    /// Evenly over all topics, with few moves.
+    /// Balances partitions across all topics, with few moves.
     Uniform,
-    /// Runs of each topic, so that a member gets the same numbers of topics of the same size.
+    /// Assigns a contiguous range of each topic, so that topics with equal partition counts are
+    /// co-partitioned.
     Range,
 }
 
@@ -34,7 +35,7 @@ impl Assignor {
         }
     }
 
-    /// The assignor that `group.consumer.assignors` names, by its name or by Kafka's class.
+    /// Parses an entry of `group.consumer.assignors`: an assignor name or Kafka's class name.
     pub fn configured(name: &str) -> Option<Self> {
         match name.strip_prefix("org.apache.kafka.coordinator.group.assignor.").unwrap_or(name) {
             "uniform" | "UniformAssignor" => Some(Self::Uniform),
@@ -44,7 +45,7 @@ impl Assignor {
     }
 }
 
-/// All that an assignor needs.
+/// The input of an assignor.
 #[derive(Debug)]
 pub struct Spec {
     pub(super) assignor: Assignor,
@@ -53,14 +54,15 @@ pub struct Spec {
     pub(super) topics: Arc<TopicsImage>,
 }
 
-/// A member as the assignor sees it.
+/// The assignor's input for one member.
 #[derive(Debug, Clone)]
 pub(super) struct Candidate {
     pub(super) id: Str,
     pub(super) member: Arc<Member>,
-    /// The topics of its expression.
+    /// The topics that match the member's regex subscription.
     pub(super) matched: Option<Arc<Resolved>>,
-    /// Its last target. That may name topics that are gone, and partitions that others have too.
+    /// The previous target assignment. It may contain deleted topics, and overlap with other members'
+    /// targets.
     pub(super) previous: Arc<Partitions>,
 }
 
@@ -69,12 +71,12 @@ pub(super) struct Candidate {
 struct Topic {
     id: Uuid,
     partitions: i32,
-    /// Places among the members, rising.
+    /// Indexes into the member list, in ascending order.
     subscribers: Vec<usize>,
 }
 
 impl Spec {
-    /// The target of each member.
+    /// Computes each member's target assignment.
     pub(super) fn assign(&self) -> BTreeMap<Str, Partitions> {
         let topics = self.subscribed();
         let targets = match self.assignor {
@@ -94,6 +96,7 @@ impl Spec {
                 places.extend(Some(place).filter(|_| places.last() != Some(&place)));
             }
         }
+
         let topic = |(name, subscribers): (&Str, _)| {
             let topic = self.topics.by_name(name)?;
             Some(Topic { id: topic.id, partitions: i32::try_from(topic.partitions.len()).ok()?, subscribers })

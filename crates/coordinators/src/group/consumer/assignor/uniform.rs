@@ -1,7 +1,8 @@
-//! `uniform`: members get loads as equal as their subscriptions allow, and keep what they have if they can.
+//! The `uniform` assignor: sticky, and as balanced as the subscriptions allow.
 //!
-//! Where all subscribe to the same topics, loads differ by one at most and no partition moves without need.
-//! Else no partition stays with a member that has two more than another subscriber of its topic.
+//! If all members subscribe to the same topics, their partition counts differ by at most one and no partition
+//! moves unnecessarily. Otherwise, no partition stays with a member that has two more partitions than another
+//! subscriber of its topic.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
@@ -9,16 +10,16 @@ use std::collections::{BTreeSet, BinaryHeap, HashMap};
 use super::{Candidate, Topic};
 use crate::group::modern::Partitions;
 
-/// Moves between members with different subscriptions can enable each other. So many rounds are made at most.
+/// The maximum number of balancing passes. With different subscriptions, one move can enable another.
 const ROUNDS: usize = 64;
 
-/// A topic, and the place of the member that has each of its partitions.
+/// A topic, and the index of the member that owns each of its partitions.
 struct Shared<'a> {
     topic: &'a Topic,
     holders: Vec<Option<usize>>,
 }
 
-/// How many partitions each member has.
+/// The number of partitions assigned to each member.
 struct Loads(Vec<usize>);
 
 pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions> {
@@ -28,7 +29,8 @@ pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions>
     {
         release_surplus(&mut shared, &first.subscribers, &mut loads);
     }
-    // Topics with few subscribers leave the least choice.
+
+    // Assign the most constrained topics first.
     shared.sort_by_key(|it| it.topic.subscribers.len());
     shared.iter_mut().for_each(|it| it.place_free(&mut loads));
     for _ in 0..ROUNDS {
@@ -36,6 +38,7 @@ pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions>
             break;
         }
     }
+
     let mut targets = vec![Partitions::new(); members.len()];
     for Shared { topic, holders } in shared {
         for (partition, holder) in (0..).zip(holders) {
@@ -47,12 +50,13 @@ pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions>
     targets
 }
 
-/// What members had and may still have.
+/// Starts from the parts of the previous assignment that are still valid.
 fn kept<'a>(members: &[Candidate], topics: &'a [Topic]) -> (Vec<Shared<'a>>, Loads) {
     let empty = |topic: &'a Topic| Shared { topic, holders: (0..topic.partitions).map(|_| None).collect() };
     let mut shared: Vec<_> = topics.iter().map(empty).collect();
     let mut by_id: HashMap<_, _> = shared.iter_mut().map(|it| (it.topic.id, it)).collect();
     let mut loads = Loads(vec![0; members.len()]);
+
     for (place, candidate) in members.iter().enumerate() {
         for (id, partition) in candidate.previous.iter() {
             let topic = by_id.get_mut(id).filter(|it| it.topic.subscribers.binary_search(&place).is_ok());
@@ -65,18 +69,22 @@ fn kept<'a>(members: &[Candidate], topics: &'a [Topic]) -> (Vec<Shared<'a>>, Loa
     (shared, loads)
 }
 
-/// Frees what members have beyond an equal share. Those with the most keep what cannot be shared equally.
+/// Unassigns partitions above each member's quota. If the total does not divide evenly, the most loaded
+/// members keep the extra partitions.
 fn release_surplus(shared: &mut [Shared<'_>], subscribers: &[usize], loads: &mut Loads) {
     let mut rest: usize = shared.iter().map(|it| it.holders.len()).sum();
     let mut order = subscribers.to_vec();
     order.sort_by_key(|place| Reverse(loads.of(*place)));
+
     let mut shares = HashMap::new();
     for (served, place) in order.iter().enumerate() {
         let share = rest.div_ceil(order.len() - served);
         shares.insert(*place, share);
         rest -= share;
     }
-    // The same number of all topics in turn, so that nobody keeps one topic and gives up another.
+
+    // Interleave the topics by partition number, so that no member keeps all of one topic and loses all of
+    // another.
     let slots = shared.iter_mut().flat_map(|it| it.holders.iter_mut().enumerate());
     let mut slots: Vec<_> = slots.collect();
     slots.sort_by_key(|(partition, _)| Reverse(*partition));
@@ -88,7 +96,7 @@ fn release_surplus(shared: &mut [Shared<'_>], subscribers: &[usize], loads: &mut
 }
 
 impl Shared<'_> {
-    /// Gives each free partition to the subscriber with the least.
+    /// Assigns each unassigned partition to the least loaded subscriber.
     fn place_free(&mut self, loads: &mut Loads) {
         let lightest = self.topic.subscribers.iter().map(|place| Reverse((loads.of(*place), *place)));
         let mut lightest: BinaryHeap<_> = lightest.collect();
@@ -99,8 +107,8 @@ impl Shared<'_> {
         }
     }
 
-    /// Moves partitions from the holder with the most to the subscriber with the least, while that helps.
-    /// Returns how many have moved.
+    /// Moves partitions from the most loaded owner to the least loaded subscriber while that improves the
+    /// balance. Returns the number of moves.
     fn even_out(&mut self, loads: &mut Loads) -> usize {
         let mut lightest: BTreeSet<_> =
             self.topic.subscribers.iter().map(|it| (loads.of(*it), *it)).collect();
@@ -111,6 +119,7 @@ impl Shared<'_> {
             }
         }
         let mut heaviest: BinaryHeap<_> = held.keys().map(|place| (loads.of(*place), *place)).collect();
+
         let mut moves = 0;
         while let Some(((most, from), (least, to))) = heaviest.pop().zip(lightest.first().copied())
             && most >= least + 2
@@ -132,7 +141,7 @@ impl Loads {
         self.0.get(place).copied().unwrap_or(0)
     }
 
-    /// Gives a partition to another member, or to none.
+    /// Reassigns or unassigns a partition, and updates the counts.
     fn hand(&mut self, holder: &mut Option<usize>, to: Option<usize>) {
         if let Some(load) = std::mem::replace(holder, to).and_then(|from| self.0.get_mut(from)) {
             *load -= 1;

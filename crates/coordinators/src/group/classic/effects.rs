@@ -226,7 +226,7 @@ impl Effects {
         self.answers.push((token, Answer::Join(Err(JoinRefused { member_id, error }))));
     }
 
-    pub(super) fn answer_sync(&mut self, token: Token, answer: Result<Synced, ErrorCode>) {
-        self.answers.push((token, Answer::Sync(answer)));
+    pub(super) fn answer_sync(&mut self, token: Token, response: Result<Synced, ErrorCode>) {
+        self.answers.push((token, Answer::Sync(response)));
     }
 }

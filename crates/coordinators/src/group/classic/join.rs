@@ -12,7 +12,7 @@ use crate::group::Str;
 impl ClassicGroup {
     /// Handles JoinGroup. The response may be deferred until a later event.
     pub fn join(&mut self, token: Token, request: Join, limits: &Limits, now: Now, out: &mut Effects) {
-        let refused = if !limits.allows_session(request.session_timeout_ms) {
+        let rejection = if !limits.allows_session(request.session_timeout_ms) {
             Some((request.member_id.clone(), ErrorCode::InvalidSessionTimeout))
         } else if !self.has_room_for(&request.member_id, limits) {
             self.turn_away(&request.member_id, now, out);
@@ -23,7 +23,7 @@ impl ClassicGroup {
             None
         };
 
-        match refused {
+        match rejection {
             Some((member_id, error)) => out.refuse_join(token, member_id, error),
             None if request.member_id.is_empty() => self.join_new(token, request, limits, now, out),
             None => self.join_known(token, request, limits, now, out),
@@ -119,14 +119,14 @@ impl ClassicGroup {
     /// Updates the member's protocols and timeouts, and parks its request. Rejects its previous JoinGroup if
     /// that is still pending.
     fn update_member(&mut self, id: &Str, token: Token, request: Join, out: &mut Effects) {
-        let earlier = self.roster.update(id, |member| {
+        let previous_token = self.roster.update(id, |member| {
             member.protocols = request.protocols;
             member.rebalance_timeout_ms = request.rebalance_timeout_ms;
             member.session_timeout_ms = request.session_timeout_ms;
             member.awaiting_join.replace(token)
         });
 
-        if let Some(token) = earlier.flatten() {
+        if let Some(token) = previous_token.flatten() {
             out.refuse_join(token, id.clone(), ErrorCode::RebalanceInProgress);
         }
     }
@@ -141,7 +141,7 @@ impl ClassicGroup {
         out: &mut Effects,
     ) {
         let new_id = request.fresh_member_id.clone();
-        let before = (self.state == ClassicGroupState::Stable).then(|| self.snapshot());
+        let rollback = (self.state == ClassicGroupState::Stable).then(|| self.snapshot());
         tracing::info!(group = %self.id, old = %old_id, new = %new_id, instance = ?request.instance_id, "static member rejoined the group");
 
         self.fence(old_id, &new_id, out);
@@ -154,7 +154,7 @@ impl ClassicGroup {
                 self.roster.take_join(&new_id);
                 let joined = self.returned(old_id, &new_id, supports_skip_assignment);
                 out.answers.push((token, Answer::Join(Ok(joined))));
-                out.write = Some(GroupWrite { before });
+                out.write = Some(GroupWrite { before: rollback });
             }
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
                 // The leader may be assigning partitions to the old id.
@@ -188,7 +188,7 @@ impl ClassicGroup {
             // An old client would compute an assignment if it knew that it is the leader, so report its
             // previous ID as the leader.
             (true, false) => Joined { members: Vec::new(), leader: old_id.clone(), ..joined },
-            (leads, _) => Joined { skip_assignment: leads, ..joined },
+            (is_leader, _) => Joined { skip_assignment: is_leader, ..joined },
         }
     }
 

@@ -8,7 +8,7 @@
 //! ```text
 //!   Empty ─join─▶ PreparingRebalance ─all joined / timeout─▶ CompletingRebalance ─leader's sync────────▶ Stable
 //!     ▲                 │   ▲                                      │                                        │
-//!     └── nobody left ──┘   └──────── join, leave, expiry ─────────┴────────────────────────────────────────┘
+//!     └── no members ───┘   └──────── join, leave, expiry ─────────┴────────────────────────────────────────┘
 //! ```
 
 mod effects;

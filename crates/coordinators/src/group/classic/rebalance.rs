@@ -37,10 +37,10 @@ impl ClassicGroup {
         self.timers.cancel(&Timer::SyncPhase);
 
         tracing::info!(group = %self.id, generation = self.generation, members = self.roster.len(), reason, "rebalance started");
-        let first = self.state == ClassicGroupState::Empty;
+        let is_initial = self.state == ClassicGroupState::Empty;
         self.transition(ClassicGroupState::PreparingRebalance, now);
 
-        if first {
+        if is_initial {
             self.start_initial_delay(limits, now);
         } else if self.everybody_joined() {
             self.complete_join(now, out);

@@ -190,8 +190,8 @@ impl Roster {
             }
         }
 
-        let most = votes.values().max().copied()?;
-        votes.into_iter().find(|(_, count)| *count == most).map(|(name, _)| name.clone())
+        let max_votes = votes.values().max().copied()?;
+        votes.into_iter().find(|(_, count)| *count == max_votes).map(|(name, _)| name.clone())
     }
 
     fn supported_by_all(&self, name: &Str) -> bool {

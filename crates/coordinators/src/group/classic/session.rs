@@ -57,8 +57,8 @@ impl ClassicGroup {
     /// # Errors
     /// The error code for all partitions of the request.
     pub fn check_transactional_commit(&self, from: Identity<'_>, generation: i32) -> Result<(), ErrorCode> {
-        let is_nobody = from.member_id.is_empty() && from.instance_id.is_none();
-        if generation < 0 && (is_nobody || self.state == ClassicGroupState::Empty) {
+        let is_anonymous = from.member_id.is_empty() && from.instance_id.is_none();
+        if generation < 0 && (is_anonymous || self.state == ClassicGroupState::Empty) {
             return Ok(());
         }
 
@@ -74,12 +74,12 @@ impl ClassicGroup {
         now: Now,
         out: &mut Effects,
     ) -> Vec<ErrorCode> {
-        let fates: Vec<_> = leaving
+        let results: Vec<_> = leaving
             .iter()
             .map(|member| self.leave_one(member, out).err().unwrap_or(ErrorCode::None))
             .collect();
 
-        if fates.contains(&ErrorCode::None) {
+        if results.contains(&ErrorCode::None) {
             match self.state {
                 ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
                     self.rebalance_or_complete("members left", limits, now, out);
@@ -88,7 +88,7 @@ impl ClassicGroup {
                 ClassicGroupState::Empty => {}
             }
         }
-        fates
+        results
     }
 
     /// Fires all timers that are due.
@@ -128,9 +128,9 @@ impl ClassicGroup {
     fn leave_one(&mut self, leaving: &Leaving, out: &mut Effects) -> Result<(), ErrorCode> {
         let id = if leaving.member_id.is_empty() {
             // An admin client identifies a static member by its instance ID only.
-            let held =
+            let member_id =
                 leaving.instance_id.as_ref().and_then(|instance_id| self.roster.static_member(instance_id));
-            held.cloned().ok_or(ErrorCode::UnknownMemberId)?
+            member_id.cloned().ok_or(ErrorCode::UnknownMemberId)?
         } else if self.pending_joins.contains(&leaving.member_id) {
             leaving.member_id.clone()
         } else {

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_are_read_from_any_version_and_nonsense_is_refused() {
+    fn parses_topics_from_any_version_and_rejects_malformed_metadata() {
         let metadata =
             Bytes::from_static(b"\x00\x03\x00\x00\x00\x02\x00\x01a\x00\x02bc\xff\xff\xff\xff more");
         assert_eq!(subscribed_topics(metadata), Some(vec![Str::from("a"), Str::from("bc")]));

@@ -51,8 +51,9 @@ impl ClassicGroup {
             return Err(ErrorCode::IllegalGeneration);
         }
 
-        let differs =
-            |given: &Option<Str>, ours: &Option<Str>| given.is_some() && ours.is_some() && given != ours;
+        let differs = |requested: &Option<Str>, current: &Option<Str>| {
+            requested.is_some() && current.is_some() && requested != current
+        };
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol_name)
         {
@@ -62,8 +63,9 @@ impl ClassicGroup {
     }
 
     fn park_sync(&mut self, token: Token, request: Sync, now: Now, out: &mut Effects) {
-        let earlier = self.roster.update(&request.member_id, |member| member.awaiting_sync.replace(token));
-        if let Some(token) = earlier.flatten() {
+        let previous_token =
+            self.roster.update(&request.member_id, |member| member.awaiting_sync.replace(token));
+        if let Some(token) = previous_token.flatten() {
             out.answer_sync(token, Err(ErrorCode::RebalanceInProgress));
         }
 
@@ -74,12 +76,12 @@ impl ClassicGroup {
     }
 
     /// Stores and sends each member's assignment, which is empty if the leader omitted the member.
-    fn assign(&mut self, mut given: BTreeMap<Str, Bytes>, now: Now, out: &mut Effects) {
+    fn assign(&mut self, mut assignments: BTreeMap<Str, Bytes>, now: Now, out: &mut Effects) {
         self.transition(ClassicGroupState::Stable, now);
         out.write = Some(GroupWrite::default());
 
         for id in self.roster.ids() {
-            self.roster.update(&id, |member| member.assignment = given.remove(&id).unwrap_or_default());
+            self.roster.update(&id, |member| member.assignment = assignments.remove(&id).unwrap_or_default());
             if let Some(token) = self.roster.take_sync(&id) {
                 out.answer_sync(token, self.synced(&id));
                 self.restart_session(&id, now);

@@ -34,8 +34,8 @@ impl World {
     }
 
     fn absorb(&mut self, out: Effects) {
-        for (token, answer) in out.answers {
-            assert!(self.answers.insert(token, answer).is_none(), "{token:?} answered twice");
+        for (token, response) in out.answers {
+            assert!(self.answers.insert(token, response).is_none(), "{token:?} answered twice");
         }
         self.writes.extend(out.write.map(|write| (self.group.snapshot(), write)));
     }
@@ -106,9 +106,9 @@ impl World {
     fn leave(&mut self, member_id: &str, instance_id: Option<&str>) -> Vec<ErrorCode> {
         let leaving = [Leaving { member_id: member_id.into(), instance_id: instance_id.map(Str::from) }];
         let mut out = Effects::default();
-        let fates = self.group.leave(&leaving, &self.limits, self.now(), &mut out);
+        let results = self.group.leave(&leaving, &self.limits, self.now(), &mut out);
         self.absorb(out);
-        fates
+        results
     }
 
     fn heartbeat(&mut self, joined: &Joined) -> Result<(), ErrorCode> {
@@ -136,14 +136,14 @@ impl World {
 
     fn join_error(&self, token: Token) -> ErrorCode {
         match self.answers.get(&token) {
-            Some(Answer::Join(Err(refused))) => refused.error,
+            Some(Answer::Join(Err(rejection))) => rejection.error,
             other => panic!("{token:?} has {other:?}"),
         }
     }
 
     fn synced(&self, token: Token) -> Result<Bytes, ErrorCode> {
         match self.answers.get(&token) {
-            Some(Answer::Sync(answer)) => answer.clone().map(|synced| synced.assignment),
+            Some(Answer::Sync(response)) => response.clone().map(|synced| synced.assignment),
             other => panic!("{token:?} has {other:?}"),
         }
     }
@@ -182,163 +182,163 @@ pub(super) fn protocol(name: &str, metadata: &str) -> Protocol {
 
 #[test]
 fn a_dynamic_member_of_a_new_client_joins_in_two_steps() {
-    let mut world = World::new();
-    let mut join = world.request("");
+    let mut fixture = World::new();
+    let mut join = fixture.request("");
     join.requires_known_member_id = true;
-    let token = world.join_with(join);
-    let id = match &world.answers[&token] {
-        Answer::Join(Err(refused)) if refused.error == ErrorCode::MemberIdRequired => {
-            refused.member_id.clone()
+    let token = fixture.join_with(join);
+    let id = match &fixture.answers[&token] {
+        Answer::Join(Err(rejection)) if rejection.error == ErrorCode::MemberIdRequired => {
+            rejection.member_id.clone()
         }
         other => panic!("{other:?}"),
     };
-    assert_eq!(world.group.state(), ClassicGroupState::Empty);
-    assert!(!world.group.is_vacant());
+    assert_eq!(fixture.group.state(), ClassicGroupState::Empty);
+    assert!(!fixture.group.is_vacant());
 
-    let token = world.join(&id);
-    world.advance(2_999);
-    assert!(world.parked(token), "the first rebalance waits for others");
+    let token = fixture.join(&id);
+    fixture.advance(2_999);
+    assert!(fixture.parked(token), "the first rebalance waits for others");
 
-    world.advance(4_001);
-    let joined = world.joined(token);
+    fixture.advance(4_001);
+    let joined = fixture.joined(token);
     assert_eq!((joined.generation, &joined.leader, joined.members.len()), (1, &id, 1));
 }
 
 #[test]
-fn an_id_that_is_never_used_is_forgotten() {
-    let mut world = World::new();
-    let mut join = world.request("");
+fn an_unused_member_id_expires() {
+    let mut fixture = World::new();
+    let mut join = fixture.request("");
     join.requires_known_member_id = true;
-    world.join_with(join);
+    fixture.join_with(join);
 
-    world.advance(10_000);
-    assert!(world.group.is_vacant());
+    fixture.advance(10_000);
+    assert!(fixture.group.is_vacant());
 
-    let token = world.join("m1");
-    assert_eq!(world.join_error(token), ErrorCode::UnknownMemberId);
+    let token = fixture.join("m1");
+    assert_eq!(fixture.join_error(token), ErrorCode::UnknownMemberId);
 }
 
 #[test]
-fn the_initial_delay_is_extended_for_each_newcomer_up_to_the_rebalance_timeout() {
-    let mut world = World::new();
+fn each_new_member_extends_the_initial_delay_up_to_the_rebalance_timeout() {
+    let mut fixture = World::new();
     let mut tokens = Vec::new();
     for _ in 0..3 {
-        let mut join = world.request("");
+        let mut join = fixture.request("");
         join.rebalance_timeout_ms = 7_000;
-        tokens.push(world.join_with(join));
-        world.advance(2_000);
+        tokens.push(fixture.join_with(join));
+        fixture.advance(2_000);
     }
     // Members joined at 0, 2 and 4 s. The 3 s delay is extended to 6 s, and then by the remainder of the 7 s
     // timeout.
-    assert!(tokens.iter().all(|token| world.parked(*token)));
+    assert!(tokens.iter().all(|token| fixture.parked(*token)));
 
-    world.advance(2_000);
-    let generations: Vec<i32> = tokens.iter().map(|token| world.joined(*token).generation).collect();
+    fixture.advance(2_000);
+    let generations: Vec<i32> = tokens.iter().map(|token| fixture.joined(*token).generation).collect();
     assert_eq!(generations, [1, 1, 1]);
 }
 
 #[test]
-fn two_members_share_and_a_third_makes_them_join_again() {
-    let mut world = World::new();
-    let (leader, follower) = world.stable_pair();
+fn a_third_member_triggers_a_rebalance() {
+    let mut fixture = World::new();
+    let (leader, follower) = fixture.stable_pair();
     assert_eq!((leader.members.len(), follower.members.len()), (2, 0));
-    assert_eq!(world.heartbeat(&follower), Ok(()));
+    assert_eq!(fixture.heartbeat(&follower), Ok(()));
 
-    let third = world.join("");
-    assert_eq!(world.heartbeat(&follower), Err(ErrorCode::RebalanceInProgress));
-    let first = world.join(&leader.member_id);
-    assert!(world.parked(third) && world.parked(first));
+    let third = fixture.join("");
+    assert_eq!(fixture.heartbeat(&follower), Err(ErrorCode::RebalanceInProgress));
+    let first = fixture.join(&leader.member_id);
+    assert!(fixture.parked(third) && fixture.parked(first));
 
-    let second = world.join(&follower.member_id);
+    let second = fixture.join(&follower.member_id);
     for token in [first, second, third] {
-        assert_eq!(world.joined(token).generation, 2);
+        assert_eq!(fixture.joined(token).generation, 2);
     }
-    assert_eq!(world.heartbeat(&follower), Err(ErrorCode::IllegalGeneration));
+    assert_eq!(fixture.heartbeat(&follower), Err(ErrorCode::IllegalGeneration));
 }
 
 #[test]
-fn who_does_not_rejoin_in_time_is_removed() {
-    let mut world = World::new();
-    let (leader, follower) = world.stable_pair();
+fn removes_a_member_that_does_not_rejoin_in_time() {
+    let mut fixture = World::new();
+    let (leader, follower) = fixture.stable_pair();
 
-    let again = world.join(&leader.member_id);
+    let rejoin = fixture.join(&leader.member_id);
     for _ in 0..12 {
-        world.advance(5_000);
-        let _ = world.heartbeat(&follower);
+        fixture.advance(5_000);
+        let _ = fixture.heartbeat(&follower);
     }
 
-    assert_eq!(world.joined(again).members.len(), 1);
-    let late = world.join(&follower.member_id);
-    assert_eq!(world.join_error(late), ErrorCode::UnknownMemberId);
+    assert_eq!(fixture.joined(rejoin).members.len(), 1);
+    let late = fixture.join(&follower.member_id);
+    assert_eq!(fixture.join_error(late), ErrorCode::UnknownMemberId);
 }
 
 #[test]
 fn a_silent_member_expires_and_the_others_rebalance() {
-    let mut world = World::new();
-    let (leader, follower) = world.stable_pair();
+    let mut fixture = World::new();
+    let (leader, follower) = fixture.stable_pair();
 
-    world.advance(6_000);
-    assert_eq!(world.heartbeat(&leader), Ok(()));
+    fixture.advance(6_000);
+    assert_eq!(fixture.heartbeat(&leader), Ok(()));
 
-    world.advance(6_000);
-    assert_eq!(world.heartbeat(&follower), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(world.heartbeat(&leader), Err(ErrorCode::RebalanceInProgress));
+    fixture.advance(6_000);
+    assert_eq!(fixture.heartbeat(&follower), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(fixture.heartbeat(&leader), Err(ErrorCode::RebalanceInProgress));
 
-    let again = world.join(&leader.member_id);
-    assert_eq!(world.joined(again).generation, 2);
+    let rejoin = fixture.join(&leader.member_id);
+    assert_eq!(fixture.joined(rejoin).generation, 2);
 }
 
 #[test]
 fn a_follower_that_rejoins_unchanged_keeps_the_generation_and_a_leader_does_not() {
-    let mut world = World::new();
-    let (leader, follower) = world.stable_pair();
-    let token = world.join(&follower.member_id);
-    assert_eq!(world.joined(token).generation, 1);
-    assert_eq!(world.group.state(), ClassicGroupState::Stable);
+    let mut fixture = World::new();
+    let (leader, follower) = fixture.stable_pair();
+    let token = fixture.join(&follower.member_id);
+    assert_eq!(fixture.joined(token).generation, 1);
+    assert_eq!(fixture.group.state(), ClassicGroupState::Stable);
 
-    let mut changed = world.request(&follower.member_id);
+    let mut changed = fixture.request(&follower.member_id);
     changed.protocols = vec![protocol("range", "y")];
-    let changed = world.join_with(changed);
-    assert!(world.parked(changed));
-    let token = world.join(&leader.member_id);
-    assert_eq!((world.joined(token).generation, world.joined(changed).generation), (2, 2));
+    let changed = fixture.join_with(changed);
+    assert!(fixture.parked(changed));
+    let token = fixture.join(&leader.member_id);
+    assert_eq!((fixture.joined(token).generation, fixture.joined(changed).generation), (2, 2));
 
-    let token = world.sync_as(&leader.member_id, 2, &[]);
-    assert_eq!(world.synced(token), Ok(Bytes::new()));
-    let token = world.join(&leader.member_id);
-    assert!(world.parked(token));
-    assert_eq!(world.group.state(), ClassicGroupState::PreparingRebalance);
+    let token = fixture.sync_as(&leader.member_id, 2, &[]);
+    assert_eq!(fixture.synced(token), Ok(Bytes::new()));
+    let token = fixture.join(&leader.member_id);
+    assert!(fixture.parked(token));
+    assert_eq!(fixture.group.state(), ClassicGroupState::PreparingRebalance);
 }
 
 #[test]
-fn who_does_not_sync_in_time_is_removed() {
-    let mut world = World::new();
-    let a = world.join("");
-    let b = world.join("");
-    world.advance(7_000);
-    let a = world.joined(a);
-    let b = world.joined(b);
+fn removes_a_member_that_does_not_sync_in_time() {
+    let mut fixture = World::new();
+    let a = fixture.join("");
+    let b = fixture.join("");
+    fixture.advance(7_000);
+    let a = fixture.joined(a);
+    let b = fixture.joined(b);
     let (leader, follower) = if a.leader == a.member_id { (a, b) } else { (b, a) };
 
-    let token = world.sync(&follower, &[]);
+    let token = fixture.sync(&follower, &[]);
     for _ in 0..12 {
-        world.advance(5_000);
-        let _ = world.heartbeat(&leader);
+        fixture.advance(5_000);
+        let _ = fixture.heartbeat(&leader);
     }
 
-    assert_eq!(world.synced(token), Err(ErrorCode::RebalanceInProgress));
-    assert!(!world.group.roster().contains(&leader.member_id));
+    assert_eq!(fixture.synced(token), Err(ErrorCode::RebalanceInProgress));
+    assert!(!fixture.group.roster().contains(&leader.member_id));
 }
 
 #[test]
 fn sync_checks_generation_protocol_and_state() {
-    let mut world = World::new();
-    let (leader, follower) = world.stable_pair();
+    let mut fixture = World::new();
+    let (leader, follower) = fixture.stable_pair();
 
-    let token = world.sync_as(&follower.member_id, 7, &[]);
-    assert_eq!(world.synced(token), Err(ErrorCode::IllegalGeneration));
-    let token = world.sync_as("nobody", 1, &[]);
-    assert_eq!(world.synced(token), Err(ErrorCode::UnknownMemberId));
+    let token = fixture.sync_as(&follower.member_id, 7, &[]);
+    assert_eq!(fixture.synced(token), Err(ErrorCode::IllegalGeneration));
+    let token = fixture.sync_as("nobody", 1, &[]);
+    assert_eq!(fixture.synced(token), Err(ErrorCode::UnknownMemberId));
 
     let mut out = Effects::default();
     let sync = Sync {
@@ -349,100 +349,100 @@ fn sync_checks_generation_protocol_and_state() {
         protocol_name: Some("range".into()),
         assignments: BTreeMap::new(),
     };
-    world.group.sync(Token(900), sync, world.now(), &mut out);
-    world.absorb(out);
-    assert_eq!(world.synced(Token(900)), Err(ErrorCode::InconsistentGroupProtocol));
+    fixture.group.sync(Token(900), sync, fixture.now(), &mut out);
+    fixture.absorb(out);
+    assert_eq!(fixture.synced(Token(900)), Err(ErrorCode::InconsistentGroupProtocol));
 
-    world.join(&leader.member_id);
-    let token = world.sync_as(&follower.member_id, 1, &[]);
-    assert_eq!(world.synced(token), Err(ErrorCode::RebalanceInProgress));
+    fixture.join(&leader.member_id);
+    let token = fixture.sync_as(&follower.member_id, 1, &[]);
+    assert_eq!(fixture.synced(token), Err(ErrorCode::RebalanceInProgress));
 }
 
 #[test]
-fn the_protocol_is_voted_for_among_those_that_all_support() {
-    let mut world = World::new();
+fn selects_the_common_protocol_with_the_most_votes() {
+    let mut fixture = World::new();
     let offers = [["a", "b", "c"], ["c", "b", "x"], ["b", "c", "y"]];
     let mut tokens = Vec::new();
     for offer in offers {
-        let mut join = world.request("");
+        let mut join = fixture.request("");
         join.protocols = offer.iter().map(|name| protocol(name, name)).collect();
-        tokens.push(world.join_with(join));
+        tokens.push(fixture.join_with(join));
     }
 
-    let mut stranger = world.request("");
-    stranger.protocols = vec![protocol("a", "")];
-    let stranger = world.join_with(stranger);
-    assert_eq!(world.join_error(stranger), ErrorCode::InconsistentGroupProtocol);
+    let mut incompatible = fixture.request("");
+    incompatible.protocols = vec![protocol("a", "")];
+    let incompatible = fixture.join_with(incompatible);
+    assert_eq!(fixture.join_error(incompatible), ErrorCode::InconsistentGroupProtocol);
 
-    world.advance(6_000);
-    assert_eq!(world.joined(tokens[0]).protocol_name.as_deref(), Some("b"));
+    fixture.advance(6_000);
+    assert_eq!(fixture.joined(tokens[0]).protocol_name.as_deref(), Some("b"));
     let leader = tokens
         .iter()
-        .map(|token| world.joined(*token))
+        .map(|token| fixture.joined(*token))
         .find(|joined| joined.leader == joined.member_id)
         .unwrap();
     assert!(leader.members.iter().all(|member| member.metadata == "b"));
 }
 
 #[test]
-fn another_protocol_type_or_none_is_refused() {
-    let mut world = World::new();
-    let mut join = world.request("");
+fn rejects_a_different_protocol_type_or_an_empty_protocol_list() {
+    let mut fixture = World::new();
+    let mut join = fixture.request("");
     join.protocols = Vec::new();
-    let token = world.join_with(join);
-    assert_eq!(world.join_error(token), ErrorCode::InconsistentGroupProtocol);
+    let token = fixture.join_with(join);
+    assert_eq!(fixture.join_error(token), ErrorCode::InconsistentGroupProtocol);
 
-    world.join("");
-    let mut join = world.request("");
+    fixture.join("");
+    let mut join = fixture.request("");
     join.protocol_type = "connect".into();
-    let token = world.join_with(join);
-    assert_eq!(world.join_error(token), ErrorCode::InconsistentGroupProtocol);
+    let token = fixture.join_with(join);
+    assert_eq!(fixture.join_error(token), ErrorCode::InconsistentGroupProtocol);
 }
 
 #[test]
 fn session_timeouts_and_size_are_bounded() {
-    let mut world = World::new();
+    let mut fixture = World::new();
     for timeout in [5_999, 1_800_001, -1] {
-        let mut join = world.request("");
+        let mut join = fixture.request("");
         join.session_timeout_ms = timeout;
-        let token = world.join_with(join);
-        assert_eq!(world.join_error(token), ErrorCode::InvalidSessionTimeout);
+        let token = fixture.join_with(join);
+        assert_eq!(fixture.join_error(token), ErrorCode::InvalidSessionTimeout);
     }
 
-    world.limits.max_size = 2;
-    let (leader, _) = world.stable_pair();
-    let token = world.join("");
-    assert_eq!(world.join_error(token), ErrorCode::GroupMaxSizeReached);
-    assert_eq!(world.heartbeat(&leader), Ok(()));
+    fixture.limits.max_size = 2;
+    let (leader, _) = fixture.stable_pair();
+    let token = fixture.join("");
+    assert_eq!(fixture.join_error(token), ErrorCode::GroupMaxSizeReached);
+    assert_eq!(fixture.heartbeat(&leader), Ok(()));
 }
 
 #[test]
-fn the_last_to_leave_empties_the_group_and_the_record_says_so() {
-    let mut world = World::new();
-    let (leader, follower) = world.stable_pair();
-    assert_eq!(world.leave("nobody", None), [ErrorCode::UnknownMemberId]);
+fn writes_an_empty_group_when_the_last_member_leaves() {
+    let mut fixture = World::new();
+    let (leader, follower) = fixture.stable_pair();
+    assert_eq!(fixture.leave("nobody", None), [ErrorCode::UnknownMemberId]);
 
-    assert_eq!(world.leave(&leader.member_id, None), [ErrorCode::None]);
-    assert_eq!(world.group.roster().leader(), Some(&follower.member_id));
+    assert_eq!(fixture.leave(&leader.member_id, None), [ErrorCode::None]);
+    assert_eq!(fixture.group.roster().leader(), Some(&follower.member_id));
 
-    assert_eq!(world.leave(&follower.member_id, None), [ErrorCode::None]);
-    assert_eq!(world.group.state(), ClassicGroupState::Empty);
+    assert_eq!(fixture.leave(&follower.member_id, None), [ErrorCode::None]);
+    assert_eq!(fixture.group.state(), ClassicGroupState::Empty);
 
-    let (written, _) = world.writes.remove(0);
+    let (written, _) = fixture.writes.remove(0);
     assert_eq!((written.generation, written.members.len(), &written.leader), (2, 0, &None));
     assert_eq!(written.protocol_type.as_deref(), Some("consumer"));
 }
 
 #[test]
-fn a_static_member_returns_without_a_rebalance_and_fences_its_former_self() {
-    let mut world = World::new();
-    let a = world.join_static("", "one");
-    let b = world.join_static("", "two");
-    let (leader, follower) = world.settle(a, b);
-    let instance = world.group.roster().get(&follower.member_id).unwrap().instance_id.clone().unwrap();
+fn a_static_member_rejoins_without_a_rebalance_and_its_old_id_is_fenced() {
+    let mut fixture = World::new();
+    let a = fixture.join_static("", "one");
+    let b = fixture.join_static("", "two");
+    let (leader, follower) = fixture.settle(a, b);
+    let instance = fixture.group.roster().get(&follower.member_id).unwrap().instance_id.clone().unwrap();
 
-    let token = world.join_static("", &instance);
-    let (written, _) = world.writes.remove(0);
+    let token = fixture.join_static("", &instance);
+    let (written, _) = fixture.writes.remove(0);
     assert_eq!(
         written
             .members
@@ -453,136 +453,144 @@ fn a_static_member_returns_without_a_rebalance_and_fences_its_former_self() {
         "F"
     );
 
-    let back = world.joined(token);
-    assert_eq!((back.generation, &back.leader), (1, &leader.member_id));
-    assert_ne!(back.member_id, follower.member_id);
-    assert_eq!(world.group.state(), ClassicGroupState::Stable);
+    let rejoined = fixture.joined(token);
+    assert_eq!((rejoined.generation, &rejoined.leader), (1, &leader.member_id));
+    assert_ne!(rejoined.member_id, follower.member_id);
+    assert_eq!(fixture.group.state(), ClassicGroupState::Stable);
 
-    let token = world.sync(&back, &[]);
-    assert_eq!(world.synced(token), Ok(Bytes::from_static(b"F")));
+    let token = fixture.sync(&rejoined, &[]);
+    assert_eq!(fixture.synced(token), Ok(Bytes::from_static(b"F")));
 
     let old = Identity { member_id: &follower.member_id, instance_id: Some(&instance) };
-    let now = world.now();
-    assert_eq!(world.group.heartbeat(old, 1, now), Err(ErrorCode::FencedInstanceId));
-    assert_eq!(world.group.check_commit(old, 1, now), Err(ErrorCode::FencedInstanceId));
-    let fenced = world.join_static(&follower.member_id, &instance);
-    assert_eq!(world.join_error(fenced), ErrorCode::FencedInstanceId);
-    assert_eq!(world.leave(&follower.member_id, Some(&instance)), [ErrorCode::FencedInstanceId]);
-    assert_eq!(world.leave("", Some(&instance)), [ErrorCode::None]);
+    let now = fixture.now();
+    assert_eq!(fixture.group.heartbeat(old, 1, now), Err(ErrorCode::FencedInstanceId));
+    assert_eq!(fixture.group.check_commit(old, 1, now), Err(ErrorCode::FencedInstanceId));
+    let fenced = fixture.join_static(&follower.member_id, &instance);
+    assert_eq!(fixture.join_error(fenced), ErrorCode::FencedInstanceId);
+    assert_eq!(fixture.leave(&follower.member_id, Some(&instance)), [ErrorCode::FencedInstanceId]);
+    assert_eq!(fixture.leave("", Some(&instance)), [ErrorCode::None]);
 }
 
 #[test]
-fn a_static_leader_returns_and_is_told_not_to_assign() {
-    let mut world = World::new();
-    let a = world.join_static("", "one");
-    let b = world.join_static("", "two");
-    let (leader, _) = world.settle(a, b);
-    let instance = world.group.roster().get(&leader.member_id).unwrap().instance_id.clone().unwrap();
+fn a_rejoining_static_leader_skips_the_assignment() {
+    let mut fixture = World::new();
+    let a = fixture.join_static("", "one");
+    let b = fixture.join_static("", "two");
+    let (leader, _) = fixture.settle(a, b);
+    let instance = fixture.group.roster().get(&leader.member_id).unwrap().instance_id.clone().unwrap();
 
-    let token = world.join_static("", &instance);
-    let back = world.joined(token);
-    assert!(back.skip_assignment && back.leader == back.member_id && back.members.len() == 2);
+    let token = fixture.join_static("", &instance);
+    let rejoined = fixture.joined(token);
+    assert!(rejoined.skip_assignment && rejoined.leader == rejoined.member_id && rejoined.members.len() == 2);
 
-    let mut old_client = world.request("");
+    let mut old_client = fixture.request("");
     old_client.instance_id = Some(instance);
     old_client.supports_skip_assignment = false;
-    let token = world.join_with(old_client);
-    let again = world.joined(token);
-    assert!(!again.skip_assignment && again.leader == back.member_id && again.members.is_empty());
+    let token = fixture.join_with(old_client);
+    let old_client_response = fixture.joined(token);
+    assert!(
+        !old_client_response.skip_assignment
+            && old_client_response.leader == rejoined.member_id
+            && old_client_response.members.is_empty()
+    );
 }
 
 #[test]
 fn a_static_member_that_changes_the_protocol_causes_a_rebalance() {
-    let mut world = World::new();
-    let a = world.join_static("", "one");
-    let b = world.join_static("", "two");
+    let mut fixture = World::new();
+    let a = fixture.join_static("", "one");
+    let b = fixture.join_static("", "two");
     for token in [a, b] {
-        assert!(world.parked(token));
+        assert!(fixture.parked(token));
     }
-    world.settle(a, b);
+    fixture.settle(a, b);
 
-    let mut join = world.request("");
+    let mut join = fixture.request("");
     join.instance_id = Some("one".into());
     join.protocols = vec![protocol("roundrobin", "x"), protocol("range", "x")];
-    world.join_with(join);
+    fixture.join_with(join);
     // "range" is still the only protocol that both members support.
-    assert_eq!(world.group.state(), ClassicGroupState::Stable);
+    assert_eq!(fixture.group.state(), ClassicGroupState::Stable);
 
-    let mut join = world.request("");
+    let mut join = fixture.request("");
     join.instance_id = Some("two".into());
     join.protocols = vec![protocol("roundrobin", "x"), protocol("range", "x")];
-    let token = world.join_with(join);
-    assert_eq!(world.group.state(), ClassicGroupState::PreparingRebalance);
-    assert!(world.parked(token));
+    let token = fixture.join_with(join);
+    assert_eq!(fixture.group.state(), ClassicGroupState::PreparingRebalance);
+    assert!(fixture.parked(token));
 }
 
 #[test]
-fn a_static_member_may_be_away_for_its_session_but_not_longer() {
-    let mut world = World::new();
-    let a = world.join_static("", "one");
-    let b = world.join_static("", "two");
-    let (leader, follower) = world.settle(a, b);
-    world.leave("", Some("nobody"));
+fn a_static_member_is_removed_only_when_its_session_expires() {
+    let mut fixture = World::new();
+    let a = fixture.join_static("", "one");
+    let b = fixture.join_static("", "two");
+    let (leader, follower) = fixture.settle(a, b);
+    fixture.leave("", Some("nobody"));
 
-    world.advance(9_000);
-    assert_eq!(world.heartbeat(&leader), Ok(()));
-    assert_eq!(world.group.state(), ClassicGroupState::Stable);
+    fixture.advance(9_000);
+    assert_eq!(fixture.heartbeat(&leader), Ok(()));
+    assert_eq!(fixture.group.state(), ClassicGroupState::Stable);
 
-    world.advance(2_000);
-    assert!(!world.group.roster().contains(&follower.member_id));
-    assert_eq!(world.group.state(), ClassicGroupState::PreparingRebalance);
+    fixture.advance(2_000);
+    assert!(!fixture.group.roster().contains(&follower.member_id));
+    assert_eq!(fixture.group.state(), ClassicGroupState::PreparingRebalance);
 }
 
 #[test]
 fn commits_are_fenced_by_member_and_generation() {
-    let mut world = World::new();
-    let nobody = Str::default();
-    let stranger = Identity { member_id: &nobody, instance_id: None };
-    let now = world.now();
-    assert_eq!(world.group.check_commit(stranger, -1, now), Ok(()), "nobody is in the group");
+    let mut fixture = World::new();
+    let empty_id = Str::default();
+    let non_member = Identity { member_id: &empty_id, instance_id: None };
+    let now = fixture.now();
+    assert_eq!(fixture.group.check_commit(non_member, -1, now), Ok(()), "the group is empty");
 
-    let (leader, follower) = world.stable_pair();
-    let now = world.now();
-    assert_eq!(world.group.check_commit(stranger, -1, now), Err(ErrorCode::UnknownMemberId));
+    let (leader, follower) = fixture.stable_pair();
+    let now = fixture.now();
+    assert_eq!(fixture.group.check_commit(non_member, -1, now), Err(ErrorCode::UnknownMemberId));
     let member = Identity { member_id: &leader.member_id, instance_id: None };
-    assert_eq!(world.group.check_commit(member, 0, now), Err(ErrorCode::IllegalGeneration));
-    assert_eq!(world.group.check_commit(member, 1, now), Ok(()));
+    assert_eq!(fixture.group.check_commit(member, 0, now), Err(ErrorCode::IllegalGeneration));
+    assert_eq!(fixture.group.check_commit(member, 1, now), Ok(()));
 
-    world.join(&leader.member_id);
-    assert_eq!(world.group.check_commit(member, 1, now), Ok(()), "while the others join, it may commit");
-    world.join(&follower.member_id);
-    assert_eq!(world.group.state(), ClassicGroupState::CompletingRebalance);
-    assert_eq!(world.group.check_commit(member, 2, now), Err(ErrorCode::RebalanceInProgress));
+    fixture.join(&leader.member_id);
+    assert_eq!(
+        fixture.group.check_commit(member, 1, now),
+        Ok(()),
+        "commits are allowed during the join phase"
+    );
+    fixture.join(&follower.member_id);
+    assert_eq!(fixture.group.state(), ClassicGroupState::CompletingRebalance);
+    assert_eq!(fixture.group.check_commit(member, 2, now), Err(ErrorCode::RebalanceInProgress));
 }
 
 #[test]
-fn a_group_comes_back_from_its_record() {
-    let mut world = World::new();
-    let (leader, follower) = world.stable_pair();
-    let snapshot = world.group.snapshot();
+fn restores_a_group_from_its_record() {
+    let mut fixture = World::new();
+    let (leader, follower) = fixture.stable_pair();
+    let snapshot = fixture.group.snapshot();
     let mut group = ClassicGroup::from_snapshot("g".into(), snapshot.clone());
     assert_eq!(group.snapshot(), snapshot);
     assert_eq!((group.state(), group.generation()), (ClassicGroupState::Stable, 1));
 
     let mut out = Effects::default();
-    group.on_loaded(&LIMITS, world.now(), &mut out);
+    group.on_loaded(&LIMITS, fixture.now(), &mut out);
     let from = Identity { member_id: &follower.member_id, instance_id: None };
-    assert_eq!(group.heartbeat(from, 1, world.now()), Ok(()));
+    assert_eq!(group.heartbeat(from, 1, fixture.now()), Ok(()));
 
-    let later = Now { monotonic_ms: world.clock + 10_000, ..world.now() };
+    let later = Now { monotonic_ms: fixture.clock + 10_000, ..fixture.now() };
     group.on_deadline(&LIMITS, later, &mut out);
     assert!(!group.roster().contains(&leader.member_id));
 }
 
 #[test]
-fn retention_is_counted_as_the_group_uses_its_offsets() {
-    let mut world = World::new();
-    assert_eq!(world.group.retention_start(5), Some(5), "a group that only stores offsets");
+fn the_start_of_offset_retention_depends_on_the_group_state() {
+    let mut fixture = World::new();
+    assert_eq!(fixture.group.retention_start(5), Some(5), "a group that only stores offsets");
 
-    let (leader, follower) = world.stable_pair();
-    assert_eq!(world.group.retention_start(5), None, "the subscription cannot be read");
+    let (leader, follower) = fixture.stable_pair();
+    assert_eq!(fixture.group.retention_start(5), None, "the subscription cannot be read");
 
-    world.leave(&leader.member_id, None);
-    world.leave(&follower.member_id, None);
-    assert_eq!(world.group.retention_start(5), Some(1_007_000));
+    fixture.leave(&leader.member_id, None);
+    fixture.leave(&follower.member_id, None);
+    assert_eq!(fixture.group.retention_start(5), Some(1_007_000));
 }

@@ -83,17 +83,15 @@ impl Spec {
             Assignor::Uniform => uniform::assign(&self.members, &topics),
             Assignor::Range => range::assign(&self.members, &topics),
         };
-        self.members.iter().map(|it| it.id.clone()).zip(targets).collect()
+        self.members.iter().map(|member| member.id.clone()).zip(targets).collect()
     }
 
     fn subscribed(&self) -> Vec<Topic> {
         let mut subscribers = BTreeMap::<&Str, Vec<usize>>::new();
-        for (place, candidate) in self.members.iter().enumerate() {
-            for name in
-                candidate.member.topics.iter().chain(candidate.matched.iter().flat_map(|it| &it.topics))
-            {
-                let places = subscribers.entry(name).or_default();
-                places.extend(Some(place).filter(|_| places.last() != Some(&place)));
+        for (index, spec) in self.members.iter().enumerate() {
+            for name in spec.member.topics.iter().chain(spec.matched.iter().flat_map(|regex| &regex.topics)) {
+                let indexes = subscribers.entry(name).or_default();
+                indexes.extend(Some(index).filter(|_| indexes.last() != Some(&index)));
             }
         }
 

@@ -6,9 +6,9 @@ use crate::group::modern::Partitions;
 pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions> {
     // Static members come first, sorted by instance ID, so that they keep their ranges when their member IDs
     // change.
-    let rank = |place: &usize| {
-        let instance_id = members.get(*place).and_then(|it| it.member.instance_id.as_ref());
-        (instance_id.is_none(), instance_id, *place)
+    let rank = |index: &usize| {
+        let instance_id = members.get(*index).and_then(|spec| spec.member.instance_id.as_ref());
+        (instance_id.is_none(), instance_id, *index)
     };
 
     let mut targets = vec![Partitions::new(); members.len()];
@@ -16,11 +16,11 @@ pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions>
         let mut order = topic.subscribers.clone();
         order.sort_by_key(rank);
 
-        let mut rest = 0..topic.partitions;
-        for (served, place) in order.iter().enumerate() {
-            let share = rest.len().div_ceil(order.len() - served);
-            if let Some(target) = targets.get_mut(*place) {
-                target.extend(rest.by_ref().take(share).map(|partition| (topic.id, partition)));
+        let mut unassigned = 0..topic.partitions;
+        for (position, index) in order.iter().enumerate() {
+            let quota = unassigned.len().div_ceil(order.len() - position);
+            if let Some(target) = targets.get_mut(*index) {
+                target.extend(unassigned.by_ref().take(quota).map(|partition| (topic.id, partition)));
             }
         }
     }

@@ -11,9 +11,9 @@ use super::open::Opened;
 use crate::broker::Broker;
 use crate::net::{Answer, ConnectionContext, Frame, Handling, Resources, Service, timed};
 
-/// Throttles the client for the time that its request took, and says so in the response. `silently` is for
-/// responses without a field for it. Fetch does all this `itself`; markers and share states are never
-/// throttled.
+/// Throttles the client for the request's processing time, and sets the response's `throttle_time_ms`.
+/// `silently` marks responses without that field. `itself` leaves throttling to the handler: Fetch does its
+/// own, and transaction marker and share state requests are never throttled.
 macro_rules! throttled {
     ($call:ident, $broker:ident, $response:ident, $spent:ident, itself) => {
         let _ = $spent;

@@ -1,7 +1,8 @@
-//! The APIs, one file each. A file has `pub async fn handle(&Arc<Broker>, &RequestContext, XRequest) ->
-//! XResponse`, or `decide` if the active controller answers (`controller_apis`, `forward`).
+//! The request handlers, one module per API. Each has `pub async fn handle(&Arc<Broker>, &RequestContext,
+//! XRequest) -> XResponse`, or `handle_on_controller` if the active controller serves the API (see
+//! `controller_apis` and `forward`).
 
-// The path of a request to its handler.
+// Request decoding and routing.
 mod authentication;
 mod call;
 pub(crate) mod controller_apis;

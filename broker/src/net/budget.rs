@@ -1,4 +1,4 @@
-//! The memory that requests and unsent responses may hold, for all connections together.
+//! Limits the total memory of requests and unsent responses across all connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,21 +10,20 @@ use tracing::warn;
 use super::log_limit::LogLimit;
 use super::spool::{RequestSpool, SpoolDirectories, SpoolSpace};
 
-/// Frames up to this size are small. A larger one may read as much before it reserves memory.
+/// Frames up to this size are small. A larger frame may read this many bytes before it reserves memory.
 pub(super) const FREE: usize = 32 * 1024;
-/// The bytes that one permit stands for.
 const UNIT: usize = 4 * 1024;
-/// One part of so many is for ordinary frames alone, so that they never queue behind large ones. They can
-/// use the rest, too.
+/// This fraction of the budget is reserved for ordinary frames, so that they never queue behind large ones.
+/// They can also use the rest.
 const ORDINARY_PART: u32 = 4;
-/// A frame is ordinary if it needs at most this part of the memory for ordinary frames.
+/// A frame is ordinary if it needs at most this fraction of the ordinary pool.
 const ORDINARY_FRAME_PART: u32 = 8;
-/// Unsent responses may hold as much as this part of the budget, beside it.
+/// Unsent responses may use this fraction of the budget, on top of the budget.
 const RESPONSES_PART: usize = 2;
-/// Each [`SmallKind`] has this part of the budget, in addition to it, so that it need not wait for slow
-/// senders or for the other kind.
+/// Each [`SmallKind`] gets this fraction on top of the budget, so that it need not wait for slow senders or
+/// for the other kind.
 const SMALL_PART: u32 = 8;
-/// The read-ahead buffers of TLS connections may hold this part of the budget, in addition to it.
+/// The read-ahead buffers of TLS connections may use this fraction of the budget, on top of the budget.
 const READ_AHEAD_PART: u32 = 16;
 
 /// Selects the pool of a small frame.
@@ -36,11 +35,11 @@ pub(super) enum SmallKind {
     Other,
 }
 
-/// The memory for requests, `queued.max.request.bytes` in all, and for responses that clients have not taken.
+/// The memory for requests (`queued.max.request.bytes` in total) and for unsent responses.
 ///
-/// A request waits until its size is free. Ordinary and large requests have queues of their own, in the order
-/// of arrival. Meanwhile the connection is not read, so the client's own send buffer fills up. A request that
-/// holds memory and arrives too slowly learns when others wait for memory.
+/// A request waits until enough memory is free. Ordinary and large requests have separate FIFO queues.
+/// Meanwhile the connection is not read, which applies backpressure to the client. The reader of a slow
+/// request that holds memory is notified when other requests are waiting.
 #[derive(Debug, Clone)]
 pub struct MemoryBudget(Arc<Pools>);
 
@@ -75,7 +74,7 @@ pub struct MemoryPermit {
     _permits: [Option<OwnedSemaphorePermit>; 2],
 }
 
-/// Bytes of responses that a client has not taken. They are counted until this is dropped.
+/// Counts the bytes of unsent responses against their limit until dropped.
 #[derive(Debug)]
 pub(super) struct Unsent {
     pools: Arc<Pools>,
@@ -83,7 +82,7 @@ pub(super) struct Unsent {
 }
 
 impl MemoryBudget {
-    /// A budget of `bytes` for requests, and at least of some units.
+    /// Creates a budget of `bytes` for requests, with a minimum of a few permits.
     pub fn new(bytes: usize) -> Self {
         Self::with_spool(bytes, None)
     }
@@ -113,8 +112,8 @@ impl MemoryBudget {
         }))
     }
 
-    /// Waits for `bytes`. A frame larger than the whole budget waits for all of it. Dropping the future gives
-    /// up its place in the queue.
+    /// Waits until `bytes` are free. A frame larger than the budget reserves the whole budget. Dropping the
+    /// future gives up its place in the queue.
     pub fn take(&self, bytes: usize) -> impl Future<Output = MemoryPermit> + Send + 'static + use<> {
         let pools = Arc::clone(&self.0);
         let units = units_of(bytes);
@@ -122,6 +121,7 @@ impl MemoryBudget {
             if pools.is_ordinary(bytes) {
                 return MemoryPermit { _permits: [pools.take_from_either(units).await, None] };
             }
+
             let large = pools.take(&pools.large, units.min(pools.large.total)).await;
             let beyond = units.saturating_sub(pools.large.total).min(pools.ordinary.total);
             let rest = if beyond > 0 { pools.take(&pools.ordinary, beyond).await } else { None };
@@ -129,15 +129,15 @@ impl MemoryBudget {
         }
     }
 
-    /// Reserves up to [`FREE`] bytes for a small frame, unless it would have to wait.
+    /// Reserves up to [`MAX_SMALL_FRAME`] bytes for a small frame, unless it would have to wait.
     ///
-    /// If its own pool is full, it borrows from that of large frames. It leaves the pool of ordinary frames
-    /// alone, so that a follower's long fetch request does not wait for the producers of a slow disk.
+    /// If the frame's own pool is full, it borrows from the large pool. It never uses the ordinary pool, so
+    /// that a follower's long fetch request does not wait for producers that a slow disk has blocked.
     pub(super) fn try_take_small(&self, kind: SmallKind, bytes: usize) -> Option<MemoryPermit> {
         self.0.small(kind).try_reserve(bytes).or_else(|| self.0.large.try_reserve(bytes))
     }
 
-    /// Waits for the memory that [`Self::try_take_small`] did not get.
+    /// Waits for memory after [`Self::try_reserve_small`] has failed.
     pub(super) async fn wait_for_small(&self, kind: SmallKind, bytes: usize) -> MemoryPermit {
         let _waiting =
             matches!(kind, SmallKind::Produce).then(|| Waiting::begin(&self.0.small_producers_waiting));
@@ -167,12 +167,12 @@ impl MemoryBudget {
         self.has_large_waiters() || self.0.small_producers_waiting.load(Ordering::Acquire) > 0
     }
 
-    /// Whether a request above [`FREE`] bytes waits for memory.
+    /// Whether a request above [`MAX_SMALL_FRAME`] bytes is waiting for memory.
     pub(super) fn has_large_waiters(&self) -> bool {
         self.0.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// Returns as soon as a request above [`FREE`] bytes waits for memory.
+    /// Returns as soon as a request above [`MAX_SMALL_FRAME`] bytes is waiting for memory.
     pub(super) async fn contended(&self) {
         loop {
             let contended = self.0.contended.notified();
@@ -193,9 +193,9 @@ impl MemoryBudget {
         self.0.ordinary.used() + self.0.large.used() + self.0.small_produce.used() + self.0.small_other.used()
     }
 
-    /// How many bytes of a response to copy and encrypt at once. A client that stops reading holds one such
-    /// piece. Smaller pieces cost more system calls, so they shrink only as unsent responses fill their
-    /// memory.
+    /// The number of response bytes to copy and encrypt at once. A client that stops reading pins one such
+    /// chunk. Smaller chunks cost more system calls, so they shrink only as unsent responses near their
+    /// limit.
     pub(super) fn response_piece(&self) -> usize {
         let unsent = self.responses();
         let limit = self.0.responses_limit;
@@ -217,7 +217,7 @@ impl MemoryBudget {
         UNIT
     }
 
-    /// Counts bytes of responses that a client has not taken.
+    /// Counts `bytes` as unsent until the returned guard is dropped.
     pub(super) fn unsent(&self, bytes: usize) -> Unsent {
         let held = self.0.responses.fetch_add(bytes, Ordering::AcqRel).saturating_add(bytes);
         if held > self.0.responses_limit {
@@ -226,14 +226,14 @@ impl MemoryBudget {
         Unsent { pools: Arc::clone(&self.0), bytes }
     }
 
-    /// Bytes of responses that clients have not taken.
+    /// The total size of all unsent responses.
     pub fn responses(&self) -> usize {
         self.0.responses.load(Ordering::Acquire)
     }
 }
 
 impl Unsent {
-    /// Returns when the client had `grace`, and all unsent responses together exceed their limit.
+    /// Returns once `grace` has passed and the total of unsent responses exceeds its limit.
     pub(super) async fn squeezed(&self, grace: Duration) {
         tokio::time::sleep(grace).await;
         loop {
@@ -298,6 +298,7 @@ impl Pools {
         if let Some(permit) = at_once(&self.ordinary).or_else(|| at_once(&self.large)) {
             return Some(permit);
         }
+
         tokio::select! {
             biased;
             permit = self.take(&self.ordinary, units) => permit,
@@ -347,6 +348,7 @@ mod tests {
         let first = budget.take(60 * MIB).await;
         assert_eq!(budget.used(), 60 * MIB);
         assert!(budget.take(60 * MIB).now_or_never().is_none(), "both do not fit");
+
         drop(first);
         assert!(budget.take(60 * MIB).now_or_never().is_some());
         assert_eq!(budget.used(), 0);
@@ -358,6 +360,7 @@ mod tests {
         let _large = budget.take(96 * MIB).await;
         let mut next = Box::pin(budget.take(50 * MIB));
         assert!(next.as_mut().now_or_never().is_none());
+
         let ordinary: Vec<_> = (0..32).filter_map(|_| budget.take(MIB).now_or_never()).collect();
         assert_eq!(ordinary.len(), 32);
         assert!(budget.take(MIB).now_or_never().is_none(), "their part is bounded, too");
@@ -392,6 +395,7 @@ mod tests {
         let all = budget.take(100 * MIB).now_or_never();
         assert_eq!(budget.used(), MIB);
         assert!(budget.take(1).now_or_never().is_none());
+
         drop(all);
         assert!(budget.take(1).now_or_never().is_some());
     }
@@ -401,11 +405,13 @@ mod tests {
         let budget = MemoryBudget::new(128 * MIB);
         let _first = budget.take(90 * MIB).await;
         assert!(budget.contended().now_or_never().is_none());
+
         let mut told = Box::pin(budget.contended());
         assert!(told.as_mut().now_or_never().is_none());
         let mut second = Box::pin(budget.take(90 * MIB));
         assert!(second.as_mut().now_or_never().is_none());
         assert!(told.now_or_never().is_some());
+
         drop(second);
         assert!(budget.contended().now_or_never().is_none(), "it gave up");
     }
@@ -416,6 +422,7 @@ mod tests {
         let first = budget.unsent(MIB);
         let mut squeezed = Box::pin(first.squeezed(Duration::ZERO));
         tokio::time::timeout(Duration::from_millis(20), squeezed.as_mut()).await.unwrap_err();
+
         let second = budget.unsent(1);
         tokio::time::timeout(Duration::from_secs(5), squeezed.as_mut()).await.unwrap();
         drop(second);

@@ -20,60 +20,61 @@ use super::{ConnectionContext, Handling, Service, SocketOptions};
 use crate::request::Refusal;
 use crate::telemetry::Timing;
 
-/// The most answers that queue up on one connection; its requests are not read meanwhile. A librdkafka
-/// producer with six partitions sends a thousand requests a second, and each may wait 100 ms for a slow disk.
+/// The maximum number of queued responses per connection. At the limit, no more requests are read. A
+/// librdkafka producer with six partitions sends a thousand requests a second, and each may wait 100 ms for a
+/// slow disk.
 pub(crate) const MAX_PIPELINED: usize = 128;
-/// The memory that queued answers may hold, in bytes. The last one may exceed it.
+/// The memory limit for queued responses. The last one may exceed it.
 const MAX_QUEUED: usize = 256 * 1024;
 
-/// What is sent for a request that was handled.
+/// The outcome of handling a request.
 pub enum Answer {
-    /// The response.
+    /// The response is ready.
     Now(Response),
-    /// The response follows when replication, or a timeout, has decided. Later requests are handled
+    /// The response is delayed until replication completes or times out. Later requests are handled
     /// meanwhile.
     Later {
-        /// The response to come. It does not hold the request's bytes.
+        /// The pending response. It does not retain the request's bytes.
         response: BoxFuture<'static, Result<Response, Refusal>>,
-        /// The memory that it holds itself, in bytes.
+        /// The memory that the future retains, in bytes.
         memory: usize,
     },
     /// No response (produce with acks=0).
     Nothing,
 }
 
-/// An encoded response, and what to measure once it is sent.
+/// An encoded response, with the metrics and connection changes to apply when it is sent.
 #[derive(Debug)]
 pub struct Response {
     /// Header and body.
     pub parts: Parts,
-    /// When the request arrived, and of which API it is.
+    /// The request's API and arrival time.
     pub timing: Timing,
-    /// The client whose quota is charged for the time of sending, if that is charged.
+    /// The client whose request quota is charged for the send time, if any.
     pub payer: Option<Payer>,
-    /// Why the connection ends once it is sent; `None` if it goes on.
+    /// If set, the connection is closed for this reason after the response is sent.
     pub end: Option<Refusal>,
-    /// How far the client has come with SASL once it has this response; `None` if that stays as it is.
+    /// The connection's new SASL state, or `None` if it is unchanged.
     pub authentication: Option<Box<Authentication>>,
 }
 
 impl Response {
-    /// One that changes nothing about its connection.
+    /// Creates a response that leaves the connection's state unchanged.
     pub fn new(parts: Parts, timing: Timing) -> Self {
         Self { parts, timing, payer: None, end: None, authentication: None }
     }
 }
 
-/// A client, as quotas know it.
+/// Identifies a client for quota purposes.
 #[derive(Debug)]
 pub struct Payer {
     /// Name of the principal.
     pub user: Str,
-    /// What the client calls itself.
+    /// The client ID.
     pub client: Str,
 }
 
-/// Why this node ends a connection.
+/// The reason why this node closes a connection.
 #[derive(Debug, thiserror::Error)]
 enum End {
     #[error(transparent)]
@@ -101,11 +102,11 @@ pub(super) struct Connection<S> {
     last_use: Instant,
 }
 
-/// Answers that wait for their turn.
+/// Responses that are waiting to be sent, in request order.
 #[derive(Default)]
 struct Answers {
     queue: VecDeque<(Answer, usize)>,
-    /// Memory that they hold, in bytes.
+    /// Their total memory, in bytes.
     memory: usize,
 }
 
@@ -134,14 +135,14 @@ impl Answers {
         Some(answer)
     }
 
-    /// Waits for the first answer. The answer leaves the queue only when it is ready, so this may be
-    /// cancelled.
+    /// Waits for the first response. Cancel safe: the response leaves the queue only when it is ready.
     async fn next(&mut self) -> Result<Option<Response>, Refusal> {
         if let Some((Answer::Later { response, .. }, _)) = self.queue.front_mut() {
             let response = response.await?;
             self.pop();
             return Ok(Some(response));
         }
+
         match self.pop() {
             Some(Answer::Now(response)) => Ok(Some(response)),
             _ => Ok(None),
@@ -173,8 +174,8 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Serves until the client leaves or breaks the protocol, or until the service stops. Requests in hand
-    /// are answered first, unless the client's certificate is revoked.
+    /// Serves requests until the client disconnects or violates the protocol, or the service stops. In-flight
+    /// requests complete first, unless the client's certificate is revoked.
     pub(super) async fn serve(mut self) {
         let client = self.peer.address;
         let revocation = self.peer.revocation.take();
@@ -183,6 +184,7 @@ impl<S: Service> Connection<S> {
             subject = revoked(revocation) => Err(End::Revoked(subject)),
             ended = self.run() => ended,
         };
+
         match ended {
             Ok(()) => debug!(%client, "connection closed"),
             Err(End::Idle) => debug!(%client, "idle connection closed"),
@@ -195,18 +197,20 @@ impl<S: Service> Connection<S> {
             Err(reason) => info!(%client, listener = %self.peer.listener, %reason,
                 "closing the client's connection"),
         }
-        // The lifetime ends only when the client leaves. If this node stops, a controller must not conclude
-        // that the broker at the other end is gone.
+
+        // End the lifetime only when the client disconnects. If this node is shutting down, a controller must
+        // not conclude that the broker at the other end has failed.
         if !self.service.resources().stopping.is_cancelled() {
             self.peer.lifetime.end();
         }
     }
 
     async fn run(&mut self) -> Result<(), End> {
-        // Each look at a token takes its lock, so connections do not share one.
+        // Checking a token acquires its lock, so each connection has its own.
         let stopping = self.service.resources().stopping.child_token();
         let mut stopped = pin!(stopping.cancelled());
         let mut idle = pin!(tokio::time::sleep(self.options.patience(&self.peer)));
+
         loop {
             let quiet = self.handling.is_none() && self.answers.is_empty();
             let muted = self.peer.mute.until();
@@ -214,6 +218,7 @@ impl<S: Service> Connection<S> {
                 && muted.is_none()
                 && self.answers.has_room()
                 && !stopping.is_cancelled();
+
             tokio::select! {
                 biased;
                 response = self.answers.next(), if !self.answers.is_empty() => self.send(response?).await?,
@@ -246,14 +251,16 @@ impl<S: Service> Connection<S> {
         Ok(())
     }
 
-    /// Writes a response. The request in hand goes on meanwhile, so that a client that reads slowly does not
-    /// keep the locks of its next request.
+    /// Writes a response. The current handler keeps running meanwhile, so that a slow reader cannot make its
+    /// next request hold locks.
     async fn send(&mut self, response: Option<Response>) -> Result<(), End> {
         let Some(Response { parts, timing, payer, end, authentication }) = response else { return Ok(()) };
+
         if let Some(authentication) = authentication {
             self.peer.resume(*authentication);
             self.reader.limit(self.options.longest_request(&self.peer));
         }
+
         let Self { writer, stream, handling, answers, .. } = self;
         let write = pin!(writer.write(stream, parts, answers.memory));
         let mut write = pin!(timed(write));
@@ -270,6 +277,7 @@ impl<S: Service> Connection<S> {
                 }
             }
         };
+
         self.last_use = Instant::now();
         if let Some(Payer { user, client }) = payer {
             // The client is throttled from its next request on.

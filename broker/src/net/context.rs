@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection, and whether the listener still serves such a client.
+//! The identity of a connection's client, and the check of each request against the listener's policy.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -14,39 +14,39 @@ use crate::config::ListenerName;
 use crate::quota::Mute;
 use crate::request::{Lifetime, Refusal};
 
-/// A trial notes one connection no more often than this.
+/// In permissive mode, a connection's violations are recorded at most once per interval.
 const NOTED_EVERY: Duration = Duration::from_secs(1);
 
-/// What all requests of a connection have in common.
+/// The state that all requests of a connection share.
 #[derive(Debug)]
 pub struct ConnectionContext {
-    /// The listener that accepted it.
+    /// The listener that accepted the connection.
     pub listener: ListenerName,
-    /// What that listener asks of its clients now.
+    /// The listener's current security policy.
     pub policy: InForce<Policy>,
-    /// Who it is. On a listener with SASL this is known once the client has proven it.
+    /// The client's principal. On a SASL listener, it is anonymous until the client has authenticated.
     pub principal: Principal,
-    /// How it has proven that.
+    /// The kind of credentials that the client authenticated with.
     pub evidence: Evidence,
-    /// How far the client has come with SASL; `None` where it goes without.
+    /// The state of the SASL exchange, or `None` if the connection does not use SASL.
     pub authentication: Option<Authentication>,
-    /// Its address.
+    /// The client's IP address.
     pub address: IpAddr,
-    /// Its address as Kafka prints it.
+    /// The same address in Kafka's format.
     pub host: Str,
-    /// Until when the connection is not read.
+    /// Pauses reading while the client is throttled.
     pub mute: Mute,
-    /// Ends when the client leaves.
+    /// Ends when the client disconnects.
     pub lifetime: Arc<Lifetime>,
     pub(super) is_encrypted: bool,
     /// Present if the client has presented a certificate, until the connection waits on it.
     pub(super) revocation: Option<RevocationWatch>,
-    /// When a trial last noted that it lacks TLS, and that it lacks authentication.
+    /// The times at which missing TLS and missing authentication were last recorded in permissive mode.
     noted: [Option<Instant>; 2],
 }
 
 impl ConnectionContext {
-    /// A client that has said nothing yet.
+    /// Creates the context of a new, unauthenticated connection.
     pub(super) fn new(listener: ListenerName, policy: InForce<Policy>, source: SocketAddr) -> Self {
         let address = source.ip().to_canonical();
         Self {
@@ -65,12 +65,12 @@ impl ConnectionContext {
         }
     }
 
-    /// Whether the client has to go on with SASL before anything else.
+    /// Whether the client must complete SASL authentication before it sends other requests.
     pub(super) fn is_authenticating(&self) -> bool {
         self.authentication.as_ref().is_some_and(|it| !it.is_over() && !it.is_optional())
     }
 
-    /// Takes the state of SASL back after a message was judged.
+    /// Restores the SASL state after a SASL message has been processed.
     pub(super) fn resume(&mut self, authentication: Authentication) {
         if let Some(identity) = authentication.identity() {
             (self.principal, self.evidence) = (identity.principal.clone(), identity.evidence);
@@ -78,11 +78,11 @@ impl ConnectionContext {
         self.authentication = Some(authentication);
     }
 
-    /// Decides whether a request may come now. The policy of this moment counts, so a listener that closes
-    /// ends the open connections that it would not take any more.
+    /// Checks whether a request is allowed. It uses the current policy, so securing a listener also closes
+    /// the existing connections that it would no longer accept.
     ///
     /// # Errors
-    /// The request ends the connection.
+    /// The request is rejected, and the connection must be closed.
     pub fn admit(
         &mut self,
         api: ApiKey,
@@ -95,6 +95,7 @@ impl ConnectionContext {
         if self.authentication.as_mut().is_some_and(|it| !it.permits(api, now)) {
             return Err(Refusal::NotAuthenticated(api));
         }
+
         let is_anonymous = self.authentication.is_none() && self.evidence == Evidence::None;
         let lacks = [(!self.is_encrypted).then_some(Lack::Tls), is_anonymous.then_some(Lack::Authentication)];
         let policy = self.policy.load();
@@ -110,6 +111,7 @@ impl ConnectionContext {
                 _ => {}
             }
         }
+
         Ok(())
     }
 }

@@ -37,8 +37,8 @@ impl ConnectionLimits {
         limits
     }
 
-    /// Resolves host names. Each address of a host gets the whole limit. Hosts without an address are left
-    /// out and returned. May wait for the name server.
+    /// Resolves host names, which may block on DNS. Each address of a host gets the whole limit. Hosts that
+    /// do not resolve are skipped and returned.
     pub fn resolve(network: &Network) -> (ConnectionLimits, Vec<UnknownHost>) {
         let count = |number: i32| usize::try_from(number).unwrap_or(0);
         let mut limits = ConnectionLimits {
@@ -46,6 +46,7 @@ impl ConnectionLimits {
             per_address: count(network.max_connections_per_ip),
             overrides: HashMap::new(),
         };
+
         let mut unknown = Vec::new();
         for (host, limit) in &network.max_connections_overrides {
             match addresses(host) {
@@ -55,6 +56,7 @@ impl ConnectionLimits {
                 Err(source) => unknown.push(UnknownHost { host: host.clone(), limit: *limit, source }),
             }
         }
+
         (limits, unknown)
     }
 }

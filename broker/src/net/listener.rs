@@ -1,5 +1,4 @@
-//! A listener: its address, the socket that listens once the node serves, and the connections that it
-//! accepts.
+//! Binds a listener's address, starts listening once the node is ready, and accepts connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -40,14 +39,14 @@ pub struct BindError {
 }
 
 impl BindError {
-    /// Whether another process listens there.
+    /// Whether another process is using the address.
     pub fn is_taken(&self) -> bool {
         self.source.kind() == io::ErrorKind::AddrInUse
     }
 }
 
-/// An address that is bound, but where nobody listens yet. Clients are refused and try another broker. In a
-/// backlog they would wait until this node has recovered its logs.
+/// A socket that is bound, but not listening yet. Connections are refused, so clients try another broker
+/// instead of waiting in the backlog until this node has recovered its logs.
 #[derive(Debug)]
 pub struct Reserved {
     name: ListenerName,
@@ -77,6 +76,7 @@ impl Reserved {
     ) -> Result<Self, BindError> {
         let addresses = resolve(host, port).await;
         let failed = |source| BindError { listener: name.clone(), address: format!("{host}:{port}"), source };
+
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to an address");
         for address in addresses.map_err(failed)? {
             match reserve(address, &options) {
@@ -84,15 +84,16 @@ impl Reserved {
                 Err(e) => last = e,
             }
         }
+
         Err(BindError { listener: name.clone(), address: format!("{host}:{port}"), source: last })
     }
 
-    /// Accepts connections even when there are as many as `max.connections` allows.
+    /// Makes the listener accept connections even when `max.connections` is reached.
     pub fn protect(&mut self) {
         self.protected = true;
     }
 
-    /// The address. If port 0 was asked for, the system has chosen the port.
+    /// The bound address. If port 0 was requested, it has the port that the OS chose.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
@@ -102,7 +103,7 @@ impl Reserved {
         &self.name
     }
 
-    /// Begins to listen. Must be called on the runtime that will serve the clients.
+    /// Starts listening. Must be called on the runtime that will serve the clients.
     ///
     /// # Errors
     /// Another process has bound the same address and listened first.
@@ -129,7 +130,7 @@ impl Reserved {
 }
 
 impl Listener {
-    /// Where it listens.
+    /// The bound address.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()
     }
@@ -139,8 +140,8 @@ impl Listener {
         &self.name
     }
 
-    /// Accepts connections under the `policy` of each moment, until the service stops. `connections` tracks
-    /// their tasks.
+    /// Accepts connections under the current `policy` until the service stops. `connections` tracks their
+    /// tasks.
     pub async fn serve<S: Service>(self, service: Arc<S>, policy: InForce<Policy>, connections: TaskTracker) {
         let stopping = service.resources().stopping.clone();
         loop {
@@ -149,6 +150,7 @@ impl Listener {
                 () = stopping.cancelled() => return,
                 accepted = self.accept(&*service, &connections) => accepted,
             };
+
             match accepted {
                 Ok(Some((socket, address, slot))) => {
                     let evicted = slot.evicted();
@@ -159,6 +161,7 @@ impl Listener {
                         slot,
                         options: self.options.clone(),
                     };
+
                     let service = Arc::clone(&service);
                     let connection = async move {
                         tokio::select! {
@@ -189,19 +192,23 @@ impl Listener {
         let slots = &service.resources().connections;
         slots.free(self.protected).await;
         let (socket, address) = self.socket.accept().await?;
+
         if let Some(pause) = service.resources().quotas.connect(address.ip(), Instant::now()) {
             debug!(client = %address.ip(), listener = %self.name, "connection refused: connection rate quota exceeded");
             connections.spawn(close_later(socket, pause, service.resources().stopping.clone()));
             return Ok(None);
         }
+
         let Some(slot) = slots.take(address.ip(), self.protected).await else {
             info!(client = %address.ip(), listener = %self.name, "connection refused: max.connections.per.ip reached");
             return Ok(None);
         };
+
         if let Err(error) = tune(&socket, &self.options) {
             info!(client = %address.ip(), %error, "connection lost during setup");
             return Ok(None);
         }
+
         Ok(Some((socket.into_std()?, address, slot)))
     }
 }
@@ -216,7 +223,7 @@ struct Client {
 }
 
 impl Client {
-    /// Shakes hands, if the listener has TLS, and serves the client.
+    /// Performs the TLS handshake, if the listener uses TLS, and serves the client.
     async fn serve<S: Service>(self, service: Arc<S>) {
         let Self { socket, mut context, slot, options } = self;
         let socket = match TcpStream::from_std(socket) {
@@ -241,7 +248,8 @@ impl Client {
     }
 }
 
-/// Closes the connection after a pause, so that a client that connects too often does not come back at once.
+/// Closes the connection after a delay, so that a client over its connection rate quota does not reconnect
+/// immediately.
 async fn close_later(socket: TcpStream, pause: Duration, stopping: CancellationToken) {
     tokio::select! {
         () = tokio::time::sleep(pause) => {}
@@ -254,6 +262,7 @@ async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if host.is_empty() {
         return Ok(vec![SocketAddr::from(([0u16; 8], port)), SocketAddr::from(([0u8; 4], port))]);
     }
+
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Ok(tokio::net::lookup_host((host, port)).await?.collect())
 }
@@ -268,6 +277,7 @@ fn reserve(address: SocketAddr, options: &SocketOptions) -> io::Result<TcpSocket
         // On the listening socket: the window scale is fixed in the handshake.
         sockopt::set_socket_recv_buffer_size(&socket, bytes)?;
     }
+
     socket.bind(address)?;
     Ok(socket)
 }
@@ -306,6 +316,7 @@ mod tests {
         let _client = client.connect(listener.local_addr().unwrap()).await.unwrap();
         let (socket, _) = listener.accept().await.unwrap();
         tune(&socket, &SocketOptions::of(&crate::config::Config::from_overrides(&[]).unwrap())).unwrap();
+
         socket.writable().await.unwrap();
         let taken: usize = std::iter::from_fn(|| socket.try_write(&[0; 8192]).ok()).sum();
         assert!((8192..2 * MAX_UNSENT).contains(&taken), "{taken}");
@@ -318,10 +329,13 @@ mod tests {
         let bind = |port| Reserved::bind(plaintext.clone(), "127.0.0.1", port, options.clone());
         let reserved = bind(0).await.unwrap();
         let address = reserved.local_addr().unwrap();
+
         let refused = TcpStream::connect(address).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
+
         let listener = reserved.listen().unwrap();
         TcpStream::connect(address).await.unwrap();
+
         let taken = bind(address.port()).await.unwrap_err();
         assert_eq!(taken.source.kind(), io::ErrorKind::AddrInUse);
         drop(listener);

@@ -1,11 +1,11 @@
-//! Keeps an encrypted connection asleep until more of its request is there (`SO_RCVLOWAT`).
+//! Delays the wakeup of a TLS connection until more of its request has arrived (`SO_RCVLOWAT`).
 //!
-//! Over TLS librdkafka sends each record of a batch in a packet of its own. Waking for each would cost more
-//! than all else that a request needs.
+//! Over TLS, librdkafka sends each record of a batch in a separate packet. A wakeup per packet would cost
+//! more than the rest of the request's processing.
 //!
-//! Linux may not acknowledge small packets before they are read, and a client may wait for that. So the sleep
-//! is short, and a connection that oversleeps is woken by every packet for a while. Waiting for more than
-//! 8 KiB would save CPU, but raise the latency several times.
+//! Linux may not acknowledge small packets before they are read, and a client may wait for that ACK. So the
+//! sleep has a short timeout, after which the connection wakes on every packet for a while. Waiting for more
+//! than 8 KiB would save CPU, but multiply the latency.
 
 use std::io;
 use std::pin::Pin;
@@ -17,40 +17,42 @@ use nix::{libc, setsockopt_impl, sockopt_impl};
 use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
-/// Fewer bytes come in a packet or two, which cost no more than moving the mark.
+/// Fewer bytes arrive in a packet or two, which cost no more than changing the low-water mark.
 const LEAST: usize = 2 * 1024;
-/// A client sends ten packets before it needs an acknowledgement. Those of librdkafka have under 1 KiB.
+/// A client sends ten packets before it needs an ACK, and librdkafka's packets are under 1 KiB.
 const MOST: usize = 8 * 1024;
 const LONGEST_SLEEP: Duration = Duration::from_millis(1);
-/// So often the mark stays down after a sleep that the timer has ended.
+/// The number of attempts to raise the mark that are skipped after a sleep has timed out.
 const WARY: u32 = 256;
-/// The bytes before each record of TLS. The last two are its length.
+/// The size of a TLS record header. Its last two bytes are the record's length.
 const HEADER: usize = 5;
 
 sockopt_impl!(ReceiveLowWater, SetOnly, libc::SOL_SOCKET, libc::SO_RCVLOWAT, usize);
 
-/// The mark of one socket, and how far its current record of TLS has been read.
+/// The low-water mark of a socket, and the read position in its current TLS record.
 #[derive(Debug, Default)]
 pub(super) struct LowWater {
     /// Runs while the mark is raised.
     timer: Option<Pin<Box<Sleep>>>,
-    /// How often the mark still stays down.
+    /// The remaining attempts before the mark may be raised again.
     wary: u32,
-    /// Bytes of the record, with those of its header.
+    /// The bytes read of the current record, including its header.
     read: usize,
-    /// What the header says, as far as it has been read.
+    /// The record's length. Only valid once the whole header has been read.
     length: usize,
 }
 
 impl LowWater {
-    /// Raises the mark for so many bytes of plain text, where that pays. Returns whether it has done so.
+    /// Raises the mark to wait for `missing` bytes of plaintext, if worthwhile. Returns whether it was
+    /// raised.
     pub(super) fn raise(&mut self, socket: &TcpStream, missing: usize) -> bool {
-        // rustls keeps the beginning of a record, which may be most of what is missing.
+        // rustls buffers a partial record, which may contain most of the missing bytes.
         let mark = missing.saturating_sub(self.read).min(MOST);
-        // Only Linux reports the bytes that wait when the mark is lowered.
+        // Only Linux signals readiness for already buffered bytes when the mark is lowered.
         if self.timer.is_some() || mark < LEAST || !cfg!(target_os = "linux") {
             return false;
         }
+
         self.wary = self.wary.saturating_sub(1);
         if self.wary == 0 && setsockopt(socket, ReceiveLowWater, &mark).is_ok() {
             self.timer = Some(Box::pin(sleep(LONGEST_SLEEP)));
@@ -58,7 +60,7 @@ impl LowWater {
         self.timer.is_some()
     }
 
-    /// Ready once any byte wakes the connection again.
+    /// Resets the mark to one byte once the socket is readable or the sleep times out.
     pub(super) fn poll_lowered(
         &mut self,
         socket: &TcpStream,
@@ -69,11 +71,12 @@ impl LowWater {
             ready!(timer.as_mut().poll(context));
             self.wary = WARY;
         }
+
         self.timer = None;
         Poll::Ready(Ok(setsockopt(socket, ReceiveLowWater, &1)?))
     }
 
-    /// Follows the bytes that go to rustls.
+    /// Tracks record boundaries in the bytes that are passed to rustls.
     pub(super) fn pass(&mut self, mut bytes: &[u8]) {
         while let Some(first) = bytes.first() {
             let taken = if self.read < HEADER {
@@ -82,6 +85,7 @@ impl LowWater {
             } else {
                 (HEADER + self.length - self.read).min(bytes.len())
             };
+
             self.read += taken;
             if self.read == HEADER + self.length {
                 self.read = 0;

@@ -67,10 +67,12 @@ fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
             _ => return None,
         };
+
         // The root is included: in a container, it is the container's own cgroup.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         groups.filter_map(|group| read(&Path::new(root).join(group).join(file))?.trim().parse().ok()).min()
     };
+
     read(Path::new("/proc/self/cgroup"))?.lines().filter_map(limit).filter(|bytes| *bytes < UNLIMITED).min()
 }
 

@@ -1,9 +1,9 @@
 //! Sockets: listeners, frames, ordered responses, memory budget.
 //!
-//! Each connection has one task. It handles one request after the other, so that appends keep their order,
-//! and sends the responses in the order of the requests. While a response waits for replication, later
-//! requests are handled. The requests of a client that does not read its responses are not read either: at
-//! most `connection::MAX_PIPELINED` answers queue up.
+//! Each connection has one task. It handles requests sequentially, so that appends keep their order, and
+//! sends the responses in request order. While a response waits for replication, later requests are handled.
+//! If a client does not read its responses, the task stops reading its requests once
+//! `connection::MAX_PIPELINED` responses are queued.
 
 mod budget;
 mod connection;
@@ -39,26 +39,26 @@ pub use slots::ConnectionSlots;
 pub use spool::SpoolDirectories;
 pub use timed::timed;
 
-/// How long a client may be silent before it has said who it is.
+/// The idle timeout for a client that has not authenticated yet.
 const UNAUTHENTICATED_IDLE: Duration = Duration::from_secs(30);
 
 /// Kafka's default of 50 overflows when many clients connect at once, and each dropped one waits a second.
 const DEFAULT_BACKLOG: u32 = 4096;
 
-/// Socket and frame limits of one listener, in bytes unless said otherwise.
+/// The socket and frame limits of a listener. Sizes are in bytes.
 #[derive(Debug, Clone)]
 pub struct SocketOptions {
     /// `socket.request.max.bytes`.
     pub max_request_bytes: usize,
-    /// `sasl.server.max.receive.size`, for clients that have not said who they are.
+    /// `sasl.server.max.receive.size`, for clients that have not authenticated yet.
     pub max_unauthenticated_bytes: usize,
-    /// `socket.send.buffer.bytes`; `None` leaves it to the system.
+    /// `socket.send.buffer.bytes`; `None` lets the OS choose.
     pub send_buffer_bytes: Option<usize>,
-    /// `socket.receive.buffer.bytes`; `None` leaves it to the system.
+    /// `socket.receive.buffer.bytes`; `None` lets the OS choose.
     pub receive_buffer_bytes: Option<usize>,
     /// `socket.listen.backlog.size`.
     pub backlog: u32,
-    /// `connections.max.idle.ms`. A write that makes no progress for so long fails, too.
+    /// `connections.max.idle.ms`. Also the timeout for a write that makes no progress.
     pub max_idle: Duration,
 }
 
@@ -70,6 +70,7 @@ impl SocketOptions {
         // Kafka's default of 100 KiB would limit a connection to about that much per round trip.
         let fixes_send = config.settings.is_set("socket.send.buffer.bytes");
         let fixes_receive = config.settings.is_set("socket.receive.buffer.bytes") || memory_limit::is_small();
+
         Self {
             max_request_bytes: size(Some(network.max_request_bytes)).unwrap_or(0),
             max_unauthenticated_bytes: config.sasl.max_receive_bytes,
@@ -83,13 +84,12 @@ impl SocketOptions {
         }
     }
 
-    /// The longest request that the client may send now, in bytes.
+    /// The current request size limit for the client, in bytes.
     fn longest_request(&self, client: &ConnectionContext) -> usize {
         let limit = if client.is_authenticating() { self.max_unauthenticated_bytes } else { usize::MAX };
         self.max_request_bytes.min(limit)
     }
 
-    /// How long the client may be silent now.
     fn patience(&self, client: &ConnectionContext) -> Duration {
         if client.is_authenticating() { self.max_idle.min(UNAUTHENTICATED_IDLE) } else { self.max_idle }
     }

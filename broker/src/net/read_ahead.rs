@@ -1,5 +1,5 @@
-//! Reads a socket in large pieces for rustls, which asks for 4 KiB at a time. A system call for each would
-//! cost more than decrypting them.
+//! Reads a socket in large chunks for rustls, which reads 4 KiB at a time. A system call for each of its
+//! reads would cost more than the decryption.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -13,12 +13,11 @@ use tokio_util::io::poll_read_buf;
 use super::budget::{MemoryBudget, MemoryPermit};
 use super::low_water::LowWater;
 
-/// The most that is read at once, in bytes.
+/// The maximum size of one socket read, in bytes.
 const PIECE: usize = 64 * 1024;
-/// What rustls asks for, in bytes.
 const ASKED: usize = 4 * 1024;
 
-/// A socket, and what has been read from it ahead. Small requests and idle connections take no memory here.
+/// A socket with a read-ahead buffer. Small requests and idle connections allocate no buffer.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     socket: TcpStream,
@@ -26,10 +25,10 @@ pub(super) struct ReadAhead {
     /// Held while `unread` has memory.
     permit: Option<MemoryPermit>,
     budget: MemoryBudget,
-    /// How many bytes the last read has brought. The next one is likely to bring as many.
+    /// The size of the last read, which predicts the size of the next.
     last: usize,
     low_water: LowWater,
-    /// While false, only what rustls asks for leaves the socket.
+    /// While false, reads go directly to the socket.
     pub(super) is_enabled: bool,
 }
 
@@ -46,8 +45,8 @@ impl ReadAhead {
         }
     }
 
-    /// Lets the reader sleep until so much more plain text can be there. rustls must have none left. Returns
-    /// whether the reader has to poll again, which starts the timer of that sleep.
+    /// Lets the reader sleep until `missing` more bytes of plaintext may have arrived. rustls must have no
+    /// buffered plaintext. Returns whether the reader must poll again, which starts the sleep's timer.
     pub(super) fn expect(&mut self, missing: usize) -> bool {
         let is_raised = self.low_water.raise(&self.socket, missing);
         if is_raised {
@@ -83,6 +82,7 @@ impl ReadAhead {
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(self.unread.get(..length).unwrap_or_default());
         self.unread.advance(length);
+
         if self.unread.is_empty() && (read.is_pending() || self.last < PIECE) {
             self.free_buffer();
         }
@@ -106,6 +106,7 @@ impl AsyncRead for ReadAhead {
         let this = self.get_mut();
         let before = buffer.filled().len();
         ready!(this.low_water.poll_lowered(&this.socket, context))?;
+
         if this.unread.is_empty() && !ready!(this.poll_may_read_ahead(context))? {
             this.free_buffer();
             ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
@@ -113,6 +114,7 @@ impl AsyncRead for ReadAhead {
         } else {
             ready!(this.poll_ahead(context, buffer))?;
         }
+
         this.low_water.pass(buffer.filled().get(before..).unwrap_or_default());
         Poll::Ready(Ok(()))
     }
@@ -157,7 +159,8 @@ mod tests {
 
     const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-    /// The server has read once and found nothing, as it has whenever it expects something.
+    /// Connects a client and a server. The server has polled once without data, as it always has before
+    /// `expect`.
     async fn pair() -> (TcpStream, ReadAhead) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -179,6 +182,7 @@ mod tests {
                 }
             };
             tokio::join!(client.write_all(&sent), reading).0.unwrap();
+
             assert_eq!(received, sent);
             assert!(server.read_u8().now_or_never().is_none());
             assert_eq!(server.unread.capacity(), 0);
@@ -209,9 +213,11 @@ mod tests {
         assert!(server.expect(5_000));
         client.write_all(&[0; 4_999]).await.unwrap();
         assert!(timeout(Duration::from_millis(100), server.socket.readable()).await.is_err());
+
         client.write_all(&[0]).await.unwrap();
         timeout(TEST_TIMEOUT, server.socket.readable()).await.unwrap().unwrap();
         server.read_exact(&mut [0; 5_000]).await.unwrap();
+
         client.write_all(&[7]).await.unwrap();
         assert_eq!(timeout(TEST_TIMEOUT, server.read_u8()).await.unwrap().unwrap(), 7);
         assert!(server.expect(5_000));
@@ -224,6 +230,7 @@ mod tests {
         assert!(server.expect(5_000));
         client.write_all(&[7]).await.unwrap();
         assert_eq!(timeout(TEST_TIMEOUT, server.read_u8()).await.unwrap().unwrap(), 7);
+
         assert!(!server.expect(4_999));
         assert!((0..1_000).any(|_| server.expect(4_999)));
     }

@@ -1,4 +1,4 @@
-//! What serves the requests of a listener: the broker's APIs, or the controller's.
+//! The interface between a listener and the broker's or the controller's APIs.
 
 use std::sync::Arc;
 
@@ -15,17 +15,17 @@ pub type Handling = BoxFuture<'static, Result<Answer, Refusal>>;
 
 /// Serves requests.
 pub trait Service: Send + Sync + 'static {
-    /// Begins to handle a request. The handler runs only when the returned future is polled.
+    /// Starts handling a request. The handler runs only when the returned future is polled.
     ///
     /// # Errors
-    /// The request ends its connection instead of being answered.
+    /// The request is rejected by closing the connection, without a response.
     fn start(self: &Arc<Self>, peer: &mut ConnectionContext, frame: Frame) -> Result<Handling, Refusal>;
 
-    /// What the service's connections share. Every request asks for it.
+    /// Returns the shared resources. Called for every request.
     fn resources(&self) -> &Resources;
 }
 
-/// What the connections of a service share.
+/// The resources that all connections of a service share.
 #[derive(Debug)]
 pub struct Resources {
     /// Memory for requests and unsent responses.
@@ -36,6 +36,6 @@ pub struct Resources {
     pub quotas: Arc<Quotas>,
     /// Counters.
     pub metrics: Arc<Metrics>,
-    /// Cancelled when no new requests are accepted any more. Requests in hand are still answered.
+    /// Canceled when the service stops accepting requests. In-flight requests still complete.
     pub stopping: CancellationToken,
 }

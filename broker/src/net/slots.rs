@@ -1,4 +1,4 @@
-//! Limits the number of open connections: in all (`max.connections`) and from one address
+//! Limits the number of open connections, in total (`max.connections`) and per address
 //! (`max.connections.per.ip`). The limits may change while connections are open.
 
 use std::collections::HashMap;
@@ -44,12 +44,12 @@ struct OpenConnection {
 
 #[derive(Debug)]
 struct Shared {
-    /// When the last request came, in nanoseconds since `started`.
+    /// The time of the last request, in nanoseconds since `started`.
     last_use: AtomicU64,
     evicted: CancellationToken,
 }
 
-/// The slot of an open connection. It is free again when this is dropped.
+/// The slot of an open connection, released on drop.
 #[derive(Debug)]
 pub struct Slot {
     slots: Arc<ConnectionSlots>,
@@ -59,7 +59,7 @@ pub struct Slot {
 }
 
 impl ConnectionSlots {
-    /// Free slots, as many as `limits` allow.
+    /// Creates the slots, with no connection open.
     pub fn new(limits: ConnectionLimits) -> Arc<Self> {
         let state = SlotTable { limits, next: 0, open: HashMap::new(), by_address: HashMap::new() };
         Arc::new(Self {
@@ -70,7 +70,7 @@ impl ConnectionSlots {
         })
     }
 
-    /// Puts new limits into effect at once.
+    /// Applies new limits immediately.
     pub fn limit(&self, limits: ConnectionLimits) {
         let mut state = self.state.lock();
         state.limits = limits;
@@ -103,8 +103,8 @@ impl ConnectionSlots {
         }
     }
 
-    /// Takes a slot for a connection from `address`. Waits if another listener has taken the last one.
-    /// Returns `None` if the address has reached its limit.
+    /// Acquires a slot for a connection from `address`. Waits if another listener got the last one. Returns
+    /// `None` if the address has reached its limit.
     pub(super) async fn take(self: &Arc<Self>, address: IpAddr, protected: bool) -> Option<Slot> {
         let address = address.to_canonical();
         loop {
@@ -123,17 +123,20 @@ impl ConnectionSlots {
         if !state.has_room(protected) {
             return None;
         }
+
         let limit = state.limits.overrides.get(&address).copied().unwrap_or(state.limits.per_address);
         let count = state.by_address.get(&address).copied().unwrap_or(0);
         if count >= limit {
             return Some(None);
         }
+
         state.by_address.insert(address, count + 1);
         let last_use = AtomicU64::new(self.nanoseconds(Instant::now()));
         let shared = Arc::new(Shared { last_use, evicted: CancellationToken::new() });
         let id = state.next;
         state.next += 1;
         state.open.insert(id, OpenConnection { protected, shared: Arc::clone(&shared) });
+
         state.evict();
         Some(Some(Slot { slots: Arc::clone(self), id, address, shared }))
     }
@@ -159,6 +162,7 @@ impl SlotTable {
         if surplus == 0 {
             return;
         }
+
         let stays = |open: &&OpenConnection| !open.protected && !open.shared.evicted.is_cancelled();
         let mut others: Vec<_> = self.open.values().filter(stays).collect();
         others.sort_by_key(|open| open.shared.last_use.load(Ordering::Relaxed));
@@ -169,7 +173,7 @@ impl SlotTable {
 }
 
 impl Slot {
-    /// Notes that a request has come.
+    /// Records the arrival of a request, for LRU eviction.
     pub(super) fn touch(&self, at: Instant) {
         self.shared.last_use.store(self.slots.nanoseconds(at), Ordering::Relaxed);
     }
@@ -190,6 +194,7 @@ impl Drop for Slot {
                 state.by_address.remove(&self.address);
             }
         }
+
         drop(state);
         self.slots.freed.notify_waiters();
     }
@@ -222,8 +227,10 @@ mod tests {
         let first = take(&slots, LOCAL).unwrap();
         assert!(first.is_some());
         assert!(take(&slots, LOCAL).unwrap().is_none());
+
         let two = [take(&slots, OTHER).unwrap(), take(&slots, OTHER).unwrap()];
         assert!(two.iter().all(Option::is_some) && take(&slots, OTHER).unwrap().is_none());
+
         drop(first);
         let _first = take(&slots, LOCAL).unwrap().unwrap();
         slots.limit(limits(10, 2));
@@ -235,6 +242,7 @@ mod tests {
         let slots = ConnectionSlots::new(limits(1, 5));
         let slot = take(&slots, LOCAL).unwrap();
         assert!(slots.free(false).now_or_never().is_none() && take(&slots, LOCAL).is_none());
+
         let waiting = tokio::spawn({
             let slots = Arc::clone(&slots);
             async move { slots.take(LOCAL, false).await.is_some() }
@@ -242,6 +250,7 @@ mod tests {
         tokio::time::sleep(Duration::from_millis(10)).await;
         drop(slot);
         assert!(waiting.await.unwrap());
+
         let _slot = take(&slots, LOCAL).unwrap();
         slots.limit(limits(2, 5));
         assert!(take(&slots, LOCAL).is_some(), "the limit was raised");
@@ -253,10 +262,13 @@ mod tests {
         let first = take(&slots, LOCAL).unwrap().unwrap();
         let second = take(&slots, LOCAL).unwrap().unwrap();
         first.touch(Instant::now() + Duration::from_secs(1));
+
         let protected = slots.take(LOCAL, true).now_or_never().unwrap().unwrap();
         assert!(second.evicted().is_cancelled() && !first.evicted().is_cancelled());
+
         drop(second);
         assert!(take(&slots, LOCAL).is_none());
+
         slots.limit(limits(1, 5));
         assert!(first.evicted().is_cancelled() && !protected.evicted().is_cancelled());
     }

@@ -16,39 +16,40 @@ use crate::net::budget::{FREE, MemoryBudget, MemoryPermit};
 use crate::net::spool::{ArrivalRate, SpoolFile, SpoolSpace};
 use crate::net::stream::Stream;
 
-/// The most that one frame reads before other connections get their turn, in bytes.
+/// The number of bytes that one frame reads before it yields to other connections.
 const TURN: usize = 256 * 1024;
-/// While others wait for memory, [`PROGRESS`] bytes of a frame that holds some must arrive in each such
+/// While other requests wait for memory, a frame that holds memory must receive [`PROGRESS`] bytes in each
 /// window.
 const WINDOW: Duration = Duration::from_secs(5);
 /// 64 KiB a second.
 const PROGRESS: usize = 5 * 64 * 1024;
-/// If this node did not read the connection for a while, the frame gets at least so much time.
+/// The minimum time that a frame gets after this node resumes reading the connection.
 const RESUMED: Duration = Duration::from_secs(1);
-/// A frame in a file must receive [`FREE`] bytes in this time, so that dead clients free the disk space.
+/// A spooled frame must receive [`MAX_SMALL_FRAME`] bytes in this time, so that dead clients free the disk
+/// space.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A frame of which a part has arrived.
+/// A partially received frame.
 pub(super) struct LargeFrame(Option<Stage>);
 
 enum Stage {
     InMemory(BufferedFrame),
-    /// With up to [`FREE`] bytes that are not written yet.
+    /// With up to [`MAX_SMALL_FRAME`] bytes that are not written yet.
     Spooled(SpoolFile, Vec<u8>),
     /// Waiting for the disk or for memory.
     Moving(AbortOnDropHandle<io::Result<Stage>>),
 }
 
 impl Stage {
-    /// The step is a task, so that a connection that is busy with a response does not keep a turn at the
-    /// disk.
+    /// Runs the step as a task, so that a connection that is busy with a response does not block other disk
+    /// I/O.
     fn moving(step: impl Future<Output = io::Result<Self>> + Send + 'static) -> Self {
         Self::Moving(AbortOnDropHandle::new(tokio::spawn(step)))
     }
 }
 
 impl LargeFrame {
-    /// Takes over the bytes that were read before, including the length. They must not be the whole frame.
+    /// Starts from the bytes already read, including the length prefix. They must not be the whole frame.
     pub(super) fn new(mut beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
         let memory = if length < MAPPED {
             beginning.reserve((LENGTH + length).saturating_sub(beginning.len()));
@@ -62,7 +63,7 @@ impl LargeFrame {
         Ok(Self(Some(Stage::InMemory(BufferedFrame::new(memory, length, permit)))))
     }
 
-    /// Reads the rest of the frame, and nothing beyond it. Can be cancelled and called again.
+    /// Reads the rest of the frame, and nothing beyond it. Cancel safe.
     pub(super) async fn read(
         &mut self,
         stream: &mut Stream,
@@ -84,6 +85,7 @@ impl LargeFrame {
                     continue;
                 }
             }
+
             self.0 = match (self.0.take(), space) {
                 (Some(Stage::InMemory(frame)), None) => return Ok(frame.freeze()),
                 (Some(Stage::InMemory(frame)), Some(space)) => {
@@ -118,6 +120,7 @@ async fn write_chunk(mut file: SpoolFile, chunk: Vec<u8>, budget: MemoryBudget) 
     if file.written < length {
         return Ok(Stage::Spooled(file, Vec::new()));
     }
+
     let permit = budget.take(length).await;
     let load = move || {
         let mut pages = MmapMut::map_anon(length)?;
@@ -167,6 +170,7 @@ impl BufferedFrame {
         budget: &MemoryBudget,
     ) -> Result<Option<SpoolSpace>, FrameError> {
         self.window.deadline = self.window.deadline.max(Instant::now() + RESUMED);
+
         let mut turn = 0;
         while self.arrived().len() < self.length {
             match self.try_read(stream) {
@@ -194,6 +198,7 @@ impl BufferedFrame {
                 Err(e) => return Err(e.into()),
             }
         }
+
         Ok(None)
     }
 

@@ -1,4 +1,4 @@
-//! Reads requests from the socket: a length of four bytes, then so many bytes.
+//! Reads request frames from a socket: a four-byte length, followed by that many bytes.
 
 mod large;
 #[cfg(test)]
@@ -14,18 +14,18 @@ use self::large::LargeFrame;
 use super::budget::{FREE, MemoryBudget, MemoryPermit, SmallKind};
 use super::stream::Stream;
 
-/// The least that one read asks for, in bytes.
+/// The minimum size of a read, in bytes.
 const SMALL: usize = 4 * 1024;
 const LENGTH: usize = 4;
 /// The length and the API key.
 const HEAD: usize = LENGTH + 2;
-/// Frames of at least this size get pages of their own, which return to the system with the frame, in bytes.
+/// Frames of at least this many bytes get their own memory mapping, which returns to the OS on drop.
 const MAPPED: usize = 1024 * 1024;
 
-/// Why no frame can be read.
+/// A failure to read a frame.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// The client left in the middle of a frame.
+    /// The client disconnected in the middle of a frame.
     #[error("connection closed in the middle of a request")]
     Half,
     /// The length is negative or above `socket.request.max.bytes`.
@@ -34,7 +34,7 @@ pub enum FrameError {
          too large, or the client uses the wrong protocol, such as TLS on a plaintext listener"
     )]
     Length {
-        /// As sent.
+        /// The length that the client sent.
         length: i32,
         /// The limit.
         max: usize,
@@ -66,16 +66,16 @@ pub struct Frame {
     pub bytes: Bytes,
     /// When the last byte was read.
     pub arrived: std::time::Instant,
-    /// Given back when the request has been handled.
+    /// Released when the request has been handled.
     pub permit: Option<MemoryPermit>,
 }
 
-/// Cuts the byte stream into frames.
+/// Splits the byte stream into frames.
 ///
-/// Memory grows with what has arrived, not with what a length promises. A frame above [`FREE`] bytes reads
-/// its beginning, and then waits until there is memory for all of it.
+/// Memory grows with the bytes received, not with the declared length. For a frame above [`MAX_SMALL_FRAME`]
+/// bytes, the reader reads the beginning, and then waits until there is memory for the whole frame.
 ///
-/// Smaller frames wait in the pool of their [`SmallKind`]. Those of up to [`SMALL`] bytes, like heartbeats,
+/// Smaller frames wait in the pool of their [`SmallKind`]. Frames of up to [`SMALL`] bytes, like heartbeats,
 /// never wait: a connection handles one at a time, and the number of connections is limited.
 pub(super) struct FrameReader {
     buffer: BytesMut,
@@ -90,12 +90,12 @@ impl FrameReader {
         Self { buffer: BytesMut::new(), large: None, taking: None, max, budget }
     }
 
-    /// Sets the length of the longest frame, from the next one on.
+    /// Sets the maximum length of subsequent frames.
     pub(super) fn limit(&mut self, max: usize) {
         self.max = max;
     }
 
-    /// Reads the next frame; `None` if the client left between two frames. Can be cancelled and called again.
+    /// Reads the next frame, or returns `None` if the client disconnected between frames. Cancel safe.
     pub(super) async fn next(&mut self, stream: &mut Stream) -> Result<Option<Frame>, FrameError> {
         loop {
             if let Some(large) = &mut self.large {
@@ -103,6 +103,7 @@ impl FrameReader {
                 self.large = None;
                 return Ok(Some(frame));
             }
+
             let read = match self.length()? {
                 None => self.read(stream, LENGTH, LENGTH).await?,
                 Some(length) if self.buffer.len() >= LENGTH + length => return Ok(Some(self.cut(length))),
@@ -114,6 +115,7 @@ impl FrameReader {
                         self.grow(length).await?;
                         continue;
                     }
+
                     let space = if will_wait || length >= MAPPED { until } else { LENGTH + length };
                     self.read(stream, until, space).await?
                 }
@@ -123,6 +125,7 @@ impl FrameReader {
                 Some(length) if length > SMALL => return self.read_small(stream, length).await.map(Some),
                 Some(length) => self.read(stream, LENGTH + length, LENGTH + length).await?,
             };
+
             if read == 0 {
                 return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Half) };
             }
@@ -180,17 +183,18 @@ impl FrameReader {
         Some(Box::pin(self.budget.wait_for_small(kind, length)).await)
     }
 
-    /// Gets memory for the whole frame. The frame keeps its place in the queue if this is cancelled.
+    /// Reserves memory for the whole frame. The frame keeps its place in the queue if this is canceled.
     async fn grow(&mut self, length: usize) -> io::Result<()> {
         let taking = self.taking.get_or_insert_with(|| Box::pin(self.budget.take(length)));
         let permit = taking.await;
         self.taking = None;
+
         self.large = Some(LargeFrame::new(std::mem::take(&mut self.buffer), length, permit)?);
         Ok(())
     }
 
-    /// Reads until the buffer holds at least `until` bytes. Reserves `space` bytes in all; the system gives
-    /// no memory for what is not filled.
+    /// Reads toward a buffer length of `until` bytes. Allocates `space` bytes in total, but the OS only
+    /// commits the pages that are filled.
     async fn read(&mut self, stream: &mut Stream, until: usize, space: usize) -> io::Result<usize> {
         loop {
             self.readable(stream, until).await?;

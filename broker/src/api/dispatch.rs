@@ -38,7 +38,7 @@ macro_rules! apis {
                 $(ApiKey::$api => {
                     let request = call.decode::<messages::$request>(body)?;
                     Ok(Box::pin(async move {
-                        #[allow(unused_mut, reason = "without the field it is sent as it is")]
+                        #[allow(unused_mut, reason = "a response without a throttle time is not modified")]
                         let (mut response, spent) =
                             timed(pin!(super::$module::handle(&broker, &call.context, request $(, $extra)?))).await;
                         throttled!(call, broker, response, spent, $($how)?);

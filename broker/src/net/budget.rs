@@ -123,8 +123,8 @@ impl MemoryBudget {
             }
 
             let large = pools.take(&pools.large, units.min(pools.large.total)).await;
-            let beyond = units.saturating_sub(pools.large.total).min(pools.ordinary.total);
-            let rest = if beyond > 0 { pools.take(&pools.ordinary, beyond).await } else { None };
+            let excess = units.saturating_sub(pools.large.total).min(pools.ordinary.total);
+            let rest = if excess > 0 { pools.take(&pools.ordinary, excess).await } else { None };
             MemoryPermit { _permits: [large, rest] }
         }
     }
@@ -219,8 +219,8 @@ impl MemoryBudget {
 
     /// Counts `bytes` as unsent until the returned guard is dropped.
     pub(super) fn unsent(&self, bytes: usize) -> Unsent {
-        let held = self.0.responses.fetch_add(bytes, Ordering::AcqRel).saturating_add(bytes);
-        if held > self.0.responses_limit {
+        let total = self.0.responses.fetch_add(bytes, Ordering::AcqRel).saturating_add(bytes);
+        if total > self.0.responses_limit {
             self.0.squeezed.notify_waiters();
         }
         Unsent { pools: Arc::clone(&self.0), bytes }
@@ -237,11 +237,11 @@ impl Unsent {
     pub(super) async fn squeezed(&self, grace: Duration) {
         tokio::time::sleep(grace).await;
         loop {
-            let squeezed = self.pools.squeezed.notified();
+            let over_limit = self.pools.squeezed.notified();
             if self.bytes > 0 && self.pools.responses.load(Ordering::Acquire) > self.pools.responses_limit {
                 return;
             }
-            squeezed.await;
+            over_limit.await;
         }
     }
 }
@@ -294,8 +294,8 @@ impl Pools {
     }
 
     async fn take_from_either(&self, units: u32) -> Option<OwnedSemaphorePermit> {
-        let at_once = |pool: &Pool| Arc::clone(&pool.units).try_acquire_many_owned(units).ok();
-        if let Some(permit) = at_once(&self.ordinary).or_else(|| at_once(&self.large)) {
+        let try_acquire = |pool: &Pool| Arc::clone(&pool.units).try_acquire_many_owned(units).ok();
+        if let Some(permit) = try_acquire(&self.ordinary).or_else(|| try_acquire(&self.large)) {
             return Some(permit);
         }
 
@@ -363,12 +363,12 @@ mod tests {
 
         let ordinary: Vec<_> = (0..32).filter_map(|_| budget.take(MIB).now_or_never()).collect();
         assert_eq!(ordinary.len(), 32);
-        assert!(budget.take(MIB).now_or_never().is_none(), "their part is bounded, too");
+        assert!(budget.take(MIB).now_or_never().is_none(), "the ordinary pool is also bounded");
         assert_eq!(budget.used(), budget.size());
     }
 
     #[test]
-    fn small_frames_borrow_all_but_the_part_for_ordinary_frames() {
+    fn small_frames_borrow_from_the_large_pool_but_not_the_ordinary_pool() {
         let budget = MemoryBudget::new(128 * MIB);
         let mut held: Vec<_> =
             std::iter::from_fn(|| budget.try_take_small(SmallKind::Produce, FREE)).collect();
@@ -401,30 +401,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_holds_memory_learns_that_others_wait() {
+    async fn contention_is_signaled_while_a_request_waits_for_memory() {
         let budget = MemoryBudget::new(128 * MIB);
         let _first = budget.take(90 * MIB).await;
         assert!(budget.contended().now_or_never().is_none());
 
-        let mut told = Box::pin(budget.contended());
-        assert!(told.as_mut().now_or_never().is_none());
+        let mut contention = Box::pin(budget.contended());
+        assert!(contention.as_mut().now_or_never().is_none());
         let mut second = Box::pin(budget.take(90 * MIB));
         assert!(second.as_mut().now_or_never().is_none());
-        assert!(told.now_or_never().is_some());
+        assert!(contention.now_or_never().is_some());
 
         drop(second);
-        assert!(budget.contended().now_or_never().is_none(), "it gave up");
+        assert!(budget.contended().now_or_never().is_none(), "the waiter was dropped");
     }
 
     #[tokio::test]
-    async fn unsent_responses_are_squeezed_when_there_are_too_many() {
+    async fn writers_are_notified_when_unsent_responses_exceed_the_limit() {
         let budget = MemoryBudget::new(2 * MIB);
         let first = budget.unsent(MIB);
-        let mut squeezed = Box::pin(first.squeezed(Duration::ZERO));
-        tokio::time::timeout(Duration::from_millis(20), squeezed.as_mut()).await.unwrap_err();
+        let mut over_limit = Box::pin(first.squeezed(Duration::ZERO));
+        tokio::time::timeout(Duration::from_millis(20), over_limit.as_mut()).await.unwrap_err();
 
         let second = budget.unsent(1);
-        tokio::time::timeout(Duration::from_secs(5), squeezed.as_mut()).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(5), over_limit.as_mut()).await.unwrap();
         drop(second);
         assert_eq!(budget.responses(), MIB);
     }

@@ -119,20 +119,20 @@ impl Answers {
         self.queue.len() < MAX_PIPELINED && self.memory < MAX_QUEUED
     }
 
-    fn push(&mut self, answer: Answer) {
-        let memory = match &answer {
+    fn push(&mut self, outcome: Answer) {
+        let memory = match &outcome {
             Answer::Now(response) => response.parts.in_memory(),
             Answer::Later { memory, .. } => *memory,
             Answer::Nothing => 0,
         };
         self.memory += memory;
-        self.queue.push_back((answer, memory));
+        self.queue.push_back((outcome, memory));
     }
 
     fn pop(&mut self) -> Option<Answer> {
-        let (answer, memory) = self.queue.pop_front()?;
+        let (outcome, memory) = self.queue.pop_front()?;
         self.memory -= memory;
-        Some(answer)
+        Some(outcome)
     }
 
     /// Waits for the first response. Cancel safe: the response leaves the queue only when it is ready.
@@ -179,13 +179,13 @@ impl<S: Service> Connection<S> {
     pub(super) async fn serve(mut self) {
         let client = self.peer.address;
         let revocation = self.peer.revocation.take();
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
             subject = revoked(revocation) => Err(End::Revoked(subject)),
-            ended = self.run() => ended,
+            result = self.run() => result,
         };
 
-        match ended {
+        match result {
             Ok(()) => debug!(%client, "connection closed"),
             Err(End::Idle) => debug!(%client, "idle connection closed"),
             Err(End::Write(error)) => match error.downcast::<ResponseMemoryFull>() {
@@ -212,7 +212,7 @@ impl<S: Service> Connection<S> {
         let mut idle = pin!(tokio::time::sleep(self.options.patience(&self.peer)));
 
         loop {
-            let quiet = self.handling.is_none() && self.answers.is_empty();
+            let is_drained = self.handling.is_none() && self.answers.is_empty();
             let muted = self.peer.mute.until();
             let may_read = self.handling.is_none()
                 && muted.is_none()
@@ -222,11 +222,11 @@ impl<S: Service> Connection<S> {
             tokio::select! {
                 biased;
                 response = self.answers.next(), if !self.answers.is_empty() => self.send(response?).await?,
-                answer = current(&mut self.handling), if self.handling.is_some() => {
+                outcome = current(&mut self.handling), if self.handling.is_some() => {
                     self.handling = None;
-                    self.answers.push(answer?);
+                    self.answers.push(outcome?);
                 }
-                () = &mut stopped, if quiet => return Ok(()),
+                () = &mut stopped, if is_drained => return Ok(()),
                 () = until(muted), if muted.is_some() => {}
                 frame = self.reader.next(&mut self.stream), if may_read => match frame? {
                     None => return Ok(()),
@@ -234,7 +234,7 @@ impl<S: Service> Connection<S> {
                 },
                 () = &mut idle => {
                     let until = self.last_use + self.options.patience(&self.peer);
-                    if quiet && until <= Instant::now() {
+                    if is_drained && until <= Instant::now() {
                         return Err(End::Idle);
                     }
                     idle.as_mut().reset(until.max(Instant::now() + Duration::from_millis(100)));
@@ -254,15 +254,19 @@ impl<S: Service> Connection<S> {
     /// Writes a response. The current handler keeps running meanwhile, so that a slow reader cannot make its
     /// next request hold locks.
     async fn send(&mut self, response: Option<Response>) -> Result<(), End> {
-        let Some(Response { parts, timing, payer, end, authentication }) = response else { return Ok(()) };
+        let Some(Response { parts, timing, payer: quota_client, end: close_reason, authentication }) =
+            response
+        else {
+            return Ok(());
+        };
 
         if let Some(authentication) = authentication {
             self.peer.resume(*authentication);
             self.reader.limit(self.options.longest_request(&self.peer));
         }
 
-        let Self { writer, stream, handling, answers, .. } = self;
-        let write = pin!(writer.write(stream, parts, answers.memory));
+        let Self { writer, stream, handling: handler, answers: responses, .. } = self;
+        let write = pin!(writer.write(stream, parts, responses.memory));
         let mut write = pin!(timed(write));
         let spent = loop {
             tokio::select! {
@@ -271,20 +275,20 @@ impl<S: Service> Connection<S> {
                     sent.map_err(End::Write)?;
                     break spent;
                 }
-                answer = current(handling), if handling.is_some() => {
-                    *handling = None;
-                    answers.push(answer?);
+                outcome = current(handler), if handler.is_some() => {
+                    *handler = None;
+                    responses.push(outcome?);
                 }
             }
         };
 
         self.last_use = Instant::now();
-        if let Some(Payer { user, client }) = payer {
+        if let Some(Payer { user, client }) = quota_client {
             // The client is throttled from its next request on.
             self.service.resources().quotas.record_time(&user, &client, spent, self.last_use.into_std());
         }
         self.service.resources().metrics.requests.done(&timing);
-        end.map_or(Ok(()), |reason| Err(End::Refused(reason)))
+        close_reason.map_or(Ok(()), |reason| Err(End::Refused(reason)))
     }
 }
 
@@ -303,8 +307,8 @@ async fn until(muted: Option<Instant>) {
     }
 }
 
-async fn current(handling: &mut Option<Handling>) -> Result<Answer, Refusal> {
-    match handling {
+async fn current(handler: &mut Option<Handling>) -> Result<Answer, Refusal> {
+    match handler {
         Some(future) => future.await,
         None => std::future::pending().await,
     }

@@ -67,7 +67,7 @@ impl ConnectionContext {
 
     /// Whether the client must complete SASL authentication before it sends other requests.
     pub(super) fn is_authenticating(&self) -> bool {
-        self.authentication.as_ref().is_some_and(|it| !it.is_over() && !it.is_optional())
+        self.authentication.as_ref().is_some_and(|sasl| !sasl.is_over() && !sasl.is_optional())
     }
 
     /// Restores the SASL state after a SASL message has been processed.
@@ -87,26 +87,28 @@ impl ConnectionContext {
         &mut self,
         api: ApiKey,
         client_id: &str,
-        trial: &Trial,
+        violations: &Trial,
         now: Instant,
     ) -> Result<(), Refusal> {
         let skips_sasl = !matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake);
-        self.authentication.take_if(|it| skips_sasl && it.is_optional());
-        if self.authentication.as_mut().is_some_and(|it| !it.permits(api, now)) {
+        self.authentication.take_if(|sasl| skips_sasl && sasl.is_optional());
+        if self.authentication.as_mut().is_some_and(|sasl| !sasl.permits(api, now)) {
             return Err(Refusal::NotAuthenticated(api));
         }
 
         let is_anonymous = self.authentication.is_none() && self.evidence == Evidence::None;
-        let lacks = [(!self.is_encrypted).then_some(Lack::Tls), is_anonymous.then_some(Lack::Authentication)];
+        let missing =
+            [(!self.is_encrypted).then_some(Lack::Tls), is_anonymous.then_some(Lack::Authentication)];
         let policy = self.policy.load();
-        for (lack, noted) in lacks.into_iter().zip(&mut self.noted).filter_map(|(lack, at)| Some((lack?, at)))
+        for (lack, recorded_at) in
+            missing.into_iter().zip(&mut self.noted).filter_map(|(protection, at)| Some((protection?, at)))
         {
-            match (policy.as_ref().map_or(Demand::Enforced, |it| it.demand(lack)), lack) {
+            match (policy.as_ref().map_or(Demand::Enforced, |policy| policy.demand(lack)), lack) {
                 (Demand::Enforced, Lack::Tls) => return Err(Refusal::NotEncrypted),
                 (Demand::Enforced, Lack::Authentication) => return Err(Refusal::NotAuthenticated(api)),
-                (Demand::Trial, _) if noted.is_none_or(|at| at + NOTED_EVERY <= now) => {
-                    trial.note_client(&self.listener, lack, self.address, client_id, clock::monotonic());
-                    *noted = Some(now);
+                (Demand::Trial, _) if recorded_at.is_none_or(|at| at + NOTED_EVERY <= now) => {
+                    violations.note_client(&self.listener, lack, self.address, client_id, clock::monotonic());
+                    *recorded_at = Some(now);
                 }
                 _ => {}
             }

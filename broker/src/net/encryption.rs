@@ -34,10 +34,10 @@ pub(super) async fn accept(
     client.authentication = policy.sasl.clone().map(Authentication::new);
     let Some(handshake) = &policy.handshake else { return Ok(Some(Stream::new(socket))) };
 
-    let demand = policy.demand(Lack::Tls);
-    let patience = if demand == Demand::Trial { max_idle } else { DEADLINE };
+    let tls_mode = policy.demand(Lack::Tls);
+    let timeout = if tls_mode == Demand::Trial { max_idle } else { DEADLINE };
     let mut first = [0];
-    let Ok(Ok(1)) = tokio::time::timeout(patience, socket.peek(&mut first)).await else { return Ok(None) };
+    let Ok(Ok(1)) = tokio::time::timeout(timeout, socket.peek(&mut first)).await else { return Ok(None) };
 
     match first {
         // Boxed, so that plaintext connections do not pay for the size of the handshake future.
@@ -45,7 +45,7 @@ pub(super) async fn accept(
             client.authentication.take_if(|_| policy.tls_skips_sasl);
             Box::pin(shake_hands(handshake, ReadAhead::new(socket, budget.clone()), client)).await.map(Some)
         }
-        _ if demand == Demand::Enforced => {
+        _ if tls_mode == Demand::Enforced => {
             Err(io::Error::other("the client used plaintext on a listener that requires TLS"))
         }
         _ => Ok(Some(Stream::new(socket))),
@@ -65,7 +65,7 @@ async fn shake_hands(
     client.is_encrypted = true;
 
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    client.revocation = certificate.and_then(|it| handshake.watch(it));
+    client.revocation = certificate.and_then(|certificate| handshake.watch(certificate));
     // A resumed session has the certificate of its first handshake, and skips the verifier.
     if client.revocation.as_ref().is_some_and(RevocationWatch::is_revoked) {
         return Err(io::Error::other("the client's certificate is revoked"));

@@ -89,16 +89,16 @@ mod tests {
     fn hosts_are_names_or_addresses() {
         let (limits, unknown) = resolve("10.0.0.1:3, localhost:4, [::2]:5, ::3:6");
         assert!(unknown.is_empty());
-        let of = |address: &str| limits.overrides.get(&address.parse().unwrap()).copied();
-        assert_eq!((of("10.0.0.1"), of("::2"), of("::3")), (Some(3), Some(5), Some(6)));
-        assert!(of("127.0.0.1").or(of("::1")) == Some(4), "{limits:?}");
+        let limit_of = |address: &str| limits.overrides.get(&address.parse().unwrap()).copied();
+        assert_eq!((limit_of("10.0.0.1"), limit_of("::2"), limit_of("::3")), (Some(3), Some(5), Some(6)));
+        assert!(limit_of("127.0.0.1").or(limit_of("::1")) == Some(4), "{limits:?}");
     }
 
     #[test]
-    fn a_host_without_an_address_is_named() {
+    fn reports_a_host_that_does_not_resolve() {
         let (limits, unknown) = resolve("nowhere.invalid:7,10.0.0.1:3");
         assert_eq!(limits.overrides.len(), 1);
-        let told = unknown[0].to_string();
-        assert!(told.starts_with("max.connections.per.ip.overrides: nowhere.invalid:7: "), "{told}");
+        let message = unknown[0].to_string();
+        assert!(message.starts_with("max.connections.per.ip.overrides: nowhere.invalid:7: "), "{message}");
     }
 }

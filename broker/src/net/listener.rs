@@ -77,15 +77,16 @@ impl Reserved {
         let addresses = resolve(host, port).await;
         let failed = |source| BindError { listener: name.clone(), address: format!("{host}:{port}"), source };
 
-        let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to an address");
+        let mut last_error =
+            io::Error::new(io::ErrorKind::NotFound, "the host name did not resolve to an address");
         for address in addresses.map_err(failed)? {
             match reserve(address, &options) {
                 Ok(socket) => return Ok(Self { name, socket, options, protected: false }),
-                Err(e) => last = e,
+                Err(e) => last_error = e,
             }
         }
 
-        Err(BindError { listener: name.clone(), address: format!("{host}:{port}"), source: last })
+        Err(BindError { listener: name.clone(), address: format!("{host}:{port}"), source: last_error })
     }
 
     /// Makes the listener accept connections even when `max.connections` is reached.
@@ -318,12 +319,12 @@ mod tests {
         tune(&socket, &SocketOptions::of(&crate::config::Config::from_overrides(&[]).unwrap())).unwrap();
 
         socket.writable().await.unwrap();
-        let taken: usize = std::iter::from_fn(|| socket.try_write(&[0; 8192]).ok()).sum();
-        assert!((8192..2 * MAX_UNSENT).contains(&taken), "{taken}");
+        let written: usize = std::iter::from_fn(|| socket.try_write(&[0; 8192]).ok()).sum();
+        assert!((8192..2 * MAX_UNSENT).contains(&written), "{written}");
     }
 
     #[tokio::test]
-    async fn clients_are_refused_until_the_node_serves() {
+    async fn connections_are_refused_until_the_socket_listens() {
         let plaintext = ListenerName::new("PLAINTEXT");
         let options = SocketOptions::of(&crate::config::Config::from_overrides(&[]).unwrap());
         let bind = |port| Reserved::bind(plaintext.clone(), "127.0.0.1", port, options.clone());
@@ -336,8 +337,8 @@ mod tests {
         let listener = reserved.listen().unwrap();
         TcpStream::connect(address).await.unwrap();
 
-        let taken = bind(address.port()).await.unwrap_err();
-        assert_eq!(taken.source.kind(), io::ErrorKind::AddrInUse);
+        let in_use = bind(address.port()).await.unwrap_err();
+        assert_eq!(in_use.source.kind(), io::ErrorKind::AddrInUse);
         drop(listener);
     }
 }

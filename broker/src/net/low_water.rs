@@ -79,18 +79,18 @@ impl LowWater {
     /// Tracks record boundaries in the bytes that are passed to rustls.
     pub(super) fn pass(&mut self, mut bytes: &[u8]) {
         while let Some(first) = bytes.first() {
-            let taken = if self.read < HEADER {
+            let consumed = if self.read < HEADER {
                 self.length = (self.length << 8 | usize::from(*first)) & 0xffff;
                 1
             } else {
                 (HEADER + self.length - self.read).min(bytes.len())
             };
 
-            self.read += taken;
+            self.read += consumed;
             if self.read == HEADER + self.length {
                 self.read = 0;
             }
-            bytes = bytes.get(taken..).unwrap_or_default();
+            bytes = bytes.get(consumed..).unwrap_or_default();
         }
     }
 }
@@ -103,7 +103,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_beginning_of_a_record_is_counted_however_its_bytes_are_cut(
+        fn tracks_the_position_in_a_record_for_any_chunk_size(
             lengths in proptest::collection::vec(prop_oneof![0..4_u16, 250..260_u16, 0..17_000_u16], 1..6),
             piece in prop_oneof![1..8_usize, 1..40_000_usize],
         ) {

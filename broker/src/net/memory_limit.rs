@@ -82,7 +82,9 @@ mod tests {
 
     fn budget_mib(membership: &str, files: &[(&str, &str)]) -> usize {
         let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
-            Ok(name) => files.iter().find(|it| Path::new(it.0) == name).map(|it| format!("{}\n", it.1)),
+            Ok(name) => {
+                files.iter().find(|file| Path::new(file.0) == name).map(|file| format!("{}\n", file.1))
+            }
             Err(_) if path.ends_with("meminfo") => Some("MemTotal:  3145728 kB\nMemFree:  1 kB\n".to_owned()),
             Err(_) => Some(membership.to_owned()),
         };

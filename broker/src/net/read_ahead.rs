@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_come_in_their_order_and_an_idle_connection_keeps_no_memory() {
+    async fn preserves_byte_order_and_frees_the_buffer_when_idle() {
         let (mut client, mut server) = pair().await;
         for length in [10, 4096, 4096 + PIECE, 1_000_000] {
             let sent: Vec<u8> = (0..251).cycle().take(length).collect();
@@ -208,7 +208,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn a_socket_is_silent_until_what_is_expected_is_there() {
+    async fn the_socket_is_not_readable_until_the_expected_bytes_arrive() {
         let (mut client, mut server) = pair().await;
         assert!(server.expect(5_000));
         client.write_all(&[0; 4_999]).await.unwrap();
@@ -225,7 +225,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn a_client_that_holds_back_is_read_all_the_same_and_not_waited_for_again() {
+    async fn a_timeout_delivers_partial_data_and_starts_a_backoff() {
         let (mut client, mut server) = pair().await;
         assert!(server.expect(5_000));
         client.write_all(&[7]).await.unwrap();

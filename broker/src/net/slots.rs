@@ -109,8 +109,8 @@ impl ConnectionSlots {
         let address = address.to_canonical();
         loop {
             let freed = self.freed.notified();
-            if let Some(taken) = self.try_take(address, protected) {
-                return taken;
+            if let Some(slot) = self.try_take(address, protected) {
+                return slot;
             }
             freed.await;
         }
@@ -157,16 +157,16 @@ impl SlotTable {
             return;
         }
 
-        let leaving = self.open.values().filter(|open| open.shared.evicted.is_cancelled()).count();
-        let surplus = self.open.len().saturating_sub(leaving).saturating_sub(self.limits.all);
+        let closing = self.open.values().filter(|open| open.shared.evicted.is_cancelled()).count();
+        let surplus = self.open.len().saturating_sub(closing).saturating_sub(self.limits.all);
         if surplus == 0 {
             return;
         }
 
-        let stays = |open: &&OpenConnection| !open.protected && !open.shared.evicted.is_cancelled();
-        let mut others: Vec<_> = self.open.values().filter(stays).collect();
-        others.sort_by_key(|open| open.shared.last_use.load(Ordering::Relaxed));
-        for open in others.into_iter().take(surplus) {
+        let is_evictable = |open: &&OpenConnection| !open.protected && !open.shared.evicted.is_cancelled();
+        let mut candidates: Vec<_> = self.open.values().filter(is_evictable).collect();
+        candidates.sort_by_key(|open| open.shared.last_use.load(Ordering::Relaxed));
+        for open in candidates.into_iter().take(surplus) {
             open.shared.evicted.cancel();
         }
     }
@@ -216,7 +216,7 @@ mod tests {
     }
 
     /// `None` if it would have to wait.
-    #[expect(clippy::option_option, reason = "as try_take")]
+    #[expect(clippy::option_option, reason = "as try_acquire")]
     fn take(slots: &Arc<ConnectionSlots>, address: IpAddr) -> Option<Option<Slot>> {
         slots.take(address, false).now_or_never()
     }
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_total_makes_listeners_wait() {
+    async fn listeners_wait_at_max_connections() {
         let slots = ConnectionSlots::new(limits(1, 5));
         let slot = take(&slots, LOCAL).unwrap();
         assert!(slots.free(false).now_or_never().is_none() && take(&slots, LOCAL).is_none());
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_least_recently_used_makes_room_for_a_protected_one() {
+    async fn a_protected_connection_evicts_the_least_recently_used() {
         let slots = ConnectionSlots::new(limits(2, 5));
         let first = take(&slots, LOCAL).unwrap().unwrap();
         let second = take(&slots, LOCAL).unwrap().unwrap();

@@ -171,15 +171,15 @@ impl BufferedFrame {
     ) -> Result<Option<SpoolSpace>, FrameError> {
         self.window.deadline = self.window.deadline.max(Instant::now() + RESUMED);
 
-        let mut turn = 0;
+        let mut since_yield = 0;
         while self.arrived().len() < self.length {
             match self.try_read(stream) {
                 Ok(0) => return Err(FrameError::Half),
                 Ok(read) => {
                     self.window.progress += read;
-                    turn += read;
-                    if turn >= TURN {
-                        turn = 0;
+                    since_yield += read;
+                    if since_yield >= TURN {
+                        since_yield = 0;
                         tokio::task::yield_now().await;
                     }
                 }

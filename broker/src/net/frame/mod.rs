@@ -185,8 +185,8 @@ impl FrameReader {
 
     /// Reserves memory for the whole frame. The frame keeps its place in the queue if this is canceled.
     async fn grow(&mut self, length: usize) -> io::Result<()> {
-        let taking = self.taking.get_or_insert_with(|| Box::pin(self.budget.take(length)));
-        let permit = taking.await;
+        let reservation = self.taking.get_or_insert_with(|| Box::pin(self.budget.take(length)));
+        let permit = reservation.await;
         self.taking = None;
 
         self.large = Some(LargeFrame::new(std::mem::take(&mut self.buffer), length, permit)?);
@@ -211,9 +211,9 @@ impl FrameReader {
     }
 
     fn try_read(&mut self, stream: &mut Stream, until: usize, space: usize) -> io::Result<usize> {
-        let have = self.buffer.len();
-        let room = until.saturating_sub(have).max(SMALL);
-        self.buffer.reserve(space.saturating_sub(have).max(room));
+        let buffered = self.buffer.len();
+        let room = until.saturating_sub(buffered).max(SMALL);
+        self.buffer.reserve(space.saturating_sub(buffered).max(room));
         stream.try_read(&mut (&mut self.buffer).limit(room))
     }
 

@@ -3,13 +3,13 @@
 use crate::types::LeaderEpoch;
 use ottla_wire::batch::{Compression, TimestampType};
 
-/// `compression.type`: whose codec a stored batch has.
+/// `compression.type`: the codec of stored batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CompressionType {
-    /// The producer's: batches are stored as they came.
+    /// Batches keep the producer's codec.
     #[default]
     Producer,
-    /// This one; batches of another codec are rebuilt.
+    /// Batches that use another codec are recompressed with this one.
     Fixed(Compression),
 }
 
@@ -39,26 +39,25 @@ pub struct TieringConfig {
     pub is_copy_disabled: bool,
     /// `remote.copy.lag.ms`: a segment of this age is uploaded. -1 = age triggers no upload.
     pub copy_lag_ms: i64,
-    /// `remote.copy.lag.bytes`: a segment that so many bytes follow is uploaded. -1 = size triggers none.
+    /// `remote.copy.lag.bytes`: a segment is uploaded once this many bytes follow it. -1 = size triggers no
+    /// upload.
     pub copy_lag_bytes: i64,
 }
 
-/// Kafka's topic settings that a log obeys; the defaults are Kafka's. Times in ms, -1 = unlimited where said
-/// so.
+/// The topic configs that apply to a log, with Kafka's defaults. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
     /// `segment.bytes`: size at which a segment is full; at least 14.
     pub segment_bytes: u32,
     /// `segment.ms`: age at which a segment is rolled.
     pub segment_ms: i64,
-    /// `segment.jitter.ms`: a segment is rolled earlier by up to this much, which differs from segment to
-    /// segment.
+    /// `segment.jitter.ms`: the maximum per-segment jitter that is subtracted from `segment.ms`.
     pub segment_jitter_ms: i64,
     /// `segment.index.bytes`: size of an index file at which the segment is rolled.
     pub segment_index_bytes: u32,
     /// `index.interval.bytes`: log bytes between two index entries.
     pub index_interval_bytes: u32,
-    /// `preallocate`: reserve `segment_bytes` on disk when a segment is made.
+    /// `preallocate`: reserve `segment_bytes` on disk when a segment is created.
     pub preallocate: bool,
     /// `max.message.bytes`: largest batch as stored.
     pub max_message_bytes: u32,
@@ -76,11 +75,11 @@ pub struct LogConfig {
     pub delete: bool,
     /// `cleanup.policy` contains `compact`: records must have keys.
     pub compact: bool,
-    /// `delete.retention.ms`: how long tombstones stay after the first cleaning that sees them.
+    /// `delete.retention.ms`: how long tombstones are retained after they are first compacted.
     pub delete_retention_ms: i64,
     /// `min.compaction.lag.ms`: younger records are not cleaned.
     pub min_compaction_lag_ms: i64,
-    /// `max.compaction.lag.ms`: older records are cleaned whatever the dirty ratio.
+    /// `max.compaction.lag.ms`: older records are cleaned regardless of the dirty ratio.
     pub max_compaction_lag_ms: i64,
     /// `min.cleanable.dirty.ratio`, 0 to 1: a log is cleaned when more than this share of its bytes is dirty.
     pub min_cleanable_dirty_ratio: f64,
@@ -104,11 +103,11 @@ pub struct LogConfig {
     pub flush_ms: i64,
     /// `ottla.log.flush.bytes`: bytes after which a flush is due.
     pub flush_bytes: u64,
-    /// `producer.id.expiration.ms`: a producer that has been silent this long is forgotten.
+    /// `producer.id.expiration.ms`: a producer's state expires after this much inactivity.
     pub producer_id_expiration_ms: i64,
     /// `max.decompressed.message.bytes`: largest record of a compressed batch.
     pub max_decompressed_message_bytes: u64,
-    /// Largest body that a batch may decompress to, whatever it claims; guards memory.
+    /// Limit on the decompressed size of a batch body, which bounds memory use.
     pub max_decompressed_bytes: usize,
 }
 

@@ -1,7 +1,8 @@
-//! Where each leader epoch begins (KIP-101), kept in `leader-epoch-checkpoint`.
+//! The leader epoch cache (KIP-101): the start offset of each epoch, stored in `leader-epoch-checkpoint`.
 //!
-//! Epochs and start offsets both rise strictly. The file always has every epoch that begins below the active
-//! segment. A recovery finds the epochs that begin in the active segment in its resume point and its batches.
+//! Epochs and start offsets are both strictly increasing. The file always contains every epoch that starts
+//! below the active segment. Recovery restores later epochs from the resume point and the active segment's
+//! batches.
 
 use crate::checkpoint;
 use crate::disk::Disk;
@@ -19,25 +20,25 @@ pub struct EpochStart {
     pub start: Offset,
 }
 
-/// The epochs of one log.
+/// The leader epochs of one log (Kafka's `LeaderEpochFileCache`).
 #[derive(Debug)]
 pub(crate) struct Epochs {
     path: PathBuf,
     disk: Arc<dyn Disk>,
-    /// Shared with views, and copied on a change.
+    /// Shared with views, and copied on write.
     entries: Arc<Vec<EpochStart>>,
     written: Vec<EpochStart>,
     staged: bool,
 }
 
 impl Epochs {
-    /// From the directory's file; empty if there is none.
+    /// Loads the checkpoint in `dir`. A missing file yields an empty cache.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, LogError> {
         let path = dir.join(checkpoint::LEADER_EPOCH);
         let read = match checkpoint::read_entries(&*disk, &path, parse) {
             Err(LogError::Corrupt { reason, .. }) => {
-                // The file can be made again from the batches, which carry their epochs. It must not stop a
-                // broker.
+                // The file can be rebuilt from the epochs in the batch headers, so it must not block broker
+                // startup.
                 tracing::warn!(
                     path = %path.display(), %reason,
                     "ignoring a damaged leader epoch checkpoint; opening the log without it"
@@ -46,6 +47,7 @@ impl Epochs {
             }
             other => other?,
         };
+
         let written = read.unwrap_or_default();
         let mut epochs =
             Self { path, disk, entries: Arc::default(), written: written.clone(), staged: false };
@@ -57,28 +59,31 @@ impl Epochs {
         self.path = dir.join(checkpoint::LEADER_EPOCH);
     }
 
-    /// Notes that `epoch` begins at `start` unless that is known; entries in conflict with it are dropped.
+    /// Records that `epoch` starts at `start`, unless the epoch is already known. Drops conflicting entries.
     pub(crate) fn note(&mut self, epoch: LeaderEpoch, start: Offset) {
         if epoch < LeaderEpoch(0) {
             return;
         }
+
         let conflicts = |last: EpochStart| {
             last.epoch > epoch || last.start > start || (last.start == start && last.epoch != epoch)
         };
         while self.last().is_some_and(conflicts) {
             Arc::make_mut(&mut self.entries).pop();
         }
+
         if self.last().is_some_and(|last| last.epoch == epoch) {
             return;
         }
         Arc::make_mut(&mut self.entries).push(EpochStart { epoch, start });
     }
 
-    /// Replaces the file, durably, if the epochs changed since it was written.
+    /// Replaces the file durably if the epochs changed since the last write.
     pub(crate) fn save(&mut self) -> Result<(), LogError> {
         if *self.entries == self.written && !self.staged {
             return Ok(());
         }
+
         let text = render(&self.entries);
         checkpoint::replace(&*self.disk, &self.path, text.as_bytes())?;
         self.written.clone_from(&self.entries);
@@ -86,8 +91,8 @@ impl Epochs {
         Ok(())
     }
 
-    /// As [`Epochs::save`], but a full disk is no error. The file then lacks some epochs until the next save,
-    /// and a recovery finds them in the batches.
+    /// Like [`Epochs::save`], but ignores a full disk. The file then lacks some epochs until the next save,
+    /// and recovery restores them from the batches.
     pub(crate) fn save_if_room(&mut self) -> Result<(), LogError> {
         match self.save() {
             Err(LogError::NoSpace { .. }) => Ok(()),
@@ -95,27 +100,27 @@ impl Epochs {
         }
     }
 
-    /// As [`Epochs::save`], but only if an epoch changed that begins below `active`, the base of the active
-    /// segment.
+    /// Like [`Epochs::save`], but only if a changed epoch starts below `active`, the active segment's base
+    /// offset.
     pub(crate) fn save_below(&mut self, active: Offset) -> Result<(), LogError> {
         let below = |entries: &[EpochStart]| entries.iter().take_while(|entry| entry.start < active).count();
         let same = self.entries.get(..below(&self.entries)) == self.written.get(..below(&self.written));
         if same { Ok(()) } else { self.save() }
     }
 
-    /// Writes the new content beside the file, if the epochs changed. The caller makes it durable and then
-    /// calls [`Epochs::publish`].
+    /// Writes a temporary file if the epochs changed. The caller syncs it and then calls [`Epochs::publish`].
     pub(crate) fn stage(&mut self) -> Result<(), LogError> {
         if *self.entries == self.written {
             return Ok(());
         }
+
         checkpoint::stage(&*self.disk, &self.path, render(&self.entries).as_bytes())?;
         self.written.clone_from(&self.entries);
         self.staged = true;
         Ok(())
     }
 
-    /// Renames what was staged into place; returns whether there was anything. The name is not durable yet.
+    /// Renames the staged file into place, and returns whether there was one. The rename is not durable yet.
     pub(crate) fn publish(&mut self) -> Result<bool, LogError> {
         let staged = std::mem::take(&mut self.staged);
         if staged {
@@ -130,7 +135,7 @@ impl Epochs {
         self.disk.remove_file(&self.path).map_err(|e| LogError::io("remove", &self.path, e))
     }
 
-    /// Puts older epochs before the known ones, in memory.
+    /// Inserts older epochs before the existing ones, in memory only.
     pub(crate) fn prepend(&mut self, older: &[EpochStart]) {
         let known = std::mem::take(&mut self.entries);
         older.iter().chain(known.iter()).for_each(|entry| self.note(entry.epoch, entry.start));
@@ -146,10 +151,10 @@ impl Epochs {
         self.entries.iter().find(|entry| entry.epoch == epoch).map(|entry| entry.start)
     }
 
-    /// The largest epoch at or below `epoch`, and the offset where it ends; `None` for epochs not heard of
-    /// yet.
+    /// The largest epoch at or below `epoch`, and its end offset. Returns `None` if `epoch` is newer than the
+    /// latest epoch.
     ///
-    /// For an epoch older than all known ones this is that epoch itself, and the start of the oldest.
+    /// If `epoch` is older than all entries, returns `epoch` itself and the start offset of the oldest entry.
     pub(crate) fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
         end_of(&self.entries, epoch, log_end)
     }
@@ -166,12 +171,12 @@ impl Epochs {
         first.into_iter().chain(later.copied()).collect()
     }
 
-    /// Drops what begins at or after `end`.
+    /// Removes the epochs that start at or after `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
         Arc::make_mut(&mut self.entries).retain(|entry| entry.start < end);
     }
 
-    /// Lets the oldest remaining epoch begin at `start`.
+    /// Removes the epochs that lie entirely below `start`, and advances the next one to `start`.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let below = self.entries.iter().take_while(|entry| entry.start <= start).count();
         if let Some(floor) = below.checked_sub(1) {
@@ -182,18 +187,18 @@ impl Epochs {
         }
     }
 
-    /// Takes over the epochs of another log, in memory only. A crash loses none but epochs without batches,
-    /// which opening the log forgets anyway.
+    /// Copies another log's epochs, in memory only. A crash loses only epochs without batches, which are
+    /// dropped on open anyway.
     pub(crate) fn succeed(&mut self, other: &Self) {
         self.entries.clone_from(&other.entries);
     }
 
-    /// All of them, oldest first.
+    /// All entries, oldest first.
     pub(crate) fn entries(&self) -> &[EpochStart] {
         &self.entries
     }
 
-    /// The same, for a view of the log.
+    /// A shared reference to the entries, for a log view.
     pub(crate) fn shared(&self) -> Arc<Vec<EpochStart>> {
         Arc::clone(&self.entries)
     }
@@ -245,6 +250,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let epochs = epochs(dir.path(), &[(2, 10), (4, 20), (4, 25), (7, 30)]);
         let end = |epoch| epochs.end_of(LeaderEpoch(epoch), Offset(99)).map(|(e, o)| (e.0, o.0));
+
         assert_eq!(end(1), Some((1, 10)));
         assert_eq!(end(2), Some((2, 20)));
         assert_eq!(end(3), Some((2, 20)));
@@ -259,10 +265,13 @@ mod tests {
     fn conflicting_entries_give_way() {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = epochs(dir.path(), &[(1, 0), (3, 10), (5, 20)]);
+
         epochs.note(LeaderEpoch(4), Offset(15));
         assert_eq!(epochs.entries().iter().map(|e| e.epoch.0).collect::<Vec<_>>(), [1, 3, 4]);
+
         epochs.note(LeaderEpoch(3), Offset(12));
         assert_eq!(epochs.last(), Some(EpochStart { epoch: LeaderEpoch(3), start: Offset(10) }));
+
         epochs.note(LeaderEpoch(6), Offset(10));
         assert_eq!(
             epochs.entries().iter().map(|e| (e.epoch.0, e.start.0)).collect::<Vec<_>>(),
@@ -277,6 +286,7 @@ mod tests {
         first.truncate_from_start(Offset(15));
         first.truncate_from_end(Offset(20));
         first.save().unwrap();
+
         let text = std::fs::read_to_string(dir.path().join(checkpoint::LEADER_EPOCH)).unwrap();
         assert_eq!(text, "0\n1\n1 15\n");
         assert_eq!(epochs(dir.path(), &[]).entries(), first.entries());

@@ -1,4 +1,4 @@
-//! What goes wrong in a log, and Kafka's error code for it.
+//! Log errors and their Kafka error codes.
 
 use crate::types::Offset;
 use ottla_wire::ErrorCode;
@@ -10,7 +10,7 @@ use std::path::PathBuf;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LogError {
-    /// The disk is full. What was there before is unharmed, later appends may succeed.
+    /// The disk is full. Existing data is intact, and later appends may succeed.
     #[error("no space left for {path}")]
     NoSpace {
         /// File that was written.
@@ -19,29 +19,29 @@ pub enum LogError {
     /// Any other I/O error.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
-        /// On which file or directory.
+        /// The affected file or directory.
         path: PathBuf,
-        /// The system's reason.
+        /// The underlying OS error.
         source: io::Error,
     },
     /// An earlier write or fsync failed: the state of the files is unknown, the directory must be fenced.
     /// A deleted log also returns this.
     #[error("log is no longer usable: {0}")]
     Poisoned(String),
-    /// A file's content is not what it must be.
+    /// A file's content is invalid.
     #[error("{path}: {reason}")]
     Corrupt {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the corruption.
         reason: String,
     },
     /// The log can only be truncated or moved inside its bounds.
     #[error("offset {offset} is outside the range {start} to {end} of the local log")]
     OutOfBounds {
-        /// Offset asked for.
+        /// The requested offset.
         offset: Offset,
         /// Lower bound, inclusive.
         start: Offset,
@@ -51,13 +51,13 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether the disk is full. This can pass; no other failure does.
+    /// Whether the disk is full, which is the only transient failure.
     #[must_use]
     pub fn is_no_space(&self) -> bool {
         matches!(self, Self::NoSpace { .. })
     }
 
-    /// Whether the process has run out of file descriptors or memory, which says nothing about the disk.
+    /// Whether the process ran out of file descriptors or memory, which does not indicate a disk failure.
     #[must_use]
     pub fn is_out_of_resources(&self) -> bool {
         let Self::Io { source, .. } = self else { return false };
@@ -70,14 +70,14 @@ impl LogError {
             || matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
     }
 
-    /// Wraps the error of a sync. What is on disk is unknown then, so even a full disk is not
+    /// Wraps a sync error. The on-disk state is then unknown, so even a full disk does not map to
     /// [`LogError::NoSpace`].
     pub(crate) fn sync(path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self::Io { action: "sync", path: path.into(), source }
     }
 
-    /// For files that can be made again a failed sync does no harm, so a full disk is [`LogError::NoSpace`]
-    /// again.
+    /// Maps a sync that failed on a full disk back to [`LogError::NoSpace`]. Only for files that can be
+    /// rebuilt, where a failed sync loses nothing.
     pub(crate) fn of_copy(self) -> Self {
         match self {
             Self::Io { action, path, source } => Self::io(action, path, source),
@@ -96,7 +96,7 @@ impl LogError {
     }
 }
 
-/// Why one record of a batch was refused, for `RecordErrors` of a ProduceResponse.
+/// A rejected record, as reported in `RecordErrors` of a ProduceResponse.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
     /// Index of the record in the batch.
@@ -105,22 +105,22 @@ pub struct RecordError {
     pub message: String,
 }
 
-/// Why an append was refused. Nothing was written.
+/// The reason an append was rejected. Nothing was written.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AppendError {
-    /// The bytes are damaged: checksum or size.
+    /// The checksum or size is invalid.
     #[error("record batch is corrupt: {0}")]
     Corrupt(String),
     /// The request does not have exactly one batch of format v2. Nothing in it was checked.
     #[error("{0}")]
     NotOneBatch(&'static str),
-    /// The batch breaks a rule for batches, or its records do (then `record_errors` says which).
+    /// The batch or some of its records failed validation.
     #[error("{message}")]
     InvalidRecord {
-        /// What is wrong.
+        /// The validation error.
         message: String,
-        /// Which records.
+        /// The invalid records, if the error concerns individual records.
         record_errors: Vec<RecordError>,
     },
     /// Timestamps are outside of the allowed range.
@@ -130,7 +130,7 @@ pub enum AppendError {
          message.timestamp.after.max.ms"
     )]
     InvalidTimestamp {
-        /// Which records.
+        /// The records with invalid timestamps.
         record_errors: Vec<RecordError>,
     },
     /// Magic 0 or 1.
@@ -145,7 +145,7 @@ pub enum AppendError {
     /// The batch exceeds `max.message.bytes`.
     #[error("record batch of {size} bytes exceeds the maximum of {max} bytes (max.message.bytes)")]
     TooLarge {
-        /// Its size.
+        /// The batch size in bytes.
         size: usize,
         /// The limit.
         max: usize,
@@ -156,7 +156,7 @@ pub enum AppendError {
          smaller batches, or raise the topic's segment.bytes"
     )]
     LargerThanSegment {
-        /// Their size.
+        /// The total size of the batches in bytes.
         size: usize,
         /// The limit.
         max: usize,
@@ -164,16 +164,16 @@ pub enum AppendError {
     /// A gap or a repetition in a producer's sequence numbers.
     #[error("{0}")]
     OutOfOrderSequence(String),
-    /// A newer instance of the producer has written.
+    /// The producer was fenced by a newer epoch.
     #[error("{0}")]
     InvalidProducerEpoch(String),
-    /// A write outside of a transaction while one is open, or the other way round.
+    /// A non-transactional write during an open transaction, or vice versa.
     #[error("{0}")]
     InvalidTxnState(String),
     /// A marker from a transaction coordinator that has been replaced.
     #[error("{0}")]
     CoordinatorFenced(String),
-    /// A follower's batches do not begin at its log end, or go back.
+    /// The fetched batches do not continue at the follower's log end offset, or their offsets decrease.
     #[error(
         "the fetched batch at offset {offset} does not continue this replica's log, whose end offset is \
          {log_end}"
@@ -190,12 +190,12 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// An invalid batch, without reference to single records.
+    /// An error for an invalid batch, without per-record errors.
     pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::InvalidRecord { message: message.into(), record_errors: Vec::new() }
     }
 
-    /// Kafka's error for it.
+    /// The corresponding Kafka error code.
     #[must_use]
     pub fn error_code(&self) -> ErrorCode {
         match self {
@@ -215,13 +215,13 @@ impl AppendError {
         }
     }
 
-    /// The number of [`AppendError::error_code`].
+    /// The numeric value of [`AppendError::error_code`].
     #[must_use]
     pub fn code(&self) -> i16 {
         self.error_code().code()
     }
 
-    /// The single records at fault, if it is about them.
+    /// The per-record errors, if any.
     #[must_use]
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
@@ -233,21 +233,21 @@ impl AppendError {
     }
 }
 
-/// Why a read was refused.
+/// The reason a read failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
     /// Below the log start or above the log end.
     #[error("offset {offset} is outside the range {start} to {end} of the local log")]
     OffsetOutOfRange {
-        /// Offset asked for.
+        /// The requested offset.
         offset: Offset,
         /// Log start offset.
         start: Offset,
         /// Log end offset.
         end: Offset,
     },
-    /// The read needs files, and was not allowed to wait for the disk.
+    /// The read requires disk I/O, but the caller did not allow blocking.
     #[error("the records must be looked up on the disk; retry the read with file access")]
     NeedsDisk,
     /// A segment was truncated, replaced or deleted after the view was taken.
@@ -259,7 +259,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Kafka's error for it.
+    /// The corresponding Kafka error code.
     #[must_use]
     pub fn error_code(&self) -> ErrorCode {
         match self {
@@ -268,7 +268,7 @@ impl ReadError {
         }
     }
 
-    /// The number of [`ReadError::error_code`].
+    /// The numeric value of [`ReadError::error_code`].
     #[must_use]
     pub fn code(&self) -> i16 {
         self.error_code().code()

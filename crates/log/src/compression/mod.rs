@@ -1,7 +1,7 @@
-//! Kafka's codecs over record bodies, with a bound on what comes out.
+//! Kafka's compression codecs for record batch bodies, with a limit on the decompressed size.
 //!
-//! Reading is streamed: [`reader`] gives the decompressed bytes piece by piece, so that a batch can be
-//! validated in a few KiB of memory however well it was compressed.
+//! [`reader`] decompresses as a stream, so that a batch can be validated in a few KiB of memory regardless of
+//! its compression ratio.
 
 mod packer;
 mod snappy;
@@ -30,9 +30,9 @@ pub enum CompressionError {
     /// The body is not valid for its codec.
     #[error("cannot decompress {codec} records: {source}", codec = .codec.name())]
     Corrupt {
-        /// The codec that the attributes name.
+        /// The codec in the batch attributes.
         codec: Compression,
-        /// What it says.
+        /// The decoder's error.
         source: io::Error,
     },
     /// The encoder failed.
@@ -40,10 +40,10 @@ pub enum CompressionError {
     Encode {
         /// The codec.
         codec: Compression,
-        /// What it says.
+        /// The encoder's error.
         source: io::Error,
     },
-    /// The batch around it is not valid.
+    /// The enclosing batch is invalid.
     #[error(transparent)]
     Batch(#[from] BatchError),
 }
@@ -51,7 +51,7 @@ pub enum CompressionError {
 /// A reader of the decompressed body that fails with [`ErrorKind::FileTooLarge`] after `max` bytes.
 ///
 /// # Errors
-/// When the codec cannot start.
+/// When the decoder cannot be initialized.
 pub fn reader<'a>(compression: Compression, body: &'a [u8], max: usize) -> io::Result<impl Read + 'a> {
     let inner: Box<dyn Read + 'a> = match compression {
         Compression::None => Box::new(body),
@@ -69,10 +69,10 @@ pub fn reader<'a>(compression: Compression, body: &'a [u8], max: usize) -> io::R
     Ok(Bounded { inner, left: max })
 }
 
-/// The whole decompressed body. Memory grows with what is really there, not with what a header claims.
+/// Decompresses the whole body. Memory use follows the actual output, not the size that a header declares.
 ///
 /// # Errors
-/// When the body is damaged or gives more than `max` bytes.
+/// When the body is corrupt or decompresses to more than `max` bytes.
 pub fn decompress_bounded(
     compression: Compression,
     body: &Bytes,
@@ -81,13 +81,14 @@ pub fn decompress_bounded(
     if compression == Compression::None {
         return Ok(body.clone());
     }
+
     let corrupt = |source: io::Error| decode_error(compression, source, max);
     let mut out = Vec::new();
     reader(compression, body, max).map_err(corrupt)?.read_to_end(&mut out).map_err(corrupt)?;
     Ok(out.into())
 }
 
-/// Tells a body that is too large from a damaged one, by the error of its [`reader`].
+/// Maps an error of [`reader`] to either `TooLarge` or `Corrupt`.
 pub(crate) fn decode_error(codec: Compression, source: io::Error, max: usize) -> CompressionError {
     if source.kind() == ErrorKind::FileTooLarge {
         CompressionError::TooLarge(max)
@@ -110,7 +111,7 @@ pub fn compress(
         Compression::Gzip => gzip(levels.gzip, body),
         Compression::Snappy => snappy::compress(body),
         Compression::Lz4 => lz4(body),
-        // In one piece, so that the encoder allocates for the body's size, not for the window of its level.
+        // One-shot compression allocates for the body's size instead of the level's full window.
         Compression::Zstd => zstd::bulk::compress(body, levels.zstd),
     };
     encoded.map_err(|source| CompressionError::Encode { codec: compression, source })
@@ -126,7 +127,7 @@ fn gzip_level(level: i32) -> flate2::Compression {
     u32::try_from(level).map_or_else(|_| flate2::Compression::default(), flate2::Compression::new)
 }
 
-/// Kafka's reader wants independent blocks.
+/// Kafka's LZ4 decoder requires independent blocks.
 fn lz4_frame() -> FrameInfo {
     FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent)
 }
@@ -187,6 +188,7 @@ mod tests {
                 decompress_bounded(codec, &packed[..packed.len() / 2].to_vec().into(), 1 << 30).is_err(),
                 "{codec:?}"
             );
+
             let mut state = 1u64;
             for _ in 0..200 {
                 let mut bad = packed.clone();

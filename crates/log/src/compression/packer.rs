@@ -1,4 +1,4 @@
-//! Compression of a body that comes piece by piece.
+//! Streaming compression of a batch body.
 
 use super::{Compression, CompressionError, compress, lz4_frame, snappy};
 use crate::config::CompressionLevels;
@@ -6,11 +6,11 @@ use flate2::write::GzEncoder;
 use lz4_flex::frame::FrameEncoder;
 use std::io::{self, ErrorKind, Write};
 
-/// A body of up to so many bytes is compressed in one piece. Nearly all are.
+/// Bodies up to this size, which is nearly all of them, are compressed in one shot.
 const IN_ONE_PIECE: usize = 1 << 20;
 
-/// Compresses a body of any size, which is written to it piece by piece. It holds about a megabyte of the
-/// body, and its output. Once the output exceeds a limit, writing fails with [`ErrorKind::FileTooLarge`].
+/// Compresses a body of any size incrementally. It buffers about 1 MiB of input, plus the output. Writes fail
+/// with [`ErrorKind::FileTooLarge`] once the output exceeds the limit.
 pub struct Packer {
     codec: Compression,
     levels: CompressionLevels,
@@ -39,7 +39,7 @@ impl Packer {
         Self { codec, levels, max, plain: Vec::new(), encoder: None }
     }
 
-    /// The whole body, compressed.
+    /// Finishes the stream and returns the compressed body.
     ///
     /// # Errors
     /// When the encoder fails, or the output exceeds the limit.
@@ -49,6 +49,7 @@ impl Packer {
             ErrorKind::FileTooLarge => CompressionError::TooLarge(self.max),
             _ => CompressionError::Encode { codec, source },
         };
+
         let Some(mut encoder) = self.encoder else {
             let packed = compress(codec, self.levels, &self.plain)?;
             return if packed.len() > self.max {
@@ -57,6 +58,7 @@ impl Packer {
                 Ok(packed)
             };
         };
+
         encoder.write_all(&self.plain).map_err(failed)?;
         encoder.finish().map(|output| output.bytes).map_err(failed)
     }

@@ -32,6 +32,7 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() {
             return Ok(false);
         }
+
         let packed = if self.framed { self.take_frame()? } else { std::mem::take(&mut self.rest) };
         let claimed = snap::raw::decompress_len(packed)?;
         if claimed > packed.len().saturating_mul(MAX_RATIO) {
@@ -40,6 +41,7 @@ impl<'a> Reader<'a> {
                 "a block declares an impossible uncompressed size",
             ));
         }
+
         self.block.resize(claimed, 0);
         snap::raw::Decoder::new().decompress(packed, &mut self.block)?;
         self.read = 0;
@@ -51,6 +53,7 @@ impl<'a> Reader<'a> {
         if let Some(rest) = self.rest.strip_prefix(&MAGIC) {
             self.rest = rest.get(HEADER_LEN - MAGIC.len()..).ok_or(ErrorKind::UnexpectedEof)?;
         }
+
         let (len, rest) = self.rest.split_first_chunk::<4>().ok_or(ErrorKind::UnexpectedEof)?;
         let len = usize::try_from(i32::from_be_bytes(*len)).map_err(|_| ErrorKind::InvalidData)?;
         let (packed, rest) = rest.split_at_checked(len).ok_or(ErrorKind::UnexpectedEof)?;
@@ -66,6 +69,7 @@ impl Read for Reader<'_> {
                 return Ok(0);
             }
         }
+
         let ready = self.block.get(self.read..).unwrap_or_default();
         let n = ready.len().min(buffer.len());
         for (to, from) in buffer.iter_mut().zip(ready) {
@@ -82,7 +86,7 @@ pub(super) fn compress(body: &[u8]) -> io::Result<Vec<u8>> {
     writer.finish()
 }
 
-/// Makes frames of 32 KiB, as Java's encoder does.
+/// Writes 32 KiB blocks, as the Java encoder does.
 pub(super) struct Writer<W> {
     out: W,
     block: Vec<u8>,

@@ -18,7 +18,7 @@ impl<D: Disk + ?Sized> BoundedDisk<D> {
         Self { open: OpenFiles::new(limit), inner }
     }
 
-    /// The disk below.
+    /// The wrapped disk.
     pub fn inner(&self) -> &D {
         &self.inner
     }

@@ -1,4 +1,4 @@
-//! The file system as the log sees it: everything that reads or changes files goes through [`Disk`].
+//! The log's file system abstraction. All file access goes through [`Disk`].
 //!
 //! Durability contract, the same for every implementation:
 //! - what was written is durable after [`DiskFile::sync`] on that file;
@@ -23,25 +23,25 @@ use ottla_wire::{FileRegion, Records};
 
 use crate::error::LogError;
 
-/// How a file is opened; always for reading, too.
+/// The mode for opening a file. Every mode allows reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// It must exist and is only read.
+    /// Opens an existing file read-only.
     Read,
-    /// It must exist and is written.
+    /// Opens an existing file for writing.
     Write,
-    /// It is made if it is not there.
+    /// Creates the file if it is missing.
     Create,
-    /// It is made, or emptied if it is there.
+    /// Creates the file, or truncates an existing one.
     Truncate,
 }
 
 /// The size of a file system, and its free space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// Tells file systems apart.
+    /// The device ID, which identifies the file system.
     pub device: u64,
-    /// Its size in bytes.
+    /// Total size in bytes.
     pub total: u64,
     /// Bytes that this process can still write.
     pub available: u64,
@@ -54,89 +54,89 @@ impl Space {
     }
 }
 
-/// Directories and names.
+/// Operations on paths and directories.
 pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Opens a file.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// The bound on log files that are held open, if there is one.
+    /// The limiter for open log files, if there is one.
     fn open_files(&self) -> Option<&OpenFiles> {
         None
     }
 
-    /// Makes a directory and its parents; not an error if it is there.
+    /// Creates a directory and its parents. Succeeds if it already exists.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// Names (not paths) of the files and directories in `dir`, in no order.
+    /// Names (not paths) of the entries in `dir`, in arbitrary order.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
     /// Size of a file in bytes, `None` if it does not exist.
     ///
     /// # Errors
-    /// The system's, except for a missing file.
+    /// Any I/O error except `NotFound`.
     fn len(&self, path: &Path) -> io::Result<Option<u64>>;
 
-    /// Gives a file or directory another name, replacing a file of that name.
+    /// Renames a file or directory, replacing any file at `to`.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file; not an error if it is not there.
+    /// Removes a file. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// The system's, except for a missing file.
+    /// Any I/O error except `NotFound`.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a directory with all that is in it; not an error if it is not there.
+    /// Removes a directory recursively. Succeeds if it does not exist.
     ///
     /// # Errors
-    /// The system's, except for a missing directory.
+    /// Any I/O error except `NotFound`.
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// Makes the names in a directory durable.
+    /// Makes the directory's entries durable.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// The tree below `dir`, which can be made durable at once.
+    /// Opens a handle that syncs everything under `dir` in one call.
     ///
     /// # Errors
-    /// The system's; `Unsupported` where a sync would not report writes that failed.
+    /// Any I/O error, or `Unsupported` if such a sync would not report writeback errors.
     fn tree(&self, dir: &Path) -> io::Result<Arc<dyn DiskTree>>;
 
-    /// The file system that `dir` lies on.
+    /// The size and free space of the file system that contains `dir`.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn space(&self, dir: &Path) -> io::Result<Space>;
 
     /// Modification time in ms since the epoch.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn modified_ms(&self, path: &Path) -> io::Result<i64>;
 
     /// Sets the modification time in ms since the epoch.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn set_modified_ms(&self, path: &Path, modified: i64) -> io::Result<()>;
 
-    /// Whole content of a (small) file.
+    /// Reads a whole file, which should be small.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let file = self.open(path, OpenMode::Read)?;
         let len = usize::try_from(file.len()?).map_err(io::Error::other)?;
@@ -147,85 +147,84 @@ pub trait Disk: Send + Sync + std::fmt::Debug {
     }
 }
 
-/// Everything below a directory.
+/// A directory tree that can be synced in one call.
 pub trait DiskTree: Send + Sync + std::fmt::Debug {
-    /// Makes everything durable that was written, created, renamed or removed below the directory. That is
-    /// one wait instead of several for each file. It also waits for everything else that is being written to
-    /// the same file system.
+    /// Makes all writes, creations, renames and removals under the directory durable. This takes one sync
+    /// instead of several per file, but it also waits for all other writes to the same file system.
     ///
     /// # Errors
-    /// The system's, also for writes that failed since this was opened or last synced. What is durable is
-    /// unknown then.
+    /// Any I/O error, including writeback errors since this handle was opened or last synced. The on-disk
+    /// state is then unknown.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// An open file. Stays usable after its name is changed or removed.
+/// An open file. It stays usable after it is renamed or unlinked.
 pub trait DiskFile: Send + Sync + std::fmt::Debug {
-    /// The system's file, for regions that are sent without passing through memory.
+    /// The underlying OS file, for zero-copy sends.
     fn file(&self) -> &Arc<File>;
 
-    /// A part of the file, to be sent to a client: a region of the system's file, unless the disk has none.
+    /// A byte range to send to a client: a zero-copy file region, unless the disk has no OS files.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn records(&self, position: u64, len: usize) -> io::Result<Records> {
         Ok(Records::Region(FileRegion { file: Arc::clone(self.file()), position, len }))
     }
 
-    /// Writes all of `parts` one after the other from `offset` on, in one call to the system if it can.
+    /// Writes all `parts` consecutively at `offset`, in one system call if possible.
     ///
     /// # Errors
-    /// The system's; then any part may have been written.
+    /// Any I/O error. The data may then be partially written.
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()>;
 
-    /// Fills `buffer` from `offset` on; returns less than its length only at the end of the file.
+    /// Fills `buffer` from `offset`. A short read occurs only at the end of the file.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
 
-    /// Cuts the file or extends it with zeros.
+    /// Truncates the file or extends it with zeros.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// Reserves space on disk without changing the file's length.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn reserve(&self, len: u64) -> io::Result<()>;
 
     /// Size in bytes.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether it holds no bytes.
+    /// Whether the file is empty.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
 
-    /// Starts to write the content to the disk, and drops from the page cache what is written already.
-    /// It makes nothing durable, and [`DiskFile::sync`] still reports every failure.
+    /// Starts writeback, and drops clean pages from the page cache. This makes nothing durable, and
+    /// [`DiskFile::sync`] still reports every failure.
     fn start_write_back(&self) {}
 
     /// Makes the content (and length) durable.
     ///
     /// # Errors
-    /// The system's. The caller must not try again: what was not written is lost.
+    /// Any I/O error. The caller must not retry, because the unwritten data is lost.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// Appends all of `parts` to a file of `len` bytes, or nothing: a part that stayed would count when the file
-/// is opened again.
+/// Appends all `parts` to a file of `len` bytes, or nothing. A partial write is rolled back, because it would
+/// be read as data when the file is reopened.
 ///
 /// # Errors
-/// With [`LogError::NoSpace`] the file is as it was; after any other error its state is unknown.
+/// After [`LogError::NoSpace`] the file is unchanged. After any other error its state is unknown.
 pub(crate) fn append(
     file: &dyn DiskFile,
     path: &Path,

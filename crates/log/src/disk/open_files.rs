@@ -1,8 +1,8 @@
-//! Limits how many log files are open. The others are closed, and opened again when they are used.
+//! Limits the number of open log files. Idle files are closed, and reopened on demand.
 //!
-//! A file with writes that are not durable must be synced before it is closed: if it could not be written
-//! back later, nobody might learn of the error. So it is closed only if there is no other. If its sync fails,
-//! the slot keeps the error and returns it to the next user.
+//! A file with unsynced writes must be synced before it is closed, or a later writeback error could go
+//! unreported. Such a file is therefore evicted only as a last resort. If its sync fails, the slot stores the
+//! error and returns it on the next access.
 
 use super::{Disk, DiskFile, OpenMode};
 use crate::error::LogError;
@@ -12,8 +12,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-/// How many files are looked at to find one to close. With a limit, opening a file stays quick when most are
-/// in use.
+/// The maximum number of files examined per eviction. Keeps opening a file fast when most files are in use.
 const LOOKS: usize = 32;
 
 /// The open files of all logs of a process, in the order in which they were opened.
@@ -43,8 +42,8 @@ impl OpenFiles {
         }
     }
 
-    /// Closes files until the limit is kept; returns whether it is. It begins with those that were opened
-    /// first, and passes over those that were used since it last looked at them.
+    /// Closes idle files, oldest first, and returns whether the count is within the limit. A file that was
+    /// used since the previous scan gets a second chance.
     fn close_one_of_many(&self) -> bool {
         let mut open = self.open.lock();
         let mut looks = LOOKS.min(open.len());
@@ -54,6 +53,7 @@ impl OpenFiles {
             if slot.close_if_idle() {
                 continue;
             }
+
             open.push_back(weak);
             looks -= 1;
             if looks == 0 {
@@ -63,7 +63,7 @@ impl OpenFiles {
         true
     }
 
-    /// The slow way: no file that was looked at could be closed without a sync.
+    /// The slow path, for when no examined file could be closed without a sync.
     fn sync_and_close_one(&self) {
         for _ in 0..LOOKS {
             let Some(weak) = self.open.lock().pop_front() else { return };
@@ -76,7 +76,7 @@ impl OpenFiles {
     }
 }
 
-/// The file of a segment, open or not.
+/// A handle to a segment's file, which may currently be closed.
 #[derive(Debug, Default)]
 pub(crate) struct FileSlot {
     state: RwLock<FileState>,
@@ -95,7 +95,7 @@ enum FileState {
 }
 
 impl FileSlot {
-    /// A slot with a file that was just made.
+    /// Creates a slot for a newly created file.
     pub(crate) fn made(disk: &dyn Disk, file: Arc<dyn DiskFile>) -> Arc<Self> {
         let slot = Arc::new(Self {
             state: RwLock::new(FileState::Open(file)),
@@ -106,7 +106,7 @@ impl FileSlot {
         slot
     }
 
-    /// The file, opened if it is not.
+    /// Returns the file, reopening it if necessary.
     pub(crate) fn get(self: &Arc<Self>, disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, LogError> {
         if let Some(file) = self.get_if_open() {
             return Ok(file);
@@ -118,14 +118,16 @@ impl FileSlot {
             FileState::Failed(reason) => return Err(LogError::Poisoned(reason.clone())),
             FileState::Closed => {}
         }
+
         let file = disk.open(path, OpenMode::Write).map_err(|e| LogError::io("open", path, e))?;
         *state = FileState::Open(Arc::clone(&file));
         drop(state);
+
         self.count(disk);
         Ok(file)
     }
 
-    /// The file, unless getting it could wait for the disk.
+    /// Returns the file only if that cannot block on disk I/O.
     pub(crate) fn get_if_open(&self) -> Option<Arc<dyn DiskFile>> {
         self.used.store(true, Ordering::Relaxed);
         match &*self.state.try_read()? {
@@ -140,41 +142,43 @@ impl FileSlot {
         }
     }
 
-    /// Notes a write. The writer must still hold the file, so that it is not closed in between.
+    /// Marks the file as dirty. The writer must still hold its handle, so that the file is not closed first.
     pub(crate) fn set_unsynced(&self) {
         self.unsynced.store(true, Ordering::Release);
     }
 
-    /// Whether something was written since the last call. If so, the caller must sync the file, and hold it
-    /// until then.
+    /// Clears the dirty flag and returns its old value. If it was set, the caller must hold the file open and
+    /// sync it.
     pub(crate) fn take_unsynced(&self) -> bool {
         self.unsynced.swap(false, Ordering::AcqRel)
     }
 
-    /// Whether something was written that is not durable.
+    /// Whether the file has unsynced writes.
     pub(crate) fn is_unsynced(&self) -> bool {
         self.unsynced.load(Ordering::Acquire)
     }
 
-    /// Closes the file if nobody uses it; returns whether it is closed.
+    /// Closes the file if it is idle and synced. Returns whether it is closed.
     fn close_if_idle(&self) -> bool {
         let Some(mut state) = self.state.try_write() else { return false };
         let FileState::Open(file) = &*state else { return true };
         if self.used.swap(false, Ordering::Relaxed) || self.is_unsynced() || Arc::strong_count(file) > 1 {
             return false;
         }
+
         *state = FileState::Closed;
         true
     }
 
-    /// Syncs the file and closes it, if nobody uses it; returns whether its descriptor is free. Since nobody
-    /// else holds the file, nothing is written to it meanwhile.
+    /// Syncs and closes the file unless it is in use. Returns whether its descriptor was released. There is
+    /// no other handle, so no write can race with the sync.
     fn sync_and_close(&self) -> bool {
         let Some(mut state) = self.state.try_write() else { return false };
         let FileState::Open(file) = &*state else { return true };
         if Arc::strong_count(file) > 1 {
             return false;
         }
+
         *state = match file.sync() {
             Ok(()) => {
                 self.unsynced.store(false, Ordering::Release);
@@ -240,11 +244,13 @@ mod tests {
             })
             .collect();
         assert!(fixture.open() <= 5, "{} are open", fixture.open());
+
         for (number, slot) in slots.iter().enumerate() {
             fixture.write(number, slot);
             slot.take_unsynced();
         }
         assert!(slots.iter().filter(|slot| is_open(slot)).count() <= 5);
+
         drop(slots);
         let last = fixture.slot(99);
         assert_eq!((fixture.open(), is_open(&last)), (4, true), "those that are gone make room");
@@ -257,8 +263,10 @@ mod tests {
             let slots: Vec<_> = (0..40).map(|number| fixture.slot(number)).collect();
             slots.iter().enumerate().for_each(|(number, slot)| fixture.write(number, slot));
             fixture.disk.sync_dir(fixture.dir.path()).unwrap();
+
             let closed: Vec<usize> = (0..40).filter(|number| !is_open(&slots[*number])).collect();
             assert!(closed.len() >= 37, "{} are closed", closed.len());
+
             drop(slots);
             fixture.disk.inner().cut_power(seed).unwrap();
             for number in closed {
@@ -274,6 +282,7 @@ mod tests {
         let second = fixture.slot(1);
         let held = second.get(&fixture.disk, &fixture.path(1)).unwrap();
         fixture.write(0, &first);
+
         fixture.disk.inner().set_sync_fails(true);
         let _third = fixture.slot(2);
         assert!(is_open(&second));

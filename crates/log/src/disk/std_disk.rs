@@ -139,6 +139,8 @@ impl DiskFile for StdFile {
                 Err(e) => return Err(e.into()),
             }
         };
+
+        // Finish a short write part by part.
         let mut skip = written;
         for part in parts {
             if written == total {
@@ -197,11 +199,14 @@ mod tests {
         let path = dir.path().join("f");
         let file = StdDisk.open(&path, OpenMode::Create).unwrap();
         file.write_at(&[IoSlice::new(b"ab"), IoSlice::new(b""), IoSlice::new(b"cd")], 3).unwrap();
+
         let mut buffer = [9; 10];
         assert_eq!(file.read_at(&mut buffer, 0).unwrap(), 7);
         assert_eq!(&buffer[..7], b"\0\0\0abcd");
+
         file.reserve(1 << 16).unwrap();
         assert_eq!(StdDisk.len(&path).unwrap(), Some(7));
+
         StdDisk.remove_file(&path).unwrap();
         StdDisk.remove_file(&path).unwrap();
         assert_eq!(StdDisk.len(&path).unwrap(), None);

@@ -2,22 +2,22 @@
 
 /// One fixed-size entry.
 pub(crate) trait Entry: Copy + std::fmt::Debug + PartialEq + Send {
-    /// Bytes in the file.
+    /// Encoded size in bytes.
     const SIZE: usize;
 
     fn write(&self, out: &mut Vec<u8>);
 
-    /// From exactly [`Entry::SIZE`] bytes; `None` for fewer.
+    /// Decodes [`Entry::SIZE`] bytes. Returns `None` if `raw` is shorter.
     fn read(raw: &[u8]) -> Option<Self>;
 
-    /// What entries are sorted by.
+    /// The sort key.
     fn key(&self) -> i64;
 
     /// Offset minus the segment's base offset.
     fn relative_offset(&self) -> i32;
 }
 
-/// `.index`: the batch that ends with this offset begins at this position.
+/// An `.index` entry: a batch's last offset and its position in the log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OffsetEntry {
     pub relative_offset: i32,
@@ -50,7 +50,7 @@ impl Entry for OffsetEntry {
     }
 }
 
-/// `.timeindex`: up to this offset no timestamp is larger than this one.
+/// A `.timeindex` entry: the largest timestamp up to this offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub timestamp: i64,

@@ -11,13 +11,13 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How many entries wait in memory before they are written together.
+/// The number of entries buffered in memory before they are written.
 const SPILL_AT: usize = 256;
 
-/// How many entries a search reads at a time: about a page.
+/// The number of entries that a search reads at a time, about one page.
 const CHUNK: usize = 340;
 
-/// An index; opens its file when it is needed.
+/// An index that opens its file on demand.
 #[derive(Debug)]
 pub(crate) struct IndexFile<E> {
     path: Arc<Path>,
@@ -30,14 +30,14 @@ pub(crate) struct IndexFile<E> {
 
 #[derive(Debug)]
 struct IndexState<E> {
-    /// Entries in the file; `None` until it was looked at.
+    /// The number of entries in the file, or `None` until the file is loaded.
     stored: Option<usize>,
     last: Option<E>,
     tail: Vec<E>,
     synced: bool,
 }
 
-/// What an index held at one moment.
+/// A point-in-time view of an index.
 #[derive(Debug)]
 pub(crate) struct IndexView<E> {
     path: PathBuf,
@@ -53,8 +53,9 @@ impl<E: Entry> IndexView<E> {
         self.last
     }
 
-    /// The last entry for which `before` holds; it must hold for a prefix of the entries. The search begins
-    /// at the fraction `part` / `whole` of the index, where the entry is if entries are spread evenly.
+    /// The last entry that satisfies `before`, which must be true for a prefix of the entries. The search
+    /// starts at the fraction `part` / `whole` of the index, the expected position if entries are evenly
+    /// spread.
     pub(crate) fn last_where(
         &self,
         (part, whole): (u64, u64),
@@ -65,13 +66,14 @@ impl<E: Entry> IndexView<E> {
         Ok(self.search(usize::try_from(near).unwrap_or(usize::MAX), &before)?.1)
     }
 
-    /// Counts the entries for which `holds` is true, a prefix of all; also returns the last of them.
+    /// Returns the length and last entry of the prefix that satisfies `predicate`.
     fn search(&self, near: usize, holds: &impl Fn(&E) -> bool) -> Result<(usize, Option<E>), LogError> {
         let in_tail = self.tail.partition_point(holds);
         if let Some(last) = in_tail.checked_sub(1) {
             return Ok((self.stored + in_tail, self.tail.get(last).copied()));
         }
-        // `holds` is true for all entries below `low`, and false from `high` on. `known` is the last entry
+
+        // Invariant: `predicate` is true below `low` and false from `high` on. `last_match` is the entry just
         // below `low`.
         let mut low = 0;
         let mut high = self.stored;
@@ -122,13 +124,13 @@ fn read_entries<E: Entry>(
 }
 
 impl<E: Entry> IndexFile<E> {
-    /// An index whose file is there already; it is not opened yet.
+    /// Wraps an existing file without opening it.
     pub(crate) fn existing(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
         let state = IndexState { stored: None, last: None, tail: Vec::new(), synced: true };
         Self { path: path.into(), disk, mode: OpenMode::Create, state: Arc::new(Mutex::new(state)) }
     }
 
-    /// A new, empty file.
+    /// Creates an empty index file.
     pub(crate) fn create(disk: Arc<dyn Disk>, path: PathBuf) -> Result<Self, LogError> {
         open(&*disk, &path, OpenMode::Truncate)?;
         let index = Self::existing(disk, path);
@@ -150,7 +152,7 @@ impl<E: Entry> IndexFile<E> {
         &self.path
     }
 
-    /// After the file was renamed.
+    /// Updates the path after a rename.
     pub(crate) fn set_path(&mut self, path: PathBuf) {
         self.path = path.into();
     }
@@ -166,7 +168,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(self.loaded()?.0.last)
     }
 
-    /// Adds an entry behind all others. Entries that cannot be written now (full disk) wait in memory.
+    /// Appends an entry. While the disk is full, entries stay buffered in memory.
     pub(crate) fn push(&mut self, entry: E) -> Result<(), LogError> {
         let (mut state, _) = self.loaded()?;
         state.tail.push(entry);
@@ -183,7 +185,7 @@ impl<E: Entry> IndexFile<E> {
         }
     }
 
-    /// The entries as they are now, to be searched without a lock.
+    /// A view of the current entries that can be searched without a lock.
     pub(crate) fn view(&self) -> Result<IndexView<E>, LogError> {
         let (state, stored) = self.loaded()?;
         let last = state.last;
@@ -194,7 +196,7 @@ impl<E: Entry> IndexFile<E> {
         Ok(IndexView { path: self.path().to_owned(), file, stored, last, tail })
     }
 
-    /// Keeps the entries for which `keep` holds; it must hold for a prefix of them.
+    /// Keeps the entries that satisfy `keep`, which must be true for a prefix of the entries.
     pub(crate) fn truncate_where(&mut self, keep: impl Fn(&E) -> bool) -> Result<(), LogError> {
         let view = self.view()?;
         let (count, last) = view.search(view.stored, &keep)?;
@@ -206,18 +208,18 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Removes all entries, whatever the file holds.
+    /// Removes all entries, even if the file is corrupt.
     pub(crate) fn clear(&mut self) -> Result<(), LogError> {
         self.keep_bytes(0)
     }
 
-    /// Keeps the entries in the first `size` bytes of the file, whatever follows them.
+    /// Truncates the index to the entries in its first `size` bytes, without validating the rest.
     pub(crate) fn keep_bytes(&mut self, size: u64) -> Result<(), LogError> {
         self.truncate_file(usize::try_from(size).unwrap_or(usize::MAX) / E::SIZE)
     }
 
-    /// Writes what waits in memory, without making it durable. Frees the buffer, which a finished segment
-    /// would otherwise keep for its lifetime.
+    /// Writes the buffered entries without syncing. Frees the buffer, which a rolled segment would otherwise
+    /// keep for its lifetime.
     pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
         if self.is_waiting() {
             self.spill()?;
@@ -226,13 +228,13 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Whether some entries are in memory only.
+    /// Whether some entries are only in memory.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.state.lock().tail.is_empty()
     }
 
-    /// The file, if the caller must sync it; from now on it counts as durable. `None` also while a full disk
-    /// keeps entries in memory: they can be made again from the log.
+    /// Returns the file if the caller must sync it, and marks it as synced. Returns `None` if a full disk
+    /// keeps entries in memory, because they can be rebuilt from the log.
     pub(crate) fn dirty_file(&mut self) -> Result<Option<Arc<dyn DiskFile>>, LogError> {
         match self.write_out() {
             Err(LogError::NoSpace { .. }) => return Ok(None),
@@ -354,9 +356,10 @@ mod tests {
         for i in 0..1000 {
             index.push(entry(i)).unwrap();
         }
+
         let find = |index: &IndexFile<OffsetEntry>, offset| {
             let near = |part| index.view().unwrap().last_where((part, 4), |e| e.relative_offset <= offset);
-            // Wherever the search begins, it finds the same.
+            // The result must not depend on where the search starts.
             let found: Vec<_> = (0..=4).map(|part| near(part).unwrap()).collect();
             assert!(found.iter().all(|entry| *entry == found[0]), "{found:?}");
             found[0].map(|e| e.position / 100)
@@ -371,16 +374,20 @@ mod tests {
         ] {
             assert_eq!(find(&index, probe.0), probe.1);
         }
+
         index.write_out().unwrap();
         assert_eq!(StdDisk.len(&path).unwrap(), Some(8000));
+
         let mut index = IndexFile::<OffsetEntry>::existing(Arc::new(StdDisk), path);
         assert_eq!(
             (find(&index, 4567), index.last().unwrap(), index.len().unwrap()),
             (Some(456), Some(entry(999)), 1000)
         );
+
         index.truncate_where(|e| e.relative_offset < 500).unwrap();
         index.push(entry(77)).unwrap();
         assert_eq!((index.len().unwrap(), find(&index, 600)), (51, Some(49)));
+
         index.clear().unwrap();
         assert_eq!((index.len().unwrap(), index.last().unwrap()), (0, None));
     }
@@ -392,8 +399,10 @@ mod tests {
         let disk = FaultyDisk::new(dir.path()).unwrap();
         let mut index = IndexFile::create(Arc::new(disk.clone()), path.clone()).unwrap();
         (0..3).for_each(|i| index.push(entry(i)).unwrap());
+
         disk.set_space_left(Some(2 * OffsetEntry::SIZE));
         assert!(matches!(index.write_out(), Err(LogError::NoSpace { .. })));
+
         index.truncate_where(|_| false).unwrap();
         let index = IndexFile::<OffsetEntry>::existing(Arc::new(disk), path);
         assert_eq!(index.last().unwrap(), None);

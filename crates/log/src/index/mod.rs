@@ -1,8 +1,9 @@
 //! The sparse indexes of a segment: files of fixed-size big-endian entries, sorted, relative to the base
 //! offset.
 //!
-//! Kafka maps preallocated files; ours are as long as their entries. New entries wait in memory and are
-//! written a few hundred at a time, which is safe because a recovery rebuilds the index.
+//! Kafka memory-maps preallocated index files. Ottla's files are exactly as long as their entries. New
+//! entries are buffered and written a few hundred at a time, which is safe because recovery rebuilds the
+//! index.
 
 mod entry;
 mod file;

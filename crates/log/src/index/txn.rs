@@ -1,7 +1,7 @@
 //! `.txnindex`: the transactions that were aborted inside a segment, in the order of their markers.
 //!
-//! The file exists only if there was an aborted transaction. Its last entry is kept in memory, so that
-//! consumers at the end of the log read nothing from it. While the disk is full, new entries wait in memory.
+//! The file exists only if a transaction was aborted. Its last marker offset is cached, so that consumers at
+//! the log end never read it. While the disk is full, new entries are buffered in memory.
 
 use crate::disk::{self, Disk, DiskFile, FileSlot, OpenMode};
 use crate::error::LogError;
@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 const VERSION: i16 = 0;
 pub(crate) const ENTRY_LEN: usize = 34;
-/// Entries that a walk reads at a time.
+/// The number of entries that a scan reads at a time.
 const PIECE: usize = 120;
 
 /// The aborted transactions of one segment.
@@ -23,14 +23,14 @@ pub(crate) struct TxnIndex {
     disk: Arc<dyn Disk>,
     /// The file, from a write until the next sync. It counts toward the limit on open files.
     dirty: Option<Arc<FileSlot>>,
-    /// Entries behind those of the file.
+    /// Entries that are not yet written to the file.
     waiting: Vec<AbortedTxn>,
-    /// Read when it is first needed; `None` within if there are no entries. Snapshots share it until the
-    /// file changes.
+    /// Loaded lazily. The inner `None` means that there are no entries. Snapshots share it until the file
+    /// changes.
     extent: Arc<OnceLock<Option<Extent>>>,
 }
 
-/// How far an index goes.
+/// The file's entry count and last marker offset.
 #[derive(Clone, Copy, Debug)]
 struct Extent {
     count: usize,
@@ -42,7 +42,7 @@ impl TxnIndex {
         Self { path: path.into(), disk, dirty: None, waiting: Vec::new(), extent: Arc::default() }
     }
 
-    /// The entries as they are now, to be read without the log's lock.
+    /// A snapshot of the current entries that can be read without the log's lock.
     pub(crate) fn snapshot(&self) -> Self {
         Self {
             path: Arc::clone(&self.path),
@@ -68,22 +68,24 @@ impl TxnIndex {
         self.extent = Arc::default();
     }
 
-    /// Adds a transaction behind all others. A full disk is no error: the marker is in the log already.
+    /// Appends a transaction. A full disk is not an error, because the marker is already in the log.
     pub(crate) fn push(&mut self, txn: &AbortedTxn) -> Result<(), LogError> {
         self.waiting.push(*txn);
         self.write_out_if_room()
     }
 
-    /// Writes what waits in memory, without making it durable.
+    /// Writes the buffered entries without syncing.
     pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
         let Some(last_marker) = self.waiting.last().map(|txn| txn.last_offset) else { return Ok(()) };
-        // Keeps snapshots from measuring the file during the write. Readers report a damaged file.
+        // Cache the extent now, so that snapshots do not load it during the write. Readers report a corrupt
+        // file.
         drop(self.extent());
 
         let file = self.writable()?;
         let at = file.len().map_err(|e| LogError::io("stat", self.path(), e))?;
         let raw: Vec<u8> = self.waiting.iter().flat_map(encode).collect();
         disk::append(&*file, &self.path, &[IoSlice::new(&raw)], at)?;
+
         let count = entries_in(at) + std::mem::take(&mut self.waiting).len();
         self.extent = Arc::new(Some(Extent { count, last_marker }).into());
         Ok(())
@@ -98,12 +100,12 @@ impl TxnIndex {
         !self.waiting.is_empty()
     }
 
-    /// Whether the file has changed since its last sync. It may be new then, and its name not durable.
+    /// Whether the file changed since its last sync. If so, it may be new and need a directory sync too.
     pub(crate) fn is_dirty(&self) -> bool {
         self.dirty.is_some()
     }
 
-    /// All of them.
+    /// Reads all entries, including buffered ones.
     pub(crate) fn read(&self) -> Result<Vec<AbortedTxn>, LogError> {
         let mut all = self.read_file()?;
         all.extend(&self.waiting);
@@ -115,11 +117,12 @@ impl TxnIndex {
         if len.unwrap_or_default() == 0 {
             return Ok(Vec::new());
         }
+
         let raw = self.disk.read(&self.path).map_err(|e| LogError::io("read", self.path(), e))?;
         self.decode(&raw)
     }
 
-    /// Shows `each` the transactions whose marker is at or above `from`, until it breaks.
+    /// Calls `each` for every transaction whose marker is at or above `from`, until it returns `Break`.
     pub(crate) fn walk(
         &self,
         from: Offset,
@@ -139,6 +142,7 @@ impl TxnIndex {
         let Some(Extent { count, .. }) = self.extent()?.filter(|extent| extent.last_marker >= from) else {
             return Ok(ControlFlow::Continue(()));
         };
+
         let file = self.readable()?;
         let mut low = 0;
         let mut high = count;
@@ -147,6 +151,7 @@ impl TxnIndex {
             let is_below = self.entries(&*file, middle, 1)?.first().is_some_and(|txn| txn.last_offset < from);
             (low, high) = if is_below { (middle + 1, high) } else { (low, middle) };
         }
+
         for first in (low..count).step_by(PIECE) {
             let piece = self.entries(&*file, first, PIECE.min(count - first))?;
             if piece.into_iter().filter(|txn| txn.last_offset >= from).try_for_each(&mut each).is_break() {
@@ -160,6 +165,7 @@ impl TxnIndex {
         if let Some(known) = self.extent.get() {
             return Ok(*known);
         }
+
         let len = self.disk.len(&self.path).map_err(|e| LogError::io("stat", self.path(), e))?;
         let count = entries_in(len.unwrap_or_default());
         let last = match count.checked_sub(1) {
@@ -181,12 +187,13 @@ impl TxnIndex {
         if let Some(slot) = &self.dirty {
             return slot.get(&*self.disk, &self.path).inspect(|_| slot.set_unsynced());
         }
+
         let file = self.open(OpenMode::Create)?;
         self.dirty = Some(FileSlot::made(&*self.disk, file.clone()));
         Ok(file)
     }
 
-    /// Up to `count` entries, from the one with the index `first` on.
+    /// Reads up to `count` entries, starting at index `first`.
     fn entries(&self, file: &dyn DiskFile, first: usize, count: usize) -> Result<Vec<AbortedTxn>, LogError> {
         let mut raw = vec![0; count * ENTRY_LEN];
         let at = u64::try_from(first * ENTRY_LEN).unwrap_or(u64::MAX);
@@ -205,25 +212,25 @@ impl TxnIndex {
         entries.ok_or_else(corrupt)
     }
 
-    /// Keeps the transactions whose marker lies below `offset`.
+    /// Keeps the transactions whose marker is below `offset`.
     pub(crate) fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
         self.waiting.retain(|txn| txn.last_offset < offset);
         let keep = self.read_file()?.iter().take_while(|txn| txn.last_offset < offset).count();
         self.set_entries(keep)
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub(crate) fn clear(&mut self) -> Result<(), LogError> {
         self.keep_bytes(0)
     }
 
-    /// Keeps the entries in the first `size` bytes of the file, whatever follows them.
+    /// Truncates the index to the entries in its first `size` bytes, without validating the rest.
     pub(crate) fn keep_bytes(&mut self, size: u64) -> Result<(), LogError> {
         self.waiting.clear();
         self.set_entries(entries_in(size))
     }
 
-    /// The file if it must be made durable.
+    /// Returns the file if the caller must sync it.
     pub(crate) fn dirty_file(&mut self) -> Result<Option<Arc<dyn DiskFile>>, LogError> {
         self.write_out_if_room()?;
         self.dirty.take().map(|slot| slot.get(&*self.disk, &self.path)).transpose()
@@ -234,6 +241,7 @@ impl TxnIndex {
         if self.disk.len(&self.path).map_err(|e| LogError::io("stat", self.path(), e))?.is_none() {
             return Ok(());
         }
+
         let file = self.writable()?;
         let len = u64::try_from(count * ENTRY_LEN).unwrap_or_default();
         file.set_len(len).map_err(|e| LogError::io("truncate", self.path(), e))?;
@@ -259,6 +267,7 @@ pub(crate) fn decode(raw: &[u8]) -> Option<AbortedTxn> {
     if i16::from_be_bytes(*version) > VERSION {
         return None;
     }
+
     let mut field = || {
         let (value, after) = rest.split_first_chunk::<8>()?;
         rest = after;
@@ -294,10 +303,12 @@ mod tests {
         let disk = FaultyDisk::new(dir.path()).unwrap();
         let mut index = TxnIndex::new(Arc::new(disk.clone()), path);
         index.push(&txn(1)).unwrap();
+
         disk.set_space_left(Some(ENTRY_LEN / 2));
         index.push(&txn(2)).unwrap();
         assert!(index.write_out().unwrap_err().is_no_space());
         assert_eq!((index.read().unwrap(), index.read_file().unwrap()), (vec![txn(1), txn(2)], vec![txn(1)]));
+
         disk.set_space_left(None);
         index.push(&txn(3)).unwrap();
         assert_eq!(index.read_file().unwrap(), [txn(1), txn(2), txn(3)]);
@@ -318,11 +329,13 @@ mod tests {
                 assert_eq!((walked.unwrap(), seen), (ControlFlow::Continue(()), expected), "{from}");
             }
         };
+
         let mut index = TxnIndex::new(Arc::new(StdDisk), path.clone());
         check(&index, 0);
         (0..500).for_each(|i| index.push(&txn(i)).unwrap());
         check(&index, 500);
         check(&TxnIndex::new(Arc::new(StdDisk), path), 500);
+
         index.truncate_to(Offset(3000)).unwrap();
         check(&index, 300);
     }
@@ -336,9 +349,11 @@ mod tests {
             let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
             descriptors.filter(|fd| fd.path().read_link().is_ok_and(|to| to.starts_with(&root))).count()
         };
+
         let disk = Arc::new(BoundedDisk::new(Arc::new(FaultyDisk::new(&root).unwrap()), 4));
         let mut indexes: Vec<_> =
             (0..20).map(|i| TxnIndex::new(disk.clone(), root.join(format!("{i}.txnindex")))).collect();
+
         indexes.iter_mut().for_each(|index| index.push(&txn(1)).unwrap());
         let written = open_files();
         indexes.iter_mut().for_each(|index| index.dirty_file().unwrap().unwrap().sync().unwrap());
@@ -353,9 +368,11 @@ mod tests {
         assert!(index.read().unwrap().is_empty());
         index.clear().unwrap();
         assert!(!path.exists(), "no file before the first aborted transaction");
+
         (1..4).for_each(|i| index.push(&txn(i)).unwrap());
         let mut index = TxnIndex::new(Arc::new(StdDisk), path);
         assert_eq!(index.read().unwrap(), [txn(1), txn(2), txn(3)]);
+
         index.truncate_to(Offset(35)).unwrap();
         index.push(&txn(5)).unwrap();
         assert_eq!(index.read().unwrap(), [txn(1), txn(2), txn(5)]);

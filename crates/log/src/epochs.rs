@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn conflicting_entries_give_way() {
+    fn drops_conflicting_entries() {
         let dir = tempfile::tempdir().unwrap();
         let mut epochs = epochs(dir.path(), &[(1, 0), (3, 10), (5, 20)]);
 
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_kafkas_and_truncation_cuts_both_ends() {
+    fn truncates_both_ends_and_writes_kafkas_format() {
         let dir = tempfile::tempdir().unwrap();
         let mut first = epochs(dir.path(), &[(0, 0), (1, 10), (2, 20)]);
         first.truncate_from_start(Offset(15));

@@ -54,13 +54,13 @@ impl<'a> Writer<'a> {
         header: &BatchHeader,
         bytes: &[u8],
         original: &Batch,
-        pace: &mut dyn Pace,
+        throttler: &mut dyn Pace,
     ) -> Result<(), CleanError> {
         self.changed |= *header != original.header;
         self.last_batch = Some(*header);
         self.buffer.extend_from_slice(bytes);
         self.infos.push(segment::info(header));
-        if self.buffer.len() >= self.io_bytes { self.write(pace) } else { Ok(()) }
+        if self.buffer.len() >= self.io_bytes { self.write(throttler) } else { Ok(()) }
     }
 
     /// Records that a whole batch was discarded.

@@ -163,8 +163,8 @@ mod tests {
     fn every_codec_round_trips() {
         let body = sample();
         for codec in Compression::ALL {
-            let packed = Bytes::from(compress(codec, CompressionLevels::default(), &body).unwrap());
-            assert_eq!(decompress_bounded(codec, &packed, body.len()).unwrap(), body, "{codec:?}");
+            let compressed = Bytes::from(compress(codec, CompressionLevels::default(), &body).unwrap());
+            assert_eq!(decompress_bounded(codec, &compressed, body.len()).unwrap(), body, "{codec:?}");
         }
     }
 
@@ -172,9 +172,9 @@ mod tests {
     fn output_is_bounded() {
         let body = vec![0; 10 << 20];
         for codec in Compression::ALL.into_iter().skip(1) {
-            let packed = Bytes::from(compress(codec, CompressionLevels::default(), &body).unwrap());
-            assert!(packed.len() < body.len() / 15, "{codec:?}");
-            let result = decompress_bounded(codec, &packed, 1 << 20);
+            let compressed = Bytes::from(compress(codec, CompressionLevels::default(), &body).unwrap());
+            assert!(compressed.len() < body.len() / 15, "{codec:?}");
+            let result = decompress_bounded(codec, &compressed, 1 << 20);
             assert!(matches!(result, Err(CompressionError::TooLarge(_))), "{codec:?}: {result:?}");
         }
     }
@@ -183,15 +183,16 @@ mod tests {
     fn damaged_bodies_are_errors_not_panics() {
         let body = sample();
         for codec in Compression::ALL.into_iter().skip(1) {
-            let packed = compress(codec, CompressionLevels::default(), &body).unwrap();
+            let compressed = compress(codec, CompressionLevels::default(), &body).unwrap();
             assert!(
-                decompress_bounded(codec, &packed[..packed.len() / 2].to_vec().into(), 1 << 30).is_err(),
+                decompress_bounded(codec, &compressed[..compressed.len() / 2].to_vec().into(), 1 << 30)
+                    .is_err(),
                 "{codec:?}"
             );
 
             let mut state = 1u64;
             for _ in 0..200 {
-                let mut bad = packed.clone();
+                let mut bad = compressed.clone();
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(3);
                 let at = usize::try_from(state >> 40).unwrap() % 64.min(bad.len());
                 bad[at] ^= u8::try_from(state >> 20 & 0xff).unwrap() | 1;

@@ -45,22 +45,22 @@ impl Packer {
     /// When the encoder fails, or the output exceeds the limit.
     pub fn finish(self) -> Result<Vec<u8>, CompressionError> {
         let codec = self.codec;
-        let failed = |source: io::Error| match source.kind() {
+        let map_error = |source: io::Error| match source.kind() {
             ErrorKind::FileTooLarge => CompressionError::TooLarge(self.max),
             _ => CompressionError::Encode { codec, source },
         };
 
         let Some(mut encoder) = self.encoder else {
-            let packed = compress(codec, self.levels, &self.plain)?;
-            return if packed.len() > self.max {
+            let compressed = compress(codec, self.levels, &self.plain)?;
+            return if compressed.len() > self.max {
                 Err(CompressionError::TooLarge(self.max))
             } else {
-                Ok(packed)
+                Ok(compressed)
             };
         };
 
-        encoder.write_all(&self.plain).map_err(failed)?;
-        encoder.finish().map(|output| output.bytes).map_err(failed)
+        encoder.write_all(&self.plain).map_err(map_error)?;
+        encoder.finish().map(|output| output.bytes).map_err(map_error)
     }
 }
 
@@ -98,11 +98,11 @@ impl Encoder {
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
-            Self::None(to) => to.write_all(bytes),
-            Self::Gzip(to) => to.write_all(bytes),
-            Self::Snappy(to) => to.write_all(bytes),
-            Self::Lz4(to) => to.write_all(bytes),
-            Self::Zstd(to) => to.write_all(bytes),
+            Self::None(writer) => writer.write_all(bytes),
+            Self::Gzip(writer) => writer.write_all(bytes),
+            Self::Snappy(writer) => writer.write_all(bytes),
+            Self::Lz4(writer) => writer.write_all(bytes),
+            Self::Zstd(writer) => writer.write_all(bytes),
         }
     }
 
@@ -138,42 +138,42 @@ mod tests {
 
     fn packed(
         codec: Compression,
-        piece: &[u8],
+        chunk: &[u8],
         times: usize,
         max: usize,
     ) -> Result<Vec<u8>, CompressionError> {
-        let mut packer = Packer::new(codec, CompressionLevels::default(), max);
+        let mut compressor = Packer::new(codec, CompressionLevels::default(), max);
         for _ in 0..times {
-            match packer.write_all(piece) {
-                Err(refused) if refused.kind() == ErrorKind::FileTooLarge => {
+            match compressor.write_all(chunk) {
+                Err(error) if error.kind() == ErrorKind::FileTooLarge => {
                     return Err(CompressionError::TooLarge(max));
                 }
                 written => written.unwrap(),
             }
         }
-        packer.finish()
+        compressor.finish()
     }
 
     #[test]
-    fn what_comes_in_pieces_comes_out_whole() {
-        let piece: Vec<u8> = (0..30_011u32).flat_map(|i| (i / 5).to_le_bytes()).collect();
+    fn chunked_input_round_trips() {
+        let chunk: Vec<u8> = (0..30_011u32).flat_map(|i| (i / 5).to_le_bytes()).collect();
         for codec in Compression::ALL {
             for times in [0, 1, 40] {
-                let body = packed(codec, &piece, times, 10 << 20).unwrap();
-                let back = decompress_bounded(codec, &body.into(), 10 << 20).unwrap();
-                assert_eq!(back, piece.repeat(times), "{codec:?} {times}");
+                let body = packed(codec, &chunk, times, 10 << 20).unwrap();
+                let decompressed = decompress_bounded(codec, &body.into(), 10 << 20).unwrap();
+                assert_eq!(decompressed, chunk.repeat(times), "{codec:?} {times}");
             }
         }
     }
 
     #[test]
-    fn no_more_comes_out_than_is_allowed() {
-        let piece: Vec<u8> =
+    fn rejects_output_above_the_limit() {
+        let chunk: Vec<u8> =
             (0..100_000u32).flat_map(|i| i.wrapping_mul(0x9e37_79b9).to_le_bytes()).collect();
         for codec in Compression::ALL {
             for times in [1, 20] {
-                let refused = packed(codec, &piece, times, 100_000);
-                assert!(matches!(refused, Err(CompressionError::TooLarge(100_000))), "{codec:?} {times}");
+                let result = packed(codec, &chunk, times, 100_000);
+                assert!(matches!(result, Err(CompressionError::TooLarge(100_000))), "{codec:?} {times}");
             }
         }
     }

@@ -33,17 +33,17 @@ impl<'a> Reader<'a> {
             return Ok(false);
         }
 
-        let packed = if self.framed { self.take_frame()? } else { std::mem::take(&mut self.rest) };
-        let claimed = snap::raw::decompress_len(packed)?;
-        if claimed > packed.len().saturating_mul(MAX_RATIO) {
+        let compressed = if self.framed { self.take_frame()? } else { std::mem::take(&mut self.rest) };
+        let declared_len = snap::raw::decompress_len(compressed)?;
+        if declared_len > compressed.len().saturating_mul(MAX_RATIO) {
             return Err(io::Error::new(
                 ErrorKind::InvalidData,
                 "a block declares an impossible uncompressed size",
             ));
         }
 
-        self.block.resize(claimed, 0);
-        snap::raw::Decoder::new().decompress(packed, &mut self.block)?;
+        self.block.resize(declared_len, 0);
+        snap::raw::Decoder::new().decompress(compressed, &mut self.block)?;
         self.read = 0;
         Ok(true)
     }
@@ -56,9 +56,9 @@ impl<'a> Reader<'a> {
 
         let (len, rest) = self.rest.split_first_chunk::<4>().ok_or(ErrorKind::UnexpectedEof)?;
         let len = usize::try_from(i32::from_be_bytes(*len)).map_err(|_| ErrorKind::InvalidData)?;
-        let (packed, rest) = rest.split_at_checked(len).ok_or(ErrorKind::UnexpectedEof)?;
+        let (compressed, rest) = rest.split_at_checked(len).ok_or(ErrorKind::UnexpectedEof)?;
         self.rest = rest;
-        Ok(packed)
+        Ok(compressed)
     }
 }
 
@@ -103,10 +103,10 @@ impl<W: Write> Writer<W> {
 
     pub(super) fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let room = BLOCK_LEN - self.block.len();
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
-            self.block.extend_from_slice(now);
-            bytes = later;
+            let free = BLOCK_LEN - self.block.len();
+            let (head, rest) = bytes.split_at(free.min(bytes.len()));
+            self.block.extend_from_slice(head);
+            bytes = rest;
             if self.block.len() == BLOCK_LEN {
                 self.write_block()?;
             }
@@ -115,10 +115,10 @@ impl<W: Write> Writer<W> {
     }
 
     fn write_block(&mut self) -> io::Result<()> {
-        let packed = self.encoder.compress_vec(&self.block)?;
-        let len = u32::try_from(packed.len()).map_err(io::Error::other)?;
+        let compressed = self.encoder.compress_vec(&self.block)?;
+        let len = u32::try_from(compressed.len()).map_err(io::Error::other)?;
         self.out.write_all(&len.to_be_bytes())?;
-        self.out.write_all(&packed)?;
+        self.out.write_all(&compressed)?;
         self.block.clear();
         Ok(())
     }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_that_claims_too_much_is_not_allocated() {
+    fn rejects_an_impossible_block_size_before_allocating() {
         let mut body = MAGIC.to_vec();
         body.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 6]);
         body.extend_from_slice(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]);

@@ -46,7 +46,7 @@ impl OpenFiles {
     /// used since the previous scan gets a second chance.
     fn close_one_of_many(&self) -> bool {
         let mut open = self.open.lock();
-        let mut looks = LOOKS.min(open.len());
+        let mut scans_left = LOOKS.min(open.len());
         while open.len() > self.limit {
             let Some(weak) = open.pop_front() else { break };
             let Some(slot) = weak.upgrade() else { continue };
@@ -55,8 +55,8 @@ impl OpenFiles {
             }
 
             open.push_back(weak);
-            looks -= 1;
-            if looks == 0 {
+            scans_left -= 1;
+            if scans_left == 0 {
                 return open.len() <= self.limit;
             }
         }
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_that_were_not_used_are_closed_and_opened_again() {
+    fn closes_idle_files_and_reopens_them_on_demand() {
         let fixture = Fixture::new(4, |_| StdDisk);
         let slots: Vec<_> = (0..20)
             .map(|number| {
@@ -253,11 +253,11 @@ mod tests {
 
         drop(slots);
         let last = fixture.slot(99);
-        assert_eq!((fixture.open(), is_open(&last)), (4, true), "those that are gone make room");
+        assert_eq!((fixture.open(), is_open(&last)), (4, true), "dropped slots are evicted");
     }
 
     #[test]
-    fn what_is_not_durable_is_synced_before_it_is_closed() {
+    fn syncs_dirty_files_before_closing_them() {
         for seed in 0..20 {
             let fixture = Fixture::new(2, |dir| FaultyDisk::new(dir).unwrap());
             let slots: Vec<_> = (0..40).map(|number| fixture.slot(number)).collect();
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_that_fails_is_told_to_the_next_user_and_files_in_use_stay() {
+    fn reports_a_failed_sync_on_next_access_and_keeps_busy_files_open() {
         let fixture = Fixture::new(1, |dir| FaultyDisk::new(dir).unwrap());
         let first = fixture.slot(0);
         let second = fixture.slot(1);

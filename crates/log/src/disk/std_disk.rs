@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn vectored_writes_land_in_order_and_short_reads_mean_the_end() {
+    fn vectored_writes_keep_their_order_and_reads_stop_at_eof() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
         let file = StdDisk.open(&path, OpenMode::Create).unwrap();
@@ -210,6 +210,6 @@ mod tests {
         StdDisk.remove_file(&path).unwrap();
         StdDisk.remove_file(&path).unwrap();
         assert_eq!(StdDisk.len(&path).unwrap(), None);
-        assert_eq!(file.len().unwrap(), 7, "an open file outlives its name");
+        assert_eq!(file.len().unwrap(), 7, "an unlinked file stays usable");
     }
 }

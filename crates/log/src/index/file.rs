@@ -67,8 +67,8 @@ impl<E: Entry> IndexView<E> {
     }
 
     /// Returns the length and last entry of the prefix that satisfies `predicate`.
-    fn search(&self, near: usize, holds: &impl Fn(&E) -> bool) -> Result<(usize, Option<E>), LogError> {
-        let in_tail = self.tail.partition_point(holds);
+    fn search(&self, near: usize, predicate: &impl Fn(&E) -> bool) -> Result<(usize, Option<E>), LogError> {
+        let in_tail = self.tail.partition_point(predicate);
         if let Some(last) = in_tail.checked_sub(1) {
             return Ok((self.stored + in_tail, self.tail.get(last).copied()));
         }
@@ -77,16 +77,16 @@ impl<E: Entry> IndexView<E> {
         // below `low`.
         let mut low = 0;
         let mut high = self.stored;
-        let mut known = None;
+        let mut last_match = None;
         let mut near = near;
         while low < high {
             let from = near.saturating_sub(CHUNK / 2).min(high.saturating_sub(CHUNK)).max(low);
             let entries = self.read(from, CHUNK.min(high - from))?;
-            match entries.partition_point(holds) {
+            match entries.partition_point(predicate) {
                 0 if from > low => high = from,
                 0 => break,
                 count => {
-                    known = entries.get(count - 1).copied();
+                    last_match = entries.get(count - 1).copied();
                     low = from + count;
                     if count < entries.len() {
                         break;
@@ -95,7 +95,7 @@ impl<E: Entry> IndexView<E> {
             }
             near = low + (high - low) / 2;
         }
-        Ok((low, known))
+        Ok((low, last_match))
     }
 
     fn read(&self, at: usize, count: usize) -> Result<Vec<E>, LogError> {
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_of_entries_on_a_full_disk_does_not_stay() {
+    fn partial_write_on_a_full_disk_is_rolled_back() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("i.index");
         let disk = FaultyDisk::new(dir.path()).unwrap();
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_written_index_holds_no_buffer() {
+    fn frees_the_buffer_after_writing() {
         for count in [200, 256, 300] {
             let mut index = IndexFile::create(Arc::new(FaultyDisk::in_memory()), "/i.index".into()).unwrap();
             (0..count).for_each(|i| index.push(entry(i)).unwrap());

@@ -55,7 +55,7 @@ impl TxnIndex {
 
     /// Whether a [walk](Self::walk) from this offset accesses the file.
     pub(crate) fn needs_file(&self, from: Offset) -> bool {
-        self.extent.get().is_none_or(|known| known.is_some_and(|extent| extent.last_marker >= from))
+        self.extent.get().is_none_or(|cached| cached.is_some_and(|extent| extent.last_marker >= from))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -153,8 +153,8 @@ impl TxnIndex {
         }
 
         for first in (low..count).step_by(PIECE) {
-            let piece = self.entries(&*file, first, PIECE.min(count - first))?;
-            if piece.into_iter().filter(|txn| txn.last_offset >= from).try_for_each(&mut each).is_break() {
+            let chunk = self.entries(&*file, first, PIECE.min(count - first))?;
+            if chunk.into_iter().filter(|txn| txn.last_offset >= from).try_for_each(&mut each).is_break() {
                 return Ok(ControlFlow::Break(()));
             }
         }
@@ -162,8 +162,8 @@ impl TxnIndex {
     }
 
     fn extent(&self) -> Result<Option<Extent>, LogError> {
-        if let Some(known) = self.extent.get() {
-            return Ok(*known);
+        if let Some(cached) = self.extent.get() {
+            return Ok(*cached);
         }
 
         let len = self.disk.len(&self.path).map_err(|e| LogError::io("stat", self.path(), e))?;
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_wait_in_memory_while_the_disk_is_full() {
+    fn buffers_entries_while_the_disk_is_full() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.txnindex");
         let disk = FaultyDisk::new(dir.path()).unwrap();
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_begins_at_the_first_marker_that_counts_after_any_change() {
+    fn walk_starts_at_the_first_matching_marker_after_any_change() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.txnindex");
         let check = |index: &TxnIndex, count: i64| {
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_survive_and_are_cut_by_their_marker() {
+    fn entries_survive_reopening_and_are_truncated_by_marker_offset() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.txnindex");
         let mut index = TxnIndex::new(Arc::new(StdDisk), path.clone());

@@ -1,5 +1,5 @@
-//! The checks that AlterConfigs and IncrementalAlterConfigs have in common: what they refuse before they ask
-//! the controller, and what they warn of afterwards.
+//! Checks shared by AlterConfigs and IncrementalAlterConfigs: validation before the controller applies a
+//! change, and warnings afterward.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,20 +16,18 @@ use crate::config::keys::{self, Scope, Status};
 use crate::config::{Config, has_repeats, is_security_by_request};
 use crate::net::ConnectionLimits;
 
-/// The key whose value names log directories.
 const CORDONED: &str = "cordoned.log.dirs";
-/// The key whose value names hosts.
 const HOSTS: &str = "max.connections.per.ip.overrides";
 
-/// Why a resource must not be changed, as far as that is known without the controller. `configs` are those in
-/// the request.
+/// Authorizes a change to a resource, and checks that the host names in the request's `configs` resolve.
+/// Returns the error, if any.
 pub(super) async fn refusal<'a>(
     node: &NodeContext,
     context: &RequestContext,
     (resource_type, name): (i8, &str),
     mut configs: impl Iterator<Item = (&'a Str, &'a Option<Str>)>,
 ) -> Option<TopicError> {
-    // All resources but topics belong to the cluster.
+    // Resources other than topics and groups require permission on the cluster.
     let (target, code) = match resource_type {
         resource_type::TOPIC => (Resource::Topic(name), ErrorCode::TopicAuthorizationFailed),
         resource_type::GROUP => (Resource::Group(name), ErrorCode::GroupAuthorizationFailed),
@@ -38,14 +36,15 @@ pub(super) async fn refusal<'a>(
     if !node.allows(context, Operation::AlterConfigs, target) {
         return Some(TopicError::from(code));
     }
+
     let (_, value) = configs.find(|(key, _)| &***key == HOSTS)?;
     let value = value.as_ref().filter(|_| resource_type == resource_type::BROKER)?;
     let message = Str::from(unknown_host(value).await?);
     Some(TopicError { code: ErrorCode::InvalidRequest, message })
 }
 
-/// An error if this broker is to cordon directories that it does not have. Only the broker itself can tell.
-/// `configs` are those that the request sets or extends.
+/// Returns an error if the request cordons log directories that this broker does not have, which only the
+/// broker itself can check. `configs` are the properties that the request sets or appends to.
 pub(super) fn not_to_be_cordoned<'a>(
     node: &NodeContext,
     context: &RequestContext,
@@ -55,13 +54,14 @@ pub(super) fn not_to_be_cordoned<'a>(
     if !is_judged_here(node, context, resource) {
         return None;
     }
+
     let (key, value) = configs.find(|(key, value)| &***key == CORDONED && !node.config.may_cordon(value))?;
     let message = format!("{key} must be either * or a list of directories from log.dirs: {value}");
     Some(TopicError { code: ErrorCode::InvalidRequest, message: message.into() })
 }
 
-/// An error if this broker's listeners could not use its dynamic configs as they are `after` a change. Only
-/// the broker itself has the files that they name.
+/// Returns an error if this broker's listeners could not use the dynamic configs that `after` returns. Only
+/// the broker itself can read the files that they refer to.
 pub(super) async fn unusable_by_listeners(
     node: &Arc<NodeContext>,
     context: &RequestContext,
@@ -71,23 +71,26 @@ pub(super) async fn unusable_by_listeners(
     let after = is_judged_here(node, context, resource).then(after)?;
     let before = node.controller.image().configs.broker(node.node_id);
     let changes = |key: &Str| is_security_by_request(key) && before.get(key) != after.get(key);
+
     for key in after.keys().filter(|key| changes(key) && node.config.lacks_listener_of(key)) {
         warn!(
             "{key} has no effect: this broker has no such listener. Check its name, and write it in lower case"
         );
     }
+
     let node = before.keys().chain(after.keys()).any(changes).then(|| Arc::clone(node))?;
     let error = tokio::task::spawn_blocking(move || node.access.check(&after)).await.ok()?.err()?;
     Some(TopicError::new(ErrorCode::InvalidRequest, error.to_string()))
 }
 
-/// Whether the resource is this broker. The controller refuses principals that may not change it.
+/// Whether the resource is this broker and the client may alter it. Unauthorized requests are left for the
+/// controller to reject.
 fn is_judged_here(node: &NodeContext, context: &RequestContext, (resource_type, name): (i8, &str)) -> bool {
     let is_own = resource_type == resource_type::BROKER && name.parse() == Ok(node.node_id);
     is_own && node.would_allow(context, Operation::AlterConfigs, Resource::Cluster)
 }
 
-/// Warns of configs that were set, but have no effect here, and of lists with repeated entries.
+/// Warns about configs that have no effect in Ottla, and about lists with duplicate entries.
 pub(super) fn warn_of_set<'a>(
     resource_type: i8,
     resource: &str,
@@ -99,12 +102,14 @@ pub(super) fn warn_of_set<'a>(
         resource_type::GROUP => Scope::Group,
         _ => return,
     };
+
     for (name, value) in set {
         let key = keys::find(scope, name);
         if key.map_or(!is_security_by_request(name), |key| key.status == Status::NoEffect) {
             warn!(%resource, "{name} has no effect: Ottla does not use this config. Check its name, or \
                 remove it");
         }
+
         let value = value.as_deref().unwrap_or_default();
         if key.is_some_and(|key| has_repeats(key, value)) {
             warn!(%resource, "{name}: ignoring duplicate values in {value}");
@@ -112,10 +117,10 @@ pub(super) fn warn_of_set<'a>(
     }
 }
 
-/// The first host without an address in a broker's connection limits. This waits for the name server, which
-/// the controller's thread must not.
+/// Returns the error for the first host in the connection limit overrides that does not resolve. DNS lookups
+/// block, so they must not run on the controller's thread.
 async fn unknown_host(value: &Str) -> Option<String> {
-    // The controller refuses values that are no list.
+    // The controller rejects malformed values.
     let network = Config::from_overrides(&[(HOSTS, value)]).ok()?.network;
     let unknown = tokio::task::spawn_blocking(move || ConnectionLimits::resolve(&network).1).await.ok()?;
     unknown.first().map(ToString::to_string)

@@ -1,4 +1,4 @@
-//! SaslHandshake (17) and SaslAuthenticate (36): a client says who it is before it may ask for anything else.
+//! SaslHandshake (17) and SaslAuthenticate (36): authenticate a client before it may send other requests.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,10 +22,10 @@ use crate::config::{ListenerName, ListenerSasl, Mechanism};
 use crate::net::{Answer, ConnectionContext, Frame, Handling, Response};
 use crate::telemetry::Timing;
 
-/// Answers one of the two requests.
+/// Handles a SaslHandshake or SaslAuthenticate request.
 ///
 /// # Errors
-/// The request cannot be read.
+/// The request cannot be decoded.
 pub(super) fn start(
     node: &Arc<NodeContext>,
     peer: &mut ConnectionContext,
@@ -41,7 +41,7 @@ pub(super) fn start(
     }
 }
 
-/// Answers an ApiVersions request within a SASL exchange, and ends the connection.
+/// Rejects an ApiVersions request in the middle of a SASL exchange, and closes the connection.
 pub(super) fn refuse_api_versions(
     node: &NodeContext,
     peer: &ConnectionContext,
@@ -63,6 +63,7 @@ fn handshake(
     let Some(authentication) = &mut peer.authentication else {
         return now(call.encode(&answer(ErrorCode::IllegalSaslState, Vec::new()))?);
     };
+
     let framed = call.context.api_version > 0;
     let mechanisms = authentication.mechanisms();
     match authentication.choose(&request.mechanism, framed, Instant::now()) {
@@ -91,6 +92,7 @@ fn authenticate(
         let message = "SaslAuthenticate request received after successful authentication";
         return now(call.encode(&failed(ErrorCode::IllegalSaslState, message))?);
     };
+
     Ok(Box::pin(async move {
         match login.take(&request.auth_bytes).await? {
             Ok((message, lifetime)) => Ok(login.answer(call.encode(&SaslAuthenticateResponse {
@@ -106,7 +108,7 @@ fn authenticate(
     }))
 }
 
-/// Answers a message that came without a header, as after version 0 of SaslHandshake.
+/// Handles a raw SASL token without a request header, which clients send after SaslHandshake v0.
 pub(super) fn bare_message(
     node: &Arc<NodeContext>,
     peer: &mut ConnectionContext,
@@ -115,6 +117,7 @@ pub(super) fn bare_message(
     let api = ApiKey::SaslAuthenticate;
     let timing = Timing { api, version: 0, arrived: frame.arrived, bytes: frame.bytes.len() };
     let mut login = Login::of(node, peer).ok_or(Refusal::NotAuthenticated(api))?;
+
     Ok(Box::pin(async move {
         let Frame { bytes, permit: _memory, .. } = frame;
         match login.take(&bytes).await? {
@@ -124,7 +127,7 @@ pub(super) fn bare_message(
     }))
 }
 
-/// A connection's state of SASL while one message is judged.
+/// Owns a connection's SASL state while one message is processed.
 struct Login {
     node: Arc<NodeContext>,
     listener: ListenerName,
@@ -133,14 +136,14 @@ struct Login {
 }
 
 impl Login {
-    /// `None` if the client has nothing to prove.
+    /// Returns `None` if no SASL exchange is in progress.
     fn of(node: &Arc<NodeContext>, peer: &mut ConnectionContext) -> Option<Self> {
         let policy = peer.policy.load_full()?;
         let authentication = peer.authentication.as_mut().filter(|it| !it.is_over())?.lend();
         Some(Self { node: Arc::clone(node), listener: peer.listener.clone(), policy, authentication })
     }
 
-    /// Takes a message of the mechanism. Returns the next one, and how long the client is believed.
+    /// Evaluates the client's SASL message. Returns the server's reply and the session lifetime.
     async fn take(&mut self, message: &[u8]) -> Result<Result<(Vec<u8>, Duration), Denied>, Refusal> {
         let known = Known { node: &self.node, listener: self.policy.sasl.as_deref() };
         let mut next = self.authentication.take(message, &known, Instant::now());
@@ -154,8 +157,9 @@ impl Login {
         }
     }
 
-    /// Whose token it is. If the provider cannot say, the connection ends without an answer: clients try
-    /// again after that, and give up after a denial.
+    /// Validates a bearer token and returns its identity. If the identity provider is unavailable, the
+    /// connection closes without a response: clients retry after a disconnect, but give up after an
+    /// authentication failure.
     async fn check(&self, bearer: &Bearer) -> Result<Option<Identity>, Refusal> {
         let Some(validator) = &self.policy.validator else { return Ok(None) };
         match validator.validate(bearer).await {
@@ -168,7 +172,7 @@ impl Login {
         }
     }
 
-    /// Gives the state back to the connection, with the response.
+    /// Returns the SASL state to the connection, along with the response.
     fn answer(self, response: Response) -> Answer {
         if self.authentication.is_over() {
             self.node.metrics.network.authenticated(&self.listener);
@@ -177,7 +181,7 @@ impl Login {
     }
 }
 
-/// Who there is: users of PLAIN in the configuration, those of SCRAM in the metadata.
+/// Looks up PLAIN users in the listener's configuration, and SCRAM users in the metadata.
 struct Known<'a> {
     node: &'a NodeContext,
     listener: Option<&'a ListenerSasl>,
@@ -214,8 +218,8 @@ fn now(response: Response) -> Result<Handling, Refusal> {
     Ok(Box::pin(std::future::ready(Ok(Answer::Now(response)))))
 }
 
-/// Tells a client that it is not let in, and ends its connection: not at once, so that passwords cannot be
-/// tried quickly (KIP-306).
+/// Sends the error response, if any, and closes the connection. Both are delayed to slow down password
+/// guessing (KIP-306).
 fn denied(
     node: &NodeContext,
     listener: &ListenerName,
@@ -224,6 +228,7 @@ fn denied(
 ) -> Handling {
     node.metrics.network.authentication_failed(listener);
     let delay = node.config.sasl.failure_delay;
+
     Box::pin(async move {
         tokio::time::sleep(delay).await;
         let end = Refusal::Unauthenticated(reason);

@@ -1,4 +1,4 @@
-//! Creates topics when clients first ask for them (`auto.create.topics.enable`).
+//! Creates topics when clients first request them (`auto.create.topics.enable`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +15,13 @@ use crate::broker::Broker;
 use crate::coordinator::internal_topic;
 use crate::quota::Mute;
 
-/// The version of the CreateTopics request. It knows every error.
+/// The CreateTopics version to use. It supports every error code.
 const VERSION: i16 = 7;
 /// How long the client waits for the topic. Creation continues after that.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Creates the topics with the broker's defaults. Returns those that do not exist now, and why.
+/// Creates the topics with the broker's defaults. Returns the topics that still do not exist, with their
+/// errors.
 pub async fn create(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -33,14 +34,16 @@ pub async fn create(
     let (allowed, forbidden): (Vec<_>, Vec<_>) = names.into_iter().partition(allowed);
     let mut refused: Vec<_> =
         forbidden.into_iter().map(|name| (name, ErrorCode::TopicAuthorizationFailed)).collect();
+
     let waiting: Vec<Str> = allowed.clone();
-    // The client asks for the topics, but its connection is not throttled for them.
+    // The topics are created on the client's behalf, but without throttling its connection.
     let context = RequestContext { api_version: VERSION, mute: Mute::default(), ..context.clone() };
     let creation = tokio::spawn(create_allowed(Arc::clone(broker), context, allowed));
     match tokio::time::timeout(CREATE_TIMEOUT, creation).await {
         Ok(Ok(failed)) => refused.extend(failed),
         _ => refused.extend(waiting.into_iter().map(|name| (name, ErrorCode::LeaderNotAvailable))),
     }
+
     refused
 }
 
@@ -52,19 +55,21 @@ async fn create_allowed(
     let topics = names.iter().map(|name| creatable(&broker, name)).collect();
     let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
     let response = forward::handle(&broker, &context, request).await;
+
     let there = |image: &MetadataImage| {
         let mut made = response.topics.iter().filter(|topic| topic.error_code == 0);
         made.all(|topic| image.topics.by_name(&topic.name).is_some())
     };
-    // If another node has decided, its metadata may be newer than this broker's. Wait for it, but no longer
-    // than the client.
+    // If the controller is on another node, this broker's metadata may lag. Wait for it to catch up, but no
+    // longer than the client waits.
     drop(tokio::time::timeout(CREATE_TIMEOUT, broker.until(there)).await);
+
     let mut refused = Vec::new();
     for topic in response.topics {
         match ErrorCode::try_from(topic.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => info!(topic = %topic.name, "auto-created topic"),
             ErrorCode::TopicAlreadyExists => {}
-            // The client is to ask again. It cannot do anything with the error itself.
+            // The client cannot handle the quota error, so return one that makes it retry.
             ErrorCode::ThrottlingQuotaExceeded => {
                 refused.push((topic.name, ErrorCode::UnknownTopicOrPartition));
             }
@@ -74,6 +79,7 @@ async fn create_allowed(
             }
         }
     }
+
     refused
 }
 

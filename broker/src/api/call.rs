@@ -26,8 +26,8 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// A request of `bytes` that this one carries for another client, in an Envelope. The broker that sent
-    /// the Envelope throttles the client's connection.
+    /// Creates the call for a request of size `bytes` that is embedded in this Envelope. Throttling the
+    /// client's connection is left to the forwarding broker.
     pub(crate) fn within(
         &self,
         api: ApiKey,
@@ -50,6 +50,7 @@ impl Call {
             mute: Mute::default(),
             lifetime: Arc::default(),
         };
+
         let timing = Timing { api, version, arrived: self.timing.arrived, bytes };
         Self { api, context, timing, permit: None, counted: false }
     }
@@ -62,7 +63,7 @@ impl Call {
     pub(crate) fn decode<R: Request>(&self, mut body: Decoder) -> Result<R, Refusal> {
         let version = self.context.api_version;
         let malformed = |reason| Refusal::Malformed { api: self.api, version, reason };
-        // Ignore bytes after the body, as Kafka does: librdkafka sends three too many when it asks for all
+        // Ignore bytes after the body, as Kafka does: librdkafka sends three extra bytes when it requests all
         // topics in Metadata v13.
         R::decode(&mut body, version).map_err(malformed)
     }
@@ -84,6 +85,7 @@ impl Call {
         let version = self.context.api_version;
         let correlation_id = self.context.correlation_id;
         let mut response = encode(self.api, correlation_id, response, version, self.timing)?;
+
         response.payer = self.counted.then(|| {
             let RequestContext { principal, client_id, .. } = self.context;
             Payer { user: principal.name, client: client_id.unwrap_or_default() }

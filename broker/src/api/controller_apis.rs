@@ -27,7 +27,7 @@ use super::{
 use crate::broker::NodeContext;
 use crate::net::{Response, timed};
 
-/// Whether one of the codes says that another node is the active controller.
+/// Whether any of the error codes means that this node is not the active controller.
 fn any_elsewhere(codes: impl IntoIterator<Item = i16>) -> bool {
     let elsewhere = [ErrorCode::NotController.code(), ErrorCode::NotLeaderOrFollower.code()];
     codes.into_iter().any(|code| elsewhere.contains(&code))
@@ -68,7 +68,7 @@ macro_rules! controller_apis {
             }
         })+
 
-        /// Begins to decide a request of one of [`CONTROLLER_APIS`].
+        /// Starts handling a request to one of the [`CONTROLLER_APIS`].
         pub(crate) fn decide<'a>(node: &'a NodeContext, call: Call, body: Decoder) -> Result<Deciding<'a>, Refusal> {
             match call.api {
                 $(ApiKey::$api => decide_one::<$request>(node, call, body),)+
@@ -220,12 +220,12 @@ controller_apis! {
     }
 }
 
-/// A request that is being decided.
+/// A request that the controller is handling.
 pub(crate) type Deciding<'a> = BoxFuture<'a, Result<Decided, Refusal>>;
 
-/// The outcome of such a request.
+/// The result of handling a request on a controller.
 pub(crate) struct Decided {
-    /// Whether the client or broker must ask another node.
+    /// Whether the sender must retry on another node.
     pub(crate) is_elsewhere: bool,
     /// The response, in either case.
     pub(crate) response: Response,
@@ -243,6 +243,7 @@ fn decide_one<R: ControllerApi>(
         if let Some(time) = R::throttle_time(&mut response) {
             *time = pause.max(*time);
         }
+
         let is_elsewhere = R::is_elsewhere(&response);
         Ok(Decided { is_elsewhere, response: call.encode(&response)? })
     }))

@@ -10,10 +10,10 @@ use ottla_wire::{DecodeError, Decoder, EncodeError, Encoder, Message as _, Reque
 
 use super::RequestContext;
 
-/// The version of the encoded principal. It stands before the principal's bytes.
+/// The version that precedes the encoded principal.
 const PRINCIPAL_VERSION: i16 = 0;
 
-/// Why the response inside an Envelope cannot be used.
+/// An invalid response inside an Envelope.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum EnvelopeError {
     /// The bytes do not match the schema.
@@ -24,10 +24,10 @@ pub(crate) enum EnvelopeError {
     Correlation(i32, i32),
 }
 
-/// Puts a request into an Envelope as its client sent it.
+/// Wraps a request in an Envelope, with the client's original header fields.
 ///
 /// # Errors
-/// The request cannot be encoded in the version in which it came.
+/// The request cannot be encoded in its original version.
 pub(super) fn wrap<R: Request>(
     context: &RequestContext,
     request: &R,
@@ -38,6 +38,7 @@ pub(super) fn wrap<R: Request>(
         IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
         IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
     };
+
     Ok(EnvelopeRequest {
         request_data: parts.into_bytes().unwrap_or_default(),
         request_principal: Some(write_principal(&context.principal, context.evidence)?),
@@ -49,7 +50,7 @@ pub(super) fn wrap<R: Request>(
 /// Reads the response to a request that was sent in an Envelope.
 ///
 /// # Errors
-/// The bytes are no response, or one to another request.
+/// The response is malformed, or has the wrong correlation ID.
 pub(super) fn response<R: Request>(
     context: &RequestContext,
     bytes: Bytes,
@@ -60,6 +61,7 @@ pub(super) fn response<R: Request>(
     if header.correlation_id != context.correlation_id {
         return Err(EnvelopeError::Correlation(header.correlation_id, context.correlation_id));
     }
+
     Ok(R::Response::decode(&mut decoder, context.api_version)?)
 }
 
@@ -70,6 +72,7 @@ fn write_principal(principal: &Principal, evidence: Evidence) -> Result<Bytes, E
         token_authenticated: evidence == Evidence::Delegated,
         ..Default::default()
     };
+
     let mut encoder = Encoder::new();
     encoder.i16(PRINCIPAL_VERSION);
     data.encode(&mut encoder, PRINCIPAL_VERSION)?;
@@ -81,12 +84,12 @@ pub(crate) fn read_principal(bytes: Bytes) -> Option<(Principal, Evidence)> {
     let mut decoder = Decoder::new(bytes);
     let version = decoder.i16().ok()?;
     let data = DefaultPrincipalData::decode(&mut decoder, version).ok()?;
-    // The broker has refused what needs a proof where the client had none.
+    // The broker has already rejected unauthenticated clients' requests that require authentication.
     let evidence = if data.token_authenticated { Evidence::Delegated } else { Evidence::Own };
     Some((Principal { kind: data.r#type, name: data.name }, evidence))
 }
 
-/// The address of the client; `None` if `bytes` is not as long as an address.
+/// Decodes the client's address. Returns `None` unless `bytes` has the length of an IPv4 or IPv6 address.
 pub(crate) fn read_address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from).ok();
     v4.or_else(|| <[u8; 16]>::try_from(bytes).map(IpAddr::from).ok())
@@ -103,6 +106,7 @@ mod tests {
         // Version, type and name with compact lengths, no token, no tags.
         assert_eq!(&*bytes, b"\0\0\x05User\x0aANONYMOUS\0\0");
         assert_eq!(read_principal(bytes), Some((principal.clone(), Evidence::Own)));
+
         let by_token = write_principal(&principal, Evidence::Delegated).unwrap();
         assert_eq!(read_principal(by_token), Some((principal, Evidence::Delegated)));
     }
@@ -112,6 +116,7 @@ mod tests {
         for bytes in [&b""[..], b"\0", b"\0\x01\x05User\x02a\0\0", b"\0\0\x05Us", b"\xff\xff\x01\x01\0\0"] {
             assert_eq!(read_principal(Bytes::copy_from_slice(bytes)), None, "{bytes:?}");
         }
+
         assert_eq!(read_address(&[10, 0, 0, 1]), Some(IpAddr::from([10, 0, 0, 1])));
         assert_eq!(read_address(&[0; 16]), Some(IpAddr::from([0u8; 16])));
         assert_eq!((read_address(&[]), read_address(&[1; 5]), read_address(&[1; 17])), (None, None, None));

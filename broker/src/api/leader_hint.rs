@@ -1,4 +1,4 @@
-//! Tells clients who leads a partition now, so that they need not ask for metadata (KIP-951).
+//! Adds a partition's current leader to a response, which saves the client a Metadata request (KIP-951).
 
 use std::collections::BTreeMap;
 
@@ -43,6 +43,7 @@ impl<'a> LeaderHints<'a> {
             let port = i32::from(endpoint.port);
             self.nodes.insert(broker.id, HintedNode { host, port, rack: broker.rack.clone() });
         }
+
         (found.leader, found.leader_epoch)
     }
 

@@ -7,12 +7,12 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::telemetry::loggers::{self, Loggers, ROOT};
 
-/// The config source of loggers' levels in DescribeConfigs.
+/// The `config_source` of log levels in DescribeConfigs.
 const SOURCE: i8 = 6;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// The wanted loggers with their levels.
+/// Lists the requested loggers with their levels.
 pub(super) fn describe(
     loggers: &Loggers,
     wanted: impl Fn(&str) -> bool,
@@ -27,7 +27,7 @@ pub(super) fn describe(
     loggers.described().into_iter().filter(|(name, _)| wanted(name)).map(entry).collect()
 }
 
-/// Whether `name` is the resource of node `id`. A node knows only its own loggers.
+/// Checks that the resource `name` refers to node `id`. A node knows only its own loggers.
 pub(super) fn check_node(name: &str, id: i32) -> Result<(), TopicError> {
     match name.parse::<i32>() {
         Ok(asked) if asked == id => Ok(()),
@@ -36,13 +36,14 @@ pub(super) fn check_node(name: &str, id: i32) -> Result<(), TopicError> {
     }
 }
 
-/// Changes the levels: all of them, or none.
+/// Changes the levels atomically.
 pub(super) fn alter(
     loggers: &Loggers,
     changes: &[AlterableConfig],
     validate_only: bool,
 ) -> Result<(), TopicError> {
     check_operations(changes)?;
+
     let mut levels = Vec::with_capacity(changes.len());
     for change in changes {
         let name = change.name.to_string();
@@ -50,6 +51,7 @@ pub(super) fn alter(
             let missing = || unfit(format!("logger {name} does not exist"));
             loggers::exists(&name).then_some(()).ok_or_else(missing)
         };
+
         let level =
             match change.config_operation {
                 SET => {
@@ -74,6 +76,7 @@ pub(super) fn alter(
             };
         levels.push((name, level));
     }
+
     if !validate_only {
         loggers.set(levels);
     }

@@ -1,4 +1,4 @@
-//! What the handlers of consumer, share and streams groups have in common.
+//! Helpers shared by the handlers of consumer, share and streams groups.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use super::operations::{NOT_ASKED, of_group};
 use super::{RequestContext, repeats};
 use crate::broker::Broker;
 
-/// A kind of group that a cluster may not serve.
+/// A group type that can be disabled.
 pub(super) trait Served: Hosted {
     /// Whether the cluster's features and this broker's `group.coordinator.rebalance.protocols` allow it.
     fn is_served(broker: &Broker) -> bool;
@@ -41,7 +41,7 @@ impl Served for Streams {
     }
 }
 
-/// Why a request is refused. Errors that need no explanation have no message.
+/// An error code, with a message if it needs an explanation.
 #[derive(Debug)]
 pub(super) struct Refused(pub(super) ErrorCode, pub(super) Option<Str>);
 
@@ -57,7 +57,7 @@ impl From<Refusal> for Refused {
     }
 }
 
-/// Whether such groups are served, and the client may do this to the group.
+/// Checks that the group type is enabled, and that the client may perform `operation` on the group.
 pub(super) fn admit<K: Served>(
     broker: &Broker,
     context: &RequestContext,
@@ -73,7 +73,7 @@ pub(super) fn admit<K: Served>(
     }
 }
 
-/// Whether the client may describe all these topics.
+/// Checks that the client may describe all these topics.
 pub(super) fn check_topics<'a>(
     broker: &Broker,
     context: &RequestContext,
@@ -85,19 +85,20 @@ pub(super) fn check_topics<'a>(
     if sees_all { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
 }
 
-/// Refuses a request for the first fault that it has.
+/// Returns `INVALID_REQUEST` with the message of the first condition that is true.
 pub(super) fn check_fields<const N: usize>(faults: [(bool, &'static str); N]) -> Result<(), Refused> {
     let fault = faults.into_iter().find(|(is_there, _)| *is_there);
     fault.map_or(Ok(()), |(_, why)| Err(Refused(ErrorCode::InvalidRequest, Some(Str::from_static(why)))))
 }
 
-/// Whether Java would trim the text to nothing.
+/// Whether Java's `trim` would return an empty string.
 pub(super) fn is_blank(text: &Str) -> bool {
     text.chars().all(|it| it <= ' ')
 }
 
-/// Describes groups that this broker coordinates. `describe` gives a group's description, and the topics that
-/// it shows. Each comes with its id and the client's operations. Refusals for lack of rights come first.
+/// Describes groups that this broker coordinates. `describe` returns a group's description and the topics
+/// that it reveals. Each result has the group ID and the client's authorized operations. Group authorization
+/// failures are sorted first.
 pub(super) async fn describe_all<K: Served, D>(
     broker: &Broker,
     context: &RequestContext,
@@ -107,6 +108,7 @@ pub(super) async fn describe_all<K: Served, D>(
     repeats::bound(&mut ids, |group| Some(group.clone()));
     let found: Vec<_> = ids.iter().map(|id| find::<K>(broker, context, id)).collect();
     let found = join_all(found).await;
+
     let described = |(id, found): (Str, Result<Group<K>, Refused>)| {
         let described = found.map(|group| describe(&group)).and_then(|(description, topics)| {
             let why = Str::from_static(
@@ -117,6 +119,7 @@ pub(super) async fn describe_all<K: Served, D>(
         });
         (id, described)
     };
+
     let mut all: Vec<_> = ids.into_iter().zip(found).map(described).collect();
     all.sort_by_key(|(_, it)| !matches!(it, Err(Refused(ErrorCode::GroupAuthorizationFailed, _))));
     all
@@ -131,6 +134,7 @@ async fn find<K: Served>(
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId.into());
     }
+
     let id = owned(group);
     Ok(broker
         .groups

@@ -13,20 +13,20 @@ use crate::broker::NodeContext;
 use crate::net::{Answer, ConnectionContext, Frame, Handling};
 use crate::telemetry::Timing;
 
-/// A frame whose header was read.
+/// A frame whose header has been decoded.
 #[expect(clippy::large_enum_variant, reason = "taken apart at once; a box would be made for every request")]
 pub(crate) enum Opened {
-    /// A served request, and its body.
+    /// A request to dispatch, and its body.
     Call(Call, Decoder),
-    /// The header alone decides the response.
+    /// A request that is handled without the dispatcher.
     Answered(Handling),
 }
 
 impl Call {
-    /// Reads the header of a frame. `served` are the APIs of its listener.
+    /// Decodes the header of a frame. `served` lists the APIs of its listener.
     ///
     /// # Errors
-    /// The request ends its connection instead of being answered.
+    /// The request is rejected by closing the connection, without a response.
     pub(crate) fn open(
         served: &[ApiKey],
         node: &Arc<NodeContext>,
@@ -36,12 +36,14 @@ impl Call {
         if peer.authentication.as_ref().is_some_and(Authentication::takes_bare_messages) {
             return Ok(Opened::Answered(authentication::bare_message(node, peer, frame)?));
         }
+
         let length = frame.bytes.len();
         let (header, body) = ottla_wire::decode_request_header(frame.bytes).map_err(Refusal::Header)?;
         let key = header.request_api_key;
         let version = header.request_api_version;
         let api = ApiKey::try_from(key).map_err(|_| Refusal::UnknownApi(key))?;
         let timing = Timing { api, version, arrived: frame.arrived, bytes: length };
+
         if !served.contains(&api) {
             return Err(Refusal::UnknownApi(key));
         }
@@ -51,13 +53,16 @@ impl Call {
             }
             return Err(Refusal::UnsupportedVersion { api, version });
         }
-        // Not before: a client that has asked for a newer ApiVersions than ours asks again.
+
+        // This must follow the version check, because a client retries an ApiVersions request that was too
+        // new.
         let client_id = header.client_id.as_deref().unwrap_or_default();
         let interrupts_sasl = api == ApiKey::ApiVersions
             && peer.authentication.as_ref().is_some_and(Authentication::is_proving);
         if !interrupts_sasl {
             peer.admit(api, client_id, &node.access.trial, frame.arrived)?;
         }
+
         let context = RequestContext {
             api,
             api_version: version,
@@ -73,6 +78,7 @@ impl Call {
         };
         let counted = node.quotas.limits_time();
         let call = Self { api, context, timing, permit: frame.permit, counted };
+
         if interrupts_sasl {
             return Ok(Opened::Answered(authentication::refuse_api_versions(node, peer, call)?));
         }
@@ -83,7 +89,7 @@ impl Call {
     }
 }
 
-/// The answer to an unknown version of ApiVersions. It is in version 0, which every client reads (KIP-511).
+/// Responds to an unsupported version of ApiVersions with version 0, which every client can read (KIP-511).
 fn unsupported_api_versions(correlation_id: i32, timing: Timing) -> Handling {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

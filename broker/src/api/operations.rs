@@ -1,11 +1,11 @@
-//! The "authorized operations" fields: a bit for every operation that the principal may do (KIP-430).
+//! The "authorized operations" fields: a bit for every operation that the principal may perform (KIP-430).
 
 use ottla_security::{Operation, Resource};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// The value of the field when the client did not ask for it.
+/// The field's value when the client did not request it.
 pub const NOT_ASKED: i32 = i32::MIN;
 
 const TOPIC: &[Operation] = &[
@@ -37,17 +37,17 @@ const CLUSTER: &[Operation] = &[
     Operation::IdempotentWrite,
 ];
 
-/// What the principal may do to the topic.
+/// The principal's authorized operations on the topic.
 pub fn of_topic(node: &NodeContext, context: &RequestContext, topic: &str) -> i32 {
     bits(node, context, TOPIC, Resource::Topic(topic))
 }
 
-/// What the principal may do to the group.
+/// The principal's authorized operations on the group.
 pub fn of_group(node: &NodeContext, context: &RequestContext, group: &str) -> i32 {
     bits(node, context, GROUP, Resource::Group(group))
 }
 
-/// What the principal may do to the cluster.
+/// The principal's authorized operations on the cluster.
 pub fn of_cluster(node: &NodeContext, context: &RequestContext) -> i32 {
     bits(node, context, CLUSTER, Resource::Cluster)
 }

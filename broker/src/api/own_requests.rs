@@ -1,5 +1,5 @@
-//! What a broker asks itself about transactions goes straight to its handlers. That spares a transaction two
-//! round trips.
+//! Passes the transaction requests that a broker sends to itself directly to its handlers. This saves two
+//! round trips per transaction.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use super::{add_partitions_to_txn, write_txn_markers};
 use crate::broker::Broker;
 
-/// Connects the broker's verifier and its sender of markers with its handlers. They do not keep it alive.
+/// Connects the broker's transaction verifier and marker sender to its handlers, through weak references.
 pub fn serve_own_requests(broker: &Arc<Broker>) {
     let own = Arc::downgrade(broker);
     let verify = move |request| {
@@ -16,6 +16,7 @@ pub fn serve_own_requests(broker: &Arc<Broker>) {
         async move { Some(add_partitions_to_txn::answer_broker(&*own.upgrade()?, request).await) }.boxed()
     };
     broker.verifier.serve_here(broker.node_id, Box::new(verify));
+
     let own = Arc::downgrade(broker);
     let write = move |request| {
         let own = own.clone();

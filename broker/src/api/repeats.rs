@@ -1,13 +1,12 @@
-//! Limits repeated entries, so that a small request cannot ask for a giant response.
+//! Limits duplicate entries, so that a small request cannot cause a huge response.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// How often a response may describe the same thing.
 const MOST: usize = 16;
 
-/// Removes entries that repeat a key more than [`MOST`] times. The client learns as much without them.
-/// Entries without a key stay.
+/// Keeps at most [`MAX_OCCURRENCES`] entries per key. More would give the client no new information. Entries
+/// without a key are always kept.
 pub(super) fn bound<T, K: Eq + Hash>(asked: &mut Vec<T>, key: impl Fn(&T) -> Option<K>) {
     let mut counts: HashMap<K, usize> = HashMap::new();
     asked.retain(|one| {

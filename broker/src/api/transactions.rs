@@ -1,4 +1,4 @@
-//! What the handlers of transactions share: how they reach the coordinator, and errors for older clients.
+//! Helpers shared by the transaction handlers: calls to the coordinator, and error codes for older clients.
 
 use ottla_coordinators::group::record::owned;
 use ottla_coordinators::runtime::WriteContext;
@@ -10,13 +10,13 @@ use tracing::warn;
 use super::RequestContext;
 use crate::broker::Broker;
 
-/// Whether the client may write under the transactional id.
+/// Checks that the client has `Write` permission on the transactional ID.
 pub(super) fn authorise(broker: &Broker, context: &RequestContext, id: &Str) -> Result<(), ErrorCode> {
     let allowed = broker.allows(context, Operation::Write, Resource::TransactionalId(id));
     if allowed { Ok(()) } else { Err(ErrorCode::TransactionalIdAuthorizationFailed) }
 }
 
-/// Lets the coordinator of `id` decide, after the markers of a transaction that has just ended.
+/// Runs `operation` on the coordinator of `id`. If a transaction has just ended, waits for its markers first.
 pub(super) async fn decide<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
@@ -27,7 +27,7 @@ pub(super) async fn decide<T: Send + 'static>(
     refused_only_as_leader(broker, id, ask(broker, id, decision)).await
 }
 
-/// As [`decide`], for a decision that may need a fresh producer id.
+/// Like [`run_on_coordinator`], for an operation that may need a new producer ID.
 pub(super) async fn decide_with_producer_id<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
@@ -46,11 +46,12 @@ pub(super) async fn decide_with_producer_id<T: Send + 'static>(
             }
         }
     };
+
     refused_only_as_leader(broker, id, answer).await
 }
 
-/// A refusal writes nothing, so a coordinator that has a successor would give it on what it knew before.
-/// Most refusals end the producer.
+/// Confirms that this broker still leads before it returns an error. A rejection writes nothing, so a deposed
+/// coordinator could base it on stale state, and most rejections are fatal for the producer.
 async fn refused_only_as_leader<T>(
     broker: &Broker,
     id: &Str,
@@ -60,12 +61,13 @@ async fn refused_only_as_leader<T>(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let log = broker.transactions.log_of(id);
     match answer.await {
         answer @ (Ok(_) | Err(NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress)) => {
             answer
         }
-        // Boxed, so that other requests do not carry its memory.
+        // Boxed, to keep the future small for other requests.
         Err(refusal) => Box::pin(broker.leadership_check.confirm(log)).await.and(Err(refusal)),
     }
 }
@@ -87,9 +89,9 @@ async fn ask<T: Send + 'static>(
     answer.await
 }
 
-/// An id that no producer has had.
+/// Allocates an unused producer ID.
 pub(super) async fn fresh_producer_id(broker: &Broker) -> Result<i64, ErrorCode> {
-    // Boxed, so that the requests which need no id do not carry the memory of a call to the controller.
+    // Boxed, to keep the future small for requests that need no ID.
     Box::pin(broker.producer_ids.next()).await.map(|id| id.0).map_err(|error| {
         warn!(
             %error,
@@ -99,7 +101,7 @@ pub(super) async fn fresh_producer_id(broker: &Broker) -> Result<i64, ErrorCode>
     })
 }
 
-/// The code for a client that knows PRODUCER_FENCED only from version `fenced_from` on.
+/// The error code to send, given that clients understand PRODUCER_FENCED only from version `fenced_from`.
 pub(super) fn code(context: &RequestContext, fenced_from: i16, error: ErrorCode) -> i16 {
     let is_unknown = error == ErrorCode::ProducerFenced && context.api_version < fenced_from;
     if is_unknown { ErrorCode::InvalidProducerEpoch.code() } else { error.code() }

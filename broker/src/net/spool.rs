@@ -81,6 +81,7 @@ impl SpoolFile {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
             Err(error) => return Err(error.into()),
         }
+
         let mut spooled = Self { file: Some((file, permits)), written: 0, length };
         spooled.append(beginning)?;
         Ok(spooled)

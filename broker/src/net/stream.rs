@@ -1,4 +1,4 @@
-//! The bytes of one connection. Whoever reads frames or writes responses does not know what carries them.
+//! A connection's byte stream, which hides the difference between plaintext and TLS.
 
 use std::fs::File;
 use std::future::poll_fn;
@@ -17,19 +17,16 @@ use super::read_ahead::ReadAhead;
 /// A client's connection.
 #[derive(Debug)]
 pub(super) enum Stream {
-    /// In plain text.
     Plain(TcpStream),
-    /// Encrypted.
     Tls(Box<TlsStream<ReadAhead>>),
 }
 
 impl Stream {
-    /// A connection in plain text.
     pub(super) fn new(socket: TcpStream) -> Self {
         Self::Plain(socket)
     }
 
-    /// A connection after its handshake.
+    /// Wraps a connection that has completed its TLS handshake.
     pub(super) fn encrypted(stream: TlsStream<ReadAhead>) -> Self {
         Self::Tls(Box::new(stream))
     }
@@ -38,8 +35,8 @@ impl Stream {
         matches!(self, Self::Tls(_))
     }
 
-    /// Returns when [`Self::try_read`] may have something. The reader can do nothing before `missing` bytes
-    /// have come, so this may wait for as many.
+    /// Waits until [`Self::try_read`] may return data. The caller needs `missing` bytes to make progress, so
+    /// this may wait for that many.
     pub(super) fn readable(&mut self, missing: usize) -> impl Future<Output = io::Result<()>> {
         self.readable_with(missing, || true)
     }
@@ -69,16 +66,17 @@ impl Stream {
         }
     }
 
-    /// Reads what is there, as much as the buffer takes; 0 at the end.
+    /// Reads the available bytes that fit in the buffer. Returns 0 at EOF.
     ///
     /// # Errors
-    /// `WouldBlock` when nothing is there.
+    /// `WouldBlock` if no data is available.
     pub(super) fn try_read(&mut self, buffer: &mut impl BufMut) -> io::Result<usize> {
         let stream = match self {
             Self::Plain(socket) => return read_plain(socket, buffer),
             Self::Tls(stream) => &mut **stream,
         };
-        // Whoever waits for more asks with a waker of its own.
+
+        // No waker is needed: a caller that waits for more data polls again with its own.
         let mut context = Context::from_waker(Waker::noop());
         let read = match Pin::new(&mut *stream).poll_fill_buf(&mut context) {
             Poll::Pending => return Err(io::ErrorKind::WouldBlock.into()),
@@ -89,12 +87,13 @@ impl Stream {
                 read
             }
         };
+
         Pin::new(stream).consume(read);
         Ok(read)
     }
 
-    /// Sends a beginning of the slices, once the client takes something. `more` says that the rest of a
-    /// packet follows at once. With TLS, [`Self::drain`] must follow.
+    /// Waits until the socket is writable, and sends a prefix of the slices. `more` sets `MSG_MORE`: the rest
+    /// of the packet follows immediately. With TLS, [`Self::drain`] must follow.
     pub(super) async fn send(&mut self, slices: &[IoSlice<'_>], more: bool) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => {
@@ -108,7 +107,8 @@ impl Stream {
         }
     }
 
-    /// Waits until the socket has taken all encrypted bytes or, without TLS, until it can take more.
+    /// Waits until all encrypted bytes are flushed to the socket or, without TLS, until the socket is
+    /// writable.
     pub(super) async fn drain(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(socket) => socket.writable().await,
@@ -116,8 +116,7 @@ impl Stream {
         }
     }
 
-    /// Sends a beginning of `length` bytes of a file; 0 if the file ends before. Only for a connection
-    /// without TLS.
+    /// Sends up to `length` bytes of a file, or returns 0 at its end. Only for plaintext connections.
     ///
     /// # Errors
     /// `WouldBlock` when the socket is full.
@@ -135,8 +134,8 @@ fn poll_plain_text(stream: &mut TlsStream<ReadAhead>, context: &mut Context<'_>)
     Pin::new(stream).poll_fill_buf(context).map_ok(drop)
 }
 
-/// A read that does not fill the buffer has emptied the socket. Tokio is told so, which saves the system call
-/// that would find nothing.
+/// A short read has drained the socket, so this clears Tokio's readiness flag. That saves a system call that
+/// would return no data.
 fn read_plain(socket: &TcpStream, buffer: &mut impl BufMut) -> io::Result<usize> {
     let room = buffer.chunk_mut().len();
     let mut read = 0;
@@ -147,7 +146,7 @@ fn read_plain(socket: &TcpStream, buffer: &mut impl BufMut) -> io::Result<usize>
     if read > 0 { Ok(read) } else { outcome }
 }
 
-/// Many clients leave without saying so in TLS. That is no failure.
+/// Many clients disconnect without a TLS `close_notify`, which is not a failure.
 fn left(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::UnexpectedEof { Ok(()) } else { Err(error) }
 }

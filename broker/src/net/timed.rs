@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 /// Runs a future, and also returns how long it was polled. Time in which it waits, or in which other threads
 /// work for it, does not count.
 ///
-/// The caller pins the future. A handler's has kilobytes, and each `async fn` around it would copy them.
+/// The caller pins the future, because a handler's future is kilobytes in size, and each enclosing `async fn`
+/// would copy it.
 pub fn timed<F: Future>(mut inner: Pin<&mut F>) -> impl Future<Output = (F::Output, Duration)> {
     let mut spent = Duration::ZERO;
     poll_fn(move |context| {
@@ -30,6 +31,7 @@ mod tests {
             7
         }))
         .await;
+
         assert_eq!(output, 7);
         assert!((Duration::from_millis(5)..Duration::from_millis(400)).contains(&spent), "{spent:?}");
     }

@@ -1,8 +1,8 @@
-//! Writes responses to the socket: bytes by vectored writes, regions of logs by `sendfile`.
+//! Writes responses to the socket, using vectored writes for bytes and `sendfile` for log file regions.
 //!
-//! Small regions, and all under TLS, are copied behind the header, which saves packets and system calls.
-//! Large ones go from the page cache to the socket in limited steps. What is not in the page cache is first
-//! read on the blocking pool, so that a slow disk never blocks a thread that serves connections.
+//! Small regions, and all regions under TLS, are copied after the header, which saves packets and system
+//! calls. Large regions are sent from the page cache in bounded chunks. Uncached data is first read on the
+//! blocking pool, so that a slow disk never blocks a network thread.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -23,18 +23,19 @@ use crate::blocking;
 
 /// Regions up to this size are copied, in bytes.
 const COPY: usize = 16 * 1024;
-/// The most slices in one system call.
+/// The maximum number of slices per system call.
 const SLICES: usize = 64;
-/// The most that one `sendfile` sends before other connections get their turn, in bytes.
+/// The maximum number of bytes per `sendfile`, so that other connections are not starved.
 const CHUNK: usize = 512 * 1024;
-/// The distance between two probes of the page cache, in bytes: the system usually reads so far ahead.
+/// The distance between page cache probes, in bytes. It matches the kernel's usual read-ahead.
 const PROBE: usize = 128 * 1024;
-/// When unsent responses hold too much memory, clients that took nothing for so long lose their connection.
+/// When unsent responses exceed their limit, clients that have read nothing for this long are disconnected.
 const GRACE: Duration = Duration::from_secs(1);
-/// Responses that hold up to this many bytes never cost a client its connection, which itself takes more.
+/// A client with at most this many unsent bytes is never disconnected to free memory. The connection itself
+/// uses more.
 const NEGLIGIBLE: usize = 8 * 1024;
 
-/// Why a write fails when its client's responses are dropped.
+/// The write was aborted to free the memory of the client's responses.
 #[derive(Debug, thiserror::Error)]
 #[error("the client stopped reading responses, and unsent responses exceed half of queued.max.request.bytes")]
 pub(super) struct ResponseMemoryFull;
@@ -44,7 +45,7 @@ pub(super) struct ResponseMemoryFull;
 pub(super) struct ResponseWriter {
     stall: Duration,
     budget: MemoryBudget,
-    /// Memory of the responses that the client has not taken, in bytes.
+    /// The memory of this connection's unsent responses, in bytes.
     waiting: usize,
     /// How many of the gathered bytes were copied from regions.
     copied: usize,
@@ -53,13 +54,13 @@ pub(super) struct ResponseWriter {
 }
 
 impl ResponseWriter {
-    /// A write fails when the client takes nothing for `stall`.
+    /// A write fails if the client reads nothing for `stall_timeout`.
     pub(super) fn new(stall: Duration, budget: MemoryBudget) -> Self {
         Self { stall, budget, waiting: 0, copied: 0, gathered: VecDeque::new(), size: 0 }
     }
 
-    /// Sends the length and then `parts`. Responses of `behind` bytes wait for their turn meanwhile. Returns
-    /// how many bytes were sent.
+    /// Sends the length and then `parts`, and returns the number of bytes sent. `queued_bytes` is the memory
+    /// of the responses that are queued after this one.
     pub(super) async fn write(
         &mut self,
         stream: &mut Stream,
@@ -70,6 +71,7 @@ impl ResponseWriter {
         let length = i32::try_from(parts.len())
             .map_err(|_| io::Error::other("the response exceeds 2 GiB, the limit of the Kafka protocol"))?;
         let total = 4 + parts.len() as u64;
+
         self.gather(Bytes::copy_from_slice(&length.to_be_bytes()));
         for part in parts {
             match part {
@@ -86,6 +88,7 @@ impl ResponseWriter {
                 self.flush(stream, false).await?;
             }
         }
+
         self.flush(stream, false).await?;
         Ok(total)
     }
@@ -97,7 +100,7 @@ impl ResponseWriter {
         }
     }
 
-    /// Gathers a region in pieces, and sends all but the last.
+    /// Copies a region in chunks, and sends all but the last.
     async fn copy_region(&mut self, stream: &mut Stream, mut region: FileRegion) -> io::Result<()> {
         let mut left = region.len;
         while left > 0 {
@@ -108,7 +111,8 @@ impl ResponseWriter {
             }
 
             region.len = left.min(room);
-            // Counted while it waits for the disk too, or all who wait there would choose large pieces.
+            // Count the chunk during the disk read too, or all writers that wait for the disk would choose
+            // large chunks.
             let _loading = self.budget.unsent(region.len);
             self.gather(load(&region, left.min(CHUNK)).await?);
             self.copied += region.len;
@@ -129,6 +133,7 @@ impl ResponseWriter {
                 self.taken(sent, stream.drain()).await?;
             }
         }
+
         (self.size, self.copied) = (0, 0);
         Ok(())
     }
@@ -148,11 +153,13 @@ impl ResponseWriter {
         let FileRegion { file, mut position, len } = region;
         let end = position + len as u64;
         let mut warm_until = position;
+
         while position < end {
             if position >= warm_until {
                 warm_until = (position + CHUNK as u64).min(end);
                 warm(&file, position, warm_until).await?;
             }
+
             let step = usize::try_from(warm_until - position).unwrap_or(CHUNK);
             let sent = match stream.try_send_file(&file, position, step) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -173,21 +180,23 @@ impl ResponseWriter {
                      response; the client must fetch again",
                 ));
             }
+
             position += sent as u64;
             tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }
 
-    /// Waits for `send`. Fails when the client takes nothing for `stall`, or for [`GRACE`] if others need the
-    /// memory that its responses hold. The `piece` in transit is counted, but is no reason to fail, because
-    /// [`MemoryBudget::response_piece`] bounds the sum of all pieces.
+    /// Waits for `send`. Fails if the client reads nothing for `stall_timeout`, or for [`GRACE`] while unsent
+    /// responses exceed their limit. The `chunk` in transit is counted, but does not by itself cause a
+    /// failure, because [`MemoryBudget::response_chunk_size`] bounds the sum of all chunks.
     async fn taken<R>(&self, piece: usize, send: impl Future<Output = io::Result<R>>) -> io::Result<R> {
         let mut send = pin!(send);
-        // Most clients take the bytes at once.
+        // Most sends complete immediately.
         if let Poll::Ready(sent) = futures::poll!(send.as_mut()) {
             return sent;
         }
+
         let unsent = self.budget.unsent(self.waiting + piece);
         tokio::select! {
             biased;
@@ -200,7 +209,7 @@ impl ResponseWriter {
     }
 }
 
-/// Reads a piece of a region. If that waits for the disk, it brings `ahead` bytes into the page cache.
+/// Reads a chunk of a region. On a cache miss, it also prefetches `ahead` bytes into the page cache.
 async fn load(region: &FileRegion, ahead: usize) -> io::Result<Bytes> {
     let mut bytes = BytesMut::zeroed(region.len);
     let cached = read_cached(&region.file, &mut bytes, region.position);
@@ -226,7 +235,7 @@ async fn load(region: &FileRegion, ahead: usize) -> io::Result<Bytes> {
     blocking::disk_read(device, read).await
 }
 
-/// Reads only what needs no disk.
+/// Reads from the page cache only.
 fn read_cached(file: &std::fs::File, bytes: &mut [u8], position: u64) -> Result<usize, Errno> {
     match rustix::io::preadv2(file, &mut [IoSliceMut::new(bytes)], position, ReadWriteFlags::NOWAIT) {
         Err(Errno::OPNOTSUPP) if is_on_tmpfs(file) => rustix::io::pread(file, bytes, position),

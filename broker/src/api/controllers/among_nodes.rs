@@ -1,5 +1,5 @@
-//! Requests that nodes send to the cluster's controllers: those of the quorum, and those by which brokers
-//! register, report and ask.
+//! Requests that other nodes send to controllers: the Raft APIs, and the APIs for registration, heartbeats,
+//! ISR changes, producer IDs and directory assignments.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::net::{Answer, Handling};
 
 macro_rules! among_nodes {
     ($($api:ident: $request:ident, $response:ident => |$node:ident, $call:ident, $asked:ident| $answer:expr;)+) => {
-        /// The APIs for nodes. They are refused to principals that may not act for the cluster.
+        /// The inter-node APIs. They require `ClusterAction` on the cluster.
         pub(super) const SERVED: &[ApiKey] = &[$(ApiKey::$api),+];
 
         pub(super) fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, Refusal> {
@@ -43,7 +43,7 @@ macro_rules! among_nodes {
     };
 }
 
-/// Lets the quorum answer a request.
+/// Passes a request to the quorum, and returns its response.
 macro_rules! quorum {
     ($node:ident, $kind:ident, $response:ident, $request:ident) => {
         match $node.controller.quorum_request(QuorumRequest::$kind($request)).await {
@@ -92,8 +92,8 @@ async fn fetch(node: &NodeContext, request: FetchRequest) -> FetchResponse {
     FetchResponse { error_code: error_code.code(), ..Default::default() }
 }
 
-/// Takes a broker's heartbeat. From the first one on, the end of its connection is a sign that the broker may
-/// be gone.
+/// Handles a broker's heartbeat. After the first one, the controller is notified when the connection closes,
+/// because the broker may have failed.
 async fn heartbeat(
     node: &Arc<NodeContext>,
     call: &Call,
@@ -102,6 +102,7 @@ async fn heartbeat(
     let id = request.broker_id;
     let epoch = request.broker_epoch;
     let response = node.controller.broker_heartbeat(request, arrived_ms(call)).await;
+
     let lifetime = &call.context.lifetime;
     if response.error_code == 0 && lifetime.is_first_of(epoch) {
         let node = Arc::clone(node);
@@ -111,11 +112,12 @@ async fn heartbeat(
             connection_ended(&node.controller, id, epoch).await;
         });
     }
+
     response
 }
 
-/// When the request arrived, by [`clock::monotonic_ms`]. The broker was alive at that moment, however long
-/// its request has waited here.
+/// The request's arrival time on [`clock::monotonic_ms`]. The broker is known to be alive at that time,
+/// however long the request was queued.
 fn arrived_ms(call: &Call) -> i64 {
     let waited = i64::try_from(call.arrived().elapsed().as_millis()).unwrap_or(i64::MAX);
     clock::monotonic_ms().saturating_sub(waited)

@@ -1,5 +1,5 @@
-//! Envelope (58): a broker forwards a client's request (KIP-590). The broker must be allowed to act for the
-//! cluster. The client's own rights and quotas decide about its request.
+//! Envelope (58): a broker forwards a client's request (KIP-590). The broker needs `ClusterAction`. The
+//! embedded request is subject to the client's own ACLs and quotas.
 
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{EnvelopeRequest, EnvelopeResponse};
@@ -10,16 +10,17 @@ use crate::api::controller_apis::{self, CONTROLLER_APIS, Decided};
 use crate::api::{Call, envelope};
 use crate::broker::NodeContext;
 
-/// Answers the client's request inside the Envelope, or says why it cannot.
+/// Handles the client's request inside the Envelope.
 pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeRequest) -> EnvelopeResponse {
     let refused = |code: ErrorCode| EnvelopeResponse { error_code: code.code(), ..Default::default() };
     if !node.allows(&call.context, Operation::ClusterAction, Resource::Cluster) {
         return refused(ErrorCode::ClusterAuthorizationFailed);
     }
-    // The client would be refused only because the ACLs are not loaded.
+    // Until the ACLs are loaded, the client would be denied wrongly.
     if !node.controller.has_caught_up() {
         return refused(ErrorCode::NotController);
     }
+
     let (inner, body) = match open(call, request) {
         Ok(opened) => opened,
         Err(code) => return refused(code),
@@ -33,8 +34,9 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
             return refused(ErrorCode::UnsupportedVersion);
         }
     };
+
     match deciding.await {
-        // The broker, not the client, has to look for the active controller.
+        // The broker, not the client, must find the active controller.
         Ok(Decided { is_elsewhere: true, .. }) => refused(ErrorCode::NotController),
         Ok(Decided { response, .. }) => {
             EnvelopeResponse { response_data: response.parts.into_bytes(), ..Default::default() }
@@ -46,11 +48,12 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
     }
 }
 
-/// The client's request and its body.
+/// Decodes the embedded request's principal and header, and returns its call and body.
 fn open(call: &Call, request: EnvelopeRequest) -> Result<(Call, Decoder), ErrorCode> {
     let principal = request.request_principal.and_then(envelope::read_principal);
     let principal = principal.ok_or(ErrorCode::PrincipalDeserializationFailure)?;
     let address = envelope::read_address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
+
     let size = request.request_data.len();
     let (header, body) =
         decode_request_header(request.request_data).map_err(|_| ErrorCode::UnsupportedVersion)?;
@@ -61,5 +64,6 @@ fn open(call: &Call, request: EnvelopeRequest) -> Result<(Call, Decoder), ErrorC
     if !api.versions().contains(&header.request_api_version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
+
     Ok((call.within(api, header, principal, address, size), body))
 }

@@ -1,7 +1,7 @@
 //! The controller's listeners (`controller.listener.names`), which every node with the controller role has.
 //! They serve the other nodes of the cluster, and clients: directly (KIP-919) or through brokers (KIP-590).
 //!
-//! They have threads, memory and connections of their own, so that no load of clients delays heartbeats or
+//! They have their own threads, memory and connection limits, so that client load cannot delay heartbeats or
 //! the quorum.
 
 mod among_nodes;
@@ -34,12 +34,12 @@ use crate::net::{
     MemoryBudget, Reserved, Resources, Service, SocketOptions, timed,
 };
 
-/// The most memory that requests may hold, in bytes. It is less if `queued.max.request.bytes` is.
+/// The memory limit for requests. A lower `queued.max.request.bytes` takes precedence.
 const MEMORY: usize = 32 << 20;
-/// How long requests in hand may take when the server stops.
+/// The time that in-flight requests get to complete at shutdown.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// APIs that every controller answers, in addition to [`CONTROLLER_APIS`] and those for nodes.
+/// APIs that every controller serves, in addition to [`CONTROLLER_APIS`] and the inter-node APIs.
 const OWN: &[ApiKey] = &[
     ApiKey::ApiVersions,
     ApiKey::DescribeConfigs,
@@ -73,6 +73,7 @@ pub async fn bind(config: &Config, runtime: &Handle) -> Result<Vec<Listener>, Bi
         let _on = runtime.enter();
         bound.push(reserved.listen()?);
     }
+
     Ok(bound)
 }
 
@@ -89,17 +90,21 @@ pub fn start(node: Arc<NodeContext>, listeners: Vec<Listener>, runtime: &Handle)
         stopping: stopping.clone(),
     };
     let service = Arc::new(ControllerService { node, resources });
+
     let tasks = TaskTracker::new();
     let connections = TaskTracker::new();
     let addresses = listeners.iter().filter_map(|it| Some((it.name().clone(), it.local_addr().ok()?)));
     let addresses = addresses.collect();
+
     tasks.spawn_on(follow_metadata(Arc::clone(&service)), runtime);
     let removal = delegation_tokens::remove_ended(Arc::clone(&service.node));
     tasks.spawn_on(stopping.clone().run_until_cancelled_owned(removal), runtime);
+
     for listener in listeners {
         let policy = service.node.access.policy(listener.name());
         tasks.spawn_on(listener.serve(Arc::clone(&service), policy, connections.clone()), runtime);
     }
+
     ControllerServer { stopping, tasks, connections, addresses }
 }
 
@@ -109,11 +114,13 @@ impl ControllerServer {
         &self.addresses
     }
 
-    /// Accepts no more connections, and answers the requests in hand. The controller itself goes on.
+    /// Stops accepting connections, and completes the in-flight requests. The controller itself keeps
+    /// running.
     pub async fn stop(self) {
         self.stopping.cancel();
         self.tasks.close();
         self.connections.close();
+
         let ended = async {
             self.tasks.wait().await;
             self.connections.wait().await;
@@ -128,7 +135,7 @@ impl ControllerServer {
     }
 }
 
-/// What the connections share.
+/// The state that all controller connections share.
 #[derive(Debug)]
 struct ControllerService {
     node: Arc<NodeContext>,
@@ -136,7 +143,7 @@ struct ControllerService {
 }
 
 impl ControllerService {
-    /// Whether the two images have different limits.
+    /// Whether the security metadata or this node's dynamic configs differ between the images.
     fn differ(&self, before: &MetadataImage, now: &MetadataImage) -> bool {
         let id = self.node.node_id;
         let configs = |image: &MetadataImage| (image.configs.default_broker(), image.configs.broker(id));
@@ -225,7 +232,7 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, 
     }
 }
 
-/// Puts the limits in the metadata into effect.
+/// Applies quotas and dynamic configs whenever they change in the metadata.
 async fn follow_metadata(service: Arc<ControllerService>) {
     let mut changes = service.node.controller.image_changes();
     let mut before: Option<Arc<MetadataImage>> = None;
@@ -233,7 +240,7 @@ async fn follow_metadata(service: Arc<ControllerService>) {
         let image = Arc::clone(&changes.borrow_and_update());
         if before.replace(Arc::clone(&image)).is_none_or(|before| service.differ(&before, &image)) {
             let following = Arc::clone(&service);
-            // This may wait for the name server.
+            // This may block on DNS.
             if tokio::task::spawn_blocking(move || following.limit(&image)).await.is_err() {
                 error!(
                     "internal error: the task that applies connection limits and quotas to the controller \
@@ -242,6 +249,7 @@ async fn follow_metadata(service: Arc<ControllerService>) {
                 );
             }
         }
+
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             () = service.resources.stopping.cancelled() => return,

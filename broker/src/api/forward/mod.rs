@@ -1,5 +1,5 @@
-//! Handles the requests that the active controller decides. If this node is the active controller, it decides
-//! them itself. Otherwise it sends them there for the client, in an Envelope (KIP-590).
+//! Routes requests to the active controller. If that is this node, they are handled locally. Otherwise they
+//! are forwarded in an Envelope (KIP-590).
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,51 +14,47 @@ use tracing::{debug, warn};
 use super::{RequestContext, envelope};
 use crate::broker::{Broker, NodeContext};
 
-/// How long a request waits for an active controller, as in Kafka. It is less if the client asks for less.
+/// The longest wait for an active controller, as in Kafka. A shorter timeout in the request takes precedence.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
-/// Each attempt gets at least this long, even if the client allows no time: the controller answers such
-/// requests, too.
+/// Each attempt gets at least this long, because the controller also serves requests with a timeout of 0.
 const ATTEMPT: Duration = Duration::from_secs(1);
-/// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// An API that the active controller handles. The table in `controller_apis` implements this trait.
 pub(crate) trait ControllerApi: Request<Response: Send> + Clone + Send + Sync + 'static {
-    /// Whether it may change metadata.
+    /// Whether the request may change metadata.
     const CHANGES: bool;
 
-    /// Authorizes the request and decides it. On a node that is not the active controller, the response says
-    /// `NOT_CONTROLLER`.
+    /// Authorizes and handles the request. Responds with `NOT_CONTROLLER` if this node is not the active
+    /// controller.
     fn decide(
         node: &NodeContext,
         context: &RequestContext,
         request: Self,
     ) -> impl Future<Output = Self::Response> + Send;
 
-    /// The response if nothing could be decided.
+    /// Builds a response that fails the whole request with `error`.
     fn refused(&self, error: &TopicError) -> Self::Response;
 
-    /// Whether the response says that the node is not the active controller.
+    /// Whether the response reports that the node is not the active controller.
     fn is_elsewhere(response: &Self::Response) -> bool;
 
     /// The field for the throttle time, if the response has one.
     fn throttle_time(response: &mut Self::Response) -> Option<&mut i32>;
 
-    /// How long the client wants to wait, in ms, if the request says so.
+    /// The request's timeout, if it has one.
     fn timeout_ms(&self) -> Option<i32>;
 }
 
-/// Why an attempt brought no response.
+/// A failed attempt to forward a request.
 #[derive(Debug, PartialEq, Eq)]
 enum Failure {
-    /// A later attempt may bring one.
     Retriable(String),
-    /// No attempt will bring one.
     Final(ErrorCode),
 }
 
-/// Lets the active controller decide the request. While there is none, it tries again until the client's time
-/// is over. If this node has decided, the changes are in effect here when this returns.
+/// Sends the request to the active controller, and retries until the request times out while there is none.
+/// If this node is the active controller, the changes are in effect here when this returns.
 pub(super) async fn handle<R: ControllerApi>(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -76,7 +72,7 @@ fn deadline<R: ControllerApi>(request: &R, now: Instant) -> Instant {
     now + wanted.unwrap_or(FORWARD_TIMEOUT).min(FORWARD_TIMEOUT)
 }
 
-/// The first response of an active controller, or the last refusal when the time is over.
+/// Returns the first response from an active controller, or the last error response at the deadline.
 async fn until_decided<R: ControllerApi, A>(
     request: &R,
     deadline: Instant,
@@ -96,6 +92,7 @@ where
                 request.refused(&TopicError::from(ErrorCode::RequestTimedOut))
             }
         };
+
         let stops = tokio::time::timeout(PAUSE, stopping.cancelled()).await.is_ok();
         if stops || Instant::now() >= deadline {
             return refusal;
@@ -116,12 +113,14 @@ async fn attempt<R: ControllerApi>(
         }
         return Ok(response);
     }
+
     let mut response =
         send(&*broker.remote_controller, context, request, deadline.max(Instant::now() + ATTEMPT)).await?;
     if let Some(throttled) = R::throttle_time(&mut response) {
         let pause = Duration::from_millis(u64::try_from(*throttled).unwrap_or(0));
         *throttled = context.mute.pause(pause);
     }
+
     Ok(response)
 }
 
@@ -136,10 +135,12 @@ async fn send<R: ControllerApi>(
              the client gets UNKNOWN_SERVER_ERROR");
         Failure::Final(ErrorCode::UnknownServerError)
     };
+
     let wrapped = envelope::wrap(context, request).map_err(|reason| unfit(&reason))?;
     let answered = tokio::time::timeout_at(deadline, controller.send(wrapped)).await;
     let answer = answered.map_err(|_| Failure::Retriable("request timed out".to_owned()))?;
     let answer = answer.map_err(|error| Failure::Retriable(error.to_string()))?;
+
     match ErrorCode::try_from(answer.error_code) {
         Ok(ErrorCode::None) => {
             let data = answer.response_data.unwrap_or_default();
@@ -149,7 +150,7 @@ async fn send<R: ControllerApi>(
             Err(Failure::Retriable("the node is no longer the active controller".to_owned()))
         }
         Ok(ErrorCode::UnsupportedVersion) => Err(Failure::Final(ErrorCode::UnsupportedVersion)),
-        // The fault lies between the nodes, and the client cannot do anything about it.
+        // The problem is between the nodes, so the original error would mean nothing to the client.
         Ok(code) => Err(unfit(&code)),
         Err(unknown) => Err(unfit(&unknown)),
     }

@@ -16,7 +16,8 @@ use parking_lot::Mutex;
 
 use super::*;
 
-/// A controller that gives these answers in order, and the last one again and again. Keeps the requests.
+/// A controller that returns the given responses in order, and then repeats the last. It records the
+/// requests.
 #[derive(Debug)]
 struct ScriptedController {
     answers: Vec<Result<EnvelopeResponse, PeerError>>,
@@ -54,7 +55,7 @@ fn refused(code: ErrorCode) -> Result<EnvelopeResponse, PeerError> {
     Ok(EnvelopeResponse { error_code: code.code(), ..Default::default() })
 }
 
-/// Sends the request until it is decided. Returns how often it was sent, too.
+/// Forwards the request with retries. Also returns the number of attempts.
 async fn forward<R: ControllerApi>(
     controller: &ScriptedController,
     version: i16,
@@ -76,10 +77,12 @@ async fn the_controller_gets_the_request_as_the_client_sent_it() {
     let controller = ScriptedController::to(vec![created("t", ErrorCode::None, 77)]);
     let (response, sent) = forward(&controller, 7, create("t", 5000)).await;
     assert_eq!((codes(&response), response.throttle_time_ms, sent), (vec![0], 40, 1));
+
     let envelope = controller.sent.lock().remove(0);
     assert_eq!(&*envelope.client_host_address, [10, 1, 2, 3]);
     let principal = envelope::read_principal(envelope.request_principal.expect("a principal"));
     assert_eq!(principal.expect("readable").0.to_string(), "User:ada");
+
     let (header, mut body) = decode_request_header(envelope.request_data).expect("a header");
     assert_eq!((header.request_api_key, header.request_api_version, header.correlation_id), (19, 7, 77));
     assert_eq!(header.client_id.as_deref(), Some("their client"));
@@ -95,6 +98,7 @@ async fn who_is_not_the_controller_any_more_is_not_the_last_word() {
         created("t", ErrorCode::NotController, 77),
         created("t", ErrorCode::TopicAlreadyExists, 77),
     ]);
+
     let (response, sent) = forward(&controller, 7, create("t", 5000)).await;
     assert_eq!((codes(&response), sent), (vec![ErrorCode::TopicAlreadyExists.code()], 4));
 }
@@ -106,10 +110,12 @@ async fn when_the_clients_time_is_over_it_learns_so() {
     let (response, sent) = forward(&controller, 7, create("t", 500)).await;
     assert_eq!(codes(&response), [ErrorCode::RequestTimedOut.code()]);
     assert!(began.elapsed() >= Duration::from_millis(500) && sent > 1, "{sent} in {:?}", began.elapsed());
-    // A request without a timeout gets Kafka's.
+
+    // A request without a timeout gets Kafka's default.
     assert_eq!(deadline(&UnregisterBrokerRequest::default(), began), began + FORWARD_TIMEOUT);
     assert_eq!(deadline(&create("t", i32::MAX), began), began + FORWARD_TIMEOUT);
-    // The controller answers even a client that allows no time.
+
+    // A request with a timeout of 0 still gets one attempt.
     let controller = ScriptedController::to(vec![created("t", ErrorCode::None, 77)]);
     assert_eq!(codes(&forward(&controller, 7, create("t", 0)).await.0), [0]);
 }
@@ -124,9 +130,11 @@ async fn a_controller_that_does_not_answer_is_given_up() {
             Box::pin(std::future::pending())
         }
     }
+
     let controller = Silent(AtomicUsize::new(0));
     let request = create("t", 200);
     let began = Instant::now();
+
     let failure = send(&controller, &RequestContext::example(7), &request, deadline(&request, began)).await;
     assert!(matches!(failure, Err(Failure::Retriable(_))));
     assert!(began.elapsed() >= Duration::from_millis(200));
@@ -154,6 +162,7 @@ async fn a_node_that_stops_waits_for_no_controller() {
     let stopping = CancellationToken::new();
     stopping.cancel();
     let began = Instant::now();
+
     let attempt = || async { Err(Failure::Retriable("nobody".to_owned())) };
     let response = until_decided(&request, began + FORWARD_TIMEOUT, &stopping, attempt).await;
     assert_eq!(response.error_code, ErrorCode::RequestTimedOut.code());

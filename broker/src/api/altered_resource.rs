@@ -70,15 +70,15 @@ pub(super) async fn unusable_by_listeners(
 ) -> Option<TopicError> {
     let after = is_judged_here(node, context, resource).then(after)?;
     let before = node.controller.image().configs.broker(node.node_id);
-    let changes = |key: &Str| is_security_by_request(key) && before.get(key) != after.get(key);
+    let is_changed = |key: &Str| is_security_by_request(key) && before.get(key) != after.get(key);
 
-    for key in after.keys().filter(|key| changes(key) && node.config.lacks_listener_of(key)) {
+    for key in after.keys().filter(|key| is_changed(key) && node.config.lacks_listener_of(key)) {
         warn!(
             "{key} has no effect: this broker has no such listener. Check its name, and write it in lower case"
         );
     }
 
-    let node = before.keys().chain(after.keys()).any(changes).then(|| Arc::clone(node))?;
+    let node = before.keys().chain(after.keys()).any(is_changed).then(|| Arc::clone(node))?;
     let error = tokio::task::spawn_blocking(move || node.access.check(&after)).await.ok()?.err()?;
     Some(TopicError::new(ErrorCode::InvalidRequest, error.to_string()))
 }
@@ -86,15 +86,15 @@ pub(super) async fn unusable_by_listeners(
 /// Whether the resource is this broker and the client may alter it. Unauthorized requests are left for the
 /// controller to reject.
 fn is_judged_here(node: &NodeContext, context: &RequestContext, (resource_type, name): (i8, &str)) -> bool {
-    let is_own = resource_type == resource_type::BROKER && name.parse() == Ok(node.node_id);
-    is_own && node.would_allow(context, Operation::AlterConfigs, Resource::Cluster)
+    let is_this_broker = resource_type == resource_type::BROKER && name.parse() == Ok(node.node_id);
+    is_this_broker && node.would_allow(context, Operation::AlterConfigs, Resource::Cluster)
 }
 
 /// Warns about configs that have no effect in Ottla, and about lists with duplicate entries.
 pub(super) fn warn_of_set<'a>(
     resource_type: i8,
     resource: &str,
-    set: impl Iterator<Item = (&'a Str, &'a Option<Str>)>,
+    configs: impl Iterator<Item = (&'a Str, &'a Option<Str>)>,
 ) {
     let scope = match resource_type {
         resource_type::TOPIC => Scope::Topic,
@@ -103,7 +103,7 @@ pub(super) fn warn_of_set<'a>(
         _ => return,
     };
 
-    for (name, value) in set {
+    for (name, value) in configs {
         let key = keys::find(scope, name);
         if key.map_or(!is_security_by_request(name), |key| key.status == Status::NoEffect) {
             warn!(%resource, "{name} has no effect: Ottla does not use this config. Check its name, or \

@@ -59,18 +59,19 @@ fn handshake(
     call: Call,
     request: &SaslHandshakeRequest,
 ) -> Result<Handling, Refusal> {
-    let answer = |code: ErrorCode, mechanisms| SaslHandshakeResponse { error_code: code.code(), mechanisms };
+    let response_with =
+        |code: ErrorCode, mechanisms| SaslHandshakeResponse { error_code: code.code(), mechanisms };
     let Some(authentication) = &mut peer.authentication else {
-        return now(call.encode(&answer(ErrorCode::IllegalSaslState, Vec::new()))?);
+        return now(call.encode(&response_with(ErrorCode::IllegalSaslState, Vec::new()))?);
     };
 
     let framed = call.context.api_version > 0;
     let mechanisms = authentication.mechanisms();
     match authentication.choose(&request.mechanism, framed, Instant::now()) {
-        Choice::Accepted => now(call.encode(&answer(ErrorCode::None, mechanisms))?),
-        Choice::Unwanted => now(call.encode(&answer(ErrorCode::IllegalSaslState, Vec::new()))?),
+        Choice::Accepted => now(call.encode(&response_with(ErrorCode::None, mechanisms))?),
+        Choice::Unwanted => now(call.encode(&response_with(ErrorCode::IllegalSaslState, Vec::new()))?),
         Choice::Unknown => {
-            let response = call.encode(&answer(ErrorCode::UnsupportedSaslMechanism, mechanisms))?;
+            let response = call.encode(&response_with(ErrorCode::UnsupportedSaslMechanism, mechanisms))?;
             let reason = format!("Unsupported SASL mechanism {}", request.mechanism);
             Ok(denied(node, &peer.listener, Some(response), reason))
         }
@@ -139,21 +140,21 @@ impl Login {
     /// Returns `None` if no SASL exchange is in progress.
     fn of(node: &Arc<NodeContext>, peer: &mut ConnectionContext) -> Option<Self> {
         let policy = peer.policy.load_full()?;
-        let authentication = peer.authentication.as_mut().filter(|it| !it.is_over())?.lend();
+        let authentication = peer.authentication.as_mut().filter(|sasl| !sasl.is_over())?.lend();
         Some(Self { node: Arc::clone(node), listener: peer.listener.clone(), policy, authentication })
     }
 
     /// Evaluates the client's SASL message. Returns the server's reply and the session lifetime.
     async fn take(&mut self, message: &[u8]) -> Result<Result<(Vec<u8>, Duration), Denied>, Refusal> {
-        let known = Known { node: &self.node, listener: self.policy.sasl.as_deref() };
-        let mut next = self.authentication.take(message, &known, Instant::now());
+        let credentials = Known { node: &self.node, listener: self.policy.sasl.as_deref() };
+        let mut next = self.authentication.take(message, &credentials, Instant::now());
         loop {
-            let verdict = match next {
+            let identity = match next {
                 Ok(Next::Tell(message, lifetime)) => return Ok(Ok((message, lifetime))),
                 Ok(Next::Check(bearer)) => self.check(&bearer).await?,
                 Err(denied) => return Ok(Err(denied)),
             };
-            next = self.authentication.judged(verdict, Instant::now());
+            next = self.authentication.judged(identity, Instant::now());
         }
     }
 
@@ -193,7 +194,7 @@ impl Credentials for Known<'_> {
     }
 
     fn plain_uses_scram(&self) -> bool {
-        self.listener.is_some_and(|it| it.plain_uses_scram)
+        self.listener.is_some_and(|sasl| sasl.plain_uses_scram)
     }
 
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential> {
@@ -213,7 +214,7 @@ impl Credentials for Known<'_> {
     }
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "reads as the end of those who call it")]
+#[expect(clippy::unnecessary_wraps, reason = "callers return the result directly")]
 fn now(response: Response) -> Result<Handling, Refusal> {
     Ok(Box::pin(std::future::ready(Ok(Answer::Now(response)))))
 }
@@ -231,10 +232,10 @@ fn denied(
 
     Box::pin(async move {
         tokio::time::sleep(delay).await;
-        let end = Refusal::Unauthenticated(reason);
+        let close_reason = Refusal::Unauthenticated(reason);
         match response {
-            Some(response) => Ok(Answer::Now(Response { end: Some(end), ..response })),
-            None => Err(end),
+            Some(response) => Ok(Answer::Now(Response { end: Some(close_reason), ..response })),
+            None => Err(close_reason),
         }
     })
 }

@@ -32,7 +32,7 @@ pub async fn create(
             || broker.allows(context, Operation::Create, Resource::Topic(name))
     };
     let (allowed, forbidden): (Vec<_>, Vec<_>) = names.into_iter().partition(allowed);
-    let mut refused: Vec<_> =
+    let mut errors: Vec<_> =
         forbidden.into_iter().map(|name| (name, ErrorCode::TopicAuthorizationFailed)).collect();
 
     let waiting: Vec<Str> = allowed.clone();
@@ -40,11 +40,11 @@ pub async fn create(
     let context = RequestContext { api_version: VERSION, mute: Mute::default(), ..context.clone() };
     let creation = tokio::spawn(create_allowed(Arc::clone(broker), context, allowed));
     match tokio::time::timeout(CREATE_TIMEOUT, creation).await {
-        Ok(Ok(failed)) => refused.extend(failed),
-        _ => refused.extend(waiting.into_iter().map(|name| (name, ErrorCode::LeaderNotAvailable))),
+        Ok(Ok(failed)) => errors.extend(failed),
+        _ => errors.extend(waiting.into_iter().map(|name| (name, ErrorCode::LeaderNotAvailable))),
     }
 
-    refused
+    errors
 }
 
 async fn create_allowed(
@@ -56,31 +56,31 @@ async fn create_allowed(
     let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
     let response = forward::handle(&broker, &context, request).await;
 
-    let there = |image: &MetadataImage| {
-        let mut made = response.topics.iter().filter(|topic| topic.error_code == 0);
-        made.all(|topic| image.topics.by_name(&topic.name).is_some())
+    let has_created_topics = |image: &MetadataImage| {
+        let mut created = response.topics.iter().filter(|topic| topic.error_code == 0);
+        created.all(|topic| image.topics.by_name(&topic.name).is_some())
     };
     // If the controller is on another node, this broker's metadata may lag. Wait for it to catch up, but no
     // longer than the client waits.
-    drop(tokio::time::timeout(CREATE_TIMEOUT, broker.until(there)).await);
+    drop(tokio::time::timeout(CREATE_TIMEOUT, broker.until(has_created_topics)).await);
 
-    let mut refused = Vec::new();
+    let mut errors = Vec::new();
     for topic in response.topics {
         match ErrorCode::try_from(topic.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => info!(topic = %topic.name, "auto-created topic"),
             ErrorCode::TopicAlreadyExists => {}
             // The client cannot handle the quota error, so return one that makes it retry.
             ErrorCode::ThrottlingQuotaExceeded => {
-                refused.push((topic.name, ErrorCode::UnknownTopicOrPartition));
+                errors.push((topic.name, ErrorCode::UnknownTopicOrPartition));
             }
             error => {
                 debug!(topic = %topic.name, %error, "failed to auto-create topic");
-                refused.push((topic.name, error));
+                errors.push((topic.name, error));
             }
         }
     }
 
-    refused
+    errors
 }
 
 /// As in Kafka, a default that is set on this broker wins. -1 leaves it to the controller.

@@ -29,8 +29,8 @@ use crate::net::{Response, timed};
 
 /// Whether any of the error codes means that this node is not the active controller.
 fn any_elsewhere(codes: impl IntoIterator<Item = i16>) -> bool {
-    let elsewhere = [ErrorCode::NotController.code(), ErrorCode::NotLeaderOrFollower.code()];
-    codes.into_iter().any(|code| elsewhere.contains(&code))
+    let not_controller = [ErrorCode::NotController.code(), ErrorCode::NotLeaderOrFollower.code()];
+    codes.into_iter().any(|code| not_controller.contains(&code))
 }
 
 macro_rules! controller_apis {
@@ -239,12 +239,12 @@ fn decide_one<R: ControllerApi>(
     let request = call.decode::<R>(body)?;
     Ok(Box::pin(async move {
         let (mut response, spent) = timed(pin!(R::decide(node, &call.context, request))).await;
-        let pause = call.context.throttle_time(&node.quotas, spent);
+        let throttle_ms = call.context.throttle_time(&node.quotas, spent);
         if let Some(time) = R::throttle_time(&mut response) {
-            *time = pause.max(*time);
+            *time = throttle_ms.max(*time);
         }
 
-        let is_elsewhere = R::is_elsewhere(&response);
-        Ok(Decided { is_elsewhere, response: call.encode(&response)? })
+        let is_not_controller = R::is_elsewhere(&response);
+        Ok(Decided { is_elsewhere: is_not_controller, response: call.encode(&response)? })
     }))
 }

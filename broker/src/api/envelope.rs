@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_principal_or_address_is_none() {
+    fn rejects_malformed_principals_and_addresses() {
         for bytes in [&b""[..], b"\0", b"\0\x01\x05User\x02a\0\0", b"\0\0\x05Us", b"\xff\xff\x01\x01\0\0"] {
             assert_eq!(read_principal(Bytes::copy_from_slice(bytes)), None, "{bytes:?}");
         }

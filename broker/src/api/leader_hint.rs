@@ -35,8 +35,8 @@ impl<'a> LeaderHints<'a> {
     /// The partition's leader and leader epoch; (-1, -1) if they are unknown. Adds the leader to the nodes of
     /// the response.
     pub fn leader(&mut self, topic: &str, partition: i32) -> (i32, i32) {
-        let Some(found) = self.image.partition(topic, partition) else { return (-1, -1) };
-        if let Some(broker) = self.image.broker(found.leader)
+        let Some(state) = self.image.partition(topic, partition) else { return (-1, -1) };
+        if let Some(broker) = self.image.broker(state.leader)
             && let Some(endpoint) = broker.endpoint(self.listener.as_str())
         {
             let host = endpoint.host.clone();
@@ -44,7 +44,7 @@ impl<'a> LeaderHints<'a> {
             self.nodes.insert(broker.id, HintedNode { host, port, rack: broker.rack.clone() });
         }
 
-        (found.leader, found.leader_epoch)
+        (state.leader, state.leader_epoch)
     }
 
     /// The brokers that the hints point to.

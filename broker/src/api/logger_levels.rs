@@ -15,7 +15,7 @@ const DELETE: i8 = 1;
 /// Lists the requested loggers with their levels.
 pub(super) fn describe(
     loggers: &Loggers,
-    wanted: impl Fn(&str) -> bool,
+    is_requested: impl Fn(&str) -> bool,
 ) -> Vec<DescribeConfigsResourceResult> {
     let entry = |(name, level): (&'static str, &'static str)| DescribeConfigsResourceResult {
         name: name.into(),
@@ -24,14 +24,16 @@ pub(super) fn describe(
         documentation: Some(Str::default()),
         ..Default::default()
     };
-    loggers.described().into_iter().filter(|(name, _)| wanted(name)).map(entry).collect()
+    loggers.described().into_iter().filter(|(name, _)| is_requested(name)).map(entry).collect()
 }
 
 /// Checks that the resource `name` refers to node `id`. A node knows only its own loggers.
 pub(super) fn check_node(name: &str, id: i32) -> Result<(), TopicError> {
     match name.parse::<i32>() {
-        Ok(asked) if asked == id => Ok(()),
-        Ok(asked) => Err(invalid(format!("the request is for broker {asked}, but was sent to broker {id}"))),
+        Ok(requested) if requested == id => Ok(()),
+        Ok(requested) => {
+            Err(invalid(format!("the request is for broker {requested}, but was sent to broker {id}")))
+        }
         Err(_) => Err(invalid(format!("{name:?} is not a valid broker ID"))),
     }
 }
@@ -52,28 +54,27 @@ pub(super) fn alter(
             loggers::exists(&name).then_some(()).ok_or_else(missing)
         };
 
-        let level =
-            match change.config_operation {
-                SET => {
-                    exists()?;
-                    let asked = change.value.as_deref().unwrap_or_default();
-                    Some(loggers::level(asked).ok_or_else(|| {
-                        unfit(format!("{asked:?} is not a valid log level for logger {name}"))
-                    })?)
+        let level = match change.config_operation {
+            SET => {
+                exists()?;
+                let requested = change.value.as_deref().unwrap_or_default();
+                Some(loggers::level(requested).ok_or_else(|| {
+                    unfit(format!("{requested:?} is not a valid log level for logger {name}"))
+                })?)
+            }
+            DELETE => {
+                exists()?;
+                if name == ROOT {
+                    return Err(invalid(format!("the log level of the {ROOT} logger cannot be removed")));
                 }
-                DELETE => {
-                    exists()?;
-                    if name == ROOT {
-                        return Err(invalid(format!("the log level of the {ROOT} logger cannot be removed")));
-                    }
-                    None
-                }
-                other => {
-                    return Err(invalid(format!(
-                        "operation {other} is not supported for log levels: use SET or DELETE"
-                    )));
-                }
-            };
+                None
+            }
+            other => {
+                return Err(invalid(format!(
+                    "operation {other} is not supported for log levels: use SET or DELETE"
+                )));
+            }
+        };
         levels.push((name, level));
     }
 

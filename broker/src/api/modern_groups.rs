@@ -52,8 +52,8 @@ impl From<ErrorCode> for Refused {
 }
 
 impl From<Refusal> for Refused {
-    fn from(Refusal(error, why): Refusal) -> Self {
-        Self(error, Some(why.into()))
+    fn from(Refusal(error, message): Refusal) -> Self {
+        Self(error, Some(message.into()))
     }
 }
 
@@ -80,20 +80,22 @@ pub(super) fn check_topics<'a>(
     names: impl IntoIterator<Item = &'a Str>,
 ) -> Result<(), ErrorCode> {
     let names: BTreeSet<_> = names.into_iter().collect();
-    let sees_all =
+    let all_allowed =
         names.into_iter().all(|name| broker.allows(context, Operation::Describe, Resource::Topic(name)));
-    if sees_all { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
+    if all_allowed { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
 }
 
 /// Returns `INVALID_REQUEST` with the message of the first condition that is true.
-pub(super) fn check_fields<const N: usize>(faults: [(bool, &'static str); N]) -> Result<(), Refused> {
-    let fault = faults.into_iter().find(|(is_there, _)| *is_there);
-    fault.map_or(Ok(()), |(_, why)| Err(Refused(ErrorCode::InvalidRequest, Some(Str::from_static(why)))))
+pub(super) fn check_fields<const N: usize>(checks: [(bool, &'static str); N]) -> Result<(), Refused> {
+    let failed = checks.into_iter().find(|(is_invalid, _)| *is_invalid);
+    failed.map_or(Ok(()), |(_, message)| {
+        Err(Refused(ErrorCode::InvalidRequest, Some(Str::from_static(message))))
+    })
 }
 
 /// Whether Java's `trim` would return an empty string.
 pub(super) fn is_blank(text: &Str) -> bool {
-    text.chars().all(|it| it <= ' ')
+    text.chars().all(|c| c <= ' ')
 }
 
 /// Describes groups that this broker coordinates. `describe` returns a group's description and the topics
@@ -111,17 +113,17 @@ pub(super) async fn describe_all<K: Served, D>(
 
     let described = |(id, found): (Str, Result<Group<K>, Refused>)| {
         let described = found.map(|group| describe(&group)).and_then(|(description, topics)| {
-            let why = Str::from_static(
+            let message = Str::from_static(
                 "The group subscribes to a topic that the client is not authorized to describe.",
             );
-            check_topics(broker, context, &topics).map_err(|error| Refused(error, Some(why)))?;
+            check_topics(broker, context, &topics).map_err(|error| Refused(error, Some(message)))?;
             Ok((description, if with_operations { of_group(broker, context, &id) } else { NOT_ASKED }))
         });
         (id, described)
     };
 
     let mut all: Vec<_> = ids.into_iter().zip(found).map(described).collect();
-    all.sort_by_key(|(_, it)| !matches!(it, Err(Refused(ErrorCode::GroupAuthorizationFailed, _))));
+    all.sort_by_key(|(_, result)| !matches!(result, Err(Refused(ErrorCode::GroupAuthorizationFailed, _))));
     all
 }
 
@@ -138,6 +140,8 @@ async fn find<K: Served>(
     let id = owned(group);
     Ok(broker
         .groups
-        .ask(group, move |shard, turn, reply| reply.send(Ok(shard.describe_modern(&id, turn))))
+        .ask(group, move |shard, write_context, reply| {
+            reply.send(Ok(shard.describe_modern(&id, write_context)))
+        })
         .await??)
 }

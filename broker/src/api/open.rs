@@ -14,7 +14,10 @@ use crate::net::{Answer, ConnectionContext, Frame, Handling};
 use crate::telemetry::Timing;
 
 /// A frame whose header has been decoded.
-#[expect(clippy::large_enum_variant, reason = "taken apart at once; a box would be made for every request")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "destructured at once; a box would be allocated for every request"
+)]
 pub(crate) enum Opened {
     /// A request to dispatch, and its body.
     Call(Call, Decoder),
@@ -76,8 +79,8 @@ impl Call {
             mute: peer.mute.clone(),
             lifetime: Arc::clone(&peer.lifetime),
         };
-        let counted = node.quotas.limits_time();
-        let call = Self { api, context, timing, permit: frame.permit, counted };
+        let charges_send_time = node.quotas.limits_time();
+        let call = Self { api, context, timing, permit: frame.permit, counted: charges_send_time };
 
         if interrupts_sasl {
             return Ok(Opened::Answered(authentication::refuse_api_versions(node, peer, call)?));
@@ -96,6 +99,6 @@ fn unsupported_api_versions(correlation_id: i32, timing: Timing) -> Handling {
         api_keys: api_versions::own_range(),
         ..Default::default()
     };
-    let answer = encode(ApiKey::ApiVersions, correlation_id, &response, 0, timing).map(Answer::Now);
-    Box::pin(std::future::ready(answer))
+    let outcome = encode(ApiKey::ApiVersions, correlation_id, &response, 0, timing).map(Answer::Now);
+    Box::pin(std::future::ready(outcome))
 }

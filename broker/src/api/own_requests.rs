@@ -10,18 +10,19 @@ use crate::broker::Broker;
 
 /// Connects the broker's transaction verifier and marker sender to its handlers, through weak references.
 pub fn serve_own_requests(broker: &Arc<Broker>) {
-    let own = Arc::downgrade(broker);
+    let weak_broker = Arc::downgrade(broker);
     let verify = move |request| {
-        let own = own.clone();
-        async move { Some(add_partitions_to_txn::answer_broker(&*own.upgrade()?, request).await) }.boxed()
+        let weak_broker = weak_broker.clone();
+        async move { Some(add_partitions_to_txn::answer_broker(&*weak_broker.upgrade()?, request).await) }
+            .boxed()
     };
     broker.verifier.serve_here(broker.node_id, Box::new(verify));
 
-    let own = Arc::downgrade(broker);
+    let weak_broker = Arc::downgrade(broker);
     let write = move |request| {
-        let own = own.clone();
+        let weak_broker = weak_broker.clone();
         async move {
-            let broker = own.upgrade()?;
+            let broker = weak_broker.upgrade()?;
             Some(write_txn_markers::answer(write_txn_markers::MarkerLogs::of(&broker), &request, true).await)
         }
         .boxed()

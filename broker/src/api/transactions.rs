@@ -20,34 +20,43 @@ pub(super) fn authorise(broker: &Broker, context: &RequestContext, id: &Str) -> 
 pub(super) async fn decide<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
-    decision: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, ErrorCode>
+    operation: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, ErrorCode>
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
-    refused_only_as_leader(broker, id, ask(broker, id, decision)).await
+    refused_only_as_leader(broker, id, ask(broker, id, operation)).await
 }
 
 /// Like [`run_on_coordinator`], for an operation that may need a new producer ID.
 pub(super) async fn decide_with_producer_id<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
-    decision: impl Fn(&mut Transactions, &Str, Option<i64>, &mut WriteContext<Transactions>) -> Result<T, Refusal>
+    operation: impl Fn(
+        &mut Transactions,
+        &Str,
+        Option<i64>,
+        &mut WriteContext<Transactions>,
+    ) -> Result<T, Refusal>
     + Copy
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
-    let answer = async {
+    let result = async {
         let mut fresh = None;
         loop {
-            match ask(broker, id, move |it, id, turn| Ok(decision(it, id, fresh, turn))).await? {
-                Ok(answer) => return Ok(answer),
+            match ask(broker, id, move |transactions, id, context| {
+                Ok(operation(transactions, id, fresh, context))
+            })
+            .await?
+            {
+                Ok(result) => return Ok(result),
                 Err(Refusal::Error(error)) => return Err(error),
                 Err(Refusal::NeedsProducerId) => fresh = Some(fresh_producer_id(broker).await?),
             }
         }
     };
 
-    refused_only_as_leader(broker, id, answer).await
+    refused_only_as_leader(broker, id, result).await
 }
 
 /// Confirms that this broker still leads before it returns an error. A rejection writes nothing, so a deposed
@@ -55,7 +64,7 @@ pub(super) async fn decide_with_producer_id<T: Send + 'static>(
 async fn refused_only_as_leader<T>(
     broker: &Broker,
     id: &Str,
-    answer: impl Future<Output = Result<T, ErrorCode>>,
+    result: impl Future<Output = Result<T, ErrorCode>>,
 ) -> Result<T, ErrorCode> {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     if id.is_empty() {
@@ -63,30 +72,30 @@ async fn refused_only_as_leader<T>(
     }
 
     let log = broker.transactions.log_of(id);
-    match answer.await {
-        answer @ (Ok(_) | Err(NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress)) => {
-            answer
+    match result.await {
+        result @ (Ok(_) | Err(NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress)) => {
+            result
         }
         // Boxed, to keep the future small for other requests.
-        Err(refusal) => Box::pin(broker.leadership_check.confirm(log)).await.and(Err(refusal)),
+        Err(error) => Box::pin(broker.leadership_check.confirm(log)).await.and(Err(error)),
     }
 }
 
 async fn ask<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
-    decision: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, ErrorCode>
+    operation: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, ErrorCode>
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
-    let own = owned(id);
-    let answer = broker.transactions.ask(id, move |transactions, turn, reply| {
-        transactions.when_complete(&own.clone(), turn, move |transactions, turn| {
-            let answer = decision(transactions, &own, turn);
-            turn.answer(reply, answer);
+    let owned_id = owned(id);
+    let result = broker.transactions.ask(id, move |transactions, context, reply| {
+        transactions.when_complete(&owned_id.clone(), context, move |transactions, context| {
+            let result = operation(transactions, &owned_id, context);
+            context.answer(reply, result);
         });
     });
-    answer.await
+    result.await
 }
 
 /// Allocates an unused producer ID.

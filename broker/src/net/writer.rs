@@ -55,8 +55,8 @@ pub(super) struct ResponseWriter {
 
 impl ResponseWriter {
     /// A write fails if the client reads nothing for `stall_timeout`.
-    pub(super) fn new(stall: Duration, budget: MemoryBudget) -> Self {
-        Self { stall, budget, waiting: 0, copied: 0, gathered: VecDeque::new(), size: 0 }
+    pub(super) fn new(stall_timeout: Duration, budget: MemoryBudget) -> Self {
+        Self { stall: stall_timeout, budget, waiting: 0, copied: 0, gathered: VecDeque::new(), size: 0 }
     }
 
     /// Sends the length and then `parts`, and returns the number of bytes sent. `queued_bytes` is the memory
@@ -65,9 +65,9 @@ impl ResponseWriter {
         &mut self,
         stream: &mut Stream,
         parts: Parts,
-        behind: usize,
+        queued_bytes: usize,
     ) -> io::Result<u64> {
-        self.waiting = parts.in_memory() + behind;
+        self.waiting = parts.in_memory() + queued_bytes;
         let length = i32::try_from(parts.len())
             .map_err(|_| io::Error::other("the response exceeds 2 GiB, the limit of the Kafka protocol"))?;
         let total = 4 + parts.len() as u64;
@@ -102,22 +102,22 @@ impl ResponseWriter {
 
     /// Copies a region in chunks, and sends all but the last.
     async fn copy_region(&mut self, stream: &mut Stream, mut region: FileRegion) -> io::Result<()> {
-        let mut left = region.len;
-        while left > 0 {
+        let mut remaining = region.len;
+        while remaining > 0 {
             let room = self.budget.response_piece().saturating_sub(self.size);
             if room == 0 {
                 self.flush(stream, true).await?;
                 continue;
             }
 
-            region.len = left.min(room);
+            region.len = remaining.min(room);
             // Count the chunk during the disk read too, or all writers that wait for the disk would choose
             // large chunks.
             let _loading = self.budget.unsent(region.len);
-            self.gather(load(&region, left.min(CHUNK)).await?);
+            self.gather(load(&region, remaining.min(CHUNK)).await?);
             self.copied += region.len;
             region.position += region.len as u64;
-            left -= region.len;
+            remaining -= region.len;
         }
         Ok(())
     }
@@ -190,14 +190,14 @@ impl ResponseWriter {
     /// Waits for `send`. Fails if the client reads nothing for `stall_timeout`, or for [`GRACE`] while unsent
     /// responses exceed their limit. The `chunk` in transit is counted, but does not by itself cause a
     /// failure, because [`MemoryBudget::response_chunk_size`] bounds the sum of all chunks.
-    async fn taken<R>(&self, piece: usize, send: impl Future<Output = io::Result<R>>) -> io::Result<R> {
+    async fn taken<R>(&self, chunk: usize, send: impl Future<Output = io::Result<R>>) -> io::Result<R> {
         let mut send = pin!(send);
         // Most sends complete immediately.
         if let Poll::Ready(sent) = futures::poll!(send.as_mut()) {
             return sent;
         }
 
-        let unsent = self.budget.unsent(self.waiting + piece);
+        let unsent = self.budget.unsent(self.waiting + chunk);
         tokio::select! {
             biased;
             sent = send => sent,

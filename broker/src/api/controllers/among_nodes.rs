@@ -17,7 +17,7 @@ use crate::broker::NodeContext;
 use crate::net::{Answer, Handling};
 
 macro_rules! among_nodes {
-    ($($api:ident: $request:ident, $response:ident => |$node:ident, $call:ident, $asked:ident| $answer:expr;)+) => {
+    ($($api:ident: $request:ident, $response:ident => |$node:ident, $call:ident, $decoded:ident| $handler:expr;)+) => {
         /// The inter-node APIs. They require `ClusterAction` on the cluster.
         pub(super) const SERVED: &[ApiKey] = &[$(ApiKey::$api),+];
 
@@ -27,8 +27,8 @@ macro_rules! among_nodes {
                     let request = call.decode::<messages::$request>(body)?;
                     Ok(Box::pin(async move {
                         let response = if node.allows(&call.context, Operation::ClusterAction, Resource::Cluster) {
-                            let ($node, $call, $asked) = (&node, &call, request);
-                            $answer
+                            let ($node, $call, $decoded) = (&node, &call, request);
+                            $handler
                         } else {
                             let error_code = ErrorCode::ClusterAuthorizationFailed.code();
                             messages::$response { error_code, ..Default::default() }

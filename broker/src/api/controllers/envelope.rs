@@ -12,38 +12,38 @@ use crate::broker::NodeContext;
 
 /// Handles the client's request inside the Envelope.
 pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeRequest) -> EnvelopeResponse {
-    let refused = |code: ErrorCode| EnvelopeResponse { error_code: code.code(), ..Default::default() };
+    let error_response = |code: ErrorCode| EnvelopeResponse { error_code: code.code(), ..Default::default() };
     if !node.allows(&call.context, Operation::ClusterAction, Resource::Cluster) {
-        return refused(ErrorCode::ClusterAuthorizationFailed);
+        return error_response(ErrorCode::ClusterAuthorizationFailed);
     }
     // Until the ACLs are loaded, the client would be denied wrongly.
     if !node.controller.has_caught_up() {
-        return refused(ErrorCode::NotController);
+        return error_response(ErrorCode::NotController);
     }
 
     let (inner, body) = match open(call, request) {
-        Ok(opened) => opened,
-        Err(code) => return refused(code),
+        Ok(unwrapped) => unwrapped,
+        Err(code) => return error_response(code),
     };
-    let deciding = match controller_apis::decide(node, inner, body) {
-        Ok(deciding) => deciding,
+    let handler = match controller_apis::decide(node, inner, body) {
+        Ok(handler) => handler,
         Err(reason) => {
             warn!(%reason, "failed to decode a forwarded request; \
                  rejecting it with UNSUPPORTED_VERSION. Check that the forwarding broker runs a \
                  compatible release");
-            return refused(ErrorCode::UnsupportedVersion);
+            return error_response(ErrorCode::UnsupportedVersion);
         }
     };
 
-    match deciding.await {
+    match handler.await {
         // The broker, not the client, must find the active controller.
-        Ok(Decided { is_elsewhere: true, .. }) => refused(ErrorCode::NotController),
+        Ok(Decided { is_elsewhere: true, .. }) => error_response(ErrorCode::NotController),
         Ok(Decided { response, .. }) => {
             EnvelopeResponse { response_data: response.parts.into_bytes(), ..Default::default() }
         }
         Err(reason) => {
             warn!(%reason, "failed to respond to a forwarded request; the client gets UNKNOWN_SERVER_ERROR");
-            refused(ErrorCode::UnknownServerError)
+            error_response(ErrorCode::UnknownServerError)
         }
     }
 }

@@ -65,13 +65,14 @@ pub struct ControllerServer {
 /// An address cannot be bound.
 pub async fn bind(config: &Config, runtime: &Handle) -> Result<Vec<Listener>, BindError> {
     let mut bound = Vec::new();
-    let own = |listener: &&crate::config::Listener| config.controller_listener_names.contains(&listener.name);
-    for listener in config.listeners.iter().filter(own) {
+    let is_controller_listener =
+        |listener: &&crate::config::Listener| config.controller_listener_names.contains(&listener.name);
+    for listener in config.listeners.iter().filter(is_controller_listener) {
         let name = listener.name.clone();
         let options = SocketOptions::of(config);
-        let reserved = Reserved::bind(name, &listener.host, listener.port, options).await?;
-        let _on = runtime.enter();
-        bound.push(reserved.listen()?);
+        let socket = Reserved::bind(name, &listener.host, listener.port, options).await?;
+        let _entered = runtime.enter();
+        bound.push(socket.listen()?);
     }
 
     Ok(bound)
@@ -93,7 +94,8 @@ pub fn start(node: Arc<NodeContext>, listeners: Vec<Listener>, runtime: &Handle)
 
     let tasks = TaskTracker::new();
     let connections = TaskTracker::new();
-    let addresses = listeners.iter().filter_map(|it| Some((it.name().clone(), it.local_addr().ok()?)));
+    let addresses =
+        listeners.iter().filter_map(|listener| Some((listener.name().clone(), listener.local_addr().ok()?)));
     let addresses = addresses.collect();
 
     tasks.spawn_on(follow_metadata(Arc::clone(&service)), runtime);
@@ -121,11 +123,11 @@ impl ControllerServer {
         self.tasks.close();
         self.connections.close();
 
-        let ended = async {
+        let drained = async {
             self.tasks.wait().await;
             self.connections.wait().await;
         };
-        if tokio::time::timeout(DRAIN, ended).await.is_err() {
+        if tokio::time::timeout(DRAIN, drained).await.is_err() {
             warn!(
                 connections = self.connections.len(),
                 "timed out waiting for controller connections to close during shutdown; \
@@ -225,8 +227,8 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, 
             }))
         }
         api if CONTROLLER_APIS.contains(&api) => Ok(Box::pin(async move {
-            let decided = controller_apis::decide(&node, call, body)?.await?;
-            Ok(Answer::Now(decided.response))
+            let outcome = controller_apis::decide(&node, call, body)?.await?;
+            Ok(Answer::Now(outcome.response))
         })),
         _ => among_nodes::route(node, call, body),
     }
@@ -239,9 +241,9 @@ async fn follow_metadata(service: Arc<ControllerService>) {
     loop {
         let image = Arc::clone(&changes.borrow_and_update());
         if before.replace(Arc::clone(&image)).is_none_or(|before| service.differ(&before, &image)) {
-            let following = Arc::clone(&service);
+            let task_service = Arc::clone(&service);
             // This may block on DNS.
-            if tokio::task::spawn_blocking(move || following.limit(&image)).await.is_err() {
+            if tokio::task::spawn_blocking(move || task_service.limit(&image)).await.is_err() {
                 error!(
                     "internal error: the task that applies connection limits and quotas to the controller \
                      listeners panicked, so their last change may not be in effect. Restart this node and \

@@ -68,8 +68,8 @@ pub(super) async fn handle<R: ControllerApi>(
 }
 
 fn deadline<R: ControllerApi>(request: &R, now: Instant) -> Instant {
-    let wanted = request.timeout_ms().map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
-    now + wanted.unwrap_or(FORWARD_TIMEOUT).min(FORWARD_TIMEOUT)
+    let requested = request.timeout_ms().map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
+    now + requested.unwrap_or(FORWARD_TIMEOUT).min(FORWARD_TIMEOUT)
 }
 
 /// Returns the first response from an active controller, or the last error response at the deadline.
@@ -83,7 +83,7 @@ where
     A: Future<Output = Result<R::Response, Failure>> + Send,
 {
     loop {
-        let refusal = match attempt().await {
+        let error_response = match attempt().await {
             Ok(response) if !R::is_elsewhere(&response) => return response,
             Ok(response) => response,
             Err(Failure::Final(code)) => return request.refused(&TopicError::from(code)),
@@ -93,9 +93,9 @@ where
             }
         };
 
-        let stops = tokio::time::timeout(PAUSE, stopping.cancelled()).await.is_ok();
-        if stops || Instant::now() >= deadline {
-            return refusal;
+        let is_stopping = tokio::time::timeout(PAUSE, stopping.cancelled()).await.is_ok();
+        if is_stopping || Instant::now() >= deadline {
+            return error_response;
         }
     }
 }
@@ -116,9 +116,9 @@ async fn attempt<R: ControllerApi>(
 
     let mut response =
         send(&*broker.remote_controller, context, request, deadline.max(Instant::now() + ATTEMPT)).await?;
-    if let Some(throttled) = R::throttle_time(&mut response) {
-        let pause = Duration::from_millis(u64::try_from(*throttled).unwrap_or(0));
-        *throttled = context.mute.pause(pause);
+    if let Some(throttle_ms) = R::throttle_time(&mut response) {
+        let pause = Duration::from_millis(u64::try_from(*throttle_ms).unwrap_or(0));
+        *throttle_ms = context.mute.pause(pause);
     }
 
     Ok(response)
@@ -130,29 +130,29 @@ async fn send<R: ControllerApi>(
     request: &R,
     deadline: Instant,
 ) -> Result<R::Response, Failure> {
-    let unfit = |reason: &dyn fmt::Display| {
+    let internal_error = |reason: &dyn fmt::Display| {
         warn!(api = %R::KEY, %reason, "failed to encode a forwarded request or decode its response; \
              the client gets UNKNOWN_SERVER_ERROR");
         Failure::Final(ErrorCode::UnknownServerError)
     };
 
-    let wrapped = envelope::wrap(context, request).map_err(|reason| unfit(&reason))?;
-    let answered = tokio::time::timeout_at(deadline, controller.send(wrapped)).await;
-    let answer = answered.map_err(|_| Failure::Retriable("request timed out".to_owned()))?;
-    let answer = answer.map_err(|error| Failure::Retriable(error.to_string()))?;
+    let wrapped = envelope::wrap(context, request).map_err(|reason| internal_error(&reason))?;
+    let result = tokio::time::timeout_at(deadline, controller.send(wrapped)).await;
+    let reply = result.map_err(|_| Failure::Retriable("request timed out".to_owned()))?;
+    let reply = reply.map_err(|error| Failure::Retriable(error.to_string()))?;
 
-    match ErrorCode::try_from(answer.error_code) {
+    match ErrorCode::try_from(reply.error_code) {
         Ok(ErrorCode::None) => {
-            let data = answer.response_data.unwrap_or_default();
-            envelope::response::<R>(context, data).map_err(|reason| unfit(&reason))
+            let data = reply.response_data.unwrap_or_default();
+            envelope::response::<R>(context, data).map_err(|reason| internal_error(&reason))
         }
         Ok(ErrorCode::NotController) => {
             Err(Failure::Retriable("the node is no longer the active controller".to_owned()))
         }
         Ok(ErrorCode::UnsupportedVersion) => Err(Failure::Final(ErrorCode::UnsupportedVersion)),
         // The problem is between the nodes, so the original error would mean nothing to the client.
-        Ok(code) => Err(unfit(&code)),
-        Err(unknown) => Err(unfit(&unknown)),
+        Ok(code) => Err(internal_error(&code)),
+        Err(unknown) => Err(internal_error(&unknown)),
     }
 }
 

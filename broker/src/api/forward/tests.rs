@@ -25,17 +25,17 @@ struct ScriptedController {
 }
 
 impl ScriptedController {
-    fn to(answers: Vec<Result<EnvelopeResponse, PeerError>>) -> Self {
-        Self { answers, sent: Mutex::default() }
+    fn to(responses: Vec<Result<EnvelopeResponse, PeerError>>) -> Self {
+        Self { answers: responses, sent: Mutex::default() }
     }
 }
 
 impl RemoteController for ScriptedController {
     fn send(&self, request: EnvelopeRequest) -> BoxFuture<'static, Result<EnvelopeResponse, PeerError>> {
         let mut sent = self.sent.lock();
-        let answer = self.answers[sent.len().min(self.answers.len() - 1)].clone();
+        let response = self.answers[sent.len().min(self.answers.len() - 1)].clone();
         sent.push(request);
-        Box::pin(std::future::ready(answer))
+        Box::pin(std::future::ready(response))
     }
 }
 
@@ -91,7 +91,7 @@ async fn the_controller_gets_the_request_as_the_client_sent_it() {
 }
 
 #[tokio::test]
-async fn who_is_not_the_controller_any_more_is_not_the_last_word() {
+async fn retries_until_it_reaches_the_active_controller() {
     let controller = ScriptedController::to(vec![
         Err(PeerError("refused".to_owned())),
         refused(ErrorCode::NotController),
@@ -104,7 +104,7 @@ async fn who_is_not_the_controller_any_more_is_not_the_last_word() {
 }
 
 #[tokio::test]
-async fn when_the_clients_time_is_over_it_learns_so() {
+async fn returns_request_timed_out_at_the_deadline() {
     let began = Instant::now();
     let controller = ScriptedController::to(vec![Err(PeerError("nobody".to_owned()))]);
     let (response, sent) = forward(&controller, 7, create("t", 500)).await;
@@ -121,7 +121,7 @@ async fn when_the_clients_time_is_over_it_learns_so() {
 }
 
 #[tokio::test]
-async fn a_controller_that_does_not_answer_is_given_up() {
+async fn an_attempt_times_out_if_the_controller_does_not_respond() {
     #[derive(Debug)]
     struct Silent(AtomicUsize);
     impl RemoteController for Silent {
@@ -142,22 +142,22 @@ async fn a_controller_that_does_not_answer_is_given_up() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_between_the_nodes_is_not_tried_again() {
+async fn does_not_retry_fatal_envelope_errors() {
     let garbage = EnvelopeResponse { response_data: Some(Bytes::from_static(b"x")), ..Default::default() };
-    for (answer, code) in [
+    for (reply, code) in [
         (refused(ErrorCode::ClusterAuthorizationFailed), ErrorCode::UnknownServerError),
         (refused(ErrorCode::PrincipalDeserializationFailure), ErrorCode::UnknownServerError),
         (refused(ErrorCode::UnsupportedVersion), ErrorCode::UnsupportedVersion),
         (created("t", ErrorCode::None, 78), ErrorCode::UnknownServerError),
         (Ok(garbage), ErrorCode::UnknownServerError),
     ] {
-        let (response, sent) = forward(&ScriptedController::to(vec![answer]), 7, create("t", 5000)).await;
+        let (response, sent) = forward(&ScriptedController::to(vec![reply]), 7, create("t", 5000)).await;
         assert_eq!((codes(&response), sent), (vec![code.code()], 1));
     }
 }
 
 #[tokio::test]
-async fn a_node_that_stops_waits_for_no_controller() {
+async fn stops_retrying_at_shutdown() {
     let request = DescribeQuorumRequest::default();
     let stopping = CancellationToken::new();
     stopping.cancel();

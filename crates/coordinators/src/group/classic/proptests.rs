@@ -1,4 +1,4 @@
-//! Checks the invariants of a group after every event, whatever clients, clock and disk do.
+//! Checks a group's invariants after each of a random sequence of requests, timeouts and write failures.
 
 use std::collections::BTreeSet;
 
@@ -59,13 +59,14 @@ impl Model {
     }
 
     fn pick(&self, member: usize) -> (Str, Option<Str>) {
-        // The last few ids that were given out; beyond them a member without an id.
+        // Picks a recently issued ID, or an empty ID if the index is out of range.
         self.ids.iter().rev().nth(member).cloned().unwrap_or_default()
     }
 
     fn step(&mut self, event: &Event) -> Effects {
         let mut out = Effects::default();
         let now = self.now();
+
         match event {
             Event::Join { member, instance, offer, two_steps, skip } => {
                 let (member_id, held) = self.pick(*member);
@@ -165,6 +166,7 @@ impl Model {
         let roster = group.roster();
         prop_assert!(group.generation() >= self.generation, "the generation went back");
         self.generation = group.generation();
+
         prop_assert_eq!(roster.is_empty(), roster.leader().is_none());
         prop_assert!(roster.leader().is_none_or(|leader| roster.contains(leader)));
         let awaiting = roster.iter().filter(|member| member.is_awaiting_join()).count();
@@ -174,6 +176,7 @@ impl Model {
                 prop_assert_eq!(roster.static_member(instance_id), Some(&member.id));
             }
         }
+
         if group.state() == ClassicGroupState::Stable {
             prop_assert!(group.protocol_name().is_some());
             prop_assert!(roster.iter().all(|member| !member.is_awaiting_sync()));
@@ -203,12 +206,14 @@ proptest! {
             model.absorb(out)?;
             model.check()?;
         }
-        // All clients go silent. Requests that wait are answered once the timeouts pass.
+
+        // The clients stop sending. Every pending request must get a response once the timeouts expire.
         for _ in 0..200 {
             let out = model.step(&Event::Pass { ms: 10_000 });
             model.absorb(out)?;
             model.check()?;
         }
+
         prop_assert!(model.parked.is_empty(), "{:?} never answered", model.parked);
         prop_assert_eq!(model.group.state(), ClassicGroupState::Empty);
     }

@@ -1,5 +1,5 @@
-//! Members of the classic protocol in a consumer group. A join counts as a heartbeat, the generation is the
-//! member's epoch, and the coordinator takes the leader's place.
+//! Classic protocol members in a consumer group. JoinGroup acts as a heartbeat, the generation is the member
+//! epoch, and the coordinator computes the assignment in place of a group leader.
 
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::ConsumerProtocolSubscription;
@@ -15,10 +15,10 @@ use crate::group::modern::MemberState;
 use crate::group::record::owned;
 
 impl ConsumerGroup {
-    /// Handles JoinGroup. The answer waits for no other member.
+    /// Handles JoinGroup. Responds without waiting for other members.
     ///
     /// # Errors
-    /// The group does not take the member, or the member must join again with the id that it is given.
+    /// The member is rejected, or must rejoin with the member ID in the error.
     pub fn join(&mut self, request: Join, step: &mut Step<'_>) -> Result<Joined, JoinRefused> {
         let is_new = request.member_id.is_empty();
         let id = if is_new { request.fresh_member_id.clone() } else { request.member_id.clone() };
@@ -28,6 +28,7 @@ impl ConsumerGroup {
         if is_new && from.instance_id.is_none() && request.requires_known_member_id {
             return Err(JoinRefused { member_id: id, error: ErrorCode::MemberIdRequired });
         }
+
         let first =
             request.protocols.first().and_then(|it| Some((it.name.clone(), subscription_of(&it.metadata)?)));
         let (protocol, subscription) = first.ok_or_else(|| refused(ErrorCode::InconsistentGroupProtocol))?;
@@ -37,6 +38,7 @@ impl ConsumerGroup {
         if is_new {
             self.take_over_instance(from, step);
         }
+
         let old = self.members.get(&id);
         let member = classic_member(&request, &subscription, old.map(AsRef::as_ref));
         let updated = Some(member).filter(|new| old.is_none_or(|old| **old != *new));
@@ -44,6 +46,7 @@ impl ConsumerGroup {
         self.assign_if_due(step);
         let reads = subscription.owned_partitions.iter().map(|it| (&it.topic, &it.partitions));
         self.reconcile(&id, Some(&partitions_of(reads, step.image)), has_resubscribed, step);
+
         self.restart_session(&id, step);
         self.release(&id, &[Duty::Revoke, Duty::Join, Duty::Sync]);
         self.expect(&id, Duty::Sync, step.now);
@@ -59,7 +62,7 @@ impl ConsumerGroup {
     /// Handles SyncGroup.
     ///
     /// # Errors
-    /// The member must join again.
+    /// The member must rejoin.
     pub fn sync(&mut self, request: Sync, step: &Step<'_>) -> Result<Synced, ErrorCode> {
         let id = &request.member_id;
         let from = Identity { member_id: id, instance_id: request.instance_id.as_ref() };
@@ -69,12 +72,14 @@ impl ConsumerGroup {
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
+
         let current = self.current(id);
-        // A member that must give something up has to learn first what it keeps.
+        // A member that must revoke partitions needs to receive its reduced assignment before it rejoins.
         if current.epoch < self.target_epoch() && current.state != MemberState::Unrevoked {
             self.expect(id, Duty::Join, step.now);
             return Err(ErrorCode::RebalanceInProgress);
         }
+
         self.release(id, &[Duty::Sync]);
         self.restart_session(id, step);
         let assignment = assignment_bytes(current.assigned.keys(), &protocol, step.image);
@@ -84,7 +89,7 @@ impl ConsumerGroup {
     /// Handles Heartbeat.
     ///
     /// # Errors
-    /// [`ErrorCode::RebalanceInProgress`] tells the member to join again. Other errors refuse it.
+    /// [`ErrorCode::RebalanceInProgress`] if the member must rejoin. Any other error rejects the heartbeat.
     pub fn classic_heartbeat(
         &mut self,
         from: Identity<'_>,
@@ -93,7 +98,8 @@ impl ConsumerGroup {
     ) -> Result<(), ErrorCode> {
         self.check_classic(from, generation)?;
         self.restart_session(from.member_id, step);
-        // Nobody else may be there to do this.
+
+        // The group may have no other member whose heartbeat would run the assignor.
         self.assign_if_due(step);
         if self.can_move_on(from.member_id, &self.current(from.member_id)) {
             self.expect(from.member_id, Duty::Join, step.now);
@@ -102,8 +108,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Handles LeaveGroup, with which administrators remove members of both protocols. Returns the outcome
-    /// for each member.
+    /// Handles LeaveGroup, which admin clients also use to remove members of either protocol. Returns the
+    /// result for each member.
     pub fn remove(&mut self, leaving: &[Leaving], step: &mut Step<'_>) -> Vec<ErrorCode> {
         let find = |it: &Leaving| {
             let holder = it.instance_id.as_ref().and_then(|instance_id| self.instances.get(instance_id));
@@ -112,6 +118,7 @@ impl ConsumerGroup {
             found.map(|_| member_id.clone()).map_err(|refusal| refusal.0)
         };
         let found: Vec<_> = leaving.iter().map(find).collect();
+
         let mut ids: Vec<Str> = found.iter().flatten().cloned().collect();
         ids.sort_unstable();
         ids.dedup();
@@ -119,10 +126,11 @@ impl ConsumerGroup {
             tracing::info!(group = %self.id, members = ?ids, "members left the group");
             self.remove_members(&ids, step);
         }
+
         found.into_iter().map(|it| it.err().unwrap_or(ErrorCode::None)).collect()
     }
 
-    /// Whether all classic members offer a protocol.
+    /// Whether all classic members other than `except` support the protocol.
     pub(super) fn is_common(&self, protocol: &Str, except: &[Str]) -> bool {
         let others = self.members.iter().filter(|(id, _)| !except.contains(id));
         let mut classic = others.filter_map(|(_, member)| member.classic.as_ref());
@@ -133,22 +141,25 @@ impl ConsumerGroup {
         if !step.limits.own.upgrades && !step.limits.own.downgrades {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
+
         self.check_room(from, &step.limits).map_err(|refusal| refusal.0)?;
         let fits = request.protocols.iter().any(|protocol| self.is_common(&protocol.name, &[]));
         if !fits || &*request.protocol_type != CONSUMER_PROTOCOL_TYPE {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
+
         if from.instance_id.is_some() && !request.member_id.is_empty() {
             self.identify(from).map_err(|refusal| refusal.0)?;
         }
         Ok(())
     }
 
-    /// The protocol that a classic member was told when it joined.
+    /// Validates a classic member and its generation. Returns the protocol from its JoinGroup response.
     fn check_classic(&self, from: Identity<'_>, generation: i32) -> Result<&Protocol, ErrorCode> {
         let member = self.identify(from).map_err(|refusal| refusal.0)?;
         let protocol = member.classic.as_ref().and_then(|it| it.protocols.first());
         let protocol = protocol.ok_or(ErrorCode::UnknownMemberId)?;
+
         if self.current(from.member_id).epoch == generation {
             Ok(protocol)
         } else {
@@ -156,7 +167,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a join would bring the member nearer to its target.
+    /// Whether rejoining would move the member closer to its target assignment.
     fn can_move_on(&self, id: &Str, current: &Current) -> bool {
         current.epoch < self.target_epoch()
             || match current.state {
@@ -188,7 +199,7 @@ fn classic_member(
     }
 }
 
-/// No member leads: the coordinator assigns.
+/// Builds a JoinGroup response. It has no leader, because the coordinator computes the assignment.
 fn joined(member_id: Str, generation: i32, protocol: Str) -> Joined {
     Joined {
         member_id,

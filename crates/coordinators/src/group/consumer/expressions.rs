@@ -1,5 +1,5 @@
-//! Subscriptions by regular expression. The broker finds their topics, and members with the same expression
-//! share the result.
+//! Regex subscriptions. The broker resolves each regex to topics, and members with the same regex share the
+//! result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,27 +12,30 @@ use super::{ConsumerGroup, Entry, MayDescribe, Own, Step, Work};
 use crate::group::Str;
 use crate::group::modern::Seen;
 
-/// Topics change with every ISR. Known expressions are matched again at most once in so many milliseconds.
+/// The minimum interval between refreshes of resolved regexes, because topic metadata changes with every ISR
+/// update.
 const REST_MS: i64 = 10_000;
 
 /// The topics that a regular expression has matched.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
-    /// Their names.
+    /// The topic names.
     pub topics: BTreeSet<Str>,
-    /// The offset of the metadata that had them.
+    /// The offset of the metadata image that the regex was resolved against.
     pub metadata_offset: i64,
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
 }
 
 impl ConsumerGroup {
-    /// Has the expressions matched if one is new, if the topics have changed, or if rights may have.
+    /// Schedules regex resolution if there is a new regex, the topics have changed, or the ACLs may have
+    /// changed.
     pub(super) fn resolve_if_due(&mut self, may_describe: Option<MayDescribe>, step: &mut Step<'_>) {
         if self.own.wanted_expressions.keys().next().is_none() || self.own.pace.resolving.is_running(step.now)
         {
             return;
         }
+
         let is_outdated = |(topics, at): &(Seen, i64)| {
             let rest_ms =
                 if topics.is(step.image) { step.limits.own.expression_refresh_ms.into() } else { REST_MS };
@@ -50,26 +53,28 @@ impl ConsumerGroup {
         }
     }
 
-    /// Writes the expressions that match other topics than before.
+    /// Persists the regexes whose matching topics have changed.
     pub(super) fn on_resolved(&mut self, resolved: BTreeMap<Str, Resolved>, step: &mut Step<'_>) {
         let mut has_changed = false;
         let matched = self.own.pace.matched.take();
         for (text, new) in resolved {
             let old = self.own.expressions.get(&text).map(|old| &old.topics);
             if self.own.wanted_expressions.contains(&text) && old != Some(&new.topics) {
-                // A new expression without topics matters only if its members still have others.
+                // A new regex without matches needs an epoch bump only if its members may still have
+                // partitions.
                 has_changed |= old.is_some() || !new.topics.is_empty() || self.may_have_targets(&text);
                 self.write(Entry::Own(Own::Expression(text, Some(Arc::new(new)))), step);
             }
         }
         self.own.pace.matched = matched;
+
         if has_changed {
             self.raise_epoch(step);
         }
     }
 
-    /// Whether a member with this expression has partitions in its target, or may get some from an assignor
-    /// that started with its previous subscription.
+    /// Whether a member with this regex has partitions in its target, or may get some from an assignor that
+    /// started with its previous subscription.
     fn may_have_targets(&self, expression: &Str) -> bool {
         let mut members = self.members.iter().filter(|(_, member)| member.expression == *expression);
         self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target(id).is_empty())
@@ -83,7 +88,7 @@ impl ConsumerGroup {
     }
 }
 
-/// The topics that each expression matches. One that does not compile here matches none.
+/// Resolves each regex to the matching topics. A regex that fails to compile matches nothing.
 pub(super) fn resolve(
     expressions: BTreeSet<Str>,
     image: &MetadataImage,

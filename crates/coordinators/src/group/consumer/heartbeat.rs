@@ -9,34 +9,34 @@ use crate::group::Str;
 use crate::group::classic::Identity;
 use crate::group::modern::{Beat, Duty, JOIN_EPOCH, Partitions, Refusal, TopicPartition};
 
-/// A heartbeat, without the group's id. `None` stands for what has not changed since the last one.
+/// A ConsumerGroupHeartbeat request, without the group ID. `None` means unchanged since the last heartbeat.
 #[derive(Default)]
 pub struct Heartbeat {
     /// The member's id.
     pub member_id: Str,
-    /// Its epoch, or that with which it joins or leaves.
+    /// The member epoch, or a special epoch to join or leave.
     pub epoch: i32,
     /// Set by static members.
     pub instance_id: Option<Str>,
-    /// Its client's rack.
+    /// The client's rack.
     pub rack_id: Option<Str>,
-    /// Its client's id.
+    /// The client ID.
     pub client_id: Str,
-    /// Its client's address.
+    /// The client's address.
     pub client_host: Str,
     /// Milliseconds.
     pub rebalance_timeout_ms: Option<i32>,
-    /// The topics that it names.
+    /// The subscribed topic names.
     pub topics: Option<BTreeSet<Str>>,
-    /// Its regular expression; empty for none.
+    /// The subscribed regex, or empty for no regex.
     pub expression: Option<Str>,
-    /// Why the expression cannot be compiled.
+    /// The error message, if the regex does not compile.
     pub expression_fault: Option<String>,
-    /// The assignor that it prefers.
+    /// The preferred server-side assignor.
     pub assignor: Option<Str>,
-    /// The partitions that it reads.
+    /// The partitions that the member owns.
     pub owned: Option<Partitions>,
-    /// Which topics its client may see; all without this.
+    /// Checks the client's Describe permission on a topic. `None` allows all topics.
     pub may_describe: Option<MayDescribe>,
 }
 
@@ -45,17 +45,19 @@ impl Heartbeat {
         Identity { member_id: &self.member_id, instance_id: self.instance_id.as_ref() }
     }
 
-    /// A client sends everything after an error, since it may have missed an answer.
+    /// Whether this is a full heartbeat. Clients send one after an error, since they may have missed a
+    /// response.
     fn is_full(&self) -> bool {
         let subscribes = self.topics.is_some() || self.expression.is_some();
         subscribes && self.rebalance_timeout_ms.is_some() && self.owned.is_some()
     }
 
-    /// The member as this heartbeat leaves it; `None` if it stays as it is.
+    /// Returns the member with this heartbeat's updates, or `None` if nothing changes.
     fn changed(&self, old: &Member) -> Option<Member> {
         fn keeps<T: PartialEq>(sent: Option<&T>, old: Option<&T>) -> bool {
             sent.is_none() || sent == old
         }
+
         let is_same = keeps(self.instance_id.as_ref(), old.instance_id.as_ref())
             && keeps(self.rack_id.as_ref(), old.rack_id.as_ref())
             && keeps(self.assignor.as_ref(), old.assignor.as_ref())
@@ -64,6 +66,7 @@ impl Heartbeat {
             && keeps(self.rebalance_timeout_ms.as_ref(), Some(&old.rebalance_timeout_ms))
             && (&self.client_id, &self.client_host, None)
                 == (&old.client_id, &old.client_host, old.classic.as_ref());
+
         (!is_same).then(|| Member {
             instance_id: self.instance_id.clone().or_else(|| old.instance_id.clone()),
             rack_id: self.rack_id.clone().or_else(|| old.rack_id.clone()),
@@ -79,10 +82,10 @@ impl Heartbeat {
 }
 
 impl ConsumerGroup {
-    /// Whether the group takes a heartbeat. Nothing changes.
+    /// Validates a heartbeat without changing the group.
     ///
     /// # Errors
-    /// The member is unknown or fenced, the group is full, or the expression is wrong.
+    /// The member is unknown or fenced, the group is full, or the regex is invalid.
     pub fn admit(&self, request: &Heartbeat, limits: &Limits) -> Result<(), Refusal> {
         self.check_member(request.identity(), request.epoch, request.owned.as_ref(), limits)?;
         let fault = request.expression_fault.clone().filter(|_| request.epoch >= JOIN_EPOCH);
@@ -95,17 +98,20 @@ impl ConsumerGroup {
         if request.epoch < JOIN_EPOCH {
             return self.leave(&id, request.epoch, step);
         }
+
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
             self.take_over_instance(request.identity(), step);
             self.release(&id, &[Duty::Join, Duty::Sync]);
         }
+
         let before = self.current(&id);
         let updated = match self.members.get(&id) {
             Some(old) => request.changed(old),
             None => Some(request.changed(&Member::default()).unwrap_or_default()),
         };
         let has_resubscribed = self.subscribe(&id, updated, step);
+
         self.resolve_if_due(request.may_describe.take(), step);
         self.assign_if_due(step);
         self.reconcile(&id, request.owned.as_ref(), has_resubscribed, step);

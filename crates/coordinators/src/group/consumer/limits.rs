@@ -1,10 +1,10 @@
-//! The settings that only consumer groups have.
+//! Settings specific to consumer groups.
 
 use ottla_config::Config;
 
 use super::assignor::Assignor;
 
-/// See the module's documentation.
+/// The assignor, regex and migration settings of a consumer group.
 #[derive(Debug, Clone, Copy)]
 pub struct OwnLimits {
     /// `consumer.assignor.offload.enable`.
@@ -13,16 +13,16 @@ pub struct OwnLimits {
     pub expression_refresh_ms: i32,
     /// `group.max.size`.
     pub classic_max_size: usize,
-    /// `group.consumer.migration.policy` lets a classic group with members become a consumer group.
+    /// Whether `group.consumer.migration.policy` allows upgrading a non-empty classic group.
     pub upgrades: bool,
-    /// It lets a consumer group with members become a classic group.
+    /// Whether the migration policy allows downgrading a non-empty consumer group.
     pub downgrades: bool,
     /// `group.consumer.assignors`. The first is the default.
     pub assignors: [Option<Assignor>; 2],
 }
 
 impl OwnLimits {
-    /// Those in the node's configuration.
+    /// Reads the settings from the broker config.
     pub fn of(config: &Config) -> Self {
         let own = &config.group.consumer;
         let mut known = own.assignors.iter().filter_map(|name| Assignor::configured(name));
@@ -30,6 +30,7 @@ impl OwnLimits {
             Some(first) => [Some(first), known.find(|other| *other != first)],
             None => [Some(Assignor::Uniform), Some(Assignor::Range)],
         };
+
         Self {
             offloads_assignor: own.offloads_assignor,
             expression_refresh_ms: own.regex_refresh_interval_ms,
@@ -40,7 +41,7 @@ impl OwnLimits {
         }
     }
 
-    /// The assignors that members may ask for.
+    /// The assignors that members may request.
     pub fn assignors(&self) -> impl DoubleEndedIterator<Item = Assignor> + use<> {
         self.assignors.into_iter().flatten()
     }

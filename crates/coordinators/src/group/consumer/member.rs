@@ -5,34 +5,34 @@ use std::collections::BTreeSet;
 use crate::group::Str;
 use crate::group::classic::Protocol;
 
-/// Who a member is, and what it subscribes to.
+/// A member's metadata and subscription.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Member {
     /// Set for a static member.
     pub instance_id: Option<Str>,
-    /// Its client's rack.
+    /// The client's rack.
     pub rack_id: Option<Str>,
-    /// Its client's id.
+    /// The client ID.
     pub client_id: Str,
-    /// Its client's address, as Kafka prints it.
+    /// The client's address, in Kafka's format.
     pub client_host: Str,
-    /// The topics that it names.
+    /// The subscribed topic names.
     pub topics: BTreeSet<Str>,
-    /// Its regular expression; empty if it has none.
+    /// The subscribed regex, or empty for no regex.
     pub expression: Str,
-    /// How long it may take to give up partitions, in milliseconds.
+    /// The time limit for revoking partitions.
     pub rebalance_timeout_ms: i32,
-    /// The assignor that it prefers.
+    /// The preferred server-side assignor.
     pub assignor: Option<Str>,
-    /// Set if it speaks the classic protocol.
+    /// Set if the member uses the classic protocol.
     pub classic: Option<Classic>,
 }
 
-/// What a member of the classic protocol has offered.
+/// The JoinGroup parameters of a classic protocol member.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Classic {
     /// Milliseconds.
     pub session_timeout_ms: i32,
-    /// In its order of preference.
+    /// The supported protocols, in order of preference.
     pub protocols: Vec<Protocol>,
 }

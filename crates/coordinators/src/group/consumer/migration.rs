@@ -1,5 +1,5 @@
-//! A classic group becomes a consumer group when the first member of the new protocol joins, and classic
-//! again when the last one is gone. Members keep their partitions both ways.
+//! Online migration. A classic group is upgraded to a consumer group when the first member with the new
+//! protocol joins, and downgraded when the last one leaves. Members keep their partitions in both cases.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::group::modern::{
 };
 use crate::group::record::owned;
 
-/// The entries of the consumer group that has the members of a classic one. All epochs are its generation.
+/// Builds the entries that upgrade a classic group to a consumer group. All epochs start at its generation.
 ///
 /// # Errors
-/// The policy forbids it, or the members would lose something.
+/// The migration policy forbids the upgrade, or the members cannot be converted without loss.
 pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) -> Result<Vec<Entry>, Refusal> {
     let refused = |why: &str| {
         Refusal(
@@ -39,16 +39,18 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
     } else if group.roster().len() > limits.max_size {
         return Err(refused("it has more members than group.consumer.max.size"));
     }
+
     let epoch = group.generation();
     let mut entries = Vec::new();
     let mut topics = std::collections::BTreeSet::new();
     let mut taken = Partitions::new();
     let members = group.roster().iter().map(|old| upgraded_member(old, group.protocol_name(), image));
     let mut members: Vec<UpgradedMember> = members.collect::<Result<_, _>>().map_err(refused)?;
-    // A classic leader may give a partition to two members. Here it has one holder.
+
+    // A classic leader may assign a partition to two members, but a consumer group allows only one owner.
     members.iter_mut().for_each(|it| it.assigned.retain(|partition| taken.insert(*partition)));
     for UpgradedMember { id, member, assigned, mut owned } in members {
-        // A cooperative member still reads what a rebalance in progress has taken from it.
+        // A cooperative member still owns the partitions that an ongoing rebalance is revoking.
         owned.retain(|partition| taken.insert(*partition));
         topics.extend(member.topics.iter().cloned());
         let held = |partitions: &Partitions| partitions.iter().map(|partition| (*partition, epoch)).collect();
@@ -57,14 +59,16 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
         if !owned.is_empty() {
             current = current.giving_up(held(&assigned), held(&owned));
         }
+
         entries.extend([
             Entry::Member(id.clone(), Some(Arc::new(member))),
             Entry::Target(id.clone(), Some(Arc::new(assigned))),
             Entry::Current(id, Some(Arc::new(current))),
         ]);
     }
-    // A rebalance that is cut short is still due. A wrong hash raises the epoch, unless the member that joins
-    // does so anyway.
+
+    // If the upgrade interrupts a rebalance, a new assignment is still needed. A deliberately wrong hash
+    // forces an epoch bump, in case the joining member does not cause one.
     let hash = metadata_hash(&topics, image);
     let metadata_hash = if group.state() == classic::ClassicGroupState::Stable { hash } else { !hash };
     entries.push(Entry::Epoch(Some(GroupEpoch { epoch, metadata_hash, basis: () })));
@@ -85,7 +89,7 @@ struct UpgradedMember {
     id: Str,
     member: Member,
     assigned: Partitions,
-    /// What it reported to own when it last joined.
+    /// The owned partitions that the member reported in its last JoinGroup.
     owned: Partitions,
 }
 
@@ -102,7 +106,8 @@ fn upgraded_member(
     } else {
         embedded(&old.assignment).ok_or(MALFORMED)?
     };
-    // librdkafka sends each member its own data back. That loses nothing.
+
+    // librdkafka echoes each member's own user data, which is safe to drop.
     if assignment
         .user_data
         .is_some_and(|data| !data.is_empty() && Some(&data) != subscription.user_data.as_ref())
@@ -111,6 +116,7 @@ fn upgraded_member(
             "its assignor uses custom user data, so switch the members to a built-in Kafka assignor first",
         );
     }
+
     let member = Member {
         instance_id: old.instance_id.clone(),
         rack_id: subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(owned),
@@ -124,6 +130,7 @@ fn upgraded_member(
         }),
         ..Member::default()
     };
+
     let held = assignment.assigned_partitions.iter().map(|it| (&it.topic, &it.partitions));
     let reported = subscription.owned_partitions.iter().map(|it| (&it.topic, &it.partitions));
     let assigned = partitions_of(held, image);
@@ -132,14 +139,14 @@ fn upgraded_member(
 }
 
 impl ConsumerGroup {
-    /// Writes entries that [`upgraded`] has made.
+    /// Writes the entries that upgrade a classic group.
     pub fn adopt(&mut self, entries: Vec<Entry>, step: &mut Step<'_>) {
         tracing::info!(group = %self.id, "converted classic group to a consumer group");
         entries.into_iter().for_each(|entry| self.write(entry, step));
     }
 
-    /// Makes way for a classic group, if only classic members stay without those that are `leaving`. Returns
-    /// whether it has.
+    /// Downgrades to a classic group if all members except `leaving` use the classic protocol. Returns
+    /// whether the group was downgraded.
     pub(super) fn downgrade_without(&mut self, leaving: &[Str], step: &mut Step<'_>) -> bool {
         step.effects.successor = self.classic_successor(leaving, step);
         if step.effects.successor.is_some() {
@@ -154,17 +161,19 @@ impl ConsumerGroup {
         if !step.limits.own.downgrades || staying().any(|(_, member)| member.classic.is_none()) {
             return None;
         }
+
         let (first, member) =
             staying().next().filter(|_| staying().count() <= step.limits.own.classic_max_size)?;
         let selected =
             &member.classic.as_ref()?.protocols.iter().find(|it| self.is_common(&it.name, leaving))?.name;
         let members = staying().map(|(id, member)| self.classic_snapshot(id, member, selected, step.image));
         let is_settled = leaving.is_empty() && self.state() == GroupState::Stable;
+
         Some(GroupSnapshot {
             protocol_type: Some(Str::from_static(CONSUMER_PROTOCOL_TYPE)),
             generation: self.epoch(),
             protocol_name: Some(selected.clone()),
-            // Without a leader the group rebalances, also under a coordinator that loads it.
+            // Omitting the leader forces a rebalance, even if another coordinator loads the group.
             leader: is_settled.then(|| first.clone()),
             state_timestamp_ms: step.now.wall_ms,
             members: members.collect::<Option<_>>()?,
@@ -199,13 +208,13 @@ pub(super) fn subscription_of(metadata: &Bytes) -> Option<ConsumerProtocolSubscr
     embedded(metadata)
 }
 
-/// Reads a message behind its version. Newer versions only add fields at the end.
+/// Decodes a version-prefixed message. Newer versions only append fields.
 fn embedded<M: Message>(bytes: &Bytes) -> Option<M> {
     let (version, body) = split_prefix(bytes.clone()).ok()?;
     M::decode(&mut Decoder::new(body), version.min(*M::VERSIONS.end())).ok()
 }
 
-/// An assignment for a classic member, in the version of its subscription. Deleted topics are left out.
+/// Encodes an assignment for a classic member, in the version of its subscription. Omits deleted topics.
 pub(super) fn assignment_bytes<'a>(
     partitions: impl IntoIterator<Item = &'a TopicPartition>,
     protocol: &Protocol,
@@ -214,13 +223,14 @@ pub(super) fn assignment_bytes<'a>(
     let named =
         |(id, partitions)| Some(AssignedTopic { topic: image.topics.by_id(&id)?.name.clone(), partitions });
     let assigned_partitions = by_topic(partitions).into_iter().filter_map(named).collect();
+
     let version = split_prefix(protocol.metadata.clone()).map_or(0, |(version, _)| version);
     let version = version.clamp(0, *ConsumerProtocolAssignment::VERSIONS.end());
     encode_value(&ConsumerProtocolAssignment { assigned_partitions, user_data: None }, version)
         .unwrap_or_default()
 }
 
-/// Partitions by their topics' ids. Unknown topics are left out.
+/// Converts topic names to IDs. Omits unknown topics.
 pub(super) fn partitions_of<'a>(
     topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>,
     image: &MetadataImage,

@@ -1,6 +1,7 @@
 //! The consumer group (KIP-848), a kind of [`super::modern`] group that assigns partitions.
 //!
-//! A partition has one holder at most: a member gets it only after the last one has let go.
+//! A partition has at most one owner: it is assigned to a member only after the previous owner has revoked
+//! it.
 
 pub mod assignor;
 mod classic_members;
@@ -30,7 +31,7 @@ use super::classic::GroupSnapshot;
 use super::modern::{self, Configs, Counts, Group, Kind, Terms, TopicPartition, put};
 use work::Pace;
 
-/// The kind.
+/// Marker type for consumer groups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Consumer;
 
@@ -42,21 +43,21 @@ type Entry = modern::Entry<Consumer>;
 type Limits = modern::Limits<Consumer>;
 type Step<'a> = modern::Step<'a, Consumer>;
 
-/// The entries that only consumer groups have.
+/// Entries specific to consumer groups.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Own {
-    /// Whether there is a record of Kafka 4.0 with the topics' sizes. Only its tombstone is written.
+    /// Whether Kafka 4.0's legacy partition metadata record exists. Ottla only writes its tombstone.
     TopicSizes(bool),
     /// The topics that a regular expression matches.
     Expression(Str, Option<Arc<Resolved>>),
 }
 
-/// What only consumer groups keep.
+/// State specific to consumer groups.
 #[derive(Debug, Clone, Default)]
 pub struct State {
     expressions: BTreeMap<Str, Arc<Resolved>>,
     has_topic_sizes: bool,
-    // The rest is not written.
+    // The remaining fields are not persisted.
     holders: Counts<TopicPartition>,
     named_topics: Counts<Str>,
     wanted_expressions: Counts<Str>,
@@ -64,12 +65,12 @@ pub struct State {
     pace: Pace,
 }
 
-/// What follows from an event, beside entries.
+/// The outputs of an event, other than entries.
 #[derive(Default)]
 pub struct Effects {
-    /// What is to run beside the coordinator.
+    /// Work to run outside the coordinator task.
     pub work: Vec<Work>,
-    /// The classic group that takes this one's place.
+    /// The classic group that replaces this group after a downgrade.
     pub successor: Option<GroupSnapshot>,
 }
 
@@ -104,7 +105,7 @@ impl Kind for Consumer {
         match entry {
             Own::TopicSizes(new) => Own::TopicSizes(replace(&mut state.has_topic_sizes, new)),
             Own::Expression(text, new) => {
-                // What an undo takes back must be matched again.
+                // After a rollback, the regex must be resolved again.
                 state.pace.matched = None;
                 Own::Expression(text.clone(), put(&mut state.expressions, &text, new))
             }
@@ -124,6 +125,7 @@ impl Kind for Consumer {
         fn expression(member: Option<&Member>) -> Option<&Str> {
             member.map(|it| &it.expression).filter(|text| !text.is_empty())
         }
+
         state
             .named_topics
             .replace(old.iter().flat_map(|it| &it.topics), new.iter().flat_map(|it| &it.topics));

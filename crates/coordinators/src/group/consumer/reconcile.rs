@@ -9,7 +9,8 @@ use crate::group::Str;
 use crate::group::modern::{MemberState, Partitions, TopicPartition};
 
 impl ConsumerGroup {
-    /// Takes the next step for a member that reads `owned`. Without `owned` it may read all that it had.
+    /// Advances a member toward its target assignment. If `owned` is `None`, assumes that the member has not
+    /// revoked anything.
     pub(super) fn reconcile(
         &mut self,
         id: &Str,
@@ -27,7 +28,7 @@ impl ConsumerGroup {
         self.hold(id, next, step);
     }
 
-    /// Whether others still hold a part of the member's target.
+    /// Whether other members still own partitions in this member's target.
     pub(super) fn waits_for_others(&self, id: &Str) -> bool {
         let current = self.current(id);
         self.target(id).iter().any(|partition| !self.is_free_for(&current, partition))
@@ -43,11 +44,13 @@ impl ConsumerGroup {
         if giving_up.must_revoke(owned) {
             return giving_up;
         }
+
         let mut assigned = giving_up.assigned;
         let epoch = self.target_epoch();
         for partition in wanted.iter().filter(|partition| self.is_free_for(current, partition)) {
             assigned.entry(*partition).or_insert(epoch);
         }
+
         let state =
             if assigned.len() == wanted.len() { MemberState::Stable } else { MemberState::Unreleased };
         current.at(epoch, state, assigned)
@@ -67,7 +70,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Takes the topics from a member that it does not want any more. The assignor may not have run yet.
+/// Revokes the partitions of topics that the member has unsubscribed from. The assignor may not have run yet.
 fn without_others(
     current: &Current,
     subscribes: impl Fn(Uuid) -> bool,
@@ -76,6 +79,7 @@ fn without_others(
     let (assigned, mut revoking): (Held, Held) =
         current.assigned.iter().partition(|(it, _)| subscribes(it.0));
     revoking.extend(&current.revoking);
+
     let giving_up = current.giving_up(assigned, revoking);
     if giving_up.must_revoke(owned) {
         giving_up

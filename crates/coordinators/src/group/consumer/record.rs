@@ -30,7 +30,7 @@ use crate::group::modern::{GroupEpoch, MemberState, Partitions, TargetEpoch, by_
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key};
 
-/// The key and the value of a group's entry.
+/// Encodes an entry as a record key and value.
 ///
 /// # Errors
 /// A string or an array is too long for the format.
@@ -58,10 +58,11 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     }
 }
 
-/// Reads the group's id and its entry; `None` if the key is of another `kind`.
+/// Decodes a record into the group ID and entry. Returns `None` if `kind` is not a consumer group record
+/// type.
 ///
 /// # Errors
-/// Key or value cannot be read.
+/// The key or value is malformed.
 pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
     let (group, entry) = match kind {
         EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
@@ -124,6 +125,7 @@ fn member_value(member: &Member) -> MemberValue {
         supported_protocols: it.protocols.iter().map(protocol).collect(),
         ..Default::default()
     };
+
     MemberValue {
         instance_id: member.instance_id.clone(),
         rack_id: member.rack_id.clone(),
@@ -147,6 +149,7 @@ fn member(value: &MemberValue) -> Member {
         session_timeout_ms: it.session_timeout_ms,
         protocols: it.supported_protocols.iter().map(protocol).collect(),
     };
+
     Member {
         instance_id: value.instance_id.as_ref().map(owned),
         rack_id: value.rack_id.as_ref().map(owned),
@@ -179,6 +182,7 @@ fn current_value(current: &Current) -> CurrentValue {
         };
         by_topic(held.keys()).into_iter().map(topic).collect()
     };
+
     CurrentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
@@ -194,7 +198,7 @@ fn current_value(current: &Current) -> CurrentValue {
 }
 
 fn current(value: &CurrentValue) -> Current {
-    // Kafka before 4.3 has no epoch for each partition.
+    // Kafka before 4.3 does not store per-partition assignment epochs.
     let held = |topics: &[HeldTopic]| {
         let mut held = Held::new();
         for topic in topics {
@@ -204,13 +208,15 @@ fn current(value: &CurrentValue) -> Current {
         }
         held
     };
+
     Current {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         state: match value.state {
             0 => MemberState::Stable,
             2 => MemberState::Unreleased,
-            // In a state of a later release the member must say what it reads before it goes on.
+            // Also covers unknown states from newer releases: the member must report its partitions before it
+            // advances.
             _ => MemberState::Unrevoked,
         },
         assigned: held(&value.assigned_partitions),

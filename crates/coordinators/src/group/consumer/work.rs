@@ -15,14 +15,14 @@ use crate::group::modern::{Partitions, Seen};
 /// records.
 const WORK_TIMEOUT_MS: i64 = 10_000;
 
-/// Whether a client may see a topic.
+/// Checks a client's Describe permission on a topic.
 pub type MayDescribe = Box<dyn Fn(&str) -> bool + Send>;
 
-/// Work for a group.
+/// A background computation for a group.
 pub enum Work {
     /// Runs the assignor.
     Assign {
-        /// When it began, on the monotonic clock.
+        /// The start time, on the monotonic clock.
         began: i64,
         /// The group's epoch.
         epoch: i32,
@@ -31,28 +31,28 @@ pub enum Work {
     },
     /// Matches regular expressions against all topics.
     Resolve {
-        /// When it began.
+        /// The start time.
         began: Now,
-        /// The expressions.
+        /// The regexes to resolve.
         expressions: BTreeSet<Str>,
         /// The metadata.
         image: Box<MetadataImage>,
-        /// The rights of the member whose heartbeat has caused it.
+        /// The permissions of the member whose heartbeat triggered the resolution.
         may_describe: Option<MayDescribe>,
     },
 }
 
-/// What came of [`Work`], with the time at which that began.
+/// The result of background work. The start time in the first field identifies the run.
 #[derive(Debug)]
 pub enum Outcome {
     /// Each member's target for an epoch.
     Assigned(i64, i32, BTreeMap<Str, Partitions>),
-    /// The topics of each expression.
+    /// The topics that match each regex.
     Resolved(i64, BTreeMap<Str, Resolved>),
 }
 
 impl Work {
-    /// Does the work. It may keep a core busy for long.
+    /// Runs the computation, which can be long and CPU-bound.
     pub fn run(self) -> Outcome {
         match self {
             Self::Assign { began, epoch, spec } => Outcome::Assigned(began, epoch, spec.assign()),
@@ -65,7 +65,7 @@ impl Work {
 }
 
 impl ConsumerGroup {
-    /// Takes what came of the group's newest work of its kind.
+    /// Applies the result of background work, unless a newer run has superseded it.
     pub fn on_outcome(&mut self, outcome: Outcome, step: &mut Step<'_>) {
         match outcome {
             Outcome::Assigned(began, epoch, targets) if self.own.pace.assigning.end(began) => {
@@ -79,16 +79,16 @@ impl ConsumerGroup {
     }
 }
 
-/// What a group has done lately, so that it does not do it again too soon.
+/// Tracks a group's background work, to avoid repeating it too soon.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pace {
-    /// The topics with which its expressions were last matched, and when.
+    /// The topic metadata and time of the last regex resolution.
     pub(super) matched: Option<(Seen, i64)>,
     pub(super) assigning: Run,
     pub(super) resolving: Run,
 }
 
-/// Since when work of one kind is under way.
+/// The start time of the run in progress, if any.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Run(Option<i64>);
 
@@ -97,7 +97,7 @@ impl Run {
         self.0.is_some_and(|began| now.monotonic_ms < began + WORK_TIMEOUT_MS)
     }
 
-    /// Whether work has begun and has not come back in time.
+    /// Whether a run has started but did not finish in time.
     pub(super) fn is_lost(self, now: Now) -> bool {
         self.0.is_some() && !self.is_running(now)
     }
@@ -106,7 +106,7 @@ impl Run {
         *self.0.insert(now.monotonic_ms)
     }
 
-    /// Whether this is the work that is awaited.
+    /// Finishes the run with this start time. Returns `false` if it is not the current run.
     fn end(&mut self, began: i64) -> bool {
         self.0.take_if(|awaited| *awaited == began).is_some()
     }

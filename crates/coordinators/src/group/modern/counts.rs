@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub(in crate::group) struct Counts<K>(BTreeMap<K, u32>);
 
 impl<K: Ord + Clone> Counts<K> {
-    /// Counts `new` in the place of `old`.
+    /// Increments the counts of `new`, and decrements the counts of `old`.
     pub(in crate::group) fn replace<'a>(
         &mut self,
         old: impl IntoIterator<Item = &'a K>,

@@ -1,4 +1,4 @@
-//! The entries of which a group consists. Each is one key of `__consumer_offsets`.
+//! The entries that make up a group's persistent state. Each corresponds to one key in `__consumer_offsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::replace;
@@ -9,7 +9,7 @@ use ottla_common::clock::Now;
 use super::{Current, Group, Kind, Seen, Step};
 use crate::group::Str;
 
-/// One key with its value. Without a value, this is the key's tombstone.
+/// A key and its value. A value of `None` is a tombstone.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Entry<K: Kind> {
     /// The group's epoch.
@@ -18,26 +18,26 @@ pub enum Entry<K: Kind> {
     Member(Str, Option<Arc<K::Member>>),
     /// The epoch of the target assignment.
     TargetEpoch(Option<TargetEpoch>),
-    /// What a member is to hold.
+    /// A member's target assignment.
     Target(Str, Option<Arc<BTreeSet<K::Unit>>>),
-    /// What a member holds.
+    /// A member's current assignment.
     Current(Str, Option<Arc<Current<K::Unit>>>),
-    /// One that only this kind of group has.
+    /// An entry specific to the group type.
     Own(K::Entry),
 }
 
-/// The epoch of a group, and the world as it was when the epoch began.
+/// The group epoch, and the inputs that it was based on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupEpoch<B> {
     /// The epoch.
     pub epoch: i32,
     /// The hash of the group's topics.
     pub metadata_hash: i64,
-    /// What else it rests on.
+    /// Additional inputs, specific to the group type.
     pub basis: B,
 }
 
-/// For which epoch the assignor has run, and when.
+/// The epoch and time of the last target assignment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TargetEpoch {
     /// The epoch.
@@ -47,7 +47,7 @@ pub struct TargetEpoch {
 }
 
 impl<K: Kind> Group<K> {
-    /// Puts an entry in place, in life and in a replay. Returns the entry that takes it back.
+    /// Applies an entry, for a request or during replay. Returns the entry that undoes it.
     pub fn apply(&mut self, entry: Entry<K>, now: Now) -> Entry<K> {
         match entry {
             Entry::Epoch(new) => {
@@ -82,7 +82,7 @@ impl<K: Kind> Group<K> {
         has_members || self.epoch.is_some() || self.target_epoch.is_some() || K::has_entries(&self.own)
     }
 
-    /// All its entries.
+    /// Returns all entries of the group.
     #[cfg(any(test, feature = "testing"))]
     pub fn entries(&self) -> Vec<Entry<K>> {
         let mut copy = self.clone();
@@ -97,7 +97,7 @@ impl<K: Kind> Group<K> {
         self.tombstones().into_iter().for_each(|entry| self.write(entry, step));
     }
 
-    /// Writes the tombstones of a member, in the order that Apache Kafka loads.
+    /// Writes a member's tombstones, in the order that Apache Kafka requires on load.
     pub(super) fn remove_member(&mut self, id: &Str, step: &mut Step<'_, K>) {
         self.write(Entry::Current(id.clone(), None), step);
         self.write(Entry::Target(id.clone(), None), step);
@@ -110,19 +110,20 @@ impl<K: Kind> Group<K> {
         step.written.push((entry, replaced));
     }
 
-    /// Writes what a member holds, if that has changed.
+    /// Writes a member's current assignment if it has changed.
     pub(in crate::group) fn hold(&mut self, id: &Str, next: Current<K::Unit>, step: &mut Step<'_, K>) {
         if next != *self.current(id) {
             self.write(Entry::Current(id.clone(), Some(Arc::new(next))), step);
         }
     }
 
-    /// Apache Kafka loads them in this order alone.
+    /// The tombstones of all entries, in the order that Apache Kafka requires on load.
     fn tombstones(&self) -> Vec<Entry<K>> {
         let currents = self.members.keys().map(|id| Entry::Current(id.clone(), None));
         let targets = self.members.keys().map(|id| Entry::Target(id.clone(), None));
         let members = self.members.keys().map(|id| Entry::Member(id.clone(), None));
         let own = K::tombstones(&self.own).into_iter().map(Entry::Own);
+
         let all = currents.chain(targets).chain([Entry::TargetEpoch(None)]).chain(members).chain(own);
         all.chain([Entry::Epoch(None)]).collect()
     }
@@ -139,7 +140,7 @@ impl<K: Kind> Group<K> {
     }
 }
 
-/// Sets or removes a value. Returns the one that was there.
+/// Sets or removes a value, and returns the previous value.
 pub(in crate::group) fn put<V>(map: &mut BTreeMap<Str, V>, key: &Str, value: Option<V>) -> Option<V> {
     match value {
         Some(value) => map.insert(key.clone(), value),

@@ -10,7 +10,7 @@ use crate::group::Str;
 /// The version of a topic's hash.
 const MAGIC: u8 = 0;
 
-/// Changes with the ids, the sizes and the racks of the topics that exist. `names` are sorted.
+/// Hashes the IDs, partition counts and replica racks of the topics that exist. `names` must be sorted.
 pub(in crate::group) fn metadata_hash<'a>(
     names: impl IntoIterator<Item = &'a Str>,
     image: &MetadataImage,
@@ -25,6 +25,7 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> u64 {
     input.extend(topic.id.as_bytes().chunks(8).flat_map(|half| half.iter().rev()));
     put_text(&mut input, &topic.name);
     put_count(&mut input, topic.partitions.len());
+
     for (index, partition) in &topic.partitions {
         input.extend(index.to_le_bytes());
         let racks = partition.replicas.iter().filter_map(|id| image.broker(*id)?.rack.as_deref());
@@ -35,10 +36,11 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> u64 {
             put_text(&mut input, rack);
         }
     }
+
     XxHash3_64::oneshot(&input)
 }
 
-/// A Java string: its UTF-16 units, then their number.
+/// Appends a Java string: its UTF-16 code units, then their count.
 fn put_text(input: &mut Vec<u8>, text: &str) {
     input.extend(text.encode_utf16().flat_map(u16::to_le_bytes));
     put_count(input, text.encode_utf16().count());

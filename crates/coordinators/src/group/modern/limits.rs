@@ -1,4 +1,4 @@
-//! The settings of a group: its own configs within the broker's bounds, over the broker's.
+//! Resolves a group's settings. Group configs override broker configs, within the broker's bounds.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -11,7 +11,7 @@ use ottla_quorum::image::{ConfigResource, resource_type};
 use super::Kind;
 use crate::group::Str;
 
-/// The settings of one group at one time. Their keys begin with the name of its kind.
+/// The effective settings of a group. The property names are prefixed with the group type.
 #[derive(Debug, Clone)]
 pub struct Limits<K: Kind> {
     /// `session.timeout.ms`.
@@ -22,17 +22,17 @@ pub struct Limits<K: Kind> {
     pub assignment_interval_ms: i32,
     /// `max.size`.
     pub max_size: usize,
-    /// Those that only this kind has.
+    /// Settings specific to the group type.
     pub own: K::Limits,
 }
 
-/// The settings with which a broker was started.
+/// The static broker settings for one group type.
 #[derive(Debug, Clone)]
 pub struct NodeLimits<K: Kind> {
     node_id: i32,
-    /// Those of a group without configs.
+    /// The settings of a group without overrides.
     pub usual: Limits<K>,
-    /// The bounds of a group's own session timeout, heartbeat interval and assignment interval.
+    /// The bounds for overrides of the session timeout, heartbeat interval and assignment interval.
     bounds: [Bounds; 3],
 }
 
@@ -50,11 +50,12 @@ impl<K: Kind> NodeLimits<K> {
         Self { node_id, usual, bounds }
     }
 
-    /// The settings of a group.
+    /// Resolves a group's effective settings.
     pub fn of_group(&self, group: &Str, image: &MetadataImage) -> Limits<K> {
         let mut limits = self.usual.clone();
         let configs = Configs::of(K::NAME, group, self.node_id, image);
         let [sessions, heartbeats, assignments] = self.bounds;
+
         configs.of_broker("assignment.interval.ms", &mut limits.assignment_interval_ms);
         configs.within("assignment.interval.ms", assignments, &mut limits.assignment_interval_ms);
         configs.within("session.timeout.ms", sessions, &mut limits.session_timeout_ms);
@@ -66,41 +67,41 @@ impl<K: Kind> NodeLimits<K> {
 
 type Values = BTreeMap<Str, Str>;
 
-/// The dynamic configs that bear on a group. Keys are named without the kind.
+/// The dynamic configs that apply to a group. Methods take property names without the group type prefix.
 #[derive(Debug)]
 pub struct Configs<'a> {
     kind: &'static str,
-    /// Those of all brokers, then those of this one.
+    /// The cluster-wide defaults, then this broker's overrides.
     brokers: [Arc<Values>; 2],
     group: Option<&'a Values>,
 }
 
 impl<'a> Configs<'a> {
-    /// Those of a group of this kind on the broker `node_id`.
+    /// Looks up the configs for a group of type `kind` on broker `node_id`.
     pub fn of(kind: &'static str, group: &Str, node_id: i32, image: &'a MetadataImage) -> Self {
         let resource = ConfigResource { resource_type: resource_type::GROUP, name: group.clone() };
         let brokers = [image.configs.default_broker(), image.configs.broker(node_id)];
         Self { kind, brokers, group: image.configs.get(&resource).map(AsRef::as_ref) }
     }
 
-    /// The group's value of a key, as it is written.
+    /// The raw value of a group config.
     pub fn text(&self, key: &str) -> Option<&'a Str> {
         self.group?.get(&*format!("{}.{key}", self.kind))
     }
 
-    /// Takes over the broker's value, if it has one.
+    /// Overrides `setting` with the dynamic broker config, if set.
     pub fn of_broker<T: FromStr>(&self, key: &str, setting: &mut T) {
         for values in self.brokers.iter().filter(|values| !values.is_empty()) {
             take(values.get(&*format!("group.{}.{key}", self.kind)), setting);
         }
     }
 
-    /// Takes over the group's value, if it has one.
+    /// Overrides `setting` with the group config, if set.
     pub fn of_group<T: FromStr>(&self, key: &str, setting: &mut T) {
         take(self.text(key), setting);
     }
 
-    /// The same for a number. One outside of this broker's bounds counts as the bound (KIP-1240).
+    /// Overrides `setting` with the group config, clamped to this broker's bounds (KIP-1240).
     pub fn within(&self, key: &str, bounds: Bounds, setting: &mut i32) {
         *setting = self.text(key).and_then(parsed).map_or(*setting, |value| bounds.nearest(value));
     }

@@ -9,9 +9,9 @@ use crate::group::Str;
 
 /// The epoch with which a member joins.
 pub const JOIN_EPOCH: i32 = 0;
-/// The epoch with which a member leaves for good.
+/// The epoch with which a member leaves permanently.
 pub const LEAVE_EPOCH: i32 = -1;
-/// The epoch of a static member that is away. What it held waits for it.
+/// The epoch of a static member that has left temporarily. Its assignment is retained.
 pub const AWAY_EPOCH: i32 = -2;
 
 /// A topic's id and a partition.
@@ -21,48 +21,48 @@ pub type Partitions = BTreeSet<TopicPartition>;
 /// Partitions or tasks, each with the member epoch at which it was assigned (KIP-1251).
 pub type Held<U> = BTreeMap<U, i32>;
 
-/// What all kinds of groups know of a member.
+/// The member metadata that is common to all group types.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Terms<'a> {
     /// Set for a static member.
     pub instance_id: Option<&'a Str>,
-    /// How long it may take to give something up, in milliseconds.
+    /// The time limit for revoking partitions or tasks.
     pub rebalance_timeout_ms: i32,
-    /// Set for a member of the classic protocol, which chooses its own.
+    /// Set for a classic protocol member, which chooses its own session timeout.
     pub session_timeout_ms: Option<i32>,
 }
 
 impl Terms<'_> {
-    /// Whether it speaks the classic protocol.
+    /// Whether the member uses the classic protocol.
     pub fn is_classic(self) -> bool {
         self.session_timeout_ms.is_some()
     }
 }
 
-/// How far a member is on the way to its target.
+/// A member's reconciliation state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has all of its epoch's target.
+    /// The member has the full target assignment of its epoch.
     #[default]
     Stable,
-    /// It must give something up before it reaches the target's epoch.
+    /// The member must revoke partitions or tasks before it can advance to the target epoch.
     Unrevoked,
-    /// It waits for something that others still hold.
+    /// The member is waiting for other members to release partitions or tasks.
     Unreleased,
 }
 
-/// What a member holds now.
+/// A member's current assignment.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Current<U> {
-    /// Its epoch.
+    /// The member epoch.
     pub epoch: i32,
-    /// The epoch that it still sends if an answer was lost.
+    /// The previous epoch, which the member still sends if a response was lost.
     pub previous_epoch: i32,
-    /// How far it is.
+    /// The reconciliation state.
     pub state: MemberState,
-    /// What it may consume.
+    /// The assigned partitions or tasks.
     pub assigned: Held<U>,
-    /// What it was told to give up. Nobody else gets these before it has done so.
+    /// The partitions or tasks pending revocation. They are not reassigned until the member has revoked them.
     pub revoking: Held<U>,
 }
 
@@ -74,40 +74,41 @@ impl<U> Default for Current<U> {
 }
 
 impl<U: Ord> Current<U> {
-    /// All that it may still read.
+    /// Everything that the member may still be consuming: assigned or pending revocation.
     pub fn held(&self) -> impl Iterator<Item = &U> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 
-    /// Whether it has the whole target of this epoch.
+    /// Whether the member is fully reconciled at this epoch.
     pub fn has_reached(&self, target_epoch: i32) -> bool {
         self.state == MemberState::Stable && self.epoch == target_epoch
     }
 
-    /// Whether it can take no step towards the target. Without `owned` it may read all that it had.
+    /// Whether the member is already reconciled, or blocked on a revocation. If `owned` is `None`, assumes
+    /// that it has not revoked anything.
     pub(in crate::group) fn stays(&self, target_epoch: i32, owned: Option<&BTreeSet<U>>) -> bool {
         self.has_reached(target_epoch) || (self.state == MemberState::Unrevoked && self.must_revoke(owned))
     }
 
-    /// Whether it still reads something that it is to give up.
+    /// Whether the member still owns anything that is pending revocation.
     pub(in crate::group) fn must_revoke(&self, owned: Option<&BTreeSet<U>>) -> bool {
         let is_read = |unit| owned.is_none_or(|owned| owned.contains(unit));
         self.revoking.keys().any(is_read) && is_enforced(Invariant::AwaitRevocation)
     }
 
-    /// The member at `epoch`, with these and nothing to give up.
+    /// Returns the assignment at `epoch`, with no pending revocation.
     pub(in crate::group) fn at(&self, epoch: i32, state: MemberState, assigned: Held<U>) -> Self {
         let previous_epoch = if epoch == self.epoch { self.previous_epoch } else { self.epoch };
         Self { epoch, previous_epoch, state, assigned, revoking: Held::new() }
     }
 
-    /// The member at its epoch, when it keeps `assigned` and must give up `revoking`.
+    /// Returns the assignment at the same epoch, with `revoking` pending revocation.
     pub(in crate::group) fn giving_up(&self, assigned: Held<U>, revoking: Held<U>) -> Self {
         Self { state: MemberState::Unrevoked, assigned, revoking, ..*self }
     }
 }
 
-/// Each topic once, with its partitions. `sorted` has those of a topic in a row.
+/// Groups partitions by topic. The partitions of each topic must be adjacent in `sorted`.
 pub fn by_topic<'a>(sorted: impl IntoIterator<Item = &'a TopicPartition>) -> Vec<(Uuid, Vec<i32>)> {
     let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
     for (topic, partition) in sorted {

@@ -12,29 +12,31 @@ use super::{
 use crate::group::Str;
 use crate::group::classic::Identity;
 
-/// No member is asked to come back sooner, in milliseconds.
-/// Not 100: so long after an assignment librdkafka asks for its offsets, and news then makes it reset twice.
+/// The minimum heartbeat interval. It is not 100 ms, because librdkafka fetches its offsets 100 ms after an
+/// assignment, and a new assignment at that moment makes it reset twice.
 const SHORTEST_INTERVAL_MS: i32 = 150;
-/// While a group changes, members that wait for nothing come back so many times as often.
+/// While a group is changing, the heartbeat interval of members that are not waiting is divided by this
+/// factor.
 const HASTE: i32 = 10;
-/// A group counts as changing for so many heartbeat intervals after its last entry.
+/// A group is considered to be changing for this many heartbeat intervals after its last write.
 const RESTLESS_INTERVALS: i64 = 2;
 
-/// The answer to a heartbeat.
+/// The response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beat<U> {
     /// The member's id.
     pub member_id: Str,
-    /// Its epoch from now on.
+    /// The new member epoch.
     pub epoch: i32,
-    /// When its next heartbeat is due, in milliseconds.
+    /// The delay until the next heartbeat.
     pub interval_ms: i32,
-    /// What it may read; `None` if it knows that.
+    /// The member's assignment, or `None` if the member already knows it.
     pub assignment: Option<BTreeSet<U>>,
 }
 
 impl<K: Kind> Group<K> {
-    /// Whether a member may join, stay or leave with this epoch, while it reads `owned`.
+    /// Validates a join, heartbeat or leave, given the epoch and the owned partitions or tasks in the
+    /// request.
     pub(in crate::group) fn check_member(
         &self,
         from: Identity<'_>,
@@ -45,15 +47,17 @@ impl<K: Kind> Group<K> {
         if epoch < JOIN_EPOCH {
             return self.identify(from).map(drop);
         }
+
         self.check_room(from, limits)?;
         if epoch == JOIN_EPOCH {
             return self.check_released(from);
         }
+
         self.identify(from)?;
         self.check_epoch(from.member_id, epoch, owned)
     }
 
-    /// Finds the member that a request comes from.
+    /// Looks up the member that sent a request, and checks its instance ID.
     pub(in crate::group) fn identify(&self, from: Identity<'_>) -> Result<&Arc<K::Member>, Refusal> {
         let Identity { member_id, instance_id } = from;
         let unknown = |why: String| Refusal(ErrorCode::UnknownMemberId, why);
@@ -65,17 +69,19 @@ impl<K: Kind> Group<K> {
                 return Err(Refusal(ErrorCode::FencedInstanceId, why));
             }
         }
+
         let member = self.members.get(member_id);
         member.ok_or_else(|| unknown(format!("Member {member_id} is not a member of group {}.", self.id)))
     }
 
-    /// Refuses a member that would be one too many.
+    /// Rejects a new member if the group is full.
     pub(in crate::group) fn check_room(&self, from: Identity<'_>, limits: &Limits<K>) -> Result<(), Refusal> {
         let is_known = self.members.contains_key(from.member_id)
             || from.instance_id.is_some_and(|instance_id| self.instances.contains_key(instance_id));
         if is_known || self.members.len() < limits.max_size {
             return Ok(());
         }
+
         let why = format!(
             "The group is full: it has {} members, the limit set by group.{}.max.size.",
             limits.max_size,
@@ -84,13 +90,14 @@ impl<K: Kind> Group<K> {
         Err(Refusal(ErrorCode::GroupMaxSizeReached, why))
     }
 
-    /// A static member that returns under a new id gets all that its former id had.
+    /// Moves a rejoining static member's metadata and assignments from its old ID to its new ID.
     pub(in crate::group) fn take_over_instance(&mut self, from: Identity<'_>, step: &mut Step<'_, K>) {
         let Some(old) = from.instance_id.and_then(|it| self.instances.get(it)).cloned() else { return };
         let member = self.members.get(&old).cloned();
         let target = self.target(&old);
         let current =
             Current { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..(*self.current(&old)).clone() };
+
         self.remove_member(&old, step);
         self.write(Entry::Member(from.member_id.clone(), member), step);
         self.write(Entry::Target(from.member_id.clone(), Some(target)), step);
@@ -103,16 +110,18 @@ impl<K: Kind> Group<K> {
         if epoch == LEAVE_EPOCH {
             self.remove_members(std::slice::from_ref(id), step);
         } else {
-            // Its successor begins at epoch 0, and may commit for these from then on.
+            // The member will rejoin at epoch 0, and must be able to commit offsets for its assignment from
+            // then on.
             let current = self.current(id);
             let assigned = current.assigned.keys().map(|unit| (unit.clone(), JOIN_EPOCH)).collect();
             self.hold(id, Current { epoch: AWAY_EPOCH, assigned, revoking: Held::new(), ..*current }, step);
         }
+
         Beat { member_id: id.clone(), epoch, interval_ms: 0, assignment: None }
     }
 
-    /// Ends a heartbeat, before which the member held `before`. It learns what it holds if that is news, or
-    /// if it `asks`.
+    /// Restarts the session timer and builds the heartbeat response. Includes the assignment if it differs
+    /// from `before`, or if `is_full` is set.
     pub(in crate::group) fn answer(
         &mut self,
         id: &Str,
@@ -121,6 +130,7 @@ impl<K: Kind> Group<K> {
         step: &Step<'_, K>,
     ) -> Beat<K::Unit> {
         self.restart_session(id, step);
+
         let current = self.current(id);
         let is_news = !Arc::ptr_eq(before, &current) && before.assigned != current.assigned;
         let waits = current.state == MemberState::Unreleased || self.epoch() > self.target_epoch();
@@ -132,8 +142,9 @@ impl<K: Kind> Group<K> {
         }
     }
 
-    /// Members learn news only with heartbeats, so these come sooner while a group changes (decision 24). A
-    /// group never sends more than one a millisecond for that.
+    /// The heartbeat interval for a member. Members learn of changes only through heartbeats, so the interval
+    /// is shortened while the group is changing (decision 24), but not beyond one heartbeat per millisecond
+    /// for the whole group.
     pub(in crate::group) fn interval_ms(&self, waits: bool, step: &Step<'_, K>) -> i32 {
         let usual = step.limits.heartbeat_interval_ms;
         let calm_at = self.changed_at.map(|at| at + RESTLESS_INTERVALS * i64::from(usual));
@@ -144,27 +155,32 @@ impl<K: Kind> Group<K> {
         } else {
             usual
         };
+
         let members = i32::try_from(self.members.len()).unwrap_or(i32::MAX);
         wanted.max(SHORTEST_INTERVAL_MS).max(members).min(usual)
     }
 
-    /// An instance id passes on only after its holder has left. Classic members never say so.
+    /// An instance ID can be reused only after its member has left. Classic members are exempt, because they
+    /// never announce that they leave.
     fn check_released(&self, from: Identity<'_>) -> Result<(), Refusal> {
         let Some((instance_id, holder)) = from.instance_id.and_then(|it| self.instances.get_key_value(it))
         else {
             return Ok(());
         };
+
         let is_classic = self.members.get(holder).is_some_and(|member| K::terms(member).is_classic());
         if is_classic || self.current(holder).epoch == AWAY_EPOCH {
             return Ok(());
         }
+
         let why = format!(
             "Instance id {instance_id} is in use by member {holder} until it leaves or its session expires."
         );
         Err(Refusal(ErrorCode::UnreleasedInstanceId, why))
     }
 
-    /// A member may be one epoch behind if it has missed an answer, and reads nothing that it must not.
+    /// Accepts the previous epoch from a member that missed a response, if it owns nothing outside its
+    /// assignment.
     fn check_epoch(&self, id: &Str, sent: i32, owned: Option<&BTreeSet<K::Unit>>) -> Result<(), Refusal> {
         let current = self.current(id);
         let is_within = |owned: &BTreeSet<_>| owned.iter().all(|it| current.assigned.contains_key(it));
@@ -173,6 +189,7 @@ impl<K: Kind> Group<K> {
         if sent == current.epoch || has_missed {
             return Ok(());
         }
+
         let why = format!(
             "The member's epoch is {}, not {sent}. The member must release all partitions and rejoin.",
             current.epoch

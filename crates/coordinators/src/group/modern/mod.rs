@@ -1,12 +1,12 @@
-//! What consumer, share and streams groups have in common: the coordinator assigns, and each member takes up
-//! its part by its own heartbeats. No member waits for all others.
+//! The logic shared by consumer, share and streams groups. The coordinator computes the assignment, and each
+//! member reconciles through its own heartbeats. There is no group-wide synchronization barrier.
 //!
 //! ```text
 //! members, topics ─▶ group epoch ─assignor─▶ target epoch ─reconcile─▶ each member's epoch
 //! ```
 //!
-//! A pure state machine. Its state is the newest [`Entry`] of each key, so a compacted log gives the same
-//! group. A [`Kind`] says what is assigned, and how.
+//! A pure state machine. Its state is the latest [`Entry`] of each key, so replaying a compacted log yields
+//! the same group. A [`Kind`] supplies the behavior specific to each group type.
 
 mod counts;
 mod entry;
@@ -43,64 +43,64 @@ pub(super) use target::Seen;
 use super::Str;
 use super::timers::Timers;
 
-/// The epochs of a group that has written none.
+/// The default group epoch and target epoch, until they are first written.
 const FIRST_EPOCH: i32 = 1;
 
-/// A protocol of groups.
+/// A group type: consumer, share or streams.
 pub trait Kind: Debug + Clone + Default + PartialEq + Send + 'static {
-    /// Its name in Kafka's protocol and configs.
+    /// The type's name in Kafka's protocol and configs.
     const NAME: &str;
-    /// What is assigned: a partition, or a task.
+    /// The unit of assignment: a partition or a task.
     type Unit: Debug + Clone + Ord + Send + Sync;
-    /// Who a member is, and what it asks for.
+    /// A member's metadata and subscription.
     type Member: Debug + Clone + Default + PartialEq + Send + Sync;
-    /// What a group's epoch rests on, beside its topics.
+    /// The inputs that the group epoch is based on, other than topic metadata.
     type Basis: Debug + Clone + Default + PartialEq + Send;
-    /// The entries that only this kind has.
+    /// The type-specific entries.
     type Entry: Debug + Clone + PartialEq + Send;
-    /// Those entries, and what follows from all entries.
+    /// The type-specific entries, and state derived from all entries.
     type State: Debug + Clone + Default + Send;
-    /// The settings that only this kind has.
+    /// The type-specific settings.
     type Limits: Debug + Clone + Send + Sync;
-    /// What follows from an event, beside entries.
+    /// The outputs of an event, other than entries.
     type Effects: Default;
 
-    /// What all kinds know of a member.
+    /// Returns the member metadata that is common to all group types.
     fn terms(member: &Self::Member) -> Terms<'_>;
 
-    /// The topics whose changes raise the epoch, sorted.
+    /// The topics whose metadata changes bump the group epoch.
     fn topics(state: &Self::State) -> BTreeSet<&Str>;
 
-    /// Whether the offsets of a topic must stay, since a member may read it.
+    /// Whether a member may be consuming the topic, so that its offsets must be kept.
     fn may_consume(group: &Group<Self>, topic: &Str) -> bool;
 
-    /// Puts one of its own entries in place. Returns the entry that takes it back.
+    /// Applies a type-specific entry. Returns the entry that undoes it.
     fn apply(state: &mut Self::State, entry: Self::Entry) -> Self::Entry;
 
-    /// Whether any of its own entries is there.
+    /// Whether any type-specific entry exists.
     fn has_entries(state: &Self::State) -> bool;
 
-    /// The tombstones of its own entries.
+    /// The tombstones of the type-specific entries.
     fn tombstones(state: &Self::State) -> Vec<Self::Entry>;
 
-    /// Notes that a member has come, changed or gone.
+    /// Called when a member is added, updated or removed.
     fn note_member(state: &mut Self::State, id: &Str, old: Option<&Self::Member>, new: Option<&Self::Member>);
 
-    /// Notes that a member holds something else.
+    /// Called when a member's current assignment changes.
     fn note_current(_: &mut Self::State, _id: &Str, _old: &Current<Self::Unit>, _new: &Current<Self::Unit>) {}
 
-    /// Takes over the configs that change while the broker runs.
+    /// Applies dynamic configs to the type-specific settings.
     fn configure(_: &mut Self::Limits, _: &Configs<'_>) {}
 
     /// Removes entries that the next epoch does not need.
     fn tidy(_: &mut Group<Self>, _: &mut Step<'_, Self>) {}
 
-    /// Ends the group if it takes another kind once these members are gone. Returns whether it has.
+    /// Converts the group to another type if removing these members calls for it. Returns whether it did.
     fn makes_way(_: &mut Group<Self>, _leaving: &[Str], _: &mut Step<'_, Self>) -> bool {
         false
     }
 
-    /// The state of a group with members, if it is not the one that the epochs give.
+    /// Overrides the state of a non-empty group, which is otherwise derived from the epochs.
     fn state(_: &Group<Self>) -> Option<GroupState> {
         None
     }
@@ -116,24 +116,24 @@ pub struct Group<K: Kind> {
     targets: BTreeMap<Str, Arc<BTreeSet<K::Unit>>>,
     currents: BTreeMap<Str, Arc<Current<K::Unit>>>,
     pub(super) own: K::State,
-    // The rest is not written.
+    // The remaining fields are not persisted.
     pub(super) instances: BTreeMap<Str, Str>,
     timers: Timers<(Str, Duty)>,
     session_timeout_ms: i32,
-    /// When it last wrote an entry, on the monotonic clock.
+    /// The time of the last write, on the monotonic clock.
     changed_at: Option<i64>,
-    /// The topics with which its hash was last compared.
+    /// The topic metadata against which the metadata hash was last checked.
     pub(super) hashed: Seen,
 }
 
-/// The state of a group, by Kafka's names.
+/// The state of a group, named as in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GroupState {
     /// The group has no members, but may have offsets.
     Empty,
-    /// The topics of a streams group are not as its topology needs them.
+    /// The topics of a streams group do not match its topology.
     NotReady,
-    /// The assignor is due.
+    /// A new target assignment must be computed.
     Assigning,
     /// Some members have not reached their target.
     Reconciling,
@@ -154,11 +154,11 @@ impl GroupState {
     }
 }
 
-/// Why a request is refused: its error code, and a sentence for the client.
+/// The error code and message with which a request is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal(pub ErrorCode, pub String);
 
-/// What a group knows of the world during an event, and what follows from the event.
+/// The inputs and outputs of one event in a group.
 pub struct Step<'a, K: Kind> {
     /// The metadata.
     pub image: &'a MetadataImage,
@@ -166,9 +166,9 @@ pub struct Step<'a, K: Kind> {
     pub limits: Limits<K>,
     /// The time of the event.
     pub now: Now,
-    /// The entries that the group has applied, each with the one that takes it back.
+    /// The entries that the group has applied, each paired with its undo entry.
     pub written: Vec<(Entry<K>, Entry<K>)>,
-    /// What else follows.
+    /// The type-specific outputs.
     pub effects: K::Effects,
 }
 
@@ -193,37 +193,37 @@ impl<K: Kind> Group<K> {
         }
     }
 
-    /// Its id.
+    /// The group ID.
     pub fn id(&self) -> &Str {
         &self.id
     }
 
-    /// Its epoch. It rises whenever the assignor must run.
+    /// The group epoch, which is bumped whenever a new assignment is needed.
     pub fn epoch(&self) -> i32 {
         self.epoch.as_ref().map_or(FIRST_EPOCH, |it| it.epoch)
     }
 
-    /// The epoch for which the assignor has last run.
+    /// The epoch of the target assignment.
     pub fn target_epoch(&self) -> i32 {
         self.target_epoch.map_or(FIRST_EPOCH, |it| it.epoch)
     }
 
-    /// Its members, by id.
+    /// The members, by ID.
     pub fn members(&self) -> &BTreeMap<Str, Arc<K::Member>> {
         &self.members
     }
 
-    /// What a member holds.
+    /// A member's current assignment.
     pub fn current(&self, member_id: &Str) -> Arc<Current<K::Unit>> {
         self.currents.get(member_id).cloned().unwrap_or_default()
     }
 
-    /// What a member is to hold.
+    /// A member's target assignment.
     pub fn target(&self, member_id: &Str) -> Arc<BTreeSet<K::Unit>> {
         self.targets.get(member_id).cloned().unwrap_or_default()
     }
 
-    /// Its state.
+    /// The group's state.
     pub fn state(&self) -> GroupState {
         if self.members.is_empty() {
             GroupState::Empty

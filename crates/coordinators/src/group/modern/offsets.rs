@@ -7,12 +7,12 @@ use super::{Group, Kind, Terms};
 use crate::group::Str;
 
 impl<K: Kind> Group<K> {
-    /// Whether a member may commit. Its epoch may be behind for partitions that it has held all the time
-    /// since (KIP-1251); `None` stands for one that nobody can hold. A client that names no member may commit
-    /// while there are none.
+    /// Validates an offset commit. A stale epoch is accepted for partitions that the member has owned
+    /// continuously since that epoch (KIP-1251). `None` in `partitions` is a partition that no member can
+    /// own. A non-member may commit while the group is empty.
     ///
     /// # Errors
-    /// The error that all partitions of the request get.
+    /// The error code for all partitions of the request.
     pub fn check_commit(
         &self,
         member_id: &Str,
@@ -22,24 +22,27 @@ impl<K: Kind> Group<K> {
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
         }
+
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
         let current = self.current(member_id);
         let is_held = |unit: Option<K::Unit>| {
             let since = unit.and_then(|it| current.assigned.get(&it).or(current.revoking.get(&it)));
             since.is_some_and(|since| *since <= epoch) || !is_enforced(Invariant::CommitOwn)
         };
+
         let may = epoch == current.epoch || (epoch < current.epoch && partitions.all(is_held));
         if may { Ok(()) } else { Err(stale(K::terms(member))) }
     }
 
-    /// Whether a client may fetch offsets. One that names no member is not checked.
+    /// Validates an offset fetch. Requests without a member ID are not checked.
     ///
     /// # Errors
-    /// The member is unknown, or its epoch is another.
+    /// The member is unknown, or its epoch does not match.
     pub fn check_fetch(&self, member_id: Option<&Str>, epoch: i32) -> Result<(), ErrorCode> {
         if member_id.is_none() && epoch < 0 {
             return Ok(());
         }
+
         let (id, member) =
             member_id.and_then(|id| self.members.get_key_value(id)).ok_or(ErrorCode::UnknownMemberId)?;
         if self.current(id).epoch == epoch { Ok(()) } else { Err(stale(K::terms(member))) }

@@ -1,4 +1,4 @@
-//! What the assignors guarantee, for any members, subscriptions and earlier targets.
+//! Property tests of the assignors, with random members, subscriptions and previous targets.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::group::shard::tests::consumers::{image, topic_id};
 
 const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// A member's topics as bits, and its earlier target. The last topic does not exist.
+/// A member's subscribed topics as a bitmask, and its previous target. The last topic does not exist.
 type Drawn = (u8, Vec<(usize, i32)>);
 type Members = Vec<Drawn>;
 
@@ -24,6 +24,7 @@ fn spec(assignor: Assignor, sizes: [i32; 3], members: &Members) -> Spec {
             previous: Arc::new(previous.iter().map(|(topic, at)| (topic_id(TOPICS[*topic]), *at)).collect()),
         }
     };
+
     let topics = image(&TOPICS.into_iter().zip(sizes).collect::<Vec<_>>()).topics;
     Spec { assignor, members: members.iter().enumerate().map(candidate).collect(), topics }
 }
@@ -40,7 +41,7 @@ fn subscribes(candidate: &Candidate, (topic, _): &TopicPartition) -> bool {
     candidate.member.topics.iter().any(|name| topic_id(name) == *topic)
 }
 
-/// The spec in which each member has had its target.
+/// Runs the assignor, and stores the result as each member's previous target.
 fn settled(mut spec: Spec) -> Spec {
     for (candidate, target) in
         spec.assign().into_values().zip(&mut spec.members).map(|(it, member)| (member, it))
@@ -60,6 +61,7 @@ proptest! {
             given.extend(target);
         }
         given.sort_unstable();
+
         let all = TOPICS.into_iter().zip(sizes).flat_map(|(name, size)| (0..size).map(move |at| (topic_id(name), at)));
         let wanted: BTreeSet<_> = all.filter(|it| spec.members.iter().any(|one| subscribes(one, it))).collect();
         prop_assert_eq!(given, Vec::from_iter(wanted));
@@ -82,8 +84,10 @@ proptest! {
             let targets = spec.members.iter().zip(spec.assign().into_values());
             targets.map(|(it, target)| it.previous.difference(&target).count()).sum::<usize>()
         };
+
         spec.members.push(Candidate { id: "new".into(), previous: Arc::default(), ..spec.members[0].clone() });
         prop_assert_eq!(moved(&spec), usize::try_from(sizes.iter().sum::<i32>()).unwrap() / spec.members.len());
+
         let mut spec = settled(spec);
         spec.members.remove(0);
         prop_assert_eq!(moved(&spec), 0);
@@ -94,6 +98,7 @@ proptest! {
 fn range_gives_the_same_runs_of_equal_topics_and_static_members_come_first() {
     let mut spec = spec(Assignor::Range, [5, 5, 1], &vec![(3, Vec::new()); 3]);
     Arc::make_mut(&mut spec.members[2].member).instance_id = Some("i".into());
+
     let runs =
         |run: &[i32]| ["a", "b"].iter().flat_map(|it| run.iter().map(|at| (topic_id(it), *at))).collect();
     let expected: [Partitions; 3] = [runs(&[2, 3]), runs(&[4]), runs(&[0, 1])];

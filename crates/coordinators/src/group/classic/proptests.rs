@@ -69,8 +69,8 @@ impl Model {
 
         match event {
             Event::Join { member, instance, offer, two_steps, skip } => {
-                let (member_id, held) = self.pick(*member);
-                let instance_id = held
+                let (member_id, known_instance_id) = self.pick(*member);
+                let instance_id = known_instance_id
                     .or_else(|| instance.filter(|_| member_id.is_empty()).map(|n| format!("i{n}").into()));
                 let token = self.token();
                 let protocols = ["a", "b", "c"]
@@ -98,8 +98,8 @@ impl Model {
             Event::Sync { member, stale } => {
                 let (member_id, instance_id) = self.pick(*member);
                 let token = self.token();
-                let leads = self.group.roster().is_leader(&member_id);
-                let ids = if leads { self.group.roster().ids() } else { Vec::new() };
+                let is_leader = self.group.roster().is_leader(&member_id);
+                let ids = if is_leader { self.group.roster().ids() } else { Vec::new() };
                 let assignments = ids.into_iter().map(|id| (id, Bytes::from_static(b"x"))).collect();
                 let generation = self.group.generation() - i32::from(*stale);
                 let sync = Sync {
@@ -136,9 +136,9 @@ impl Model {
     }
 
     fn absorb(&mut self, out: Effects) -> Result<(), TestCaseError> {
-        for (token, answer) in out.answers {
-            prop_assert!(self.parked.remove(&token), "{token:?} answered twice or never asked");
-            match answer {
+        for (token, response) in out.answers {
+            prop_assert!(self.parked.remove(&token), "{token:?} is not a pending request");
+            match response {
                 Answer::Join(Ok(joined)) => {
                     let member = self.group.roster().get(&joined.member_id);
                     self.remember(
@@ -147,8 +147,8 @@ impl Model {
                     );
                     prop_assert!(!joined.leader.is_empty());
                 }
-                Answer::Join(Err(refused)) if refused.error == ErrorCode::MemberIdRequired => {
-                    self.remember(refused.member_id, None);
+                Answer::Join(Err(rejection)) if rejection.error == ErrorCode::MemberIdRequired => {
+                    self.remember(rejection.member_id, None);
                 }
                 Answer::Join(Err(_)) | Answer::Sync(_) => {}
             }
@@ -164,7 +164,7 @@ impl Model {
     fn check(&mut self) -> Result<(), TestCaseError> {
         let group = &self.group;
         let roster = group.roster();
-        prop_assert!(group.generation() >= self.generation, "the generation went back");
+        prop_assert!(group.generation() >= self.generation, "the generation decreased");
         self.generation = group.generation();
 
         prop_assert_eq!(roster.is_empty(), roster.leader().is_none());

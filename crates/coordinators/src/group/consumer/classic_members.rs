@@ -19,43 +19,47 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// The member is rejected, or must rejoin with the member ID in the error.
-    pub fn join(&mut self, request: Join, step: &mut Step<'_>) -> Result<Joined, JoinRefused> {
+    pub fn join(&mut self, request: Join, context: &mut Step<'_>) -> Result<Joined, JoinRefused> {
         let is_new = request.member_id.is_empty();
         let id = if is_new { request.fresh_member_id.clone() } else { request.member_id.clone() };
         let from = Identity { member_id: &id, instance_id: request.instance_id.as_ref() };
-        let refused = |error| JoinRefused { member_id: Str::default(), error };
-        self.admit_classic(from, &request, step).map_err(refused)?;
+        let reject = |error| JoinRefused { member_id: Str::default(), error };
+        self.admit_classic(from, &request, context).map_err(reject)?;
         if is_new && from.instance_id.is_none() && request.requires_known_member_id {
             return Err(JoinRefused { member_id: id, error: ErrorCode::MemberIdRequired });
         }
 
-        let first =
-            request.protocols.first().and_then(|it| Some((it.name.clone(), subscription_of(&it.metadata)?)));
-        let (protocol, subscription) = first.ok_or_else(|| refused(ErrorCode::InconsistentGroupProtocol))?;
+        let first = request
+            .protocols
+            .first()
+            .and_then(|protocol| Some((protocol.name.clone(), subscription_of(&protocol.metadata)?)));
+        let (protocol, subscription) = first.ok_or_else(|| reject(ErrorCode::InconsistentGroupProtocol))?;
 
-        let replaced = from.instance_id.and_then(|it| self.members.get(self.instances.get(it)?));
+        let replaced =
+            from.instance_id.and_then(|instance_id| self.members.get(self.instances.get(instance_id)?));
         let replaces_consumer = replaced.is_some_and(|member| member.classic.is_none());
         if is_new {
-            self.take_over_instance(from, step);
+            self.take_over_instance(from, context);
         }
 
         let old = self.members.get(&id);
         let member = classic_member(&request, &subscription, old.map(AsRef::as_ref));
         let updated = Some(member).filter(|new| old.is_none_or(|old| **old != *new));
-        let has_resubscribed = self.subscribe(&id, updated, step);
-        self.assign_if_due(step);
-        let reads = subscription.owned_partitions.iter().map(|it| (&it.topic, &it.partitions));
-        self.reconcile(&id, Some(&partitions_of(reads, step.image)), has_resubscribed, step);
+        let has_resubscribed = self.subscribe(&id, updated, context);
+        self.assign_if_due(context);
+        let owned_topics =
+            subscription.owned_partitions.iter().map(|topic| (&topic.topic, &topic.partitions));
+        self.reconcile(&id, Some(&partitions_of(owned_topics, context.image)), has_resubscribed, context);
 
-        self.restart_session(&id, step);
+        self.restart_session(&id, context);
         self.release(&id, &[Duty::Revoke, Duty::Join, Duty::Sync]);
-        self.expect(&id, Duty::Sync, step.now);
+        self.expect(&id, Duty::Sync, context.now);
 
         let generation = self.current(&id).epoch;
         if replaces_consumer {
-            self.downgrade_without(&[], step);
+            self.downgrade_without(&[], context);
         }
-        let selected = step.effects.successor.as_ref().and_then(|classic| classic.protocol_name.clone());
+        let selected = context.effects.successor.as_ref().and_then(|classic| classic.protocol_name.clone());
         Ok(joined(id, generation, selected.unwrap_or(protocol)))
     }
 
@@ -63,12 +67,12 @@ impl ConsumerGroup {
     ///
     /// # Errors
     /// The member must rejoin.
-    pub fn sync(&mut self, request: Sync, step: &Step<'_>) -> Result<Synced, ErrorCode> {
+    pub fn sync(&mut self, request: Sync, context: &Step<'_>) -> Result<Synced, ErrorCode> {
         let id = &request.member_id;
         let from = Identity { member_id: id, instance_id: request.instance_id.as_ref() };
         let protocol = self.check_classic(from, request.generation)?.clone();
-        if request.protocol_type.as_deref().is_some_and(|it| it != CONSUMER_PROTOCOL_TYPE)
-            || request.protocol_name.as_ref().is_some_and(|it| *it != protocol.name)
+        if request.protocol_type.as_deref().is_some_and(|name| name != CONSUMER_PROTOCOL_TYPE)
+            || request.protocol_name.as_ref().is_some_and(|name| *name != protocol.name)
         {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
@@ -76,13 +80,13 @@ impl ConsumerGroup {
         let current = self.current(id);
         // A member that must revoke partitions needs to receive its reduced assignment before it rejoins.
         if current.epoch < self.target_epoch() && current.state != MemberState::Unrevoked {
-            self.expect(id, Duty::Join, step.now);
+            self.expect(id, Duty::Join, context.now);
             return Err(ErrorCode::RebalanceInProgress);
         }
 
         self.release(id, &[Duty::Sync]);
-        self.restart_session(id, step);
-        let assignment = assignment_bytes(current.assigned.keys(), &protocol, step.image);
+        self.restart_session(id, context);
+        let assignment = assignment_bytes(current.assigned.keys(), &protocol, context.image);
         Ok(Synced { protocol_type: request.protocol_type, protocol_name: request.protocol_name, assignment })
     }
 
@@ -94,15 +98,15 @@ impl ConsumerGroup {
         &mut self,
         from: Identity<'_>,
         generation: i32,
-        step: &mut Step<'_>,
+        context: &mut Step<'_>,
     ) -> Result<(), ErrorCode> {
         self.check_classic(from, generation)?;
-        self.restart_session(from.member_id, step);
+        self.restart_session(from.member_id, context);
 
         // The group may have no other member whose heartbeat would run the assignor.
-        self.assign_if_due(step);
+        self.assign_if_due(context);
         if self.can_move_on(from.member_id, &self.current(from.member_id)) {
-            self.expect(from.member_id, Duty::Join, step.now);
+            self.expect(from.member_id, Duty::Join, context.now);
             return Err(ErrorCode::RebalanceInProgress);
         }
         Ok(())
@@ -110,12 +114,13 @@ impl ConsumerGroup {
 
     /// Handles LeaveGroup, which admin clients also use to remove members of either protocol. Returns the
     /// result for each member.
-    pub fn remove(&mut self, leaving: &[Leaving], step: &mut Step<'_>) -> Vec<ErrorCode> {
-        let find = |it: &Leaving| {
-            let holder = it.instance_id.as_ref().and_then(|instance_id| self.instances.get(instance_id));
-            let member_id = holder.filter(|_| it.member_id.is_empty()).unwrap_or(&it.member_id);
-            let found = self.identify(Identity { member_id, instance_id: it.instance_id.as_ref() });
-            found.map(|_| member_id.clone()).map_err(|refusal| refusal.0)
+    pub fn remove(&mut self, leaving: &[Leaving], context: &mut Step<'_>) -> Vec<ErrorCode> {
+        let find = |member: &Leaving| {
+            let static_id =
+                member.instance_id.as_ref().and_then(|instance_id| self.instances.get(instance_id));
+            let member_id = static_id.filter(|_| member.member_id.is_empty()).unwrap_or(&member.member_id);
+            let found = self.identify(Identity { member_id, instance_id: member.instance_id.as_ref() });
+            found.map(|_| member_id.clone()).map_err(|error| error.0)
         };
         let found: Vec<_> = leaving.iter().map(find).collect();
 
@@ -124,40 +129,41 @@ impl ConsumerGroup {
         ids.dedup();
         if !ids.is_empty() {
             tracing::info!(group = %self.id, members = ?ids, "members left the group");
-            self.remove_members(&ids, step);
+            self.remove_members(&ids, context);
         }
 
-        found.into_iter().map(|it| it.err().unwrap_or(ErrorCode::None)).collect()
+        found.into_iter().map(|result| result.err().unwrap_or(ErrorCode::None)).collect()
     }
 
     /// Whether all classic members other than `except` support the protocol.
     pub(super) fn is_common(&self, protocol: &Str, except: &[Str]) -> bool {
         let others = self.members.iter().filter(|(id, _)| !except.contains(id));
         let mut classic = others.filter_map(|(_, member)| member.classic.as_ref());
-        classic.all(|it| it.protocols.iter().any(|offered| offered.name == *protocol))
+        classic.all(|metadata| metadata.protocols.iter().any(|offered| offered.name == *protocol))
     }
 
-    fn admit_classic(&self, from: Identity<'_>, request: &Join, step: &Step<'_>) -> Result<(), ErrorCode> {
-        if !step.limits.own.upgrades && !step.limits.own.downgrades {
+    fn admit_classic(&self, from: Identity<'_>, request: &Join, context: &Step<'_>) -> Result<(), ErrorCode> {
+        if !context.limits.own.upgrades && !context.limits.own.downgrades {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
 
-        self.check_room(from, &step.limits).map_err(|refusal| refusal.0)?;
-        let fits = request.protocols.iter().any(|protocol| self.is_common(&protocol.name, &[]));
-        if !fits || &*request.protocol_type != CONSUMER_PROTOCOL_TYPE {
+        self.check_room(from, &context.limits).map_err(|error| error.0)?;
+        let has_common_protocol =
+            request.protocols.iter().any(|protocol| self.is_common(&protocol.name, &[]));
+        if !has_common_protocol || &*request.protocol_type != CONSUMER_PROTOCOL_TYPE {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
 
         if from.instance_id.is_some() && !request.member_id.is_empty() {
-            self.identify(from).map_err(|refusal| refusal.0)?;
+            self.identify(from).map_err(|error| error.0)?;
         }
         Ok(())
     }
 
     /// Validates a classic member and its generation. Returns the protocol from its JoinGroup response.
     fn check_classic(&self, from: Identity<'_>, generation: i32) -> Result<&Protocol, ErrorCode> {
-        let member = self.identify(from).map_err(|refusal| refusal.0)?;
-        let protocol = member.classic.as_ref().and_then(|it| it.protocols.first());
+        let member = self.identify(from).map_err(|error| error.0)?;
+        let protocol = member.classic.as_ref().and_then(|classic| classic.protocols.first());
         let protocol = protocol.ok_or(ErrorCode::UnknownMemberId)?;
 
         if self.current(from.member_id).epoch == generation {

@@ -30,46 +30,51 @@ pub struct Resolved {
 impl ConsumerGroup {
     /// Schedules regex resolution if there is a new regex, the topics have changed, or the ACLs may have
     /// changed.
-    pub(super) fn resolve_if_due(&mut self, may_describe: Option<MayDescribe>, step: &mut Step<'_>) {
-        if self.own.wanted_expressions.keys().next().is_none() || self.own.pace.resolving.is_running(step.now)
+    pub(super) fn resolve_if_due(&mut self, may_describe: Option<MayDescribe>, context: &mut Step<'_>) {
+        if self.own.wanted_expressions.keys().next().is_none()
+            || self.own.pace.resolving.is_running(context.now)
         {
             return;
         }
 
-        let is_outdated = |(topics, at): &(Seen, i64)| {
-            let rest_ms =
-                if topics.is(step.image) { step.limits.own.expression_refresh_ms.into() } else { REST_MS };
-            step.now.monotonic_ms - at >= rest_ms
+        let is_outdated = |(topics, resolved_at): &(Seen, i64)| {
+            let interval_ms = if topics.is(context.image) {
+                context.limits.own.expression_refresh_ms.into()
+            } else {
+                REST_MS
+            };
+            context.now.monotonic_ms - resolved_at >= interval_ms
         };
-        let has_new = self.own.wanted_expressions.keys().any(|text| !self.own.expressions.contains_key(text));
+        let has_new =
+            self.own.wanted_expressions.keys().any(|regex| !self.own.expressions.contains_key(regex));
         if has_new
-            || self.own.pace.resolving.is_lost(step.now)
+            || self.own.pace.resolving.is_lost(context.now)
             || self.own.pace.matched.as_ref().is_none_or(is_outdated)
         {
-            self.own.pace.matched = Some((step.image.into(), self.own.pace.resolving.begin(step.now)));
+            self.own.pace.matched = Some((context.image.into(), self.own.pace.resolving.begin(context.now)));
             let expressions = self.own.wanted_expressions.keys().cloned().collect();
-            let image = step.image.clone().into();
-            step.effects.work.push(Work::Resolve { began: step.now, expressions, image, may_describe });
+            let image = context.image.clone().into();
+            context.effects.work.push(Work::Resolve { began: context.now, expressions, image, may_describe });
         }
     }
 
     /// Persists the regexes whose matching topics have changed.
-    pub(super) fn on_resolved(&mut self, resolved: BTreeMap<Str, Resolved>, step: &mut Step<'_>) {
+    pub(super) fn on_resolved(&mut self, resolved: BTreeMap<Str, Resolved>, context: &mut Step<'_>) {
         let mut has_changed = false;
-        let matched = self.own.pace.matched.take();
-        for (text, new) in resolved {
-            let old = self.own.expressions.get(&text).map(|old| &old.topics);
-            if self.own.wanted_expressions.contains(&text) && old != Some(&new.topics) {
+        let last_resolution = self.own.pace.matched.take();
+        for (regex, new) in resolved {
+            let old = self.own.expressions.get(&regex).map(|old| &old.topics);
+            if self.own.wanted_expressions.contains(&regex) && old != Some(&new.topics) {
                 // A new regex without matches needs an epoch bump only if its members may still have
                 // partitions.
-                has_changed |= old.is_some() || !new.topics.is_empty() || self.may_have_targets(&text);
-                self.write(Entry::Own(Own::Expression(text, Some(Arc::new(new)))), step);
+                has_changed |= old.is_some() || !new.topics.is_empty() || self.may_have_targets(&regex);
+                self.write(Entry::Own(Own::Expression(regex, Some(Arc::new(new)))), context);
             }
         }
-        self.own.pace.matched = matched;
+        self.own.pace.matched = last_resolution;
 
         if has_changed {
-            self.raise_epoch(step);
+            self.raise_epoch(context);
         }
     }
 
@@ -80,10 +85,10 @@ impl ConsumerGroup {
         self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target(id).is_empty())
     }
 
-    pub(super) fn drop_unused_expressions(&mut self, step: &mut Step<'_>) {
-        let unused = self.own.expressions.keys().filter(|text| !self.own.wanted_expressions.contains(text));
+    pub(super) fn drop_unused_expressions(&mut self, context: &mut Step<'_>) {
+        let unused = self.own.expressions.keys().filter(|regex| !self.own.wanted_expressions.contains(regex));
         for text in unused.cloned().collect::<Vec<_>>() {
-            self.write(Entry::Own(Own::Expression(text, None)), step);
+            self.write(Entry::Own(Own::Expression(text, None)), context);
         }
     }
 }
@@ -95,11 +100,12 @@ pub(super) fn resolve(
     may_describe: impl Fn(&str) -> bool,
     now: Now,
 ) -> BTreeMap<Str, Resolved> {
-    let resolved = |text: Str| {
-        let pattern = Pattern::new(&text).ok();
-        let matches = |name: &&Str| pattern.as_ref().is_some_and(|it| it.matches(name)) && may_describe(name);
+    let resolved = |regex: Str| {
+        let pattern = Pattern::new(&regex).ok();
+        let matches =
+            |name: &&Str| pattern.as_ref().is_some_and(|pattern| pattern.matches(name)) && may_describe(name);
         let topics = image.topics.iter().map(|topic| &topic.name).filter(matches).cloned().collect();
-        (text, Resolved { topics, metadata_offset: image.offset(), timestamp_ms: now.wall_ms })
+        (regex, Resolved { topics, metadata_offset: image.offset(), timestamp_ms: now.wall_ms })
     };
     expressions.into_iter().map(resolved).collect()
 }

@@ -88,20 +88,20 @@ impl ConsumerGroup {
     /// The member is unknown or fenced, the group is full, or the regex is invalid.
     pub fn admit(&self, request: &Heartbeat, limits: &Limits) -> Result<(), Refusal> {
         self.check_member(request.identity(), request.epoch, request.owned.as_ref(), limits)?;
-        let fault = request.expression_fault.clone().filter(|_| request.epoch >= JOIN_EPOCH);
-        fault.map_or(Ok(()), |why| Err(Refusal(ErrorCode::InvalidRegularExpression, why)))
+        let regex_error = request.expression_fault.clone().filter(|_| request.epoch >= JOIN_EPOCH);
+        regex_error.map_or(Ok(()), |message| Err(Refusal(ErrorCode::InvalidRegularExpression, message)))
     }
 
     /// Handles a heartbeat that the group has admitted.
-    pub fn heartbeat(&mut self, mut request: Heartbeat, step: &mut Step<'_>) -> Beat<TopicPartition> {
+    pub fn heartbeat(&mut self, mut request: Heartbeat, context: &mut Step<'_>) -> Beat<TopicPartition> {
         let id = request.member_id.clone();
         if request.epoch < JOIN_EPOCH {
-            return self.leave(&id, request.epoch, step);
+            return self.leave(&id, request.epoch, context);
         }
 
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
-            self.take_over_instance(request.identity(), step);
+            self.take_over_instance(request.identity(), context);
             self.release(&id, &[Duty::Join, Duty::Sync]);
         }
 
@@ -110,11 +110,11 @@ impl ConsumerGroup {
             Some(old) => request.changed(old),
             None => Some(request.changed(&Member::default()).unwrap_or_default()),
         };
-        let has_resubscribed = self.subscribe(&id, updated, step);
+        let has_resubscribed = self.subscribe(&id, updated, context);
 
-        self.resolve_if_due(request.may_describe.take(), step);
-        self.assign_if_due(step);
-        self.reconcile(&id, request.owned.as_ref(), has_resubscribed, step);
-        self.answer(&id, &before, request.epoch == JOIN_EPOCH || request.is_full(), step)
+        self.resolve_if_due(request.may_describe.take(), context);
+        self.assign_if_due(context);
+        self.reconcile(&id, request.owned.as_ref(), has_resubscribed, context);
+        self.answer(&id, &before, request.epoch == JOIN_EPOCH || request.is_full(), context)
     }
 }

@@ -24,19 +24,19 @@ pub struct OwnLimits {
 impl OwnLimits {
     /// Reads the settings from the broker config.
     pub fn of(config: &Config) -> Self {
-        let own = &config.group.consumer;
-        let mut known = own.assignors.iter().filter_map(|name| Assignor::configured(name));
+        let consumer = &config.group.consumer;
+        let mut known = consumer.assignors.iter().filter_map(|name| Assignor::configured(name));
         let assignors = match known.next() {
             Some(first) => [Some(first), known.find(|other| *other != first)],
             None => [Some(Assignor::Uniform), Some(Assignor::Range)],
         };
 
         Self {
-            offloads_assignor: own.offloads_assignor,
-            expression_refresh_ms: own.regex_refresh_interval_ms,
+            offloads_assignor: consumer.offloads_assignor,
+            expression_refresh_ms: consumer.regex_refresh_interval_ms,
             classic_max_size: usize::try_from(config.group.max_size).unwrap_or(1),
-            upgrades: own.upgrades,
-            downgrades: own.downgrades,
+            upgrades: consumer.upgrades,
+            downgrades: consumer.downgrades,
             assignors,
         }
     }

@@ -26,18 +26,18 @@ use crate::group::record::owned;
 /// # Errors
 /// The migration policy forbids the upgrade, or the members cannot be converted without loss.
 pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) -> Result<Vec<Entry>, Refusal> {
-    let refused = |why: &str| {
+    let reject = |message: &str| {
         Refusal(
             ErrorCode::GroupIdNotFound,
-            format!("Classic group {} cannot become a consumer group: {why}.", group.id()),
+            format!("Classic group {} cannot become a consumer group: {message}.", group.id()),
         )
     };
     if !limits.own.upgrades {
-        return Err(refused("group.consumer.migration.policy forbids it while the group has members"));
+        return Err(reject("group.consumer.migration.policy forbids it while the group has members"));
     } else if !group.is_consumer() {
-        return Err(refused("its members do not use the consumer protocol type"));
+        return Err(reject("its members do not use the consumer protocol type"));
     } else if group.roster().len() > limits.max_size {
-        return Err(refused("it has more members than group.consumer.max.size"));
+        return Err(reject("it has more members than group.consumer.max.size"));
     }
 
     let epoch = group.generation();
@@ -45,19 +45,20 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
     let mut topics = std::collections::BTreeSet::new();
     let mut taken = Partitions::new();
     let members = group.roster().iter().map(|old| upgraded_member(old, group.protocol_name(), image));
-    let mut members: Vec<UpgradedMember> = members.collect::<Result<_, _>>().map_err(refused)?;
+    let mut members: Vec<UpgradedMember> = members.collect::<Result<_, _>>().map_err(reject)?;
 
     // A classic leader may assign a partition to two members, but a consumer group allows only one owner.
-    members.iter_mut().for_each(|it| it.assigned.retain(|partition| taken.insert(*partition)));
+    members.iter_mut().for_each(|member| member.assigned.retain(|partition| taken.insert(*partition)));
     for UpgradedMember { id, member, assigned, mut owned } in members {
         // A cooperative member still owns the partitions that an ongoing rebalance is revoking.
         owned.retain(|partition| taken.insert(*partition));
         topics.extend(member.topics.iter().cloned());
-        let held = |partitions: &Partitions| partitions.iter().map(|partition| (*partition, epoch)).collect();
+        let with_epoch =
+            |partitions: &Partitions| partitions.iter().map(|partition| (*partition, epoch)).collect();
         let mut current =
-            Current { epoch, previous_epoch: epoch, assigned: held(&assigned), ..Current::default() };
+            Current { epoch, previous_epoch: epoch, assigned: with_epoch(&assigned), ..Current::default() };
         if !owned.is_empty() {
-            current = current.giving_up(held(&assigned), held(&owned));
+            current = current.giving_up(with_epoch(&assigned), with_epoch(&owned));
         }
 
         entries.extend([
@@ -80,9 +81,11 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
 /// leader had newer metadata. An upgrade would lose its partitions, and give them to a second member.
 pub fn unknown_assigned_topic(group: &ClassicGroup, image: &MetadataImage) -> Option<Str> {
     let assignments =
-        group.roster().iter().filter_map(|it| embedded::<ConsumerProtocolAssignment>(&it.assignment));
-    let assigned = assignments.flat_map(|it| it.assigned_partitions).filter(|it| !it.partitions.is_empty());
-    assigned.map(|it| it.topic).find(|name| image.topics.by_name(name).is_none())
+        group.roster().iter().filter_map(|member| embedded::<ConsumerProtocolAssignment>(&member.assignment));
+    let assigned = assignments
+        .flat_map(|assignment| assignment.assigned_partitions)
+        .filter(|topic| !topic.partitions.is_empty());
+    assigned.map(|entry| entry.topic).find(|name| image.topics.by_name(name).is_none())
 }
 
 struct UpgradedMember {
@@ -99,8 +102,9 @@ fn upgraded_member(
     image: &MetadataImage,
 ) -> Result<UpgradedMember, &'static str> {
     const MALFORMED: &str = "a member's subscription or assignment cannot be read";
-    let protocol = old.protocols.iter().find(|it| Some(&it.name) == selected).or(old.protocols.first());
-    let subscription = protocol.and_then(|it| subscription_of(&it.metadata)).ok_or(MALFORMED)?;
+    let protocol =
+        old.protocols.iter().find(|protocol| Some(&protocol.name) == selected).or(old.protocols.first());
+    let subscription = protocol.and_then(|protocol| subscription_of(&protocol.metadata)).ok_or(MALFORMED)?;
     let assignment: ConsumerProtocolAssignment = if old.assignment.is_empty() {
         Default::default()
     } else {
@@ -131,51 +135,58 @@ fn upgraded_member(
         ..Member::default()
     };
 
-    let held = assignment.assigned_partitions.iter().map(|it| (&it.topic, &it.partitions));
-    let reported = subscription.owned_partitions.iter().map(|it| (&it.topic, &it.partitions));
-    let assigned = partitions_of(held, image);
+    let assigned_topics =
+        assignment.assigned_partitions.iter().map(|topic| (&topic.topic, &topic.partitions));
+    let reported = subscription.owned_partitions.iter().map(|topic| (&topic.topic, &topic.partitions));
+    let assigned = partitions_of(assigned_topics, image);
     let owned = partitions_of(reported, image);
     Ok(UpgradedMember { id: old.id.clone(), member, assigned, owned })
 }
 
 impl ConsumerGroup {
     /// Writes the entries that upgrade a classic group.
-    pub fn adopt(&mut self, entries: Vec<Entry>, step: &mut Step<'_>) {
+    pub fn adopt(&mut self, entries: Vec<Entry>, context: &mut Step<'_>) {
         tracing::info!(group = %self.id, "converted classic group to a consumer group");
-        entries.into_iter().for_each(|entry| self.write(entry, step));
+        entries.into_iter().for_each(|entry| self.write(entry, context));
     }
 
     /// Downgrades to a classic group if all members except `leaving` use the classic protocol. Returns
     /// whether the group was downgraded.
-    pub(super) fn downgrade_without(&mut self, leaving: &[Str], step: &mut Step<'_>) -> bool {
-        step.effects.successor = self.classic_successor(leaving, step);
-        if step.effects.successor.is_some() {
+    pub(super) fn downgrade_without(&mut self, leaving: &[Str], context: &mut Step<'_>) -> bool {
+        context.effects.successor = self.classic_successor(leaving, context);
+        if context.effects.successor.is_some() {
             tracing::info!(group = %self.id, "converted consumer group to a classic group");
-            self.dissolve(step);
+            self.dissolve(context);
         }
-        step.effects.successor.is_some()
+        context.effects.successor.is_some()
     }
 
-    fn classic_successor(&self, leaving: &[Str], step: &Step<'_>) -> Option<GroupSnapshot> {
-        let staying = || self.members.iter().filter(|(id, _)| !leaving.contains(id));
-        if !step.limits.own.downgrades || staying().any(|(_, member)| member.classic.is_none()) {
+    fn classic_successor(&self, leaving: &[Str], context: &Step<'_>) -> Option<GroupSnapshot> {
+        let remaining = || self.members.iter().filter(|(id, _)| !leaving.contains(id));
+        if !context.limits.own.downgrades || remaining().any(|(_, member)| member.classic.is_none()) {
             return None;
         }
 
         let (first, member) =
-            staying().next().filter(|_| staying().count() <= step.limits.own.classic_max_size)?;
-        let selected =
-            &member.classic.as_ref()?.protocols.iter().find(|it| self.is_common(&it.name, leaving))?.name;
-        let members = staying().map(|(id, member)| self.classic_snapshot(id, member, selected, step.image));
-        let is_settled = leaving.is_empty() && self.state() == GroupState::Stable;
+            remaining().next().filter(|_| remaining().count() <= context.limits.own.classic_max_size)?;
+        let selected = &member
+            .classic
+            .as_ref()?
+            .protocols
+            .iter()
+            .find(|protocol| self.is_common(&protocol.name, leaving))?
+            .name;
+        let members =
+            remaining().map(|(id, member)| self.classic_snapshot(id, member, selected, context.image));
+        let is_stable = leaving.is_empty() && self.state() == GroupState::Stable;
 
         Some(GroupSnapshot {
             protocol_type: Some(Str::from_static(CONSUMER_PROTOCOL_TYPE)),
             generation: self.epoch(),
             protocol_name: Some(selected.clone()),
             // Omitting the leader forces a rebalance, even if another coordinator loads the group.
-            leader: is_settled.then(|| first.clone()),
-            state_timestamp_ms: step.now.wall_ms,
+            leader: is_stable.then(|| first.clone()),
+            state_timestamp_ms: context.now.wall_ms,
             members: members.collect::<Option<_>>()?,
         })
     }
@@ -188,8 +199,8 @@ impl ConsumerGroup {
         image: &MetadataImage,
     ) -> Option<MemberSnapshot> {
         let classic = member.classic.as_ref()?;
-        let protocol = classic.protocols.iter().find(|it| it.name == *selected)?;
-        let held: Partitions = self.current(id).held().copied().collect();
+        let protocol = classic.protocols.iter().find(|protocol| protocol.name == *selected)?;
+        let partitions: Partitions = self.current(id).held().copied().collect();
         Some(MemberSnapshot {
             member_id: id.clone(),
             instance_id: member.instance_id.clone(),
@@ -198,7 +209,7 @@ impl ConsumerGroup {
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             session_timeout_ms: classic.session_timeout_ms,
             subscription: protocol.metadata.clone(),
-            assignment: assignment_bytes(&held, protocol, image),
+            assignment: assignment_bytes(&partitions, protocol, image),
         })
     }
 }

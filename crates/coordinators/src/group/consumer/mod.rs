@@ -88,17 +88,17 @@ impl Kind for Consumer {
         Terms {
             instance_id: member.instance_id.as_ref(),
             rebalance_timeout_ms: member.rebalance_timeout_ms,
-            session_timeout_ms: member.classic.as_ref().map(|it| it.session_timeout_ms),
+            session_timeout_ms: member.classic.as_ref().map(|classic| classic.session_timeout_ms),
         }
     }
 
     fn topics(state: &State) -> BTreeSet<&Str> {
-        state.named_topics.keys().chain(state.expressions.values().flat_map(|it| &it.topics)).collect()
+        state.named_topics.keys().chain(state.expressions.values().flat_map(|regex| &regex.topics)).collect()
     }
 
     fn may_consume(group: &ConsumerGroup, topic: &Str) -> bool {
         let State { named_topics, expressions, .. } = &group.own;
-        named_topics.contains(topic) || expressions.values().any(|it| it.topics.contains(topic))
+        named_topics.contains(topic) || expressions.values().any(|regex| regex.topics.contains(topic))
     }
 
     fn apply(state: &mut State, entry: Own) -> Own {
@@ -123,16 +123,18 @@ impl Kind for Consumer {
 
     fn note_member(state: &mut State, _: &Str, old: Option<&Member>, new: Option<&Member>) {
         fn expression(member: Option<&Member>) -> Option<&Str> {
-            member.map(|it| &it.expression).filter(|text| !text.is_empty())
+            member.map(|member| &member.expression).filter(|text| !text.is_empty())
         }
 
-        state
-            .named_topics
-            .replace(old.iter().flat_map(|it| &it.topics), new.iter().flat_map(|it| &it.topics));
+        state.named_topics.replace(
+            old.iter().flat_map(|member| &member.topics),
+            new.iter().flat_map(|member| &member.topics),
+        );
         state.wanted_expressions.replace(expression(old), expression(new));
-        state
-            .wanted_assignors
-            .replace(old.and_then(|it| it.assignor.as_ref()), new.and_then(|it| it.assignor.as_ref()));
+        state.wanted_assignors.replace(
+            old.and_then(|member| member.assignor.as_ref()),
+            new.and_then(|member| member.assignor.as_ref()),
+        );
     }
 
     fn note_current(state: &mut State, _: &Str, old: &Current, new: &Current) {
@@ -144,14 +146,14 @@ impl Kind for Consumer {
         configs.of_group("assignor.offload.enable", &mut limits.offloads_assignor);
     }
 
-    fn tidy(group: &mut ConsumerGroup, step: &mut Step<'_>) {
-        group.drop_unused_expressions(step);
+    fn tidy(group: &mut ConsumerGroup, context: &mut Step<'_>) {
+        group.drop_unused_expressions(context);
         if group.own.has_topic_sizes {
-            group.write(Entry::Own(Own::TopicSizes(false)), step);
+            group.write(Entry::Own(Own::TopicSizes(false)), context);
         }
     }
 
-    fn makes_way(group: &mut ConsumerGroup, leaving: &[Str], step: &mut Step<'_>) -> bool {
-        group.downgrade_without(leaving, step)
+    fn makes_way(group: &mut ConsumerGroup, leaving: &[Str], context: &mut Step<'_>) -> bool {
+        group.downgrade_without(leaving, context)
     }
 }

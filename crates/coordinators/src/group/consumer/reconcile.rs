@@ -16,16 +16,16 @@ impl ConsumerGroup {
         id: &Str,
         owned: Option<&Partitions>,
         has_resubscribed: bool,
-        step: &mut Step<'_>,
+        context: &mut Step<'_>,
     ) {
         let current = self.current(id);
-        let stays = current.stays(self.target_epoch(), owned);
-        let next = match (stays, has_resubscribed) {
+        let cannot_advance = current.stays(self.target_epoch(), owned);
+        let next = match (cannot_advance, has_resubscribed) {
             (true, false) => return,
-            (true, true) => without_others(&current, |topic| self.subscribes(id, topic, step), owned),
-            (false, _) => self.advanced(id, &current, owned, step),
+            (true, true) => without_others(&current, |topic| self.subscribes(id, topic, context), owned),
+            (false, _) => self.advanced(id, &current, owned, context),
         };
-        self.hold(id, next, step);
+        self.hold(id, next, context);
     }
 
     /// Whether other members still own partitions in this member's target.
@@ -34,25 +34,31 @@ impl ConsumerGroup {
         self.target(id).iter().any(|partition| !self.is_free_for(&current, partition))
     }
 
-    fn advanced(&self, id: &Str, current: &Current, owned: Option<&Partitions>, step: &Step<'_>) -> Current {
+    fn advanced(
+        &self,
+        id: &Str,
+        current: &Current,
+        owned: Option<&Partitions>,
+        context: &Step<'_>,
+    ) -> Current {
         let target = self.target(id);
-        let wanted: Partitions =
-            target.iter().filter(|it| self.subscribes(id, it.0, step)).copied().collect();
+        let desired: Partitions =
+            target.iter().filter(|partition| self.subscribes(id, partition.0, context)).copied().collect();
         let (assigned, revoking): (Held, Held) =
-            current.assigned.iter().partition(|(partition, _)| wanted.contains(partition));
-        let giving_up = current.giving_up(assigned, revoking);
-        if giving_up.must_revoke(owned) {
-            return giving_up;
+            current.assigned.iter().partition(|(partition, _)| desired.contains(partition));
+        let pending = current.giving_up(assigned, revoking);
+        if pending.must_revoke(owned) {
+            return pending;
         }
 
-        let mut assigned = giving_up.assigned;
+        let mut assigned = pending.assigned;
         let epoch = self.target_epoch();
-        for partition in wanted.iter().filter(|partition| self.is_free_for(current, partition)) {
+        for partition in desired.iter().filter(|partition| self.is_free_for(current, partition)) {
             assigned.entry(*partition).or_insert(epoch);
         }
 
         let state =
-            if assigned.len() == wanted.len() { MemberState::Stable } else { MemberState::Unreleased };
+            if assigned.len() == desired.len() { MemberState::Stable } else { MemberState::Unreleased };
         current.at(epoch, state, assigned)
     }
 
@@ -61,12 +67,16 @@ impl ConsumerGroup {
         is_own || !self.own.holders.contains(partition) || !is_enforced(Invariant::AwaitRelease)
     }
 
-    fn subscribes(&self, id: &Str, topic: Uuid, step: &Step<'_>) -> bool {
-        let Some((member, topic)) = self.members.get(id).zip(step.image.topics.by_id(&topic)) else {
+    fn subscribes(&self, id: &Str, topic: Uuid, context: &Step<'_>) -> bool {
+        let Some((member, topic)) = self.members.get(id).zip(context.image.topics.by_id(&topic)) else {
             return false;
         };
         member.topics.contains(&topic.name)
-            || self.own.expressions.get(&member.expression).is_some_and(|it| it.topics.contains(&topic.name))
+            || self
+                .own
+                .expressions
+                .get(&member.expression)
+                .is_some_and(|regex| regex.topics.contains(&topic.name))
     }
 }
 
@@ -77,13 +87,13 @@ fn without_others(
     owned: Option<&Partitions>,
 ) -> Current {
     let (assigned, mut revoking): (Held, Held) =
-        current.assigned.iter().partition(|(it, _)| subscribes(it.0));
+        current.assigned.iter().partition(|(partition, _)| subscribes(partition.0));
     revoking.extend(&current.revoking);
 
-    let giving_up = current.giving_up(assigned, revoking);
-    if giving_up.must_revoke(owned) {
-        giving_up
+    let pending = current.giving_up(assigned, revoking);
+    if pending.must_revoke(owned) {
+        pending
     } else {
-        current.at(current.epoch, current.state, giving_up.assigned)
+        current.at(current.epoch, current.state, pending.assigned)
     }
 }

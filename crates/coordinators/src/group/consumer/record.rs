@@ -37,23 +37,21 @@ use crate::record::{KeyValue, RecordError, decode_key};
 pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     let group_id = group.clone();
     match entry {
-        Entry::Epoch(it) => pair(&EpochKey { group_id }, it.as_ref().map(epoch_value)),
-        Entry::Own(Own::TopicSizes(is_there)) => {
-            pair(&SizesKey { group_id }, is_there.then(SizesValue::default))
+        Entry::Epoch(value) => pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
+        Entry::Own(Own::TopicSizes(exists)) => pair(&SizesKey { group_id }, exists.then(SizesValue::default)),
+        Entry::Member(id, value) => {
+            pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
         }
-        Entry::Member(id, it) => {
-            pair(&MemberKey { group_id, member_id: id.clone() }, it.as_deref().map(member_value))
+        Entry::TargetEpoch(value) => pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
+        Entry::Target(id, value) => {
+            pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
-        Entry::TargetEpoch(it) => pair(&TargetEpochKey { group_id }, it.map(target_epoch_value)),
-        Entry::Target(id, it) => {
-            pair(&TargetKey { group_id, member_id: id.clone() }, it.as_deref().map(target_value))
+        Entry::Current(id, value) => {
+            pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Current(id, it) => {
-            pair(&CurrentKey { group_id, member_id: id.clone() }, it.as_deref().map(current_value))
-        }
-        Entry::Own(Own::Expression(text, it)) => {
-            let key = ExpressionKey { group_id, regular_expression: text.clone() };
-            pair(&key, it.as_deref().map(expression_value))
+        Entry::Own(Own::Expression(regex, value)) => {
+            let key = ExpressionKey { group_id, regular_expression: regex.clone() };
+            pair(&key, value.as_deref().map(expression_value))
         }
     }
 }
@@ -94,18 +92,18 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
     Ok(Some((owned(&group), entry)))
 }
 
-fn epoch_value(it: &GroupEpoch<()>) -> EpochValue {
-    EpochValue { epoch: it.epoch, metadata_hash: it.metadata_hash, ..Default::default() }
+fn epoch_value(group: &GroupEpoch<()>) -> EpochValue {
+    EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash, ..Default::default() }
 }
 
 fn epoch(value: &EpochValue) -> GroupEpoch<()> {
     GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: () }
 }
 
-fn target_epoch_value(it: TargetEpoch) -> TargetEpochValue {
+fn target_epoch_value(target: TargetEpoch) -> TargetEpochValue {
     TargetEpochValue {
-        assignment_epoch: it.epoch,
-        assignment_timestamp: it.timestamp_ms,
+        assignment_epoch: target.epoch,
+        assignment_timestamp: target.timestamp_ms,
         ..Default::default()
     }
 }
@@ -115,14 +113,14 @@ fn target_epoch(value: &TargetEpochValue) -> TargetEpoch {
 }
 
 fn member_value(member: &Member) -> MemberValue {
-    let protocol = |it: &Protocol| ClassicProtocol {
-        name: it.name.clone(),
-        metadata: it.metadata.clone(),
+    let protocol = |protocol: &Protocol| ClassicProtocol {
+        name: protocol.name.clone(),
+        metadata: protocol.metadata.clone(),
         ..Default::default()
     };
-    let classic = |it: &Classic| ClassicMemberMetadata {
-        session_timeout_ms: it.session_timeout_ms,
-        supported_protocols: it.protocols.iter().map(protocol).collect(),
+    let classic = |classic: &Classic| ClassicMemberMetadata {
+        session_timeout_ms: classic.session_timeout_ms,
+        supported_protocols: classic.protocols.iter().map(protocol).collect(),
         ..Default::default()
     };
 
@@ -141,13 +139,13 @@ fn member_value(member: &Member) -> MemberValue {
 }
 
 fn member(value: &MemberValue) -> Member {
-    let protocol = |it: &ClassicProtocol| Protocol {
-        name: owned(&it.name),
-        metadata: Bytes::copy_from_slice(&it.metadata),
+    let protocol = |protocol: &ClassicProtocol| Protocol {
+        name: owned(&protocol.name),
+        metadata: Bytes::copy_from_slice(&protocol.metadata),
     };
-    let classic = |it: &ClassicMemberMetadata| Classic {
-        session_timeout_ms: it.session_timeout_ms,
-        protocols: it.supported_protocols.iter().map(protocol).collect(),
+    let classic = |classic: &ClassicMemberMetadata| Classic {
+        session_timeout_ms: classic.session_timeout_ms,
+        protocols: classic.supported_protocols.iter().map(protocol).collect(),
     };
 
     Member {
@@ -174,13 +172,13 @@ fn target(value: &TargetValue) -> Partitions {
 }
 
 fn current_value(current: &Current) -> CurrentValue {
-    let topics = |held: &Held| {
-        let mut epochs = held.values().copied();
+    let topics = |assignment: &Held| {
+        let mut epochs = assignment.values().copied();
         let topic = |(topic_id, partitions): (_, Vec<i32>)| {
             let assignment_epochs = Some(epochs.by_ref().take(partitions.len()).collect());
             HeldTopic { topic_id, partitions, assignment_epochs, ..Default::default() }
         };
-        by_topic(held.keys()).into_iter().map(topic).collect()
+        by_topic(assignment.keys()).into_iter().map(topic).collect()
     };
 
     CurrentValue {
@@ -199,14 +197,15 @@ fn current_value(current: &Current) -> CurrentValue {
 
 fn current(value: &CurrentValue) -> Current {
     // Kafka before 4.3 does not store per-partition assignment epochs.
-    let held = |topics: &[HeldTopic]| {
-        let mut held = Held::new();
+    let assignment = |topics: &[HeldTopic]| {
+        let mut assignment = Held::new();
         for topic in topics {
             let mut epochs = topic.assignment_epochs.iter().flatten().copied();
             let mut epoch = || epochs.next().unwrap_or(value.member_epoch.max(0));
-            held.extend(topic.partitions.iter().map(|partition| ((topic.topic_id, *partition), epoch())));
+            assignment
+                .extend(topic.partitions.iter().map(|partition| ((topic.topic_id, *partition), epoch())));
         }
-        held
+        assignment
     };
 
     Current {
@@ -219,14 +218,19 @@ fn current(value: &CurrentValue) -> Current {
             // advances.
             _ => MemberState::Unrevoked,
         },
-        assigned: held(&value.assigned_partitions),
-        revoking: held(&value.partitions_pending_revocation),
+        assigned: assignment(&value.assigned_partitions),
+        revoking: assignment(&value.partitions_pending_revocation),
     }
 }
 
-fn expression_value(it: &Resolved) -> ExpressionValue {
-    let topics = it.topics.iter().cloned().collect();
-    ExpressionValue { topics, version: it.metadata_offset, timestamp: it.timestamp_ms, ..Default::default() }
+fn expression_value(regex: &Resolved) -> ExpressionValue {
+    let topics = regex.topics.iter().cloned().collect();
+    ExpressionValue {
+        topics,
+        version: regex.metadata_offset,
+        timestamp: regex.timestamp_ms,
+        ..Default::default()
+    }
 }
 
 fn resolved(value: &ExpressionValue) -> Resolved {

@@ -55,10 +55,15 @@ impl Work {
     /// Runs the computation, which can be long and CPU-bound.
     pub fn run(self) -> Outcome {
         match self {
-            Self::Assign { began, epoch, spec } => Outcome::Assigned(began, epoch, spec.assign()),
-            Self::Resolve { began, expressions, image, may_describe } => {
-                let may_describe = |topic: &str| may_describe.as_ref().is_none_or(|may| may(topic));
-                Outcome::Resolved(began.monotonic_ms, resolve(expressions, &image, may_describe, began))
+            Self::Assign { began: started_at, epoch, spec } => {
+                Outcome::Assigned(started_at, epoch, spec.assign())
+            }
+            Self::Resolve { began: started_at, expressions, image, may_describe } => {
+                let may_describe = |topic: &str| may_describe.as_ref().is_none_or(|check| check(topic));
+                Outcome::Resolved(
+                    started_at.monotonic_ms,
+                    resolve(expressions, &image, may_describe, started_at),
+                )
             }
         }
     }
@@ -66,13 +71,13 @@ impl Work {
 
 impl ConsumerGroup {
     /// Applies the result of background work, unless a newer run has superseded it.
-    pub fn on_outcome(&mut self, outcome: Outcome, step: &mut Step<'_>) {
+    pub fn on_outcome(&mut self, outcome: Outcome, context: &mut Step<'_>) {
         match outcome {
-            Outcome::Assigned(began, epoch, targets) if self.own.pace.assigning.end(began) => {
-                self.on_assigned(epoch, targets, step);
+            Outcome::Assigned(started_at, epoch, targets) if self.own.pace.assigning.end(started_at) => {
+                self.on_assigned(epoch, targets, context);
             }
-            Outcome::Resolved(began, resolved) if self.own.pace.resolving.end(began) => {
-                self.on_resolved(resolved, step);
+            Outcome::Resolved(started_at, resolved) if self.own.pace.resolving.end(started_at) => {
+                self.on_resolved(resolved, context);
             }
             Outcome::Assigned(..) | Outcome::Resolved(..) => {}
         }
@@ -94,7 +99,7 @@ pub(super) struct Run(Option<i64>);
 
 impl Run {
     pub(super) fn is_running(self, now: Now) -> bool {
-        self.0.is_some_and(|began| now.monotonic_ms < began + WORK_TIMEOUT_MS)
+        self.0.is_some_and(|started_at| now.monotonic_ms < started_at + WORK_TIMEOUT_MS)
     }
 
     /// Whether a run has started but did not finish in time.
@@ -107,7 +112,7 @@ impl Run {
     }
 
     /// Finishes the run with this start time. Returns `false` if it is not the current run.
-    fn end(&mut self, began: i64) -> bool {
-        self.0.take_if(|awaited| *awaited == began).is_some()
+    fn end(&mut self, started_at: i64) -> bool {
+        self.0.take_if(|current| *current == started_at).is_some()
     }
 }

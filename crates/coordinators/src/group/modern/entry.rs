@@ -93,27 +93,27 @@ impl<K: Kind> Group<K> {
     }
 
     /// Writes the tombstones of all entries.
-    pub fn dissolve(&mut self, step: &mut Step<'_, K>) {
-        self.tombstones().into_iter().for_each(|entry| self.write(entry, step));
+    pub fn dissolve(&mut self, context: &mut Step<'_, K>) {
+        self.tombstones().into_iter().for_each(|entry| self.write(entry, context));
     }
 
     /// Writes a member's tombstones, in the order that Apache Kafka requires on load.
-    pub(super) fn remove_member(&mut self, id: &Str, step: &mut Step<'_, K>) {
-        self.write(Entry::Current(id.clone(), None), step);
-        self.write(Entry::Target(id.clone(), None), step);
-        self.write(Entry::Member(id.clone(), None), step);
+    pub(super) fn remove_member(&mut self, id: &Str, context: &mut Step<'_, K>) {
+        self.write(Entry::Current(id.clone(), None), context);
+        self.write(Entry::Target(id.clone(), None), context);
+        self.write(Entry::Member(id.clone(), None), context);
     }
 
-    pub(in crate::group) fn write(&mut self, entry: Entry<K>, step: &mut Step<'_, K>) {
-        let replaced = self.apply(entry.clone(), step.now);
-        self.changed_at = Some(step.now.monotonic_ms);
-        step.written.push((entry, replaced));
+    pub(in crate::group) fn write(&mut self, entry: Entry<K>, context: &mut Step<'_, K>) {
+        let undo = self.apply(entry.clone(), context.now);
+        self.changed_at = Some(context.now.monotonic_ms);
+        context.written.push((entry, undo));
     }
 
     /// Writes a member's current assignment if it has changed.
-    pub(in crate::group) fn hold(&mut self, id: &Str, next: Current<K::Unit>, step: &mut Step<'_, K>) {
+    pub(in crate::group) fn hold(&mut self, id: &Str, next: Current<K::Unit>, context: &mut Step<'_, K>) {
         if next != *self.current(id) {
-            self.write(Entry::Current(id.clone(), Some(Arc::new(next))), step);
+            self.write(Entry::Current(id.clone(), Some(Arc::new(next))), context);
         }
     }
 
@@ -122,19 +122,19 @@ impl<K: Kind> Group<K> {
         let currents = self.members.keys().map(|id| Entry::Current(id.clone(), None));
         let targets = self.members.keys().map(|id| Entry::Target(id.clone(), None));
         let members = self.members.keys().map(|id| Entry::Member(id.clone(), None));
-        let own = K::tombstones(&self.own).into_iter().map(Entry::Own);
+        let specific = K::tombstones(&self.own).into_iter().map(Entry::Own);
 
-        let all = currents.chain(targets).chain([Entry::TargetEpoch(None)]).chain(members).chain(own);
+        let all = currents.chain(targets).chain([Entry::TargetEpoch(None)]).chain(members).chain(specific);
         all.chain([Entry::Epoch(None)]).collect()
     }
 
     fn note_instance(&mut self, id: &Str, old: Option<&K::Member>, new: Option<&K::Member>) {
-        if let Some(instance_id) = old.and_then(|it| K::terms(it).instance_id)
+        if let Some(instance_id) = old.and_then(|member| K::terms(member).instance_id)
             && self.instances.get(instance_id) == Some(id)
         {
             self.instances.remove(instance_id);
         }
-        if let Some(instance_id) = new.and_then(|it| K::terms(it).instance_id) {
+        if let Some(instance_id) = new.and_then(|member| K::terms(member).instance_id) {
             self.instances.insert(instance_id.clone(), id.clone());
         }
     }

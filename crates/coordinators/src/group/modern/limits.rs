@@ -38,30 +38,30 @@ pub struct NodeLimits<K: Kind> {
 
 impl<K: Kind> NodeLimits<K> {
     /// The settings of the broker `node_id`.
-    pub fn new(node_id: i32, config: &Membership, own: K::Limits) -> Self {
-        let usual = Limits {
+    pub fn new(node_id: i32, config: &Membership, specific: K::Limits) -> Self {
+        let defaults = Limits {
             session_timeout_ms: config.session_timeout_ms,
             heartbeat_interval_ms: config.heartbeat_interval_ms,
             assignment_interval_ms: config.assignment_interval_ms,
             max_size: usize::try_from(config.max_size).unwrap_or(1),
-            own,
+            own: specific,
         };
         let bounds = [config.session_timeouts, config.heartbeat_intervals, config.assignment_intervals];
-        Self { node_id, usual, bounds }
+        Self { node_id, usual: defaults, bounds }
     }
 
     /// Resolves a group's effective settings.
     pub fn of_group(&self, group: &Str, image: &MetadataImage) -> Limits<K> {
-        let mut limits = self.usual.clone();
+        let mut settings = self.usual.clone();
         let configs = Configs::of(K::NAME, group, self.node_id, image);
         let [sessions, heartbeats, assignments] = self.bounds;
 
-        configs.of_broker("assignment.interval.ms", &mut limits.assignment_interval_ms);
-        configs.within("assignment.interval.ms", assignments, &mut limits.assignment_interval_ms);
-        configs.within("session.timeout.ms", sessions, &mut limits.session_timeout_ms);
-        configs.within("heartbeat.interval.ms", heartbeats, &mut limits.heartbeat_interval_ms);
-        K::configure(&mut limits.own, &configs);
-        limits
+        configs.of_broker("assignment.interval.ms", &mut settings.assignment_interval_ms);
+        configs.within("assignment.interval.ms", assignments, &mut settings.assignment_interval_ms);
+        configs.within("session.timeout.ms", sessions, &mut settings.session_timeout_ms);
+        configs.within("heartbeat.interval.ms", heartbeats, &mut settings.heartbeat_interval_ms);
+        K::configure(&mut settings.own, &configs);
+        settings
     }
 }
 

@@ -92,8 +92,8 @@ impl<U: Ord> Current<U> {
 
     /// Whether the member still owns anything that is pending revocation.
     pub(in crate::group) fn must_revoke(&self, owned: Option<&BTreeSet<U>>) -> bool {
-        let is_read = |unit| owned.is_none_or(|owned| owned.contains(unit));
-        self.revoking.keys().any(is_read) && is_enforced(Invariant::AwaitRevocation)
+        let is_owned = |unit| owned.is_none_or(|owned| owned.contains(unit));
+        self.revoking.keys().any(is_owned) && is_enforced(Invariant::AwaitRevocation)
     }
 
     /// Returns the assignment at `epoch`, with no pending revocation.

@@ -60,12 +60,12 @@ impl<K: Kind> Group<K> {
     /// Looks up the member that sent a request, and checks its instance ID.
     pub(in crate::group) fn identify(&self, from: Identity<'_>) -> Result<&Arc<K::Member>, Refusal> {
         let Identity { member_id, instance_id } = from;
-        let unknown = |why: String| Refusal(ErrorCode::UnknownMemberId, why);
+        let unknown = |message: String| Refusal(ErrorCode::UnknownMemberId, message);
         if let Some(instance_id) = instance_id {
-            let holder = self.instances.get(instance_id);
-            let holder = holder.ok_or_else(|| unknown(format!("Instance id {instance_id} is unknown.")))?;
-            if holder != member_id {
-                let why = format!("Instance id {instance_id} belongs to member {holder}, not {member_id}.");
+            let owner = self.instances.get(instance_id);
+            let owner = owner.ok_or_else(|| unknown(format!("Instance id {instance_id} is unknown.")))?;
+            if owner != member_id {
+                let why = format!("Instance id {instance_id} belongs to member {owner}, not {member_id}.");
                 return Err(Refusal(ErrorCode::FencedInstanceId, why));
             }
         }
@@ -82,39 +82,51 @@ impl<K: Kind> Group<K> {
             return Ok(());
         }
 
-        let why = format!(
+        let message = format!(
             "The group is full: it has {} members, the limit set by group.{}.max.size.",
             limits.max_size,
             K::NAME
         );
-        Err(Refusal(ErrorCode::GroupMaxSizeReached, why))
+        Err(Refusal(ErrorCode::GroupMaxSizeReached, message))
     }
 
     /// Moves a rejoining static member's metadata and assignments from its old ID to its new ID.
-    pub(in crate::group) fn take_over_instance(&mut self, from: Identity<'_>, step: &mut Step<'_, K>) {
-        let Some(old) = from.instance_id.and_then(|it| self.instances.get(it)).cloned() else { return };
+    pub(in crate::group) fn take_over_instance(&mut self, from: Identity<'_>, context: &mut Step<'_, K>) {
+        let Some(old) = from.instance_id.and_then(|instance_id| self.instances.get(instance_id)).cloned()
+        else {
+            return;
+        };
         let member = self.members.get(&old).cloned();
         let target = self.target(&old);
         let current =
             Current { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..(*self.current(&old)).clone() };
 
-        self.remove_member(&old, step);
-        self.write(Entry::Member(from.member_id.clone(), member), step);
-        self.write(Entry::Target(from.member_id.clone(), Some(target)), step);
-        self.write(Entry::Current(from.member_id.clone(), Some(Arc::new(current))), step);
+        self.remove_member(&old, context);
+        self.write(Entry::Member(from.member_id.clone(), member), context);
+        self.write(Entry::Target(from.member_id.clone(), Some(target)), context);
+        self.write(Entry::Current(from.member_id.clone(), Some(Arc::new(current))), context);
     }
 
     /// Handles a heartbeat with a negative epoch.
-    pub(in crate::group) fn leave(&mut self, id: &Str, epoch: i32, step: &mut Step<'_, K>) -> Beat<K::Unit> {
+    pub(in crate::group) fn leave(
+        &mut self,
+        id: &Str,
+        epoch: i32,
+        context: &mut Step<'_, K>,
+    ) -> Beat<K::Unit> {
         tracing::info!(group = %self.id, member = %id, for_good = epoch == LEAVE_EPOCH, "member left the group");
         if epoch == LEAVE_EPOCH {
-            self.remove_members(std::slice::from_ref(id), step);
+            self.remove_members(std::slice::from_ref(id), context);
         } else {
             // The member will rejoin at epoch 0, and must be able to commit offsets for its assignment from
             // then on.
             let current = self.current(id);
             let assigned = current.assigned.keys().map(|unit| (unit.clone(), JOIN_EPOCH)).collect();
-            self.hold(id, Current { epoch: AWAY_EPOCH, assigned, revoking: Held::new(), ..*current }, step);
+            self.hold(
+                id,
+                Current { epoch: AWAY_EPOCH, assigned, revoking: Held::new(), ..*current },
+                context,
+            );
         }
 
         Beat { member_id: id.clone(), epoch, interval_ms: 0, assignment: None }
@@ -126,74 +138,74 @@ impl<K: Kind> Group<K> {
         &mut self,
         id: &Str,
         before: &Arc<Current<K::Unit>>,
-        asks: bool,
-        step: &Step<'_, K>,
+        is_full: bool,
+        context: &Step<'_, K>,
     ) -> Beat<K::Unit> {
-        self.restart_session(id, step);
+        self.restart_session(id, context);
 
         let current = self.current(id);
-        let is_news = !Arc::ptr_eq(before, &current) && before.assigned != current.assigned;
-        let waits = current.state == MemberState::Unreleased || self.epoch() > self.target_epoch();
+        let has_changed = !Arc::ptr_eq(before, &current) && before.assigned != current.assigned;
+        let is_waiting = current.state == MemberState::Unreleased || self.epoch() > self.target_epoch();
         Beat {
             member_id: id.clone(),
             epoch: current.epoch,
-            interval_ms: self.interval_ms(waits, step),
-            assignment: (is_news || asks).then(|| current.assigned.keys().cloned().collect()),
+            interval_ms: self.interval_ms(is_waiting, context),
+            assignment: (has_changed || is_full).then(|| current.assigned.keys().cloned().collect()),
         }
     }
 
     /// The heartbeat interval for a member. Members learn of changes only through heartbeats, so the interval
     /// is shortened while the group is changing (decision 24), but not beyond one heartbeat per millisecond
     /// for the whole group.
-    pub(in crate::group) fn interval_ms(&self, waits: bool, step: &Step<'_, K>) -> i32 {
-        let usual = step.limits.heartbeat_interval_ms;
-        let calm_at = self.changed_at.map(|at| at + RESTLESS_INTERVALS * i64::from(usual));
-        let wanted = if waits {
+    pub(in crate::group) fn interval_ms(&self, is_waiting: bool, context: &Step<'_, K>) -> i32 {
+        let configured = context.limits.heartbeat_interval_ms;
+        let stable_at = self.changed_at.map(|at| at + RESTLESS_INTERVALS * i64::from(configured));
+        let interval = if is_waiting {
             0
-        } else if calm_at.is_some_and(|at| step.now.monotonic_ms < at) {
-            usual / HASTE
+        } else if stable_at.is_some_and(|at| context.now.monotonic_ms < at) {
+            configured / HASTE
         } else {
-            usual
+            configured
         };
 
         let members = i32::try_from(self.members.len()).unwrap_or(i32::MAX);
-        wanted.max(SHORTEST_INTERVAL_MS).max(members).min(usual)
+        interval.max(SHORTEST_INTERVAL_MS).max(members).min(configured)
     }
 
     /// An instance ID can be reused only after its member has left. Classic members are exempt, because they
     /// never announce that they leave.
     fn check_released(&self, from: Identity<'_>) -> Result<(), Refusal> {
-        let Some((instance_id, holder)) = from.instance_id.and_then(|it| self.instances.get_key_value(it))
+        let Some((instance_id, owner)) = from.instance_id.and_then(|id| self.instances.get_key_value(id))
         else {
             return Ok(());
         };
 
-        let is_classic = self.members.get(holder).is_some_and(|member| K::terms(member).is_classic());
-        if is_classic || self.current(holder).epoch == AWAY_EPOCH {
+        let is_classic = self.members.get(owner).is_some_and(|member| K::terms(member).is_classic());
+        if is_classic || self.current(owner).epoch == AWAY_EPOCH {
             return Ok(());
         }
 
-        let why = format!(
-            "Instance id {instance_id} is in use by member {holder} until it leaves or its session expires."
+        let message = format!(
+            "Instance id {instance_id} is in use by member {owner} until it leaves or its session expires."
         );
-        Err(Refusal(ErrorCode::UnreleasedInstanceId, why))
+        Err(Refusal(ErrorCode::UnreleasedInstanceId, message))
     }
 
     /// Accepts the previous epoch from a member that missed a response, if it owns nothing outside its
     /// assignment.
     fn check_epoch(&self, id: &Str, sent: i32, owned: Option<&BTreeSet<K::Unit>>) -> Result<(), Refusal> {
         let current = self.current(id);
-        let is_within = |owned: &BTreeSet<_>| owned.iter().all(|it| current.assigned.contains_key(it));
-        let has_missed =
-            sent < current.epoch && sent == current.previous_epoch && owned.is_some_and(is_within);
-        if sent == current.epoch || has_missed {
+        let is_subset = |owned: &BTreeSet<_>| owned.iter().all(|unit| current.assigned.contains_key(unit));
+        let missed_response =
+            sent < current.epoch && sent == current.previous_epoch && owned.is_some_and(is_subset);
+        if sent == current.epoch || missed_response {
             return Ok(());
         }
 
-        let why = format!(
+        let message = format!(
             "The member's epoch is {}, not {sent}. The member must release all partitions and rejoin.",
             current.epoch
         );
-        Err(Refusal(ErrorCode::FencedMemberEpoch, why))
+        Err(Refusal(ErrorCode::FencedMemberEpoch, message))
     }
 }

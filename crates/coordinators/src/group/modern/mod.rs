@@ -175,21 +175,21 @@ pub struct Step<'a, K: Kind> {
 impl<K: Kind> Group<K> {
     /// A group without entries.
     pub fn new(id: Str, session_timeout_ms: i32) -> Self {
-        let (epoch, target_epoch, members, targets, currents, own) = Default::default();
-        let (instances, timers, changed_at, hashed) = Default::default();
+        let (epoch, target_epoch, members, targets, assignments, specific) = Default::default();
+        let (instances, timers, changed_at, hashed_topics) = Default::default();
         Self {
             id,
             epoch,
             target_epoch,
             members,
             targets,
-            currents,
-            own,
+            currents: assignments,
+            own: specific,
             instances,
             timers,
             session_timeout_ms,
             changed_at,
-            hashed,
+            hashed: hashed_topics,
         }
     }
 
@@ -200,12 +200,12 @@ impl<K: Kind> Group<K> {
 
     /// The group epoch, which is bumped whenever a new assignment is needed.
     pub fn epoch(&self) -> i32 {
-        self.epoch.as_ref().map_or(FIRST_EPOCH, |it| it.epoch)
+        self.epoch.as_ref().map_or(FIRST_EPOCH, |group| group.epoch)
     }
 
     /// The epoch of the target assignment.
     pub fn target_epoch(&self) -> i32 {
-        self.target_epoch.map_or(FIRST_EPOCH, |it| it.epoch)
+        self.target_epoch.map_or(FIRST_EPOCH, |target| target.epoch)
     }
 
     /// The members, by ID.

@@ -25,13 +25,13 @@ impl<K: Kind> Group<K> {
 
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
         let current = self.current(member_id);
-        let is_held = |unit: Option<K::Unit>| {
-            let since = unit.and_then(|it| current.assigned.get(&it).or(current.revoking.get(&it)));
+        let is_owned = |unit: Option<K::Unit>| {
+            let since = unit.and_then(|unit| current.assigned.get(&unit).or(current.revoking.get(&unit)));
             since.is_some_and(|since| *since <= epoch) || !is_enforced(Invariant::CommitOwn)
         };
 
-        let may = epoch == current.epoch || (epoch < current.epoch && partitions.all(is_held));
-        if may { Ok(()) } else { Err(stale(K::terms(member))) }
+        let is_allowed = epoch == current.epoch || (epoch < current.epoch && partitions.all(is_owned));
+        if is_allowed { Ok(()) } else { Err(stale(K::terms(member))) }
     }
 
     /// Validates an offset fetch. Requests without a member ID are not checked.

@@ -15,13 +15,15 @@ type Drawn = (u8, Vec<(usize, i32)>);
 type Members = Vec<Drawn>;
 
 fn spec(assignor: Assignor, sizes: [i32; 3], members: &Members) -> Spec {
-    let candidate = |(at, (bits, previous)): (usize, &Drawn)| {
+    let candidate = |(index, (bits, previous)): (usize, &Drawn)| {
         let topics = (0..4).filter(|bit| bits & (1 << bit) != 0).map(|bit| TOPICS[bit].into()).collect();
         Candidate {
-            id: format!("m{at:02}").into(),
+            id: format!("m{index:02}").into(),
             member: Arc::new(Member { topics, ..Member::default() }),
             matched: None,
-            previous: Arc::new(previous.iter().map(|(topic, at)| (topic_id(TOPICS[*topic]), *at)).collect()),
+            previous: Arc::new(
+                previous.iter().map(|(topic, index)| (topic_id(TOPICS[*topic]), *index)).collect(),
+            ),
         }
     };
 
@@ -44,7 +46,7 @@ fn subscribes(candidate: &Candidate, (topic, _): &TopicPartition) -> bool {
 /// Runs the assignor, and stores the result as each member's previous target.
 fn settled(mut spec: Spec) -> Spec {
     for (candidate, target) in
-        spec.assign().into_values().zip(&mut spec.members).map(|(it, member)| (member, it))
+        spec.assign().into_values().zip(&mut spec.members).map(|(target, member)| (member, target))
     {
         candidate.previous = Arc::new(target);
     }
@@ -55,34 +57,34 @@ proptest! {
     #[test]
     fn each_subscribed_partition_goes_to_one_subscriber(sizes in sizes(), members in members(0..16u8), is_range: bool) {
         let spec = spec(if is_range { Assignor::Range } else { Assignor::Uniform }, sizes, &members);
-        let mut given = Vec::new();
+        let mut assigned = Vec::new();
         for (candidate, target) in spec.members.iter().zip(spec.assign().into_values()) {
             prop_assert!(target.iter().all(|partition| subscribes(candidate, partition)));
-            given.extend(target);
+            assigned.extend(target);
         }
-        given.sort_unstable();
+        assigned.sort_unstable();
 
-        let all = TOPICS.into_iter().zip(sizes).flat_map(|(name, size)| (0..size).map(move |at| (topic_id(name), at)));
-        let wanted: BTreeSet<_> = all.filter(|it| spec.members.iter().any(|one| subscribes(one, it))).collect();
-        prop_assert_eq!(given, Vec::from_iter(wanted));
+        let all = TOPICS.into_iter().zip(sizes).flat_map(|(name, size)| (0..size).map(move |index| (topic_id(name), index)));
+        let expected: BTreeSet<_> = all.filter(|partition| spec.members.iter().any(|member| subscribes(member, partition))).collect();
+        prop_assert_eq!(assigned, Vec::from_iter(expected));
     }
 
     #[test]
-    fn uniform_leaves_no_move_that_evens_out_and_then_moves_nothing(sizes in sizes(), members in members(0..16u8)) {
+    fn uniform_is_balanced_and_stable(sizes in sizes(), members in members(0..16u8)) {
         let spec = settled(spec(Assignor::Uniform, sizes, &members));
-        for (rich, poor) in spec.members.iter().flat_map(|one| spec.members.iter().map(move |other| (one, other))) {
-            let could_give = rich.previous.iter().any(|partition| subscribes(poor, partition));
-            prop_assert!(!could_give || rich.previous.len() <= poor.previous.len() + 1);
+        for (from, to) in spec.members.iter().flat_map(|one| spec.members.iter().map(move |other| (one, other))) {
+            let can_move = from.previous.iter().any(|partition| subscribes(to, partition));
+            prop_assert!(!can_move || from.previous.len() <= to.previous.len() + 1);
         }
-        prop_assert!(spec.assign().into_values().eq(spec.members.iter().map(|it| (*it.previous).clone())));
+        prop_assert!(spec.assign().into_values().eq(spec.members.iter().map(|member| (*member.previous).clone())));
     }
 
     #[test]
-    fn among_equals_only_a_newcomers_or_a_leavers_share_moves(sizes in sizes(), members in members(Just(7u8))) {
+    fn uniform_moves_the_minimum_when_a_member_joins_or_leaves(sizes in sizes(), members in members(Just(7u8))) {
         let mut spec = settled(spec(Assignor::Uniform, sizes, &members));
         let moved = |spec: &Spec| {
             let targets = spec.members.iter().zip(spec.assign().into_values());
-            targets.map(|(it, target)| it.previous.difference(&target).count()).sum::<usize>()
+            targets.map(|(member, target)| member.previous.difference(&target).count()).sum::<usize>()
         };
 
         spec.members.push(Candidate { id: "new".into(), previous: Arc::default(), ..spec.members[0].clone() });
@@ -95,12 +97,16 @@ proptest! {
 }
 
 #[test]
-fn range_gives_the_same_runs_of_equal_topics_and_static_members_come_first() {
+fn range_copartitions_equal_topics_and_orders_static_members_first() {
     let mut spec = spec(Assignor::Range, [5, 5, 1], &vec![(3, Vec::new()); 3]);
     Arc::make_mut(&mut spec.members[2].member).instance_id = Some("i".into());
 
-    let runs =
-        |run: &[i32]| ["a", "b"].iter().flat_map(|it| run.iter().map(|at| (topic_id(it), *at))).collect();
-    let expected: [Partitions; 3] = [runs(&[2, 3]), runs(&[4]), runs(&[0, 1])];
+    let ranges = |range: &[i32]| {
+        ["a", "b"]
+            .iter()
+            .flat_map(|topic| range.iter().map(|partition| (topic_id(topic), *partition)))
+            .collect()
+    };
+    let expected: [Partitions; 3] = [ranges(&[2, 3]), ranges(&[4]), ranges(&[0, 1])];
     assert_eq!(Vec::from_iter(spec.assign().into_values()), expected);
 }

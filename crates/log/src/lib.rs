@@ -1,14 +1,15 @@
 //! One partition's log in Kafka's on-disk format: segments, indexes, checkpoints, producer state, recovery.
 //!
-//! Synchronous, without a clock: the time is a parameter. All file access goes through [`disk::Disk`].
+//! The crate is synchronous and reads no clock: callers pass in the time. All file access goes through
+//! [`disk::Disk`].
 //!
-//! - [`Log`] is what others use; `segment` and `index` are the files it is made of.
-//! - [`LogView`] is what readers use without the log's lock.
-//! - `validate` checks what clients send. `producer` keeps the state of idempotent producers, `epochs` the
-//!   start of each leader epoch.
-//! - [`cleaner`] removes records that later ones supersede.
-//! - [`verify`] checks a directory for damage, for tools.
-//! - [`checkpoint`] holds the small text files of a partition and of a log directory.
+//! - [`Log`] is the entry point. `segment` and `index` implement its files.
+//! - [`LogView`] serves reads without the log's lock.
+//! - `validate` checks produced batches. `producer` tracks idempotent producers, and `epochs` is the leader
+//!   epoch cache.
+//! - [`cleaner`] implements log compaction.
+//! - [`verify`] lets tools check a partition directory for corruption.
+//! - [`checkpoint`] reads and writes the small text files of partitions and log directories.
 
 pub mod checkpoint;
 pub mod cleaner;

@@ -1,5 +1,4 @@
-//! Appending: as the leader, who decides what is written, and as a follower, who writes what the leader
-//! decided.
+//! Appends batches. The leader validates them and assigns offsets. A follower writes them unchanged.
 
 use super::{Appended, Log, no_segment};
 use crate::config::LogConfig;
@@ -20,7 +19,7 @@ pub struct ValidatedBatch {
 }
 
 impl ValidatedBatch {
-    /// Checks the one batch in `records`, and recompresses it if the topic asks for that.
+    /// Validates the single batch in `records`, and recompresses it if `compression.type` requires that.
     ///
     /// # Errors
     /// See [`AppendError`].
@@ -37,14 +36,14 @@ impl ValidatedBatch {
 }
 
 impl Log {
-    /// Validates one batch, gives it the next offsets and `epoch`, and writes it.
+    /// Validates one batch, assigns it the next offsets and `epoch`, and writes it.
     ///
-    /// A batch that was appended before (same producer, epoch and sequences) is not written again: the answer
-    /// names its first append.
+    /// A duplicate (same producer, epoch and sequences) is not written again. The result then describes the
+    /// original append.
     ///
     /// # Errors
-    /// See [`AppendError`]; nothing was written then. After [`LogError::NoSpace`] later appends may succeed,
-    /// after any other [`LogError`] the log is poisoned.
+    /// See [`AppendError`]. Nothing is written on error. After [`LogError::NoSpace`] later appends may
+    /// succeed. Any other [`LogError`] poisons the log.
     #[expect(clippy::needless_pass_by_value, reason = "callers give away their slice of a frame")]
     pub fn append_as_leader(
         &mut self,
@@ -58,7 +57,7 @@ impl Log {
         self.append_validated(batch, epoch, Standing::Trusted, now)
     }
 
-    /// Whether appending the batch rolls the log or searches it for a duplicate. Both can wait for the disk.
+    /// Whether appending the batch rolls the log or searches it for a duplicate. Both can block on disk I/O.
     #[must_use]
     pub fn is_slow_append(&self, batch: &ValidatedBatch, now: TimestampMs) -> bool {
         let header = &batch.valid.header;
@@ -67,7 +66,7 @@ impl Log {
         rolls.unwrap_or(true) || self.needs_duplicate_search(header, batch.origin)
     }
 
-    /// Whether [`Log::append_as_follower`] rolls the log for these batches, which can wait for the disk.
+    /// Whether [`Log::append_as_follower`] rolls the log for these batches, which can block on disk I/O.
     #[must_use]
     pub fn rolls_for_replicated(&self, records: &Bytes, now: TimestampMs) -> bool {
         let mut last = self.end;
@@ -83,11 +82,11 @@ impl Log {
         size > 0 && (spans_segments || self.must_roll(last, TimestampMs(newest), size, now).unwrap_or(true))
     }
 
-    /// As [`Log::append_as_leader`], for a batch that was validated before the log was locked. A batch of a
-    /// transaction must also fit its `standing`.
+    /// Like [`Log::append_as_leader`], for a batch that was validated before the log was locked. A
+    /// transactional batch is also checked against `verification`.
     ///
     /// # Errors
-    /// As [`Log::append_as_leader`].
+    /// See [`Log::append_as_leader`].
     pub fn append_validated(
         &mut self,
         ValidatedBatch { mut valid, origin }: ValidatedBatch,
@@ -96,6 +95,7 @@ impl Log {
         now: TimestampMs,
     ) -> Result<Appended, AppendError> {
         self.check_usable()?;
+
         // The checksum covers neither field.
         valid.header.base_offset = self.end.0;
         valid.header.partition_leader_epoch = epoch.0;
@@ -109,16 +109,17 @@ impl Log {
         let info = info(&valid.header);
         self.prepare_for(&info, info.last_offset, info.max_timestamp, valid.header.size_in_bytes(), now)?;
         self.write(&valid, &info)?;
+
         self.note_epoch(&valid.header);
         self.take_in(&valid.header, marker)?;
         Ok(self.appended(&valid.header))
     }
 
-    /// Writes batches as the leader sent them. An incomplete batch at the end is left out; `None` if nothing
-    /// remains.
+    /// Writes fetched batches unchanged, and ignores a trailing partial batch. Returns `None` if there is no
+    /// complete batch.
     ///
     /// # Errors
-    /// As for a leader, but only for damage and for offsets that do not follow the log's end.
+    /// The same as for a leader, except that batches are only checked for corruption and offset order.
     #[expect(clippy::needless_pass_by_value, reason = "callers give away their slice of a frame")]
     pub fn append_as_follower(
         &mut self,
@@ -127,6 +128,7 @@ impl Log {
     ) -> Result<Option<Appended>, AppendError> {
         self.check_usable()?;
         let whole = self.check_replicated(&records)?;
+
         let mut appended: Option<Appended> = None;
         let mut rest = &whole[..];
         while let Some(first) = rest.first() {
@@ -135,6 +137,7 @@ impl Log {
             self.write_replicated(now_written)?;
             rest = later;
         }
+
         for batch in &whole {
             let one = self.appended(&batch.header);
             appended = Some(match appended {
@@ -157,8 +160,8 @@ impl Log {
         if size > max { Err(AppendError::LargerThanSegment { size, max }) } else { Ok(()) }
     }
 
-    /// Notes the batch's epoch, in memory only. Its checkpoint is written when the segment is finished; until
-    /// then a recovery finds the epoch in the batch.
+    /// Adds the batch's epoch to the cache, in memory only. The checkpoint is written when the segment rolls.
+    /// Until then, recovery reads the epoch from the batch.
     fn note_epoch(&mut self, header: &BatchHeader) {
         self.epochs.note(LeaderEpoch(header.partition_leader_epoch), Offset(header.base_offset));
     }
@@ -174,6 +177,7 @@ impl Log {
         let mut position = active.size();
         let written = active.append(parts, infos, &self.config);
         self.poison_on_error(written)?;
+
         for info in infos {
             self.tail.push(info, position);
             let size = u64::try_from(info.size).unwrap_or_default();
@@ -188,9 +192,10 @@ impl Log {
     fn take_in(&mut self, header: &BatchHeader, marker: Option<Marker>) -> Result<(), LogError> {
         let completed = self.producers.apply(header, marker);
         let Some(txn) = completed.filter(|txn| txn.aborted) else { return Ok(()) };
+
         let entry = self.producers.aborted(&txn);
         let indexed = self.active_mut()?.txn_index_mut().push(&entry);
-        // The marker is in the log: an index that lacks it would show aborted records as committed.
+        // The marker is already in the log. Without its index entry, aborted records would appear committed.
         if let Err(error) = &indexed {
             self.poisoned = Some(error.to_string());
         }
@@ -212,14 +217,14 @@ impl Log {
         }
     }
 
-    /// The answer to a batch that is in the log already.
+    /// The result for a duplicate batch.
     fn repeated(&self, header: &BatchHeader, first: BatchMeta) -> Appended {
         let base_offset = Offset(first.first_offset());
         Appended {
             base_offset,
             last_offset: Offset(first.last_offset),
             max_timestamp: TimestampMs(first.timestamp),
-            // Set whatever the topic's timestamp type is, as in Kafka.
+            // Set regardless of the topic's timestamp type, as in Kafka.
             log_append_time: TimestampMs(first.timestamp),
             log_start_offset: self.start,
             leader_epoch: self.epochs.at(base_offset).unwrap_or(LeaderEpoch(header.partition_leader_epoch)),
@@ -229,8 +234,8 @@ impl Log {
         }
     }
 
-    /// The whole batches of `records`. Checks that none is damaged and that their offsets rise from the log's
-    /// end on.
+    /// Parses the complete batches in `records`. Checks their CRCs, and that their offsets increase from the
+    /// log end offset.
     fn check_replicated(&self, records: &Bytes) -> Result<Vec<Batch>, AppendError> {
         let mut whole = Vec::new();
         let mut end = self.end;
@@ -243,18 +248,20 @@ impl Log {
                 }
                 Err(reason) => return Err(AppendError::Corrupt(reason.to_string())),
             };
+
             batch.verify_crc().map_err(|reason| AppendError::Corrupt(reason.to_string()))?;
             let offset = Offset(batch.header.base_offset);
             if offset < end || batch.header.last_offset_delta < 0 {
                 return Err(AppendError::OffsetsOutOfOrder { offset, log_end: end });
             }
+
             end = Offset(batch.header.next_offset());
             whole.push(batch);
         }
         Ok(whole)
     }
 
-    /// Rolls if need be; returns how many of the batches go into the active segment together.
+    /// Rolls if necessary. Returns how many of the batches can be written to the active segment at once.
     fn prepare_for_some(
         &mut self,
         first: &Batch,
@@ -267,21 +274,24 @@ impl Log {
         let limit = usize::try_from(self.config.segment_bytes).unwrap_or(usize::MAX);
         let together =
             size <= limit && last.header.last_offset() - first.header.base_offset <= i64::from(i32::MAX);
+
         let info = info(&first.header);
         if together {
             self.prepare_for(&info, Offset(last.header.last_offset()), TimestampMs(newest), size, now)?;
             return Ok(rest.len());
         }
+
         self.prepare_for(&info, info.last_offset, info.max_timestamp, info.size, now)?;
         Ok(1)
     }
 
     fn write_replicated(&mut self, written: &[Batch]) -> Result<(), LogError> {
-        // The system takes at most 1024 parts at once; a fetch rarely brings more batches.
+        // A vectored write accepts at most 1024 buffers (`IOV_MAX`). A fetch rarely has more batches.
         for written in written.chunks(1024) {
             let infos: Vec<_> = written.iter().map(|batch| info(&batch.header)).collect();
             let parts: Vec<_> = written.iter().map(|batch| IoSlice::new(&batch.bytes)).collect();
             self.write_parts(&parts, &infos)?;
+
             for batch in written {
                 self.note_epoch(&batch.header);
                 self.take_in(&batch.header, marker_of(&batch.header, || batch.body()))?;

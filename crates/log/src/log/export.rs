@@ -78,6 +78,7 @@ impl Log {
         self.check_usable()?;
         let end = self.base_after(base).filter(|end| *end <= self.recovery_point && self.swap.is_none());
         let Some(end) = end else { return Ok(None) };
+
         let before = self.replay_producers(base, now)?;
         let after = self.ensure_snapshot(end, now)?;
         let Some(segment) = self.segments.get(&base) else { return Ok(None) };
@@ -86,6 +87,7 @@ impl Log {
             epochs: epochs::render(&self.epochs.between(self.start, end)).into_bytes(),
             ..SegmentIndexes::default()
         };
+
         Ok(Some(SegmentExport {
             offsets: base..end,
             size: segment.size(),
@@ -114,11 +116,13 @@ impl SegmentExport {
         let spare = self.spare.lock().ok().and_then(|mut it| std::mem::take(&mut *it).try_into_mut().ok());
         let mut raw = spare.unwrap_or_default();
         raw.resize(usize::try_from(length).unwrap_or(0), 0);
+
         let read =
             self.file.read_at(&mut raw, range.start).map_err(|e| LogError::io("read", &self.path, e))?;
         if read < raw.len() {
             return Err(self.corrupt(range.start, "the file is truncated"));
         }
+
         let raw = raw.freeze();
         if raw.len() <= LARGEST_SPARE
             && let Ok(mut spare) = self.spare.lock()
@@ -140,25 +144,31 @@ impl SegmentExport {
         let mut position = 0;
         let mut end = self.offsets.start;
         let mut records = 0;
+
         while position < self.size {
             let batch = self.next_batch(position, &mut window)?;
             let at = BatchAt { header: batch.header, position };
             order.check(at).map_err(|misplaced| self.corrupt(position, misplaced))?;
             sparse.add(self, &at).map_err(|error| self.corrupt(position, error))?;
+
             let completed = producers.apply(&at.header, marker_of(&at.header, || batch.body()));
             if let Some(txn) = completed.filter(|txn| txn.aborted) {
                 self.aborted.entry(txn.last_offset).or_insert(producers.aborted(&txn));
             }
             producers.forget_replicated(Offset::MAX);
+
             (position, end) = (at.end(), Offset(at.header.next_offset()));
             records += i64::from(at.header.record_count);
         }
-        // Other gaps show that a cleaner was here. Without them, a file may have been lost or shortened.
+
+        // Gaps elsewhere show that the segment was compacted. Without them, a file may have been lost or
+        // truncated.
         if end < self.offsets.end && self.offsets.start.plus(records) == end && !self.allows_gap {
             return Err(
                 self.corrupt(position, format!("offsets {end} to {} are missing", self.offsets.end.plus(-1)))
             );
         }
+
         if sparse.newest.timestamp >= 0 {
             self.max_timestamp = TimestampMs(sparse.newest.timestamp);
         }
@@ -179,13 +189,16 @@ impl SegmentExport {
             }
             Ok::<_, LogError>(())
         };
+
         fill(window, HEADER_LEN)?;
         let header = BatchHeader::parse(window).map_err(|error| self.corrupt(position, error))?;
         fill(window, header.size_in_bytes())?;
+
         let raw = window.split_to(header.size_in_bytes().min(window.len()));
         let batch = Batch::parse(&raw)
             .and_then(|it| it.verify_crc().map(|()| it))
             .map_err(|error| self.corrupt(position, error))?;
+
         let epoch = self.epochs.iter().rfind(|it| it.start.0 <= header.last_offset());
         if epoch.is_some_and(|it| it.epoch.0 != header.partition_leader_epoch) {
             return Err(self.corrupt(position, "the batch's leader epoch differs from the log's"));
@@ -218,12 +231,14 @@ impl SparseIndexes {
         if batch.header.max_timestamp > self.newest.timestamp {
             self.newest = TimeEntry { timestamp: batch.header.max_timestamp, relative_offset };
         }
+
         let is_indexed = batch.position - self.indexed_position > segment.index_interval;
         if is_indexed {
             OffsetEntry { relative_offset, position: batch.position.try_into()? }
                 .write(&mut self.indexes.offsets);
             self.indexed_position = batch.position;
         }
+
         if (is_indexed || batch.end() == segment.size) && self.newest.timestamp > self.indexed_time {
             self.newest.write(&mut self.indexes.timestamps);
             self.indexed_time = self.newest.timestamp;

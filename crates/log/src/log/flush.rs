@@ -1,4 +1,4 @@
-//! Making appended batches durable. fsync is tried once: after an error the log is poisoned.
+//! Makes appended batches durable. A failed fsync is never retried, and poisons the log.
 
 use super::Log;
 use super::resume::PendingResumePoint;
@@ -13,7 +13,7 @@ use crate::types::{Offset, TimestampMs};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What must be synced so that the log is durable up to an offset. [`Flush::run`] needs no lock on the log.
+/// The files to sync to make the log durable up to an offset. [`Flush::run`] needs no lock on the log.
 #[derive(Debug)]
 #[must_use = "run it and hand the result to `Log::complete_flush`"]
 pub struct Flush {
@@ -29,8 +29,8 @@ pub struct Flush {
     resume_point: Option<Box<PendingResumePoint>>,
 }
 
-/// The names that must be durable so that the log is found after a power cut: those of its directory, of the
-/// first files in it, and of `partition.metadata`.
+/// The directory entries that must be durable for the log to survive a power loss: the partition directory,
+/// its initial files, and `partition.metadata`.
 #[derive(Debug)]
 pub struct Names {
     disk: Arc<dyn Disk>,
@@ -38,10 +38,10 @@ pub struct Names {
 }
 
 impl Names {
-    /// Makes them durable; needs no lock on the log.
+    /// Syncs the entries. Needs no lock on the log.
     ///
     /// # Errors
-    /// Those of fsync.
+    /// When fsync fails.
     pub fn sync(&self) -> Result<(), LogError> {
         sync_if_there(&*self.disk, &self.dir.join(PartitionMetadata::FILE))?;
         sync_dir(&*self.disk, &self.dir)?;
@@ -56,7 +56,7 @@ impl Flush {
     /// Syncs the files.
     ///
     /// # Errors
-    /// Those of fsync; hand them to [`Log::complete_flush`], do not run it again.
+    /// When fsync fails. Pass the error to [`Log::complete_flush`], and do not retry.
     pub fn run(&self) -> Result<(), LogError> {
         for (path, file) in &self.files {
             file.sync().map_err(|e| LogError::sync(path, e))?;
@@ -66,6 +66,7 @@ impl Flush {
         if let Some(pending) = &self.resume_point {
             pending.stage(&*self.disk, &self.dir)?;
         }
+
         match &self.names {
             Some(names) => names.sync(),
             None if self.has_new_names() => sync_dir(&*self.disk, &self.dir),
@@ -88,7 +89,8 @@ impl Flush {
     }
 }
 
-/// A segment gets its index of aborted transactions with the first abort, long after its other files.
+/// A transaction index is created on the first abort, after the segment's other files, so it may need its own
+/// directory sync.
 fn is_made_late((path, _): &DirtyFile) -> bool {
     path.extension().is_some_and(|extension| extension == names::TXN_INDEX)
 }
@@ -103,20 +105,20 @@ fn sync_dir(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
 }
 
 impl Log {
-    /// The names to be synced so that the log is found after a power cut; `None` if they are durable. The
+    /// The directory entries that the log needs to survive a power loss, or `None` if they are durable. The
     /// first flush syncs them if the caller does not.
     #[must_use]
     pub fn unsynced_names(&self) -> Option<Names> {
         (!self.names_synced).then(|| Names { disk: Arc::clone(&self.disk), dir: self.dir.clone() })
     }
 
-    /// Notes that the caller has synced what [`Log::unsynced_names`] returned.
+    /// Records that the caller has synced the log's directory entries.
     pub fn names_are_synced(&mut self) {
         self.names_synced = true;
     }
 
-    /// Whether `flush.messages`, `flush.ms` or `ottla.log.flush.bytes` ask for a flush, or a finished segment
-    /// is not durable yet.
+    /// Whether `flush.messages`, `flush.ms` or `ottla.log.flush.bytes` is reached, or a rolled segment is not
+    /// durable yet.
     #[must_use]
     pub fn should_flush(&self, now: TimestampMs) -> bool {
         let unflushed = self.end.0 - self.recovery_point.0;
@@ -137,24 +139,25 @@ impl Log {
         self.complete_flush(&flush, result, now)
     }
 
-    /// Gathers what is to be synced. The caller runs the flush, with or without the log's lock, and hands the
-    /// result to [`Log::complete_flush`]. It must do so before it prepares another flush, because that one
-    /// leaves out the files that this one has taken.
+    /// Collects the files to sync. The caller runs the flush, with or without the log's lock, and passes the
+    /// result to [`Log::complete_flush`]. It must do so before preparing another flush, which would omit the
+    /// files that this one collected.
     ///
     /// # Errors
-    /// When index entries in memory cannot be written.
+    /// When buffered index entries cannot be written.
     pub fn prepare_flush(&mut self) -> Result<Flush, LogError> {
         self.check_usable()?;
         let gathered = self.gather();
         self.poison_on_error(gathered)
     }
 
-    /// Leaves out the indexes of the active segment: they are synced when the segment is finished, and until
-    /// then a recovery rebuilds them from the resume point on.
+    /// Skips the active segment's indexes. They are synced when the segment rolls, and until then recovery
+    /// rebuilds them from the resume point.
     fn gather(&mut self) -> Result<Flush, LogError> {
         let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
         let active = self.active()?.base();
         self.unflushed_bytes = 0;
+
         let mut files = Vec::new();
         let mut unindexed = None;
         for (base, segment) in self.segments.for_flush(first) {
@@ -167,6 +170,7 @@ impl Log {
                 }
             }
         }
+
         Ok(Flush {
             files,
             snapshots: self.snapshots.take_unsynced(),
@@ -181,10 +185,10 @@ impl Log {
         })
     }
 
-    /// Notes the outcome of a flush: moves the recovery point, or poisons the log.
+    /// Applies the result of a flush: advances the recovery point, or poisons the log.
     ///
     /// # Errors
-    /// The flush's own.
+    /// Returns the flush's error.
     pub fn complete_flush(
         &mut self,
         flush: &Flush,
@@ -192,10 +196,11 @@ impl Log {
         now: TimestampMs,
     ) -> Result<(), LogError> {
         if let Err(error) = &result {
-            // Not even a full disk is harmless here: the kernel may have dropped the pages.
+            // Even a full disk is fatal here, because the kernel may have dropped the dirty pages.
             self.poisoned.get_or_insert(error.to_string());
             return result;
         }
+
         self.names_synced |= flush.names.is_some();
         if flush.truncations == self.truncations {
             if self.unnamed == flush.unnamed {
@@ -212,20 +217,21 @@ impl Log {
         Ok(())
     }
 
-    /// Syncs segments that were finished while a flush was running. Once the recovery point is above them, no
-    /// later flush looks at them and no recovery rebuilds their indexes.
+    /// Syncs segments that rolled while a flush was running. Once the recovery point passes them, later
+    /// flushes skip them and recovery does not rebuild their indexes.
     fn sync_finished_below(&mut self, end: Offset) -> Result<(), LogError> {
         let first = self.floor(self.recovery_point).unwrap_or_default();
         let last = self.floor(end).unwrap_or_default();
         if last <= first {
             return Ok(());
         }
+
         let bases: Vec<_> = self.segments.range(first..last).map(|(base, _)| *base).collect();
         let synced = bases.into_iter().try_for_each(|base| self.sync_finished(base));
         self.poison_on_error(synced)
     }
 
-    /// Makes a segment durable that no recovery may read again, with the names of all its files.
+    /// Syncs a rolled segment and its directory entries, because recovery may never scan it again.
     pub(super) fn sync_finished(&mut self, base: Offset) -> Result<(), LogError> {
         let Some(segment) = self.segments.get_mut(&base) else { return Ok(()) };
         let has_new_name = segment.txn_index().is_dirty();
@@ -233,10 +239,10 @@ impl Log {
         if has_new_name { self.sync_dir() } else { Ok(()) }
     }
 
-    /// Makes everything durable, writes a producer snapshot and lets go of all files.
+    /// Makes everything durable, writes a producer snapshot and closes all files.
     ///
     /// # Errors
-    /// When something cannot be written; the shutdown is not clean then.
+    /// When a write fails. The shutdown is then unclean.
     pub fn close_clean(mut self, now: TimestampMs) -> Result<(), LogError> {
         self.write_out()?;
         self.epochs.save()?;
@@ -244,18 +250,18 @@ impl Log {
         self.flush(now)
     }
 
-    /// As [`Log::close_clean`], but makes nothing durable, so that many logs can be closed together. The
-    /// caller then runs [`DiskTree::sync`] once for all, and [`Log::publish`] on each log. If any of those
-    /// returned true, it runs `sync` once more.
+    /// Like [`Log::close_clean`], but without syncing, so that many logs can be closed together. The caller
+    /// then runs [`DiskTree::sync`] once, and [`Log::publish`] on each log. If any of these calls returns
+    /// `true`, it syncs once more.
     ///
     /// # Errors
-    /// As [`Log::close_clean`].
+    /// See [`Log::close_clean`].
     pub fn stage_close(&mut self) -> Result<(), LogError> {
         self.write_out()?;
         self.epochs.stage()
     }
 
-    /// Renames into place what [`Log::stage_close`] wrote; returns whether there was anything.
+    /// Renames the file staged by [`Log::stage_close`] into place. Returns whether there was one.
     ///
     /// # Errors
     /// When a file cannot be renamed.
@@ -263,18 +269,20 @@ impl Log {
         self.epochs.publish()
     }
 
-    /// Whether closing has to wait for the disk.
+    /// Whether closing the log requires a sync.
     #[must_use]
     pub fn is_unsynced(&self) -> bool {
         self.end > self.recovery_point || self.segments.values().any(|segment| segment.is_dirty())
     }
 
-    /// Writes out what is in memory only: the producers' state and index entries.
+    /// Writes the in-memory producer state and the buffered index entries.
     fn write_out(&mut self) -> Result<(), LogError> {
         self.check_usable()?;
+
         self.producers.set_end(self.end);
         self.snapshots.take(&self.producers)?;
         self.epochs.truncate_from_end(self.end);
+
         for segment in self.segments.values_mut().rev().skip(1) {
             segment.write_out_indexes()?;
         }

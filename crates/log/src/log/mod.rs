@@ -1,7 +1,7 @@
 //! One partition's log: an ordered list of segments, the last of which is appended to.
 //!
-//! The caller holds one lock per log: writers `&mut`, others `&`. Readers use a [`LogView`] without that
-//! lock. Nothing here knows the time; `now` is passed in.
+//! The caller guards each log with one read-write lock. Readers use a [`LogView`] without that lock. The log
+//! reads no clock: `now` is passed in.
 
 mod append;
 pub(crate) mod cleaning;
@@ -56,7 +56,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tail::Tail;
 
-/// What the caller knows about a log before it is opened.
+/// Checkpointed state and options for opening a log.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Opening {
     /// The directory was shut down cleanly (`.kafka_cleanshutdown`): only cheap checks are made.
@@ -65,20 +65,20 @@ pub struct Opening {
     pub recovery_point: Offset,
     /// From the log start checkpoint: everything below is deleted. 0 if unknown.
     pub log_start_offset: Offset,
-    /// From the cleaner checkpoint: where the last cleaning ended.
+    /// From the cleaner checkpoint: the end offset of the last compaction.
     pub cleaned_up_to: Option<Offset>,
-    /// Every gap in the offsets between two segments is taken for a cleaner's work. If this is false, that
-    /// holds only where the checkpoints show that nothing was lost. At any other gap the log ends, and the
-    /// rest comes from another replica.
+    /// Attributes every offset gap between segments to compaction. If `false`, a gap is accepted only if the
+    /// checkpoints show that no data was lost. The log is truncated at any other gap, and the rest is fetched
+    /// from another replica.
     pub keep_gaps: bool,
-    /// The caller makes the directory's name and those in it durable before the first flush. Otherwise that
+    /// Whether the caller syncs the partition directory and its parent before the first flush. Otherwise that
     /// flush does.
     pub names_synced: bool,
     /// The start and the end of the offsets that come from a backup. A new log continues after them.
     pub restored: Option<(Offset, Offset)>,
 }
 
-/// An append that succeeded, or repeated an earlier one.
+/// The result of a successful or duplicate append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of the first record.
@@ -93,7 +93,7 @@ pub struct Appended {
     pub log_start_offset: Offset,
     /// Epoch under which it was appended.
     pub leader_epoch: LeaderEpoch,
-    /// The batch was there already (same producer, epoch and sequence): nothing was written.
+    /// The batch is a duplicate (same producer, epoch and sequence), so nothing was written.
     pub duplicate: bool,
     /// Bytes written.
     pub size: usize,
@@ -101,25 +101,25 @@ pub struct Appended {
     pub record_count: i32,
 }
 
-/// Whole batches, beginning with the one that contains the offset asked for.
+/// The result of a read: complete batches, starting with the one that contains the requested offset.
 #[derive(Clone, Debug)]
 pub struct Slice {
     /// The batches; empty if there are none yet.
     pub records: Records,
-    /// Base offset of the first batch; the offset asked for if there is none.
+    /// Base offset of the first batch, or the requested offset if there is none.
     pub first_offset: Offset,
-    /// Offset after the last batch; the offset asked for if there is none.
+    /// Offset after the last batch, or the requested offset if there is none.
     pub next_offset: Offset,
     /// Describes offsets that the read skipped between two segments, if no known compaction explains them.
     pub missing: Option<String>,
 }
 
-/// An idempotent producer as the log remembers it.
+/// The log's state for one idempotent producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ActiveProducer {
-    /// Its id.
+    /// The producer ID.
     pub producer_id: i64,
-    /// Its newest epoch.
+    /// The latest producer epoch.
     pub epoch: i16,
     /// Sequence of its last record, -1 if none is known.
     pub last_sequence: i32,
@@ -131,41 +131,41 @@ pub struct ActiveProducer {
     pub txn_start: Option<Offset>,
 }
 
-/// One partition's log. See the module for what the caller must do about locks and time.
+/// One partition's log. See the module documentation for the rules on locking and time.
 #[derive(Debug)]
 pub struct Log {
     dir: PathBuf,
     config: Arc<LogConfig>,
     disk: Arc<dyn Disk>,
-    /// Never empty; the last one is appended to.
+    /// Never empty. The last segment is the active one.
     segments: Segments,
     start: Offset,
     /// Equals `start`, unless the offsets in between are only in tiered storage or in a backup.
     local_start: Offset,
     /// The end of [`Opening::restored`], or 0.
     restored_end: Offset,
-    /// Whether a new segment starts at the log's end, also if its first batch has a higher offset.
+    /// Whether a new segment starts at the log end offset even if its first batch has a higher offset.
     rolls_without_gaps: bool,
-    /// Local records below it are in tiered storage, as far as the caller has said.
+    /// Local records below this offset are in tiered storage, as last reported by the caller.
     uploaded_end: Offset,
     /// See [`Log::generation`].
     generation: u64,
     end: Offset,
     recovery_point: Offset,
-    /// Where the last cleaning ended, if there was one. Below it each key has only its last record.
+    /// The end offset of the last compaction, if any. Below it, each key has only its latest record.
     cleaned_up_to: Option<Offset>,
-    /// The first finished segment whose indexes are not on disk yet because it was full.
+    /// The first rolled segment whose indexes could not be written because the disk was full.
     unindexed: Option<Offset>,
     last_flush: TimestampMs,
-    /// Bytes appended since the last flush was prepared. Each log begins with another number, so that logs
-    /// with equal load are not all flushed at once.
+    /// Bytes appended since the last flush was prepared. The initial value is jittered, so that logs with
+    /// equal load do not all flush at once.
     unflushed_bytes: u64,
-    /// Whether the directory's name, those of the first files in it and `partition.metadata` are durable. The
-    /// first flush syncs them at the latest.
+    /// Whether the directory entries of the partition directory, its initial files and `partition.metadata`
+    /// are durable. The first flush syncs them at the latest.
     names_synced: bool,
-    /// Base of the active segment, if the names of its files may not be durable yet.
+    /// Base offset of the active segment, if its directory entries may not be durable yet.
     unnamed: Option<Offset>,
-    /// Counts truncations, so that a flush that was running meanwhile does not count what was cut as durable.
+    /// Counts truncations, so that a concurrent flush does not mark truncated offsets as durable.
     truncations: u64,
     /// See [`Log::cleanings`].
     cleanings: u64,
@@ -173,16 +173,17 @@ pub struct Log {
     producers: ProducerStates,
     snapshots: Snapshots,
     resume: resume::ResumeState,
-    /// Replaced, not emptied, because views share it.
+    /// Replaced instead of cleared, because views share it.
     tail: Arc<Tail>,
-    /// Replaced, not emptied, when batches move: a look-up that is still running may write into the old one.
+    /// Replaced instead of cleared when batches move, because a running lookup may still write to the old
+    /// cache.
     places: Arc<Places>,
-    /// Files to be removed, and when.
+    /// Files scheduled for removal, with their due times.
     deleted: VecDeque<(TimestampMs, PathBuf)>,
-    /// A cleaned segment that is being put in place.
+    /// The cleaned segment that is being swapped in.
     swap: Option<swap::Swap>,
     poisoned: Option<String>,
-    /// Found when the log was opened.
+    /// Missing segments that were detected when the log was opened.
     lost_segments: Vec<String>,
 }
 
@@ -193,13 +194,13 @@ impl Log {
         &self.dir
     }
 
-    /// The settings in force.
+    /// The current configuration.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
     }
 
-    /// Replaces the settings. They apply from the next append, flush and retention on.
+    /// Replaces the configuration. It takes effect at the next append, flush or retention check.
     pub fn update_config(&mut self, config: LogConfig) {
         if self.config.tiering.is_some() != config.tiering.is_some()
             || self.config.is_downloading != config.is_downloading
@@ -212,6 +213,7 @@ impl Log {
                 self.epochs.truncate_from_start(self.start);
             }
         }
+
         self.config = Arc::new(config);
     }
 
@@ -227,21 +229,21 @@ impl Log {
         self.end
     }
 
-    /// Everything below is durable.
+    /// The offset below which all records are durable.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point
     }
 
-    /// The recovery point for the checkpoint file. A start rebuilds the indexes from its segment on and
-    /// trusts those below. So while a full disk keeps indexes from being written, this stays below them,
-    /// although the records are durable.
+    /// The recovery point to checkpoint. Recovery rebuilds indexes from this offset's segment on, and trusts
+    /// earlier ones. It therefore does not pass a segment whose indexes a full disk left unwritten, even
+    /// though the records are durable.
     #[must_use]
     pub fn recovery_checkpoint(&self) -> Offset {
         self.unindexed.map_or(self.recovery_point, |base| base.min(self.recovery_point))
     }
 
-    /// Where the last cleaning ended, if there was one and the log still has that offset.
+    /// The end offset of the last compaction, if it is still within the log.
     #[must_use]
     pub fn cleaned_up_to(&self) -> Option<Offset> {
         self.cleaned_up_to.filter(|end| (self.local_start..=self.end).contains(end))
@@ -265,7 +267,7 @@ impl Log {
         self.segments.len()
     }
 
-    /// The producers remembered, by id.
+    /// The active producers, sorted by ID.
     #[must_use]
     pub fn active_producers(&self) -> Vec<ActiveProducer> {
         let active = |entry: ProducerEntry| ActiveProducer {
@@ -279,14 +281,14 @@ impl Log {
         self.producers.entries().into_iter().map(active).collect()
     }
 
-    /// Newest leader epoch that wrote here.
+    /// The latest leader epoch.
     #[must_use]
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.last().map(|last| last.epoch)
     }
 
-    /// The largest epoch at or below `epoch` and the offset where it ends; `None` for an epoch not heard of
-    /// yet.
+    /// The largest epoch at or below `epoch`, and its end offset. Returns `None` if `epoch` is newer than the
+    /// latest epoch.
     #[must_use]
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         self.epochs.end_of(epoch, self.end)
@@ -298,8 +300,9 @@ impl Log {
         self.epochs.start_of(epoch)
     }
 
-    /// Notes that this broker leads under `epoch` from the log's end on. In memory only: a recovery finds the
-    /// epoch in its batches. An epoch without batches is forgotten when the log is opened again, as in Kafka.
+    /// Records that this broker is the leader in `epoch`, starting at the log end offset. This is not
+    /// persisted, because recovery reads the epoch from its batches. As in Kafka, an epoch without batches is
+    /// dropped when the log is reopened.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
         self.epochs.note(epoch, self.end);
     }
@@ -310,12 +313,13 @@ impl Log {
         self.epochs.at(offset)
     }
 
-    /// Forgets producers that have been silent for `producer.id.expiration.ms`.
+    /// Expires producers that have been inactive for `producer.id.expiration.ms`.
     pub fn expire_producers(&mut self, now: TimestampMs) {
         self.producers.expire(now, self.config.producer_id_expiration_ms);
     }
 
-    /// Why nothing can be written any more, if so: an earlier write or fsync failed, or the log is deleted.
+    /// The reason the log rejects writes, if it does: an earlier write or fsync failed, or the log was
+    /// deleted.
     #[must_use]
     pub fn poisoned(&self) -> Option<&str> {
         self.poisoned.as_deref()
@@ -353,13 +357,13 @@ impl Log {
         self.segments.active_mut().ok_or_else(|| no_segment(dir))
     }
 
-    /// Base of the segment that holds `offset`, or of the first one.
+    /// Base offset of the segment that contains `offset`, or of the first segment.
     fn floor(&self, offset: Offset) -> Option<Offset> {
         let below = self.segments.range(..=offset).next_back();
         below.or_else(|| self.segments.first_key_value()).map(|(base, _)| *base)
     }
 
-    /// Makes the names of all files durable.
+    /// Syncs the partition directory.
     fn sync_dir(&mut self) -> Result<(), LogError> {
         self.unnamed = None;
         self.disk.sync_dir(&self.dir).map_err(|e| LogError::sync(&self.dir, e))

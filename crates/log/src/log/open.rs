@@ -1,8 +1,8 @@
-//! Opening a log: finds its files, decides which of them can be trusted, and repairs or removes the rest.
+//! Opens and recovers a log: lists its files, decides which can be trusted, and repairs or removes the rest.
 //!
-//! After a clean stop only the newest batches are looked at. Otherwise every segment from the recovery point
-//! on is read in full, except for what a resume point covers. The log ends before the first damaged or
-//! incomplete batch, and everything behind is deleted.
+//! After a clean shutdown only the last batches are checked. Otherwise every segment from the recovery point
+//! on is scanned, except for the prefix that a resume point covers. The log is truncated at the first corrupt
+//! or incomplete batch.
 
 use super::append::marker_of;
 use super::resume::{ResumePoint, ResumeState};
@@ -25,10 +25,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 impl Log {
-    /// Opens the log in `dir`, making it if it is not there, and recovers it if the last stop was not clean.
+    /// Opens or creates the log in `dir`, and recovers it after an unclean shutdown.
     ///
     /// # Errors
-    /// I/O errors only: damage is cut off, not reported.
+    /// Only I/O errors. Corrupt data is truncated instead of being returned as an error.
     pub fn open(
         dir: PathBuf,
         config: LogConfig,
@@ -42,6 +42,7 @@ impl Log {
         let is_settled = opening.clean || !names.iter().any(is_unfinished);
         let names = tidy(&*disk, &dir, names)?;
         let found = LogFiles::among(&*disk, &dir, &names)?;
+
         let mut log = Self {
             epochs: Epochs::open(disk.clone(), &dir)?,
             snapshots: Snapshots::new(disk.clone(), dir.clone(), found.snapshots),
@@ -74,15 +75,18 @@ impl Log {
             config: Arc::new(config),
             disk,
         };
+
         for (base, size) in found.logs {
             let segment = Segment::existing(&log.disk, &log.dir, base, size, now);
             log.segments.insert(base, Box::new(segment));
         }
+
         // A restore moves the indexes before their segments.
         if is_settled && opening.restored.is_none() {
             log.lost_segments = log.find_lost_segments(&names, &opening);
         }
         log.remove_orphaned_indexes(&names)?;
+
         log.load(opening, now)?;
         log.remove_unused_downloads(&names)?;
         log.active()?.preload_first_timestamp();
@@ -105,37 +109,44 @@ impl Log {
         // Restored segments are durable before they become part of the log.
         opening.recovery_point = opening.recovery_point.max(self.restored_end);
         let lowest_end = opening.log_start_offset.max(self.restored_end);
+
         let resume_point = self.load_resume_point(&opening)?;
         if self.segments.is_empty() {
             self.begin_at(Opening { log_start_offset: lowest_end, ..opening }, now)?;
         } else {
             self.load_segments(opening, resume_point, now)?;
         }
+
         if self.end < lowest_end {
             tracing::warn!(dir = %self.dir.display(), end = %self.end, start = %lowest_end,
                 "log ends before its start offset; resetting it to an empty log at the start offset");
             self.try_start_at(lowest_end, now)?;
         }
+
         let first = self.segments.first_key_value().map_or(Offset::ZERO, |(base, _)| *base);
         self.local_start = first.max(opening.log_start_offset);
         self.start = if self.config.tiering.is_some() { opening.log_start_offset } else { self.local_start };
         if let Some(restored) = opening.restored {
             self.expect_restored(restored, opening.log_start_offset);
         }
+
         self.recover_local_epochs()?;
-        // A checkpoint beyond the log's end is older than a truncation: other records may have come since.
+        // A checkpoint beyond the log end predates a truncation, and different records may have been appended
+        // since.
         self.cleaned_up_to = opening.cleaned_up_to.filter(|cleaned| *cleaned <= self.end);
+
         self.epochs.truncate_from_end(self.end);
         self.epochs.truncate_from_start(self.start);
         let active = self.active()?.base();
         self.epochs.save_below(active)
     }
 
-    /// Begins a log that has no segment. Nothing of it is durable before the first flush.
+    /// Creates the first segment of an empty log. It is not durable until the first flush.
     fn begin_at(&mut self, opening: Opening, now: TimestampMs) -> Result<(), LogError> {
         let offset = opening.log_start_offset;
         let segment = Segment::create(&self.disk, &self.dir, offset, &self.config, now)?;
         self.segments.insert(offset, Box::new(segment));
+
         self.names_synced = opening.names_synced;
         self.snapshots.remove_above(Offset(-1))?;
         self.producers = ProducerStates::empty(offset);
@@ -159,6 +170,7 @@ impl Log {
                 self.discard_resume_point()?;
             }
         }
+
         self.names_synced = opening.names_synced;
         let is_resumed = resume_point.is_some();
         match self.recover(&opening, resume_point, now) {
@@ -169,7 +181,8 @@ impl Log {
             }
             recovered => recovered?,
         }
-        // What was read may only be in the page cache: it is not durable before the next flush.
+
+        // The scanned data may only be in the page cache, so it is not durable until the next flush.
         self.recovery_point = opening.recovery_point.min(self.end);
         Ok(())
     }
@@ -180,15 +193,17 @@ impl Log {
             if segment.indexes_look_sane()? {
                 continue;
             }
+
             tracing::warn!(dir = %self.dir.display(), base = %segment.base(),
                 "rebuilding damaged indexes from the segment's records; no action is needed");
-            // A damaged log file is dealt with by the recovery, or when it is read.
+            // A corrupt log file is handled by recovery, or when it is read.
             if let Err(error) =
                 segment.rebuild_indexes(&self.config).and_then(|()| segment.sync().map_err(LogError::of_copy))
                 && !matches!(error, LogError::Corrupt { .. })
             {
                 return Err(error);
             }
+
             if segment.has_unwritten_indexes() {
                 self.unindexed.get_or_insert(*base);
             }
@@ -196,7 +211,7 @@ impl Log {
         Ok(())
     }
 
-    /// Trusts the files after a clean stop; false if even the newest batches are damaged.
+    /// Loads the log after a clean shutdown. Returns `false` if the last batches are corrupt.
     fn resume_clean(&mut self, now: TimestampMs) -> Result<bool, LogError> {
         let active = self.active_mut()?;
         let resumed = active.resume().and_then(|()| active.last_batch());
@@ -208,6 +223,7 @@ impl Log {
             }
             Err(other) => return Err(other),
         };
+
         self.end = last.map_or(active.base(), |batch| Offset(batch.header.next_offset()));
         self.recovery_point = self.end;
         self.remove_stray_snapshots()?;
@@ -215,7 +231,8 @@ impl Log {
         Ok(true)
     }
 
-    /// Reads all segments from the one with the recovery point on. With a resume point, that is the last one.
+    /// Scans all segments from the recovery point's segment on. With a resume point, that is the active
+    /// segment.
     fn recover(
         &mut self,
         opening: &Opening,
@@ -224,12 +241,14 @@ impl Log {
     ) -> Result<(), LogError> {
         let first = self.floor(opening.recovery_point).unwrap_or_default();
         let bases: Vec<_> = self.segments.range(first..).map(|(base, _)| *base).collect();
+
         self.repair_indexes(first)?;
         self.epochs.truncate_from_end(first);
         let skip = resume_point.map(|point| self.restore(point));
         if skip.is_none() {
             self.producers = self.replay_producers(first, now)?;
         }
+
         let files = self.segments.len() + self.snapshots.len();
         self.end = first;
         for base in bases {
@@ -242,27 +261,29 @@ impl Log {
                     "truncated the log at its first invalid batch during recovery; this is expected \
                      after a crash or power loss, otherwise check the disk");
             }
+
             self.end = recovered.end;
             if recovered.cut.is_some() && keeps(Rule::CutDamaged) {
                 self.drop_segments_after(base)?;
                 break;
             }
         }
+
         self.producers.set_end(self.end);
         self.snapshots.remove_above(self.end)?;
-        // Otherwise a crash could bring the deleted files back behind newer records.
+        // Otherwise a crash could resurrect the deleted files after new records were appended.
         if self.segments.len() + self.snapshots.len() < files {
             self.sync_dir()?;
         }
         self.remove_stray_snapshots()
     }
 
-    /// Whether records were lost between the log's end so far and `base`: the segment before lost its end, or
-    /// a file is gone.
+    /// Whether records were lost between the recovered log end and `base`, because the previous segment lost
+    /// its tail or a file is missing.
     ///
-    /// Apache Kafka's cleaner leaves gaps as well, which remain when the topic is not compacted any more. So
-    /// a gap is no loss if the log was cleaned up to there, or if it begins below the recovery point, where
-    /// everything had been on disk.
+    /// Apache Kafka's cleaner also leaves gaps, which remain after compaction is disabled. A gap is therefore
+    /// not data loss if the log was compacted up to it, or if it starts below the recovery point, where all
+    /// data was durable.
     fn is_hole_before(&self, base: Offset, opening: &Opening) -> bool {
         let is_gap = base > self.end;
         let was_cleaned = self.config.compact || opening.cleaned_up_to.is_some_and(|cleaned| base <= cleaned);
@@ -274,6 +295,7 @@ impl Log {
         let Some(segment) = self.segments.get_mut(&base) else {
             return Ok(Recovered { end: self.end, cut: None });
         };
+
         let producers = &mut self.producers;
         let epochs = &mut self.epochs;
         producers.set_end(base);
@@ -283,7 +305,7 @@ impl Log {
         })
     }
 
-    /// Deletes the segments behind `base`, and `base` itself if nothing of it is left below the log's end.
+    /// Deletes the segments after `base`, and `base` itself if it starts beyond the log end offset.
     fn drop_segments_after(&mut self, base: Offset) -> Result<(), LogError> {
         let keep_base = base <= self.end;
         let from = if keep_base { base.plus(1) } else { base };
@@ -298,7 +320,8 @@ impl Log {
         self.snapshots.remove_stray(&bases)
     }
 
-    /// The producers' state at `end`: from the newest snapshot or resume point below, and the batches since.
+    /// Rebuilds the producer state at `end` from the latest earlier snapshot or resume point and the batches
+    /// after it.
     pub(super) fn replay_producers(
         &mut self,
         end: Offset,
@@ -314,6 +337,7 @@ impl Log {
             if segment.base() >= end {
                 break;
             }
+
             let Some(start) = segment.find(from)? else { continue };
             let mut walk = segment.walk_from(start.position)?;
             while let Some(batch) = walk.next()?.filter(|batch| batch.header.base_offset < end.0) {
@@ -323,6 +347,7 @@ impl Log {
                 states.apply(&scanned.header, marker_in(&scanned));
             }
         }
+
         states.set_end(end);
         Ok(states)
     }
@@ -346,7 +371,7 @@ fn hole(end: Offset, base: Offset) -> Recovered {
     Recovered { end, cut: Some((0, format!("offsets {end} to {base} are missing"))) }
 }
 
-/// The names in the directory, which is created if it is missing.
+/// Lists the directory, creating it if it is missing.
 fn names_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<String>, LogError> {
     match disk.list(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -384,20 +409,21 @@ impl LogFiles {
     }
 }
 
-/// Finishes or undoes what a crash interrupted: deletions, a cleaner's work, replaced checkpoints. Returns
-/// the names that are there afterwards.
+/// Completes or rolls back deletions, compactions and checkpoint writes that a crash interrupted. Returns the
+/// remaining file names.
 fn tidy(disk: &dyn Disk, dir: &Path, names: Vec<String>) -> Result<Vec<String>, LogError> {
     let unfinished = [names::DELETED, ".tmp", names::CLEANED, names::SWAP];
     if !names.iter().any(|name| unfinished.iter().any(|suffix| name.ends_with(suffix))) {
         return Ok(names);
     }
+
     let suffixed = |suffix: &'static str| names.iter().filter(move |name| name.ends_with(suffix));
     for name in suffixed(names::DELETED).chain(suffixed(".tmp")) {
         remove(disk, &dir.join(name))?;
     }
 
-    // A `.cleaned` file is left when a cleaner or a split did not finish. The `.swap` files from its offset
-    // on belong to the same work. They go first, or another crash would make them look complete.
+    // A `.cleaned` file is left by an unfinished compaction or split. The `.swap` files from its offset on
+    // belong to the same operation. They are deleted first, or another crash would make them appear complete.
     if let Some(min) = suffixed(names::CLEANED).filter_map(|name| Some(names::parse(name)?.0)).min() {
         for name in suffixed(names::SWAP).filter(|name| names::parse(name).is_some_and(|it| it.0 >= min)) {
             remove(disk, &dir.join(name))?;
@@ -412,7 +438,7 @@ fn tidy(disk: &dyn Disk, dir: &Path, names: Vec<String>) -> Result<Vec<String>, 
     list(disk, dir)
 }
 
-/// Puts cleaned segments in the place of those that they were made from.
+/// Completes interrupted swaps: replaces the source segments with their `.swap` segments.
 fn finish_swaps(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
     let names = list(disk, dir)?;
     let swaps: Vec<_> = names.iter().filter(|name| name.ends_with(names::SWAP)).collect();
@@ -422,11 +448,13 @@ fn finish_swaps(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
         let len = disk.len(&path).map_err(|e| LogError::io("stat", &path, e))?.unwrap_or_default();
         let file =
             disk.open(&path, crate::disk::OpenMode::Read).map_err(|e| LogError::io("open", &path, e))?;
+
         let mut walk = crate::segment::HeaderWalk::new(path, file, 0, len);
         let mut end = base.plus(1);
         while let Some(batch) = walk.next()? {
             end = Offset(batch.header.next_offset());
         }
+
         for old in &names {
             let replaced = |(at, extension): (Offset, &str)| {
                 at >= base && at < end && !extension.ends_with(names::SWAP) && extension != names::SNAPSHOT
@@ -436,6 +464,7 @@ fn finish_swaps(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
             }
         }
     }
+
     for name in swaps {
         let to = dir.join(name.strip_suffix(names::SWAP).unwrap_or(name));
         disk.rename(&dir.join(name), &to).map_err(|e| LogError::io("rename", &to, e))?;

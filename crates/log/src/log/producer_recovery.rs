@@ -13,8 +13,8 @@ use crate::producer::{Checked, Marker, ProducerEntry, Standing};
 use crate::types::Origin;
 use ottla_wire::batch::BatchHeader;
 
-/// How many bytes at the log's end are searched. That is more than a client has in flight, including what
-/// others wrote in between.
+/// The number of bytes searched at the log end. This exceeds a client's in-flight data, including the
+/// interleaved batches of other producers.
 const LOOK_BACK: u64 = 16 << 20;
 
 impl Log {
@@ -31,6 +31,7 @@ impl Log {
         if !is_strange || !self.producers.is_abridged(batch.producer_id) {
             return checked;
         }
+
         match self.last_batches(batch) {
             Ok(found) => self.producers.complete(&found),
             Err(error @ LogError::Corrupt { .. }) => {
@@ -43,6 +44,7 @@ impl Log {
             }
             Err(error) => return Err(error.into()),
         }
+
         self.producers.check(batch, marker, origin, standing)
     }
 
@@ -59,6 +61,7 @@ impl Log {
     fn last_batches(&self, batch: &BatchHeader) -> Result<ProducerEntry, LogError> {
         let mut found = ProducerEntry::new(batch.producer_id, batch.producer_epoch);
         let is_own = |header: &BatchHeader| header.producer_id == batch.producer_id && !header.is_control();
+
         for segment in self.segments.values().skip(self.segments.len() - self.recent_segments()) {
             let view = segment.view()?;
             let Some(first) = view.across(view.size().saturating_sub(LOOK_BACK))? else { continue };
@@ -70,7 +73,7 @@ impl Log {
         Ok(found)
     }
 
-    /// How many segments have the last [`LOOK_BACK`] bytes.
+    /// The number of segments that contain the last `DUPLICATE_SEARCH_BYTES` bytes.
     fn recent_segments(&self) -> usize {
         let mut seen = 0;
         let mut count = 0;

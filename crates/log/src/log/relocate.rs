@@ -1,5 +1,5 @@
-//! Replacing a log by its copy in another log directory (KIP-113): compares the two, hands over what is not
-//! in the batches, and renames the directory.
+//! Replaces a log with its copy in another log directory (KIP-113): compares the two, transfers the state
+//! that is not in the batches, and renames the directory.
 
 use super::Log;
 use crate::error::LogError;
@@ -7,14 +7,15 @@ use crate::types::{Offset, TimestampMs};
 use std::path::{Path, PathBuf};
 
 impl Log {
-    /// Renames the log's directory within its parent. The log stays usable. The name is durable once the
+    /// Renames the log's directory within its parent. The log stays usable. The rename is durable once the
     /// caller has synced the parent.
     ///
     /// # Errors
-    /// When the directory cannot be renamed; the log is as it was then.
+    /// When the directory cannot be renamed. The log is then unchanged.
     pub fn rename(&mut self, to: &Path) -> Result<(), LogError> {
         self.segments.values_mut().for_each(|segment| segment.outdate_snapshots());
         self.disk.rename(&self.dir, to).map_err(|e| LogError::io("rename", &self.dir, e))?;
+
         self.segments.values_mut().for_each(|segment| segment.set_dir(to));
         self.epochs.set_dir(to);
         self.snapshots.set_dir(to);
@@ -43,8 +44,8 @@ impl Log {
         end
     }
 
-    /// Where this copy must be cut back, with [`Log::cut_to`], to agree with `original`; `None` if it agrees.
-    /// Whatever the epochs say, nothing at or above `below` may stay.
+    /// The offset to which this copy must be truncated or reset to match `original`, or `None` if it matches.
+    /// Records at or above `below` count as diverged regardless of their epochs.
     #[must_use]
     pub fn misfit(&self, original: &Self, below: Offset) -> Option<Offset> {
         if self.end < original.local_start {
@@ -53,8 +54,8 @@ impl Log {
         Some(self.common_end(original).min(below)).filter(|end| *end < self.end)
     }
 
-    /// Cuts the log back to `offset`. A log that ends below it is emptied, and begins again at `offset`. The
-    /// caller must write the recovery point's checkpoint before anything is appended.
+    /// Truncates the log to `offset`. A log that ends below it is reset to an empty log at `offset`. The
+    /// caller must checkpoint the recovery point before the next append.
     ///
     /// # Errors
     /// I/O errors poison the log.
@@ -66,16 +67,18 @@ impl Log {
         }
     }
 
-    /// Takes over from `original` what is not in the batches: producers whose batches are gone, epochs
-    /// without batches, the log start and the settings. This copy must have every record of `original`.
+    /// Copies from `original` the state that is not in the batches: producers whose batches were deleted,
+    /// epochs without batches, the log start offset and the configuration. This copy must have every record
+    /// of `original`.
     ///
     /// # Errors
-    /// [`LogError::OutOfBounds`] where the ends differ; nothing is changed then.
+    /// [`LogError::OutOfBounds`] if the log end offsets differ. Nothing is changed in that case.
     pub fn succeed(&mut self, original: &Self) -> Result<(), LogError> {
         self.check_usable()?;
         if self.end != original.end {
             return Err(LogError::OutOfBounds { offset: original.end, start: self.start, end: self.end });
         }
+
         self.update_config(original.config().clone());
         (self.generation, self.uploaded_end) = (original.generation + 1, Offset::ZERO);
         self.producers = original.producers.clone();

@@ -1,4 +1,4 @@
-//! Deleting old segments, and the whole log.
+//! Retention, and deletion of the whole log.
 
 use super::Log;
 use crate::disk::Disk;
@@ -8,7 +8,7 @@ use crate::types::{Offset, TimestampMs};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Files that nobody reads any more. [`Purge::run`] needs no lock on the log.
+/// Deleted files that are due for removal. [`Purge::run`] needs no lock on the log.
 #[derive(Debug)]
 #[must_use = "the files stay until it is run"]
 pub struct Purge {
@@ -20,7 +20,7 @@ impl Purge {
     /// Removes the files.
     ///
     /// # Errors
-    /// When one cannot be removed.
+    /// When a file cannot be removed.
     pub fn run(self) -> Result<(), LogError> {
         let remove =
             |path: &PathBuf| self.disk.remove_file(path).map_err(|e| LogError::io("remove", path, e));
@@ -32,17 +32,20 @@ impl Log {
     /// Deletes segments by log start, `retention.bytes` and `retention.ms`, never beyond the high watermark.
     /// A tiered log applies its local retention instead, and only to uploaded segments.
     ///
-    /// Files get the suffix `.deleted` and go with a later [`Log::purge`]. Returns the number of segments.
+    /// Files are renamed to `.deleted`, and removed by a later [`Log::purge`]. Returns the number of deleted
+    /// segments.
     ///
     /// # Errors
     /// I/O errors poison the log.
     pub fn retain(&mut self, now: TimestampMs, high_watermark: Offset) -> Result<usize, LogError> {
         self.check_usable()?;
         if self.swap.is_some() {
-            // What a cleaner is about to replace must not be deleted at the same time.
+            // Segments that the cleaner is replacing must not be deleted concurrently.
             return Ok(0);
         }
+
         self.producers.forget_replicated(high_watermark);
+
         let mut count = self.delete_below_start(high_watermark, now)?;
         if let Some(tiering) = self.uploading() {
             count += self.delete_uploaded(tiering, high_watermark, now)?;
@@ -53,7 +56,7 @@ impl Log {
         Ok(count)
     }
 
-    /// Deletes the segments below the log's start and no others, as [`Log::retain`] does; returns how many.
+    /// Like [`Log::retain`], but deletes only the segments below the log start offset. Returns their number.
     ///
     /// # Errors
     /// I/O errors poison the log.
@@ -92,7 +95,7 @@ impl Log {
         if let Some(held_end) = self.held_end() {
             return self.delete_despite_hold(held_end, high_watermark, now);
         }
-        // This would take the remote segments along. The leader expires them once the store's clock agrees.
+        // This would also delete the remote segments. The leader expires them once the store's clock agrees.
         if self.config.tiering.is_some() && self.start < self.local_start.max(self.uploaded_end) {
             return Ok(0);
         }
@@ -102,8 +105,8 @@ impl Log {
         })
     }
 
-    /// Deletes segments from the oldest on while `expired` says so; it is given the segment and the next
-    /// one's base.
+    /// Deletes the oldest segments while `expired` returns `true`. It receives a segment and the next
+    /// segment's base offset.
     pub(super) fn delete_while(
         &mut self,
         high_watermark: Offset,
@@ -123,12 +126,14 @@ impl Log {
         if bases.is_empty() {
             return Ok(0);
         }
+
         if bases.len() == self.segments.len() {
             self.roll_to(self.end, now)?;
-            // Else a crash might leave neither the new segment nor the others.
+            // Otherwise a crash could lose both the new segment and the old ones.
             let synced = self.sync_dir();
             self.poison_on_error(synced)?;
         }
+
         let deleted = self.delete_segments(&bases, now);
         self.poison_on_error(deleted)?;
         Ok(bases.len())
@@ -136,13 +141,14 @@ impl Log {
 
     fn delete_segments(&mut self, bases: &[Offset], now: TimestampMs) -> Result<(), LogError> {
         let due = TimestampMs(now.0.saturating_add(self.config.file_delete_delay_ms));
-        // Readers look at the start first: it moves before the files go.
+        // Readers check the start offset first, so it must advance before the files are renamed.
         let last = bases.last().copied().unwrap_or_default();
         match self.base_after(last) {
             Some(first_kept) if self.uploading().is_some() => self.advance_local_start(first_kept, now)?,
             Some(first_kept) => drop(self.advance_start_offset(first_kept)?),
             None => {}
         }
+
         for base in bases {
             let Some(mut segment) = self.segments.remove(base) else { continue };
             for path in segment.rename_to_deleted()? {
@@ -162,13 +168,13 @@ impl Log {
     /// Removes files that were deleted `file.delete.delay.ms` ago.
     ///
     /// # Errors
-    /// When one cannot be removed. What is left then goes when the log is opened the next time.
+    /// When a file cannot be removed. The remaining files are removed when the log is next opened.
     pub fn purge(&mut self, now: TimestampMs) -> Result<(), LogError> {
         self.prepare_purge(now).run()
     }
 
-    /// As [`Log::purge`], but the files are removed by [`Purge::run`], without the log's lock: a large one
-    /// may take long.
+    /// Like [`Log::purge`], but [`Purge::run`] removes the files without the log's lock, because removing a
+    /// large file can be slow.
     pub fn prepare_purge(&mut self, now: TimestampMs) -> Purge {
         let due = self.deleted.iter().take_while(|(due, _)| *due <= now).count();
         Purge {
@@ -177,17 +183,17 @@ impl Log {
         }
     }
 
-    /// Whether deleted files wait for [`Log::prepare_purge`].
+    /// Whether any deleted files are pending for [`Log::prepare_purge`].
     #[must_use]
     pub fn has_files_to_purge(&self) -> bool {
         !self.deleted.is_empty()
     }
 
-    /// Renames the directory to `<topic>-<partition>.<unique>-delete`, so that the topic can be made again at
-    /// once.
+    /// Renames the directory to `<topic>-<partition>.<unique>-delete`, so that the topic can be recreated
+    /// immediately.
     ///
-    /// Reads go on, appends do not. Returns the new path; the name is durable when the caller has synced the
-    /// directory above, which it does before it makes a log of the old name.
+    /// Reads still work, but appends fail. Returns the new path. The caller must sync the parent directory to
+    /// make the rename durable before it creates a log with the old name.
     ///
     /// # Errors
     /// When the directory cannot be renamed.
@@ -197,13 +203,14 @@ impl Log {
         // A file name has at most 255 bytes; topic names are ASCII.
         let kept = name.get(..name.len().min(255_usize.saturating_sub(suffix.len()))).unwrap_or(&name);
         let to = self.dir.with_file_name(format!("{kept}{suffix}"));
+
         self.rename(&to)?;
         self.deleted.clear();
         self.poisoned = Some("it was deleted".into());
         Ok(to)
     }
 
-    /// Removes the directory with everything in it. Regions handed out before stay readable.
+    /// Removes the directory recursively. File regions returned by earlier reads stay readable.
     ///
     /// # Errors
     /// When something cannot be removed.

@@ -1,4 +1,4 @@
-//! Which batches belong to transactions that were aborted.
+//! Identifies the batches of aborted transactions.
 
 use crate::types::{AbortedTxn, Offset};
 use ottla_wire::batch::BatchHeader;
@@ -9,18 +9,19 @@ use std::collections::HashMap;
 pub(crate) struct Aborted(HashMap<i64, Vec<(Offset, Offset)>>);
 
 impl Aborted {
-    /// Adds the transactions of a segment; segments come in order.
+    /// Adds a segment's transactions. Segments must be added in offset order.
     pub(crate) fn add(&mut self, txns: &[AbortedTxn]) {
         for txn in txns {
             self.0.entry(txn.producer_id).or_default().push((txn.first_offset, txn.last_offset));
         }
     }
 
-    /// Whether a batch was written by one of them.
+    /// Whether the batch belongs to an aborted transaction.
     pub(crate) fn wrote(&self, batch: &BatchHeader) -> bool {
         if !batch.is_transactional() || batch.is_control() {
             return false;
         }
+
         let offset = Offset(batch.base_offset);
         let Some(ranges) = self.0.get(&batch.producer_id) else { return false };
         // One transaction of a producer ends before its next one begins.
@@ -49,6 +50,7 @@ mod tests {
             batch.push(Record::default());
             aborted.wrote(&BatchHeader::parse(&batch.build()).unwrap())
         };
+
         let found: Vec<_> = (0..50).filter(|offset| wrote(7, *offset, true)).collect();
         assert_eq!(found, (10..=20).chain(30..=40).collect::<Vec<_>>());
         assert!(!wrote(8, 15, true) && !wrote(7, 15, false));

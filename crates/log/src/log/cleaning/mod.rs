@@ -1,4 +1,4 @@
-//! What the log and the cleaner exchange: a snapshot of the segments to clean, and their replacement.
+//! Types shared by the log and the cleaner: a snapshot of the segments to compact, and their replacement.
 
 mod aborted;
 mod select;
@@ -19,7 +19,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A log as it was when its cleaning began. See [`Log::cleaning`].
+/// A snapshot of a log for one compaction run. See [`Log::cleaning`].
 #[derive(Debug)]
 #[must_use = "run it"]
 pub struct Cleaning {
@@ -29,37 +29,37 @@ pub struct Cleaning {
     /// All segments below `upper`.
     pub(crate) sources: Vec<Source>,
     pub(crate) aborted: Aborted,
-    /// What must stay of each producer.
+    /// The last batch or marker of each active producer, which must be retained.
     pub(crate) producers: HashMap<i64, Trace>,
     pub(crate) keeps_markers: bool,
     pub(crate) first_dirty: Offset,
-    /// Where `first_dirty` lies in its segment.
+    /// The file position of `first_dirty` in its segment.
     pub(crate) dirty_position: u64,
-    /// Base of the first segment that stays as it is.
+    /// Base offset of the first uncleanable segment.
     pub(crate) upper: Offset,
-    /// [`Log`]'s count of truncations.
+    /// The truncation count of the [`Log`] at the time of the snapshot.
     pub(crate) truncations: u64,
 }
 
-/// A cleaned segment that is to take the place of others.
+/// A cleaned segment that is ready to replace its sources.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub segment: Segment,
-    /// Base and size of each segment that it is made from.
+    /// Base offset and size of each source segment.
     pub sources: Vec<(Offset, u64)>,
     pub truncations: u64,
-    /// Markers of its sources are not in it.
+    /// Whether compaction removed any transaction marker.
     pub lacks_markers: bool,
 }
 
-/// Why a cleaning ended early. Segments that it had replaced stay replaced; the others are as they were.
+/// The reason a compaction run ended early. Completed swaps remain, and other segments are unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CleanError {
-    /// [`Pace::spend`](crate::cleaner::Pace::spend) returned false.
+    /// The throttler aborted the run.
     #[error("cleaning was interrupted")]
     Interrupted,
-    /// The log was truncated, deleted, or lost segments to retention meanwhile.
+    /// The log was truncated or deleted, or retention removed segments, during the run.
     #[error("log changed while it was being cleaned")]
     Changed,
     /// Files cannot be read or written, or are damaged.
@@ -67,8 +67,8 @@ pub enum CleanError {
     Log(#[from] LogError),
 }
 
-/// Lets a cleaning lock its log for the short steps that need it.
+/// Lets the cleaner lock the log for the short steps that need it.
 pub trait LogAccess {
-    /// Runs `work` with the log locked for writing; `None` if there is no log any more.
+    /// Runs `work` under the log's write lock. Returns `None` if the log no longer exists.
     fn with_log<R>(&self, work: impl FnOnce(&mut Log) -> R) -> Option<R>;
 }

@@ -1,11 +1,11 @@
-//! Which log is cleaned next.
+//! Selects the next log to compact.
 
 use crate::types::Offset;
 
-/// How much of a log can be cleaned, and how urgent that is.
+/// The cleanable range of a log and its urgency (Kafka's `LogToClean`).
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cleanable {
-    /// Everything below was cleaned before.
+    /// The first offset that has not been compacted.
     pub first_dirty: Offset,
     /// Base of the first segment that must not be cleaned.
     pub first_uncleanable: Offset,
@@ -20,7 +20,7 @@ pub struct Cleanable {
 }
 
 impl Cleanable {
-    /// The share of dirty bytes among all bytes that can be cleaned, 0 to 1.
+    /// The dirty ratio, from 0 to 1: dirty bytes divided by clean plus dirty bytes.
     #[must_use]
     #[expect(clippy::cast_precision_loss, reason = "a share")]
     pub fn ratio(&self) -> f64 {
@@ -28,14 +28,14 @@ impl Cleanable {
         if total == 0 { 0.0 } else { self.dirty_bytes as f64 / total as f64 }
     }
 
-    /// Whether a cleaning is due: dirty enough, or waited for too long.
+    /// Whether the dirty ratio or the maximum compaction lag is exceeded.
     #[must_use]
     pub fn is_due(&self) -> bool {
         self.dirty_bytes > 0 && (self.overdue_ms > 0 || self.ratio() > self.min_ratio)
     }
 }
 
-/// The log with the largest share of dirty bytes, among those that are due.
+/// The log with the highest dirty ratio among those that are due.
 pub fn filthiest<T>(logs: impl IntoIterator<Item = (T, Cleanable)>) -> Option<(T, Cleanable)> {
     let due = logs.into_iter().filter(|(_, cleanable)| cleanable.is_due());
     due.max_by(|(_, a), (_, b)| a.ratio().total_cmp(&b.ratio()))
@@ -60,12 +60,15 @@ mod tests {
     fn the_dirtiest_goes_first_and_the_overdue_whatever_their_ratio() {
         let a = cleanable(100, 100);
         assert!(!a.is_due(), "the ratio must be exceeded");
+
         let b = cleanable(100, 150);
         let c = cleanable(100, 300);
         let chosen = filthiest([("a", a), ("b", b), ("c", c)]).unwrap();
         assert_eq!((chosen.0, chosen.1.ratio()), ("c", 0.75));
+
         let overdue = Cleanable { overdue_ms: 1, ..a };
         assert_eq!(filthiest([("a", overdue)]).unwrap().0, "a");
+
         let nothing = Cleanable { overdue_ms: 1, min_ratio: 0.0, ..cleanable(100, 0) };
         assert!(filthiest([("a", a), ("b", nothing), ("c", cleanable(0, 0))]).is_none());
     }

@@ -1,4 +1,4 @@
-//! A segment to be cleaned, and reading its batches in large pieces.
+//! A source segment of a compaction run, and a buffered reader for its batches.
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::LogError;
@@ -9,7 +9,7 @@ use ottla_wire::batch::{Batch, BatchHeader, HEADER_LEN};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A segment as it was when the cleaning began. Nothing is appended to it any more.
+/// A snapshot of a rolled segment, taken when the run started.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     pub base: Offset,
@@ -23,7 +23,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// What is known about a segment; its log file is opened when it is read.
+    /// Captures the segment's metadata without opening its log file.
     pub(crate) fn new(segment: &Segment, next_base: Offset) -> Result<Self, LogError> {
         let [path, ..] = segment.paths();
         Ok(Self {
@@ -42,7 +42,7 @@ impl Source {
         self.aborted.get(self.aborted.binary_search_by_key(&marker, |txn| txn.last_offset).ok()?)
     }
 
-    /// Reads its batches from the one at position `from` on, in pieces of about `piece` bytes.
+    /// Opens a reader at position `from` that reads about `chunk_size` bytes at a time.
     pub(crate) fn read(&self, disk: &dyn Disk, from: u64, piece: usize) -> Result<BatchReader, LogError> {
         let file = disk.open(&self.path, OpenMode::Read).map_err(|e| LogError::io("open", &self.path, e))?;
         Ok(BatchReader {
@@ -56,7 +56,7 @@ impl Source {
     }
 }
 
-/// Returns one batch after the other, each whole and with a valid checksum.
+/// Yields complete batches in order, and verifies their checksums.
 #[derive(Debug)]
 pub(crate) struct BatchReader {
     path: PathBuf,
@@ -74,6 +74,7 @@ impl BatchReader {
         if self.position >= self.end {
             return Ok(None);
         }
+
         if self.buffered.len() < HEADER_LEN {
             self.fill(HEADER_LEN)?;
         }
@@ -83,11 +84,13 @@ impl BatchReader {
         if u64::try_from(size).unwrap_or(u64::MAX) > left {
             return Err(self.corrupt(&"batch extends past the end of the segment"));
         }
+
         if self.buffered.len() < size {
             self.fill(size)?;
         }
         let batch = Batch::parse(&self.buffered).map_err(|e| self.corrupt(&e))?;
         batch.verify_crc().map_err(|e| self.corrupt(&e))?;
+
         self.position += u64::try_from(size).unwrap_or_default();
         self.buffered = self.buffered.slice(size..);
         Ok(Some(batch))
@@ -98,7 +101,7 @@ impl BatchReader {
         self.position >= self.end
     }
 
-    /// Buffers the next piece of the file, at least `need` bytes if there are that many.
+    /// Buffers the next chunk of the file, with at least `min_len` bytes if that many remain.
     fn fill(&mut self, need: usize) -> Result<(), LogError> {
         let left = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
         let mut piece = BytesMut::zeroed(self.piece.max(need).min(left));

@@ -23,11 +23,13 @@ impl ResumePoint {
         let mut body = Vec::new();
         encode_prefix(&self.prefix, &mut body);
         body.put_u32(index_checksum);
+
         body.put_u64(self.epochs.len() as u64);
         for entry in &self.epochs {
             body.put_i32(entry.epoch.0);
             body.put_i64(entry.start.0);
         }
+
         self.producers.encode_lossless(&mut body);
         [&VERSION.to_be_bytes()[..], &crc32c(&body).to_be_bytes(), &body].concat()
     }
@@ -38,13 +40,16 @@ impl ResumePoint {
         if raw.try_get_i16().ok()? != VERSION || raw.try_get_u32().ok()? != crc32c(raw) {
             return None;
         }
+
         let prefix = decode_prefix(raw)?;
         let index_checksum = raw.try_get_u32().ok()?;
+
         let mut epochs = Vec::new();
         for _ in 0..raw.try_get_u64().ok()? {
             let epoch = LeaderEpoch(raw.try_get_i32().ok()?);
             epochs.push(EpochStart { epoch, start: Offset(raw.try_get_i64().ok()?) });
         }
+
         let producers = ProducerStates::decode_lossless(raw, prefix.end())?;
         raw.is_empty().then_some((Self { prefix, epochs, producers }, index_checksum))
     }

@@ -22,6 +22,7 @@ impl Log {
             Some(..=MAX_LEN) => self.disk.read(&path).ok(),
             Some(_) => None,
         };
+
         // If the disk is failing, the full recovery reports that.
         let valid = raw
             .and_then(|raw| ResumePoint::decode(&raw))
@@ -30,6 +31,7 @@ impl Log {
             tracing::debug!(path = %path.display(), "deleting a resume point that does not match the log");
             return self.discard_resume_point().map(|()| None);
         };
+
         (self.resume.offset, self.resume.position) = (Some(point.prefix.end()), point.prefix.size());
         Ok(Some(point))
     }
@@ -42,6 +44,7 @@ impl Log {
     ) -> Result<bool, LogError> {
         let active = self.active()?;
         let prefix = &point.prefix;
+
         // Every broker lowers the recovery point when it truncates. Without this check, batches that were
         // truncated and fetched again would match although they were never flushed.
         let is_flushed = opening.clean || prefix.end() <= opening.recovery_point;
@@ -49,6 +52,7 @@ impl Log {
         if !is_flushed || was_cleaned || !active.starts_with(prefix)? {
             return Ok(false);
         }
+
         // DeleteRecords drops epochs, which are needed again if the new log start offset was not saved.
         let first = active.first_offset()?.max(opening.log_start_offset);
         let has_epochs = point.epochs.first().is_some_and(|epoch| epoch.start <= first);

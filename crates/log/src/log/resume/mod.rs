@@ -55,6 +55,7 @@ impl PendingResumePoint {
     /// Syncs the indexes and writes the temporary file. Only the former can fail the flush.
     pub(super) fn stage(&self, disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
         self.indexes.sync()?;
+
         let path = dir.join(RESUME_POINT);
         let staged = self.indexes.checksum().and_then(|checksum| {
             let file = checkpoint::stage(disk, &path, &self.point.encode(checksum))?;
@@ -85,12 +86,14 @@ impl Log {
     /// As [`Log::prepare_flush`]. A full disk is not an error.
     pub fn prepare_resume_point(&mut self) -> Result<Option<Flush>, LogError> {
         self.check_usable()?;
+
         let is_idle = std::mem::replace(&mut self.resume.last_seen_end, self.end) == self.end;
         let is_due = (is_idle && self.wants_resume_point())
             || self.has_grown_by(self.config.flush_bytes.saturating_mul(FLUSH_BYTES_FACTOR));
         if !is_due {
             return Ok(None);
         }
+
         match self.capture_resume_point() {
             Ok(pending) => Ok(Some(self.prepare_flush()?.with_resume_point(pending))),
             Err(error @ (LogError::NoSpace { .. } | LogError::Corrupt { .. })) => {
@@ -111,6 +114,7 @@ impl Log {
         let active = self.active_mut()?;
         let prefix = active.prefix()?;
         let indexes = active.prefix_files(&prefix)?;
+
         let mut epochs = self.epochs.between(prefix.base, prefix.end());
         if epochs.is_empty() {
             // All records are below the log start offset. A full recovery would still find the last epoch.
@@ -119,6 +123,7 @@ impl Log {
             let start = Offset(last.base_offset);
             epochs.push(EpochStart { epoch, start });
         }
+
         let point = ResumePoint { prefix, epochs, producers: self.producers.clone() };
         Ok(PendingResumePoint { point, indexes, is_staged: AtomicBool::new(false) })
     }

@@ -93,12 +93,15 @@ fn first_segment(extension: &str) -> String {
 fn recovery_reads_at_most_five_percent_of_an_idle_log() {
     let mut fixture = Fixture::with_kib(4096);
     fixture.assert_recovers_in_full(fixture.checkpoints());
+
     assert!(fixture.idle());
     fixture.assert_resumes();
+
     // The worst case: slightly too little for a new resume point.
     fixture.append_kib(130);
     assert!(!fixture.idle());
     fixture.assert_resumes();
+
     fixture.append_kib(5);
     assert!(fixture.idle());
     fixture.assert_resumes();
@@ -109,9 +112,11 @@ fn a_resume_point_survives_a_power_loss_and_a_clean_restart() {
     for seed in 0..10 {
         let mut fixture = Fixture::with_kib(100);
         assert!(fixture.idle());
+
         fixture.disk.sync_dir(Path::new(DIR)).unwrap();
         fixture.disk.cut_power(seed).unwrap();
         fixture.assert_resumes();
+
         fixture.log.close_clean(NOW).unwrap();
         fixture.log = open(&fixture.disk, Opening { clean: true, ..Opening::default() });
         assert!(!fixture.log.wants_resume_point());
@@ -123,6 +128,7 @@ fn a_resume_point_survives_a_power_loss_and_a_clean_restart() {
 fn syncs_follow_the_data_and_not_the_time() {
     let mut fixture = Fixture::with_kib(100);
     assert!(fixture.idle());
+
     let before = fixture.disk.syncs();
     for _ in 0..60 {
         fixture.append_kib(1);
@@ -133,6 +139,7 @@ fn syncs_follow_the_data_and_not_the_time() {
         fixture.tick();
     }
     assert_eq!(fixture.disk.syncs(), before);
+
     fixture.append_kib(1100);
     assert!(fixture.tick(), "a log that is never idle gets one too");
     assert_eq!(fixture.disk.syncs(), before + 4);
@@ -145,19 +152,24 @@ fn producers_and_transactions_equal_those_of_a_full_recovery() {
     for sequence in 0..7 {
         (1..=3).for_each(|id| fixture.append(batch(id, sequence), b"data", Origin::Client));
     }
+
     // One transaction ends before the resume point, one after it, and one stays open.
     fixture.append(batch(1, -1).control(true), &[0; 6], Origin::Coordinator);
     assert!(fixture.idle());
+
     let written = fixture.disk.read(&fixture.log.dir.join(RESUME_POINT)).unwrap();
     let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ottla-resume-point-v0");
     assert_eq!(written, std::fs::read(golden).unwrap(), "a change of the format needs a new version");
+
     fixture.append(batch(2, -1).control(true), &[0; 6], Origin::Coordinator);
     let state = |log: &Log| {
         let unstable: Vec<_> = (0..=log.end.0).map(|at| log.first_unstable_offset(Offset(at))).collect();
         (log.producers.entries(), unstable, log.aborted_transactions(log.start, log.end).unwrap())
     };
+
     fixture.assert_resumes();
     let resumed = state(&fixture.log);
+
     fixture.overwrite(&first_segment(names::TXN_INDEX), 5, &[0xff]);
     fixture.assert_recovers_in_full(fixture.checkpoints());
     assert_eq!(resumed, state(&fixture.log));
@@ -167,6 +179,7 @@ fn producers_and_transactions_equal_those_of_a_full_recovery() {
 fn a_changed_file_causes_a_full_recovery() {
     let mut fixture = Fixture::with_kib(100);
     let last_epoch = fixture.log.active().unwrap().last_batch().unwrap().unwrap().position + 15;
+
     for (name, at) in [
         (RESUME_POINT.to_owned(), 1),
         (RESUME_POINT.to_owned(), 85),
@@ -185,8 +198,10 @@ fn checkpoints_that_disagree_cause_a_full_recovery() {
     let mut fixture = Fixture::with_kib(200);
     assert!(fixture.idle());
     fixture.assert_recovers_in_full(Opening { recovery_point: Offset(199), ..Opening::default() });
+
     assert!(fixture.idle());
     fixture.assert_recovers_in_full(Opening { cleaned_up_to: Some(Offset(200)), ..fixture.checkpoints() });
+
     fixture.log.advance_start_offset(Offset(150)).unwrap();
     assert!(fixture.idle());
     fixture.assert_recovers_in_full(fixture.checkpoints());
@@ -209,15 +224,19 @@ fn space_that_apache_kafka_preallocated_is_dropped() {
 fn a_roll_or_a_truncation_below_it_deletes_the_resume_point() {
     let mut fixture = Fixture::with_kib(100);
     assert!(fixture.idle());
+
     fixture.append_kib(20);
     fixture.log.truncate_to(Offset(100), NOW).unwrap();
     fixture.assert_resumes();
+
     fixture.log.rename(Path::new("/logs/moved-0")).unwrap();
     fixture.log.truncate_to(Offset(99), NOW).unwrap();
     assert!(!fixture.has_file() && fixture.idle());
+
     fixture.log.roll(NOW).unwrap();
     fixture.append_kib(100);
     assert!(!fixture.has_file() && fixture.idle());
+
     fixture.log.truncate_fully_and_start_at(Offset(500), NOW).unwrap();
     assert!(!fixture.has_file());
 }
@@ -227,9 +246,11 @@ fn an_index_that_was_damaged_before_the_resume_point_causes_a_full_recovery() {
     let mut fixture = Fixture::with_kib(100);
     assert!(!fixture.tick());
     let flush = fixture.log.prepare_resume_point().unwrap().unwrap();
+
     let index = first_segment(names::INDEX);
     let size = fixture.disk.len(&fixture.log.dir.join(&index)).unwrap().unwrap();
     fixture.overwrite(&index, size - 4, &[0x7f]);
+
     fixture.log.complete_flush(&flush, flush.run(), NOW).unwrap();
     assert!(fixture.has_file());
     fixture.assert_recovers_in_full(fixture.checkpoints());
@@ -240,10 +261,12 @@ fn damage_that_fails_a_truncation_is_removed_by_the_next_recovery() {
     let mut fixture = Fixture::with_kib(103);
     assert!(fixture.idle());
     fixture.append_kib(5);
+
     // Below the resume point, but after the index entry from which the truncation searches.
     let checkpoints = fixture.checkpoints();
     let (_, position) = fixture.log.view().position_of(Offset(101)).unwrap();
     fixture.overwrite(&first_segment(names::LOG), position, &[0xff; 20]);
+
     assert!(fixture.log.truncate_to(Offset(104), NOW).is_err());
     assert_eq!(open(&fixture.disk, checkpoints).end, Offset(101));
 }

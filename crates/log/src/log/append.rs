@@ -30,8 +30,8 @@ impl ValidatedBatch {
         origin: Origin,
         now: TimestampMs,
     ) -> Result<Self, AppendError> {
-        let terms = Terms { config, base_offset: Offset::ZERO, leader_epoch, origin, now };
-        Ok(Self { valid: validate::validate(records, &terms)?, origin })
+        let context = Terms { config, base_offset: Offset::ZERO, leader_epoch, origin, now };
+        Ok(Self { valid: validate::validate(records, &context)?, origin })
     }
 }
 
@@ -70,16 +70,17 @@ impl Log {
     #[must_use]
     pub fn rolls_for_replicated(&self, records: &Bytes, now: TimestampMs) -> bool {
         let mut last = self.end;
-        let mut newest = i64::MIN;
+        let mut max_timestamp = i64::MIN;
         let mut size = 0;
         for batch in batches(records).map_while(Result::ok) {
             last = Offset(batch.header.last_offset());
-            newest = newest.max(batch.header.max_timestamp);
+            max_timestamp = max_timestamp.max(batch.header.max_timestamp);
             size += batch.bytes.len();
         }
 
         let spans_segments = self.check_segment_size(size).is_err();
-        size > 0 && (spans_segments || self.must_roll(last, TimestampMs(newest), size, now).unwrap_or(true))
+        size > 0
+            && (spans_segments || self.must_roll(last, TimestampMs(max_timestamp), size, now).unwrap_or(true))
     }
 
     /// Like [`Log::append_as_leader`], for a batch that was validated before the log was locked. A
@@ -91,7 +92,7 @@ impl Log {
         &mut self,
         ValidatedBatch { mut valid, origin }: ValidatedBatch,
         epoch: LeaderEpoch,
-        standing: Standing,
+        verification: Standing,
         now: TimestampMs,
     ) -> Result<Appended, AppendError> {
         self.check_usable()?;
@@ -102,8 +103,10 @@ impl Log {
 
         self.check_segment_size(valid.header.size_in_bytes())?;
         let marker = marker_of(&valid.header, || valid.body.clone());
-        if let Checked::Duplicate(first) = self.check_producer(&valid.header, marker, origin, standing)? {
-            return Ok(self.repeated(&valid.header, first));
+        if let Checked::Duplicate(original) =
+            self.check_producer(&valid.header, marker, origin, verification)?
+        {
+            return Ok(self.repeated(&valid.header, original));
         }
 
         let info = info(&valid.header);
@@ -127,27 +130,27 @@ impl Log {
         now: TimestampMs,
     ) -> Result<Option<Appended>, AppendError> {
         self.check_usable()?;
-        let whole = self.check_replicated(&records)?;
+        let complete = self.check_replicated(&records)?;
 
         let mut appended: Option<Appended> = None;
-        let mut rest = &whole[..];
+        let mut rest = &complete[..];
         while let Some(first) = rest.first() {
             let count = self.prepare_for_some(first, rest, now)?;
-            let (now_written, later) = rest.split_at_checked(count).unwrap_or((rest, &[]));
-            self.write_replicated(now_written)?;
-            rest = later;
+            let (chunk, remaining) = rest.split_at_checked(count).unwrap_or((rest, &[]));
+            self.write_replicated(chunk)?;
+            rest = remaining;
         }
 
-        for batch in &whole {
-            let one = self.appended(&batch.header);
+        for batch in &complete {
+            let current = self.appended(&batch.header);
             appended = Some(match appended {
-                None => one,
+                None => current,
                 Some(so_far) => Appended {
-                    last_offset: one.last_offset,
-                    max_timestamp: so_far.max_timestamp.max(one.max_timestamp),
-                    size: so_far.size + one.size,
-                    record_count: so_far.record_count.saturating_add(one.record_count),
-                    leader_epoch: one.leader_epoch,
+                    last_offset: current.last_offset,
+                    max_timestamp: so_far.max_timestamp.max(current.max_timestamp),
+                    size: so_far.size + current.size,
+                    record_count: so_far.record_count.saturating_add(current.record_count),
+                    leader_epoch: current.leader_epoch,
                     ..so_far
                 },
             });
@@ -218,14 +221,14 @@ impl Log {
     }
 
     /// The result for a duplicate batch.
-    fn repeated(&self, header: &BatchHeader, first: BatchMeta) -> Appended {
-        let base_offset = Offset(first.first_offset());
+    fn repeated(&self, header: &BatchHeader, original: BatchMeta) -> Appended {
+        let base_offset = Offset(original.first_offset());
         Appended {
             base_offset,
-            last_offset: Offset(first.last_offset),
-            max_timestamp: TimestampMs(first.timestamp),
+            last_offset: Offset(original.last_offset),
+            max_timestamp: TimestampMs(original.timestamp),
             // Set regardless of the topic's timestamp type, as in Kafka.
-            log_append_time: TimestampMs(first.timestamp),
+            log_append_time: TimestampMs(original.timestamp),
             log_start_offset: self.start,
             leader_epoch: self.epochs.at(base_offset).unwrap_or(LeaderEpoch(header.partition_leader_epoch)),
             duplicate: true,
@@ -237,7 +240,7 @@ impl Log {
     /// Parses the complete batches in `records`. Checks their CRCs, and that their offsets increase from the
     /// log end offset.
     fn check_replicated(&self, records: &Bytes) -> Result<Vec<Batch>, AppendError> {
-        let mut whole = Vec::new();
+        let mut complete = Vec::new();
         let mut end = self.end;
         for batch in batches(records) {
             let batch = match batch {
@@ -256,9 +259,9 @@ impl Log {
             }
 
             end = Offset(batch.header.next_offset());
-            whole.push(batch);
+            complete.push(batch);
         }
-        Ok(whole)
+        Ok(complete)
     }
 
     /// Rolls if necessary. Returns how many of the batches can be written to the active segment at once.
@@ -270,14 +273,20 @@ impl Log {
     ) -> Result<usize, AppendError> {
         let size: usize = rest.iter().map(|batch| batch.bytes.len()).sum();
         let last = rest.last().unwrap_or(first);
-        let newest = rest.iter().map(|batch| batch.header.max_timestamp).max().unwrap_or_default();
+        let max_timestamp = rest.iter().map(|batch| batch.header.max_timestamp).max().unwrap_or_default();
         let limit = usize::try_from(self.config.segment_bytes).unwrap_or(usize::MAX);
-        let together =
+        let fit_one_segment =
             size <= limit && last.header.last_offset() - first.header.base_offset <= i64::from(i32::MAX);
 
         let info = info(&first.header);
-        if together {
-            self.prepare_for(&info, Offset(last.header.last_offset()), TimestampMs(newest), size, now)?;
+        if fit_one_segment {
+            self.prepare_for(
+                &info,
+                Offset(last.header.last_offset()),
+                TimestampMs(max_timestamp),
+                size,
+                now,
+            )?;
             return Ok(rest.len());
         }
 
@@ -285,14 +294,14 @@ impl Log {
         Ok(1)
     }
 
-    fn write_replicated(&mut self, written: &[Batch]) -> Result<(), LogError> {
+    fn write_replicated(&mut self, replicated: &[Batch]) -> Result<(), LogError> {
         // A vectored write accepts at most 1024 buffers (`IOV_MAX`). A fetch rarely has more batches.
-        for written in written.chunks(1024) {
-            let infos: Vec<_> = written.iter().map(|batch| info(&batch.header)).collect();
-            let parts: Vec<_> = written.iter().map(|batch| IoSlice::new(&batch.bytes)).collect();
+        for replicated in replicated.chunks(1024) {
+            let infos: Vec<_> = replicated.iter().map(|batch| info(&batch.header)).collect();
+            let parts: Vec<_> = replicated.iter().map(|batch| IoSlice::new(&batch.bytes)).collect();
             self.write_parts(&parts, &infos)?;
 
-            for batch in written {
+            for batch in replicated {
                 self.note_epoch(&batch.header);
                 self.take_in(&batch.header, marker_of(&batch.header, || batch.body()))?;
             }

@@ -97,7 +97,7 @@ impl Log {
             allows_gap: self.cleaned_up_to.is_some_and(|cleaned| end <= cleaned),
             indexes,
             producers: before,
-            aborted: segment.txn_index().read()?.into_iter().map(|it| (it.last_offset, it)).collect(),
+            aborted: segment.txn_index().read()?.into_iter().map(|txn| (txn.last_offset, txn)).collect(),
             index_interval: self.config.index_interval_bytes.into(),
             path: self.log_file(base),
             file: segment.file()?,
@@ -113,7 +113,8 @@ impl SegmentExport {
     /// When the range cannot be read in full.
     pub fn read(&self, range: Range<u64>) -> Result<Bytes, LogError> {
         let length = range.end.min(self.size).saturating_sub(range.start);
-        let spare = self.spare.lock().ok().and_then(|mut it| std::mem::take(&mut *it).try_into_mut().ok());
+        let spare =
+            self.spare.lock().ok().and_then(|mut buffer| std::mem::take(&mut *buffer).try_into_mut().ok());
         let mut raw = spare.unwrap_or_default();
         raw.resize(usize::try_from(length).unwrap_or(0), 0);
 
@@ -196,11 +197,11 @@ impl SegmentExport {
 
         let raw = window.split_to(header.size_in_bytes().min(window.len()));
         let batch = Batch::parse(&raw)
-            .and_then(|it| it.verify_crc().map(|()| it))
+            .and_then(|batch| batch.verify_crc().map(|()| batch))
             .map_err(|error| self.corrupt(position, error))?;
 
-        let epoch = self.epochs.iter().rfind(|it| it.start.0 <= header.last_offset());
-        if epoch.is_some_and(|it| it.epoch.0 != header.partition_leader_epoch) {
+        let epoch = self.epochs.iter().rfind(|entry| entry.start.0 <= header.last_offset());
+        if epoch.is_some_and(|entry| entry.epoch.0 != header.partition_leader_epoch) {
             return Err(self.corrupt(position, "the batch's leader epoch differs from the log's"));
         }
         Ok(batch)

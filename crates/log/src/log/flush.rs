@@ -68,7 +68,7 @@ impl Flush {
         }
 
         match &self.names {
-            Some(names) => names.sync(),
+            Some(entries) => entries.sync(),
             None if self.has_new_names() => sync_dir(&*self.disk, &self.dir),
             None => Ok(()),
         }
@@ -147,8 +147,8 @@ impl Log {
     /// When buffered index entries cannot be written.
     pub fn prepare_flush(&mut self) -> Result<Flush, LogError> {
         self.check_usable()?;
-        let gathered = self.gather();
-        self.poison_on_error(gathered)
+        let flush = self.gather();
+        self.poison_on_error(flush)
     }
 
     /// Skips the active segment's indexes. They are synced when the segment rolls, and until then recovery
@@ -234,9 +234,9 @@ impl Log {
     /// Syncs a rolled segment and its directory entries, because recovery may never scan it again.
     pub(super) fn sync_finished(&mut self, base: Offset) -> Result<(), LogError> {
         let Some(segment) = self.segments.get_mut(&base) else { return Ok(()) };
-        let has_new_name = segment.txn_index().is_dirty();
+        let needs_dir_sync = segment.txn_index().is_dirty();
         segment.sync()?;
-        if has_new_name { self.sync_dir() } else { Ok(()) }
+        if needs_dir_sync { self.sync_dir() } else { Ok(()) }
     }
 
     /// Makes everything durable, writes a producer snapshot and closes all files.

@@ -12,8 +12,8 @@ impl Log {
     /// The end of the restored records, if any are left and held.
     pub(super) fn held_end(&self) -> Option<Offset> {
         let epoch = self.config.held_below_epoch?;
-        let first_new = self.epochs.entries().iter().find(|it| it.epoch >= epoch);
-        Some(first_new.map_or(self.end, |it| it.start)).filter(|end| self.start < *end)
+        let first_new = self.epochs.entries().iter().find(|entry| entry.epoch >= epoch);
+        Some(first_new.map_or(self.end, |entry| entry.start)).filter(|end| self.start < *end)
     }
 
     /// Applies `retention.ms` to a held log, if it grows and its disk is low.
@@ -65,6 +65,6 @@ impl Log {
             None => None,
         };
         let paused = restored.retention_time()?;
-        Ok(resumed.map_or(0, |it| it.0.saturating_sub(paused.0).max(0)))
+        Ok(resumed.map_or(0, |resumed_at| resumed_at.0.saturating_sub(paused.0).max(0)))
     }
 }

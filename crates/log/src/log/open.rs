@@ -33,33 +33,33 @@ impl Log {
         dir: PathBuf,
         config: LogConfig,
         disk: Arc<dyn Disk>,
-        opening: Opening,
+        options: Opening,
         now: TimestampMs,
     ) -> Result<Self, LogError> {
         let names = names_in(&*disk, &dir)?;
         // A crash can separate a segment's files while they are being replaced or deleted.
         let is_unfinished = |name: &String| name.ends_with(names::DELETED) || name.ends_with(names::SWAP);
-        let is_settled = opening.clean || !names.iter().any(is_unfinished);
+        let files_are_consistent = options.clean || !names.iter().any(is_unfinished);
         let names = tidy(&*disk, &dir, names)?;
-        let found = LogFiles::among(&*disk, &dir, &names)?;
+        let files = LogFiles::among(&*disk, &dir, &names)?;
 
         let mut log = Self {
             epochs: Epochs::open(disk.clone(), &dir)?,
-            snapshots: Snapshots::new(disk.clone(), dir.clone(), found.snapshots),
+            snapshots: Snapshots::new(disk.clone(), dir.clone(), files.snapshots),
             segments: Segments::default(),
-            start: opening.log_start_offset,
-            local_start: opening.log_start_offset,
-            restored_end: opening.restored.map_or(Offset::ZERO, |(_, end)| end),
+            start: options.log_start_offset,
+            local_start: options.log_start_offset,
+            restored_end: options.restored.map_or(Offset::ZERO, |(_, end)| end),
             rolls_without_gaps: false,
             uploaded_end: Offset::ZERO,
             generation: 0,
             end: Offset::ZERO,
-            recovery_point: opening.recovery_point,
+            recovery_point: options.recovery_point,
             cleaned_up_to: None,
             unindexed: None,
             last_flush: now,
             unflushed_bytes: spread(dir.file_name(), config.flush_bytes.min(config.segment_bytes.into())),
-            names_synced: opening.clean || opening.names_synced,
+            names_synced: options.clean || options.names_synced,
             unnamed: None,
             truncations: 0,
             cleanings: 0,
@@ -76,18 +76,18 @@ impl Log {
             disk,
         };
 
-        for (base, size) in found.logs {
+        for (base, size) in files.logs {
             let segment = Segment::existing(&log.disk, &log.dir, base, size, now);
             log.segments.insert(base, Box::new(segment));
         }
 
         // A restore moves the indexes before their segments.
-        if is_settled && opening.restored.is_none() {
-            log.lost_segments = log.find_lost_segments(&names, &opening);
+        if files_are_consistent && options.restored.is_none() {
+            log.lost_segments = log.find_lost_segments(&names, &options);
         }
         log.remove_orphaned_indexes(&names)?;
 
-        log.load(opening, now)?;
+        log.load(options, now)?;
         log.remove_unused_downloads(&names)?;
         log.active()?.preload_first_timestamp();
         Ok(log)
@@ -105,16 +105,16 @@ impl Log {
         Ok(())
     }
 
-    fn load(&mut self, mut opening: Opening, now: TimestampMs) -> Result<(), LogError> {
+    fn load(&mut self, mut options: Opening, now: TimestampMs) -> Result<(), LogError> {
         // Restored segments are durable before they become part of the log.
-        opening.recovery_point = opening.recovery_point.max(self.restored_end);
-        let lowest_end = opening.log_start_offset.max(self.restored_end);
+        options.recovery_point = options.recovery_point.max(self.restored_end);
+        let lowest_end = options.log_start_offset.max(self.restored_end);
 
-        let resume_point = self.load_resume_point(&opening)?;
+        let resume_point = self.load_resume_point(&options)?;
         if self.segments.is_empty() {
-            self.begin_at(Opening { log_start_offset: lowest_end, ..opening }, now)?;
+            self.begin_at(Opening { log_start_offset: lowest_end, ..options }, now)?;
         } else {
-            self.load_segments(opening, resume_point, now)?;
+            self.load_segments(options, resume_point, now)?;
         }
 
         if self.end < lowest_end {
@@ -124,16 +124,16 @@ impl Log {
         }
 
         let first = self.segments.first_key_value().map_or(Offset::ZERO, |(base, _)| *base);
-        self.local_start = first.max(opening.log_start_offset);
-        self.start = if self.config.tiering.is_some() { opening.log_start_offset } else { self.local_start };
-        if let Some(restored) = opening.restored {
-            self.expect_restored(restored, opening.log_start_offset);
+        self.local_start = first.max(options.log_start_offset);
+        self.start = if self.config.tiering.is_some() { options.log_start_offset } else { self.local_start };
+        if let Some(restored) = options.restored {
+            self.expect_restored(restored, options.log_start_offset);
         }
 
         self.recover_local_epochs()?;
         // A checkpoint beyond the log end predates a truncation, and different records may have been appended
         // since.
-        self.cleaned_up_to = opening.cleaned_up_to.filter(|cleaned| *cleaned <= self.end);
+        self.cleaned_up_to = options.cleaned_up_to.filter(|cleaned| *cleaned <= self.end);
 
         self.epochs.truncate_from_end(self.end);
         self.epochs.truncate_from_start(self.start);
@@ -142,12 +142,12 @@ impl Log {
     }
 
     /// Creates the first segment of an empty log. It is not durable until the first flush.
-    fn begin_at(&mut self, opening: Opening, now: TimestampMs) -> Result<(), LogError> {
-        let offset = opening.log_start_offset;
+    fn begin_at(&mut self, options: Opening, now: TimestampMs) -> Result<(), LogError> {
+        let offset = options.log_start_offset;
         let segment = Segment::create(&self.disk, &self.dir, offset, &self.config, now)?;
         self.segments.insert(offset, Box::new(segment));
 
-        self.names_synced = opening.names_synced;
+        self.names_synced = options.names_synced;
         self.snapshots.remove_above(Offset(-1))?;
         self.producers = ProducerStates::empty(offset);
         (self.end, self.recovery_point) = (offset, offset);
@@ -156,11 +156,11 @@ impl Log {
 
     fn load_segments(
         &mut self,
-        opening: Opening,
+        options: Opening,
         mut resume_point: Option<ResumePoint>,
         now: TimestampMs,
     ) -> Result<(), LogError> {
-        if opening.clean {
+        if options.clean {
             self.repair_indexes(Offset(i64::MAX))?;
             if self.resume_clean(now)? {
                 return Ok(());
@@ -171,19 +171,19 @@ impl Log {
             }
         }
 
-        self.names_synced = opening.names_synced;
+        self.names_synced = options.names_synced;
         let is_resumed = resume_point.is_some();
-        match self.recover(&opening, resume_point, now) {
+        match self.recover(&options, resume_point, now) {
             // An index was already damaged when the resume point was written.
             Err(LogError::Corrupt { .. }) if is_resumed => {
                 self.discard_resume_point()?;
-                self.recover(&opening, None, now)?;
+                self.recover(&options, None, now)?;
             }
             recovered => recovered?,
         }
 
         // The scanned data may only be in the page cache, so it is not durable until the next flush.
-        self.recovery_point = opening.recovery_point.min(self.end);
+        self.recovery_point = options.recovery_point.min(self.end);
         Ok(())
     }
 
@@ -235,11 +235,11 @@ impl Log {
     /// segment.
     fn recover(
         &mut self,
-        opening: &Opening,
+        options: &Opening,
         resume_point: Option<ResumePoint>,
         now: TimestampMs,
     ) -> Result<(), LogError> {
-        let first = self.floor(opening.recovery_point).unwrap_or_default();
+        let first = self.floor(options.recovery_point).unwrap_or_default();
         let bases: Vec<_> = self.segments.range(first..).map(|(base, _)| *base).collect();
 
         self.repair_indexes(first)?;
@@ -249,10 +249,10 @@ impl Log {
             self.producers = self.replay_producers(first, now)?;
         }
 
-        let files = self.segments.len() + self.snapshots.len();
+        let file_count = self.segments.len() + self.snapshots.len();
         self.end = first;
         for base in bases {
-            let recovered = match self.is_hole_before(base, opening) {
+            let recovered = match self.is_hole_before(base, options) {
                 true => hole(self.end, base),
                 false => self.recover_segment(base, skip.as_ref())?,
             };
@@ -272,7 +272,7 @@ impl Log {
         self.producers.set_end(self.end);
         self.snapshots.remove_above(self.end)?;
         // Otherwise a crash could resurrect the deleted files after new records were appended.
-        if self.segments.len() + self.snapshots.len() < files {
+        if self.segments.len() + self.snapshots.len() < file_count {
             self.sync_dir()?;
         }
         self.remove_stray_snapshots()
@@ -284,11 +284,11 @@ impl Log {
     /// Apache Kafka's cleaner also leaves gaps, which remain after compaction is disabled. A gap is therefore
     /// not data loss if the log was compacted up to it, or if it starts below the recovery point, where all
     /// data was durable.
-    fn is_hole_before(&self, base: Offset, opening: &Opening) -> bool {
+    fn is_hole_before(&self, base: Offset, options: &Opening) -> bool {
         let is_gap = base > self.end;
-        let was_cleaned = self.config.compact || opening.cleaned_up_to.is_some_and(|cleaned| base <= cleaned);
-        let was_flushed = self.end < opening.recovery_point;
-        is_gap && !was_cleaned && !was_flushed && !opening.keep_gaps && keeps(Rule::CutDamaged)
+        let was_cleaned = self.config.compact || options.cleaned_up_to.is_some_and(|cleaned| base <= cleaned);
+        let was_flushed = self.end < options.recovery_point;
+        is_gap && !was_cleaned && !was_flushed && !options.keep_gaps && keeps(Rule::CutDamaged)
     }
 
     fn recover_segment(&mut self, base: Offset, skip: Option<&Prefix>) -> Result<Recovered, LogError> {
@@ -363,8 +363,8 @@ fn take_in(producers: &mut ProducerStates, segment: &mut Segment, batch: &Scanne
 
 fn marker_in(batch: &Scanned) -> Option<crate::producer::Marker> {
     let control = batch.control.as_ref()?;
-    let whole = Batch::parse(control).ok()?;
-    marker_of(&batch.header, || whole.body())
+    let parsed = Batch::parse(control).ok()?;
+    marker_of(&batch.header, || parsed.body())
 }
 
 fn hole(end: Offset, base: Offset) -> Recovered {
@@ -391,21 +391,21 @@ struct LogFiles {
 impl LogFiles {
     /// Picks the log's files out of `names`.
     fn among(disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<Self, LogError> {
-        let mut found = Self { logs: BTreeMap::new(), snapshots: BTreeSet::new() };
+        let mut files = Self { logs: BTreeMap::new(), snapshots: BTreeSet::new() };
         for name in names {
             match names::parse(name) {
                 Some((base, names::LOG)) => {
                     let path = dir.join(name);
                     let len = disk.len(&path).map_err(|e| LogError::io("stat", &path, e))?;
-                    found.logs.insert(base, len.unwrap_or_default());
+                    files.logs.insert(base, len.unwrap_or_default());
                 }
                 Some((offset, names::SNAPSHOT)) => {
-                    found.snapshots.insert(offset);
+                    files.snapshots.insert(offset);
                 }
                 _ => {}
             }
         }
-        Ok(found)
+        Ok(files)
     }
 }
 
@@ -425,7 +425,9 @@ fn tidy(disk: &dyn Disk, dir: &Path, names: Vec<String>) -> Result<Vec<String>, 
     // A `.cleaned` file is left by an unfinished compaction or split. The `.swap` files from its offset on
     // belong to the same operation. They are deleted first, or another crash would make them appear complete.
     if let Some(min) = suffixed(names::CLEANED).filter_map(|name| Some(names::parse(name)?.0)).min() {
-        for name in suffixed(names::SWAP).filter(|name| names::parse(name).is_some_and(|it| it.0 >= min)) {
+        for name in
+            suffixed(names::SWAP).filter(|name| names::parse(name).is_some_and(|parsed| parsed.0 >= min))
+        {
             remove(disk, &dir.join(name))?;
         }
         disk.sync_dir(dir).map_err(|e| LogError::sync(dir, e))?;

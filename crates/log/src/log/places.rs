@@ -22,22 +22,23 @@ pub(super) struct Places {
 
 impl Places {
     /// Caches a batch's position in the segment.
-    pub(super) fn note(&self, segment: Offset, place: Place) {
-        let mut places = self.known.lock();
-        if places.iter().any(|it| (it.0, it.1) == (segment, place)) {
+    pub(super) fn note(&self, segment: Offset, batch: Place) {
+        let mut entries = self.known.lock();
+        if entries.iter().any(|entry| (entry.0, entry.1) == (segment, batch)) {
             return;
         }
 
-        if places.len() == PLACES {
-            places.pop_front();
+        if entries.len() == PLACES {
+            entries.pop_front();
         }
-        places.push_back((segment, place, 0));
+        entries.push_back((segment, batch, 0));
     }
 
     /// Counts a read that starts at a cached batch, and returns the new count.
-    pub(super) fn count_read(&self, segment: Offset, place: Place) -> u32 {
-        let mut places = self.known.lock();
-        let Some((.., reads)) = places.iter_mut().find(|it| (it.0, it.1) == (segment, place)) else {
+    pub(super) fn count_read(&self, segment: Offset, batch: Place) -> u32 {
+        let mut entries = self.known.lock();
+        let Some((.., reads)) = entries.iter_mut().find(|entry| (entry.0, entry.1) == (segment, batch))
+        else {
             return 1;
         };
         *reads = reads.wrapping_add(1);
@@ -46,7 +47,7 @@ impl Places {
 
     pub(super) fn note_damage(&self, segment: Offset, damage: Damage) {
         let mut all = self.damage.lock();
-        all.retain(|(base, it)| (*base, it.position) != (segment, damage.position));
+        all.retain(|(base, known)| (*base, known.position) != (segment, damage.position));
         all.push_front((segment, damage));
         all.truncate(PLACES);
     }
@@ -54,28 +55,34 @@ impl Places {
     /// A corrupt batch that contains `offset`, although its header has other offsets.
     pub(super) fn damage_hiding(&self, segment: Offset, offset: Offset) -> Option<Damage> {
         let all = self.damage.lock();
-        all.iter().find(|(base, it)| *base == segment && it.hidden.contains(&offset)).map(|it| it.1.clone())
+        all.iter()
+            .find(|(base, damage)| *base == segment && damage.hidden.contains(&offset))
+            .map(|entry| entry.1.clone())
     }
 
     /// The first known corrupt batch within `positions`.
     pub(super) fn damage(&self, segment: Offset, positions: Range<u64>) -> Option<Damage> {
         let all = self.damage.lock();
-        let within = all.iter().filter(|(base, it)| *base == segment && positions.contains(&it.position));
+        let within =
+            all.iter().filter(|(base, damage)| *base == segment && positions.contains(&damage.position));
         within.map(|(_, damage)| damage).min_by_key(|damage| damage.position).cloned()
     }
 
     /// The cached batch that contains `offset`.
     pub(super) fn holding(&self, segment: Offset, offset: Offset) -> Option<Place> {
-        self.find(segment, |place| place.base_offset <= offset && offset <= place.last_offset)
+        self.find(segment, |batch| batch.base_offset <= offset && offset <= batch.last_offset)
     }
 
     /// The cached batch that spans the byte at `position`.
     pub(super) fn across(&self, segment: Offset, position: u64) -> Option<Place> {
-        self.find(segment, |place| place.position <= position && position < place.end)
+        self.find(segment, |batch| batch.position <= position && position < batch.end)
     }
 
-    fn find(&self, segment: Offset, wanted: impl Fn(&Place) -> bool) -> Option<Place> {
-        let places = self.known.lock();
-        places.iter().find(|(base, place, _)| *base == segment && wanted(place)).map(|(_, place, _)| *place)
+    fn find(&self, segment: Offset, predicate: impl Fn(&Place) -> bool) -> Option<Place> {
+        let entries = self.known.lock();
+        entries
+            .iter()
+            .find(|(base, batch, _)| *base == segment && predicate(batch))
+            .map(|(_, batch, _)| *batch)
     }
 }

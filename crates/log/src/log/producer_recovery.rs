@@ -24,16 +24,16 @@ impl Log {
         batch: &BatchHeader,
         marker: Option<Marker>,
         origin: Origin,
-        standing: Standing,
+        verification: Standing,
     ) -> Result<Checked, AppendError> {
-        let checked = self.producers.check(batch, marker, origin, standing);
-        let is_strange = matches!(checked, Err(AppendError::OutOfOrderSequence(_)));
-        if !is_strange || !self.producers.is_abridged(batch.producer_id) {
+        let checked = self.producers.check(batch, marker, origin, verification);
+        let is_out_of_order = matches!(checked, Err(AppendError::OutOfOrderSequence(_)));
+        if !is_out_of_order || !self.producers.is_abridged(batch.producer_id) {
             return checked;
         }
 
         match self.last_batches(batch) {
-            Ok(found) => self.producers.complete(&found),
+            Ok(entry) => self.producers.complete(&entry),
             Err(error @ LogError::Corrupt { .. }) => {
                 tracing::warn!(
                     producer = batch.producer_id, %error,
@@ -45,7 +45,7 @@ impl Log {
             Err(error) => return Err(error.into()),
         }
 
-        self.producers.check(batch, marker, origin, standing)
+        self.producers.check(batch, marker, origin, verification)
     }
 
     /// Whether [`Self::check_producer`] may search the segments for this batch.
@@ -59,29 +59,30 @@ impl Log {
 
     /// The last batches of a batch's producer, read from the end of the log.
     fn last_batches(&self, batch: &BatchHeader) -> Result<ProducerEntry, LogError> {
-        let mut found = ProducerEntry::new(batch.producer_id, batch.producer_epoch);
-        let is_own = |header: &BatchHeader| header.producer_id == batch.producer_id && !header.is_control();
+        let mut entry = ProducerEntry::new(batch.producer_id, batch.producer_epoch);
+        let is_same_producer =
+            |header: &BatchHeader| header.producer_id == batch.producer_id && !header.is_control();
 
         for segment in self.segments.values().skip(self.segments.len() - self.recent_segments()) {
             let view = segment.view()?;
             let Some(first) = view.across(view.size().saturating_sub(LOOK_BACK))? else { continue };
             let mut walk = segment.walk_from(first.position)?;
-            while let Some(own) = walk.find(|other| is_own(&other.header))? {
-                found.add_batch(&own.header);
+            while let Some(matching) = walk.find(|other| is_same_producer(&other.header))? {
+                entry.add_batch(&matching.header);
             }
         }
-        Ok(found)
+        Ok(entry)
     }
 
     /// The number of segments that contain the last `DUPLICATE_SEARCH_BYTES` bytes.
     fn recent_segments(&self) -> usize {
-        let mut seen = 0;
+        let mut bytes = 0;
         let mut count = 0;
         for segment in self.segments.values().rev() {
-            if seen >= LOOK_BACK {
+            if bytes >= LOOK_BACK {
                 break;
             }
-            (seen, count) = (seen + segment.size(), count + 1);
+            (bytes, count) = (bytes + segment.size(), count + 1);
         }
         count
     }

@@ -37,7 +37,7 @@ impl Log {
                 continue;
             }
             match other.epochs.end_of(entry.epoch, other.end) {
-                Some((epoch, theirs)) if epoch == entry.epoch => return end.min(theirs),
+                Some((epoch, other_end)) if epoch == entry.epoch => return end.min(other_end),
                 _ => end = entry.start,
             }
         }

@@ -74,7 +74,7 @@ impl InterruptedRestore {
         let log = Log::open(self.dir, self.config, self.disk, opening, now)?;
         // What the earlier process wrote last may be only in the page cache.
         let unflushed = log.floor(recovery_point).unwrap_or_default();
-        log.segments.range(unflushed..).for_each(|(_, it)| it.set_dirty());
+        log.segments.range(unflushed..).for_each(|(_, segment)| segment.set_dirty());
 
         let has_start = log.start <= self.offsets.start;
         Ok(has_start.then(|| RestoredPrefix::new(log, self.offsets.end, true, now)))
@@ -161,7 +161,8 @@ impl RestoredPrefix {
     /// # Errors
     /// The disk failed.
     pub fn seal(self) -> Result<SealedPrefix, LogError> {
-        let segments = self.log.segments.range(..self.end).map(|(base, it)| (*base, it.size())).collect();
+        let segments =
+            self.log.segments.range(..self.end).map(|(base, segment)| (*base, segment.size())).collect();
         let epochs = self.log.leader_epochs().to_vec();
         self.log.close_clean(self.began)?;
         Ok(SealedPrefix { end: self.end, epochs, segments })
@@ -255,7 +256,7 @@ impl Log {
         for (base, _) in &prefix.segments {
             [names::INDEX, names::TIME_INDEX, names::TXN_INDEX]
                 .into_iter()
-                .try_for_each(|it| self.move_up(*base, it))?;
+                .try_for_each(|extension| self.move_up(*base, extension))?;
         }
         self.sync_moves()?;
 

@@ -72,15 +72,15 @@ impl Log {
 
     pub(super) fn delete_over_size(
         &mut self,
-        keep: i64,
+        retention_bytes: i64,
         high_watermark: Offset,
         now: TimestampMs,
     ) -> Result<usize, LogError> {
-        let Ok(keep) = u64::try_from(keep) else { return Ok(0) };
-        let mut excess = self.size().saturating_sub(keep);
+        let Ok(retention_bytes) = u64::try_from(retention_bytes) else { return Ok(0) };
+        let mut excess = self.size().saturating_sub(retention_bytes);
         self.delete_while(high_watermark, now, |segment, _| match excess.checked_sub(segment.size()) {
-            Some(left) if excess > 0 => {
-                excess = left;
+            Some(remaining) if excess > 0 => {
+                excess = remaining;
                 Ok(true)
             }
             _ => Ok(false),
@@ -88,8 +88,8 @@ impl Log {
     }
 
     fn delete_over_age(&mut self, high_watermark: Offset, now: TimestampMs) -> Result<usize, LogError> {
-        let keep = self.config.retention_ms;
-        if keep < 0 {
+        let retention_ms = self.config.retention_ms;
+        if retention_ms < 0 {
             return Ok(0);
         }
         if let Some(held_end) = self.held_end() {
@@ -101,7 +101,7 @@ impl Log {
         }
 
         self.delete_while(high_watermark, now, |segment, _| {
-            Ok(now.0.saturating_sub(segment.retention_time()?.0) > keep)
+            Ok(now.0.saturating_sub(segment.retention_time()?.0) > retention_ms)
         })
     }
 

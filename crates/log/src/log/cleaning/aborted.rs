@@ -45,14 +45,14 @@ mod tests {
         };
         let mut aborted = Aborted::default();
         aborted.add(&[txn(10, 20), txn(30, 40)]);
-        let wrote = |pid, offset, transactional| {
+        let is_aborted = |pid, offset, transactional| {
             let mut batch = BatchBuilder::new(offset).producer(pid, 0, 0).transactional(transactional);
             batch.push(Record::default());
             aborted.wrote(&BatchHeader::parse(&batch.build()).unwrap())
         };
 
-        let found: Vec<_> = (0..50).filter(|offset| wrote(7, *offset, true)).collect();
+        let found: Vec<_> = (0..50).filter(|offset| is_aborted(7, *offset, true)).collect();
         assert_eq!(found, (10..=20).chain(30..=40).collect::<Vec<_>>());
-        assert!(!wrote(8, 15, true) && !wrote(7, 15, false));
+        assert!(!is_aborted(8, 15, true) && !is_aborted(7, 15, false));
     }
 }

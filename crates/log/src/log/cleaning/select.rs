@@ -22,7 +22,7 @@ pub struct Cleanable {
 impl Cleanable {
     /// The dirty ratio, from 0 to 1: dirty bytes divided by clean plus dirty bytes.
     #[must_use]
-    #[expect(clippy::cast_precision_loss, reason = "a share")]
+    #[expect(clippy::cast_precision_loss, reason = "an approximate ratio is enough")]
     pub fn ratio(&self) -> f64 {
         let total = self.clean_bytes.saturating_add(self.dirty_bytes);
         if total == 0 { 0.0 } else { self.dirty_bytes as f64 / total as f64 }
@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn the_dirtiest_goes_first_and_the_overdue_whatever_their_ratio() {
+    fn selects_the_dirtiest_log_and_includes_overdue_logs() {
         let a = cleanable(100, 100);
         assert!(!a.is_due(), "the ratio must be exceeded");
 

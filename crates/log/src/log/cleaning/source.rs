@@ -43,7 +43,12 @@ impl Source {
     }
 
     /// Opens a reader at position `from` that reads about `chunk_size` bytes at a time.
-    pub(crate) fn read(&self, disk: &dyn Disk, from: u64, piece: usize) -> Result<BatchReader, LogError> {
+    pub(crate) fn read(
+        &self,
+        disk: &dyn Disk,
+        from: u64,
+        chunk_size: usize,
+    ) -> Result<BatchReader, LogError> {
         let file = disk.open(&self.path, OpenMode::Read).map_err(|e| LogError::io("open", &self.path, e))?;
         Ok(BatchReader {
             path: self.path.clone(),
@@ -51,7 +56,7 @@ impl Source {
             position: from,
             end: self.size,
             buffered: Bytes::new(),
-            piece: piece.max(HEADER_LEN),
+            piece: chunk_size.max(HEADER_LEN),
         })
     }
 }
@@ -80,8 +85,8 @@ impl BatchReader {
         }
         let header = BatchHeader::parse(&self.buffered).map_err(|e| self.corrupt(&e))?;
         let size = header.size_in_bytes();
-        let left = self.end - self.position;
-        if u64::try_from(size).unwrap_or(u64::MAX) > left {
+        let remaining = self.end - self.position;
+        if u64::try_from(size).unwrap_or(u64::MAX) > remaining {
             return Err(self.corrupt(&"batch extends past the end of the segment"));
         }
 
@@ -102,13 +107,13 @@ impl BatchReader {
     }
 
     /// Buffers the next chunk of the file, with at least `min_len` bytes if that many remain.
-    fn fill(&mut self, need: usize) -> Result<(), LogError> {
-        let left = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
-        let mut piece = BytesMut::zeroed(self.piece.max(need).min(left));
-        let read = self.file.read_at(&mut piece, self.position);
+    fn fill(&mut self, min_len: usize) -> Result<(), LogError> {
+        let remaining = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
+        let mut chunk = BytesMut::zeroed(self.piece.max(min_len).min(remaining));
+        let read = self.file.read_at(&mut chunk, self.position);
         let read = read.map_err(|e| LogError::io("read", &self.path, e))?;
-        piece.truncate(read);
-        self.buffered = piece.freeze();
+        chunk.truncate(read);
+        self.buffered = chunk.freeze();
         Ok(())
     }
 

@@ -14,7 +14,7 @@ impl Log {
     /// again after the log has changed.
     pub(in crate::log) fn load_resume_point(
         &mut self,
-        opening: &Opening,
+        options: &Opening,
     ) -> Result<Option<ResumePoint>, LogError> {
         let path = self.dir.join(RESUME_POINT);
         let raw = match self.disk.len(&path).map_err(|e| LogError::io("stat", &path, e))? {
@@ -26,7 +26,7 @@ impl Log {
         // If the disk is failing, the full recovery reports that.
         let valid = raw
             .and_then(|raw| ResumePoint::decode(&raw))
-            .filter(|(point, checksum)| self.is_described_by(point, *checksum, opening).unwrap_or(false));
+            .filter(|(point, checksum)| self.is_described_by(point, *checksum, options).unwrap_or(false));
         let Some((point, _)) = valid else {
             tracing::debug!(path = %path.display(), "deleting a resume point that does not match the log");
             return self.discard_resume_point().map(|()| None);
@@ -40,24 +40,24 @@ impl Log {
         &self,
         point: &ResumePoint,
         checksum: u32,
-        opening: &Opening,
+        options: &Opening,
     ) -> Result<bool, LogError> {
         let active = self.active()?;
         let prefix = &point.prefix;
 
         // Every broker lowers the recovery point when it truncates. Without this check, batches that were
         // truncated and fetched again would match although they were never flushed.
-        let is_flushed = opening.clean || prefix.end() <= opening.recovery_point;
-        let was_cleaned = opening.cleaned_up_to > Some(prefix.base);
+        let is_flushed = options.clean || prefix.end() <= options.recovery_point;
+        let was_cleaned = options.cleaned_up_to > Some(prefix.base);
         if !is_flushed || was_cleaned || !active.starts_with(prefix)? {
             return Ok(false);
         }
 
         // DeleteRecords drops epochs, which are needed again if the new log start offset was not saved.
-        let first = active.first_offset()?.max(opening.log_start_offset);
+        let first = active.first_offset()?.max(options.log_start_offset);
         let has_epochs = point.epochs.first().is_some_and(|epoch| epoch.start <= first);
         // A clean start restores nothing from the file, so it need not read the indexes.
-        Ok(has_epochs && (opening.clean || active.prefix_files(prefix)?.checksum()? == checksum))
+        Ok(has_epochs && (options.clean || active.prefix_files(prefix)?.checksum()? == checksum))
     }
 
     /// The producers at the resume point, if its offset is `within` this range and its file is intact.

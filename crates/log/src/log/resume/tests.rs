@@ -125,7 +125,7 @@ fn a_resume_point_survives_a_power_loss_and_a_clean_restart() {
 }
 
 #[test]
-fn syncs_follow_the_data_and_not_the_time() {
+fn sync_count_depends_on_data_volume_not_on_time() {
     let mut fixture = Fixture::with_kib(100);
     assert!(fixture.idle());
 

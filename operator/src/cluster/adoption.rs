@@ -38,17 +38,21 @@ pub(super) async fn reconcile(
     // First, because a rollback must work with an invalid spec.
     stop_returning_node(adoption, observed, context).await?;
     endpoints::update(observed, None, &context.writer).await?;
+
     if context.requires_authentication {
         spec::security::require_authentication(&resource.spec)?;
     }
     let cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
     check::configuration::judge(&cluster)?;
+
     let applied = apply::foundation(&cluster, observed, None, context).await?;
     apply::budgets(&cluster, observed, &BTreeSet::new(), context).await?;
     let is_waiting = start_nodes(&cluster, observed, &applied.addresses, context).await?;
+
     // An address of the Kubernetes node is known only once the pod runs.
     let wanted = addresses::wanted(&cluster, observed, &applied.addresses);
     addresses::tell(&cluster, &wanted, applied.certificates.operator.as_ref()).await;
+
     let outcome = match applied.certificates.unusable.first() {
         Some(problem) => Outcome::degraded("SecretUnusable", problem.clone(), false),
         None => outcome(&cluster, observed),
@@ -59,6 +63,7 @@ pub(super) async fn reconcile(
         ..KafkaClusterStatus::default()
     };
     reporting::write(resource, status, &outcome, Vec::new(), context).await?;
+
     Ok(if is_waiting { WHILE_ADOPTING } else { reporting::UNDER_WAY })
 }
 
@@ -76,6 +81,7 @@ async fn stop_returning_node(
             context.writer.delete::<StatefulSet>(&namespace, &set.name_any(), uid).await?;
         }
     }
+
     Ok(())
 }
 
@@ -89,10 +95,12 @@ async fn start_nodes(
     let writer = &context.writer;
     let namespace = &cluster.namespace;
     let mut is_waiting = false;
+
     for (node, rendered) in cluster.nodes.iter().zip(build::workload(cluster, observed, addresses).nodes) {
         if !cluster.adopted(node).is_some_and(|it| matches!(it.state, Adopting | Adopted)) {
             continue;
         }
+
         if named(&observed.stateful_sets, &node.name).is_none() {
             let pods = Api::<Pod>::namespaced(writer.client().clone(), namespace)
                 .list(&ListParams::default())
@@ -102,12 +110,14 @@ async fn start_nodes(
                 continue;
             }
         }
+
         let sent = rendered.sent();
         writer.apply(namespace, &[rendered.config_map], &observed.config_maps).await?;
         writer
             .apply_as(namespace, &[rendered.stateful_set], &observed.stateful_sets, |_| sent.clone())
             .await?;
     }
+
     Ok(is_waiting)
 }
 
@@ -124,6 +134,7 @@ fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {
     };
     let running = cluster.nodes.iter().filter(runs).count();
     let all = cluster.nodes.len();
+
     if running < all {
         let failure = observed.pod_failures.values().next().map(|it| format!("; {it}")).unwrap_or_default();
         return Outcome::progressing(
@@ -131,6 +142,7 @@ fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {
             format!("{running} of {all} nodes are adopted and ready{failure}"),
         );
     }
+
     let message = "all nodes are adopted; run kubectl ottla adopt with --commit or --rollback".to_owned();
     Outcome { reason: "AwaitingCommit", message, state: State::ReadyProgressing }
 }

@@ -16,6 +16,7 @@ pub(super) fn properties(cluster: &ValidatedCluster, node: &Node) -> Vec<(&'stat
         let voters = cluster.controllers().map(|it| format!("{}@{}", it.id, cluster.voter_address(it)));
         Vec::from_iter(voters).join(",")
     });
+
     let lines = [
         ("broker.rack", cluster.adopted(node).and_then(|it| it.rack.clone())),
         ("controller.quorum.voters", voters),
@@ -65,6 +66,7 @@ pub fn dns_alias(
         ("kubernetes.io/service-name".to_owned(), adopted.subdomain.clone()),
         ("endpointslice.kubernetes.io/managed-by".to_owned(), names::FIELD_MANAGER.to_owned()),
     ]);
+
     let endpoint = Endpoint {
         addresses: vec![address.to_string()],
         hostname: Some(adopted.hostname.clone()),
@@ -76,6 +78,7 @@ pub fn dns_alias(
         port: Some(names::ADMIN_PORT),
         ..EndpointPort::default()
     };
+
     EndpointSlice {
         metadata,
         address_type: if address.is_ipv4() { "IPv4" } else { "IPv6" }.to_owned(),

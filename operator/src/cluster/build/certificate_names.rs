@@ -1,4 +1,5 @@
-//! The names and addresses that a node's certificate is for: all under which somebody is told to find it.
+//! The subject alternative names of a node's certificate: every hostname and IP under which the node is
+//! advertised.
 
 use super::{
     address::{Addresses, When},
@@ -13,13 +14,13 @@ use kube::ResourceExt;
 use ottla_api::cluster::{Listener, ListenerType};
 use std::collections::BTreeSet;
 
-/// Where clients in pods look for Services that they name in full; the domain is another one in few clusters.
+/// The domain of fully qualified Service names. Few Kubernetes clusters use a different one.
 const CLUSTER_DOMAIN: &str = "cluster.local";
-/// The listener of the nodes among themselves, as its Service is named.
+/// The name of the inter-broker listener in Service names.
 const REPLICATION: &str = "replication";
 
-/// Those of the node's Service and of the one for all brokers, which nodes and the operator use, and of each
-/// listener with TLS.
+/// The names of the node's own Service and of the replication bootstrap Service, which other nodes and the
+/// operator use, plus the names for each TLS listener.
 pub fn of(
     cluster: &ValidatedCluster,
     node: &Node,
@@ -32,6 +33,7 @@ pub fn of(
     let with_tls = cluster.listeners.iter().filter(|listener| listener.tls && node.is_broker());
     let of_listeners =
         with_tls.flat_map(|listener| of_listener(cluster, listener, node, addresses, observed));
+
     own.into_iter()
         .chain(all)
         .chain(of_listeners)
@@ -55,6 +57,7 @@ fn of_listener(
         true => names::node_listener(&node.name, &listener.name),
         false => node.name.clone(),
     };
+
     let mut all = listener.alternative_names.clone();
     // Before the route is accepted, so that the broker has the certificate by then.
     all.extend(
@@ -64,6 +67,7 @@ fn of_listener(
             .flat_map(|it| [it.bootstrap.clone()].into_iter().chain(listener.host_of(node.id))),
     );
     all.extend(addresses.routes.previous_bootstrap.get(&listener.name).cloned());
+
     for service in [&bootstrap, &own] {
         let names = names_of_service(service, &cluster.namespace);
         all.push(format!("{}.{CLUSTER_DOMAIN}", names[2]));
@@ -74,13 +78,14 @@ fn of_listener(
     let brokers = || observed.pods.iter().filter(|pod| pod.labels().contains_key(names::BROKER));
     let is_own = |pod: &&Pod| pod.name_any() == names::pod(&node.name);
     let told = |when| addresses.told(cluster, listener, node, when).map(|address| address.host);
-    // What it tells when it starts, and while it runs in the pod that there is.
+    // The hosts that the broker advertises at startup and while it runs in its current pod.
     all.extend(told(When::Start(brokers().find(is_own))));
     all.extend(brokers().find(is_own).and_then(|pod| told(When::Now(pod))));
     if listener.type_ == ListenerType::Nodeport {
-        // The bootstrap Service leads from any machine to any broker.
+        // The bootstrap Service forwards from any Kubernetes node to any broker.
         all.extend(brokers().filter_map(|pod| addresses.machine(listener, When::Now(pod))));
     }
+
     all.retain(|name| !name.contains('$'));
     all
 }
@@ -111,6 +116,7 @@ mod tests {
                 service.status = serde_json::from_value(status).unwrap();
             }
         };
+
         let mut services = service::build(cluster, &Observed::default());
         services.iter_mut().enumerate().for_each(|(index, service)| number(service, index));
         Addresses::of(&services, None)
@@ -125,7 +131,7 @@ mod tests {
         Observed { pods: vec![serde_json::from_value(pod).unwrap()], ..Observed::default() }
     }
 
-    /// What the certificate names beside Services.
+    /// The certificate's names other than Service names.
     fn others(listener: &Value, observed: &Observed) -> Vec<String> {
         let cluster = of_listener(listener);
         let all = of(&cluster, &cluster.nodes[0], &assigned(&cluster), observed);
@@ -137,7 +143,7 @@ mod tests {
         let listener = |type_: &str| json!({"name": "out", "port": 9094, "type": type_, "tls": true});
         for (type_, expected) in [
             ("internal", &["10.96.0.2"][..]),
-            // The third Service is that for the beginning, the fourth the node's own.
+            // The third Service is the bootstrap Service, and the fourth is the per-broker Service.
             ("cluster-ip", &["10.96.0.2", "10.96.0.3"]),
             ("loadbalancer", &["10.96.0.2", "192.0.2.2", "192.0.2.3"]),
             ("nodeport", &["10.0.0.7", "10.96.0.2"]),
@@ -145,6 +151,7 @@ mod tests {
         ] {
             assert_eq!(others(&listener(type_), &pod()), expected, "{type_}");
         }
+
         let mut named = listener("loadbalancer");
         named["advertised"] = json!([{"node": 0, "host": "kafka-0.example.org"}]);
         named["alternativeNames"] = json!(["kafka.example.org"]);
@@ -161,6 +168,7 @@ mod tests {
                 assert!(all.contains(&format!("{service}{end}")), "{service}{end}");
             }
         }
+
         let plain = of_listener(&json!({"name": "out", "port": 9094, "type": "nodeport"}));
         let among_nodes = ["", ".shop", ".shop.svc"]
             .map(|end| [format!("demo-main-0{end}"), format!("demo-replication-bootstrap{end}")])
@@ -179,6 +187,7 @@ mod tests {
                 advertised_listeners(&cluster, &cluster.nodes[0], &assigned(&cluster), observed.pods.first());
             text.split(',').find_map(|it| it.strip_prefix("OUT://")).map(str::to_owned)
         };
+
         let none = Observed::default();
         assert_eq!(told("pod-ip", false, &none).unwrap(), "[${env:OTTLA_POD_IP}]:9094");
         assert_eq!(told("pod-ip", true, &pod()), None, "the next pod has another one");

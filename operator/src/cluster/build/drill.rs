@@ -32,10 +32,12 @@ const SCRATCH_PATH: &str = "/drill";
 /// `None` if the cluster has no store for backups.
 pub fn build(cluster: &ValidatedCluster, ids: PodIds) -> Option<CronJob> {
     cluster.backup.stores().next()?;
+
     let drill = cluster.backup.backup.as_ref().and_then(|it| it.spec.drill.as_ref());
     let mut args = vec!["verify".to_owned(), format!("--cluster-id={}", cluster.cluster_id)];
     let max_bytes = drill.and_then(|it| quantity::bytes(&Quantity(it.max_size.clone()?)));
     args.extend(max_bytes.map(|it| format!("--max-bytes={it}")));
+
     let job = JobSpec {
         template: template(cluster, args, ids)?,
         backoff_limit: Some(0),
@@ -43,6 +45,7 @@ pub fn build(cluster: &ValidatedCluster, ids: PodIds) -> Option<CronJob> {
         pod_failure_policy: Some(retry_after_eviction()),
         ..JobSpec::default()
     };
+
     Some(CronJob {
         metadata: super::metadata(cluster, names::drill(&cluster.name), names::labels(&cluster.name)),
         spec: CronJobSpec {
@@ -95,6 +98,7 @@ fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Optio
     let node = cluster.brokers().next()?;
     let pod = stateful_set::build(cluster, node, "", ids, None).spec?.template.spec?;
     let broker = pod.containers.into_iter().find(|it| it.name == names::BROKER_CONTAINER)?;
+
     let spec = PodSpec {
         containers: vec![container(cluster, broker, args)],
         restart_policy: Some("Never".to_owned()),
@@ -111,9 +115,11 @@ fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Optio
         dns_config: pod.dns_config,
         ..PodSpec::default()
     };
+
     let mut metadata = labeled(cluster);
     metadata.labels.get_or_insert_default().extend(node.pods.labels.clone());
     metadata.annotations = Some(node.pods.annotations.clone()).filter(|it| !it.is_empty());
+
     let mut template = PodTemplateSpec { metadata: Some(metadata), spec: Some(spec) };
     for (purpose, store) in cluster.backup.stores() {
         object_store::apply(&mut template, purpose, store, stateful_set::secret_mode(ids));
@@ -160,6 +166,7 @@ fn container(cluster: &ValidatedCluster, broker: Container, args: Vec<String>) -
     let is_tuning = |key: &str| cluster.backup.stores().any(|(it, _)| key.starts_with(it.property_prefix()));
     let tuning = cluster.config.clone().into_iter().filter(|(key, _)| is_tuning(key));
     let proxies = broker.env.into_iter().flatten().filter(|it| it.name.to_uppercase().ends_with("_PROXY"));
+
     let amounts = |cpu: &str, memory: &str| {
         Some(
             [("cpu", cpu), ("memory", memory)]
@@ -167,6 +174,7 @@ fn container(cluster: &ValidatedCluster, broker: Container, args: Vec<String>) -
                 .into(),
         )
     };
+
     Container {
         name: names::DRILL_CONTAINER.to_owned(),
         image: broker.image,

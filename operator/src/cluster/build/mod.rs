@@ -1,6 +1,6 @@
-//! From a [`ValidatedCluster`] to its objects, in the order in which they are applied: claims carry the ids
-//! and come first, Services give the addresses that the rest is made of, a StatefulSet comes after the
-//! ConfigMap that its pod mounts.
+//! Builds the Kubernetes objects of a [`ValidatedCluster`], in the order in which they are applied. PVCs come
+//! first because they record the IDs. Services provide the addresses that the remaining objects need. A
+//! StatefulSet follows the ConfigMap that its pod mounts.
 
 pub mod address;
 pub mod adoption;
@@ -39,16 +39,16 @@ use ottla_api::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What stands before the pods.
+/// The objects that must exist before the pods.
 #[derive(Clone, Debug, Default)]
 pub struct Foundation {
     /// One per node and volume.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// Of nodes and listeners.
+    /// The Services of the nodes and listeners.
     pub services: Vec<Service>,
 }
 
-/// The pods and what they mount.
+/// The StatefulSets and ConfigMaps of all nodes.
 #[derive(Clone, Debug)]
 pub struct Workload {
     /// In the order of the cluster's nodes.
@@ -57,27 +57,27 @@ pub struct Workload {
     pub unrouted: BTreeSet<NodeId>,
 }
 
-/// What one node consists of, beside its claims and Services.
+/// The objects of one node, except for its PVCs and Services.
 #[derive(Clone, Debug)]
 pub struct NodeWorkload {
-    /// The node.
+    /// The node ID.
     pub id: NodeId,
     /// Its configuration.
     pub config_map: ConfigMap,
     /// Its pod.
     pub stateful_set: StatefulSet,
-    /// Fields of the pod's template that are not known here.
+    /// Pod template fields that are newer than the operator's Kubernetes types.
     pub newer: Option<serde_json::Value>,
 }
 
 impl NodeWorkload {
-    /// The set as it is sent, where that is more than its type can say.
+    /// The StatefulSet as JSON, if it has fields that its type cannot represent.
     pub fn sent(&self) -> Option<serde_json::Value> {
         self.newer.as_ref().map(|newer| unknown_fields::whole(&self.stateful_set, newer))
     }
 }
 
-/// Claims and Services.
+/// Builds the PVCs and Services.
 pub fn foundation(cluster: &ValidatedCluster, observed: &Observed) -> Foundation {
     let claims = |node| pvc::build(cluster, node);
     Foundation {
@@ -86,7 +86,7 @@ pub fn foundation(cluster: &ValidatedCluster, observed: &Observed) -> Foundation
     }
 }
 
-/// Everything else. `addresses` are those of the applied Services.
+/// Builds the StatefulSets and ConfigMaps. `addresses` come from the applied Services.
 pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Addresses) -> Workload {
     let node = |node: &Node| {
         let properties = properties::build(cluster, node);
@@ -95,6 +95,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
         let properties = with_former_controllers(&properties, cluster, observed);
         let addresses = start_addresses(cluster, node, observed, addresses);
         let config_map = config_map(cluster, node, properties, addresses);
+
         let mut made = NodeWorkload { id: node.id, config_map, stateful_set, newer: node.newer.clone() };
         if let Some(note) = kept::note(&made, observed) {
             made.config_map.annotations_mut().extend(note.clone());
@@ -102,6 +103,7 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
         }
         made
     };
+
     Workload {
         nodes: cluster.nodes.iter().map(node).collect(),
         unrouted: addresses.routes.held.keys().copied().collect(),
@@ -140,14 +142,15 @@ impl Workload {
     }
 }
 
-/// Adds controllers that are about to leave to the list of controllers. A new node may find the quorum with
-/// those alone. They are not part of any pod's digest.
+/// Adds the controllers that are being removed to the controller list, because a new node may only be able to
+/// reach the quorum through them. They are not part of any pod's digest.
 fn with_former_controllers(properties: &str, cluster: &ValidatedCluster, observed: &Observed) -> String {
     let stays = |name: &str| cluster.controllers().any(|node| node.name == name);
     let sets = observed.stateful_sets.iter().filter(|set| pod::starts(set, names::CONTROLLER));
     let former = sets.map(ResourceExt::name_any).filter(|name| !stays(name));
     let former: String =
         former.map(|name| format!(",{}", names::voter_address(&name, &cluster.namespace))).collect();
+
     let line = |line: &str| match line.starts_with(CONTROLLERS) {
         true => format!("{line}{former}\n"),
         false => format!("{line}\n"),
@@ -155,8 +158,8 @@ fn with_former_controllers(properties: &str, cluster: &ValidatedCluster, observe
     properties.lines().map(line).collect()
 }
 
-/// What a node tells clients when it starts. A pod without a machine keeps what it told before, where that
-/// depends on the machine: most volumes bind it to the one that it was on.
+/// The advertised listeners with which a node starts. If they depend on the Kubernetes node and the pod is
+/// unscheduled, the previous value is kept, because most volumes tie the pod to the same Kubernetes node.
 fn start_addresses(
     cluster: &ValidatedCluster,
     node: &Node,
@@ -166,9 +169,11 @@ fn start_addresses(
     let name = names::pod(&node.name);
     let is_placed = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
     let pod = observed.pods.iter().find(|p| p.name_any() == name).filter(is_placed);
+
     let depends =
         |l: &Listener| !l.preferred_address_types.is_empty() || (l.tls && l.type_ == ListenerType::Nodeport);
     let depends = cluster.listeners.iter().any(depends);
+
     let map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
     let before = map.and_then(|m| m.data.as_ref()?.get(names::ADDRESSES));
     match before.filter(|_| depends && pod.is_none()) {
@@ -197,7 +202,7 @@ fn node_metadata(cluster: &ValidatedCluster, node: &Node) -> ObjectMeta {
     metadata(cluster, node.name.clone(), names::node_labels(&cluster.name, &node.pool, node.id))
 }
 
-/// Of an object that goes when the cluster is deleted.
+/// Metadata for an object that is garbage-collected with the cluster.
 pub fn metadata(cluster: &ValidatedCluster, name: String, labels: BTreeMap<String, String>) -> ObjectMeta {
     ObjectMeta {
         name: Some(name),

@@ -1,5 +1,5 @@
-//! NetworkPolicies: one over all nodes, for the ports that are the cluster's own, and one per listener, for
-//! its clients. They take effect where the Kubernetes cluster's network enforces any.
+//! Builds the NetworkPolicies: one for the internal ports of all nodes, and one per listener for its clients.
+//! They take effect only if the network plugin enforces policies.
 
 use super::names;
 use crate::cluster::spec::ValidatedCluster;
@@ -19,22 +19,23 @@ use ottla_api::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// In an Istio mesh without sidecars (ambient) all that pods of the mesh say to each other comes in here,
-/// whatever port it is for. Elsewhere nobody listens.
+/// In Istio's ambient mode (no sidecars), all traffic between mesh pods arrives on this port, regardless of
+/// its destination port. Outside a mesh, the port is unused.
 const MESH_PORT: i32 = 15008;
 
-/// All policies of a cluster. `operator` is the namespace that the operator's pods are in; without it the
-/// ports that it needs are open to everybody, because it is not known where it is.
+/// Builds all policies of a cluster. `operator` is the operator's namespace. If it is unknown, the ports that
+/// the operator needs are open to all sources.
 pub fn build(cluster: &ValidatedCluster, operator: Option<&str>) -> Vec<NetworkPolicy> {
     if cluster.network_policies == NetworkPolicies::Disabled {
         return Vec::new();
     }
+
     let listeners = cluster.listeners.iter().map(|listener| clients(cluster, listener));
     [nodes(cluster, operator)].into_iter().chain(listeners).collect()
 }
 
-/// The ports of the nodes: those of the cluster to its own pods, the operator's to the operator, HTTP and
-/// those of other containers to everybody.
+/// Opens the internal ports to the cluster's own pods and to the operator, and the HTTP and sidecar ports to
+/// all sources.
 fn nodes(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
     let members = [(names::CLUSTER.to_owned(), cluster.name.clone())];
     let own =
@@ -48,6 +49,7 @@ fn nodes(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
             ip_block: None,
         }]
     });
+
     let open = [("TCP".to_owned(), names::HTTP_PORT)].into_iter().chain(sidecars(cluster));
     let rules = vec![
         rule([names::CONTROLLER_PORT, names::REPLICATION_PORT, MESH_PORT].map(tcp), Some(vec![own])),
@@ -60,12 +62,13 @@ fn nodes(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
     policy(cluster, names::nodes_policy(&cluster.name), members.into(), rules)
 }
 
-/// Ports of containers that the user added: nobody asked for them to be closed.
+/// The ports of user-added containers. They stay open, because the user did not ask to restrict them.
 fn sidecars(cluster: &ValidatedCluster) -> BTreeSet<(String, i32)> {
     let specs = cluster.nodes.iter().filter_map(|n| n.overrides.as_ref()?.spec.as_ref());
     let containers = specs.flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
     let ports = containers.flat_map(|c| c.ports.iter().flatten());
     let asked = ports.map(|p| (p.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), p.container_port));
+
     let taken = cluster.listeners.iter().map(|l| l.port);
     let own = [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::ADMIN_PORT, names::HTTP_PORT];
     let taken: BTreeSet<_> = taken.chain(own).collect();
@@ -157,13 +160,14 @@ mod tests {
         build(&validated(&cluster(change), &Observed::default()).unwrap(), operator)
     }
 
-    /// Who may connect to `port`, by the policies together: nobody, these, or (an empty list) everybody.
+    /// The peers that the policies together allow on `port`. `None` denies all, and an empty list allows all.
     fn may(policies: &[NetworkPolicy], port: i32) -> Option<Vec<NetworkPolicyPeer>> {
         let rules = policies.iter().flat_map(|p| p.spec.as_ref().unwrap().ingress.as_ref().unwrap());
         let with = |r: &&NetworkPolicyIngressRule| {
             r.ports.iter().flatten().any(|p| p.port == Some(IntOrString::Int(port)))
         };
         let rules: Vec<_> = rules.filter(with).collect();
+
         if rules.iter().any(|r| r.from.is_none()) {
             return Some(Vec::new());
         }
@@ -201,6 +205,7 @@ mod tests {
             s["listeners"] =
                 json!([{"name": "internal", "port": 9092, "type": "internal", "allowFrom": only}]);
         };
+
         let policies = built(guarded, Some("ottla-system"));
         let peers = may(&policies, MESH_PORT).unwrap();
         assert_eq!(peers.len(), 3, "the cluster's own pods, the operator, and the shop: {peers:?}");

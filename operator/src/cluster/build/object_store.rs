@@ -17,6 +17,7 @@ pub fn apply(template: &mut PodTemplateSpec, purpose: StorePurpose, store: &Appl
     if store.spec.azure.is_some() && store.spec.credentials.workload_identity.is_some() {
         metadata.labels.get_or_insert_default().insert(AZURE_IDENTITY.to_owned(), "true".to_owned());
     }
+
     if let Some(certificates) = &store.ca_certificates {
         // Brokers read the CA only at startup. As part of the template, a new one restarts them.
         metadata
@@ -25,6 +26,7 @@ pub fn apply(template: &mut PodTemplateSpec, purpose: StorePurpose, store: &Appl
             .insert(purpose.ca_annotation().to_owned(), certificates.clone());
         mount(template, ca_volume(purpose));
     }
+
     if let Some(name) = &store.spec.credentials.secret {
         mount(template, secret_volume(purpose.volume(), name, mode));
     }

@@ -1,5 +1,6 @@
 //! Builds one `PodDisruptionBudget` per Kafka node, which blocks eviction unless that node may be evicted
 //! now.
+//!
 //! Without permission to read Kubernetes nodes, the operator builds a single one for the whole cluster
 //! (docs/decisions/0009-a-budget-for-each-node.md).
 
@@ -19,8 +20,8 @@ use kube::ResourceExt;
 use ottla_api::{cluster::Mode, ids::NodeId, names::pool_and_id};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The budgets of all nodes that are asked for or still there. `evictable` nodes have open ones. So does a
-/// node alone, which takes nothing from others, and every node that is not to run.
+/// Builds the PDBs of all desired or still existing nodes. They allow the eviction of `evictable` nodes, of
+/// all nodes of a paused cluster, and of a cluster's only node, on which no other node depends.
 pub fn build(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -29,11 +30,13 @@ pub fn build(
     let wanted = cluster.nodes.iter().map(|n| (n.id, n.name.clone()));
     let present = observed.stateful_sets.iter().filter_map(|set| Some((pool_and_id(set)?.1, set.name_any())));
     let nodes: BTreeMap<_, _> = wanted.chain(present).collect();
+
     if observed.kube_nodes.is_none() {
         // An ephemeral pod is ready before it is rebuilt.
         let is_rebuilding = cluster.has_ephemeral_brokers() && nodes.len() > 1 && evictable.is_empty();
         return vec![over_all(cluster, observed, nodes.len(), is_rebuilding)];
     }
+
     let of_node = |(id, name): (&NodeId, &String)| {
         let is_recovering =
             observed.pods.iter().any(|p| p.name_any() == names::pod(name) && is_recovering(p));
@@ -47,13 +50,14 @@ pub fn build(
     nodes.iter().map(of_node).collect()
 }
 
-/// Whether the budget lets the node go that it is for.
+/// Whether the PDB allows its node to be evicted.
 pub fn is_open(budget: &PodDisruptionBudget) -> bool {
     budget.spec.as_ref().and_then(|spec| spec.min_available.as_ref()) == Some(&IntOrString::Int(0))
 }
 
-/// Open for one node, whichever it is; closed while a broker recovers. The bound is a number of nodes, not
-/// one of pods that are there: a pod that is being made anew counts as away.
+/// One PDB for the whole cluster. It allows the eviction of any one node, or of none while a broker recovers.
+/// `minAvailable` is based on the node count, not on existing pods, so a pod that is being recreated counts
+/// as unavailable.
 fn over_all(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -63,15 +67,15 @@ fn over_all(
     let is_closed = is_rebuilding || observed.pods.iter().any(is_recovering);
     let available = match cluster.mode {
         Mode::Running => nodes.saturating_sub(usize::from(!is_closed)),
-        // None is there to be missed.
+        // A paused cluster has no pods to protect.
         Mode::Paused => 0,
     };
     budget(cluster, &cluster.name, None, available, is_closed)
 }
 
-/// Over the pods of the cluster that have the label. A crashed broker protects nothing, and must not hang a
-/// drain; one that recovers its log is protected by the number, because that begins anew when it is
-/// interrupted.
+/// Builds a PDB for the cluster's pods that have `label`. A crashed broker provides no availability and must
+/// not block a drain. A broker in log recovery needs `protects_unready`, because an interrupted recovery
+/// starts over.
 fn budget(
     cluster: &ValidatedCluster,
     name: &str,
@@ -83,6 +87,7 @@ fn budget(
     let policy = if protects_unready { "IfHealthyBudget" } else { "AlwaysAllow" };
     let mut labels = names::labels(&cluster.name);
     labels.extend(label.clone());
+
     PodDisruptionBudget {
         metadata: super::metadata(cluster, name.to_owned(), labels),
         spec: Some(PodDisruptionBudgetSpec {
@@ -111,7 +116,7 @@ mod tests {
     };
     use serde_json::{Value, json};
 
-    /// Of so many nodes, the first of which is in this state.
+    /// The PDBs of a cluster with `nodes` nodes, where the first node's container is in `state`.
     fn built(
         nodes: i32,
         state: Value,
@@ -127,6 +132,7 @@ mod tests {
             }]}
         }));
         let observed = Observed { pods: vec![pod.unwrap()], kube_nodes, ..Observed::default() };
+
         build(&cluster, &observed, &BTreeSet::from([NodeId(1)]))
     }
 
@@ -140,6 +146,7 @@ mod tests {
         let budgets = of(3, json!({"running": {}}), true);
         assert_eq!(budgets.iter().map(is_open).collect::<Vec<_>>(), [false, true, false]);
         insta::assert_yaml_snapshot!("budgets", budgets[..2]);
+
         assert!(is_open(&of(1, json!({"running": {}}), true)[0]), "it takes nothing from others");
         assert!(!is_open(&of(1, json!({"running": {}}), false)[0]), "it recovers its log");
     }

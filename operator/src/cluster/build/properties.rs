@@ -1,5 +1,5 @@
-//! A node's `server.properties`. What others are told (`advertised.listeners`) is not in it: that lies beside
-//! it, as it changes while the node runs, and comes from the pod's environment; so does `broker.rack`.
+//! Renders a node's `server.properties`. `advertised.listeners` is stored separately, because it changes
+//! while the node runs. Like `broker.rack`, it reaches the broker through the pod's environment.
 
 use super::{
     address::{Addresses, When},
@@ -14,15 +14,15 @@ const OFFSETS_REPLICAS: &str = "offsets.topic.replication.factor";
 const TRANSACTIONS_REPLICAS: &str = "transaction.state.log.replication.factor";
 const SHARE_STATE_REPLICAS: &str = "share.coordinator.state.topic.replication.factor";
 const REPLICA_SELECTOR: &str = "replica.selector.class";
-/// Replicas of a partition, unless there are fewer brokers.
+/// The default replication factor, capped by the number of brokers.
 const REPLICAS: usize = 3;
 
-/// The text of the file: the operator's keys, then those of the user's that a node is started with, in order.
+/// Renders the file: the operator's properties, then the user's static properties in sorted order.
 pub fn build(cluster: &ValidatedCluster, node: &Node) -> String {
     for_size(cluster, node, cluster.brokers().count())
 }
 
-/// The file with the replication defaults for each size that has its own.
+/// Renders the file once for each broker count that has distinct replication defaults.
 pub fn for_all_sizes(cluster: &ValidatedCluster, node: &Node) -> impl Iterator<Item = String> {
     (1..=REPLICAS).map(|brokers| for_size(cluster, node, brokers))
 }
@@ -41,7 +41,7 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         ),
         ("log.dirs", join(node.volumes.iter().map(|v| names::log_directory(v.id)))),
         ("metadata.log.dir", node.volumes.first().map(|v| names::log_directory(v.id)).unwrap_or_default()),
-        // For variables of the pod in `advertised.listeners`.
+        // Resolves the pod's environment variables in `advertised.listeners`.
         ("config.providers", "env".to_owned()),
         (
             "config.providers.env.class",
@@ -56,25 +56,30 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         .into_iter()
         .chain(super::adoption::properties(cluster, node))
         .map(|(key, value)| line(key, &value));
+
     let asked = configuration::fixed(cluster, node);
     let latch = security::LATCH.into_iter().filter(|_| cluster.is_protected()).map(str::to_owned);
     let defaults = defaults(brokers).into_iter().filter(|(key, _)| !asked.contains_key(*key));
     let defaults = defaults.map(|(key, value)| line(key, &value.to_string()));
     let selects = cluster.rack.is_some() && node.is_broker() && !asked.contains_key(REPLICA_SELECTOR);
     let defaults = defaults.chain(selects.then(|| line(REPLICA_SELECTOR, ottla_config::RACK_AWARE)));
+
     // An empty selector turns the default off. Brokers of earlier releases reject it.
     let asked = asked.iter().filter(|(key, value)| **key != REPLICA_SELECTOR || !value.is_empty());
     let asked = asked.map(|(key, value)| line(key, value));
+
     let defaults =
         defaults.chain(transaction_defaults(cluster, node)).chain(tiered_storage(cluster, node, brokers));
     let backup = cluster.backup.properties().into_iter().filter(|_| node.is_broker());
     let defaults = defaults.chain(backup.map(|(key, value)| line(&key, &value)));
+
     own.chain(latch).chain(defaults).chain(asked).fold(String::new(), |text, line| text + &line + "\n")
 }
 
 /// Controllers need only the flag, with which they validate topic configs.
 fn tiered_storage(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> Vec<String> {
     let Some(store) = &cluster.store else { return Vec::new() };
+
     let mut lines = vec![line(tiering::ENABLE, "true")];
     if node.is_broker() {
         let asked = configuration::fixed(cluster, node);
@@ -85,10 +90,11 @@ fn tiered_storage(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> Ve
         lines.extend(defaults.map(|(key, value)| line(key, &value.to_string())));
         lines.extend(store.properties(cluster.cluster_id).iter().map(|(key, value)| line(key, value)));
     }
+
     lines
 }
 
-/// How many replicas have to be in sync unless a topic or the user says otherwise: all but one.
+/// The default `min.insync.replicas`: one less than the default replication factor, but at least 1.
 pub fn min_insync_replicas(cluster: &ValidatedCluster) -> usize {
     min_insync_of(cluster.brokers().count())
 }
@@ -97,18 +103,18 @@ fn min_insync_of(brokers: usize) -> usize {
     (brokers.clamp(1, REPLICAS) - 1).max(1)
 }
 
-/// Replicas that the topic with the offsets of groups is to have.
+/// The desired replication factor of the consumer offsets topic.
 pub fn offsets_replicas(cluster: &ValidatedCluster) -> usize {
     replicas_by(OFFSETS_REPLICAS, cluster)
 }
 
-/// Replicas that the topic with the state of transactions is to have.
+/// The desired replication factor of the transaction state topic.
 pub fn transactions_replicas(cluster: &ValidatedCluster) -> usize {
     replicas_by(TRANSACTIONS_REPLICAS, cluster)
 }
 
-/// Replicas that the topic with the state of share groups is to have. Without its own key a broker makes it
-/// like that of transactions, so nodes need no line for it.
+/// The desired replication factor of the share group state topic. If its property is unset, brokers use the
+/// value of the transaction state topic, so the file needs no default for it.
 pub fn share_state_replicas(cluster: &ValidatedCluster) -> usize {
     let has_own = cluster.config.contains_key(SHARE_STATE_REPLICAS);
     replicas_by(if has_own { SHARE_STATE_REPLICAS } else { TRANSACTIONS_REPLICAS }, cluster)
@@ -124,7 +130,8 @@ fn replicas_by(key: &str, cluster: &ValidatedCluster) -> usize {
     asked.unwrap_or_else(|| cluster.brokers().count().clamp(1, REPLICAS))
 }
 
-/// Lines without which fewer than three brokers could not serve transactions, but for those of the user's.
+/// The properties that a cluster with fewer than three brokers needs for transactions, unless the user sets
+/// them.
 pub fn transaction_defaults(cluster: &ValidatedCluster, node: &Node) -> Vec<String> {
     let brokers = cluster.brokers().count().max(1);
     let asked = configuration::fixed(cluster, node);
@@ -134,8 +141,8 @@ pub fn transaction_defaults(cluster: &ValidatedCluster, node: &Node) -> Vec<Stri
     needed.map(|(key, value)| line(key, &value.to_string())).collect()
 }
 
-/// What follows from the number of brokers, unless the user says otherwise: as many copies as survive the
-/// loss of a broker, and writes that go on without one.
+/// Replication defaults for this number of brokers, chosen so that data survives and writes continue when one
+/// broker is lost.
 fn defaults(brokers: usize) -> [(&'static str, usize); 3] {
     let replicas = brokers.clamp(1, REPLICAS);
     [
@@ -145,7 +152,7 @@ fn defaults(brokers: usize) -> [(&'static str, usize); 3] {
     ]
 }
 
-/// Name and port of every listener that the node binds, the operator's own last.
+/// The name and port of every listener that the node binds, with the internal listeners last.
 fn listeners<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> impl Iterator<Item = (String, i32)> + 'a {
     let asked = cluster.listeners.iter().map(|l| (names::kafka_listener(&l.name), l.port));
     let broker = asked
@@ -156,7 +163,7 @@ fn listeners<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> impl Iterator
     )
 }
 
-/// Every listener that the node binds or connects to. The [`security`] file has the protocols that count.
+/// Every listener that the node binds or connects to. The [`security`] file overrides these protocols.
 fn protocols(cluster: &ValidatedCluster, node: &Node) -> impl Iterator<Item = String> {
     let bound: Vec<_> = listeners(cluster, node).map(|(name, _)| name).collect();
     let peers = [cluster.replication_listener(), cluster.controller_listener()].map(str::to_owned);
@@ -164,8 +171,8 @@ fn protocols(cluster: &ValidatedCluster, node: &Node) -> impl Iterator<Item = St
     bound.into_iter().chain(peers).map(|name| format!("{name}:PLAINTEXT"))
 }
 
-/// What the node tells others when it starts, as `advertised.listeners`; `pod` is the one that there is. A
-/// listener whose address is not known yet is left out: bound, but not registered.
+/// The node's `advertised.listeners` at startup, given its current `pod`. A listener whose address is not
+/// known yet is omitted, so it is bound but not registered.
 pub fn advertised_listeners(
     cluster: &ValidatedCluster,
     node: &Node,
@@ -176,18 +183,21 @@ pub fn advertised_listeners(
         let address = at_start(cluster, listener, node, addresses, pod)?;
         Some(format!("{}://{address}", names::kafka_listener(&listener.name)))
     });
+
     let replication = || names::replication_address(&node.name, &cluster.namespace);
     let replication =
         node.is_broker().then(|| format!("{}://{}", cluster.replication_listener(), replication()));
     let controller = || cluster.voter_address(node);
     let controller =
         node.is_controller().then(|| format!("{}://{}", cluster.controller_listener(), controller()));
+
     join(asked.chain(replication).chain(controller))
 }
 
-/// A broker that starts knows by itself what its pod has, and its certificate may not name that yet. Clients
-/// take such a broker for a false one, and most end. So one that encrypts begins with addresses that were
-/// known before, or none, and is told once it has the certificate (`act::addresses`).
+/// A starting broker reads its pod IP and host IP from the environment, but its certificate may not include
+/// them yet. Hostname verification would fail, which is fatal for most clients. A TLS listener therefore
+/// starts with a previously known address or none, and `act::addresses` updates it once the broker has the
+/// certificate.
 fn at_start(
     cluster: &ValidatedCluster,
     listener: &Listener,
@@ -207,7 +217,7 @@ fn join(parts: impl Iterator<Item = String>) -> String {
     parts.collect::<Vec<_>>().join(",")
 }
 
-/// One line, with what the format of Java's properties takes for syntax escaped.
+/// Formats one property, with the value escaped for the Java properties format.
 pub fn line(key: &str, value: &str) -> String {
     let mut line = format!("{key}=");
     for (index, c) in value.chars().enumerate() {
@@ -221,6 +231,7 @@ pub fn line(key: &str, value: &str) -> String {
             _ => line.push(c),
         }
     }
+
     line
 }
 

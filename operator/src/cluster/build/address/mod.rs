@@ -1,5 +1,5 @@
-//! Under which address a broker is told to clients, listener by listener: what Kubernetes assigned to its
-//! Services, what its pod and its machine have, or what the user says in their place.
+//! Computes each broker's advertised address per listener. It comes from the broker's Services, its pod or
+//! its Kubernetes node, unless the spec overrides it.
 
 use super::{names, routes::RouteStates};
 use crate::{
@@ -15,12 +15,12 @@ use ottla_api::cluster::{Listener, ListenerType};
 use ottla_client::admin::Address;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Of a list that may be long, so many are told.
+/// Longer lists in the status are truncated to this many entries.
 const AT_MOST: usize = 10;
 /// Kubernetes nodes in the bootstrap servers of a NodePort listener.
 const BOOTSTRAP_HOSTS: usize = 3;
 
-/// What Kubernetes assigned to Services, by name, and what it knows of machines.
+/// The addresses that Kubernetes assigned to Services (by Service name) and to Kubernetes nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
     services: BTreeMap<String, Assigned>,
@@ -29,22 +29,22 @@ pub struct Addresses {
     pub routes: RouteStates,
 }
 
-/// What Kubernetes assigned to a Service.
+/// The addresses that Kubernetes assigned to one Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Assigned {
     node_port: Option<i32>,
     cluster_ip: Option<String>,
-    /// Of its load balancer.
+    /// The hostname or IP of its load balancer.
     ingress: Option<String>,
 }
 
-/// When a broker is told about.
+/// The phase of the broker for which an address is computed.
 #[derive(Clone, Copy, Debug)]
 pub enum When<'a> {
-    /// When it starts, and knows by itself what its pod has. The pod that there is, if it has a machine, is
-    /// on the likely one.
+    /// At startup, when the broker reads its pod IP and host IP from the environment. The current pod, if it
+    /// is scheduled, indicates the likely Kubernetes node.
     Start(Option<&'a Pod>),
-    /// While it runs in this pod.
+    /// While the broker runs in this pod.
     Now(&'a Pod),
 }
 
@@ -56,7 +56,8 @@ impl<'a> When<'a> {
         }
     }
 
-    /// What is in `variable` of the pod.
+    /// A placeholder for the environment `variable` at startup, or the actual IP from the status of the
+    /// running pod.
     fn own(self, variable: &str, of: impl Fn(&PodStatus) -> Option<&String>) -> Option<String> {
         match self {
             Self::Start(_) => Some(format!("${{env:{variable}}}")),
@@ -66,7 +67,7 @@ impl<'a> When<'a> {
 }
 
 impl Addresses {
-    /// Reads them from applied Services.
+    /// Reads the addresses from the applied Services.
     pub fn of(services: &[Service], kube_nodes: Option<KubeNodes>) -> Self {
         let services = services.iter().map(|s| (s.name_any(), assigned(s))).collect();
         Self { services, kube_nodes, routes: RouteStates::default() }
@@ -86,7 +87,7 @@ impl Addresses {
         self.services.get(service)?.ingress.clone()
     }
 
-    /// What clients of `listener` are told about a broker; none while it is not known.
+    /// The address that a broker advertises on `listener`, or `None` if it is not known yet.
     pub fn told(
         &self,
         cluster: &ValidatedCluster,
@@ -98,6 +99,7 @@ impl Addresses {
         if let Some(previous) = self.routes.unadvertised.get(&service) {
             return previous.clone();
         }
+
         let own = || match listener.type_ {
             ListenerType::Internal => Some(names::service_host(&node.name, &cluster.namespace)),
             ListenerType::ClusterIp | ListenerType::Gateway => self.cluster_ip(&service),
@@ -107,6 +109,7 @@ impl Addresses {
         };
         let given = listener.advertised_by(node.id);
         let host = listener.host_of(node.id).or_else(own)?;
+
         let port = match listener.type_ {
             ListenerType::Nodeport => self.node_port(&service),
             _ => Some(listener.hosts.as_ref().map_or(listener.port, |it| it.port)),
@@ -115,7 +118,7 @@ impl Addresses {
         Some(Address { host, port: u16::try_from(port).ok()? })
     }
 
-    /// The address of a pod's machine that clients of `listener` are told.
+    /// The address of the pod's Kubernetes node to advertise on `listener`.
     pub(super) fn machine(&self, listener: &Listener, when: When<'_>) -> Option<String> {
         let preferred = when.pod().and_then(|pod| self.preferred(listener, pod));
         preferred.or_else(|| when.own(names::HOST_IP, |s| s.host_ip.as_ref()))
@@ -128,8 +131,9 @@ impl Addresses {
         listener.preferred_address_types.iter().find_map(|kind| of(kind.as_str()))
     }
 
-    /// For `bootstrap.servers`; none while it is not known. Where hosts are overridden, the nodes' own
-    /// addresses: clients must reach those in any case, the bootstrap Service perhaps not.
+    /// The value for `bootstrap.servers`, or `None` if it is not known yet. If advertised hosts are
+    /// overridden, it lists those addresses, because clients must be able to reach them but may not reach the
+    /// bootstrap Service.
     pub fn bootstrap(
         &self,
         cluster: &ValidatedCluster,
@@ -140,10 +144,12 @@ impl Addresses {
         let port = u16::try_from(listener.port).ok()?;
         let pods = || observed.pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).map(When::Now);
         let at = |host, port| Address { host, port }.to_string();
+
         if let Some(hosts) = &listener.hosts {
             let host = self.routes.previous_bootstrap.get(&listener.name).unwrap_or(&hosts.bootstrap);
             return Some(at(host.clone(), u16::try_from(hosts.port).ok()?));
         }
+
         let own = || match listener.type_ {
             ListenerType::Internal => Some(at(names::service_host(&service, &cluster.namespace), port)),
             ListenerType::ClusterIp | ListenerType::Gateway => Some(at(self.cluster_ip(&service)?, port)),
@@ -158,6 +164,7 @@ impl Addresses {
                 joined(hosts.map(|host| at(host, port)))
             }
         };
+
         let hosts = cluster.brokers().filter_map(|node| {
             listener.advertised_by(node.id)?.host.as_ref()?;
             Some(self.told(cluster, listener, node, When::Start(None))?.to_string())
@@ -165,7 +172,8 @@ impl Addresses {
         joined(hosts).or_else(own)
     }
 
-    /// Services of `listener` whose address is waited for, as it is told to clients.
+    /// Status messages for the Services or routes of `listener` whose address is needed but not available
+    /// yet.
     pub fn pending(&self, cluster: &ValidatedCluster, listener: &Listener) -> Vec<String> {
         if !listener.type_.has_node_services() {
             return Vec::new();
@@ -173,9 +181,11 @@ impl Addresses {
         if listener.type_ == ListenerType::Gateway {
             return abridged(self.routes.of_listener(cluster, listener), "TLSRoutes");
         }
+
         let is_unknown = |node: &&Node| self.told(cluster, listener, node, When::Start(None)).is_none();
         let nodes =
             cluster.brokers().filter(is_unknown).map(|n| names::node_listener(&n.name, &listener.name));
+
         let bootstrap = names::bootstrap(&cluster.name, &listener.name);
         let has_hosts = listener.advertised.iter().any(|a| a.host.is_some());
         let is_assigned = match listener.type_ {
@@ -184,6 +194,7 @@ impl Addresses {
             _ => self.cluster_ip(&bootstrap).is_some(),
         };
         let bootstrap = (!is_assigned && !has_hosts).then_some(bootstrap);
+
         let what = match listener.type_ {
             ListenerType::Loadbalancer => "waiting for a load balancer address",
             _ => "waiting for an address",
@@ -205,10 +216,11 @@ impl Addresses {
             let others = others.into_iter().filter(|_| !reachable.is_empty());
             found.extend(others.map(|node| (node.id.0, listener.name.clone())));
         }
+
         found
     }
 
-    /// Preferences that come to nothing.
+    /// Warns about `preferredAddressTypes` that have no effect.
     pub fn warnings(&self, cluster: &ValidatedCluster, observed: &Observed) -> Vec<String> {
         let prefers = |l: &&Listener| !l.preferred_address_types.is_empty();
         let warning = |listener: &Listener| {
@@ -219,6 +231,7 @@ impl Addresses {
                      value clusterRole); brokers advertise their Kubernetes node's internal IP"
                 ));
             }
+
             let is_placed = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
             let mut brokers =
                 observed.pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).filter(is_placed);
@@ -229,6 +242,7 @@ impl Addresses {
                  advertised"
             ))
         };
+
         cluster.listeners.iter().filter(prefers).filter_map(warning).collect()
     }
 }
@@ -237,11 +251,12 @@ fn assigned(service: &Service) -> Assigned {
     let spec = service.spec.as_ref();
     let is_address = |ip: &String| ip.parse::<std::net::IpAddr>().is_ok();
     let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref()?.ingress.as_ref());
-    // A name outlives the addresses behind it.
+    // Prefer the hostname, which stays valid when the IPs behind it change.
     let ingress = |i: &k8s_openapi::api::core::v1::LoadBalancerIngress| {
         let given = [&i.hostname, &i.ip].into_iter().flatten().find(|text| !text.is_empty());
         given.cloned()
     };
+
     Assigned {
         node_port: spec.and_then(|s| s.ports.as_ref()?.iter().find_map(|p| p.node_port)),
         cluster_ip: spec.and_then(|s| s.cluster_ip.clone()).filter(is_address),

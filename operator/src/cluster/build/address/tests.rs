@@ -2,8 +2,8 @@ use super::*;
 use crate::fixtures::{cluster, validated};
 use serde_json::{Value, json};
 
-/// A cluster of two brokers with one listener, what Kubernetes has made of its Services, and its pods with
-/// the addresses of two families.
+/// A cluster with two brokers and one listener, the addresses assigned to its Services, and one IPv4 and one
+/// IPv6 pod.
 struct World {
     cluster: ValidatedCluster,
     addresses: Addresses,
@@ -23,6 +23,7 @@ fn world(listener: Value) -> World {
         s["listeners"] = json!([listener]);
     });
     let cluster = validated(&asked, &Observed::default()).unwrap();
+
     let mut services = super::super::foundation(&cluster, &Observed::default()).services;
     for (index, service) in (1..).zip(&mut services) {
         let spec = service.spec.as_mut().unwrap();
@@ -35,6 +36,7 @@ fn world(listener: Value) -> World {
             service.status = Some(serde_json::from_value(ingress).unwrap());
         }
     }
+
     let pod = |(name, machine, host, pod)| {
         serde_json::from_value(json!({
             "metadata": {"name": name, "labels": {names::BROKER: "true"}},
@@ -50,13 +52,13 @@ fn world(listener: Value) -> World {
 }
 
 impl World {
-    /// What is told about both brokers when they start, and the bootstrap string.
+    /// The advertised addresses of both brokers at startup, and the bootstrap servers.
     fn told(&self) -> [Option<String>; 3] {
         let [zero, one] = [0, 1].map(|index| self.at(index, When::Start(None)));
         [zero, one, self.addresses.bootstrap(&self.cluster, &self.cluster.listeners[0], &self.observed)]
     }
 
-    /// And while they run.
+    /// The advertised addresses of both brokers while they run.
     fn now(&self) -> [Option<String>; 2] {
         [0, 1].map(|index| self.at(index, When::Now(&self.observed.pods[index])))
     }
@@ -89,7 +91,7 @@ fn each_type_has_its_addresses() {
                 "demo-clients-bootstrap.shop.svc:9092",
             ],
         ),
-        // Services in order: two of the nodes, replication, bootstrap, two of the listener.
+        // Order of the Services: one per node, replication, bootstrap, then one per broker for the listener.
         ("cluster-ip", ["10.96.0.5:9092", "10.96.0.6:9092", "10.96.0.4:9092"]),
         ("loadbalancer", ["203.0.113.5:9092", "203.0.113.6:9092", "203.0.113.4:9092"]),
         (
@@ -103,6 +105,7 @@ fn each_type_has_its_addresses() {
     ] {
         let world = world(listener(type_));
         assert_eq!(world.told(), expected.map(|e| Some(e.to_owned())), "{type_}");
+
         let now = match type_ {
             "nodeport" => ["172.18.0.2:31005", "[fd00::2]:31006"],
             "pod-ip" => ["10.244.1.5:9092", "[fd01::5]:9092"],
@@ -127,6 +130,7 @@ fn what_the_user_says_is_in_place_of_it() {
         assert_eq!(bootstrap, Some(format!("zero.example:443,[fd00::1]:{port}")), "{type_}");
         assert_eq!(world.now(), [zero, one], "{type_}, running");
     }
+
     let mut mapped = listener("cluster-ip");
     mapped["advertised"] = json!([{"node": 0, "port": 443}]);
     let [zero, _, bootstrap] = world(mapped).told();
@@ -140,6 +144,7 @@ fn what_is_not_assigned_yet_is_not_told_and_waited_for_by_name() {
         let is_known = matches!(type_, "internal" | "pod-ip");
         let world = World { addresses: Addresses::default(), ..world(listener(type_)) };
         assert_eq!(world.told()[0].is_some(), is_known, "{type_}");
+
         let pending = world.pending();
         assert_eq!(pending.len(), if is_known { 0 } else { 3 }, "{type_}");
         let names = ["demo-clients-bootstrap", "demo-main-0-clients", "demo-main-1-clients"];
@@ -147,6 +152,7 @@ fn what_is_not_assigned_yet_is_not_told_and_waited_for_by_name() {
             assert!(told.starts_with(&format!("Service {name}: ")), "{told}");
         }
     }
+
     let mut headless =
         super::super::foundation(&world(listener("internal")).cluster, &Observed::default()).services;
     headless[0].spec.as_mut().unwrap().cluster_ip = Some("None".to_owned());
@@ -158,6 +164,7 @@ fn a_load_balancer_that_is_not_needed_is_not_waited_for() {
     let mut asked = listener("loadbalancer");
     asked["advertised"] = json!([{"node": 0, "host": "zero.example"}]);
     let world = World { addresses: Addresses::default(), ..world(asked) };
+
     let pending = world.pending();
     assert_eq!(pending, ["Service demo-main-1-clients: waiting for a load balancer address"]);
     assert_eq!(world.told()[2].as_deref(), Some("zero.example:9092"));
@@ -170,6 +177,7 @@ fn a_list_of_what_is_waited_for_stays_short() {
         s["listeners"] = json!([listener("loadbalancer")]);
     });
     let cluster = validated(&asked, &Observed::default()).unwrap();
+
     let pending = Addresses::default().pending(&cluster, &cluster.listeners[0]);
     assert_eq!((pending.len(), pending[10].as_str()), (11, "21 more Services"));
 }
@@ -180,6 +188,7 @@ fn a_load_balancers_name_is_told_before_its_address() {
         let service = json!({"metadata": {"name": "a"}, "status": {"loadBalancer": {"ingress": ingress}}});
         Addresses::of(&[serde_json::from_value(service).unwrap()], None).ingress("a")
     };
+
     assert_eq!(of(json!([])), None);
     assert_eq!(of(json!([{"ip": ""}])), None);
     assert_eq!(of(json!([{"ip": "fd00::7"}])).as_deref(), Some("fd00::7"));
@@ -193,6 +202,7 @@ fn of_a_machines_addresses_the_first_preferred_one_is_told() {
         asked["preferredAddressTypes"] = types;
         world(asked)
     };
+
     let world = prefers(json!(["ExternalDNS", "ExternalIP", "Hostname"]));
     let told = |now: [Option<String>; 2]| now.map(Option::unwrap);
     assert_eq!(told(world.now()), ["203.0.113.2:31005", "m1:31006"]);

@@ -1,5 +1,6 @@
-//! Renders nodes that keep what they have while a change waits. An object that such a node has lost is made
-//! again as it was. Its disk is formatted where that is due, and it finds the controllers of today.
+//! Renders nodes that keep their deployed configuration while a change is pending. If such a node loses an
+//! object, it is recreated unchanged, except that unformatted volumes are formatted and the controller list
+//! is up to date.
 
 use super::{CONTROLLERS, NodeWorkload, Workload, names, stateful_set};
 use crate::cluster::{
@@ -21,18 +22,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const ROLES: &str = "process.roles=";
 
-/// With what a node is made whole that is not to change.
+/// The revision from which a node is repaired while it must not receive the pending change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keeps {
-    /// With what its StatefulSet has, or had when it was lost.
+    /// The template that its StatefulSet has, or had when it was deleted.
     Present,
-    /// With what it last served with: what it has is not what it is to have, and does not work.
+    /// The revision with which it was last ready, because the deployed one is neither desired nor working.
     Served,
 }
 
 impl Workload {
-    /// The ConfigMaps to write: of nodes that are `released` as they are rendered, of the others as they are,
-    /// with the addresses of today.
+    /// The ConfigMaps to write. Nodes that the rollout has `released` get the rendered configuration. The
+    /// others keep their deployed configuration, with up-to-date addresses.
     pub fn config_maps(
         &self,
         released: &BTreeSet<NodeId>,
@@ -47,11 +48,12 @@ impl Workload {
             }
             Some(map)
         };
+
         self.nodes.iter().filter_map(map).collect()
     }
 
-    /// The StatefulSets of nodes that are `mended`, each as it is sent where that is more than its type can
-    /// say.
+    /// The StatefulSets of the nodes in `repairs`. Each comes with its raw JSON if it has fields that the
+    /// `StatefulSet` type cannot represent.
     pub fn mended_sets(
         &self,
         cluster: &ValidatedCluster,
@@ -62,6 +64,7 @@ impl Workload {
             let node = cluster.nodes.iter().find(|node| node.id == rendered.id)?;
             let served = noted(rendered, observed);
             let present = present(&rendered.config_map.name_any(), observed)?;
+
             let is_current = |it: &&BTreeMap<String, String>| {
                 it.get(names::SERVED) == present.annotations().get(names::TEMPLATE)
             };
@@ -69,7 +72,8 @@ impl Workload {
                 Keeps::Present => served.filter(is_current),
                 Keeps::Served => served,
             };
-            // One that has not served with what it has: nothing is noted of that.
+
+            // There is no record if the node was never ready with its deployed template.
             let former =
                 served.and_then(LastServed::noted).or_else(|| LastServed::of(present, &BTreeMap::new()))?;
             let mut set = former.stateful_set(&rendered.config_map.metadata);
@@ -77,16 +81,17 @@ impl Workload {
             let sent = former.newer().map(|newer| unknown_fields::whole(&set, newer));
             Some((set, sent))
         };
+
         self.nodes.iter().filter_map(set).collect()
     }
 }
 
-/// The node's StatefulSet, also one that was lost.
+/// The node's StatefulSet, or its reconstruction if it was deleted.
 pub fn present<'a>(name: &str, observed: &'a Observed) -> Option<&'a StatefulSet> {
     observed.stateful_sets.iter().chain(&observed.lost_sets).find(|set| set.name_any() == name)
 }
 
-/// The annotations in which it is noted what the node last served with.
+/// The annotations that record the revision with which the node was last ready.
 pub fn noted<'a>(node: &NodeWorkload, observed: &'a Observed) -> Option<&'a BTreeMap<String, String>> {
     last_served::newest(present(&node.config_map.name_any(), observed), config_map(node, observed))
 }
@@ -95,8 +100,8 @@ fn config_map<'a>(node: &NodeWorkload, observed: &'a Observed) -> Option<&'a Con
     observed.config_maps.iter().find(|map| map.meta().name == node.config_map.metadata.name)
 }
 
-/// What the node was configured with. Where nobody knows, which no node starts with, it gets what it is to
-/// have.
+/// The node's deployed configuration. If that is unknown, falls back to the desired one, because a node
+/// cannot start without any.
 fn configuration(
     node: &NodeWorkload,
     mended: Option<Keeps>,
@@ -110,13 +115,14 @@ fn configuration(
     if let Some(former) = served.and_then(LastServed::noted) {
         return Some(former.config().clone());
     }
+
     let rendered = || node.config_map.data.clone().filter(|_| set.is_some());
     config_map(node, observed).and_then(|map| map.data.clone()).or_else(rendered)
 }
 
-/// What a node that is not released starts with: its properties as they were, with the controllers of today,
-/// as all of them may be others by now. It tells clients the addresses of today, unless those belong to other
-/// roles.
+/// The ConfigMap data of a node that the rollout has not released. It keeps the old properties, but with the
+/// current controller list, because all controllers may have been replaced. The advertised addresses are
+/// updated too, unless they were rendered for different roles.
 fn kept(
     before: &BTreeMap<String, String>,
     rendered: &BTreeMap<String, String>,
@@ -124,10 +130,12 @@ fn kept(
     let old = before.get(names::CONFIG_FILE)?;
     let new = rendered.get(names::CONFIG_FILE)?;
     let line = |text: &str, key: &str| text.lines().find(|l| l.starts_with(key)).map(str::to_owned);
+
     let mut kept = rendered.clone();
     if line(old, ROLES) != line(new, ROLES) {
         kept.extend(before.get_key_value(names::ADDRESSES).map(|(key, value)| (key.clone(), value.clone())));
     }
+
     let properties = match (line(old, CONTROLLERS), line(new, CONTROLLERS)) {
         (Some(before), Some(now)) => old.replacen(&before, &now, 1),
         _ => old.clone(),
@@ -136,7 +144,7 @@ fn kept(
     Some(kept)
 }
 
-/// Ids of the directories that a pod of this template has to format first, joined by commas.
+/// The comma-separated IDs of the log directories that a pod with this template must format first.
 pub fn to_format(template: &PodTemplateSpec, node: &Node) -> Option<String> {
     let volumes = template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let claims: Vec<_> =
@@ -147,22 +155,24 @@ pub fn to_format(template: &PodTemplateSpec, node: &Node) -> Option<String> {
     (!ids.is_empty()).then(|| ids.join(","))
 }
 
-/// Has the template format what is to be formatted now, and nothing else.
+/// Updates the template to format exactly the volumes that are currently unformatted.
 fn format(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &Node) {
     last_served::unformatted(template);
     let Some((ids, container)) = to_format(template, node).zip(stateful_set::format_container(cluster, node))
     else {
         return;
     };
+
     let annotations = template.metadata.get_or_insert_default().annotations.get_or_insert_default();
     annotations.insert(names::FORMATS.to_owned(), ids);
+
     let Some(spec) = &mut template.spec else { return };
     let broker = spec.containers.iter().find(|it| it.name == names::BROKER_CONTAINER);
     let container = broker.map(|broker| beside(broker, container.clone())).unwrap_or(container);
     spec.init_containers.get_or_insert_default().insert(0, container);
 }
 
-/// The `container` that formats, of the release and with the volumes of the `broker` that follows it.
+/// Gives the format `container` the image, mounts, resources and security context of the `broker` container.
 fn beside(broker: &Container, container: Container) -> Container {
     let is_wanted = |name: &str| name == "config" || name.starts_with("data-");
     let mounts = broker.volume_mounts.iter().flatten().filter(|mount| is_wanted(&mount.name)).cloned();
@@ -175,7 +185,8 @@ fn beside(broker: &Container, container: Container) -> Container {
     }
 }
 
-/// What to note of a node: what it serves with, if it does; otherwise what was noted before.
+/// The last-served annotations to write: the deployed revision if the node is ready with it, otherwise the
+/// existing record.
 pub fn note(rendered: &NodeWorkload, observed: &Observed) -> Option<BTreeMap<String, String>> {
     let name = rendered.config_map.name_any();
     let set = last_served::named(&observed.stateful_sets, &name);
@@ -183,16 +194,19 @@ pub fn note(rendered: &NodeWorkload, observed: &Observed) -> Option<BTreeMap<Str
     let has = set.and_then(|set| set.annotations().get(names::TEMPLATE));
     let before = last_served::newest(set, map);
     let is_current = has.is_some() && before.and_then(|it| it.get(names::SERVED)) == has;
+
     let pod = last_served::named(&observed.pods, &names::pod(&name)).filter(|pod| is_ready(pod));
     let serves = has.is_some() && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE) == has);
     if is_current || !serves {
         return before.and_then(last_served::noted);
     }
+
     let (config, newer) = match rendered.stateful_set.annotations().get(names::TEMPLATE) == has {
         true => (rendered.config_map.data.as_ref(), rendered.newer.clone()),
         false => (map.and_then(|map| map.data.as_ref()), None),
     };
     let former = LastServed::of(set?, config?)?.with_newer(newer);
+
     let text = serde_json::to_string(&former).ok()?;
     let note = [(names::SERVED, has?.clone()), (names::FORMER, text)];
     let is_short = note.iter().all(|(_, text)| text.len() <= last_served::LONGEST);

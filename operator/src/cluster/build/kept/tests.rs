@@ -9,7 +9,8 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// What is there of a cluster of one node that serves, and the pass over it once `change` is asked for.
+/// The observed objects of a ready single-node cluster, and the cluster and workload after `change` to its
+/// spec.
 fn served(change: impl FnOnce(&mut Value)) -> (Observed, ValidatedCluster, Workload) {
     let mut observed = volumes_there(&cluster(|_| {}));
     let pass = |observed: &Observed, wanted: &ottla_api::KafkaCluster| {
@@ -17,6 +18,7 @@ fn served(change: impl FnOnce(&mut Value)) -> (Observed, ValidatedCluster, Workl
         let workload = workload(&cluster, observed, &Addresses::default());
         (cluster, workload)
     };
+
     let (_, first) = pass(&observed, &cluster(|_| {}));
     (observed.config_maps, observed.stateful_sets) = (config_maps(&first), stateful_sets(&first));
     let (cluster, workload) = pass(&observed, &cluster(change));
@@ -36,6 +38,7 @@ fn what_a_node_has_lost_is_made_again_as_it_was() {
     let (observed, cluster, workload) = served(more_partitions);
     let map = observed.config_maps[0].clone();
     let set = observed.stateful_sets[0].clone();
+
     let without_map = Observed { config_maps: Vec::new(), ..observed.clone() };
     let again = workload.config_maps(&BTreeSet::new(), &BTreeMap::new(), &without_map).remove(0);
     assert_eq!(again.data, map.data);
@@ -45,6 +48,7 @@ fn what_a_node_has_lost_is_made_again_as_it_was() {
         last_served::lost_sets("another", &observed.config_maps, &[]).is_empty(),
         "of an earlier cluster"
     );
+
     let without_set = Observed { stateful_sets: Vec::new(), lost_sets: lost, ..observed };
     let (again, _) = workload.mended_sets(&cluster, &mended(Keeps::Present), &without_set).remove(0);
     let spec = |set: &StatefulSet| set.spec.clone().unwrap();
@@ -58,16 +62,18 @@ fn what_a_node_has_lost_is_made_again_as_it_was() {
 #[test]
 fn a_disk_that_is_to_be_formatted_is_with_the_release_that_the_node_has() {
     let (mut observed, ..) = served(|_| {});
-    // As after a loss: another directory, not formatted yet.
+    // As after a volume loss, the directory is not formatted yet.
     observed.claims[0].annotations_mut().remove(names::FORMATTED);
     let wanted = cluster(|s| {
         s["image"] = json!("another");
         s["nodePools"][0]["storage"]["volumes"].as_array_mut().unwrap().push(json!({"id": 1, "size": "1Gi"}));
     });
     observed.pods.clear();
+
     let cluster = validated(&wanted, &observed).unwrap();
     let workload = workload(&cluster, &observed, &Addresses::default());
     let (set, _) = workload.mended_sets(&cluster, &mended(Keeps::Present), &observed).remove(0);
+
     let template = set.spec.unwrap().template;
     let first = cluster.nodes[0].volumes[0].directory.id.to_string();
     assert_eq!(
@@ -75,6 +81,7 @@ fn a_disk_that_is_to_be_formatted_is_with_the_release_that_the_node_has() {
         first,
         "it has no other volume yet"
     );
+
     let pod = template.spec.unwrap();
     let format = &pod.init_containers.as_ref().unwrap()[0];
     assert_eq!(format.image, pod.containers[0].image);
@@ -95,12 +102,14 @@ fn a_node_that_is_not_released_keeps_its_configuration_and_gets_its_addresses() 
         let maps = workload.config_maps(&released.iter().copied().collect(), &BTreeMap::new(), observed);
         maps.into_iter().next().map(|m| m.data.unwrap())
     };
+
     let held = data(&[], &observed).unwrap();
     assert_eq!(
         held[names::CONFIG_FILE],
         before.nodes[0].config_map.data.as_ref().unwrap()[names::CONFIG_FILE]
     );
     assert!(held[names::ADDRESSES].contains(":32001"));
+
     let released = data(&[NodeId(0)], &observed).unwrap();
     assert!(released[names::CONFIG_FILE].contains("num.partitions=3"));
     assert_eq!(released[names::ADDRESSES], held[names::ADDRESSES]);
@@ -132,12 +141,14 @@ fn a_node_that_is_not_released_finds_the_controllers_of_today_and_keeps_the_addr
         );
         maps.into_iter().next().unwrap().data.unwrap()
     };
+
     let present = before.nodes[0].config_map.data.as_ref().unwrap();
     let same = rendered("process.roles=broker,controller");
     assert!(
         same[names::CONFIG_FILE].contains("controller.quorum.bootstrap.servers=demo-quorum-3.shop.svc:9090")
     );
     assert_eq!(same[names::ADDRESSES], "of today");
+
     let other = rendered("process.roles=broker");
     assert!(other[names::CONFIG_FILE].contains("process.roles=broker,controller"));
     assert_eq!(other[names::ADDRESSES], present[names::ADDRESSES]);

@@ -1,4 +1,4 @@
-//! What the user says about pods, put into a rendered template. `podOverrides` are merged after it.
+//! Applies the user's pod settings to a rendered pod template. `podOverrides` are merged afterward.
 
 use super::names;
 use crate::cluster::spec::{Node, ValidatedCluster};
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 use ottla_api::pods::{ProbeSettings, Spread};
 
-/// Puts `node.pods` into `template`.
+/// Applies `node.pods` to `template`.
 pub fn apply(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &Node) {
     let details = &node.pods;
     let metadata = template.metadata.get_or_insert_default();
@@ -15,6 +15,7 @@ pub fn apply(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &
     if !details.annotations.is_empty() {
         metadata.annotations.get_or_insert_default().extend(details.annotations.clone());
     }
+
     let Some(spec) = &mut template.spec else { return };
     place(spec, cluster, node);
     spec.service_account_name.clone_from(&details.service_account);
@@ -23,12 +24,12 @@ pub fn apply(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &
     if details.grace.is_some() {
         spec.termination_grace_period_seconds = details.grace;
     }
+
     let volumes = details.volumes.iter().map(|(volume, _)| volume.clone());
     spec.volumes.get_or_insert_default().extend(volumes);
     spec.containers.iter_mut().filter(|c| c.name == names::BROKER_CONTAINER).for_each(|c| serve(c, node));
 }
 
-/// Which machine it may run on, and before which others.
 fn place(spec: &mut PodSpec, cluster: &ValidatedCluster, node: &Node) {
     let details = &node.pods;
     spec.node_selector = Some(details.node_selector.clone()).filter(|m| !m.is_empty());
@@ -37,6 +38,7 @@ fn place(spec: &mut PodSpec, cluster: &ValidatedCluster, node: &Node) {
     if let Some(affinity) = &details.affinity {
         spec.affinity = Some(affinity.clone()).filter(|a| *a != Default::default());
     }
+
     if let Some(spread) = &details.spread {
         let constraint = |given: &Spread| TopologySpreadConstraint {
             max_skew: given.max_skew,
@@ -65,7 +67,7 @@ fn adjust(probe: &mut Option<Probe>, given: ProbeSettings) {
     probe.failure_threshold = given.failure_threshold.or(probe.failure_threshold);
 }
 
-/// Kubernetes drops empty lists, and what is written must be what is read.
+/// Kubernetes drops empty lists, so omit them to keep the applied and the stored object equal.
 fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
     Some(list).filter(|list| !list.is_empty())
 }

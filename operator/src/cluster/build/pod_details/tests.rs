@@ -16,13 +16,13 @@ fn template(change: impl FnOnce(&mut Value)) -> PodTemplateSpec {
     workload.nodes[0].stateful_set.spec.clone().unwrap().template
 }
 
-/// With these settings, and what they lead to at `pointer` of the template.
+/// Renders the template with the `pods` settings and returns the value at `pointer`.
 fn at(pods: Value, pointer: &str) -> Value {
     let template = serde_json::to_value(template(|s| s["pods"] = pods)).unwrap();
     template.pointer(pointer).cloned().unwrap_or(Value::Null)
 }
 
-/// Every field of `pods`, and where its effect is seen.
+/// Every field of `pods`, with a sample value, a JSON pointer into the template and the value expected there.
 fn fields() -> Vec<(&'static str, Value, &'static str, Value)> {
     let affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [
         {"matchExpressions": [{"key": "disk", "operator": "Exists"}]},
@@ -38,6 +38,7 @@ fn fields() -> Vec<(&'static str, Value, &'static str, Value)> {
         }
         json!([one])
     };
+
     vec![
         ("metadata", json!({"labels": {"team": "shop"}}), "/metadata/labels/team", json!("shop")),
         ("metadata", json!({"annotations": {"team": "shop"}}), "/metadata/annotations/team", json!("shop")),
@@ -120,6 +121,7 @@ fn every_field_has_its_effect_and_restarts_the_pod() {
         t.metadata.as_ref().unwrap().annotations.as_ref().unwrap()[names::TEMPLATE].clone()
     };
     let plain = digest(&template(|_| {}));
+
     for (field, value, pointer, expected) in fields() {
         assert_eq!(at(json!({field: value}), pointer), expected, "{field}: {value}");
         assert_ne!(digest(&template(|s| s["pods"] = json!({field: value}))), plain, "{field}");
@@ -134,6 +136,7 @@ fn no_field_is_without_a_test() {
     tested.dedup();
     declared.sort_unstable();
     tested.sort_unstable();
+
     assert_eq!(tested, declared);
 }
 
@@ -151,6 +154,7 @@ fn overrides_come_last() {
             "containers": [{"name": "broker", "env": [{"name": "A", "value": "2"}]}],
         }});
     });
+
     let spec = template.spec.unwrap();
     assert_eq!(spec.priority_class_name.as_deref(), Some("higher"));
     let env = spec.containers[0].env.clone().unwrap();
@@ -164,8 +168,10 @@ fn resources_of_the_cluster_are_those_of_pools_that_name_none() {
         let found = template(change).spec.unwrap().containers[0].resources.clone();
         found.and_then(|r| r.limits).map(|l| l["memory"].0.clone())
     };
+
     let of_all = |s: &mut Value| s["resources"] = json!({"limits": {"memory": "1Gi"}});
     assert_eq!(limits(&of_all).as_deref(), Some("1Gi"));
+
     let own = |s: &mut Value| {
         of_all(s);
         s["nodePools"][0]["resources"] = json!({"limits": {"memory": "2Gi"}});
@@ -180,6 +186,7 @@ fn a_broker_asks_for_a_little_of_what_nobody_speaks_of() {
         let found = template(asked).spec.unwrap().containers[0].resources.clone().unwrap();
         json!(found.requests)
     };
+
     assert_eq!(requests(json!({})), json!({"cpu": "100m", "memory": "128Mi"}));
     assert_eq!(requests(json!({"requests": {"cpu": 2}, "limits": {"memory": "1Gi"}})), json!({"cpu": "2"}));
 }
@@ -193,15 +200,18 @@ fn services_and_claims_have_what_they_are_told_and_pods_do_not() {
     };
     let asked = validated(&cluster(change), &Observed::default()).unwrap();
     let made = foundation(&asked, &Observed::default());
+
     let has =
         |labels: &std::collections::BTreeMap<String, String>| labels.get("team").is_some_and(|v| v == "shop");
     let with: Vec<_> = made.services.iter().filter(|s| has(s.labels())).collect();
     let names: Vec<_> = with.iter().map(|s| s.name_any()).collect();
     assert_eq!(names, ["demo-external-bootstrap", "demo-main-0-external"]);
     assert!(with.iter().all(|s| s.annotations()["external-dns.example/name"] == "kafka"));
+
     let claim = &made.claims[0];
     assert!(has(claim.labels()) && claim.labels()[names::NODE] == "0");
     assert!(claim.annotations().contains_key(names::DIRECTORY_ID));
     assert_eq!(claim.annotations()["external-dns.example/name"], "kafka");
+
     assert_eq!(template(change), template(|_| {}));
 }

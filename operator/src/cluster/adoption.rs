@@ -75,7 +75,7 @@ async fn stop_returning_node(
 ) -> Result<(), Interruption> {
     for set in &observed.stateful_sets {
         let node = names::pool_and_id(set).and_then(|(pool, id)| adoption.node(&pool, id.0));
-        if node.is_some_and(|it| it.state == Returning) {
+        if node.is_some_and(|adopted| adopted.state == Returning) {
             let namespace = set.namespace().unwrap_or_default();
             let uid = set.uid().unwrap_or_default();
             context.writer.delete::<StatefulSet>(&namespace, &set.name_any(), uid).await?;
@@ -97,7 +97,7 @@ async fn start_nodes(
     let mut is_waiting = false;
 
     for (node, rendered) in cluster.nodes.iter().zip(build::workload(cluster, observed, addresses).nodes) {
-        if !cluster.adopted(node).is_some_and(|it| matches!(it.state, Adopting | Adopted)) {
+        if !cluster.adopted(node).is_some_and(|adopted| matches!(adopted.state, Adopting | Adopted)) {
             continue;
         }
 
@@ -111,10 +111,10 @@ async fn start_nodes(
             }
         }
 
-        let sent = rendered.sent();
+        let request_body = rendered.sent();
         writer.apply(namespace, &[rendered.config_map], &observed.config_maps).await?;
         writer
-            .apply_as(namespace, &[rendered.stateful_set], &observed.stateful_sets, |_| sent.clone())
+            .apply_as(namespace, &[rendered.stateful_set], &observed.stateful_sets, |_| request_body.clone())
             .await?;
     }
 
@@ -122,21 +122,22 @@ async fn start_nodes(
 }
 
 fn mounts(pod: &Pod, node: &Node) -> bool {
-    let volumes = pod.spec.iter().flat_map(|it| it.volumes.iter().flatten());
-    let mut claims = volumes.filter_map(|it| it.persistent_volume_claim.as_ref());
-    claims.any(|claim| node.volumes.iter().any(|it| it.claim == claim.claim_name))
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let mut claims = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
+    claims.any(|claim| node.volumes.iter().any(|volume| volume.claim == claim.claim_name))
 }
 
 fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {
     let runs = |node: &&Node| {
         let is_ready = named(&observed.pods, &names::pod(&node.name)).is_some_and(pod::is_ready);
-        is_ready && cluster.adopted(node).is_some_and(|it| it.state == Adopted)
+        is_ready && cluster.adopted(node).is_some_and(|adopted| adopted.state == Adopted)
     };
     let running = cluster.nodes.iter().filter(runs).count();
     let all = cluster.nodes.len();
 
     if running < all {
-        let failure = observed.pod_failures.values().next().map(|it| format!("; {it}")).unwrap_or_default();
+        let failure =
+            observed.pod_failures.values().next().map(|failure| format!("; {failure}")).unwrap_or_default();
         return Outcome::progressing(
             "Adopting",
             format!("{running} of {all} nodes are adopted and ready{failure}"),

@@ -12,17 +12,18 @@ use std::net::IpAddr;
 pub(super) fn properties(cluster: &ValidatedCluster, node: &Node) -> Vec<(&'static str, String)> {
     let pending = cluster.pending_adoption();
     // A static quorum elects no leader from bootstrap servers alone.
-    let voters = pending.filter(|it| it.static_quorum).map(|_| {
-        let voters = cluster.controllers().map(|it| format!("{}@{}", it.id, cluster.voter_address(it)));
+    let voters = pending.filter(|adoption| adoption.static_quorum).map(|_| {
+        let voters =
+            cluster.controllers().map(|voter| format!("{}@{}", voter.id, cluster.voter_address(voter)));
         Vec::from_iter(voters).join(",")
     });
 
     let lines = [
-        ("broker.rack", cluster.adopted(node).and_then(|it| it.rack.clone())),
+        ("broker.rack", cluster.adopted(node).and_then(|adopted| adopted.rack.clone())),
         ("controller.quorum.voters", voters),
         (
             "ottla.nodes.tls.skip.sasl",
-            pending.and_then(|it| it.sasl_secret.as_ref()).map(|_| "true".to_owned()),
+            pending.and_then(|adoption| adoption.sasl_secret.as_ref()).map(|_| "true".to_owned()),
         ),
     ];
     lines.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
@@ -35,7 +36,7 @@ pub(super) fn old_controller_port(cluster: &ValidatedCluster, node: &Node) -> Op
 
 /// Whether an old load balancer serves this broker, so that it needs no second one.
 pub(super) fn has_load_balancer(cluster: &ValidatedCluster, listener: &Listener, node: &Node) -> bool {
-    let is_pinned = listener.advertised_by(node.id).is_some_and(|it| it.host.is_some());
+    let is_pinned = listener.advertised_by(node.id).is_some_and(|advertised| advertised.host.is_some());
     listener.type_ == ListenerType::Loadbalancer && is_pinned && cluster.adopted(node).is_some()
 }
 
@@ -44,11 +45,12 @@ pub(super) fn certificate_names(cluster: &ValidatedCluster, node: &Node) -> Vec<
     if let Some(adopted) = cluster.adopted(node) {
         return adopted.certificate_names.clone();
     }
-    let all = || cluster.adoption.iter().flat_map(|it| &it.nodes);
-    let is_for_one_pod = |name: &String| all().any(|it| name.starts_with(&format!("{}.", it.hostname)));
+    let all = || cluster.adoption.iter().flat_map(|adoption| &adoption.nodes);
+    let is_for_one_pod =
+        |name: &String| all().any(|adopted| name.starts_with(&format!("{}.", adopted.hostname)));
     all()
-        .flat_map(|it| &it.certificate_names)
-        .filter(|it| node.is_broker() && !is_for_one_pod(it))
+        .flat_map(|adopted| &adopted.certificate_names)
+        .filter(|name| node.is_broker() && !is_for_one_pod(name))
         .cloned()
         .collect()
 }

@@ -27,16 +27,17 @@ pub fn of(
     addresses: &Addresses,
     observed: &Observed,
 ) -> BTreeSet<String> {
-    let own = names_of_service(&node.name, &cluster.namespace);
-    let all = names_of_service(&names::bootstrap(&cluster.name, REPLICATION), &cluster.namespace);
-    let all = all.into_iter().filter(|_| node.is_broker());
+    let node_names = names_of_service(&node.name, &cluster.namespace);
+    let bootstrap_names = names_of_service(&names::bootstrap(&cluster.name, REPLICATION), &cluster.namespace);
+    let bootstrap_names = bootstrap_names.into_iter().filter(|_| node.is_broker());
     let with_tls = cluster.listeners.iter().filter(|listener| listener.tls && node.is_broker());
-    let of_listeners =
+    let listener_names =
         with_tls.flat_map(|listener| of_listener(cluster, listener, node, addresses, observed));
 
-    own.into_iter()
-        .chain(all)
-        .chain(of_listeners)
+    node_names
+        .into_iter()
+        .chain(bootstrap_names)
+        .chain(listener_names)
         .chain(super::adoption::certificate_names(cluster, node))
         .collect()
 }
@@ -53,7 +54,7 @@ fn of_listener(
     observed: &Observed,
 ) -> Vec<String> {
     let bootstrap = names::bootstrap(&cluster.name, &listener.name);
-    let own = match listener.type_.has_node_services() {
+    let node_service = match listener.type_.has_node_services() {
         true => names::node_listener(&node.name, &listener.name),
         false => node.name.clone(),
     };
@@ -64,11 +65,11 @@ fn of_listener(
         listener
             .hosts
             .iter()
-            .flat_map(|it| [it.bootstrap.clone()].into_iter().chain(listener.host_of(node.id))),
+            .flat_map(|hosts| [hosts.bootstrap.clone()].into_iter().chain(listener.host_of(node.id))),
     );
     all.extend(addresses.routes.previous_bootstrap.get(&listener.name).cloned());
 
-    for service in [&bootstrap, &own] {
+    for service in [&bootstrap, &node_service] {
         let names = names_of_service(service, &cluster.namespace);
         all.push(format!("{}.{CLUSTER_DOMAIN}", names[2]));
         all.extend(names);
@@ -77,10 +78,10 @@ fn of_listener(
 
     let brokers = || observed.pods.iter().filter(|pod| pod.labels().contains_key(names::BROKER));
     let is_own = |pod: &&Pod| pod.name_any() == names::pod(&node.name);
-    let told = |when| addresses.told(cluster, listener, node, when).map(|address| address.host);
+    let advertised_host = |phase| addresses.told(cluster, listener, node, phase).map(|address| address.host);
     // The hosts that the broker advertises at startup and while it runs in its current pod.
-    all.extend(told(When::Start(brokers().find(is_own))));
-    all.extend(brokers().find(is_own).and_then(|pod| told(When::Now(pod))));
+    all.extend(advertised_host(When::Start(brokers().find(is_own))));
+    all.extend(brokers().find(is_own).and_then(|pod| advertised_host(When::Now(pod))));
     if listener.type_ == ListenerType::Nodeport {
         // The bootstrap Service forwards from any Kubernetes node to any broker.
         all.extend(brokers().filter_map(|pod| addresses.machine(listener, When::Now(pod))));
@@ -139,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_names_all_that_clients_are_told() {
+    fn includes_every_advertised_host() {
         let listener = |type_: &str| json!({"name": "out", "port": 9094, "type": type_, "tls": true});
         for (type_, expected) in [
             ("internal", &["10.96.0.2"][..]),
@@ -160,40 +161,40 @@ mod tests {
     }
 
     #[test]
-    fn services_are_named_as_clients_write_them() {
+    fn includes_short_and_qualified_service_names() {
         let cluster = of_listener(&json!({"name": "out", "port": 9094, "type": "internal", "tls": true}));
         let all = of(&cluster, &cluster.nodes[0], &Addresses::default(), &Observed::default());
         for service in ["demo-main-0", "demo-out-bootstrap"] {
-            for end in ["", ".shop", ".shop.svc", ".shop.svc.cluster.local"] {
-                assert!(all.contains(&format!("{service}{end}")), "{service}{end}");
+            for suffix in ["", ".shop", ".shop.svc", ".shop.svc.cluster.local"] {
+                assert!(all.contains(&format!("{service}{suffix}")), "{service}{suffix}");
             }
         }
 
         let plain = of_listener(&json!({"name": "out", "port": 9094, "type": "nodeport"}));
-        let among_nodes = ["", ".shop", ".shop.svc"]
-            .map(|end| [format!("demo-main-0{end}"), format!("demo-replication-bootstrap{end}")])
+        let internal_names = ["", ".shop", ".shop.svc"]
+            .map(|suffix| [format!("demo-main-0{suffix}"), format!("demo-replication-bootstrap{suffix}")])
             .concat();
         assert_eq!(
             of(&plain, &plain.nodes[0], &assigned(&plain), &pod()),
-            among_nodes.into_iter().collect::<BTreeSet<_>>()
+            internal_names.into_iter().collect::<BTreeSet<_>>()
         );
     }
 
     #[test]
-    fn a_broker_does_not_begin_with_an_address_that_its_certificate_may_not_name() {
-        let told = |type_: &str, tls: bool, observed: &Observed| {
+    fn a_starting_broker_advertises_no_address_that_its_certificate_may_lack() {
+        let advertised = |type_: &str, tls: bool, observed: &Observed| {
             let cluster = of_listener(&json!({"name": "out", "port": 9094, "type": type_, "tls": tls}));
             let text =
                 advertised_listeners(&cluster, &cluster.nodes[0], &assigned(&cluster), observed.pods.first());
-            text.split(',').find_map(|it| it.strip_prefix("OUT://")).map(str::to_owned)
+            text.split(',').find_map(|entry| entry.strip_prefix("OUT://")).map(str::to_owned)
         };
 
         let none = Observed::default();
-        assert_eq!(told("pod-ip", false, &none).unwrap(), "[${env:OTTLA_POD_IP}]:9094");
-        assert_eq!(told("pod-ip", true, &pod()), None, "the next pod has another one");
-        assert_eq!(told("nodeport", false, &pod()).unwrap(), "[${env:HOST_IP}]:31000");
-        assert_eq!(told("nodeport", true, &none), None);
-        assert_eq!(told("nodeport", true, &pod()).unwrap(), "10.0.0.7:31000", "it likely stays there");
-        assert_eq!(told("cluster-ip", true, &none).unwrap(), "10.96.0.3:9094");
+        assert_eq!(advertised("pod-ip", false, &none).unwrap(), "[${env:OTTLA_POD_IP}]:9094");
+        assert_eq!(advertised("pod-ip", true, &pod()), None, "the next pod has a different IP");
+        assert_eq!(advertised("nodeport", false, &pod()).unwrap(), "[${env:HOST_IP}]:31000");
+        assert_eq!(advertised("nodeport", true, &none), None);
+        assert_eq!(advertised("nodeport", true, &pod()).unwrap(), "10.0.0.7:31000", "likely the same host");
+        assert_eq!(advertised("cluster-ip", true, &none).unwrap(), "10.96.0.3:9094");
     }
 }

@@ -33,10 +33,10 @@ const SCRATCH_PATH: &str = "/drill";
 pub fn build(cluster: &ValidatedCluster, ids: PodIds) -> Option<CronJob> {
     cluster.backup.stores().next()?;
 
-    let drill = cluster.backup.backup.as_ref().and_then(|it| it.spec.drill.as_ref());
+    let drill = cluster.backup.backup.as_ref().and_then(|backup| backup.spec.drill.as_ref());
     let mut args = vec!["verify".to_owned(), format!("--cluster-id={}", cluster.cluster_id)];
-    let max_bytes = drill.and_then(|it| quantity::bytes(&Quantity(it.max_size.clone()?)));
-    args.extend(max_bytes.map(|it| format!("--max-bytes={it}")));
+    let max_bytes = drill.and_then(|drill| quantity::bytes(&Quantity(drill.max_size.clone()?)));
+    args.extend(max_bytes.map(|bytes| format!("--max-bytes={bytes}")));
 
     let job = JobSpec {
         template: template(cluster, args, ids)?,
@@ -49,7 +49,7 @@ pub fn build(cluster: &ValidatedCluster, ids: PodIds) -> Option<CronJob> {
     Some(CronJob {
         metadata: super::metadata(cluster, names::drill(&cluster.name), names::labels(&cluster.name)),
         spec: CronJobSpec {
-            schedule: drill.map_or("@yearly", |it| &it.schedule).to_owned(),
+            schedule: drill.map_or("@yearly", |drill| &drill.schedule).to_owned(),
             time_zone: Some("Etc/UTC".to_owned()),
             suspend: Some(drill.is_none()),
             concurrency_policy: Some("Forbid".to_owned()),
@@ -77,7 +77,9 @@ pub fn selector(cluster: &ValidatedCluster) -> String {
 }
 
 fn location_label(cluster: &ValidatedCluster) -> String {
-    digest(&json!(cluster.backup.backup.as_ref().map(|it| it.store.backup_location(cluster.cluster_id))))
+    digest(&json!(
+        cluster.backup.backup.as_ref().map(|backup| backup.store.backup_location(cluster.cluster_id))
+    ))
 }
 
 fn retry_after_eviction() -> PodFailurePolicy {
@@ -97,7 +99,7 @@ fn retry_after_eviction() -> PodFailurePolicy {
 fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Option<PodTemplateSpec> {
     let node = cluster.brokers().next()?;
     let pod = stateful_set::build(cluster, node, "", ids, None).spec?.template.spec?;
-    let broker = pod.containers.into_iter().find(|it| it.name == names::BROKER_CONTAINER)?;
+    let broker = pod.containers.into_iter().find(|container| container.name == names::BROKER_CONTAINER)?;
 
     let spec = PodSpec {
         containers: vec![container(cluster, broker, args)],
@@ -152,8 +154,11 @@ fn add_scratch_directory(pod: &mut PodSpec) {
 
 /// A drill loads the same index as a broker that restores the backup.
 fn memory_limit(broker: &Container) -> String {
-    let limit = broker.resources.as_ref().and_then(|it| it.limits.as_ref()?.get("memory"));
-    limit.filter(|it| quantity::bytes(it) > Some(2 << 30)).map_or("2Gi", |it| it.0.as_str()).to_owned()
+    let limit = broker.resources.as_ref().and_then(|resources| resources.limits.as_ref()?.get("memory"));
+    limit
+        .filter(|limit| quantity::bytes(limit) > Some(2 << 30))
+        .map_or("2Gi", |limit| limit.0.as_str())
+        .to_owned()
 }
 
 fn container(cluster: &ValidatedCluster, broker: Container, args: Vec<String>) -> Container {
@@ -163,14 +168,15 @@ fn container(cluster: &ValidatedCluster, broker: Container, args: Vec<String>) -
         value: Some(value),
         value_from: None,
     };
-    let is_tuning = |key: &str| cluster.backup.stores().any(|(it, _)| key.starts_with(it.property_prefix()));
+    let is_tuning =
+        |key: &str| cluster.backup.stores().any(|(purpose, _)| key.starts_with(purpose.property_prefix()));
     let tuning = cluster.config.clone().into_iter().filter(|(key, _)| is_tuning(key));
-    let proxies = broker.env.into_iter().flatten().filter(|it| it.name.to_uppercase().ends_with("_PROXY"));
+    let proxies = broker.env.into_iter().flatten().filter(|env| env.name.to_uppercase().ends_with("_PROXY"));
 
     let amounts = |cpu: &str, memory: &str| {
         Some(
             [("cpu", cpu), ("memory", memory)]
-                .map(|(name, it)| (name.to_owned(), Quantity(it.to_owned())))
+                .map(|(name, amount)| (name.to_owned(), Quantity(amount.to_owned())))
                 .into(),
         )
     };

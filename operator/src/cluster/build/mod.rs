@@ -90,18 +90,18 @@ pub fn foundation(cluster: &ValidatedCluster, observed: &Observed) -> Foundation
 pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Addresses) -> Workload {
     let node = |node: &Node| {
         let properties = properties::build(cluster, node);
-        let before = kept::present(&node.name, observed);
-        let stateful_set = stateful_set::build(cluster, node, &properties, observed.pod_ids, before);
+        let deployed = kept::present(&node.name, observed);
+        let stateful_set = stateful_set::build(cluster, node, &properties, observed.pod_ids, deployed);
         let properties = with_former_controllers(&properties, cluster, observed);
         let addresses = start_addresses(cluster, node, observed, addresses);
         let config_map = config_map(cluster, node, properties, addresses);
 
-        let mut made = NodeWorkload { id: node.id, config_map, stateful_set, newer: node.newer.clone() };
-        if let Some(note) = kept::note(&made, observed) {
-            made.config_map.annotations_mut().extend(note.clone());
-            made.stateful_set.annotations_mut().extend(note);
+        let mut rendered = NodeWorkload { id: node.id, config_map, stateful_set, newer: node.newer.clone() };
+        if let Some(annotations) = kept::note(&rendered, observed) {
+            rendered.config_map.annotations_mut().extend(annotations.clone());
+            rendered.stateful_set.annotations_mut().extend(annotations);
         }
-        made
+        rendered
     };
 
     Workload {
@@ -167,17 +167,17 @@ fn start_addresses(
     addresses: &Addresses,
 ) -> String {
     let name = names::pod(&node.name);
-    let is_placed = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
-    let pod = observed.pods.iter().find(|p| p.name_any() == name).filter(is_placed);
+    let is_scheduled = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
+    let pod = observed.pods.iter().find(|p| p.name_any() == name).filter(is_scheduled);
 
-    let depends =
+    let depends_on_kube_node =
         |l: &Listener| !l.preferred_address_types.is_empty() || (l.tls && l.type_ == ListenerType::Nodeport);
-    let depends = cluster.listeners.iter().any(depends);
+    let depends_on_kube_node = cluster.listeners.iter().any(depends_on_kube_node);
 
     let map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
-    let before = map.and_then(|m| m.data.as_ref()?.get(names::ADDRESSES));
-    match before.filter(|_| depends && pod.is_none()) {
-        Some(before) => before.clone(),
+    let previous = map.and_then(|m| m.data.as_ref()?.get(names::ADDRESSES));
+    match previous.filter(|_| depends_on_kube_node && pod.is_none()) {
+        Some(previous) => previous.clone(),
         None => properties::advertised_listeners(cluster, node, addresses, pod),
     }
 }

@@ -38,7 +38,7 @@ pub fn build(cluster: &ValidatedCluster, operator: Option<&str>) -> Vec<NetworkP
 /// all sources.
 fn nodes(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
     let members = [(names::CLUSTER.to_owned(), cluster.name.clone())];
-    let own =
+    let cluster_pods =
         NetworkPolicyPeer { pod_selector: Some(labels(members.clone())), ..NetworkPolicyPeer::default() };
     let operator = operator.map(|namespace| {
         let namespace = [("kubernetes.io/metadata.name".to_owned(), namespace.to_owned())];
@@ -52,7 +52,7 @@ fn nodes(cluster: &ValidatedCluster, operator: Option<&str>) -> NetworkPolicy {
 
     let open = [("TCP".to_owned(), names::HTTP_PORT)].into_iter().chain(sidecars(cluster));
     let rules = vec![
-        rule([names::CONTROLLER_PORT, names::REPLICATION_PORT, MESH_PORT].map(tcp), Some(vec![own])),
+        rule([names::CONTROLLER_PORT, names::REPLICATION_PORT, MESH_PORT].map(tcp), Some(vec![cluster_pods])),
         rule(
             [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::ADMIN_PORT, MESH_PORT].map(tcp),
             operator,
@@ -67,12 +67,12 @@ fn sidecars(cluster: &ValidatedCluster) -> BTreeSet<(String, i32)> {
     let specs = cluster.nodes.iter().filter_map(|n| n.overrides.as_ref()?.spec.as_ref());
     let containers = specs.flat_map(|s| s.containers.iter().chain(s.init_containers.iter().flatten()));
     let ports = containers.flat_map(|c| c.ports.iter().flatten());
-    let asked = ports.map(|p| (p.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), p.container_port));
+    let declared = ports.map(|p| (p.protocol.clone().unwrap_or_else(|| "TCP".to_owned()), p.container_port));
 
-    let taken = cluster.listeners.iter().map(|l| l.port);
-    let own = [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::ADMIN_PORT, names::HTTP_PORT];
-    let taken: BTreeSet<_> = taken.chain(own).collect();
-    asked.filter(|(_, port)| !taken.contains(port)).collect()
+    let reserved = cluster.listeners.iter().map(|l| l.port);
+    let internal = [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::ADMIN_PORT, names::HTTP_PORT];
+    let reserved: BTreeSet<_> = reserved.chain(internal).collect();
+    declared.filter(|(_, port)| !reserved.contains(port)).collect()
 }
 
 fn clients(cluster: &ValidatedCluster, listener: &Listener) -> NetworkPolicy {
@@ -85,26 +85,26 @@ fn clients(cluster: &ValidatedCluster, listener: &Listener) -> NetworkPolicy {
     policy(cluster, names::clients_policy(&cluster.name, &listener.name), brokers, rules)
 }
 
-fn peer(given: &Peer) -> NetworkPolicyPeer {
+fn peer(spec: &Peer) -> NetworkPolicyPeer {
     NetworkPolicyPeer {
-        pod_selector: given.pod_selector.as_ref().map(selector),
-        namespace_selector: given.namespace_selector.as_ref().map(selector),
-        ip_block: given.ip_block.as_ref().map(|block| IPBlock {
+        pod_selector: spec.pod_selector.as_ref().map(selector),
+        namespace_selector: spec.namespace_selector.as_ref().map(selector),
+        ip_block: spec.ip_block.as_ref().map(|block| IPBlock {
             cidr: block.cidr.clone(),
             except: Some(block.except.clone()).filter(|e| !e.is_empty()),
         }),
     }
 }
 
-fn selector(given: &Selector) -> LabelSelector {
+fn selector(spec: &Selector) -> LabelSelector {
     let expression = |e: &ottla_api::network::Expression| LabelSelectorRequirement {
         key: e.key.clone(),
         operator: format!("{:?}", e.operator),
         values: Some(e.values.clone()).filter(|v| !v.is_empty()),
     };
-    let expressions: Vec<_> = given.match_expressions.iter().map(expression).collect();
+    let expressions: Vec<_> = spec.match_expressions.iter().map(expression).collect();
     LabelSelector {
-        match_labels: Some(given.match_labels.clone()).filter(|m| !m.is_empty()),
+        match_labels: Some(spec.match_labels.clone()).filter(|m| !m.is_empty()),
         match_expressions: Some(expressions).filter(|e| !e.is_empty()),
     }
 }
@@ -163,10 +163,10 @@ mod tests {
     /// The peers that the policies together allow on `port`. `None` denies all, and an empty list allows all.
     fn may(policies: &[NetworkPolicy], port: i32) -> Option<Vec<NetworkPolicyPeer>> {
         let rules = policies.iter().flat_map(|p| p.spec.as_ref().unwrap().ingress.as_ref().unwrap());
-        let with = |r: &&NetworkPolicyIngressRule| {
+        let covers_port = |r: &&NetworkPolicyIngressRule| {
             r.ports.iter().flatten().any(|p| p.port == Some(IntOrString::Int(port)))
         };
-        let rules: Vec<_> = rules.filter(with).collect();
+        let rules: Vec<_> = rules.filter(covers_port).collect();
 
         if rules.iter().any(|r| r.from.is_none()) {
             return Some(Vec::new());
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_own_ports_are_closed_to_clients() {
+    fn internal_ports_are_closed_to_clients() {
         let policies = built(|_| {}, Some("ottla-system"));
         let peers = |port| may(&policies, port).unwrap().len();
         assert_eq!((peers(9090), peers(9091), peers(9405)), (2, 2, 1));
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn through_a_mesh_come_those_who_may_connect_and_nobody_else() {
+    fn the_mesh_port_admits_only_allowed_peers() {
         let only = json!([{"podSelector": {"matchLabels": {"app": "shop"}}}]);
         let guarded = |s: &mut Value| {
             s["listeners"] =
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_that_does_not_know_where_it_is_does_not_lock_itself_out() {
+    fn operator_ports_are_open_if_its_namespace_is_unknown() {
         let policies = built(|_| {}, None);
         for port in [9090, 9091, 9405] {
             assert_eq!(may(&policies, port), Some(Vec::new()), "{port}");
@@ -228,11 +228,11 @@ mod tests {
         ]}});
         let policies = built(|s| s["nodePools"][0]["podOverrides"] = sidecar, Some("ottla-system"));
         assert_eq!((may(&policies, 5556), may(&policies, 53)), (Some(Vec::new()), Some(Vec::new())));
-        assert_eq!(may(&policies, 9090).unwrap().len(), 2, "an override opens none of ours");
+        assert_eq!(may(&policies, 9090).unwrap().len(), 2, "an override opens no internal port");
     }
 
     #[test]
-    fn whoever_wants_none_gets_none() {
+    fn builds_no_policies_when_disabled() {
         assert!(built(|s| s["networkPolicies"] = json!("Disabled"), Some("x")).is_empty());
         let names: Vec<_> = built(|_| {}, Some("x")).iter().map(ResourceExt::name_any).collect();
         assert_eq!(names, ["demo-nodes", "demo-internal-clients", "demo-external-clients"]);

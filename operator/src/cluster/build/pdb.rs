@@ -28,8 +28,9 @@ pub fn build(
     evictable: &BTreeSet<NodeId>,
 ) -> Vec<PodDisruptionBudget> {
     let wanted = cluster.nodes.iter().map(|n| (n.id, n.name.clone()));
-    let present = observed.stateful_sets.iter().filter_map(|set| Some((pool_and_id(set)?.1, set.name_any())));
-    let nodes: BTreeMap<_, _> = wanted.chain(present).collect();
+    let existing =
+        observed.stateful_sets.iter().filter_map(|set| Some((pool_and_id(set)?.1, set.name_any())));
+    let nodes: BTreeMap<_, _> = wanted.chain(existing).collect();
 
     if observed.kube_nodes.is_none() {
         // An ephemeral pod is ready before it is rebuilt.
@@ -37,17 +38,18 @@ pub fn build(
         return vec![over_all(cluster, observed, nodes.len(), is_rebuilding)];
     }
 
-    let of_node = |(id, name): (&NodeId, &String)| {
+    let node_pdb = |(id, name): (&NodeId, &String)| {
         let is_recovering =
             observed.pods.iter().any(|p| p.name_any() == names::pod(name) && is_recovering(p));
-        let is_missed = nodes.len() > 1 || is_recovering;
-        let is_closed = cluster.mode == Mode::Running && is_missed && !evictable.contains(id);
+        let needs_protection = nodes.len() > 1 || is_recovering;
+        let is_blocked = cluster.mode == Mode::Running && needs_protection && !evictable.contains(id);
         let node = (names::NODE.to_owned(), id.to_string());
         // A crashed pod with ephemeral storage may still have the last copy of its data.
-        let holds_data = is_closed && cluster.nodes.iter().any(|it| it.id == *id && it.ephemeral.is_some());
-        budget(cluster, name, Some(node), usize::from(is_closed), is_recovering || holds_data)
+        let holds_data =
+            is_blocked && cluster.nodes.iter().any(|node| node.id == *id && node.ephemeral.is_some());
+        budget(cluster, name, Some(node), usize::from(is_blocked), is_recovering || holds_data)
     };
-    nodes.iter().map(of_node).collect()
+    nodes.iter().map(node_pdb).collect()
 }
 
 /// Whether the PDB allows its node to be evicted.
@@ -64,13 +66,13 @@ fn over_all(
     nodes: usize,
     is_rebuilding: bool,
 ) -> PodDisruptionBudget {
-    let is_closed = is_rebuilding || observed.pods.iter().any(is_recovering);
+    let is_blocked = is_rebuilding || observed.pods.iter().any(is_recovering);
     let available = match cluster.mode {
-        Mode::Running => nodes.saturating_sub(usize::from(!is_closed)),
+        Mode::Running => nodes.saturating_sub(usize::from(!is_blocked)),
         // A paused cluster has no pods to protect.
         Mode::Paused => 0,
     };
-    budget(cluster, &cluster.name, None, available, is_closed)
+    budget(cluster, &cluster.name, None, available, is_blocked)
 }
 
 /// Builds a PDB for the cluster's pods that have `label`. A crashed broker provides no availability and must
@@ -83,7 +85,7 @@ fn budget(
     available: usize,
     protects_unready: bool,
 ) -> PodDisruptionBudget {
-    let of_cluster = (names::CLUSTER.to_owned(), cluster.name.clone());
+    let cluster_label = (names::CLUSTER.to_owned(), cluster.name.clone());
     let policy = if protects_unready { "IfHealthyBudget" } else { "AlwaysAllow" };
     let mut labels = names::labels(&cluster.name);
     labels.extend(label.clone());
@@ -93,7 +95,7 @@ fn budget(
         spec: Some(PodDisruptionBudgetSpec {
             min_available: Some(IntOrString::Int(i32::try_from(available).unwrap_or(i32::MAX))),
             selector: Some(LabelSelector {
-                match_labels: Some(label.into_iter().chain([of_cluster]).collect()),
+                match_labels: Some(label.into_iter().chain([cluster_label]).collect()),
                 match_expressions: None,
             }),
             unhealthy_pod_eviction_policy: Some(policy.to_owned()),
@@ -104,7 +106,7 @@ fn budget(
 }
 
 fn is_recovering(pod: &Pod) -> bool {
-    pod::runs(pod) && pod::container(pod).is_some_and(|it| !it.ready)
+    pod::runs(pod) && pod::container(pod).is_some_and(|container| !container.ready)
 }
 
 #[cfg(test)]
@@ -137,28 +139,28 @@ mod tests {
     }
 
     fn needed(budgets: &[PodDisruptionBudget]) -> Vec<IntOrString> {
-        budgets.iter().map(|it| it.spec.clone().unwrap().min_available.unwrap()).collect()
+        budgets.iter().map(|pdb| pdb.spec.clone().unwrap().min_available.unwrap()).collect()
     }
 
     #[test]
     fn each_node_has_its_own_which_is_open_when_it_may_go() {
-        let of = |nodes, state, ready| built(nodes, state, ready, Some(KubeNodes::default()));
-        let budgets = of(3, json!({"running": {}}), true);
+        let pdbs = |nodes, state, ready| built(nodes, state, ready, Some(KubeNodes::default()));
+        let budgets = pdbs(3, json!({"running": {}}), true);
         assert_eq!(budgets.iter().map(is_open).collect::<Vec<_>>(), [false, true, false]);
         insta::assert_yaml_snapshot!("budgets", budgets[..2]);
 
-        assert!(is_open(&of(1, json!({"running": {}}), true)[0]), "it takes nothing from others");
-        assert!(!is_open(&of(1, json!({"running": {}}), false)[0]), "it recovers its log");
+        assert!(is_open(&pdbs(1, json!({"running": {}}), true)[0]), "no other node depends on it");
+        assert!(!is_open(&pdbs(1, json!({"running": {}}), false)[0]), "it recovers its log");
     }
 
     #[test]
-    fn without_a_look_at_machines_drains_take_one_node_and_none_while_a_broker_recovers_its_log() {
+    fn the_cluster_wide_pdb_allows_one_eviction_except_during_log_recovery() {
         use IntOrString::Int;
-        let of = |nodes, state, ready| needed(&built(nodes, state, ready, None));
-        assert_eq!(of(1, json!({"running": {}}), false), [Int(1)]);
-        assert_eq!(of(1, json!({"running": {}}), true), [Int(0)]);
-        assert_eq!(of(1, json!({"waiting": {"reason": "CrashLoopBackOff"}}), false), [Int(0)]);
-        assert_eq!(of(3, json!({"running": {}}), false), [Int(3)]);
-        assert_eq!(of(3, json!({"running": {}}), true), [Int(2)]);
+        let minimum = |nodes, state, ready| needed(&built(nodes, state, ready, None));
+        assert_eq!(minimum(1, json!({"running": {}}), false), [Int(1)]);
+        assert_eq!(minimum(1, json!({"running": {}}), true), [Int(0)]);
+        assert_eq!(minimum(1, json!({"waiting": {"reason": "CrashLoopBackOff"}}), false), [Int(0)]);
+        assert_eq!(minimum(3, json!({"running": {}}), false), [Int(3)]);
+        assert_eq!(minimum(3, json!({"running": {}}), true), [Int(2)]);
     }
 }

@@ -28,7 +28,7 @@ pub fn for_all_sizes(cluster: &ValidatedCluster, node: &Node) -> impl Iterator<I
 }
 
 fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
-    let own = [
+    let managed = [
         ("process.roles", join(node.roles.iter().map(|r| r.as_str().to_owned()))),
         ("node.id", node.id.to_string()),
         ("listeners", join(listeners(cluster, node).map(|(name, port)| format!("{name}://:{port}")))),
@@ -52,28 +52,34 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         ("ottla.admin.tls.key.path", security::path(names::KEY_FILE)),
         ("ottla.admin.tls.ca.path", security::path(names::AUTHORITIES_FILE)),
     ];
-    let own = own
+    let managed = managed
         .into_iter()
         .chain(super::adoption::properties(cluster, node))
         .map(|(key, value)| line(key, &value));
 
-    let asked = configuration::fixed(cluster, node);
+    let user_config = configuration::fixed(cluster, node);
     let latch = security::LATCH.into_iter().filter(|_| cluster.is_protected()).map(str::to_owned);
-    let defaults = defaults(brokers).into_iter().filter(|(key, _)| !asked.contains_key(*key));
+    let defaults = defaults(brokers).into_iter().filter(|(key, _)| !user_config.contains_key(*key));
     let defaults = defaults.map(|(key, value)| line(key, &value.to_string()));
-    let selects = cluster.rack.is_some() && node.is_broker() && !asked.contains_key(REPLICA_SELECTOR);
-    let defaults = defaults.chain(selects.then(|| line(REPLICA_SELECTOR, ottla_config::RACK_AWARE)));
+    let needs_selector =
+        cluster.rack.is_some() && node.is_broker() && !user_config.contains_key(REPLICA_SELECTOR);
+    let defaults = defaults.chain(needs_selector.then(|| line(REPLICA_SELECTOR, ottla_config::RACK_AWARE)));
 
     // An empty selector turns the default off. Brokers of earlier releases reject it.
-    let asked = asked.iter().filter(|(key, value)| **key != REPLICA_SELECTOR || !value.is_empty());
-    let asked = asked.map(|(key, value)| line(key, value));
+    let user_config =
+        user_config.iter().filter(|(key, value)| **key != REPLICA_SELECTOR || !value.is_empty());
+    let user_config = user_config.map(|(key, value)| line(key, value));
 
     let defaults =
         defaults.chain(transaction_defaults(cluster, node)).chain(tiered_storage(cluster, node, brokers));
     let backup = cluster.backup.properties().into_iter().filter(|_| node.is_broker());
     let defaults = defaults.chain(backup.map(|(key, value)| line(&key, &value)));
 
-    own.chain(latch).chain(defaults).chain(asked).fold(String::new(), |text, line| text + &line + "\n")
+    managed
+        .chain(latch)
+        .chain(defaults)
+        .chain(user_config)
+        .fold(String::new(), |text, line| text + &line + "\n")
 }
 
 /// Controllers need only the flag, with which they validate topic configs.
@@ -82,11 +88,11 @@ fn tiered_storage(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> Ve
 
     let mut lines = vec![line(tiering::ENABLE, "true")];
     if node.is_broker() {
-        let asked = configuration::fixed(cluster, node);
-        let replicas = asked.get(tiering::REPLICAS).and_then(|it| it.parse().ok());
+        let user_config = configuration::fixed(cluster, node);
+        let replicas = user_config.get(tiering::REPLICAS).and_then(|value| value.parse().ok());
         let replicas = replicas.unwrap_or(brokers.clamp(1, REPLICAS));
         let defaults = [(tiering::REPLICAS, replicas), (tiering::MIN_ISR, min_insync_of(replicas))];
-        let defaults = defaults.into_iter().filter(|(key, _)| !asked.contains_key(key));
+        let defaults = defaults.into_iter().filter(|(key, _)| !user_config.contains_key(key));
         lines.extend(defaults.map(|(key, value)| line(key, &value.to_string())));
         lines.extend(store.properties(cluster.cluster_id).iter().map(|(key, value)| line(key, value)));
     }
@@ -126,18 +132,19 @@ pub fn tiering_replicas(cluster: &ValidatedCluster) -> usize {
 }
 
 fn replicas_by(key: &str, cluster: &ValidatedCluster) -> usize {
-    let asked = cluster.config.get(key).and_then(|it| it.parse().ok());
-    asked.unwrap_or_else(|| cluster.brokers().count().clamp(1, REPLICAS))
+    let configured = cluster.config.get(key).and_then(|value| value.parse().ok());
+    configured.unwrap_or_else(|| cluster.brokers().count().clamp(1, REPLICAS))
 }
 
 /// The properties that a cluster with fewer than three brokers needs for transactions, unless the user sets
 /// them.
 pub fn transaction_defaults(cluster: &ValidatedCluster, node: &Node) -> Vec<String> {
     let brokers = cluster.brokers().count().max(1);
-    let asked = configuration::fixed(cluster, node);
+    let user_config = configuration::fixed(cluster, node);
     let defaults =
         [("transaction.state.log.min.isr", min_insync_replicas(cluster)), (TRANSACTIONS_REPLICAS, brokers)];
-    let needed = defaults.into_iter().filter(|(key, _)| brokers < REPLICAS && !asked.contains_key(*key));
+    let needed =
+        defaults.into_iter().filter(|(key, _)| brokers < REPLICAS && !user_config.contains_key(*key));
     needed.map(|(key, value)| line(key, &value.to_string())).collect()
 }
 
@@ -154,8 +161,8 @@ fn defaults(brokers: usize) -> [(&'static str, usize); 3] {
 
 /// The name and port of every listener that the node binds, with the internal listeners last.
 fn listeners<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> impl Iterator<Item = (String, i32)> + 'a {
-    let asked = cluster.listeners.iter().map(|l| (names::kafka_listener(&l.name), l.port));
-    let broker = asked
+    let client_listeners = cluster.listeners.iter().map(|l| (names::kafka_listener(&l.name), l.port));
+    let broker = client_listeners
         .chain([(cluster.replication_listener().to_owned(), names::REPLICATION_PORT)])
         .filter(|_| node.is_broker());
     broker.chain(
@@ -179,7 +186,7 @@ pub fn advertised_listeners(
     addresses: &Addresses,
     pod: Option<&Pod>,
 ) -> String {
-    let asked = cluster.listeners.iter().filter(|_| node.is_broker()).filter_map(|listener| {
+    let client_listeners = cluster.listeners.iter().filter(|_| node.is_broker()).filter_map(|listener| {
         let address = at_start(cluster, listener, node, addresses, pod)?;
         Some(format!("{}://{address}", names::kafka_listener(&listener.name)))
     });
@@ -191,7 +198,7 @@ pub fn advertised_listeners(
     let controller =
         node.is_controller().then(|| format!("{}://{}", cluster.controller_listener(), controller()));
 
-    join(asked.chain(replication).chain(controller))
+    join(client_listeners.chain(replication).chain(controller))
 }
 
 /// A starting broker reads its pod IP and host IP from the environment, but its certificate may not include

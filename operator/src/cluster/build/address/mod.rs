@@ -58,10 +58,10 @@ impl<'a> When<'a> {
 
     /// A placeholder for the environment `variable` at startup, or the actual IP from the status of the
     /// running pod.
-    fn own(self, variable: &str, of: impl Fn(&PodStatus) -> Option<&String>) -> Option<String> {
+    fn own(self, variable: &str, status_field: impl Fn(&PodStatus) -> Option<&String>) -> Option<String> {
         match self {
             Self::Start(_) => Some(format!("${{env:{variable}}}")),
-            Self::Now(pod) => of(pod.status.as_ref()?).cloned(),
+            Self::Now(pod) => status_field(pod.status.as_ref()?).cloned(),
         }
     }
 }
@@ -93,42 +93,43 @@ impl Addresses {
         cluster: &ValidatedCluster,
         listener: &Listener,
         node: &Node,
-        when: When<'_>,
+        phase: When<'_>,
     ) -> Option<Address> {
         let service = names::node_listener(&node.name, &listener.name);
         if let Some(previous) = self.routes.unadvertised.get(&service) {
             return previous.clone();
         }
 
-        let own = || match listener.type_ {
+        let default_host = || match listener.type_ {
             ListenerType::Internal => Some(names::service_host(&node.name, &cluster.namespace)),
             ListenerType::ClusterIp | ListenerType::Gateway => self.cluster_ip(&service),
             ListenerType::Loadbalancer => self.ingress(&service),
-            ListenerType::Nodeport => self.machine(listener, when),
-            ListenerType::PodIp => when.own(names::POD_IP, |s| s.pod_ip.as_ref()),
+            ListenerType::Nodeport => self.machine(listener, phase),
+            ListenerType::PodIp => phase.own(names::POD_IP, |s| s.pod_ip.as_ref()),
         };
-        let given = listener.advertised_by(node.id);
-        let host = listener.host_of(node.id).or_else(own)?;
+        let overrides = listener.advertised_by(node.id);
+        let host = listener.host_of(node.id).or_else(default_host)?;
 
         let port = match listener.type_ {
             ListenerType::Nodeport => self.node_port(&service),
-            _ => Some(listener.hosts.as_ref().map_or(listener.port, |it| it.port)),
+            _ => Some(listener.hosts.as_ref().map_or(listener.port, |hosts| hosts.port)),
         };
-        let port = given.and_then(|g| g.port).or(port)?;
+        let port = overrides.and_then(|g| g.port).or(port)?;
         Some(Address { host, port: u16::try_from(port).ok()? })
     }
 
     /// The address of the pod's Kubernetes node to advertise on `listener`.
-    pub(super) fn machine(&self, listener: &Listener, when: When<'_>) -> Option<String> {
-        let preferred = when.pod().and_then(|pod| self.preferred(listener, pod));
-        preferred.or_else(|| when.own(names::HOST_IP, |s| s.host_ip.as_ref()))
+    pub(super) fn machine(&self, listener: &Listener, phase: When<'_>) -> Option<String> {
+        let preferred = phase.pod().and_then(|pod| self.preferred(listener, pod));
+        preferred.or_else(|| phase.own(names::HOST_IP, |s| s.host_ip.as_ref()))
     }
 
     fn preferred(&self, listener: &Listener, pod: &Pod) -> Option<String> {
         let addresses = self.kube_nodes.as_ref()?.of(pod.spec.as_ref()?.node_name.as_ref()?)?;
-        let of =
-            |kind: &str| addresses.iter().find(|(has, _)| has == kind).map(|(_, address)| address.clone());
-        listener.preferred_address_types.iter().find_map(|kind| of(kind.as_str()))
+        let address_of_type = |kind: &str| {
+            addresses.iter().find(|(type_, _)| type_ == kind).map(|(_, address)| address.clone())
+        };
+        listener.preferred_address_types.iter().find_map(|kind| address_of_type(kind.as_str()))
     }
 
     /// The value for `bootstrap.servers`, or `None` if it is not known yet. If advertised hosts are
@@ -143,25 +144,29 @@ impl Addresses {
         let service = names::bootstrap(&cluster.name, &listener.name);
         let port = u16::try_from(listener.port).ok()?;
         let pods = || observed.pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).map(When::Now);
-        let at = |host, port| Address { host, port }.to_string();
+        let host_port = |host, port| Address { host, port }.to_string();
 
         if let Some(hosts) = &listener.hosts {
             let host = self.routes.previous_bootstrap.get(&listener.name).unwrap_or(&hosts.bootstrap);
-            return Some(at(host.clone(), u16::try_from(hosts.port).ok()?));
+            return Some(host_port(host.clone(), u16::try_from(hosts.port).ok()?));
         }
 
-        let own = || match listener.type_ {
-            ListenerType::Internal => Some(at(names::service_host(&service, &cluster.namespace), port)),
-            ListenerType::ClusterIp | ListenerType::Gateway => Some(at(self.cluster_ip(&service)?, port)),
-            ListenerType::Loadbalancer => Some(at(self.ingress(&service)?, port)),
+        let default_servers = || match listener.type_ {
+            ListenerType::Internal => {
+                Some(host_port(names::service_host(&service, &cluster.namespace), port))
+            }
+            ListenerType::ClusterIp | ListenerType::Gateway => {
+                Some(host_port(self.cluster_ip(&service)?, port))
+            }
+            ListenerType::Loadbalancer => Some(host_port(self.ingress(&service)?, port)),
             ListenerType::Nodeport => {
                 let port = u16::try_from(self.node_port(&service)?).ok()?;
                 let hosts: BTreeSet<_> = pods().filter_map(|pod| self.machine(listener, pod)).collect();
-                joined(hosts.into_iter().take(BOOTSTRAP_HOSTS).map(|host| at(host, port)))
+                joined(hosts.into_iter().take(BOOTSTRAP_HOSTS).map(|host| host_port(host, port)))
             }
             ListenerType::PodIp => {
                 let hosts = pods().filter_map(|pod| pod.own(names::POD_IP, |s| s.pod_ip.as_ref()));
-                joined(hosts.map(|host| at(host, port)))
+                joined(hosts.map(|host| host_port(host, port)))
             }
         };
 
@@ -169,7 +174,7 @@ impl Addresses {
             listener.advertised_by(node.id)?.host.as_ref()?;
             Some(self.told(cluster, listener, node, When::Start(None))?.to_string())
         });
-        joined(hosts).or_else(own)
+        joined(hosts).or_else(default_servers)
     }
 
     /// Status messages for the Services or routes of `listener` whose address is needed but not available
@@ -195,18 +200,18 @@ impl Addresses {
         };
         let bootstrap = (!is_assigned && !has_hosts).then_some(bootstrap);
 
-        let what = match listener.type_ {
+        let message = match listener.type_ {
             ListenerType::Loadbalancer => "waiting for a load balancer address",
             _ => "waiting for an address",
         };
         let all: Vec<_> =
-            bootstrap.into_iter().chain(nodes).map(|name| format!("Service {name}: {what}")).collect();
+            bootstrap.into_iter().chain(nodes).map(|name| format!("Service {name}: {message}")).collect();
         abridged(all, "Services")
     }
 
     /// The brokers that clients cannot reach on a listener that works for others, each with that listener.
     pub fn unreachable(&self, cluster: &ValidatedCluster) -> BTreeMap<i32, String> {
-        let mut found = BTreeMap::new();
+        let mut unreachable = BTreeMap::new();
         for listener in &cluster.listeners {
             let is_reachable = |node: &&Node| {
                 !self.routes.problems.contains_key(&names::node_listener(&node.name, &listener.name))
@@ -214,10 +219,10 @@ impl Addresses {
             };
             let (reachable, others): (Vec<_>, Vec<_>) = cluster.brokers().partition(is_reachable);
             let others = others.into_iter().filter(|_| !reachable.is_empty());
-            found.extend(others.map(|node| (node.id.0, listener.name.clone())));
+            unreachable.extend(others.map(|node| (node.id.0, listener.name.clone())));
         }
 
-        found
+        unreachable
     }
 
     /// Warns about `preferredAddressTypes` that have no effect.
@@ -236,9 +241,9 @@ impl Addresses {
             let mut brokers =
                 observed.pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).filter(is_placed);
             let pod = brokers.find(|p| self.preferred(listener, p).is_none())?;
-            let machine = pod.spec.as_ref()?.node_name.as_ref()?;
+            let kube_node = pod.spec.as_ref()?.node_name.as_ref()?;
             Some(format!(
-                "{field}: Kubernetes node {machine} has no address of these types, so its internal IP is \
+                "{field}: Kubernetes node {kube_node} has no address of these types, so its internal IP is \
                  advertised"
             ))
         };
@@ -253,8 +258,8 @@ fn assigned(service: &Service) -> Assigned {
     let balancer = service.status.as_ref().and_then(|s| s.load_balancer.as_ref()?.ingress.as_ref());
     // Prefer the hostname, which stays valid when the IPs behind it change.
     let ingress = |i: &k8s_openapi::api::core::v1::LoadBalancerIngress| {
-        let given = [&i.hostname, &i.ip].into_iter().flatten().find(|text| !text.is_empty());
-        given.cloned()
+        let host = [&i.hostname, &i.ip].into_iter().flatten().find(|text| !text.is_empty());
+        host.cloned()
     };
 
     Assigned {

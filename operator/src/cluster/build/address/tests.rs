@@ -18,11 +18,11 @@ fn kube_nodes() -> KubeNodes {
 }
 
 fn world(listener: Value) -> World {
-    let asked = cluster(|s| {
+    let resource = cluster(|s| {
         s["nodePools"][0]["replicas"] = json!(2);
         s["listeners"] = json!([listener]);
     });
-    let cluster = validated(&asked, &Observed::default()).unwrap();
+    let cluster = validated(&resource, &Observed::default()).unwrap();
 
     let mut services = super::super::foundation(&cluster, &Observed::default()).services;
     for (index, service) in (1..).zip(&mut services) {
@@ -37,10 +37,10 @@ fn world(listener: Value) -> World {
         }
     }
 
-    let pod = |(name, machine, host, pod)| {
+    let pod = |(name, kube_node, host, pod)| {
         serde_json::from_value(json!({
             "metadata": {"name": name, "labels": {names::BROKER: "true"}},
-            "spec": {"containers": [], "nodeName": machine},
+            "spec": {"containers": [], "nodeName": kube_node},
             "status": {"hostIP": host, "podIP": pod},
         }))
         .unwrap()
@@ -63,10 +63,10 @@ impl World {
         [0, 1].map(|index| self.at(index, When::Now(&self.observed.pods[index])))
     }
 
-    fn at(&self, index: usize, when: When<'_>) -> Option<String> {
+    fn at(&self, index: usize, phase: When<'_>) -> Option<String> {
         let listener = &self.cluster.listeners[0];
         let node = &self.cluster.nodes[index];
-        self.addresses.told(&self.cluster, listener, node, when).map(|address| address.to_string())
+        self.addresses.told(&self.cluster, listener, node, phase).map(|address| address.to_string())
     }
 
     fn pending(&self) -> Vec<String> {
@@ -81,7 +81,7 @@ fn listener(type_: &str) -> Value {
 const TYPES: [&str; 5] = ["internal", "cluster-ip", "nodeport", "loadbalancer", "pod-ip"];
 
 #[test]
-fn each_type_has_its_addresses() {
+fn computes_addresses_for_each_listener_type() {
     for (type_, expected) in [
         (
             "internal",
@@ -117,12 +117,12 @@ fn each_type_has_its_addresses() {
 }
 
 #[test]
-fn what_the_user_says_is_in_place_of_it() {
+fn overrides_replace_the_assigned_addresses() {
     for type_ in TYPES {
-        let mut asked = listener(type_);
-        asked["advertised"] =
+        let mut spec = listener(type_);
+        spec["advertised"] =
             json!([{"node": 0, "host": "zero.example", "port": 443}, {"node": 1, "host": "[fd00::1]"}]);
-        let world = world(asked);
+        let world = world(spec);
         let [zero, one, bootstrap] = world.told();
         assert_eq!(zero.as_deref(), Some("zero.example:443"), "{type_}");
         let port = if type_ == "nodeport" { 31_006 } else { 9092 };
@@ -135,11 +135,11 @@ fn what_the_user_says_is_in_place_of_it() {
     mapped["advertised"] = json!([{"node": 0, "port": 443}]);
     let [zero, _, bootstrap] = world(mapped).told();
     assert_eq!(zero.as_deref(), Some("10.96.0.5:443"));
-    assert_eq!(bootstrap.as_deref(), Some("10.96.0.4:9092"), "a port alone does not say where");
+    assert_eq!(bootstrap.as_deref(), Some("10.96.0.4:9092"), "a port override does not affect it");
 }
 
 #[test]
-fn what_is_not_assigned_yet_is_not_told_and_waited_for_by_name() {
+fn unassigned_addresses_are_reported_as_pending_and_not_advertised() {
     for type_ in TYPES {
         let is_known = matches!(type_, "internal" | "pod-ip");
         let world = World { addresses: Addresses::default(), ..world(listener(type_)) };
@@ -148,8 +148,8 @@ fn what_is_not_assigned_yet_is_not_told_and_waited_for_by_name() {
         let pending = world.pending();
         assert_eq!(pending.len(), if is_known { 0 } else { 3 }, "{type_}");
         let names = ["demo-clients-bootstrap", "demo-main-0-clients", "demo-main-1-clients"];
-        for (told, name) in pending.iter().zip(names) {
-            assert!(told.starts_with(&format!("Service {name}: ")), "{told}");
+        for (message, name) in pending.iter().zip(names) {
+            assert!(message.starts_with(&format!("Service {name}: ")), "{message}");
         }
     }
 
@@ -161,9 +161,9 @@ fn what_is_not_assigned_yet_is_not_told_and_waited_for_by_name() {
 
 #[test]
 fn a_load_balancer_that_is_not_needed_is_not_waited_for() {
-    let mut asked = listener("loadbalancer");
-    asked["advertised"] = json!([{"node": 0, "host": "zero.example"}]);
-    let world = World { addresses: Addresses::default(), ..world(asked) };
+    let mut spec = listener("loadbalancer");
+    spec["advertised"] = json!([{"node": 0, "host": "zero.example"}]);
+    let world = World { addresses: Addresses::default(), ..world(spec) };
 
     let pending = world.pending();
     assert_eq!(pending, ["Service demo-main-1-clients: waiting for a load balancer address"]);
@@ -171,56 +171,59 @@ fn a_load_balancer_that_is_not_needed_is_not_waited_for() {
 }
 
 #[test]
-fn a_list_of_what_is_waited_for_stays_short() {
-    let asked = cluster(|s| {
+fn truncates_the_list_of_pending_services() {
+    let resource = cluster(|s| {
         s["nodePools"][0]["replicas"] = json!(30);
         s["listeners"] = json!([listener("loadbalancer")]);
     });
-    let cluster = validated(&asked, &Observed::default()).unwrap();
+    let cluster = validated(&resource, &Observed::default()).unwrap();
 
     let pending = Addresses::default().pending(&cluster, &cluster.listeners[0]);
     assert_eq!((pending.len(), pending[10].as_str()), (11, "21 more Services"));
 }
 
 #[test]
-fn a_load_balancers_name_is_told_before_its_address() {
-    let of = |ingress: Value| {
+fn prefers_the_load_balancer_hostname_to_its_ip() {
+    let ingress_of = |ingress: Value| {
         let service = json!({"metadata": {"name": "a"}, "status": {"loadBalancer": {"ingress": ingress}}});
         Addresses::of(&[serde_json::from_value(service).unwrap()], None).ingress("a")
     };
 
-    assert_eq!(of(json!([])), None);
-    assert_eq!(of(json!([{"ip": ""}])), None);
-    assert_eq!(of(json!([{"ip": "fd00::7"}])).as_deref(), Some("fd00::7"));
-    assert_eq!(of(json!([{"ip": "10.0.0.1", "hostname": "lb.example"}])).as_deref(), Some("lb.example"));
+    assert_eq!(ingress_of(json!([])), None);
+    assert_eq!(ingress_of(json!([{"ip": ""}])), None);
+    assert_eq!(ingress_of(json!([{"ip": "fd00::7"}])).as_deref(), Some("fd00::7"));
+    assert_eq!(
+        ingress_of(json!([{"ip": "10.0.0.1", "hostname": "lb.example"}])).as_deref(),
+        Some("lb.example")
+    );
 }
 
 #[test]
-fn of_a_machines_addresses_the_first_preferred_one_is_told() {
+fn advertises_the_first_preferred_address_of_the_kubernetes_node() {
     let prefers = |types: Value| {
-        let mut asked = listener("nodeport");
-        asked["preferredAddressTypes"] = types;
-        world(asked)
+        let mut spec = listener("nodeport");
+        spec["preferredAddressTypes"] = types;
+        world(spec)
     };
 
     let world = prefers(json!(["ExternalDNS", "ExternalIP", "Hostname"]));
-    let told = |now: [Option<String>; 2]| now.map(Option::unwrap);
-    assert_eq!(told(world.now()), ["203.0.113.2:31005", "m1:31006"]);
+    let unwrap_all = |now: [Option<String>; 2]| now.map(Option::unwrap);
+    assert_eq!(unwrap_all(world.now()), ["203.0.113.2:31005", "m1:31006"]);
     assert_eq!(world.at(0, When::Start(Some(&world.observed.pods[0]))).as_deref(), Some("203.0.113.2:31005"));
     assert_eq!(world.told()[2].as_deref(), Some("203.0.113.2:31004,m1:31004"));
     assert!(world.addresses.warnings(&world.cluster, &world.observed).is_empty());
 
     let world = prefers(json!(["ExternalIP"]));
-    assert_eq!(told(world.now()), ["203.0.113.2:31005", "[fd00::2]:31006"]);
-    let warned = world.addresses.warnings(&world.cluster, &world.observed);
+    assert_eq!(unwrap_all(world.now()), ["203.0.113.2:31005", "[fd00::2]:31006"]);
+    let warnings = world.addresses.warnings(&world.cluster, &world.observed);
     assert!(
-        warned.len() == 1 && warned[0].contains("Kubernetes node m1 has no address of these types"),
-        "{warned:?}"
+        warnings.len() == 1 && warnings[0].contains("Kubernetes node m1 has no address of these types"),
+        "{warnings:?}"
     );
 
-    let blind = Addresses { kube_nodes: None, ..world.addresses.clone() };
-    let world = World { addresses: blind, ..world };
-    assert_eq!(told(world.now()), ["172.18.0.2:31005", "[fd00::2]:31006"]);
-    let warned = world.addresses.warnings(&world.cluster, &world.observed);
-    assert!(warned.len() == 1 && warned[0].contains("no permission to read Nodes"), "{warned:?}");
+    let without_node_access = Addresses { kube_nodes: None, ..world.addresses.clone() };
+    let world = World { addresses: without_node_access, ..world };
+    assert_eq!(unwrap_all(world.now()), ["172.18.0.2:31005", "[fd00::2]:31006"]);
+    let warnings = world.addresses.warnings(&world.cluster, &world.observed);
+    assert!(warnings.len() == 1 && warnings[0].contains("no permission to read Nodes"), "{warnings:?}");
 }

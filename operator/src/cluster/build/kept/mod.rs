@@ -37,14 +37,14 @@ impl Workload {
     pub fn config_maps(
         &self,
         released: &BTreeSet<NodeId>,
-        mended: &BTreeMap<NodeId, Keeps>,
+        repairs: &BTreeMap<NodeId, Keeps>,
         observed: &Observed,
     ) -> Vec<ConfigMap> {
         let map = |node: &NodeWorkload| {
             let mut map = node.config_map.clone();
             if !released.contains(&node.id) {
-                let had = configuration(node, mended.get(&node.id).copied(), observed)?;
-                map.data = Some(kept(&had, map.data.as_ref()?)?);
+                let deployed = configuration(node, repairs.get(&node.id).copied(), observed)?;
+                map.data = Some(kept(&deployed, map.data.as_ref()?)?);
             }
             Some(map)
         };
@@ -57,7 +57,7 @@ impl Workload {
     pub fn mended_sets(
         &self,
         cluster: &ValidatedCluster,
-        mended: &BTreeMap<NodeId, Keeps>,
+        repairs: &BTreeMap<NodeId, Keeps>,
         observed: &Observed,
     ) -> Vec<(StatefulSet, Option<Value>)> {
         let set = |rendered: &NodeWorkload| {
@@ -65,21 +65,21 @@ impl Workload {
             let served = noted(rendered, observed);
             let present = present(&rendered.config_map.name_any(), observed)?;
 
-            let is_current = |it: &&BTreeMap<String, String>| {
-                it.get(names::SERVED) == present.annotations().get(names::TEMPLATE)
+            let is_current = |annotations: &&BTreeMap<String, String>| {
+                annotations.get(names::SERVED) == present.annotations().get(names::TEMPLATE)
             };
-            let served = match mended.get(&rendered.id)? {
+            let served = match repairs.get(&rendered.id)? {
                 Keeps::Present => served.filter(is_current),
                 Keeps::Served => served,
             };
 
             // There is no record if the node was never ready with its deployed template.
-            let former =
+            let revision =
                 served.and_then(LastServed::noted).or_else(|| LastServed::of(present, &BTreeMap::new()))?;
-            let mut set = former.stateful_set(&rendered.config_map.metadata);
+            let mut set = revision.stateful_set(&rendered.config_map.metadata);
             format(&mut set.spec.as_mut()?.template, cluster, node);
-            let sent = former.newer().map(|newer| unknown_fields::whole(&set, newer));
-            Some((set, sent))
+            let raw_json = revision.newer().map(|newer| unknown_fields::whole(&set, newer));
+            Some((set, raw_json))
         };
 
         self.nodes.iter().filter_map(set).collect()
@@ -104,16 +104,17 @@ fn config_map<'a>(node: &NodeWorkload, observed: &'a Observed) -> Option<&'a Con
 /// cannot start without any.
 fn configuration(
     node: &NodeWorkload,
-    mended: Option<Keeps>,
+    repair: Option<Keeps>,
     observed: &Observed,
 ) -> Option<BTreeMap<String, String>> {
     let set = present(&node.config_map.name_any(), observed);
-    let has = set.and_then(|set| set.annotations().get(names::TEMPLATE));
-    let is_wanted =
-        |served: Option<&String>| mended == Some(Keeps::Served) || (has.is_some() && served == has);
-    let served = noted(node, observed).filter(|it| is_wanted(it.get(names::SERVED)));
-    if let Some(former) = served.and_then(LastServed::noted) {
-        return Some(former.config().clone());
+    let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE));
+    let is_wanted = |served: Option<&String>| {
+        repair == Some(Keeps::Served) || (deployed_digest.is_some() && served == deployed_digest)
+    };
+    let served = noted(node, observed).filter(|annotations| is_wanted(annotations.get(names::SERVED)));
+    if let Some(revision) = served.and_then(LastServed::noted) {
+        return Some(revision.config().clone());
     }
 
     let rendered = || node.config_map.data.clone().filter(|_| set.is_some());
@@ -131,27 +132,27 @@ fn kept(
     let new = rendered.get(names::CONFIG_FILE)?;
     let line = |text: &str, key: &str| text.lines().find(|l| l.starts_with(key)).map(str::to_owned);
 
-    let mut kept = rendered.clone();
+    let mut data = rendered.clone();
     if line(old, ROLES) != line(new, ROLES) {
-        kept.extend(before.get_key_value(names::ADDRESSES).map(|(key, value)| (key.clone(), value.clone())));
+        data.extend(before.get_key_value(names::ADDRESSES).map(|(key, value)| (key.clone(), value.clone())));
     }
 
     let properties = match (line(old, CONTROLLERS), line(new, CONTROLLERS)) {
         (Some(before), Some(now)) => old.replacen(&before, &now, 1),
         _ => old.clone(),
     };
-    kept.insert(names::CONFIG_FILE.to_owned(), properties);
-    Some(kept)
+    data.insert(names::CONFIG_FILE.to_owned(), properties);
+    Some(data)
 }
 
 /// The comma-separated IDs of the log directories that a pod with this template must format first.
 pub fn to_format(template: &PodTemplateSpec, node: &Node) -> Option<String> {
     let volumes = template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let claims: Vec<_> =
-        volumes.filter_map(|it| Some(&it.persistent_volume_claim.as_ref()?.claim_name)).collect();
-    let due =
+        volumes.filter_map(|volume| Some(&volume.persistent_volume_claim.as_ref()?.claim_name)).collect();
+    let unformatted =
         node.volumes.iter().filter(|volume| !volume.directory.formatted && claims.contains(&&volume.claim));
-    let ids: Vec<_> = due.map(|volume| volume.directory.id.to_string()).collect();
+    let ids: Vec<_> = unformatted.map(|volume| volume.directory.id.to_string()).collect();
     (!ids.is_empty()).then(|| ids.join(","))
 }
 
@@ -167,7 +168,7 @@ fn format(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &Nod
     annotations.insert(names::FORMATS.to_owned(), ids);
 
     let Some(spec) = &mut template.spec else { return };
-    let broker = spec.containers.iter().find(|it| it.name == names::BROKER_CONTAINER);
+    let broker = spec.containers.iter().find(|container| container.name == names::BROKER_CONTAINER);
     let container = broker.map(|broker| beside(broker, container.clone())).unwrap_or(container);
     spec.init_containers.get_or_insert_default().insert(0, container);
 }
@@ -191,26 +192,28 @@ pub fn note(rendered: &NodeWorkload, observed: &Observed) -> Option<BTreeMap<Str
     let name = rendered.config_map.name_any();
     let set = last_served::named(&observed.stateful_sets, &name);
     let map = last_served::named(&observed.config_maps, &name);
-    let has = set.and_then(|set| set.annotations().get(names::TEMPLATE));
-    let before = last_served::newest(set, map);
-    let is_current = has.is_some() && before.and_then(|it| it.get(names::SERVED)) == has;
+    let deployed_digest = set.and_then(|set| set.annotations().get(names::TEMPLATE));
+    let recorded = last_served::newest(set, map);
+    let is_current = deployed_digest.is_some()
+        && recorded.and_then(|annotations| annotations.get(names::SERVED)) == deployed_digest;
 
     let pod = last_served::named(&observed.pods, &names::pod(&name)).filter(|pod| is_ready(pod));
-    let serves = has.is_some() && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE) == has);
-    if is_current || !serves {
-        return before.and_then(last_served::noted);
+    let is_serving = deployed_digest.is_some()
+        && pod.is_some_and(|pod| pod.annotations().get(names::TEMPLATE) == deployed_digest);
+    if is_current || !is_serving {
+        return recorded.and_then(last_served::noted);
     }
 
-    let (config, newer) = match rendered.stateful_set.annotations().get(names::TEMPLATE) == has {
+    let (config, newer) = match rendered.stateful_set.annotations().get(names::TEMPLATE) == deployed_digest {
         true => (rendered.config_map.data.as_ref(), rendered.newer.clone()),
         false => (map.and_then(|map| map.data.as_ref()), None),
     };
-    let former = LastServed::of(set?, config?)?.with_newer(newer);
+    let revision = LastServed::of(set?, config?)?.with_newer(newer);
 
-    let text = serde_json::to_string(&former).ok()?;
-    let note = [(names::SERVED, has?.clone()), (names::FORMER, text)];
-    let is_short = note.iter().all(|(_, text)| text.len() <= last_served::LONGEST);
-    is_short.then(|| note.map(|(key, value)| (key.to_owned(), value)).into())
+    let text = serde_json::to_string(&revision).ok()?;
+    let entries = [(names::SERVED, deployed_digest?.clone()), (names::FORMER, text)];
+    let is_short = entries.iter().all(|(_, text)| text.len() <= last_served::LONGEST);
+    is_short.then(|| entries.map(|(key, value)| (key.to_owned(), value)).into())
 }
 
 #[cfg(test)]

@@ -13,15 +13,15 @@ use serde_json::{Value, json};
 /// spec.
 fn served(change: impl FnOnce(&mut Value)) -> (Observed, ValidatedCluster, Workload) {
     let mut observed = volumes_there(&cluster(|_| {}));
-    let pass = |observed: &Observed, wanted: &ottla_api::KafkaCluster| {
+    let render = |observed: &Observed, wanted: &ottla_api::KafkaCluster| {
         let cluster = validated(wanted, observed).unwrap();
         let workload = workload(&cluster, observed, &Addresses::default());
         (cluster, workload)
     };
 
-    let (_, first) = pass(&observed, &cluster(|_| {}));
+    let (_, first) = render(&observed, &cluster(|_| {}));
     (observed.config_maps, observed.stateful_sets) = (config_maps(&first), stateful_sets(&first));
-    let (cluster, workload) = pass(&observed, &cluster(change));
+    let (cluster, workload) = render(&observed, &cluster(change));
     (observed, cluster, workload)
 }
 
@@ -29,38 +29,38 @@ fn more_partitions(s: &mut Value) {
     s["config"]["num.partitions"] = json!(3);
 }
 
-fn mended(keeps: Keeps) -> BTreeMap<NodeId, Keeps> {
-    BTreeMap::from([(NodeId(0), keeps)])
+fn mended(source: Keeps) -> BTreeMap<NodeId, Keeps> {
+    BTreeMap::from([(NodeId(0), source)])
 }
 
 #[test]
-fn what_a_node_has_lost_is_made_again_as_it_was() {
+fn recreates_deleted_objects_unchanged() {
     let (observed, cluster, workload) = served(more_partitions);
     let map = observed.config_maps[0].clone();
     let set = observed.stateful_sets[0].clone();
 
     let without_map = Observed { config_maps: Vec::new(), ..observed.clone() };
-    let again = workload.config_maps(&BTreeSet::new(), &BTreeMap::new(), &without_map).remove(0);
-    assert_eq!(again.data, map.data);
+    let recreated = workload.config_maps(&BTreeSet::new(), &BTreeMap::new(), &without_map).remove(0);
+    assert_eq!(recreated.data, map.data);
 
     let lost = last_served::lost_sets("uid-demo", &observed.config_maps, &[]);
     assert!(
         last_served::lost_sets("another", &observed.config_maps, &[]).is_empty(),
-        "of an earlier cluster"
+        "owned by an earlier cluster"
     );
 
     let without_set = Observed { stateful_sets: Vec::new(), lost_sets: lost, ..observed };
-    let (again, _) = workload.mended_sets(&cluster, &mended(Keeps::Present), &without_set).remove(0);
+    let (recreated, _) = workload.mended_sets(&cluster, &mended(Keeps::Present), &without_set).remove(0);
     let spec = |set: &StatefulSet| set.spec.clone().unwrap();
-    assert_eq!((again.annotations(), spec(&again)), (set.annotations(), spec(&set)));
+    assert_eq!((recreated.annotations(), spec(&recreated)), (set.annotations(), spec(&set)));
     assert_eq!(
-        (&again.metadata.labels, &again.metadata.owner_references),
+        (&recreated.metadata.labels, &recreated.metadata.owner_references),
         (&set.metadata.labels, &set.metadata.owner_references)
     );
 }
 
 #[test]
-fn a_disk_that_is_to_be_formatted_is_with_the_release_that_the_node_has() {
+fn formats_a_volume_with_the_deployed_image() {
     let (mut observed, ..) = served(|_| {});
     // As after a volume loss, the directory is not formatted yet.
     observed.claims[0].annotations_mut().remove(names::FORMATTED);
@@ -86,12 +86,12 @@ fn a_disk_that_is_to_be_formatted_is_with_the_release_that_the_node_has() {
     let format = &pod.init_containers.as_ref().unwrap()[0];
     assert_eq!(format.image, pod.containers[0].image);
     assert_ne!(format.image.as_deref(), Some("another"));
-    let mounts: Vec<_> = format.volume_mounts.iter().flatten().map(|it| it.name.as_str()).collect();
+    let mounts: Vec<_> = format.volume_mounts.iter().flatten().map(|mount| mount.name.as_str()).collect();
     assert_eq!(mounts, ["data-0", "config"]);
 }
 
 #[test]
-fn a_node_that_is_not_released_keeps_its_configuration_and_gets_its_addresses() {
+fn an_unreleased_node_keeps_its_config_but_gets_new_addresses() {
     let (_, before) = built(|_| {});
     let observed = Observed { config_maps: config_maps(&before), ..Observed::default() };
     let after =
@@ -103,21 +103,21 @@ fn a_node_that_is_not_released_keeps_its_configuration_and_gets_its_addresses() 
         maps.into_iter().next().map(|m| m.data.unwrap())
     };
 
-    let held = data(&[], &observed).unwrap();
+    let unreleased = data(&[], &observed).unwrap();
     assert_eq!(
-        held[names::CONFIG_FILE],
+        unreleased[names::CONFIG_FILE],
         before.nodes[0].config_map.data.as_ref().unwrap()[names::CONFIG_FILE]
     );
-    assert!(held[names::ADDRESSES].contains(":32001"));
+    assert!(unreleased[names::ADDRESSES].contains(":32001"));
 
     let released = data(&[NodeId(0)], &observed).unwrap();
     assert!(released[names::CONFIG_FILE].contains("num.partitions=3"));
-    assert_eq!(released[names::ADDRESSES], held[names::ADDRESSES]);
+    assert_eq!(released[names::ADDRESSES], unreleased[names::ADDRESSES]);
     assert_eq!(data(&[], &Observed::default()), None, "there is nothing to keep");
 }
 
 #[test]
-fn a_node_that_is_not_released_finds_the_controllers_of_today_and_keeps_the_addresses_of_its_roles() {
+fn an_unreleased_node_gets_current_controllers_but_no_addresses_for_other_roles() {
     let (_, before) = built(|_| {});
     let observed = Observed { config_maps: config_maps(&before), ..Observed::default() };
     let (_, after) = built(|s| {
@@ -142,7 +142,7 @@ fn a_node_that_is_not_released_finds_the_controllers_of_today_and_keeps_the_addr
         maps.into_iter().next().unwrap().data.unwrap()
     };
 
-    let present = before.nodes[0].config_map.data.as_ref().unwrap();
+    let deployed = before.nodes[0].config_map.data.as_ref().unwrap();
     let same = rendered("process.roles=broker,controller");
     assert!(
         same[names::CONFIG_FILE].contains("controller.quorum.bootstrap.servers=demo-quorum-3.shop.svc:9090")
@@ -151,5 +151,5 @@ fn a_node_that_is_not_released_finds_the_controllers_of_today_and_keeps_the_addr
 
     let other = rendered("process.roles=broker");
     assert!(other[names::CONFIG_FILE].contains("process.roles=broker,controller"));
-    assert_eq!(other[names::ADDRESSES], present[names::ADDRESSES]);
+    assert_eq!(other[names::ADDRESSES], deployed[names::ADDRESSES]);
 }

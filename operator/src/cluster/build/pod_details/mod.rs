@@ -40,10 +40,10 @@ fn place(spec: &mut PodSpec, cluster: &ValidatedCluster, node: &Node) {
     }
 
     if let Some(spread) = &details.spread {
-        let constraint = |given: &Spread| TopologySpreadConstraint {
-            max_skew: given.max_skew,
-            topology_key: given.topology_key.clone(),
-            when_unsatisfiable: given.when_unsatisfiable.as_str().to_owned(),
+        let constraint = |setting: &Spread| TopologySpreadConstraint {
+            max_skew: setting.max_skew,
+            topology_key: setting.topology_key.clone(),
+            when_unsatisfiable: setting.when_unsatisfiable.as_str().to_owned(),
             label_selector: Some(super::stateful_set::alike(cluster, node)),
             ..TopologySpreadConstraint::default()
         };
@@ -59,12 +59,12 @@ fn serve(container: &mut Container, node: &Node) {
     adjust(&mut container.readiness_probe, details.readiness);
 }
 
-fn adjust(probe: &mut Option<Probe>, given: ProbeSettings) {
+fn adjust(probe: &mut Option<Probe>, settings: ProbeSettings) {
     let Some(probe) = probe else { return };
-    probe.initial_delay_seconds = given.initial_delay_seconds.or(probe.initial_delay_seconds);
-    probe.period_seconds = given.period_seconds.or(probe.period_seconds);
-    probe.timeout_seconds = given.timeout_seconds.or(probe.timeout_seconds);
-    probe.failure_threshold = given.failure_threshold.or(probe.failure_threshold);
+    probe.initial_delay_seconds = settings.initial_delay_seconds.or(probe.initial_delay_seconds);
+    probe.period_seconds = settings.period_seconds.or(probe.period_seconds);
+    probe.timeout_seconds = settings.timeout_seconds.or(probe.timeout_seconds);
+    probe.failure_threshold = settings.failure_threshold.or(probe.failure_threshold);
 }
 
 /// Kubernetes drops empty lists, so omit them to keep the applied and the stored object equal.

@@ -28,7 +28,7 @@ fn fields() -> Vec<(&'static str, Value, &'static str, Value)> {
         {"matchExpressions": [{"key": "disk", "operator": "Exists"}]},
     ]}}});
     let toleration = json!([{"key": "kafka", "operator": "Exists", "effect": "NoSchedule"}]);
-    let alike = json!({"matchLabels": {"ottla.dev/cluster": "demo", "ottla.dev/broker": "true"}});
+    let selector = json!({"matchLabels": {"ottla.dev/cluster": "demo", "ottla.dev/broker": "true"}});
     let secret = json!({"secretKeyRef": {"name": "words", "key": "a"}});
     let spread = |more: Option<Value>| {
         let mut one =
@@ -46,7 +46,12 @@ fn fields() -> Vec<(&'static str, Value, &'static str, Value)> {
         ("tolerations", toleration.clone(), "/spec/tolerations", toleration),
         ("affinity", affinity.clone(), "/spec/affinity", affinity),
         ("affinity", json!({}), "/spec/affinity", Value::Null),
-        ("topologySpreadConstraints", spread(None), "/spec/topologySpreadConstraints", spread(Some(alike))),
+        (
+            "topologySpreadConstraints",
+            spread(None),
+            "/spec/topologySpreadConstraints",
+            spread(Some(selector)),
+        ),
         ("topologySpreadConstraints", json!([]), "/spec/topologySpreadConstraints", Value::Null),
         ("priorityClassName", json!("high"), "/spec/priorityClassName", json!("high")),
         ("imagePullSecrets", json!([{"name": "pull"}]), "/spec/imagePullSecrets", json!([{"name": "pull"}])),
@@ -129,7 +134,7 @@ fn every_field_has_its_effect_and_restarts_the_pod() {
 }
 
 #[test]
-fn no_field_is_without_a_test() {
+fn every_field_has_a_test_case() {
     let schema = serde_json::to_value(schemars::schema_for!(ottla_api::pods::PodSettings)).unwrap();
     let mut declared: Vec<_> = schema["properties"].as_object().unwrap().keys().map(String::as_str).collect();
     let mut tested: Vec<_> = fields().iter().map(|f| f.0).collect();
@@ -141,7 +146,7 @@ fn no_field_is_without_a_test() {
 }
 
 #[test]
-fn nothing_asked_for_is_nothing_changed() {
+fn empty_settings_leave_the_template_unchanged() {
     assert_eq!(template(|_| {}), template(|s| s["pods"] = json!({})));
 }
 
@@ -163,27 +168,27 @@ fn overrides_come_last() {
 }
 
 #[test]
-fn resources_of_the_cluster_are_those_of_pools_that_name_none() {
+fn pools_inherit_the_cluster_resources_by_default() {
     let limits = |change: &dyn Fn(&mut Value)| {
         let found = template(change).spec.unwrap().containers[0].resources.clone();
         found.and_then(|r| r.limits).map(|l| l["memory"].0.clone())
     };
 
-    let of_all = |s: &mut Value| s["resources"] = json!({"limits": {"memory": "1Gi"}});
-    assert_eq!(limits(&of_all).as_deref(), Some("1Gi"));
+    let cluster_wide = |s: &mut Value| s["resources"] = json!({"limits": {"memory": "1Gi"}});
+    assert_eq!(limits(&cluster_wide).as_deref(), Some("1Gi"));
 
-    let own = |s: &mut Value| {
-        of_all(s);
+    let per_pool = |s: &mut Value| {
+        cluster_wide(s);
         s["nodePools"][0]["resources"] = json!({"limits": {"memory": "2Gi"}});
     };
-    assert_eq!(limits(&own).as_deref(), Some("2Gi"));
+    assert_eq!(limits(&per_pool).as_deref(), Some("2Gi"));
 }
 
 #[test]
-fn a_broker_asks_for_a_little_of_what_nobody_speaks_of() {
-    let requests = |given: Value| {
-        let asked = |s: &mut Value| s["resources"] = given.clone();
-        let found = template(asked).spec.unwrap().containers[0].resources.clone().unwrap();
+fn unspecified_resources_get_small_default_requests() {
+    let requests = |resources: Value| {
+        let change = |s: &mut Value| s["resources"] = resources.clone();
+        let found = template(change).spec.unwrap().containers[0].resources.clone().unwrap();
         json!(found.requests)
     };
 
@@ -192,24 +197,24 @@ fn a_broker_asks_for_a_little_of_what_nobody_speaks_of() {
 }
 
 #[test]
-fn services_and_claims_have_what_they_are_told_and_pods_do_not() {
+fn service_and_pvc_metadata_is_applied_without_changing_pods() {
     let metadata = json!({"labels": {"team": "shop"}, "annotations": {"external-dns.example/name": "kafka"}});
     let change = |s: &mut Value| {
         s["listeners"][1]["metadata"] = metadata.clone();
         s["nodePools"][0]["storage"]["metadata"] = metadata.clone();
     };
-    let asked = validated(&cluster(change), &Observed::default()).unwrap();
-    let made = foundation(&asked, &Observed::default());
+    let desired = validated(&cluster(change), &Observed::default()).unwrap();
+    let objects = foundation(&desired, &Observed::default());
 
-    let has =
+    let has_label =
         |labels: &std::collections::BTreeMap<String, String>| labels.get("team").is_some_and(|v| v == "shop");
-    let with: Vec<_> = made.services.iter().filter(|s| has(s.labels())).collect();
-    let names: Vec<_> = with.iter().map(|s| s.name_any()).collect();
+    let labeled: Vec<_> = objects.services.iter().filter(|s| has_label(s.labels())).collect();
+    let names: Vec<_> = labeled.iter().map(|s| s.name_any()).collect();
     assert_eq!(names, ["demo-external-bootstrap", "demo-main-0-external"]);
-    assert!(with.iter().all(|s| s.annotations()["external-dns.example/name"] == "kafka"));
+    assert!(labeled.iter().all(|s| s.annotations()["external-dns.example/name"] == "kafka"));
 
-    let claim = &made.claims[0];
-    assert!(has(claim.labels()) && claim.labels()[names::NODE] == "0");
+    let claim = &objects.claims[0];
+    assert!(has_label(claim.labels()) && claim.labels()[names::NODE] == "0");
     assert!(claim.annotations().contains_key(names::DIRECTORY_ID));
     assert_eq!(claim.annotations()["external-dns.example/name"], "kafka");
 

@@ -11,10 +11,10 @@ use ottla_wire::{ErrorCode, Str};
 use super::{RequestContext, transactions};
 use crate::broker::Broker;
 
-/// From this version on, clients know PRODUCER_FENCED.
+/// The first version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
-/// Answers when the transaction has the partition.
+/// Responds once the partition has been added.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -36,10 +36,12 @@ async fn add(
     if !broker.allows(context, Operation::Read, Resource::Group(&request.group_id)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
-    // The topic may not exist yet: clients look for the group's coordinator after this request.
+
+    // The offsets topic may not exist yet, because clients send FindCoordinator after this request.
     let configured = || partition_of(&request.group_id, broker.config.offsets.num_partitions);
     let index = broker.groups.partition_for(&request.group_id).or_else(configured);
     let partition = (Str::from_static(OFFSETS_TOPIC), index.ok_or(ErrorCode::CoordinatorNotAvailable)?);
+
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     transactions::decide(broker, &request.transactional_id, move |transactions, id, turn| {
         transactions.add(id, producer, &[partition], Version::One, turn)

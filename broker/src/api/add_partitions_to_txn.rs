@@ -1,5 +1,5 @@
-//! AddPartitionsToTxn (24): adds partitions to a transaction. Up to version 3 clients send it. From version 4
-//! on leaders of partitions do, to add or to verify before they append (KIP-890).
+//! AddPartitionsToTxn (24): adds partitions to a transaction. Clients send versions up to 3. Partition
+//! leaders send later versions, to add or verify a partition before they append (KIP-890).
 
 use std::sync::Arc;
 
@@ -20,12 +20,12 @@ use super::{RequestContext, transactions};
 use crate::broker::Broker;
 use crate::partition::is_internal;
 
-/// From this version on, clients know PRODUCER_FENCED.
+/// The first version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 /// From this version on, brokers send the request.
 const BROKERS_FROM: i16 = 4;
 
-/// Answers for each partition of each transaction.
+/// Returns a result for each partition of each transaction.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -42,14 +42,16 @@ pub async fn handle(
         let results_by_topic_v3_and_below = answer(broker, Some(context), only).await.topic_results;
         return AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
     }
+
     if !broker.allows_everywhere(context, Operation::ClusterAction) {
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         return AddPartitionsToTxnResponse { error_code, ..Default::default() };
     }
+
     answer_broker(broker, request).await
 }
 
-/// Answers a leader of partitions, which may be this broker.
+/// Handles a request from a partition leader, which may be this broker.
 pub(super) async fn answer_broker(
     broker: &Broker,
     request: AddPartitionsToTxnRequest,
@@ -70,6 +72,7 @@ async fn answer(
     let partitions: Arc<[_]> = request.topics.iter().flat_map(named).collect();
     let fates = decide(broker, client, &request, Arc::clone(&partitions)).await;
     let mut fates = fates.unwrap_or_else(|error| vec![error; partitions.len()]).into_iter();
+
     let result = |(partition_index, fate): (i32, ErrorCode)| AddPartitionsToTxnPartitionResult {
         partition_index,
         partition_error_code: client
@@ -89,7 +92,7 @@ async fn answer(
     }
 }
 
-/// The outcome for each partition. If one is refused, none is added.
+/// Returns an error code for each partition. If any partition is rejected, none is added.
 async fn decide(
     broker: &Broker,
     client: Option<&RequestContext>,
@@ -99,6 +102,7 @@ async fn decide(
     if let Some(context) = client {
         transactions::authorise(broker, context, &request.transactional_id)?;
     }
+
     let image = broker.image();
     let refusal = |(topic, index): &(Str, i32)| {
         let may_write =
@@ -113,6 +117,7 @@ async fn decide(
     if refusals.iter().any(Option::is_some) {
         return Ok(refusals.into_iter().map(|it| it.unwrap_or(ErrorCode::OperationNotAttempted)).collect());
     }
+
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let verify_only = request.verify_only;
     let version = if client.is_some() { Version::One } else { Version::Two };
@@ -121,6 +126,7 @@ async fn decide(
             let fate = |is_added| if is_added { ErrorCode::None } else { ErrorCode::TransactionAbortable };
             return Ok(transactions.verify(id, producer, &partitions)?.into_iter().map(fate).collect());
         }
+
         transactions.add(id, producer, &partitions, version, turn)?;
         Ok(vec![ErrorCode::None; partitions.len()])
     })

@@ -11,7 +11,7 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 use crate::quota;
 
-/// Changes quotas for those who may alter the cluster's configs.
+/// Requires `AlterConfigs` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -21,12 +21,13 @@ pub(crate) async fn decide(
         let code = ErrorCode::ClusterAuthorizationFailed;
         return refused_quotas(&request, &TopicError::from(code));
     }
+
     let unknown = unknown_hosts(&request).await;
     node.controller.alter_client_quotas(request, unknown).await
 }
 
-/// The hosts in the request that have no address. This waits for the name server, which the controller's
-/// thread must not.
+/// Returns the hosts in the request that do not resolve. DNS lookups block, so they must not run on the
+/// controller's thread.
 async fn unknown_hosts(request: &AlterClientQuotasRequest) -> BTreeSet<Str> {
     let parts = request.entries.iter().flat_map(|entry| &entry.entity);
     let hosts = parts.filter(|part| &*part.entity_type == "ip").filter_map(|part| part.entity_name.clone());
@@ -34,6 +35,7 @@ async fn unknown_hosts(request: &AlterClientQuotasRequest) -> BTreeSet<Str> {
     if hosts.is_empty() {
         return hosts;
     }
+
     let unknown = |host: &Str| !host.is_empty() && quota::addresses_of(host).is_empty();
     let resolve = move || hosts.into_iter().filter(unknown).collect();
     tokio::task::spawn_blocking(resolve).await.unwrap_or_default()

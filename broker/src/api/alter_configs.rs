@@ -11,8 +11,8 @@ use super::{RequestContext, forward};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
 
-/// Sends the request to the controller, except for resources that this broker refuses itself: only it knows
-/// its directories and key stores.
+/// Forwards the request to the controller, except for resources that fail local validation. Only this broker
+/// knows its log directories and keystores.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -26,9 +26,11 @@ pub async fn handle(
     if fates.iter().all(Option::is_none) {
         return forward::handle(broker, context, request).await;
     }
+
     let mut undecided = fates.iter().map(Option::is_none);
     request.resources.retain(|_| undecided.next().unwrap_or_default());
     let decided = forward::handle(broker, context, request).await;
+
     let mut others = decided.responses.into_iter();
     let responses = fates.into_iter().filter_map(|fate| fate.or_else(|| others.next())).collect();
     AlterConfigsResponse { responses, ..decided }
@@ -46,7 +48,7 @@ async fn own_refusal(
     unusable.or_else(|| not_to_be_cordoned(node, context, id, values()))
 }
 
-/// Replaces the configs of the resources that the principal may alter. Answers in the order of the request.
+/// Replaces the configs of the resources that the principal may alter. Results are in request order.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -60,11 +62,13 @@ pub(crate) async fn decide(
         let refused = refusal(node, context, id, configs).await;
         fates.push(refused.map(|error| refused_replacement(resource, Some(&error))));
     }
+
     let decided =
         |(resource, fate): (&AlterConfigsResource, &Option<_>)| fate.is_none().then(|| resource.clone());
     request.resources = resources.iter().zip(&fates).filter_map(decided).collect();
     let validate_only = request.validate_only;
     let mut decided = node.controller.alter_configs(request).await.responses.into_iter();
+
     let mut responses = Vec::with_capacity(resources.len());
     for (resource, fate) in resources.iter().zip(fates) {
         let Some(response) = fate.or_else(|| decided.next()) else { continue };
@@ -74,5 +78,6 @@ pub(crate) async fn decide(
         }
         responses.push(response);
     }
+
     AlterConfigsResponse { responses, ..Default::default() }
 }

@@ -8,7 +8,7 @@ use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionRea
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// Begins and cancels moves for those who may alter the cluster.
+/// Starts or cancels reassignments. Requires `Alter` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -17,6 +17,7 @@ pub(crate) async fn decide(
     if node.allows(context, Operation::Alter, Resource::Cluster) {
         return node.controller.alter_partition_reassignments(request).await;
     }
+
     let code = ErrorCode::ClusterAuthorizationFailed;
     let error = TopicError::from(code);
     refused::alter_partition_reassignments(&request, &error)

@@ -1,5 +1,5 @@
-//! AlterReplicaLogDirs (34): moves replicas between the log directories of this broker (KIP-113). The answer
-//! says only that a move has begun. DescribeLogDirs reports its progress.
+//! AlterReplicaLogDirs (34): moves replicas between the log directories of this broker (KIP-113). The
+//! response only confirms that a move has started. DescribeLogDirs reports its progress.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +17,11 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::partition::TopicPartition;
 
-/// The directory for each partition. If the request names a partition twice, the last directory counts.
+/// The target directory of each partition. If the request names a partition twice, the last entry wins.
 type TargetDirectories = BTreeMap<Str, BTreeMap<i32, Str>>;
 
-/// Begins the moves. For a partition that is not here yet, remembers in which directory to create it.
+/// Starts the moves. For a partition that this broker does not host yet, records the directory to create it
+/// in.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -28,17 +29,20 @@ pub async fn handle(
 ) -> AlterReplicaLogDirsResponse {
     let mut targets = TargetDirectories::new();
     for directory in request.dirs {
-        // Kafka's answers have a row for each partition, so a topic without partitions has none.
+        // As in Kafka, a topic without partitions is omitted from the response.
         for topic in directory.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
             let places = topic.partitions.into_iter().map(|index| (index, directory.path.clone()));
             targets.entry(topic.name).or_default().extend(places);
         }
     }
+
     if !broker.allows(context, Operation::Alter, Resource::Cluster) {
         return response(targets, |_, _, _| ErrorCode::ClusterAuthorizationFailed);
     }
-    // A rate that was set before holds from the first byte on.
+
+    // Catch up first, so that a throttle that was just set applies from the first byte.
     broker.catch_up().await;
+
     let broker = Arc::clone(broker);
     let begin = move || {
         let image = broker.image();
@@ -53,7 +57,8 @@ pub async fn handle(
             }
         })
     };
-    // A panic is logged. The client gets an answer without its partitions.
+
+    // After a panic, which is logged, the client gets an empty response.
     tokio::task::spawn_blocking(begin).await.unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! AlterShareGroupOffsets (91): an empty share group begins anew at the given offsets.
+//! AlterShareGroupOffsets (91): resets the start offsets of an empty share group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use super::share_group_heartbeat::initialise;
 use super::share_sessions::message;
 use crate::broker::Broker;
 
-/// Answers when the share coordinators have the new states. Delivery counts begin anew, too.
+/// Responds once the share coordinators have stored the new states. Delivery counts are reset, too.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     match alter(broker, context, request).await {
         Ok(responses) => Response { responses, ..Default::default() },
@@ -36,6 +36,7 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
+
     let group = owned(&request.group_id);
     let image = broker.image();
     let mut starts = BTreeMap::new();
@@ -49,10 +50,12 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
             asked.partitions.iter().filter(|it| topic.partitions.contains_key(&it.partition_index));
         starts.extend(existing.map(|it| ((topic.id, it.partition_index), it.start_offset)));
     }
+
     let id = group.clone();
     let asked =
         broker.groups.decide(&group, move |shard, turn| shard.reset_share_offsets(&id, starts, turn)).await?;
     let outcomes = initialise(broker, &group, asked).await;
+
     let topic = |(may, topic, asked): (bool, Option<&Arc<ottla_quorum::image::TopicImage>>, Asked)| {
         let topic_id = topic.map(|it| it.id).unwrap_or_default();
         let otherwise =

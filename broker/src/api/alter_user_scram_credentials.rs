@@ -1,4 +1,4 @@
-//! AlterUserScramCredentials (51): sets and removes what is stored of users' passwords (KIP-554).
+//! AlterUserScramCredentials (51): sets and removes SCRAM credentials (KIP-554).
 
 use std::collections::BTreeMap;
 
@@ -17,10 +17,10 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 use crate::config::Mechanism;
 
-/// How often passwords may be hashed.
+/// The allowed range of SCRAM iterations.
 const ITERATIONS: std::ops::RangeInclusive<i32> = FEWEST_ITERATIONS..=MOST_ITERATIONS;
 
-/// For those who may change the cluster.
+/// Requires `Alter` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -29,6 +29,7 @@ pub(crate) async fn decide(
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
         return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
+
     let job = |controller: &mut Controller, request: &AlterUserScramCredentialsRequest| {
         let decision = alter(controller.image(), request);
         Ok(controller.write(decision)?)
@@ -36,7 +37,7 @@ pub(crate) async fn decide(
     node.controller.decide(request, refused, job).await
 }
 
-/// Changes the users that can be changed. Each of them may be in the request once.
+/// Builds the records for the valid changes. Each user may appear only once in the request.
 fn alter(
     image: &MetadataImage,
     request: &AlterUserScramCredentialsRequest,
@@ -51,6 +52,7 @@ fn alter(
         };
         outcomes.entry(user.clone()).and_modify(|known| *known = twice()).or_insert(outcome);
     }
+
     let mut records = Vec::new();
     let results = outcomes.into_iter().map(|(user, outcome)| {
         let error = outcome.map(|record| records.push(record)).err();
@@ -60,7 +62,7 @@ fn alter(
     Decision { records, response }
 }
 
-/// The mechanism with this number, if users of this name may have passwords for it.
+/// Validates the metadata version, the user name and the mechanism's code, and returns the mechanism.
 fn check(image: &MetadataImage, user: &str, mechanism: i8) -> Result<Mechanism, TopicError> {
     if !image.metadata_version().is_some_and(|level| level.has_scram()) {
         let message = "The current metadata.version does not support SCRAM";
@@ -69,6 +71,7 @@ fn check(image: &MetadataImage, user: &str, mechanism: i8) -> Result<Mechanism, 
     if user.is_empty() {
         return Err(TopicError::new(ErrorCode::UnacceptableCredential, "Username must not be empty"));
     }
+
     scram_mechanism(mechanism)
         .ok_or_else(|| TopicError::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))
 }
@@ -79,6 +82,7 @@ fn remove(image: &MetadataImage, user: &Str, mechanism: i8) -> Result<MetadataRe
         let message = "Attempt to delete a user credential that does not exist";
         return Err(TopicError::new(ErrorCode::ResourceNotFound, message));
     }
+
     Ok(RemoveUserScramCredentialRecord { name: user.clone(), mechanism, ..Default::default() }.into())
 }
 
@@ -88,6 +92,7 @@ fn upsert(image: &MetadataImage, wanted: &ScramCredentialUpsertion) -> Result<Me
         let what = if wanted.iterations < *ITERATIONS.start() { "few" } else { "many" };
         return Err(TopicError::new(ErrorCode::UnacceptableCredential, format!("Too {what} iterations")));
     }
+
     let salt = wanted.salt.to_vec();
     let credential = ScramCredential::of(mechanism, &wanted.salted_password, salt, wanted.iterations);
     Ok(UserScramCredentialRecord {
@@ -111,7 +116,6 @@ fn result(user: Str, error: Option<&TopicError>) -> AlterUserScramCredentialsRes
     }
 }
 
-/// Nothing changes.
 pub(crate) fn refused(
     request: &AlterUserScramCredentialsRequest,
     error: &TopicError,

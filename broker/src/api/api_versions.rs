@@ -1,6 +1,5 @@
-//! ApiVersions (18): which APIs this broker serves, and the features of the cluster (KIP-35, KIP-511,
-//! KIP-584). A client may say which node it expects. If this is another one, the client is told to bootstrap
-//! again (KIP-1242).
+//! ApiVersions (18): lists this broker's APIs and the cluster's features (KIP-35, KIP-511, KIP-584). A client
+//! that expects a different node is told to rebootstrap (KIP-1242).
 
 use std::sync::Arc;
 
@@ -17,11 +16,11 @@ use crate::broker::Broker;
 
 /// Up to this version a feature whose lowest level is 0 breaks the Java client (KAFKA-17011).
 const FEATURES_FROM_ZERO_AFTER: i16 = 3;
-/// What a client sends that expects no certain node.
+/// The node ID that a client sends if it expects no particular node.
 const NO_NODE: i32 = -1;
 
-/// Answers with the `served` APIs and the cluster's features. For APIs that the active controller decides,
-/// the versions are those that both nodes serve: the controller may run another release, or Apache's Kafka.
+/// Responds with the `served` APIs and the cluster's features. Forwarded APIs are limited to the versions
+/// that the active controller also supports, because it may run another release, or Apache Kafka.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -31,6 +30,7 @@ pub async fn handle(
     if is_valid(&request) && is_for_another(&request, &broker.node.cluster_id, broker.node.node_id) {
         return refused(ErrorCode::RebootstrapRequired);
     }
+
     context.lifetime.note_software(&request.client_software_name, &request.client_software_version);
     let controller = broker.channel.served();
     let offered = served.iter().filter_map(|api| offered(*api, controller.as_deref()));
@@ -42,6 +42,7 @@ pub async fn handle(
 fn offered(api: ApiKey, controller: Option<&Versions>) -> Option<ApiVersion> {
     let own = range(api);
     let Some(served) = controller.filter(|_| CONTROLLER_APIS.contains(&api)) else { return Some(own) };
+
     let (lowest, highest) = *served.get(&api.code())?;
     let common = ApiVersion {
         min_version: own.min_version.max(lowest),
@@ -51,7 +52,7 @@ fn offered(api: ApiKey, controller: Option<&Versions>) -> Option<ApiVersion> {
     (common.min_version <= common.max_version).then_some(common)
 }
 
-/// The answer of a listener that serves these APIs.
+/// Builds the response of a listener that serves these APIs.
 pub(crate) fn answer(
     served: impl Iterator<Item = ApiVersion>,
     image: &MetadataImage,
@@ -61,6 +62,7 @@ pub(crate) fn answer(
     if context.api_version >= 3 && !is_valid(request) {
         return refused(ErrorCode::InvalidRequest);
     }
+
     ApiVersionsResponse {
         api_keys: served.collect(),
         supported_features: supported(context.api_version),
@@ -70,12 +72,12 @@ pub(crate) fn answer(
     }
 }
 
-/// The versions of ApiVersions itself. Clients get them that asked in an unknown version.
+/// The versions of ApiVersions itself, for clients that sent an unsupported version.
 pub(super) fn own_range() -> Vec<ApiVersion> {
     vec![range(ApiKey::ApiVersions)]
 }
 
-/// All versions of an API that this release knows.
+/// All versions of an API that this release supports.
 pub(crate) fn range(api: ApiKey) -> ApiVersion {
     ApiVersion {
         api_key: api.code(),
@@ -117,7 +119,7 @@ fn refused(error: ErrorCode) -> ApiVersionsResponse {
     ApiVersionsResponse { error_code: error.code(), ..Default::default() }
 }
 
-/// Whether the client expects another node. Then its address has passed to this node, or to another cluster.
+/// Whether the client expects a different node or cluster, which means that the address has been reassigned.
 fn is_for_another(request: &ApiVersionsRequest, cluster: &Str, node: i32) -> bool {
     request.cluster_id.as_ref().is_some_and(|meant| meant != cluster || request.node_id != node)
 }
@@ -151,6 +153,7 @@ mod tests {
             let request = meaning(cluster, node);
             (is_valid(&request), is_for_another(&request, &"here".into(), 1))
         };
+
         assert_eq!(judged(Some("here"), 1), (true, false));
         assert_eq!(judged(None, -1), (true, false), "it does not know whom it talks to");
         assert_eq!(judged(Some("here"), 2), (true, true));
@@ -163,15 +166,18 @@ mod tests {
         let create = range(ApiKey::CreateTopics);
         let produce = range(ApiKey::Produce);
         assert_eq!(offered(ApiKey::CreateTopics, None), Some(create.clone()), "it is here, or not known yet");
+
         let with = |versions: &[(ApiKey, i16, i16)]| -> Versions {
             versions.iter().map(|(api, lowest, highest)| (api.code(), (*lowest, *highest))).collect()
         };
         let older = with(&[(ApiKey::CreateTopics, 0, create.max_version - 1)]);
         let expected = ApiVersion { max_version: create.max_version - 1, ..create.clone() };
         assert_eq!(offered(ApiKey::CreateTopics, Some(&older)), Some(expected));
+
         let newer = with(&[(ApiKey::CreateTopics, create.max_version, create.max_version + 3)]);
         let expected = ApiVersion { min_version: create.max_version, ..create.clone() };
         assert_eq!(offered(ApiKey::CreateTopics, Some(&newer)), Some(expected));
+
         let disjoint = with(&[(ApiKey::CreateTopics, create.max_version + 1, create.max_version + 1)]);
         assert_eq!(offered(ApiKey::CreateTopics, Some(&disjoint)), None);
         assert_eq!(offered(ApiKey::DeleteTopics, Some(&older)), None, "the controller has no such API");

@@ -111,6 +111,7 @@ fn authorized(
             "the user {user} needs the permission {operation:?} on the cluster"
         )));
     }
+
     BackupRequest::carried_by(request)
 }
 
@@ -135,6 +136,7 @@ async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) 
             metadata: metadata.into(),
         });
     }
+
     let mut committed = Vec::new();
     for (group, partitions) in groups {
         let commit = Commit {
@@ -149,6 +151,7 @@ async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) 
         let codes = broker.groups.decide(&group, |shard, turn| shard.commit(commit, turn)).await;
         committed.extend(codes.is_ok_and(|all| all.iter().all(|it| *it == ErrorCode::None)).then_some(group));
     }
+
     committed
 }
 

@@ -1,5 +1,5 @@
-//! ConsumerGroupDescribe (69): the epochs and members of consumer groups, with what each holds and is to
-//! hold.
+//! ConsumerGroupDescribe (69): the epochs and members of consumer groups, with each member's current and
+//! target assignment.
 
 use std::sync::Arc;
 
@@ -41,6 +41,7 @@ pub async fn handle(
             DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
         }
     };
+
     let all =
         describe_all(broker, context, (request.group_ids, request.include_authorized_operations), describe)
             .await;
@@ -65,6 +66,7 @@ fn described(group: &ConsumerGroup, limits: &OwnLimits, image: &MetadataImage) -
             ..Default::default()
         }
     };
+
     DescribedGroup {
         group_state: group.state().name().into(),
         group_epoch: group.epoch(),

@@ -27,7 +27,7 @@ const UNCHANGED: i32 = -1;
 /// revocation must not arrive within a burst of subscription changes (decision 24).
 const RESUBSCRIPTION_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
 
-/// Answers when all that the heartbeat has changed is replicated.
+/// Responds once the heartbeat's changes are replicated.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -57,6 +57,7 @@ async fn beat(
     check_topics(broker, context, request.subscribed_topic_names.iter().flatten())?;
     check(request, context.api_version)?;
     check_assignor(broker, request)?;
+
     let mut heartbeat = heartbeat(context, request)?;
     heartbeat.expression_fault = fault_of(heartbeat.expression.clone()).await?;
     heartbeat.may_describe = Some(rights_of(broker, context));
@@ -73,6 +74,7 @@ fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Re
     let joins = request.member_epoch == JOIN_EPOCH;
     let needs_id = version >= OWN_MEMBER_ID || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
     let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+
     check_fields([
         (needs_id && is_blank(&request.member_id), "MemberId must not be empty."),
         (is_blank(&request.group_id), "GroupId must not be empty."),
@@ -123,6 +125,7 @@ fn heartbeat(
     let reads = request.topic_partitions.as_ref().map(|topics| {
         topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it))).collect()
     });
+
     Ok(Heartbeat {
         member_id,
         epoch: request.member_epoch,
@@ -139,7 +142,7 @@ fn heartbeat(
     })
 }
 
-/// Why an expression does not compile. Finding out may take milliseconds.
+/// Compiles the regex and returns its error, if any. This may take milliseconds.
 async fn fault_of(expression: Option<Str>) -> Result<Option<String>, ErrorCode> {
     let Some(text) = expression.filter(|text| !text.is_empty()) else { return Ok(None) };
     let compile = move || {
@@ -161,6 +164,7 @@ fn response(beat: Beat<TopicPartition>) -> ConsumerGroupHeartbeatResponse {
         topic_partitions: by_topic(&assigned).into_iter().map(topic).collect(),
         ..Default::default()
     };
+
     ConsumerGroupHeartbeatResponse {
         member_id: Some(beat.member_id),
         member_epoch: beat.epoch,

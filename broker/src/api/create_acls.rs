@@ -1,4 +1,4 @@
-//! CreateAcls (30): adds access control entries.
+//! CreateAcls (30): adds ACLs.
 
 use std::collections::HashSet;
 
@@ -15,7 +15,7 @@ use ottla_wire::{ErrorCode, Uuid};
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// For those who may change the cluster.
+/// Requires `Alter` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -27,6 +27,7 @@ pub(crate) async fn decide(
     if !node.takes_acls(context) {
         return refused(&request, &TopicError::no_authorizer());
     }
+
     let job = |controller: &mut Controller, request: &CreateAclsRequest| {
         let mut fresh = || {
             random_uuid().map_err(|error| TopicError::new(ErrorCode::UnknownServerError, error.to_string()))
@@ -37,7 +38,7 @@ pub(crate) async fn decide(
     node.controller.decide(request, refused, job).await
 }
 
-/// Adds what can be added. An entry that is there already is no error, and nothing new.
+/// Builds the records for the valid ACLs. An ACL that already exists succeeds without a new record.
 fn create(
     image: &MetadataImage,
     request: &CreateAclsRequest,
@@ -56,26 +57,29 @@ fn create(
         });
         results.push(result(added.err().as_ref()));
     }
+
     if records.len() > MAX_CHANGES {
         let message = format!("Cannot create more than {MAX_CHANGES} ACLs in one request.");
         return Decision::answer(refused(request, &TopicError::new(ErrorCode::PolicyViolation, message)));
     }
+
     Decision { records, response: CreateAclsResponse { results, ..Default::default() } }
 }
 
-/// What makes an entry another one than the next.
+/// The fields that identify an ACL, for deduplication.
 fn key(record: &AccessControlEntryRecord) -> impl Eq + std::hash::Hash + use<> {
     let AccessControlEntryRecord { resource_type, pattern_type, operation, permission_type, .. } = *record;
     let texts = [&record.resource_name, &record.principal, &record.host].map(Clone::clone);
     (resource_type, pattern_type, operation, permission_type, texts)
 }
 
-/// The entry, still without its id.
+/// Validates an ACL and builds its record, without an ID.
 fn record(creation: &AclCreation, has_ranges: bool) -> Result<AccessControlEntryRecord, TopicError> {
     let wrong = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
     let any = |code: i8| if code == 1 { "ANY" } else { "UNKNOWN" };
     let name = &creation.resource_name;
     let kind = ResourceType::from_code(creation.resource_type);
+
     if kind == Some(ResourceType::Cluster) && &**name != CLUSTER {
         return wrong(format!("The only valid name for the CLUSTER resource is {CLUSTER}"));
     }
@@ -101,6 +105,7 @@ fn record(creation: &AclCreation, has_ranges: bool) -> Result<AccessControlEntry
         return wrong(format!("Could not parse principal from `{}` {reason}", creation.principal));
     }
     check_host(&creation.host, has_ranges)?;
+
     Ok(AccessControlEntryRecord {
         resource_type: creation.resource_type,
         resource_name: name.clone(),
@@ -113,7 +118,8 @@ fn record(creation: &AclCreation, has_ranges: bool) -> Result<AccessControlEntry
     })
 }
 
-/// Any text but an empty one is a host. One that no client can have is taken, too, as Kafka does.
+/// As in Kafka, any nonempty host is accepted, even if no client could match it. Only CIDR ranges are
+/// validated.
 fn check_host(host: &str, has_ranges: bool) -> Result<(), TopicError> {
     if host.is_empty() {
         return Err(TopicError::new(ErrorCode::InvalidRequest, "Host pattern cannot be null or empty"));
@@ -121,6 +127,7 @@ fn check_host(host: &str, has_ranges: bool) -> Result<(), TopicError> {
     if !host.contains('/') {
         return Ok(());
     }
+
     if !has_ranges {
         let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
         return Err(TopicError::new(ErrorCode::UnsupportedVersion, message));
@@ -141,7 +148,6 @@ fn result(error: Option<&TopicError>) -> AclCreationResult {
     error.map(failed).unwrap_or_default()
 }
 
-/// Nothing is added.
 pub(crate) fn refused(request: &CreateAclsRequest, error: &TopicError) -> CreateAclsResponse {
     let results = request.creations.iter().map(|_| result(Some(error))).collect();
     CreateAclsResponse { results, ..Default::default() }

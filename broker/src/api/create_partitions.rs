@@ -10,8 +10,7 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// The first version that knows the error for an exceeded quota. Clients with older versions are only
-/// throttled.
+/// The first version that supports THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
 const KNOWS_QUOTA: i16 = 3;
 
 /// Adds partitions to the topics that the principal may alter.
@@ -28,6 +27,7 @@ pub(crate) async fn decide(
         }
         allowed
     });
+
     let quota = context.mutations(&node.quotas, KNOWS_QUOTA);
     let mut response = node.controller.create_partitions(request, quota.clone()).await;
     response.throttle_time_ms = context.mute.pause(quota.pause(Instant::now()));

@@ -11,8 +11,7 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// The first version that knows the error for an exceeded quota. Clients with older versions are only
-/// throttled.
+/// The first version that supports THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
 const KNOWS_QUOTA: i16 = 6;
 
 /// Creates the topics that the principal may create.
@@ -25,6 +24,7 @@ pub(crate) async fn decide(
     let quota = context.mutations(&node.quotas, KNOWS_QUOTA);
     let mut response = node.controller.create_topics(request, quota.clone()).await;
     response.throttle_time_ms = context.mute.pause(quota.pause(Instant::now()));
+
     for topic in &mut response.topics {
         hide_configs(node, context, topic);
     }
@@ -32,7 +32,7 @@ pub(crate) async fn decide(
     response
 }
 
-/// Takes out the topics that the principal may not create. A right to create on the cluster covers all
+/// Removes and returns the topics that the principal may not create. `Create` on the cluster covers all
 /// topics.
 fn take_forbidden(
     node: &NodeContext,
@@ -42,6 +42,7 @@ fn take_forbidden(
     if node.allows_everywhere(context, Operation::Create) {
         return BTreeSet::new();
     }
+
     let mut forbidden = BTreeSet::new();
     request.topics.retain(|topic| {
         let allowed = node.allows(context, Operation::Create, Resource::Topic(&topic.name));

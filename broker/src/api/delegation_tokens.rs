@@ -1,5 +1,5 @@
-//! CreateDelegationToken (38), RenewDelegationToken (39) and ExpireDelegationToken (40): a user hands out a
-//! password that stands for it for a while (KIP-48, KIP-373).
+//! CreateDelegationToken (38), RenewDelegationToken (39) and ExpireDelegationToken (40): manage temporary
+//! credentials that authenticate as their owner (KIP-48, KIP-373).
 
 use std::sync::Arc;
 
@@ -20,11 +20,11 @@ use super::RequestContext;
 use super::forward::{self, ControllerApi};
 use crate::broker::{Broker, NodeContext};
 
-/// The time in the answer to a client that may not ask.
+/// The timestamp in the response to a request that is not allowed.
 const NO_TIME: i64 = -1;
 
-/// Passes a request on to the controller. This broker refuses clients without a proof of their own, because
-/// the controller does not see their connection.
+/// Forwards a request to the controller. Anonymous and token-authenticated clients are rejected here, because
+/// the controller cannot see their connection.
 pub(super) async fn handle<R: ControllerApi>(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -36,7 +36,7 @@ pub(super) async fn handle<R: ControllerApi>(
     }
 }
 
-/// The node's tokens, for a client that may deal with them.
+/// Returns the node's token manager, if tokens are enabled and the client may manage them.
 pub(super) fn tokens<'a>(
     node: &'a NodeContext,
     context: &RequestContext,
@@ -47,7 +47,7 @@ pub(super) fn tokens<'a>(
     node.access.tokens.as_ref().ok_or(ErrorCode::DelegationTokenAuthDisabled)
 }
 
-/// Makes a token for the client, or for a user for whom it may make tokens.
+/// Creates a token for the client, or for a user on whom it has `CreateTokens` permission.
 pub(crate) async fn create(
     node: &NodeContext,
     context: &RequestContext,
@@ -56,6 +56,7 @@ pub(crate) async fn create(
     let kind = request.owner_principal_type.clone().unwrap_or_default();
     let named = request.owner_principal_name.clone().filter(|name| !name.is_empty());
     let owner = named.map_or_else(|| context.principal.clone(), |name| Principal { kind, name });
+
     let made = make(node, context, &request, &owner).await;
     let mut response = made.unwrap_or_else(|code| not_created(&request, &code.into()));
     (response.principal_type, response.principal_name) = (owner.kind, owner.name);
@@ -77,10 +78,11 @@ async fn make(
     if *owner != context.principal && !node.allows(context, Operation::CreateTokens, Resource::User(&name)) {
         return Err(ErrorCode::DelegationTokenAuthorizationFailed);
     }
-    // A token of a node would be allowed everything.
+    // A token for a node principal would have every permission.
     if owner.is_node() || request.renewers.iter().any(|it| &*it.principal_type != "User") {
         return Err(ErrorCode::InvalidPrincipalType);
     }
+
     let now = clock::now().0;
     let end = now.saturating_add(at_most(request.max_lifetime_ms, tokens.settings.max_lifetime_ms));
     let token = DelegationTokenRecord {
@@ -101,10 +103,11 @@ async fn make(
         token_id: token.token_id.clone(),
         ..Default::default()
     };
+
     write(node, |_| Ok(Decision { records: vec![token.into()], response })).await
 }
 
-/// Lets a token last longer, for its owner and its renewers.
+/// Extends a token's lifetime. Only its owner and its renewers may do so.
 pub(crate) async fn renew(
     node: &NodeContext,
     context: &RequestContext,
@@ -117,7 +120,7 @@ pub(crate) async fn renew(
     }
 }
 
-/// Lets a token end at another time, for its owner and its renewers.
+/// Changes a token's expiry time. Allowed for its owner and its renewers.
 pub(crate) async fn expire(
     node: &NodeContext,
     context: &RequestContext,
@@ -131,7 +134,8 @@ pub(crate) async fn expire(
     }
 }
 
-/// Has the token with this secret end after `period_ms`. A negative period removes it. Returns its end.
+/// Makes the token with this HMAC expire after `period_ms`, and returns the expiry time. A negative period
+/// removes the token.
 async fn end_after(
     node: &NodeContext,
     context: &RequestContext,
@@ -142,6 +146,7 @@ async fn end_after(
     let secret = secret.to_vec();
     let client = context.principal.clone();
     let now = clock::now().0;
+
     let decide = move |image: &MetadataImage| {
         let token = tokens.find(&image.security, &secret).ok_or(ErrorCode::DelegationTokenNotFound)?;
         if !may_change(token, &client, period_ms) {
@@ -150,6 +155,7 @@ async fn end_after(
         if period_ms < 0 {
             return Ok(Decision { records: vec![removal(token)], response: now });
         }
+
         Tokens::time_left(token, now).ok_or(ErrorCode::DelegationTokenExpired)?;
         let end = token.max_timestamp.min(now.saturating_add(period_ms));
         let changed = DelegationTokenRecord { expiration_timestamp: end, ..token.clone() };
@@ -164,11 +170,12 @@ fn may_change(token: &DelegationTokenRecord, client: &Principal, period_ms: i64)
     token.owner == name || token.renewers.contains(&name) || (client.is_node() && period_ms < 0)
 }
 
-/// Removes the tokens that have ended, whenever this node is the active controller. Runs until it is dropped.
+/// Periodically removes expired tokens while this node is the active controller. Runs until dropped.
 pub(super) async fn remove_ended(node: Arc<NodeContext>) {
     let Some(tokens) = &node.access.tokens else { return };
     loop {
         tokio::time::sleep(tokens.settings.check_interval).await;
+
         let now = clock::now().0;
         let decide = move |image: &MetadataImage| {
             let ended = image.security.tokens.values().filter(|it| Tokens::time_left(it, now).is_none());
@@ -183,7 +190,7 @@ pub(super) async fn remove_ended(node: Arc<NodeContext>) {
     }
 }
 
-/// Has the active controller decide and write.
+/// Runs `decide` on the active controller, and writes the resulting records.
 async fn write<T: Send + 'static>(
     node: &NodeContext,
     decide: impl FnOnce(&MetadataImage) -> Result<Decision<T>, ErrorCode> + Send + 'static,
@@ -204,12 +211,12 @@ fn removal(token: &DelegationTokenRecord) -> MetadataRecord {
     RemoveDelegationTokenRecord { token_id: token.token_id.clone(), ..Default::default() }.into()
 }
 
-/// The time that a client wants, up to the `longest`. It gets the longest if it names none.
+/// Caps the requested period at `max`, which is also the default.
 fn at_most(wanted: i64, longest: i64) -> i64 {
     if wanted > 0 { wanted.min(longest) } else { longest }
 }
 
-/// The times in a refusal: Kafka's brokers write -1, and its controllers 0.
+/// The timestamp for an error response. Kafka's brokers send -1, and its controllers 0.
 fn time_of(error: &TopicError) -> i64 {
     use ErrorCode::{
         DelegationTokenAuthorizationFailed, DelegationTokenRequestNotAllowed, InvalidPrincipalType,
@@ -222,7 +229,6 @@ fn time_of(error: &TopicError) -> i64 {
     }
 }
 
-/// The response if no token is made.
 pub(crate) fn not_created(
     _: &CreateDelegationTokenRequest,
     error: &TopicError,
@@ -236,7 +242,6 @@ pub(crate) fn not_created(
     }
 }
 
-/// The response if a token is not renewed.
 pub(crate) fn not_renewed(
     _: &RenewDelegationTokenRequest,
     error: &TopicError,
@@ -248,7 +253,6 @@ pub(crate) fn not_renewed(
     }
 }
 
-/// The response if a token keeps its end.
 pub(crate) fn not_expired(
     _: &ExpireDelegationTokenRequest,
     error: &TopicError,

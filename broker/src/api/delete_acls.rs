@@ -1,4 +1,4 @@
-//! DeleteAcls (31): takes out the access control entries that filters find.
+//! DeleteAcls (31): removes the ACLs that match the filters.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// For those who may change the cluster.
+/// Requires `Alter` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -26,6 +26,7 @@ pub(crate) async fn decide(
     if !node.takes_acls(context) {
         return refused(&request, &TopicError::no_authorizer());
     }
+
     let job = |controller: &mut Controller, request: &DeleteAclsRequest| {
         let decision = delete(controller.image(), request);
         Ok(controller.write(decision)?)
@@ -37,10 +38,11 @@ fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> Decision<Delete
     let mut found = BTreeSet::new();
     let results = request.filters.iter().map(|filter| result(image, filter, &mut found)).collect();
     if found.len() > MAX_CHANGES {
-        // That only some went would be overlooked.
+        // Reject the whole request, because a partial deletion could go unnoticed.
         let message = format!("Cannot remove more than {MAX_CHANGES} acls in a single delete operation.");
         return Decision::answer(refused(request, &TopicError::new(ErrorCode::InvalidRequest, message)));
     }
+
     let removed = |id| RemoveAccessControlEntryRecord { id, ..Default::default() };
     Decision {
         records: found.into_iter().map(removed).map(MetadataRecord::from).collect(),
@@ -48,7 +50,7 @@ fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> Decision<Delete
     }
 }
 
-/// What one filter finds; the ids of these entries come to `found`.
+/// Returns the ACLs that match one filter, and adds their IDs to `matched_ids`.
 fn result(
     image: &MetadataImage,
     filter: &DeleteAclsFilter,
@@ -66,6 +68,7 @@ fn result(
     if let Err(message) = filter.check() {
         return failed(ErrorCode::InvalidRequest, message.into());
     }
+
     let matching: Vec<_> = image.security.acls.iter().filter(|(_, record)| filter.matches(record)).collect();
     found.extend(matching.iter().map(|(id, _)| **id));
     DeleteAclsFilterResult {
@@ -93,7 +96,6 @@ fn failed(code: ErrorCode, message: Str) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult { error_code: code.code(), error_message: Some(message), ..Default::default() }
 }
 
-/// Nothing is removed.
 pub(crate) fn refused(request: &DeleteAclsRequest, error: &TopicError) -> DeleteAclsResponse {
     let filter_results = request.filters.iter().map(|_| failed(error.code, error.message.clone())).collect();
     DeleteAclsResponse { filter_results, ..Default::default() }

@@ -13,7 +13,7 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::Broker;
 
-/// Deletes groups without members, and their committed offsets. A share group's states go first.
+/// Deletes groups without members, and their committed offsets. A share group's state is deleted first.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -33,6 +33,7 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
     if !broker.allows(context, Operation::Delete, Resource::Group(group)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
+
     let id = owned(group);
     let again = owned(group);
     let states =
@@ -41,6 +42,7 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
             _ => shard.delete(&id, turn).map(|()| None),
         });
     let Some(states) = states.await? else { return Ok(()) };
+
     broker.sharing.persister.delete(&again, &states).await.into_values().collect::<Result<(), _>>()?;
     broker.groups.decide(group, move |shard, turn| shard.delete(&again, turn)).await
 }

@@ -1,5 +1,5 @@
-//! DeleteRecords (21): raises the log start offsets of partitions (KIP-107). Before the answer is sent, this
-//! broker has written the new offsets to disk, and all live replicas have taken them over.
+//! DeleteRecords (21): raises the log start offsets of partitions (KIP-107). The response is sent once this
+//! broker has checkpointed the new offsets, and all live replicas have applied them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::partition::{Partition, is_internal};
 
 /// The offset that means the high watermark.
 const HIGH_WATERMARK: i64 = -1;
-/// The low watermark in the answer for a refused partition.
+/// The low watermark of a partition with an error.
 const NO_LOW_WATERMARK: i64 = -1;
 
 /// Makes the records below the requested offsets unreadable. The next retention check deletes their files.
@@ -28,12 +28,14 @@ pub async fn handle(
 ) -> DeleteRecordsResponse {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let deadline = tokio::time::Instant::now() + timeout;
-    // If the request names a partition twice, the last offset counts.
+
+    // If the request names a partition twice, the last offset wins.
     let mut asked: BTreeMap<Str, BTreeMap<i32, i64>> = BTreeMap::new();
     for topic in request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
         let offsets = topic.partitions.iter().map(|partition| (partition.partition_index, partition.offset));
         asked.entry(topic.name).or_default().extend(offsets);
     }
+
     let mut topics = Vec::with_capacity(asked.len());
     let mut moved = Vec::new();
     for (name, offsets) in asked {
@@ -49,11 +51,13 @@ pub async fn handle(
         }
         topics.push(DeleteRecordsTopicResult { name, partitions, ..Default::default() });
     }
+
     if !moved.is_empty() && !checkpoint(broker, moved).await {
         let rows = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         rows.filter(|row| row.error_code == 0)
             .for_each(|it| *it = row(it.partition_index, Err(ErrorCode::KafkaStorageError)));
     }
+
     for topic in &mut topics {
         for it in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
             let start = Offset(it.low_watermark);
@@ -63,6 +67,7 @@ pub async fn handle(
             );
         }
     }
+
     DeleteRecordsResponse { topics, ..Default::default() }
 }
 
@@ -86,6 +91,7 @@ async fn delete(
     if is_internal(topic) && broker.image().partition(topic, index).is_some() {
         return Err(ErrorCode::InvalidTopicException);
     }
+
     let partition = broker.find_partition(topic, index)?;
     let before = (offset != HIGH_WATERMARK).then_some(Offset(offset));
 

@@ -1,4 +1,4 @@
-//! DeleteShareGroupOffsets (92): an empty share group forgets what it has done with some topics.
+//! DeleteShareGroupOffsets (92): deletes an empty share group's state for the given topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::modern_groups::admit;
 use super::share_sessions::message;
 use crate::broker::Broker;
 
-/// Answers when the share coordinators have deleted the states.
+/// Responds once the share coordinators have deleted the state.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     match delete(broker, context, request).await {
         Ok(responses) => Response { responses, ..Default::default() },
@@ -32,6 +32,7 @@ async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> 
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
+
     let image = broker.image();
     let find = |name: &Str| match broker.allows(context, Operation::Read, Resource::Topic(name)) {
         true => image.topics.by_name(name).map(|it| it.id).ok_or(ErrorCode::UnknownTopicOrPartition),
@@ -40,6 +41,7 @@ async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> 
     let topics: Vec<_> = request.topics.into_iter().map(|it| (find(&it.topic_name), it.topic_name)).collect();
     let ids = topics.iter().filter_map(|(found, _)| found.ok()).collect();
     let outcomes = delete_states(broker, owned(&request.group_id), ids).await?;
+
     let row = |(found, topic_name): (Result<Uuid, ErrorCode>, Str)| {
         let known =
             found.and_then(|id| Ok((id, *outcomes.get(&id).ok_or(ErrorCode::UnknownTopicOrPartition)?)));
@@ -55,7 +57,7 @@ async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> 
     Ok(topics.into_iter().map(row).collect())
 }
 
-/// The outcome for each of the topics of which the group has a state.
+/// Returns the outcome for each topic for which the group has state.
 async fn delete_states(
     broker: &Broker,
     group: Str,
@@ -67,10 +69,12 @@ async fn delete_states(
         .groups
         .decide(&group, move |shard, turn| shard.delete_share_offsets(&id, Some(&topics), turn))
         .await?;
+
     for ((topic, _), outcome) in broker.sharing.persister.delete(&group, &states).await {
         let known = outcomes.entry(topic).or_insert(ErrorCode::None);
         *known = outcome.err().unwrap_or(*known);
     }
+
     let id = group.clone();
     let deleted = outcomes.iter().filter(|(_, it)| !it.is_error()).map(|(topic, _)| *topic).collect();
     let noted = broker.groups.decide(&group, move |shard, turn| {

@@ -13,10 +13,9 @@ use super::{RequestContext, forward};
 use crate::backup::LAST_POINT_TIMEOUT;
 use crate::broker::{Broker, NodeContext};
 
-/// The first version that knows the error for an exceeded quota. Clients with older versions are only
-/// throttled.
+/// The first version that supports THROTTLING_QUOTA_EXCEEDED. Older clients are only throttled.
 const KNOWS_QUOTA: i16 = 5;
-/// The first version that knows the error for disabled deletion.
+/// The first version that supports TOPIC_DELETION_DISABLED.
 const KNOWS_DISABLED: i16 = 3;
 
 /// Backs up the topics' last records, and forwards the request whether or not that succeeds.
@@ -26,7 +25,7 @@ pub(super) async fn handle(
     request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
     if needs_last_point(broker, context, &request) {
-        // Half of the client's time is left for the deletion. Some clients set no timeout.
+        // Leave half of the request's timeout for the deletion. Some clients set no timeout.
         let half = u64::try_from(request.timeout_ms / 2).ok().filter(|ms| *ms > 0);
         let limit = half.map_or(LAST_POINT_TIMEOUT, |ms| Duration::from_millis(ms).min(LAST_POINT_TIMEOUT));
         broker.backup.take_last_point("a topic deletion", limit).await;
@@ -35,7 +34,7 @@ pub(super) async fn handle(
     forward::handle(broker, context, request).await
 }
 
-/// A point costs requests to the store, so only a principal that may delete a topic causes one.
+/// A restore point costs object store requests, so only a principal that may delete a topic triggers one.
 fn needs_last_point(broker: &Broker, context: &RequestContext, request: &DeleteTopicsRequest) -> bool {
     let image = broker.image();
     let named = request.topic_names.iter().chain(request.topics.iter().filter_map(|it| it.name.as_ref()));
@@ -60,6 +59,7 @@ pub(crate) async fn decide(
     let mut response = node.controller.delete_topics(request, quota.clone()).await;
     response.throttle_time_ms = context.mute.pause(quota.pause(Instant::now()));
     response.responses.extend(forbidden);
+
     if context.api_version < KNOWS_DISABLED {
         for topic in &mut response.responses {
             if topic.error_code == ErrorCode::TopicDeletionDisabled.code() {
@@ -83,19 +83,22 @@ fn take_forbidden(
     if node.allows_everywhere(context, Operation::Delete) {
         return Vec::new();
     }
+
     let allows = |operation: Operation, name: &str| node.allows(context, operation, Resource::Topic(name));
-    // Who may see a topic may learn that there is none.
+    // Only a principal that may describe a topic learns that it does not exist.
     let code = |name: &str| match image.topics.by_name(name).is_none() && allows(Operation::Describe, name) {
         true => ErrorCode::UnknownTopicOrPartition,
         false => ErrorCode::TopicAuthorizationFailed,
     };
+
     let mut forbidden = Vec::new();
     request.topics.retain(|state| {
         let Some(name) = name_of(state) else { return true };
         if allows(Operation::Delete, &name) {
             return true;
         }
-        // If the request names the topic by id, its name stays hidden from those who may not see it.
+
+        // If the request uses the topic's ID, revealing its name requires `Describe`.
         let shown = state.name.is_some() || allows(Operation::Describe, &name);
         forbidden.push(refused(code(&name), shown.then_some(name), state.topic_id));
         false
@@ -107,6 +110,7 @@ fn take_forbidden(
         }
         allowed
     });
+
     forbidden
 }
 

@@ -1,4 +1,4 @@
-//! DescribeAcls (29): the access control entries that a filter finds, by what they are about.
+//! DescribeAcls (29): lists the ACLs that match a filter, grouped by resource.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::{Broker, NodeContext};
 
-/// Answers from the metadata that is in effect here.
+/// Responds from this node's metadata image.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -20,7 +20,7 @@ pub async fn handle(
     answer(broker, context, request)
 }
 
-/// What a node says, whatever its roles.
+/// Builds the response, on a broker or a controller.
 pub(crate) fn answer(
     node: &NodeContext,
     context: &RequestContext,
@@ -33,6 +33,7 @@ pub(crate) fn answer(
     if !node.takes_acls(context) {
         return refused(ErrorCode::SecurityDisabled, "No Authorizer is configured on the broker");
     }
+
     let filter = AclFilter {
         resource_type: request.resource_type_filter,
         name: request.resource_name_filter,
@@ -42,6 +43,7 @@ pub(crate) fn answer(
         operation: request.operation,
         permission_type: request.permission_type,
     };
+
     let image = node.controller.image();
     let mut resources = BTreeMap::<_, Vec<_>>::new();
     for record in image.security.acls.values().filter(|record| filter.matches(record)) {
@@ -54,6 +56,7 @@ pub(crate) fn answer(
             ..Default::default()
         });
     }
+
     let resource = |((resource_type, resource_name, pattern_type), acls)| DescribeAclsResource {
         resource_type,
         resource_name,

@@ -18,7 +18,7 @@ const KINDS: [&str; 3] = ["user", "client-id", "ip"];
 /// An error and its message.
 type Refusal = (ErrorCode, String);
 
-/// What the name of an entity must be, for one entity type.
+/// The condition on an entity's name, for one entity type.
 #[derive(Debug, PartialEq, Eq)]
 enum Match {
     /// This name, or the default entity for `None`.
@@ -37,10 +37,12 @@ pub async fn handle(
         let code = ErrorCode::ClusterAuthorizationFailed;
         return refused((code, code.to_string()));
     }
+
     let filter = match filter(&request.components) {
         Ok(filter) => filter,
         Err(refusal) => return refused(refusal),
     };
+
     let image = broker.image();
     let quotas = image.security.quotas.iter();
     let found = quotas.filter(|(entity, _)| matches(entity, &filter, request.strict));
@@ -62,6 +64,7 @@ fn filter(components: &[ComponentData]) -> Result<BTreeMap<Str, Match>, Refusal>
         if !KINDS.contains(&&**kind) {
             return Err((ErrorCode::UnsupportedVersion, format!("Unsupported entity type {kind}")));
         }
+
         let wanted = match (component.match_type, &component.r#match) {
             (0, Some(name)) => Match::Exact(Some(name.clone())),
             (0, None) => return invalid("an exact-match quota filter requires an entity name".to_owned()),
@@ -76,6 +79,7 @@ fn filter(components: &[ComponentData]) -> Result<BTreeMap<Str, Match>, Refusal>
         };
         filter.insert(kind.clone(), wanted);
     }
+
     if filter.contains_key("ip") && filter.len() > 1 {
         return invalid("an ip quota entity cannot be combined with a user or client-id entity".to_owned());
     }

@@ -18,7 +18,7 @@ const BROKERS: i8 = 1;
 /// The endpoint type of controllers.
 const CONTROLLERS: i8 = 2;
 
-/// Answers from the metadata image.
+/// Lists the brokers in the metadata image.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -30,6 +30,7 @@ pub async fn handle(
     if request.endpoint_type != BROKERS {
         return wrong_endpoint(BROKERS, request.endpoint_type);
     }
+
     let image = broker.image();
     let shown = |registered: &&Arc<BrokerImage>| !registered.fenced || request.include_fenced_brokers;
     let brokers = image.cluster.brokers.values().filter(shown);
@@ -47,7 +48,7 @@ pub async fn handle(
     }
 }
 
-/// The answer of a controller's listener: the controllers, and which of them is active (KIP-919).
+/// Handles the request on a controller listener: lists the controllers, and which is active (KIP-919).
 pub(crate) async fn controllers(
     node: &NodeContext,
     context: &RequestContext,
@@ -59,6 +60,7 @@ pub(crate) async fn controllers(
     if request.endpoint_type != CONTROLLERS {
         return wrong_endpoint(CONTROLLERS, request.endpoint_type);
     }
+
     let image = node.controller.image();
     if !image.metadata_version().is_some_and(|level| level.has_controller_registration()) {
         let message = "the cluster's metadata.version does not support direct client connections to \
@@ -69,6 +71,7 @@ pub(crate) async fn controllers(
         let code = ErrorCode::ClusterAuthorizationFailed;
         return refused(code, code.to_string());
     }
+
     let leader = node.controller.quorum_status().await.ok().and_then(|status| status.leader_id);
     let controllers = image.cluster.controllers.values();
     DescribeClusterResponse {

@@ -27,7 +27,7 @@ use crate::telemetry::loggers::Loggers;
 
 const BROKER_LOGGER: i8 = 8;
 
-/// Answers from the metadata image and this node's own settings.
+/// Responds from the metadata image and this node's static configuration.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -36,7 +36,7 @@ pub async fn handle(
     answer(broker, &broker.image(), context, request)
 }
 
-/// The answer of a node to which `image` applies.
+/// Builds the response from `image`, on a broker or a controller.
 pub(crate) fn answer(
     node: &NodeContext,
     image: &MetadataImage,
@@ -44,6 +44,7 @@ pub(crate) fn answer(
     mut request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     repeats::bound(&mut request.resources, |it| Some((it.resource_type, it.resource_name.clone())));
+
     let own = image.configs.broker(node.node_id);
     let cluster = image.configs.default_broker();
     let topic = |name: &str| {
@@ -62,6 +63,7 @@ pub(crate) fn answer(
         };
         node.allows(context, Operation::DescribeConfigs, resource)
     };
+
     let config = node.access.config();
     let layers = BrokerLayers { broker: &*own, cluster: &*cluster, fixed: &config.settings };
     let node_id = node.node_id;
@@ -69,15 +71,15 @@ pub(crate) fn answer(
     describe(&View { node_id, layers, topic: &topic, stored: &stored, loggers, allowed: &allowed }, &request)
 }
 
-/// What the answers are taken from.
+/// The inputs of a response.
 struct View<'a> {
-    /// This node.
     node_id: i32,
-    /// Its configuration.
+    /// This node's configuration.
     layers: BrokerLayers<'a>,
     /// The configs of a topic; `None` if there is no such topic.
     topic: &'a dyn Fn(&str) -> Option<Arc<dyn Lookup>>,
-    /// The configs of a group or a subscription, by type and name. These need not exist to have some.
+    /// The configs of a group or a client metrics subscription, by type and name. A group can have configs
+    /// before it exists.
     stored: &'a dyn Fn(i8, &Str) -> Arc<dyn Lookup>,
     /// This node's loggers.
     loggers: &'a Loggers,
@@ -85,7 +87,7 @@ struct View<'a> {
     allowed: &'a dyn Fn(&DescribeConfigsResource) -> bool,
 }
 
-/// Answers for every resource, in the order of the request.
+/// Describes every resource, in request order.
 fn describe(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let results = request.resources.iter().map(|resource| {
         let described = describe_resource(view, resource, request).map_err(|refusal| {
@@ -127,6 +129,7 @@ fn describe_resource(
             _ => refusal(ErrorCode::ClusterAuthorizationFailed),
         });
     }
+
     let asked = RequestedKeys::new(resource, request);
     match resource.resource_type {
         TOPIC => describe_topic(view, &resource.resource_name, &asked),
@@ -152,7 +155,7 @@ fn describe_resource(
     }
 }
 
-/// Which keys the client wants to see, and how much about them.
+/// The requested config keys, and whether to include synonyms and documentation.
 struct RequestedKeys<'a> {
     keys: &'a [Str],
     synonyms: bool,
@@ -168,7 +171,7 @@ impl<'a> RequestedKeys<'a> {
         }
     }
 
-    /// A request without keys asks for all of them.
+    /// An empty list selects all keys.
     fn wants(&self, name: &str) -> bool {
         self.keys.is_empty() || self.keys.iter().any(|key| **key == *name)
     }
@@ -189,6 +192,7 @@ impl<'a> RequestedKeys<'a> {
             source: synonym.source as i8,
             ..Default::default()
         });
+
         DescribeConfigsResourceResult {
             name: key.name.into(),
             value: value.and_then(shown),
@@ -203,8 +207,8 @@ impl<'a> RequestedKeys<'a> {
     }
 }
 
-/// Leaves out the sources that come before the first setting of the key itself, or of the broker key of the
-/// same name. Kafka does so, too. For example, `log.retention.hours` alone does not show as a source of
+/// Drops the broker synonyms that precede the first setting of the key itself or of its primary broker
+/// equivalent, as Kafka does. For example, `log.retention.hours` alone does not show as a source of
 /// `retention.ms`.
 fn below_the_key_itself(key: &Key, found: Vec<Synonym>) -> Vec<Synonym> {
     let own = match key.scope {
@@ -225,6 +229,7 @@ fn describe_topic(
     let Some(overrides) = (view.topic)(name) else {
         return Err(Refusal(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")));
     };
+
     let overrides = overrides.as_ref();
     let shown = |key: &&Key| {
         asked.wants(key.name)
@@ -278,6 +283,7 @@ fn describe_broker(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeCo
         let shown = key.visibility == Visibility::Public || is_set;
         shown.then(|| asked.entry(key, value, found, !is_dynamic(key)))
     };
+
     let known = keys::all(Scope::Broker).filter(|key| asked.wants(key.name)).filter_map(entry);
     known.chain(plugin_entries(view, asked)).collect()
 }
@@ -304,6 +310,7 @@ fn plugin_entries(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeCon
             DescribeConfigsSynonym { name: name.into(), value, source: source as i8, ..Default::default() }
         });
         let synonyms: Vec<_> = synonyms.collect();
+
         Some(DescribeConfigsResourceResult {
             name: name.into(),
             value: synonyms.first()?.value.clone(),
@@ -316,10 +323,11 @@ fn plugin_entries(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeCon
             ..Default::default()
         })
     };
+
     names.into_iter().filter(|name| passes_through(name) && asked.wants(name)).filter_map(entry).collect()
 }
 
-/// The dynamic configs that hold for all brokers.
+/// The cluster-wide dynamic broker configs.
 fn describe_cluster(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
     let entry = |name: &str| {
         let key = keys::broker(name)?;

@@ -43,8 +43,8 @@ async fn add(
     let partition = (Str::from_static(OFFSETS_TOPIC), index.ok_or(ErrorCode::CoordinatorNotAvailable)?);
 
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    transactions::decide(broker, &request.transactional_id, move |transactions, id, turn| {
-        transactions.add(id, producer, &[partition], Version::One, turn)
+    transactions::decide(broker, &request.transactional_id, move |transactions, id, write_context| {
+        transactions.add(id, producer, &[partition], Version::One, write_context)
     })
     .await
 }

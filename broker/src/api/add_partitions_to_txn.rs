@@ -32,14 +32,14 @@ pub async fn handle(
     request: AddPartitionsToTxnRequest,
 ) -> AddPartitionsToTxnResponse {
     if context.api_version < BROKERS_FROM {
-        let only = AddPartitionsToTxnTransaction {
+        let transaction = AddPartitionsToTxnTransaction {
             transactional_id: request.v3_and_below_transactional_id,
             producer_id: request.v3_and_below_producer_id,
             producer_epoch: request.v3_and_below_producer_epoch,
             topics: request.v3_and_below_topics,
             ..Default::default()
         };
-        let results_by_topic_v3_and_below = answer(broker, Some(context), only).await.topic_results;
+        let results_by_topic_v3_and_below = answer(broker, Some(context), transaction).await.topic_results;
         return AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
     }
 
@@ -65,23 +65,23 @@ async fn answer(
     client: Option<&RequestContext>,
     request: AddPartitionsToTxnTransaction,
 ) -> AddPartitionsToTxnResult {
-    let named = |topic: &AddPartitionsToTxnTopic| {
+    let partitions_of = |topic: &AddPartitionsToTxnTopic| {
         let name = owned(&topic.name);
         topic.partitions.iter().map(|index| (name.clone(), *index)).collect::<Vec<_>>()
     };
-    let partitions: Arc<[_]> = request.topics.iter().flat_map(named).collect();
-    let fates = decide(broker, client, &request, Arc::clone(&partitions)).await;
-    let mut fates = fates.unwrap_or_else(|error| vec![error; partitions.len()]).into_iter();
+    let partitions: Arc<[_]> = request.topics.iter().flat_map(partitions_of).collect();
+    let errors = decide(broker, client, &request, Arc::clone(&partitions)).await;
+    let mut errors = errors.unwrap_or_else(|error| vec![error; partitions.len()]).into_iter();
 
-    let result = |(partition_index, fate): (i32, ErrorCode)| AddPartitionsToTxnPartitionResult {
+    let result = |(partition_index, error): (i32, ErrorCode)| AddPartitionsToTxnPartitionResult {
         partition_index,
         partition_error_code: client
-            .map_or(fate.code(), |context| transactions::code(context, FENCED_FROM, fate)),
+            .map_or(error.code(), |context| transactions::code(context, FENCED_FROM, error)),
         ..Default::default()
     };
     let topic = |topic: AddPartitionsToTxnTopic| AddPartitionsToTxnTopicResult {
         name: topic.name,
-        results_by_partition: topic.partitions.into_iter().zip(fates.by_ref()).map(result).collect(),
+        results_by_partition: topic.partitions.into_iter().zip(errors.by_ref()).map(result).collect(),
         ..Default::default()
     };
     let topic_results = request.topics.into_iter().map(topic).collect();
@@ -104,7 +104,7 @@ async fn decide(
     }
 
     let image = broker.image();
-    let refusal = |(topic, index): &(Str, i32)| {
+    let check = |(topic, index): &(Str, i32)| {
         let may_write =
             |context| !is_internal(topic) && broker.allows(context, Operation::Write, Resource::Topic(topic));
         if !client.is_none_or(may_write) {
@@ -113,21 +113,24 @@ async fn decide(
             image.partition(topic, *index).is_none().then_some(ErrorCode::UnknownTopicOrPartition)
         }
     };
-    let refusals: Vec<_> = partitions.iter().map(refusal).collect();
-    if refusals.iter().any(Option::is_some) {
-        return Ok(refusals.into_iter().map(|it| it.unwrap_or(ErrorCode::OperationNotAttempted)).collect());
+    let errors: Vec<_> = partitions.iter().map(check).collect();
+    if errors.iter().any(Option::is_some) {
+        return Ok(errors
+            .into_iter()
+            .map(|error| error.unwrap_or(ErrorCode::OperationNotAttempted))
+            .collect());
     }
 
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let verify_only = request.verify_only;
     let version = if client.is_some() { Version::One } else { Version::Two };
-    transactions::decide(broker, &request.transactional_id, move |transactions, id, turn| {
+    transactions::decide(broker, &request.transactional_id, move |transactions, id, write_context| {
         if verify_only {
-            let fate = |is_added| if is_added { ErrorCode::None } else { ErrorCode::TransactionAbortable };
-            return Ok(transactions.verify(id, producer, &partitions)?.into_iter().map(fate).collect());
+            let to_code = |is_added| if is_added { ErrorCode::None } else { ErrorCode::TransactionAbortable };
+            return Ok(transactions.verify(id, producer, &partitions)?.into_iter().map(to_code).collect());
         }
 
-        transactions.add(id, producer, &partitions, version, turn)?;
+        transactions.add(id, producer, &partitions, version, write_context)?;
         Ok(vec![ErrorCode::None; partitions.len()])
     })
     .await

@@ -18,22 +18,23 @@ pub async fn handle(
     context: &RequestContext,
     mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let mut fates = Vec::new();
+    let mut rejections = Vec::new();
     for resource in &request.resources {
         let error = own_refusal(&broker.node, context, resource).await;
-        fates.push(error.map(|error| refused_replacement(resource, Some(&error))));
+        rejections.push(error.map(|error| refused_replacement(resource, Some(&error))));
     }
-    if fates.iter().all(Option::is_none) {
+    if rejections.iter().all(Option::is_none) {
         return forward::handle(broker, context, request).await;
     }
 
-    let mut undecided = fates.iter().map(Option::is_none);
-    request.resources.retain(|_| undecided.next().unwrap_or_default());
-    let decided = forward::handle(broker, context, request).await;
+    let mut is_valid = rejections.iter().map(Option::is_none);
+    request.resources.retain(|_| is_valid.next().unwrap_or_default());
+    let forwarded = forward::handle(broker, context, request).await;
 
-    let mut others = decided.responses.into_iter();
-    let responses = fates.into_iter().filter_map(|fate| fate.or_else(|| others.next())).collect();
-    AlterConfigsResponse { responses, ..decided }
+    let mut others = forwarded.responses.into_iter();
+    let responses =
+        rejections.into_iter().filter_map(|rejection| rejection.or_else(|| others.next())).collect();
+    AlterConfigsResponse { responses, ..forwarded }
 }
 
 async fn own_refusal(
@@ -55,23 +56,24 @@ pub(crate) async fn decide(
     mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let resources = std::mem::take(&mut request.resources);
-    let mut fates = Vec::with_capacity(resources.len());
+    let mut rejections = Vec::with_capacity(resources.len());
     for resource in &resources {
         let id = (resource.resource_type, &*resource.resource_name);
         let configs = resource.configs.iter().map(|config| (&config.name, &config.value));
-        let refused = refusal(node, context, id, configs).await;
-        fates.push(refused.map(|error| refused_replacement(resource, Some(&error))));
+        let failure = refusal(node, context, id, configs).await;
+        rejections.push(failure.map(|error| refused_replacement(resource, Some(&error))));
     }
 
-    let decided =
-        |(resource, fate): (&AlterConfigsResource, &Option<_>)| fate.is_none().then(|| resource.clone());
-    request.resources = resources.iter().zip(&fates).filter_map(decided).collect();
+    let results = |(resource, rejection): (&AlterConfigsResource, &Option<_>)| {
+        rejection.is_none().then(|| resource.clone())
+    };
+    request.resources = resources.iter().zip(&rejections).filter_map(results).collect();
     let validate_only = request.validate_only;
-    let mut decided = node.controller.alter_configs(request).await.responses.into_iter();
+    let mut results = node.controller.alter_configs(request).await.responses.into_iter();
 
     let mut responses = Vec::with_capacity(resources.len());
-    for (resource, fate) in resources.iter().zip(fates) {
-        let Some(response) = fate.or_else(|| decided.next()) else { continue };
+    for (resource, fate) in resources.iter().zip(rejections) {
+        let Some(response) = fate.or_else(|| results.next()) else { continue };
         if response.error_code == 0 && !validate_only {
             let set = resource.configs.iter().map(|config| (&config.name, &config.value));
             warn_of_set(resource.resource_type, &resource.resource_name, set);

@@ -31,8 +31,8 @@ pub async fn handle(
     for directory in request.dirs {
         // As in Kafka, a topic without partitions is omitted from the response.
         for topic in directory.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
-            let places = topic.partitions.into_iter().map(|index| (index, directory.path.clone()));
-            targets.entry(topic.name).or_default().extend(places);
+            let paths = topic.partitions.into_iter().map(|index| (index, directory.path.clone()));
+            targets.entry(topic.name).or_default().extend(paths);
         }
     }
 
@@ -44,7 +44,7 @@ pub async fn handle(
     broker.catch_up().await;
 
     let broker = Arc::clone(broker);
-    let begin = move || {
+    let start_moves = move || {
         let image = broker.image();
         response(targets, |topic, index, path| {
             let name = TopicPartition::new(topic.clone(), index);
@@ -59,20 +59,20 @@ pub async fn handle(
     };
 
     // After a panic, which is logged, the client gets an empty response.
-    tokio::task::spawn_blocking(begin).await.unwrap_or_default()
+    tokio::task::spawn_blocking(start_moves).await.unwrap_or_default()
 }
 
 fn response(
     targets: TargetDirectories,
     outcome: impl Fn(&Str, i32, &str) -> ErrorCode,
 ) -> AlterReplicaLogDirsResponse {
-    let topic = |(topic_name, places): (Str, BTreeMap<i32, Str>)| {
+    let topic = |(topic_name, paths): (Str, BTreeMap<i32, Str>)| {
         let row = |(partition_index, path): (i32, Str)| AlterReplicaLogDirPartitionResult {
             partition_index,
             error_code: outcome(&topic_name, partition_index, &path).code(),
             ..Default::default()
         };
-        let partitions = places.into_iter().map(row).collect();
+        let partitions = paths.into_iter().map(row).collect();
         AlterReplicaLogDirTopicResult { topic_name, partitions, ..Default::default() }
     };
     AlterReplicaLogDirsResponse { results: targets.into_iter().map(topic).collect(), ..Default::default() }

@@ -40,39 +40,55 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
     let group = owned(&request.group_id);
     let image = broker.image();
     let mut starts = BTreeMap::new();
-    let may = |it: &Asked| broker.allows(context, Operation::Read, Resource::Topic(&it.topic_name));
-    let topics: Vec<_> =
-        request.topics.into_iter().map(|it| (may(&it), image.topics.by_name(&it.topic_name), it)).collect();
-    for (topic, asked) in
-        topics.iter().filter_map(|(may, topic, asked)| Some((topic.filter(|_| *may)?, asked)))
+    let can_read =
+        |topic: &Asked| broker.allows(context, Operation::Read, Resource::Topic(&topic.topic_name));
+    let topics: Vec<_> = request
+        .topics
+        .into_iter()
+        .map(|topic| (can_read(&topic), image.topics.by_name(&topic.topic_name), topic))
+        .collect();
+    for (topic, requested) in topics
+        .iter()
+        .filter_map(|(can_read, topic, requested)| Some((topic.filter(|_| *can_read)?, requested)))
     {
-        let existing =
-            asked.partitions.iter().filter(|it| topic.partitions.contains_key(&it.partition_index));
-        starts.extend(existing.map(|it| ((topic.id, it.partition_index), it.start_offset)));
+        let existing = requested
+            .partitions
+            .iter()
+            .filter(|partition| topic.partitions.contains_key(&partition.partition_index));
+        starts.extend(
+            existing.map(|partition| ((topic.id, partition.partition_index), partition.start_offset)),
+        );
     }
 
     let id = group.clone();
-    let asked =
-        broker.groups.decide(&group, move |shard, turn| shard.reset_share_offsets(&id, starts, turn)).await?;
-    let outcomes = initialise(broker, &group, asked).await;
+    let requested = broker
+        .groups
+        .decide(&group, move |shard, write_context| shard.reset_share_offsets(&id, starts, write_context))
+        .await?;
+    let outcomes = initialise(broker, &group, requested).await;
 
-    let topic = |(may, topic, asked): (bool, Option<&Arc<ottla_quorum::image::TopicImage>>, Asked)| {
-        let topic_id = topic.map(|it| it.id).unwrap_or_default();
-        let otherwise =
-            if may { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::TopicAuthorizationFailed };
-        let row = |partition_index| {
-            let error = outcomes
-                .get(&(topic_id, partition_index))
-                .map_or(otherwise, |it| it.err().unwrap_or_default());
-            Row {
-                partition_index,
-                error_code: error.code(),
-                error_message: message(error),
-                ..Default::default()
-            }
+    let topic =
+        |(can_read, topic, requested): (bool, Option<&Arc<ottla_quorum::image::TopicImage>>, Asked)| {
+            let topic_id = topic.map(|topic| topic.id).unwrap_or_default();
+            let default_error = if can_read {
+                ErrorCode::UnknownTopicOrPartition
+            } else {
+                ErrorCode::TopicAuthorizationFailed
+            };
+            let row = |partition_index| {
+                let error = outcomes
+                    .get(&(topic_id, partition_index))
+                    .map_or(default_error, |outcome| outcome.err().unwrap_or_default());
+                Row {
+                    partition_index,
+                    error_code: error.code(),
+                    error_message: message(error),
+                    ..Default::default()
+                }
+            };
+            let partitions =
+                requested.partitions.iter().map(|partition| row(partition.partition_index)).collect();
+            Topic { topic_name: requested.topic_name, topic_id, partitions, ..Default::default() }
         };
-        let partitions = asked.partitions.iter().map(|it| row(it.partition_index)).collect();
-        Topic { topic_name: asked.topic_name, topic_id, partitions, ..Default::default() }
-    };
-    Ok(topics.into_iter().filter(|(.., asked)| !asked.partitions.is_empty()).map(topic).collect())
+    Ok(topics.into_iter().filter(|(.., requested)| !requested.partitions.is_empty()).map(topic).collect())
 }

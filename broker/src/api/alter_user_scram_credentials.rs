@@ -42,15 +42,18 @@ fn alter(
     image: &MetadataImage,
     request: &AlterUserScramCredentialsRequest,
 ) -> Decision<AlterUserScramCredentialsResponse> {
-    let removed = request.deletions.iter().map(|it| (&it.name, remove(image, &it.name, it.mechanism)));
-    let set = request.upsertions.iter().map(|it| (&it.name, upsert(image, it)));
+    let removed = request
+        .deletions
+        .iter()
+        .map(|deletion| (&deletion.name, remove(image, &deletion.name, deletion.mechanism)));
+    let set = request.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(image, upsertion)));
     let mut outcomes = BTreeMap::new();
     for (user, outcome) in removed.chain(set) {
-        let twice = || {
+        let duplicate_error = || {
             let message = "A user credential cannot be altered twice in the same request";
             Err(TopicError::new(ErrorCode::DuplicateResource, message))
         };
-        outcomes.entry(user.clone()).and_modify(|known| *known = twice()).or_insert(outcome);
+        outcomes.entry(user.clone()).and_modify(|existing| *existing = duplicate_error()).or_insert(outcome);
     }
 
     let mut records = Vec::new();
@@ -86,18 +89,18 @@ fn remove(image: &MetadataImage, user: &Str, mechanism: i8) -> Result<MetadataRe
     Ok(RemoveUserScramCredentialRecord { name: user.clone(), mechanism, ..Default::default() }.into())
 }
 
-fn upsert(image: &MetadataImage, wanted: &ScramCredentialUpsertion) -> Result<MetadataRecord, TopicError> {
-    let mechanism = check(image, &wanted.name, wanted.mechanism)?;
-    if !ITERATIONS.contains(&wanted.iterations) {
-        let what = if wanted.iterations < *ITERATIONS.start() { "few" } else { "many" };
+fn upsert(image: &MetadataImage, upsertion: &ScramCredentialUpsertion) -> Result<MetadataRecord, TopicError> {
+    let mechanism = check(image, &upsertion.name, upsertion.mechanism)?;
+    if !ITERATIONS.contains(&upsertion.iterations) {
+        let what = if upsertion.iterations < *ITERATIONS.start() { "few" } else { "many" };
         return Err(TopicError::new(ErrorCode::UnacceptableCredential, format!("Too {what} iterations")));
     }
 
-    let salt = wanted.salt.to_vec();
-    let credential = ScramCredential::of(mechanism, &wanted.salted_password, salt, wanted.iterations);
+    let salt = upsertion.salt.to_vec();
+    let credential = ScramCredential::of(mechanism, &upsertion.salted_password, salt, upsertion.iterations);
     Ok(UserScramCredentialRecord {
-        name: wanted.name.clone(),
-        mechanism: wanted.mechanism,
+        name: upsertion.name.clone(),
+        mechanism: upsertion.mechanism,
         salt: Bytes::from(credential.salt),
         stored_key: Bytes::from(credential.stored_key),
         server_key: Bytes::from(credential.server_key),
@@ -120,9 +123,9 @@ pub(crate) fn refused(
     request: &AlterUserScramCredentialsRequest,
     error: &TopicError,
 ) -> AlterUserScramCredentialsResponse {
-    let deleted = request.deletions.iter().map(|it| &it.name);
+    let deleted = request.deletions.iter().map(|deletion| &deletion.name);
     let users: std::collections::BTreeSet<_> =
-        deleted.chain(request.upsertions.iter().map(|it| &it.name)).collect();
+        deleted.chain(request.upsertions.iter().map(|upsertion| &upsertion.name)).collect();
     let results = users.into_iter().map(|user| result(user.clone(), Some(error))).collect();
     AlterUserScramCredentialsResponse { results, ..Default::default() }
 }
@@ -159,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn users_are_set_and_removed_each_once() {
+    fn sets_and_removes_credentials_and_rejects_duplicate_users() {
         let mut image = image("4.4");
         let upsertions =
             vec![set("ada", 1, 4096), set("bob", 1, 4095), set("carl", 3, 4096), set("", 1, 4096)];
@@ -185,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_without_scram_have_no_users() {
+    fn requires_a_metadata_version_that_supports_scram() {
         let request =
             AlterUserScramCredentialsRequest { upsertions: vec![set("ada", 1, 4096)], ..Default::default() };
         assert_eq!(codes(&alter(&image("3.5-IV1"), &request)), [("ada".to_owned(), 35)]);

@@ -121,7 +121,7 @@ fn refused(error: ErrorCode) -> ApiVersionsResponse {
 
 /// Whether the client expects a different node or cluster, which means that the address has been reassigned.
 fn is_for_another(request: &ApiVersionsRequest, cluster: &Str, node: i32) -> bool {
-    request.cluster_id.as_ref().is_some_and(|meant| meant != cluster || request.node_id != node)
+    request.cluster_id.as_ref().is_some_and(|expected| expected != cluster || request.node_id != node)
 }
 
 /// KIP-511: name and version of the client software consist of letters, digits, `-` and `.`, with a letter or
@@ -141,31 +141,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_means_another_node_or_cluster_is_told() {
-        let meaning = |cluster: Option<&str>, node_id| ApiVersionsRequest {
+    fn detects_a_request_for_another_node_or_cluster() {
+        let request_for = |cluster: Option<&str>, node_id| ApiVersionsRequest {
             client_software_name: "a".into(),
             client_software_version: "1".into(),
             cluster_id: cluster.map(Into::into),
             node_id,
             ..Default::default()
         };
-        let judged = |cluster, node| {
-            let request = meaning(cluster, node);
+        let check = |cluster, node| {
+            let request = request_for(cluster, node);
             (is_valid(&request), is_for_another(&request, &"here".into(), 1))
         };
 
-        assert_eq!(judged(Some("here"), 1), (true, false));
-        assert_eq!(judged(None, -1), (true, false), "it does not know whom it talks to");
-        assert_eq!(judged(Some("here"), 2), (true, true));
-        assert_eq!(judged(Some("there"), 1), (true, true));
-        assert!(!judged(None, 1).0 && !judged(Some("here"), -1).0, "half of it");
+        assert_eq!(check(Some("here"), 1), (true, false));
+        assert_eq!(check(None, -1), (true, false), "the client expects no particular node");
+        assert_eq!(check(Some("here"), 2), (true, true));
+        assert_eq!(check(Some("there"), 1), (true, true));
+        assert!(!check(None, 1).0 && !check(Some("here"), -1).0, "only one of the two IDs");
     }
 
     #[test]
-    fn what_the_controller_decides_is_offered_as_the_controller_serves_it() {
+    fn forwarded_apis_are_limited_to_the_controllers_versions() {
         let create = range(ApiKey::CreateTopics);
         let produce = range(ApiKey::Produce);
-        assert_eq!(offered(ApiKey::CreateTopics, None), Some(create.clone()), "it is here, or not known yet");
+        assert_eq!(
+            offered(ApiKey::CreateTopics, None),
+            Some(create.clone()),
+            "the controller is local or unknown"
+        );
 
         let with = |versions: &[(ApiKey, i16, i16)]| -> Versions {
             versions.iter().map(|(api, lowest, highest)| (api.code(), (*lowest, *highest))).collect()
@@ -181,6 +185,6 @@ mod tests {
         let disjoint = with(&[(ApiKey::CreateTopics, create.max_version + 1, create.max_version + 1)]);
         assert_eq!(offered(ApiKey::CreateTopics, Some(&disjoint)), None);
         assert_eq!(offered(ApiKey::DeleteTopics, Some(&older)), None, "the controller has no such API");
-        assert_eq!(offered(ApiKey::Produce, Some(&older)), Some(produce), "brokers decide it");
+        assert_eq!(offered(ApiKey::Produce, Some(&older)), Some(produce), "it is not forwarded");
     }
 }

@@ -149,7 +149,8 @@ async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) 
             partitions,
         };
         let codes = broker.groups.decide(&group, |shard, turn| shard.commit(commit, turn)).await;
-        committed.extend(codes.is_ok_and(|all| all.iter().all(|it| *it == ErrorCode::None)).then_some(group));
+        committed
+            .extend(codes.is_ok_and(|all| all.iter().all(|code| *code == ErrorCode::None)).then_some(group));
     }
 
     committed

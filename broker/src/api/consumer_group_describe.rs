@@ -28,12 +28,15 @@ pub async fn handle(
 ) -> ConsumerGroupDescribeResponse {
     let describe = |group: &ConsumerGroup| {
         let described = described(group, &OwnLimits::of(&broker.config), &broker.image());
-        let assignments = described.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
-        let topics =
-            assignments.flat_map(|it| &it.topic_partitions).map(|it| it.topic_name.clone()).collect();
+        let assignments =
+            described.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+        let topics = assignments
+            .flat_map(|assignment| &assignment.topic_partitions)
+            .map(|topic| topic.topic_name.clone())
+            .collect();
         (described, topics)
     };
-    let row = |(group_id, found)| match found {
+    let row = |(group_id, result)| match result {
         Ok((described, authorized_operations)) => {
             DescribedGroup { group_id, authorized_operations, ..described }
         }

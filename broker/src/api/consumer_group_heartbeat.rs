@@ -34,13 +34,13 @@ pub async fn handle(
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     match beat(broker, context, &request).await {
-        Ok(beat) => {
+        Ok(result) => {
             let subscribes =
                 request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-            if subscribes && request.member_epoch > JOIN_EPOCH && beat.assignment.is_some() {
+            if subscribes && request.member_epoch > JOIN_EPOCH && result.assignment.is_some() {
                 tokio::time::sleep(RESUBSCRIPTION_DELAY).await;
             }
-            response(beat)
+            response(result)
         }
         Err(Refused(error, error_message)) => {
             ConsumerGroupHeartbeatResponse { error_code: error.code(), error_message, ..Default::default() }
@@ -63,10 +63,10 @@ async fn beat(
     heartbeat.may_describe = Some(rights_of(broker, context));
     let id = owned(&request.group_id);
 
-    let decided = broker
-        .groups
-        .decide(&request.group_id, move |shard, turn| Ok(shard.consumer_heartbeat(&id, heartbeat, turn)));
-    Ok(broker.groups.until_handover(&request.group_id, decided).await??)
+    let result = broker.groups.decide(&request.group_id, move |shard, write_context| {
+        Ok(shard.consumer_heartbeat(&id, heartbeat, write_context))
+    });
+    Ok(broker.groups.until_handover(&request.group_id, result).await??)
 }
 
 fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Refused> {
@@ -107,10 +107,16 @@ fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Re
 }
 
 fn check_assignor(broker: &Broker, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
-    let Some(asked) = request.server_assignor.as_deref() else { return Ok(()) };
-    let served: Vec<&str> = OwnLimits::of(&broker.config).assignors().map(|it| it.name()).collect();
-    let why = || format!("The assignor {asked} is not supported. Choose one of: {}.", served.join(", "));
-    if served.contains(&asked) { Ok(()) } else { Err(Refusal(ErrorCode::UnsupportedAssignor, why())) }
+    let Some(requested) = request.server_assignor.as_deref() else { return Ok(()) };
+    let supported: Vec<&str> =
+        OwnLimits::of(&broker.config).assignors().map(|assignor| assignor.name()).collect();
+    let message =
+        || format!("The assignor {requested} is not supported. Choose one of: {}.", supported.join(", "));
+    if supported.contains(&requested) {
+        Ok(())
+    } else {
+        Err(Refusal(ErrorCode::UnsupportedAssignor, message()))
+    }
 }
 
 fn heartbeat(
@@ -122,8 +128,11 @@ fn heartbeat(
     } else {
         owned(&request.member_id)
     };
-    let reads = request.topic_partitions.as_ref().map(|topics| {
-        topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it))).collect()
+    let owned_partitions = request.topic_partitions.as_ref().map(|topics| {
+        topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
+            .collect()
     });
 
     Ok(Heartbeat {
@@ -137,7 +146,7 @@ fn heartbeat(
         topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(owned).collect()),
         expression: request.subscribed_topic_regex.as_ref().map(owned),
         assignor: request.server_assignor.as_ref().map(owned),
-        owned: reads,
+        owned: owned_partitions,
         ..Heartbeat::default()
     })
 }
@@ -158,7 +167,7 @@ fn rights_of(broker: &Broker, context: &RequestContext) -> MayDescribe {
     Box::new(move |topic| node.would_allow(&context, Operation::Describe, Resource::Topic(topic)))
 }
 
-fn response(beat: Beat<TopicPartition>) -> ConsumerGroupHeartbeatResponse {
+fn response(result: Beat<TopicPartition>) -> ConsumerGroupHeartbeatResponse {
     let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions, ..Default::default() };
     let assignment = |assigned: Partitions| Assignment {
         topic_partitions: by_topic(&assigned).into_iter().map(topic).collect(),
@@ -166,10 +175,10 @@ fn response(beat: Beat<TopicPartition>) -> ConsumerGroupHeartbeatResponse {
     };
 
     ConsumerGroupHeartbeatResponse {
-        member_id: Some(beat.member_id),
-        member_epoch: beat.epoch,
-        heartbeat_interval_ms: beat.interval_ms,
-        assignment: beat.assignment.map(assignment),
+        member_id: Some(result.member_id),
+        member_epoch: result.epoch,
+        heartbeat_interval_ms: result.interval_ms,
+        assignment: result.assignment.map(assignment),
         ..Default::default()
     }
 }

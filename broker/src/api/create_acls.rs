@@ -29,10 +29,10 @@ pub(crate) async fn decide(
     }
 
     let job = |controller: &mut Controller, request: &CreateAclsRequest| {
-        let mut fresh = || {
+        let mut new_id = || {
             random_uuid().map_err(|error| TopicError::new(ErrorCode::UnknownServerError, error.to_string()))
         };
-        let decision = create(controller.image(), request, &mut fresh);
+        let decision = create(controller.image(), request, &mut new_id);
         Ok(controller.write(decision)?)
     };
     node.controller.decide(request, refused, job).await
@@ -42,16 +42,16 @@ pub(crate) async fn decide(
 fn create(
     image: &MetadataImage,
     request: &CreateAclsRequest,
-    fresh: &mut impl FnMut() -> Result<Uuid, TopicError>,
+    new_id: &mut impl FnMut() -> Result<Uuid, TopicError>,
 ) -> Decision<CreateAclsResponse> {
     let has_ranges = image.metadata_version().is_some_and(|level| level.has_host_ranges());
-    let mut known: HashSet<_> = image.security.acls.values().map(key).collect();
+    let mut existing: HashSet<_> = image.security.acls.values().map(key).collect();
     let mut records = Vec::new();
     let mut results = Vec::new();
     for creation in &request.creations {
         let added = record(creation, has_ranges).and_then(|record| {
-            if known.insert(key(&record)) {
-                records.push(MetadataRecord::from(AccessControlEntryRecord { id: fresh()?, ..record }));
+            if existing.insert(key(&record)) {
+                records.push(MetadataRecord::from(AccessControlEntryRecord { id: new_id()?, ..record }));
             }
             Ok(())
         });
@@ -75,34 +75,34 @@ fn key(record: &AccessControlEntryRecord) -> impl Eq + std::hash::Hash + use<> {
 
 /// Validates an ACL and builds its record, without an ID.
 fn record(creation: &AclCreation, has_ranges: bool) -> Result<AccessControlEntryRecord, TopicError> {
-    let wrong = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
+    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
     let any = |code: i8| if code == 1 { "ANY" } else { "UNKNOWN" };
     let name = &creation.resource_name;
     let kind = ResourceType::from_code(creation.resource_type);
 
     if kind == Some(ResourceType::Cluster) && &**name != CLUSTER {
-        return wrong(format!("The only valid name for the CLUSTER resource is {CLUSTER}"));
+        return invalid(format!("The only valid name for the CLUSTER resource is {CLUSTER}"));
     }
     if name.is_empty() {
-        return wrong("Invalid empty resource name".to_owned());
+        return invalid("Invalid empty resource name".to_owned());
     }
     if kind.is_none() {
-        return wrong(format!("Invalid resourceType {}", any(creation.resource_type)));
+        return invalid(format!("Invalid resourceType {}", any(creation.resource_type)));
     }
     match creation.resource_pattern_type {
         3 | 4 => {}
-        2 => return wrong("Invalid patternType MATCH".to_owned()),
-        other => return wrong(format!("Invalid patternType {}", any(other))),
+        2 => return invalid("Invalid patternType MATCH".to_owned()),
+        other => return invalid(format!("Invalid patternType {}", any(other))),
     }
     if Operation::from_code(creation.operation).is_none() {
-        return wrong(format!("Invalid operation {}", any(creation.operation)));
+        return invalid(format!("Invalid operation {}", any(creation.operation)));
     }
     if ![2, 3].contains(&creation.permission_type) {
-        return wrong(format!("Invalid permissionType {}", any(creation.permission_type)));
+        return invalid(format!("Invalid permissionType {}", any(creation.permission_type)));
     }
     if Principal::parse(&creation.principal).is_none() {
         let reason = "(no colon is present separating the principal type from the principal name)";
-        return wrong(format!("Could not parse principal from `{}` {reason}", creation.principal));
+        return invalid(format!("Could not parse principal from `{}` {reason}", creation.principal));
     }
     check_host(&creation.host, has_ranges)?;
 

@@ -56,8 +56,8 @@ fn take_forbidden(
 
 /// Hides the topic's configs from principals that may not see them.
 fn hide_configs(node: &NodeContext, context: &RequestContext, topic: &mut CreatableTopicResult) {
-    let made = topic.error_code == ErrorCode::None.code();
-    if made && !node.would_allow(context, Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
+    let is_created = topic.error_code == ErrorCode::None.code();
+    if is_created && !node.would_allow(context, Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
         topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
         topic.configs = Some(Vec::new());
         topic.num_partitions = -1;

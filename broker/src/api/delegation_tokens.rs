@@ -54,11 +54,11 @@ pub(crate) async fn create(
     request: CreateDelegationTokenRequest,
 ) -> CreateDelegationTokenResponse {
     let kind = request.owner_principal_type.clone().unwrap_or_default();
-    let named = request.owner_principal_name.clone().filter(|name| !name.is_empty());
-    let owner = named.map_or_else(|| context.principal.clone(), |name| Principal { kind, name });
+    let owner_name = request.owner_principal_name.clone().filter(|name| !name.is_empty());
+    let owner = owner_name.map_or_else(|| context.principal.clone(), |name| Principal { kind, name });
 
-    let made = make(node, context, &request, &owner).await;
-    let mut response = made.unwrap_or_else(|code| not_created(&request, &code.into()));
+    let created = make(node, context, &request, &owner).await;
+    let mut response = created.unwrap_or_else(|code| not_created(&request, &code.into()));
     (response.principal_type, response.principal_name) = (owner.kind, owner.name);
     if context.api_version >= 3 {
         response.token_requester_principal_type = context.principal.kind.clone();
@@ -79,26 +79,30 @@ async fn make(
         return Err(ErrorCode::DelegationTokenAuthorizationFailed);
     }
     // A token for a node principal would have every permission.
-    if owner.is_node() || request.renewers.iter().any(|it| &*it.principal_type != "User") {
+    if owner.is_node() || request.renewers.iter().any(|renewer| &*renewer.principal_type != "User") {
         return Err(ErrorCode::InvalidPrincipalType);
     }
 
     let now = clock::now().0;
-    let end = now.saturating_add(at_most(request.max_lifetime_ms, tokens.settings.max_lifetime_ms));
+    let max_timestamp = now.saturating_add(at_most(request.max_lifetime_ms, tokens.settings.max_lifetime_ms));
     let token = DelegationTokenRecord {
         owner: name.into(),
         requester: context.principal.to_string().into(),
-        renewers: request.renewers.iter().map(|it| format!("User:{}", it.principal_name).into()).collect(),
+        renewers: request
+            .renewers
+            .iter()
+            .map(|renewer| format!("User:{}", renewer.principal_name).into())
+            .collect(),
         issue_timestamp: now,
-        max_timestamp: end,
-        expiration_timestamp: end.min(now.saturating_add(tokens.settings.expiry_ms)),
+        max_timestamp,
+        expiration_timestamp: max_timestamp.min(now.saturating_add(tokens.settings.expiry_ms)),
         token_id: random_uuid().map_err(|_| ErrorCode::UnknownServerError)?.to_string().into(),
         ..Default::default()
     };
     let response = CreateDelegationTokenResponse {
         issue_timestamp_ms: now,
         expiry_timestamp_ms: token.expiration_timestamp,
-        max_timestamp_ms: end,
+        max_timestamp_ms: max_timestamp,
         hmac: tokens.hmac(&token.token_id),
         token_id: token.token_id.clone(),
         ..Default::default()
@@ -113,8 +117,8 @@ pub(crate) async fn renew(
     context: &RequestContext,
     request: RenewDelegationTokenRequest,
 ) -> RenewDelegationTokenResponse {
-    let longest = node.access.tokens.as_ref().map_or(0, |tokens| tokens.settings.expiry_ms);
-    match end_after(node, context, &request.hmac, at_most(request.renew_period_ms, longest)).await {
+    let max_period = node.access.tokens.as_ref().map_or(0, |tokens| tokens.settings.expiry_ms);
+    match end_after(node, context, &request.hmac, at_most(request.renew_period_ms, max_period)).await {
         Ok(expiry_timestamp_ms) => RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() },
         Err(code) => not_renewed(&request, &code.into()),
     }
@@ -157,9 +161,9 @@ async fn end_after(
         }
 
         Tokens::time_left(token, now).ok_or(ErrorCode::DelegationTokenExpired)?;
-        let end = token.max_timestamp.min(now.saturating_add(period_ms));
-        let changed = DelegationTokenRecord { expiration_timestamp: end, ..token.clone() };
-        Ok(Decision { records: vec![changed.into()], response: end })
+        let expiry = token.max_timestamp.min(now.saturating_add(period_ms));
+        let changed = DelegationTokenRecord { expiration_timestamp: expiry, ..token.clone() };
+        Ok(Decision { records: vec![changed.into()], response: expiry })
     };
     write(node, decide).await
 }
@@ -178,8 +182,9 @@ pub(super) async fn remove_ended(node: Arc<NodeContext>) {
 
         let now = clock::now().0;
         let decide = move |image: &MetadataImage| {
-            let ended = image.security.tokens.values().filter(|it| Tokens::time_left(it, now).is_none());
-            Ok(Decision { records: ended.take(MAX_CHANGES).map(removal).collect(), response: () })
+            let expired =
+                image.security.tokens.values().filter(|token| Tokens::time_left(token, now).is_none());
+            Ok(Decision { records: expired.take(MAX_CHANGES).map(removal).collect(), response: () })
         };
         if node.controller.is_active()
             && let Err(error) = write(&node, decide).await
@@ -212,8 +217,8 @@ fn removal(token: &DelegationTokenRecord) -> MetadataRecord {
 }
 
 /// Caps the requested period at `max`, which is also the default.
-fn at_most(wanted: i64, longest: i64) -> i64 {
-    if wanted > 0 { wanted.min(longest) } else { longest }
+fn at_most(requested: i64, max: i64) -> i64 {
+    if requested > 0 { requested.min(max) } else { max }
 }
 
 /// The timestamp for an error response. Kafka's brokers send -1, and its controllers 0.

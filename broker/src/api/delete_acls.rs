@@ -35,17 +35,17 @@ pub(crate) async fn decide(
 }
 
 fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
-    let mut found = BTreeSet::new();
-    let results = request.filters.iter().map(|filter| result(image, filter, &mut found)).collect();
-    if found.len() > MAX_CHANGES {
+    let mut matched_ids = BTreeSet::new();
+    let results = request.filters.iter().map(|filter| result(image, filter, &mut matched_ids)).collect();
+    if matched_ids.len() > MAX_CHANGES {
         // Reject the whole request, because a partial deletion could go unnoticed.
         let message = format!("Cannot remove more than {MAX_CHANGES} acls in a single delete operation.");
         return Decision::answer(refused(request, &TopicError::new(ErrorCode::InvalidRequest, message)));
     }
 
-    let removed = |id| RemoveAccessControlEntryRecord { id, ..Default::default() };
+    let removal = |id| RemoveAccessControlEntryRecord { id, ..Default::default() };
     Decision {
-        records: found.into_iter().map(removed).map(MetadataRecord::from).collect(),
+        records: matched_ids.into_iter().map(removal).map(MetadataRecord::from).collect(),
         response: DeleteAclsResponse { filter_results: results, ..Default::default() },
     }
 }
@@ -54,7 +54,7 @@ fn delete(image: &MetadataImage, request: &DeleteAclsRequest) -> Decision<Delete
 fn result(
     image: &MetadataImage,
     filter: &DeleteAclsFilter,
-    found: &mut BTreeSet<Uuid>,
+    matched_ids: &mut BTreeSet<Uuid>,
 ) -> DeleteAclsFilterResult {
     let filter = AclFilter {
         resource_type: filter.resource_type_filter,
@@ -70,7 +70,7 @@ fn result(
     }
 
     let matching: Vec<_> = image.security.acls.iter().filter(|(_, record)| filter.matches(record)).collect();
-    found.extend(matching.iter().map(|(id, _)| **id));
+    matched_ids.extend(matching.iter().map(|(id, _)| **id));
     DeleteAclsFilterResult {
         error_message: None,
         matching_acls: matching.into_iter().map(|(_, record)| described(record)).collect(),

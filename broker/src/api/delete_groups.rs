@@ -35,14 +35,24 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
     }
 
     let id = owned(group);
-    let again = owned(group);
-    let states =
-        broker.groups.decide(group, move |shard, turn| match shard.delete_share_offsets(&id, None, turn) {
+    let share_group_id = owned(group);
+    let states = broker.groups.decide(group, move |shard, write_context| {
+        match shard.delete_share_offsets(&id, None, write_context) {
             Ok(states) if !states.is_empty() => Ok(Some(states)),
-            _ => shard.delete(&id, turn).map(|()| None),
-        });
+            _ => shard.delete(&id, write_context).map(|()| None),
+        }
+    });
     let Some(states) = states.await? else { return Ok(()) };
 
-    broker.sharing.persister.delete(&again, &states).await.into_values().collect::<Result<(), _>>()?;
-    broker.groups.decide(group, move |shard, turn| shard.delete(&again, turn)).await
+    broker
+        .sharing
+        .persister
+        .delete(&share_group_id, &states)
+        .await
+        .into_values()
+        .collect::<Result<(), _>>()?;
+    broker
+        .groups
+        .decide(group, move |shard, write_context| shard.delete(&share_group_id, write_context))
+        .await
 }

@@ -30,19 +30,19 @@ pub async fn handle(
     let deadline = tokio::time::Instant::now() + timeout;
 
     // If the request names a partition twice, the last offset wins.
-    let mut asked: BTreeMap<Str, BTreeMap<i32, i64>> = BTreeMap::new();
+    let mut requested: BTreeMap<Str, BTreeMap<i32, i64>> = BTreeMap::new();
     for topic in request.topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
         let offsets = topic.partitions.iter().map(|partition| (partition.partition_index, partition.offset));
-        asked.entry(topic.name).or_default().extend(offsets);
+        requested.entry(topic.name).or_default().extend(offsets);
     }
 
-    let mut topics = Vec::with_capacity(asked.len());
+    let mut topics = Vec::with_capacity(requested.len());
     let mut moved = Vec::new();
-    for (name, offsets) in asked {
-        let refused = refusal(broker, context, &name);
+    for (name, offsets) in requested {
+        let topic_error = refusal(broker, context, &name);
         let mut partitions = Vec::with_capacity(offsets.len());
         for (index, offset) in offsets {
-            let start = match refused {
+            let start = match topic_error {
                 Some(code) => Err(code),
                 None => delete(broker, &name, index, offset, deadline).await,
             };
@@ -55,11 +55,11 @@ pub async fn handle(
     if !moved.is_empty() && !checkpoint(broker, moved).await {
         let rows = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         rows.filter(|row| row.error_code == 0)
-            .for_each(|it| *it = row(it.partition_index, Err(ErrorCode::KafkaStorageError)));
+            .for_each(|result| *result = row(result.partition_index, Err(ErrorCode::KafkaStorageError)));
     }
 
     for topic in &mut topics {
-        for it in topic.partitions.iter_mut().filter(|it| it.error_code == 0) {
+        for it in topic.partitions.iter_mut().filter(|result| result.error_code == 0) {
             let start = Offset(it.low_watermark);
             *it = row(
                 it.partition_index,
@@ -95,8 +95,8 @@ async fn delete(
     let partition = broker.find_partition(topic, index)?;
     let before = (offset != HIGH_WATERMARK).then_some(Offset(offset));
 
-    let gives_up = || partition.has_other_leader() || deadline <= tokio::time::Instant::now();
-    match partition.run_when_unlocked(gives_up, move |it| it.delete_records(before)).await {
+    let should_abort = || partition.has_other_leader() || deadline <= tokio::time::Instant::now();
+    match partition.run_when_unlocked(should_abort, move |partition| partition.delete_records(before)).await {
         Some(deleted) => deleted.map_err(|error| error.code()),
         None if partition.has_other_leader() => Err(ErrorCode::NotLeaderOrFollower),
         None => Err(ErrorCode::RequestTimedOut),

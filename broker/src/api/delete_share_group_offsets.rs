@@ -35,17 +35,18 @@ async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> 
 
     let image = broker.image();
     let find = |name: &Str| match broker.allows(context, Operation::Read, Resource::Topic(name)) {
-        true => image.topics.by_name(name).map(|it| it.id).ok_or(ErrorCode::UnknownTopicOrPartition),
+        true => image.topics.by_name(name).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicOrPartition),
         false => Err(ErrorCode::TopicAuthorizationFailed),
     };
-    let topics: Vec<_> = request.topics.into_iter().map(|it| (find(&it.topic_name), it.topic_name)).collect();
+    let topics: Vec<_> =
+        request.topics.into_iter().map(|topic| (find(&topic.topic_name), topic.topic_name)).collect();
     let ids = topics.iter().filter_map(|(found, _)| found.ok()).collect();
     let outcomes = delete_states(broker, owned(&request.group_id), ids).await?;
 
     let row = |(found, topic_name): (Result<Uuid, ErrorCode>, Str)| {
-        let known =
+        let outcome =
             found.and_then(|id| Ok((id, *outcomes.get(&id).ok_or(ErrorCode::UnknownTopicOrPartition)?)));
-        let (topic_id, error) = known.unwrap_or_else(|error| (Uuid::ZERO, error));
+        let (topic_id, error) = outcome.unwrap_or_else(|error| (Uuid::ZERO, error));
         Row {
             topic_name,
             topic_id,
@@ -67,19 +68,21 @@ async fn delete_states(
     let mut outcomes = BTreeMap::new();
     let states = broker
         .groups
-        .decide(&group, move |shard, turn| shard.delete_share_offsets(&id, Some(&topics), turn))
+        .decide(&group, move |shard, write_context| {
+            shard.delete_share_offsets(&id, Some(&topics), write_context)
+        })
         .await?;
 
     for ((topic, _), outcome) in broker.sharing.persister.delete(&group, &states).await {
-        let known = outcomes.entry(topic).or_insert(ErrorCode::None);
-        *known = outcome.err().unwrap_or(*known);
+        let code = outcomes.entry(topic).or_insert(ErrorCode::None);
+        *code = outcome.err().unwrap_or(*code);
     }
 
     let id = group.clone();
-    let deleted = outcomes.iter().filter(|(_, it)| !it.is_error()).map(|(topic, _)| *topic).collect();
-    let noted = broker.groups.decide(&group, move |shard, turn| {
-        shard.on_share_offsets_deleted(&id, &deleted, turn);
+    let deleted = outcomes.iter().filter(|(_, error)| !error.is_error()).map(|(topic, _)| *topic).collect();
+    let recorded = broker.groups.decide(&group, move |shard, write_context| {
+        shard.on_share_offsets_deleted(&id, &deleted, write_context);
         Ok(())
     });
-    noted.await.map(|()| outcomes)
+    recorded.await.map(|()| outcomes)
 }

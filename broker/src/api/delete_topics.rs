@@ -37,9 +37,10 @@ pub(super) async fn handle(
 /// A restore point costs object store requests, so only a principal that may delete a topic triggers one.
 fn needs_last_point(broker: &Broker, context: &RequestContext, request: &DeleteTopicsRequest) -> bool {
     let image = broker.image();
-    let named = request.topic_names.iter().chain(request.topics.iter().filter_map(|it| it.name.as_ref()));
+    let named =
+        request.topic_names.iter().chain(request.topics.iter().filter_map(|topic| topic.name.as_ref()));
     let by_name = named.filter_map(|name| image.topics.by_name(name));
-    let by_id = request.topics.iter().filter_map(|it| image.topics.by_id(&it.topic_id));
+    let by_id = request.topics.iter().filter_map(|topic| image.topics.by_id(&topic.topic_id));
 
     by_name.chain(by_id).any(|topic| {
         broker.backup.wants_point_before_deleting(&topic.name)
@@ -99,8 +100,8 @@ fn take_forbidden(
         }
 
         // If the request uses the topic's ID, revealing its name requires `Describe`.
-        let shown = state.name.is_some() || allows(Operation::Describe, &name);
-        forbidden.push(refused(code(&name), shown.then_some(name), state.topic_id));
+        let reveal_name = state.name.is_some() || allows(Operation::Describe, &name);
+        forbidden.push(refused(code(&name), reveal_name.then_some(name), state.topic_id));
         false
     });
     request.topic_names.retain(|name| {

@@ -40,13 +40,13 @@ pub async fn handle(
 
     let filter = match filter(&request.components) {
         Ok(filter) => filter,
-        Err(refusal) => return refused(refusal),
+        Err(error) => return refused(error),
     };
 
     let image = broker.image();
     let quotas = image.security.quotas.iter();
-    let found = quotas.filter(|(entity, _)| matches(entity, &filter, request.strict));
-    let entries = Some(found.map(|(entity, values)| entry(entity, values)).collect());
+    let matching = quotas.filter(|(entity, _)| matches(entity, &filter, request.strict));
+    let entries = Some(matching.map(|(entity, values)| entry(entity, values)).collect());
     DescribeClientQuotasResponse { entries, ..Default::default() }
 }
 
@@ -65,7 +65,7 @@ fn filter(components: &[ComponentData]) -> Result<BTreeMap<Str, Match>, Refusal>
             return Err((ErrorCode::UnsupportedVersion, format!("Unsupported entity type {kind}")));
         }
 
-        let wanted = match (component.match_type, &component.r#match) {
+        let condition = match (component.match_type, &component.r#match) {
             (0, Some(name)) => Match::Exact(Some(name.clone())),
             (0, None) => return invalid("an exact-match quota filter requires an entity name".to_owned()),
             (1, None) => Match::Exact(None),
@@ -77,7 +77,7 @@ fn filter(components: &[ComponentData]) -> Result<BTreeMap<Str, Match>, Refusal>
             }
             (other, _) => return invalid(format!("Unknown match type {other}")),
         };
-        filter.insert(kind.clone(), wanted);
+        filter.insert(kind.clone(), condition);
     }
 
     if filter.contains_key("ip") && filter.len() > 1 {

@@ -32,8 +32,8 @@ pub async fn handle(
     }
 
     let image = broker.image();
-    let shown = |registered: &&Arc<BrokerImage>| !registered.fenced || request.include_fenced_brokers;
-    let brokers = image.cluster.brokers.values().filter(shown);
+    let is_listed = |registered: &&Arc<BrokerImage>| !registered.fenced || request.include_fenced_brokers;
+    let brokers = image.cluster.brokers.values().filter(is_listed);
     DescribeClusterResponse {
         endpoint_type: BROKERS,
         cluster_id: broker.cluster_id.clone(),
@@ -111,10 +111,10 @@ fn row(registered: &BrokerImage, context: &RequestContext) -> Option<DescribeClu
     })
 }
 
-fn wrong_endpoint(own: i8, asked: i8) -> DescribeClusterResponse {
-    match asked {
+fn wrong_endpoint(actual: i8, requested: i8) -> DescribeClusterResponse {
+    match requested {
         BROKERS | CONTROLLERS => {
-            let kind = if own == BROKERS { "BROKER" } else { "CONTROLLER" };
+            let kind = if actual == BROKERS { "BROKER" } else { "CONTROLLER" };
             let message = format!("The request was sent to an endpoint of type {kind}");
             refused(ErrorCode::MismatchedEndpointType, message)
         }

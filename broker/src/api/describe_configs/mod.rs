@@ -43,9 +43,11 @@ pub(crate) fn answer(
     context: &RequestContext,
     mut request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    repeats::bound(&mut request.resources, |it| Some((it.resource_type, it.resource_name.clone())));
+    repeats::bound(&mut request.resources, |resource| {
+        Some((resource.resource_type, resource.resource_name.clone()))
+    });
 
-    let own = image.configs.broker(node.node_id);
+    let broker_configs = image.configs.broker(node.node_id);
     let cluster = image.configs.default_broker();
     let topic = |name: &str| {
         let found: Arc<dyn Lookup> = image.configs.topic(name);
@@ -65,7 +67,7 @@ pub(crate) fn answer(
     };
 
     let config = node.access.config();
-    let layers = BrokerLayers { broker: &*own, cluster: &*cluster, fixed: &config.settings };
+    let layers = BrokerLayers { broker: &*broker_configs, cluster: &*cluster, fixed: &config.settings };
     let node_id = node.node_id;
     let loggers = &node.loggers;
     describe(&View { node_id, layers, topic: &topic, stored: &stored, loggers, allowed: &allowed }, &request)
@@ -90,8 +92,8 @@ struct View<'a> {
 /// Describes every resource, in request order.
 fn describe(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsResponse {
     let results = request.resources.iter().map(|resource| {
-        let described = describe_resource(view, resource, request).map_err(|refusal| {
-            let Refusal(code, message) = refusal;
+        let described = describe_resource(view, resource, request).map_err(|error| {
+            let Refusal(code, message) = error;
             (code.code(), message)
         });
         let (configs, error_code, message) = match described {
@@ -130,12 +132,12 @@ fn describe_resource(
         });
     }
 
-    let asked = RequestedKeys::new(resource, request);
+    let requested = RequestedKeys::new(resource, request);
     match resource.resource_type {
-        TOPIC => describe_topic(view, &resource.resource_name, &asked),
-        BROKER if resource.resource_name.is_empty() => Ok(describe_cluster(view, &asked)),
+        TOPIC => describe_topic(view, &resource.resource_name, &requested),
+        BROKER if resource.resource_name.is_empty() => Ok(describe_cluster(view, &requested)),
         BROKER => match resource.resource_name.parse::<i32>() {
-            Ok(id) if id == view.node_id => Ok(describe_broker(view, &asked)),
+            Ok(id) if id == view.node_id => Ok(describe_broker(view, &requested)),
             Ok(id) => {
                 invalid(format!("the request is for broker {id}, but was sent to broker {}", view.node_id))
             }
@@ -144,10 +146,10 @@ fn describe_resource(
         GROUP | CLIENT_METRICS if resource.resource_name.is_empty() => {
             invalid("the config resource's name must not be empty".to_owned())
         }
-        CLIENT_METRICS => Ok(describe_subscription(view, &resource.resource_name, &asked)),
-        GROUP => Ok(describe_group(view, &resource.resource_name, &asked)),
+        CLIENT_METRICS => Ok(describe_subscription(view, &resource.resource_name, &requested)),
+        GROUP => Ok(describe_group(view, &resource.resource_name, &requested)),
         BROKER_LOGGER => logger_levels::check_node(&resource.resource_name, view.node_id)
-            .map(|()| logger_levels::describe(view.loggers, |name| asked.wants(name)))
+            .map(|()| logger_levels::describe(view.loggers, |name| requested.wants(name)))
             .map_err(|error| Refusal(error.code, error.message.to_string())),
         other => invalid(format!(
             "configs of resource type {other} are not supported by the node that received the request"
@@ -180,22 +182,22 @@ impl<'a> RequestedKeys<'a> {
         &self,
         key: &Key,
         value: Option<String>,
-        found: Vec<Synonym>,
+        sources: Vec<Synonym>,
         read_only: bool,
     ) -> DescribeConfigsResourceResult {
-        let shown = |value: String| (!key.is_sensitive()).then(|| Str::from(value));
-        let found = below_the_key_itself(key, found);
-        let source = found.first().map_or(ConfigSource::Default, |synonym| synonym.source);
-        let synonyms = found.into_iter().filter(|_| self.synonyms).map(|synonym| DescribeConfigsSynonym {
+        let redact = |value: String| (!key.is_sensitive()).then(|| Str::from(value));
+        let sources = below_the_key_itself(key, sources);
+        let source = sources.first().map_or(ConfigSource::Default, |synonym| synonym.source);
+        let synonyms = sources.into_iter().filter(|_| self.synonyms).map(|synonym| DescribeConfigsSynonym {
             name: synonym.name.into(),
-            value: shown(synonym.value),
+            value: redact(synonym.value),
             source: synonym.source as i8,
             ..Default::default()
         });
 
         DescribeConfigsResourceResult {
             name: key.name.into(),
-            value: value.and_then(shown),
+            value: value.and_then(redact),
             read_only,
             config_source: source as i8,
             is_sensitive: key.is_sensitive(),
@@ -210,20 +212,24 @@ impl<'a> RequestedKeys<'a> {
 /// Drops the broker synonyms that precede the first setting of the key itself or of its primary broker
 /// equivalent, as Kafka does. For example, `log.retention.hours` alone does not show as a source of
 /// `retention.ms`.
-fn below_the_key_itself(key: &Key, found: Vec<Synonym>) -> Vec<Synonym> {
-    let own = match key.scope {
+fn below_the_key_itself(key: &Key, synonyms: Vec<Synonym>) -> Vec<Synonym> {
+    let primary_name = match key.scope {
         Scope::Topic | Scope::Group => key.synonyms.first().copied().unwrap_or(key.name),
         Scope::Broker | Scope::ClientMetrics => key.name,
     };
-    let is_own = |it: &Synonym| matches!(it.source, ConfigSource::DynamicTopic | ConfigSource::DynamicGroup);
-    let (resource, broker): (Vec<_>, Vec<_>) = found.into_iter().partition(is_own);
-    resource.into_iter().chain(broker.into_iter().skip_while(|synonym| synonym.name != own)).collect()
+    let is_resource_level =
+        |synonym: &Synonym| matches!(synonym.source, ConfigSource::DynamicTopic | ConfigSource::DynamicGroup);
+    let (resource, broker): (Vec<_>, Vec<_>) = synonyms.into_iter().partition(is_resource_level);
+    resource
+        .into_iter()
+        .chain(broker.into_iter().skip_while(|synonym| synonym.name != primary_name))
+        .collect()
 }
 
 fn describe_topic(
     view: &View<'_>,
     name: &str,
-    asked: &RequestedKeys<'_>,
+    requested: &RequestedKeys<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult>, Refusal> {
     check_topic_name(name).map_err(|error| Refusal(error.code, error.message.to_string()))?;
     let Some(overrides) = (view.topic)(name) else {
@@ -231,71 +237,78 @@ fn describe_topic(
     };
 
     let overrides = overrides.as_ref();
-    let shown = |key: &&Key| {
-        asked.wants(key.name)
+    let is_listed = |key: &&Key| {
+        requested.wants(key.name)
             && (key.visibility == Visibility::Public || overrides.lookup(key.name).is_some())
     };
     let entry = |key: &'static Key| {
         let value = topic_value(key.name, &view.layers, overrides);
-        asked.entry(key, value, topic_synonyms(key.name, &view.layers, overrides), false)
+        requested.entry(key, value, topic_synonyms(key.name, &view.layers, overrides), false)
     };
-    Ok(keys::all(Scope::Topic).filter(shown).map(entry).collect())
+    Ok(keys::all(Scope::Topic).filter(is_listed).map(entry).collect())
 }
 
 fn describe_group(
     view: &View<'_>,
     name: &Str,
-    asked: &RequestedKeys<'_>,
+    requested: &RequestedKeys<'_>,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let own = (view.stored)(GROUP, name);
-    let shown = |key: &&Key| {
-        asked.wants(key.name) && (key.visibility == Visibility::Public || own.lookup(key.name).is_some())
+    let overrides = (view.stored)(GROUP, name);
+    let is_listed = |key: &&Key| {
+        requested.wants(key.name)
+            && (key.visibility == Visibility::Public || overrides.lookup(key.name).is_some())
     };
     let entry = |key: &'static Key| {
-        let found = group_synonyms(key, &view.layers, &*own);
-        asked.entry(key, found.first().map(|synonym| synonym.value.clone()), found, false)
+        let synonyms = group_synonyms(key, &view.layers, &*overrides);
+        requested.entry(key, synonyms.first().map(|synonym| synonym.value.clone()), synonyms, false)
     };
-    keys::all(Scope::Group).filter(shown).map(entry).collect()
+    keys::all(Scope::Group).filter(is_listed).map(entry).collect()
 }
 
 fn describe_subscription(
     view: &View<'_>,
     name: &Str,
-    asked: &RequestedKeys<'_>,
+    requested: &RequestedKeys<'_>,
 ) -> Vec<DescribeConfigsResourceResult> {
-    let own = (view.stored)(CLIENT_METRICS, name);
+    let overrides = (view.stored)(CLIENT_METRICS, name);
     let entry = |key: &'static Key| {
-        let set = own.lookup(key.name);
+        let set = overrides.lookup(key.name);
         let source = ConfigSource::DynamicClientMetrics;
         let found = set.map(|value| Synonym { name: key.name, value: value.to_owned(), source });
-        asked.entry(key, set.or(key.default_text()).map(str::to_owned), found.into_iter().collect(), false)
+        requested.entry(
+            key,
+            set.or(key.default_text()).map(str::to_owned),
+            found.into_iter().collect(),
+            false,
+        )
     };
-    keys::all(Scope::ClientMetrics).filter(|key| asked.wants(key.name)).map(entry).collect()
+    keys::all(Scope::ClientMetrics).filter(|key| requested.wants(key.name)).map(entry).collect()
 }
 
 /// The node's configuration: every public key, and other keys that were set.
-fn describe_broker(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
+fn describe_broker(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
     let entry = |key: &'static Key| {
-        let found = view.layers.synonyms(&key.synonyms);
-        let value = broker_value(key, &found);
-        let is_set =
-            found.iter().any(|synonym| synonym.source != ConfigSource::Default && synonym.name == key.name);
-        let shown = key.visibility == Visibility::Public || is_set;
-        shown.then(|| asked.entry(key, value, found, !is_dynamic(key)))
+        let synonyms = view.layers.synonyms(&key.synonyms);
+        let value = broker_value(key, &synonyms);
+        let is_set = synonyms
+            .iter()
+            .any(|synonym| synonym.source != ConfigSource::Default && synonym.name == key.name);
+        let is_listed = key.visibility == Visibility::Public || is_set;
+        is_listed.then(|| requested.entry(key, value, synonyms, !is_dynamic(key)))
     };
 
-    let known = keys::all(Scope::Broker).filter(|key| asked.wants(key.name)).filter_map(entry);
-    known.chain(plugin_entries(view, asked)).collect()
+    let known = keys::all(Scope::Broker).filter(|key| requested.wants(key.name)).filter_map(entry);
+    known.chain(plugin_entries(view, requested)).collect()
 }
 
 /// The value that was set for the key itself. Synonyms do not count.
-fn broker_value(key: &Key, found: &[Synonym]) -> Option<String> {
-    found.iter().find(|synonym| synonym.name == key.name).map(|synonym| synonym.value.clone())
+fn broker_value(key: &Key, synonyms: &[Synonym]) -> Option<String> {
+    synonyms.iter().find(|synonym| synonym.name == key.name).map(|synonym| synonym.value.clone())
 }
 
 /// Overrides per listener, and settings of plugins. Those of an unknown type may be secret, so they are
 /// hidden.
-fn plugin_entries(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
+fn plugin_entries(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
     let BrokerLayers { broker, fixed, .. } = view.layers;
     let names: BTreeSet<_> = fixed.iter().map(|(name, _)| name).chain(broker.keys()).collect();
     let entry = |name: &str| {
@@ -317,26 +330,26 @@ fn plugin_entries(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeCon
             read_only: !is_security_by_request(name),
             config_source: synonyms.first()?.source,
             is_sensitive,
-            synonyms: if asked.synonyms { synonyms } else { Vec::new() },
+            synonyms: if requested.synonyms { synonyms } else { Vec::new() },
             config_type: key.map_or(0, |key| key.value_type.code()),
             documentation: None,
             ..Default::default()
         })
     };
 
-    names.into_iter().filter(|name| passes_through(name) && asked.wants(name)).filter_map(entry).collect()
+    names.into_iter().filter(|name| passes_through(name) && requested.wants(name)).filter_map(entry).collect()
 }
 
 /// The cluster-wide dynamic broker configs.
-fn describe_cluster(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
+fn describe_cluster(view: &View<'_>, requested: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
     let entry = |name: &str| {
         let key = keys::broker(name)?;
-        let mut found = view.layers.synonyms(&key.synonyms);
-        found.retain(|synonym| synonym.source == ConfigSource::DynamicDefaultBroker);
+        let mut synonyms = view.layers.synonyms(&key.synonyms);
+        synonyms.retain(|synonym| synonym.source == ConfigSource::DynamicDefaultBroker);
         let value = view.layers.cluster.lookup(name).map(str::to_owned);
-        Some(asked.entry(key, value, found, key.mode == UpdateMode::ReadOnly))
+        Some(requested.entry(key, value, synonyms, key.mode == UpdateMode::ReadOnly))
     };
-    view.layers.cluster.keys().into_iter().filter(|name| asked.wants(name)).filter_map(entry).collect()
+    view.layers.cluster.keys().into_iter().filter(|name| requested.wants(name)).filter_map(entry).collect()
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! Tells running brokers under which addresses clients reach them. A broker passes them on to the controller,
-//! and so to all clients. Nothing restarts for it.
+//! Updates the advertised listeners of running brokers, without a restart. A broker registers them with the
+//! controller, which makes them visible to all clients.
 //!
-//! [`wanted`] and `change` decide what a broker is told; [`tell`] asks and tells. Of a listener with TLS it
-//! is told once its certificate names the address: clients take a broker that shows another one for a false
-//! one, and most end.
+//! A TLS listener gets a new address only once the broker's certificate includes it. Otherwise clients fail
+//! hostname verification, which most of them treat as fatal.
 
 use crate::{
     certificates::Facts,
@@ -25,26 +24,26 @@ use std::{
 };
 use tokio::time::sleep;
 
-/// For each question with its answer. Who does not answer in time is asked again in the next pass.
+/// A request that times out is retried in the next reconciliation.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// A broker looks at the files of its listeners as often as at those of its admin port, but not at the same
-/// moment. So much later than one has changed it has seen both.
+/// A broker polls its listeners' TLS files at the same interval as those of its admin port, but not at the
+/// same moment. This long after it has reloaded one set, it has reloaded both.
 const SEEN: Duration = Duration::from_secs(3);
 
-/// What a broker that runs is to be known by, as far as that is known.
+/// The addresses that a running broker should advertise, as far as they are known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WantedAddresses {
     id: NodeId,
     name: String,
-    /// Clients depend on it: it should answer.
+    /// A ready broker serves clients, so it is expected to be reachable.
     is_ready: bool,
-    /// None where it is a controller alone.
+    /// By listener. Empty for a dedicated controller.
     addresses: BTreeMap<String, Address>,
-    /// The listeners among them whose clients look at certificates.
+    /// The names of the TLS listeners.
     with_tls: BTreeSet<String>,
 }
 
-/// Of every node that runs.
+/// Computes the desired advertised addresses of every running node.
 pub fn wanted(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -60,6 +59,7 @@ pub fn wanted(
         });
         let port = u16::try_from(names::REPLICATION_PORT).ok()?;
         let own = Address { host: names::service_host(&node.name, &cluster.namespace), port };
+
         Some(WantedAddresses {
             id: node.id,
             name: node.name.clone(),
@@ -71,6 +71,7 @@ pub fn wanted(
             with_tls: with_tls.clone().map(|listener| names::kafka_listener(&listener.name)).collect(),
         })
     };
+
     cluster.nodes.iter().filter(|_| cluster.mode == Mode::Running).filter_map(of).collect()
 }
 
@@ -78,9 +79,9 @@ fn is_running(pod: &Pod) -> bool {
     !pod::is_leaving(pod) && pod::runs(pod)
 }
 
-/// The addresses that a broker is to register, if they differ from those that it has. A listener that it was
-/// started without waits for its next start. An address that is not known any more stays until there is
-/// another one.
+/// Returns the addresses to register and a description of each change, or `None` if nothing differs. A
+/// listener that the broker was started without waits for the next restart. If a listener's desired address
+/// is unknown, its registered address is kept.
 fn change(
     registered: &admin::Addresses,
     wanted: &BTreeMap<String, Address>,
@@ -93,24 +94,25 @@ fn change(
         }
         _ => (listener.clone(), has.clone()),
     });
+
     let next = admin::Addresses(next.collect());
     (!news.is_empty()).then_some((next, news))
 }
 
-/// What came of telling.
+/// The result of updating the advertised listeners of all brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Told {
-    /// What clients are told from now on, for people.
+    /// Human-readable descriptions of the changes.
     pub news: Vec<String>,
-    /// Nodes that serve and were not reached, and why.
+    /// Ready nodes that were unreachable, with the error.
     pub unreached: BTreeMap<NodeId, String>,
-    /// Nodes whose certificate does not name a new address yet.
+    /// Nodes whose certificate does not include a new address yet.
     pub uncertified: BTreeSet<NodeId>,
-    /// Nodes whose certificate ends soon although there has been another one for weeks.
+    /// Nodes that present a certificate that expires soon, although it was renewed weeks ago.
     pub ending: BTreeSet<NodeId>,
 }
 
-/// What came of telling one broker.
+/// The result of updating one broker.
 #[derive(Default)]
 struct Answer {
     news: Vec<String>,
@@ -118,10 +120,12 @@ struct Answer {
     is_ending: bool,
 }
 
-/// Asks all brokers at once which addresses they have registered, and corrects those that differ.
+/// Queries the registered addresses of all brokers concurrently, and corrects those that differ.
 pub async fn tell(cluster: &ValidatedCluster, wanted: &[WantedAddresses], own: Option<&Identity>) -> Told {
     let Some(own) = own else { return Told::default() };
+
     let all = join_all(wanted.iter().map(|broker| tell_one(cluster, broker, own))).await;
+
     let mut told = Told::default();
     for (broker, answer) in wanted.iter().zip(all) {
         match answer {
@@ -154,6 +158,7 @@ pub async fn tell(cluster: &ValidatedCluster, wanted: &[WantedAddresses], own: O
             }
         }
     }
+
     told
 }
 
@@ -169,18 +174,22 @@ async fn tell_one(
         true => client_of_node.state().await.map(|_| admin::Addresses::default())?,
         false => client_of_node.addresses().await?,
     };
+
     let shown = client_of_node.shown().and_then(Facts::of);
     let is_ending = shown.is_some_and(|it| it.is_late(clock::now()));
+
     let mut wanted = broker.addresses.clone();
     let mut answer = Answer { is_ending, ..Answer::default() };
     let to_certify = to_certify(&registered, broker);
     for (listener, host) in &to_certify {
-        // The admin port shows the same certificate as the listeners. It is asked under that name.
+        // The admin port presents the same certificate as the listeners, so connecting with the new host as
+        // the server name verifies it.
         if client(host)?.addresses().await.is_err() {
             wanted.remove(listener);
             answer.is_uncertified = true;
         }
     }
+
     if let Some((next, news)) = change(&registered, &wanted) {
         if !to_certify.is_empty() {
             sleep(SEEN).await;
@@ -188,16 +197,18 @@ async fn tell_one(
         client_of_node.set_addresses(&next).await?;
         answer.news = news;
     }
+
     Ok(answer)
 }
 
-/// Listeners with TLS that are to be found at another host, and that host.
+/// Returns the TLS listeners whose advertised host changes, each with its new host.
 fn to_certify(registered: &admin::Addresses, broker: &WantedAddresses) -> Vec<(String, String)> {
     let is_new = |listener: &String, wants: &Address| match registered.0.get(listener) {
         Some(Some(has)) => has.host != wants.host,
         Some(None) => true,
         None => false,
     };
+
     let with_tls = broker.addresses.iter().filter(|(listener, _)| broker.with_tls.contains(*listener));
     let new = with_tls.filter(|(listener, wants)| is_new(listener, wants));
     new.map(|(listener, wants)| (listener.clone(), wants.host.clone())).collect()
@@ -236,8 +247,10 @@ mod tests {
             ("REPLICATION", address("demo-main-0.shop.svc", 9091)),
         ];
         assert_eq!(broker.addresses, expected.map(|(name, it)| (name.to_owned(), it)).into());
+
         status["conditions"] = json!([{"type": "Ready", "status": "True"}]);
         assert!(wanted_of(&status)[0].is_ready);
+
         status["containerStatuses"][0]["state"] = json!({"waiting": {"reason": "CrashLoopBackOff"}});
         assert_eq!(wanted_of(&status), []);
     }
@@ -254,6 +267,7 @@ mod tests {
             ("EXTERNAL".to_owned(), Some(old.clone())),
             ("REPLICATION".to_owned(), Some(address("a", 9091))),
         ]));
+
         let same = wants(&[("EXTERNAL", old), ("REPLICATION", address("a", 9091))]);
         assert_eq!(change(&registered, &same), None);
         assert_eq!(
@@ -293,6 +307,7 @@ mod tests {
             addresses: wants.map(|(name, host)| (name.to_owned(), address(host, 2))).into(),
             with_tls: ["SAME", "OTHER", "FIRST", "LATER"].map(str::to_owned).into(),
         };
+
         let expected =
             [("FIRST", "c"), ("OTHER", "b")].map(|(name, host)| (name.to_owned(), host.to_owned()));
         assert_eq!(to_certify(&registered, &broker), expected);

@@ -1,4 +1,4 @@
-//! Writes the objects of a cluster: what pods depend on, then the nodes, then who may be evicted.
+//! Applies a cluster's Kubernetes objects: the pods' dependencies, then the nodes, then the PDBs.
 
 use super::certificates::{self, Certificates};
 use crate::{
@@ -27,19 +27,19 @@ use ottla_api::{
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What was applied before the pods.
+/// The objects that are applied before the pods.
 pub struct Foundation {
-    /// As the API server has them.
+    /// The Services, as returned by the API server.
     pub services: Vec<Service>,
-    /// The same.
+    /// The NetworkPolicies, as returned by the API server.
     pub policies: Vec<NetworkPolicy>,
-    /// What Kubernetes assigned to the Services.
+    /// The addresses that Kubernetes assigned to the Services.
     pub addresses: Addresses,
-    /// Those of nodes and operator.
+    /// The certificates of the nodes and the operator.
     pub certificates: Certificates,
 }
 
-/// Applies what pods depend on: claims, Services, routes, NetworkPolicies and certificates.
+/// Applies the pods' dependencies: PVCs, Services, routes, NetworkPolicies and certificates.
 ///
 /// # Errors
 /// The first write that fails.
@@ -52,8 +52,8 @@ pub async fn foundation(
     let security = status.and_then(|it| it.security.as_ref());
     let namespace = cluster.namespace.as_str();
     let build::Foundation { claims, services } = build::foundation(cluster, observed);
-    // To the end, whatever becomes of the others, so that of several errors it is always the same that is
-    // told.
+
+    // Run all three to completion, so that the reported error is deterministic if several fail.
     let (claims, services, policies) = futures::join!(
         apply_claims(namespace, &claims, observed, context),
         context.writer.apply(namespace, &services, &observed.services),
@@ -61,7 +61,8 @@ pub async fn foundation(
     );
     let services = claims.and(services)?;
     let policies = policies?;
-    // For the addresses that the Services have by now.
+
+    // Certificates are issued for the addresses that the Services have so far.
     let mut addresses = Addresses::of(&services, observed.kube_nodes.clone());
     addresses.routes = Box::pin(super::routes::carry_out(cluster, observed, status, context)).await?;
     let mut certificates = certificates::carry_out(cluster, observed, &addresses, security, context).await?;
@@ -69,8 +70,8 @@ pub async fn foundation(
     Ok(Foundation { services, policies, addresses, certificates })
 }
 
-/// Applies the NetworkPolicies, and returns them. Those that there were may have kept the operator from the
-/// nodes.
+/// Applies and returns the NetworkPolicies. The previous policies may have blocked the operator's access to
+/// the nodes.
 ///
 /// # Errors
 /// The first write that fails.
@@ -83,8 +84,8 @@ pub async fn network_policies(
     context.writer.apply(&cluster.namespace, &policies, &observed.policies).await
 }
 
-/// Applies claims. One that has changed since it was looked at is left to the next pass: this one would undo
-/// its growth.
+/// Applies the PVCs. A PVC that has changed since it was observed is left to the next reconciliation, because
+/// applying it now could revert an expansion.
 async fn apply_claims(
     namespace: &str,
     claims: &[PersistentVolumeClaim],
@@ -95,6 +96,7 @@ async fn apply_claims(
         let mut claim = claim.clone();
         let present = observed.claims.iter().find(|c| c.name_any() == claim.name_any());
         claim.metadata.resource_version = present.and_then(ResourceExt::resource_version);
+
         match context.writer.apply(namespace, &[claim], &observed.claims).await {
             Err(error) if error.is_conflict() => {
                 tracing::debug!(%error, "PVC changed concurrently; applying it in the next reconciliation");
@@ -103,11 +105,12 @@ async fn apply_claims(
         }
         Ok(())
     };
+
     futures::future::try_join_all(claims.iter().map(apply)).await.map(drop)
 }
 
-/// Writes the ConfigMaps and StatefulSets of nodes whose turn has come, and of nodes that have lost theirs.
-/// Of all others it notes what they last served with.
+/// Writes the ConfigMaps and StatefulSets of the nodes that the plan selects, and recreates missing ones. For
+/// all other nodes, records the configuration with which they were last ready.
 ///
 /// # Errors
 /// The first write that fails.
@@ -122,12 +125,14 @@ pub async fn nodes(
     let namespace = cluster.namespace.as_str();
     let config_maps = workload.config_maps(&plan.write, &plan.mend, observed);
     writer.apply(namespace, &config_maps, &observed.config_maps).await?;
+
     let (chosen, others): (Vec<_>, Vec<_>) = workload.nodes.iter().partition(|n| plan.write.contains(&n.id));
     let chosen = chosen.into_iter().map(|node| (node.stateful_set.clone(), node.sent()));
     let written: Vec<_> = chosen.chain(workload.mended_sets(cluster, &plan.mend, observed)).collect();
     let sets: Vec<_> = written.iter().map(|(set, _)| set.clone()).collect();
     let sent = |set: &StatefulSet| written.iter().find(|(it, _)| it.name_any() == set.name_any())?.1.clone();
     writer.apply_as(namespace, &sets, &observed.stateful_sets, sent).await?;
+
     for node in others.into_iter().filter(|n| !plan.mend.contains_key(&n.id)) {
         let name = node.stateful_set.name_any();
         let news = node.stateful_set.annotations();
@@ -142,7 +147,7 @@ pub async fn nodes(
     Ok(())
 }
 
-/// Says which nodes may be evicted from their machines.
+/// Applies the PDBs, which allow the eviction of the `evictable` nodes only.
 ///
 /// # Errors
 /// The first write that fails.
@@ -156,12 +161,13 @@ pub async fn budgets(
     let namespace = cluster.namespace.as_str();
     let budgets = build::pdb::build(cluster, observed, evictable);
     writer.apply(namespace, &budgets, &observed.budgets).await?;
-    // At once: a pod with two budgets cannot be evicted at all.
+
+    // Prune immediately, because a pod that matches two PDBs cannot be evicted at all.
     let wanted: Vec<_> = budgets.iter().map(ResourceExt::name_any).collect();
     writer.prune(namespace, &cluster.owner.uid, &observed.budgets, &wanted).await
 }
 
-/// Closes all disruption budgets, so that no node leaves its machine while nothing can be planned.
+/// Makes all PDBs block evictions, for use while no plan can be computed.
 ///
 /// # Errors
 /// The first write that fails.
@@ -179,8 +185,8 @@ pub async fn close_budgets(
     Ok(())
 }
 
-/// Makes a lost StatefulSet or ConfigMap again as it was, while nothing can be planned. Nodes that leave get
-/// nothing back.
+/// Recreates a deleted StatefulSet or ConfigMap as it was, for use while no plan can be computed. Skips nodes
+/// that are being removed.
 ///
 /// # Errors
 /// The first write that fails.
@@ -192,15 +198,18 @@ pub async fn restore_lost(
     if cluster.spec.mode == Mode::Paused {
         return Ok(());
     }
+
     let namespace = cluster.namespace().unwrap_or_default();
     let owner = cluster.uid().unwrap_or_default();
     let asked = cluster.status.as_ref().map(|status| status.node_ids.as_slice()).unwrap_or_default();
     let nodes = cluster.status.as_ref().map(|status| status.nodes.as_slice()).unwrap_or_default();
     // By name, not by label: any ConfigMap can have a node's labels.
     let is_asked = |name: String| nodes.iter().any(|node| node.name == name && asked.contains(&node.id));
+
     let mut maps = last_served::lost_maps(&owner, &observed.stateful_sets, &observed.config_maps);
     maps.retain(|map| is_asked(map.name_any()));
     context.writer.apply(&namespace, &maps, &observed.config_maps).await?;
+
     let mut sets = observed.lost_sets.clone();
     sets.retain(|set| is_asked(set.name_any()));
     context.writer.apply(&namespace, &sets, &observed.stateful_sets).await.map(drop)

@@ -121,9 +121,11 @@ pub async fn schedule_drill(
     let writer = &context.writer;
     let namespace = &cluster.namespace;
     let name = names::drill(&cluster.name);
+
     let present = Api::<CronJob>::namespaced(writer.client().clone(), namespace).get_opt(&name).await;
     let present = present.map_err(|error| write::failed::<CronJob>(&name, error))?;
     let present = present.filter(|it| write::has_same_owner(it.labels(), &names::labels(&cluster.name)));
+
     match drill::build(cluster, observed.pod_ids) {
         Some(wanted) => writer.apply(namespace, &[wanted], present.as_slice()).await.map(drop),
         None => writer.prune(namespace, &cluster.owner.uid, present.as_slice(), &[]).await,

@@ -1,7 +1,7 @@
-//! Opens bootstrap Services to all brokers while none of them is ready.
+//! Makes bootstrap Services route to all brokers while none is ready.
 //!
-//! Usually Kubernetes sends clients to the brokers that are ready. A broker may answer long before it counts
-//! as ready, and a client that finds nobody gives up.
+//! Kubernetes normally routes to ready pods only. But a broker may handle requests long before it is ready,
+//! and a client that cannot reach any broker gives up.
 
 use crate::{
     cluster::observe::{Observed, pod::is_served},
@@ -13,14 +13,16 @@ use kube::ResourceExt;
 use ottla_api::names;
 use serde_json::json;
 
-/// Has bootstrap Services lead to all brokers where none is ready. The way back is part of what is rendered.
+/// Sets `publishNotReadyAddresses` on the bootstrap Services if no broker is ready. Applying the rendered
+/// Services resets it later.
 ///
 /// # Errors
-/// When the API server refuses.
+/// The API server rejects a patch.
 pub async fn update(observed: &Observed, writer: &Writer) -> Result<(), WriteError> {
     if is_served(&observed.pods) {
         return Ok(());
     }
+
     let open = async |service: &Service| {
         let namespace = service.namespace().unwrap_or_default();
         let all = json!({"spec": {"publishNotReadyAddresses": true}});
@@ -44,13 +46,14 @@ mod tests {
         write::tests::{steps, writer},
     };
 
-    /// Three brokers, of which so many serve, and the Services that are made for them.
+    /// Three brokers, of which `count` are ready, and their Services.
     fn with_serving(count: usize) -> Observed {
         let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
         let mut there = volumes_there(&three);
         for pod in &mut there.pods[count..] {
             pod.status = None;
         }
+
         let validated = validated(&three, &there).unwrap();
         there.services = foundation(&validated, &there).services;
         there
@@ -65,6 +68,7 @@ mod tests {
     fn clients_are_sent_to_those_who_serve_and_to_all_where_none_does() {
         let all = ["demo-replication-bootstrap", "demo-internal-bootstrap", "demo-external-bootstrap"];
         assert_eq!(led_to_all(&with_serving(0)), all);
+
         for count in [1, 3] {
             let there = with_serving(count);
             assert_eq!(led_to_all(&there), Vec::<String>::new(), "{count} serve");
@@ -72,6 +76,7 @@ mod tests {
             let own: Vec<_> = own.map(|it| it.spec.as_ref().unwrap().publish_not_ready_addresses).collect();
             assert_eq!(own, [Some(true); 6], "a node's own leads to it in any case");
         }
+
         let mut leaving = with_serving(1);
         leaving.pods[0].labels_mut().remove(names::REACHED);
         assert!(!is_served(&leaving.pods), "who is about to stop serves nobody new");
@@ -91,6 +96,7 @@ mod tests {
         let (writer, asked) = writer(Leadership::always(), |_, _| (200, json!({"metadata": {}})));
         update(&there, &writer).await.unwrap();
         assert!(steps(&asked).is_empty());
+
         there.pods[0].status = None;
         update(&there, &writer).await.unwrap();
         let opened = steps(&asked);

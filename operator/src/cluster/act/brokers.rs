@@ -1,4 +1,4 @@
-//! Asks the brokers who votes and where replicas are, before nodes change.
+//! Fetches the quorum state and the replica placement before nodes are changed.
 
 use crate::{
     cluster::{
@@ -17,10 +17,10 @@ use std::time::Duration;
 /// For the DescribeQuorum request, which the next reconciliation repeats.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// Asks a cluster of several nodes who votes. A node alone has nobody who would have to do without it.
+/// Describes the quorum of a multi-node cluster. A single node needs no availability check.
 ///
-/// All else is known from the metadata, which is followed from now on. Partitions are many, so they are
-/// listed only where a node is to change.
+/// Everything else comes from the metadata log, which this starts to follow. There can be many partitions, so
+/// their placement is computed only if a node is about to change.
 pub async fn ask(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -33,19 +33,21 @@ pub async fn ask(
     let controllers = controllers(&cluster.namespace, observed);
     context.metadata.follow(&key, &cluster.cluster_id.to_string(), controllers, security);
     let image = context.metadata.image(&key);
+
     let is_several = cluster.nodes.len() + leaving.len() > 1;
     let is_broker = |pod: &&Pod| pod.labels().contains_key(names::BROKER);
     let is_served = observed.pods.iter().filter(is_broker).any(pod::is_ready);
     if !is_several || !is_served || (cluster.mode == Mode::Paused && pause::has_begun(observed)) {
         return KafkaState { image, ..KafkaState::default() };
     }
+
     let quorum = describe_quorum(cluster, context).await;
     let is_asked = is_due || !leaving.is_empty();
     let placement = image.as_deref().filter(|_| is_asked).map(Placement::from);
     KafkaState { quorum, placement, image }
 }
 
-/// Where the controllers that have pods answer, those on their way out too.
+/// The addresses of all controllers that have a pod, including those that are being removed.
 pub(super) fn controllers(namespace: &str, observed: &Observed) -> Vec<String> {
     let pods = observed.pods.iter().filter(|pod| pod.labels().contains_key(names::CONTROLLER));
     let nodes = pods.filter_map(|pod| Some(pod.metadata.name.as_deref()?.strip_suffix("-0")?.to_owned()));
@@ -59,6 +61,7 @@ async fn describe_quorum(cluster: &ValidatedCluster, context: &Context) -> Optio
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("timed out after {} s", DEADLINE.as_secs()),
     };
+
     tracing::warn!(
         cluster = cluster.name,
         error,

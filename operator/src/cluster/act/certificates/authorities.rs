@@ -1,4 +1,4 @@
-//! The two authorities of a cluster, after the step that is due for each.
+//! Reconciles the cluster CA and the clients CA, applying the rotation step that is due for each.
 
 use super::renewal::{Fresh, Renewal, Situation, common_secrets, operators};
 use crate::certificates::{
@@ -16,19 +16,19 @@ use ottla_api::{
 const REPLACED: &str = "nodes load the new certificates within about two minutes, without a restart; TLS \
     clients need the new ca.crt, and mTLS users need new certificates";
 
-/// One of the two.
+/// Describes either the cluster CA or the clients CA.
 struct Role<'a> {
     field: &'static str,
     spec: Option<&'a AuthoritySpec>,
     title: &'static str,
     secret: &'a str,
-    /// A Secret that is there since the authority is. Without it the authority is not lost, but new.
+    /// A Secret that is created together with the CA. If both are missing, the CA is new rather than lost.
     witness: &'a str,
     is_for_users: bool,
 }
 
 impl Situation<'_> {
-    /// The authorities of nodes and of users.
+    /// Returns the cluster CA and the clients CA.
     pub(super) fn authorities(
         &self,
         fresh: &mut Fresh<'_>,
@@ -36,6 +36,7 @@ impl Situation<'_> {
     ) -> Result<(CertificateAuthority, CertificateAuthority), IssueError> {
         let [nodes, clients, trust, operator] = &common_secrets(&self.cluster.name);
         [nodes, clients].into_iter().try_for_each(|name| self.reject_damaged(name))?;
+
         let of_nodes = self.cluster.security.cluster_ca.as_ref();
         let of_users = self.cluster.security.clients_ca.as_ref();
         let role = Role {
@@ -52,6 +53,7 @@ impl Situation<'_> {
             fresh,
             renewal,
         )?;
+
         let role = Role {
             field: "clientsCa",
             spec: of_users,
@@ -73,7 +75,7 @@ impl Situation<'_> {
         )))
     }
 
-    /// An authority as it is to be; its Secret is written where that is another one.
+    /// Computes the next state of a CA, and adds its Secret to `renewal` if it has changed.
     fn authority(
         &self,
         role: &Role<'_>,
@@ -89,12 +91,14 @@ impl Situation<'_> {
         let given = self.provided(role, before.as_ref(), other, renewal)?;
         let desired =
             DesiredCa { spec, given, is_for_users: role.is_for_users, nodes_follow: self.nodes_follow };
+
         let step = authority::step(before.as_ref(), &desired, self.now);
         if let Step::Make(why) = step
             && self.find(role.witness).is_some()
         {
             renewal.news.push(format!("the CA in Secret {secret} {why} and has been replaced: {REPLACED}"));
         }
+
         let authority = authority::take(before, &desired, (role.title, cluster), self.now, &mut fresh.key)?;
         if authority.has_revoked && !authority.old.is_empty() {
             renewal.warnings.insert(format!(
@@ -102,6 +106,7 @@ impl Situation<'_> {
                 role.field
             ));
         }
+
         if stored.as_ref() != Some(&authority) {
             tracing::info!(cluster, secret, change = step.description(), "updating the Secret of a CA");
             renewal.secrets.extend(self.changed(secret, names::labels(cluster), "Opaque", authority.data()));
@@ -115,9 +120,9 @@ impl Situation<'_> {
         Ok(authority)
     }
 
-    /// Notices a CA Secret that was replaced from outside, by what the nodes' Secrets hold. An older copy is
-    /// used, because restoring one is how a lost CA is recovered. But it neither locks out the clients of the
-    /// CA in use, nor brings back a previous CA that was no longer trusted.
+    /// Detects a CA Secret that was replaced externally, by comparing it with the nodes' Secrets. An older
+    /// copy is accepted, because restoring one is how a lost CA is recovered. But it neither locks out the
+    /// clients of the CA in use, nor brings back a previous CA that was no longer trusted.
     fn compared_with_nodes(
         &self,
         role: &Role<'_>,
@@ -134,6 +139,7 @@ impl Situation<'_> {
         // A bundle begins with the CA that signs.
         let in_use: Vec<_> = bundles.iter().filter_map(|bundle| each(bundle).next()).collect();
         let (Some((pem, facts)), secret) = (in_use.first(), role.secret) else { return stored };
+
         if in_use.iter().all(|(it, _)| !stored.trusted().contains(it)) {
             let is_older = stored.current.facts.not_before < facts.not_before && self.now < facts.not_after;
             let what =
@@ -169,11 +175,13 @@ impl Situation<'_> {
             Ok(given) => return Ok(Some(given)),
             Err(why) => why,
         };
+
         let field = format!("spec.security.{}.secretName", role.field);
         if stored.is_some_and(|it| role.is_for_users || self.now < it.current.facts.not_after) {
             renewal.refuse(&field, name, &why);
             return Ok(None);
         }
+
         Err(IssueError::UnusableAuthority(format!(
             "{field}: Secret {name} {why}, and the operator's own Secret {} has no valid CA to fall back \
              on. Put a valid CA into Secret {name}",
@@ -194,6 +202,7 @@ impl Situation<'_> {
             names.filter(|_| !role.is_for_users).collect(),
             self.now,
         )?;
+
         let (nodes, users) = match other {
             Some(other) if role.is_for_users => (other, &given),
             Some(other) => (&given, other),

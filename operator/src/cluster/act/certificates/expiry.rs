@@ -27,14 +27,17 @@ fn in_secret(cluster: &str, secret: &Secret) -> Vec<(&'static str, String, i64)>
         it if *it == names::operator_secret(cluster) => ("operator", names::CERTIFICATE_FILE),
         _ => ("node", names::CERTIFICATE_FILE),
     };
+
     let end = |pem: &str| Some(Facts::read(pem)?.not_after.as_second());
     let mut found = Vec::from_iter(text(secret, key).and_then(end).map(|at| (kind, name, at)));
+
     let file = SecurityFile::read(text(secret, names::SECURITY_FILE).unwrap_or_default());
     let own = text(secret, names::CLIENTS_AUTHORITIES_FILE).unwrap_or_default();
     // A bundle works until its last CA expires. The clients CA is in it too, and has its own series.
     let last = |bundle: String| {
         each(&bundle).filter(|(pem, _)| !own.contains(pem)).map(|(_, it)| it.not_after.as_second()).max()
     };
+
     for listener in file.listeners() {
         let pem = |key| file.pem(&listener, key);
         let ends = [
@@ -44,5 +47,6 @@ fn in_secret(cluster: &str, secret: &Secret) -> Vec<(&'static str, String, i64)>
         ];
         found.extend(ends.into_iter().filter_map(|(kind, at)| Some((kind, listener.clone(), at?))));
     }
+
     found
 }

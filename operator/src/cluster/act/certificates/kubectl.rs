@@ -71,14 +71,17 @@ async fn write_responses(
     if requests.iter().all(|it| earlier.contains_key(it.id)) {
         return Ok(());
     }
+
     let secrets = super::stored::read(client, &key).await?;
     let ca = secrets.iter().find(|it| it.name_any() == names::authority_secret(&key.name));
     let Some(ca) = ca.and_then(CertificateAuthority::read) else { return Ok(()) };
+
     let mut data = BTreeMap::from([(names::AUTHORITIES_FILE.to_owned(), ca.trusted())]);
     for request in requests {
         let certificate = earlier.remove(request.id).map_or_else(|| sign(request, &ca, &key.name), Ok)?;
         data.insert(request.id.to_owned(), certificate);
     }
+
     // With the cluster label it would count as the configuration of a node.
     let mut labels = names::labels(&key.name);
     labels.remove(names::CLUSTER);
@@ -103,6 +106,7 @@ fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Resu
         organization: None,
         renewal: None,
     };
+
     let certificate = wanted.sign(ca, request.at.min(clock::now()), &request.key);
     let certificate = certificate.map_err(|error| WriteError::Certificate(error.to_string()))?;
     tracing::info!(cluster, request = request.id, "issued a certificate for kubectl ottla");

@@ -1,8 +1,8 @@
-//! The certificates of a cluster, each in a Secret: of its nodes, for the operator to ask them with, and the
-//! two authorities behind them and behind its users' ([`crate::certificates`]).
+//! Manages a cluster's certificate Secrets: the node certificates, the operator's client certificate, the
+//! cluster CA and the clients CA ([`crate::certificates`]).
 //!
-//! A node's is mounted by its pod and read again when it changes, so nothing here restarts anything. The key
-//! of an authority is in one Secret that no pod mounts. Secrets are read by name.
+//! A node's pod mounts its Secret, and the node reloads it when it changes, so nothing here causes a restart.
+//! Each CA key is in a single Secret that no pod mounts. Secrets are read by name.
 
 mod authorities;
 mod expiry;
@@ -39,7 +39,7 @@ use renewal::{Fresh, Renewal, Situation};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// With which the operator asks, if its Secret is right.
+/// Reads the operator's TLS client identity from its Secret, if that is valid.
 pub fn identity(secret: &Secret) -> Option<Identity> {
     let part = |key| text(secret, key).unwrap_or_default().as_bytes();
     let certificate = part(names::CERTIFICATE_FILE);
@@ -47,31 +47,31 @@ pub fn identity(secret: &Secret) -> Option<Identity> {
     Identity::read(certificate, key, part(names::AUTHORITIES_FILE)).ok()
 }
 
-/// The renewal as it was carried out.
+/// The result of reconciling the certificates.
 #[derive(Debug, Default)]
 pub struct Certificates {
-    /// With which the operator asks.
+    /// The operator's TLS client identity.
     pub operator: Option<Identity>,
-    /// What users are told.
+    /// Messages for the user about replaced CAs.
     pub news: Vec<String>,
-    /// Why Secrets of the user's are not used.
+    /// The reasons why user-provided Secrets were rejected.
     pub unusable: BTreeSet<String>,
     /// For `status.warnings`.
     pub warnings: BTreeSet<String>,
     /// For the status.
     pub authorities: Vec<AuthorityStatus>,
-    /// What the nodes have of all that. Those of a cluster without protections are not asked.
+    /// The nodes' reports on the Secrets that they have loaded. Normally empty for an unsecured cluster.
     pub reports: Reports,
-    /// The spec names Secrets. No watch tells when they change.
+    /// The spec references Secrets. They are not watched, so they must be polled.
     pub is_polled: bool,
-    /// The revocation list is still on its way to a node.
+    /// At least one node has not loaded the revocation list yet.
     pub is_revoking: bool,
 }
 
-/// Reads the cluster's Secrets, makes what is due and writes it.
+/// Reads the cluster's Secrets, issues the certificates that are due, and writes them.
 ///
 /// # Errors
-/// The API server does not answer, or refuses.
+/// A request to the API server fails.
 pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -85,6 +85,7 @@ pub async fn carry_out(
     let (present, given) =
         futures::try_join!(present(client, cluster), read(client, &cluster.namespace, named))?;
     retention::update(&cluster.key(), retention::owner(cluster, observed), &present, &context.writer).await?;
+
     let present = &*present;
     let given = &*given;
     let now = clock::now();
@@ -92,6 +93,7 @@ pub async fn carry_out(
     let mut renewal = write(&situation, context).await?;
     let revoked =
         revocation::distribute(&cluster.key(), (present, &renewal.secrets), observed, context).await?;
+
     let (mut reports, mut answers) = (Reports::default(), reports::Answers::new());
     if is_followed(cluster, before, &renewal) {
         answers = reports::ask(cluster, observed, renewal.operator.as_ref().and_then(identity)).await;
@@ -104,10 +106,12 @@ pub async fn carry_out(
         hurry(cluster, &renewal.of_nodes, observed, context).await?;
     }
     let is_revoking = revoked.report(cluster, &answers, &mut renewal.warnings);
+
     let newest: BTreeMap<_, _> =
         present.iter().chain(&renewal.secrets).map(|it| (it.name_any(), it)).collect();
     let expiries = expiry::of(&cluster.name, newest.into_values());
     context.metrics.certificates.set(&cluster.namespace, &cluster.name, expiries);
+
     let Renewal { operator, news, unusable, warnings, authorities, .. } = renewal;
     Ok(Certificates {
         operator: operator.as_ref().and_then(identity),
@@ -121,7 +125,7 @@ pub async fn carry_out(
     })
 }
 
-/// Makes what is due and writes it, the authorities first.
+/// Issues the certificates that are due and writes their Secrets, the CAs first.
 async fn write(situation: &Situation<'_>, context: &Context) -> Result<Renewal, WriteError> {
     let renewal = situation.renew(&mut Fresh {
         key: &mut || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
@@ -131,12 +135,14 @@ async fn write(situation: &Situation<'_>, context: &Context) -> Result<Renewal, 
         IssueError::UnusableAuthority(why) => WriteError::SecretUnusable(why),
         error => WriteError::Certificate(error.to_string()),
     })?;
+
     let Situation { cluster, present, .. } = situation;
     let is_authority = |secret: &Secret| is_authority(&cluster.name, secret);
     let (authorities, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_authority);
     for secret in &authorities {
         write_authority(secret, situation, context).await?;
     }
+
     let is_first = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
     let (first, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_first);
     context.writer.apply(&cluster.namespace, &first, present).await?;
@@ -148,7 +154,7 @@ fn is_authority(cluster: &str, secret: &Secret) -> bool {
     [names::authority_secret(cluster), names::clients_authority_secret(cluster)].contains(&secret.name_any())
 }
 
-/// Writes a CA Secret, but never over one that this pass has not read.
+/// Writes a CA Secret, but never overwrites one that this reconciliation has not read.
 async fn write_authority(
     secret: &Secret,
     situation: &Situation<'_>,
@@ -159,7 +165,9 @@ async fn write_authority(
     if situation.find(&name).is_none() {
         return context.writer.apply_new(namespace, secret).await;
     }
+
     let written = context.writer.apply(namespace, std::slice::from_ref(secret), situation.present).await?;
+
     // Server-side apply keeps keys of other field managers. In a restored Secret that would keep a previous
     // CA trusted, or repeat a rotation step forever.
     let is_stale =
@@ -171,7 +179,7 @@ async fn write_authority(
     Ok(())
 }
 
-/// Whether anything depends on when nodes have their Secrets.
+/// Whether any pending step depends on the nodes having loaded their Secrets.
 fn is_followed(cluster: &ValidatedCluster, before: Option<&SecurityStatus>, renewal: &Renewal) -> bool {
     let opens = before.is_some_and(|it| {
         !it.pending_nodes.is_empty() || it.protections.values().any(|it| *it != Stage::Absent)
@@ -180,7 +188,7 @@ fn is_followed(cluster: &ValidatedCluster, before: Option<&SecurityStatus>, rene
     cluster.is_protected() || opens || changes || !renewal.news.is_empty()
 }
 
-/// The user's Secrets that the spec names.
+/// The names of the user-provided Secrets that the spec references.
 fn named(cluster: &ValidatedCluster) -> BTreeSet<String> {
     let authorities = [&cluster.security.cluster_ca, &cluster.security.clients_ca].into_iter().flatten();
     let of_listeners = cluster.listeners.iter().flat_map(Taken::by).map(|(_, secret)| secret);
@@ -188,8 +196,8 @@ fn named(cluster: &ValidatedCluster) -> BTreeSet<String> {
     authorities.flat_map(|it| &it.secret_name).chain(of_listeners).chain(of_adoption).cloned().collect()
 }
 
-/// Has machines bring certificates into pods that have others: where nobody can do without them, a minute is
-/// long. A pod that is changed is looked at at once, its Secrets, too; any other within a minute or so.
+/// Annotates pods whose certificates are outdated. The kubelet refreshes the Secret volumes of a changed pod
+/// immediately. Otherwise it takes about a minute, which is too long if connections depend on them.
 async fn hurry(
     cluster: &ValidatedCluster,
     certificates: &BTreeMap<String, String>,
@@ -202,18 +210,20 @@ async fn hurry(
         let change = json!({"metadata": {"uid": pod.uid()?, "annotations": {names::CERTIFICATE: mark}}});
         (pod.annotations().get(names::CERTIFICATE) != Some(mark)).then_some((name, change))
     });
+
     let amend = async |(name, change): (String, serde_json::Value)| {
         context.writer.amend_if_there::<Pod>(&cluster.namespace, &name, &change).await
     };
     try_join_all(due.map(amend)).await.map(drop)
 }
 
-/// The cluster's Secrets. A foreign one with a CA's name ends the pass, so that nothing is signed by a CA
-/// that cannot be stored. Any other foreign one is refused when it would be written.
+/// Reads the cluster's Secrets. A foreign Secret with a CA's name fails the reconciliation, so that nothing
+/// is signed by a CA that cannot be stored. Any other foreign Secret causes an error when it is written.
 async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secret>, WriteError> {
     let names = cluster.nodes.iter().map(|node| names::node_secret(&node.name));
     let names = names.chain(renewal::common_secrets(&cluster.name)).collect();
     let found = read(client, &cluster.namespace, names).await?.into_iter();
+
     let wanted = names::labels(&cluster.name);
     let (ours, foreign): (Vec<_>, Vec<_>) = found.partition(|it| write::has_same_owner(it.labels(), &wanted));
     match foreign.iter().find(|secret| is_authority(&cluster.name, secret)) {
@@ -224,7 +234,7 @@ async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secr
     }
 }
 
-/// Those of these Secrets that are there.
+/// Reads the Secrets with these names, skipping those that do not exist.
 async fn read(client: &Client, namespace: &str, names: BTreeSet<String>) -> Result<Vec<Secret>, WriteError> {
     let api = &Api::<Secret>::namespaced(client.clone(), namespace);
     let one =
@@ -236,15 +246,16 @@ fn unreadable(name: &str, source: kube::Error) -> WriteError {
     WriteError::Api { kind: "Secret".to_owned(), name: name.to_owned(), source: Box::new(source) }
 }
 
-/// Drops the Secret of a node that is gone.
+/// Deletes the Secret of a removed node.
 ///
 /// # Errors
-/// The API server does not answer, or refuses.
+/// A request to the API server fails.
 pub async fn forget(cluster: &ValidatedCluster, node: &str, context: &Context) -> Result<(), WriteError> {
     let name = names::node_secret(node);
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &cluster.namespace);
     let found = api.get_metadata_opt(&name).await.map_err(|error| unreadable(&name, error))?;
     let Some(found) = found else { return Ok(()) };
+
     match found.uid() {
         Some(uid) if found.labels().get(names::CLUSTER) == Some(&cluster.name) => {
             context.writer.delete::<Secret>(&cluster.namespace, &name, uid).await

@@ -1,5 +1,5 @@
-//! Completes a node's security file with what listeners take from Secrets of the user's. A Secret that cannot
-//! be used changes nothing: the listener keeps what it had.
+//! Adds the listener settings from user-provided Secrets to a node's security file. If a Secret is unusable,
+//! the listener keeps its previous settings.
 
 use super::renewal::{Renewal, Situation};
 use crate::{
@@ -19,7 +19,7 @@ use ottla_api::{cluster::Listener, names};
 
 const CHAIN: &str = "ssl.keystore.certificate.chain";
 
-/// What a listener takes from a Secret.
+/// The purpose for which a listener references a Secret.
 #[derive(Clone, Copy)]
 pub(super) enum Taken {
     Certificate,
@@ -29,7 +29,7 @@ pub(super) enum Taken {
 }
 
 impl Taken {
-    /// The Secrets that a listener names.
+    /// The Secrets that a listener references, each with its purpose.
     pub(super) fn by(listener: &Listener) -> impl Iterator<Item = (Self, &String)> {
         let authentication = listener.authentication.as_ref();
         let trust = if listener.asks_for_certificates() {
@@ -37,6 +37,7 @@ impl Taken {
         } else {
             Self::ProviderAuthorities
         };
+
         let named = [
             (Self::Certificate, listener.certificate_secret.as_ref()),
             (trust, authentication.and_then(|it| it.trust_secret.as_ref())),
@@ -45,7 +46,7 @@ impl Taken {
         named.into_iter().filter_map(|(taken, secret)| Some((taken, secret?)))
     }
 
-    /// The field that names the Secret, and how the keys begin that it fills.
+    /// The spec field that references the Secret, and the prefix of the properties that it sets.
     fn places(self) -> (&'static str, &'static str) {
         match self {
             Self::Certificate => ("certificateSecret", "ssl.keystore."),
@@ -59,7 +60,7 @@ impl Taken {
 }
 
 impl Situation<'_> {
-    /// The security file of a node.
+    /// Builds the security file of a node.
     pub(super) fn file(
         &self,
         node: &Node,
@@ -70,11 +71,13 @@ impl Situation<'_> {
         let before = SecurityFile::read(before.unwrap_or_default());
         let mut file = SecurityFile::of(self.cluster, node);
         file.keep_leaving(&before, |listener| self.may_bind(node, listener));
+
         if let Some(secret) = self.cluster.pending_adoption().and_then(|it| it.sasl_secret.as_ref()) {
             let text = self.given(secret).and_then(|it| user_provided::part(it, names::SECURITY_FILE));
             let text = text.inspect_err(|why| renewal.refuse("spec.adoption.saslSecret", secret, why));
             file.inherit_sasl(&text.map_or_else(|_| before.clone(), SecurityFile::read));
         }
+
         for listener in self.cluster.listeners.iter().filter(|_| node.is_broker()) {
             for (taken, secret) in Taken::by(listener) {
                 let (field, prefix) = taken.places();
@@ -89,16 +92,18 @@ impl Situation<'_> {
                 }
             }
         }
+
         file
     }
 
-    /// What clients need to trust the user-provided certificates in a file: the root of each chain, and its
-    /// last certificate. ACME issuers leave out the root, and change their intermediate CA between renewals.
+    /// The trust anchors for the user-provided certificates in a file: the root of each chain, and its last
+    /// certificate. ACME issuers leave out the root, and change their intermediate CA between renewals.
     pub(super) fn anchors(&self, file: &SecurityFile, renewal: &mut Renewal) -> Vec<String> {
         let mut anchors = Vec::new();
         for listener in &self.cluster.listeners {
             let chain = file.pem(&listener.name, CHAIN).unwrap_or_default();
             let Some((last, facts)) = each(&chain).last() else { continue };
+
             let mut roots: Vec<_> = each(&chain).filter(|(_, it)| it.is_root).map(|(pem, _)| pem).collect();
             if roots.is_empty() {
                 roots = each(&chain).flat_map(|(_, it)| public_roots(&it)).collect();
@@ -109,12 +114,14 @@ impl Situation<'_> {
                     listener.name, facts.subject
                 ));
             }
+
             anchors.extend(roots.into_iter().chain([last]));
         }
         anchors
     }
 
-    /// The keys that a Secret fills, without their prefix. PEM in the file counts where `location` is empty.
+    /// The properties that a Secret sets, without their prefix. Inline PEM is used only if `location` is
+    /// empty.
     fn values(
         &self,
         taken: Taken,
@@ -145,8 +152,8 @@ impl Situation<'_> {
         })
     }
 
-    /// Whether the node has a listener, or may start with it. Only a pod that serves without it shows
-    /// otherwise.
+    /// Whether the node has the listener or may start with it. Only a ready pod without its port rules that
+    /// out.
     fn may_bind(&self, node: &Node, listener: &str) -> bool {
         self.pod(node).filter(|it| pod::is_ready(it)).and_then(|it| it.spec.as_ref()).is_none_or(|spec| {
             let mut ports = spec.containers.iter().flat_map(|it| it.ports.iter().flatten());

@@ -1,4 +1,4 @@
-//! What is due of a cluster's certificates, made with keys that are given.
+//! Decides which of a cluster's certificates are due, and issues them with keys that the caller generates.
 
 use super::retention;
 use crate::{
@@ -20,51 +20,51 @@ use ottla_client::admin::{OPERATOR, Purpose, fingerprint};
 use rcgen::KeyPair;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How long a node's certificate lasts, in seconds, and the operator's.
+/// The validity of node and operator certificates, in seconds.
 pub(super) const LIFE: i64 = 90 * DAY;
-/// With the names that a certificate had before it has no more than so many.
+/// A reissued certificate keeps its previous SANs only up to this total.
 const MOST_NAMES: usize = 200;
 
 pub(super) type Data = BTreeMap<String, ByteString>;
 
-/// All that decides.
+/// The inputs to a certificate renewal.
 pub struct Situation<'a> {
-    /// What is asked for.
+    /// The desired state.
     pub cluster: &'a ValidatedCluster,
-    /// Under which nodes are found.
+    /// The nodes' addresses.
     pub addresses: &'a Addresses,
-    /// Pods that have addresses.
+    /// Provides the pods' addresses.
     pub observed: &'a Observed,
-    /// The cluster's Secrets that are there.
+    /// The cluster's existing Secrets.
     pub present: &'a [Secret],
-    /// The user's Secrets that the spec names, as far as they are there.
+    /// The user-provided Secrets that the spec references, except missing ones.
     pub given: &'a [Secret],
-    /// All nodes have reported that they trust and show what their Secrets hold.
+    /// All nodes have reported that they have loaded the CAs and certificates in their Secrets.
     pub nodes_follow: bool,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// Where new keys and passwords come from.
+/// Generators of private keys and passwords.
 pub struct Fresh<'a> {
-    /// A private key.
+    /// Generates a private key.
     pub key: &'a mut dyn FnMut() -> Result<KeyPair, rcgen::Error>,
-    /// A password.
+    /// Generates a password.
     pub password: &'a mut dyn FnMut() -> String,
 }
 
-/// What is to be written, and what came of it.
+/// The Secrets to write, and the results to report.
 #[derive(Debug, Default)]
 pub struct Renewal {
-    /// Secrets that are new or changed; authorities first: what one has signed is worth nothing without it.
+    /// New or changed Secrets. The CAs come first, because a certificate is useless without its CA.
     pub secrets: Vec<Secret>,
-    /// The operator's own, changed or not.
+    /// The operator's Secret, whether or not it has changed.
     pub operator: Option<Secret>,
-    /// By node, the fingerprint that it reports once it has all of its Secret.
+    /// By node, the fingerprint that it reports once it has loaded its whole Secret.
     pub of_nodes: BTreeMap<String, String>,
-    /// What users are told: an authority that was lost is another one now.
+    /// Messages for the user, for example that a lost CA was replaced.
     pub news: Vec<String>,
-    /// Why Secrets of the user's are not used.
+    /// The reasons why user-provided Secrets were rejected.
     pub unusable: BTreeSet<String>,
     /// For `status.warnings`.
     pub warnings: BTreeSet<String>,
@@ -89,16 +89,17 @@ pub fn common_secrets(cluster: &str) -> [String; 4] {
 }
 
 impl Situation<'_> {
-    /// Makes what is due.
+    /// Issues the certificates that are due.
     ///
     /// # Errors
-    /// A certificate cannot be made.
+    /// A certificate cannot be issued.
     pub fn renew(&self, fresh: &mut Fresh<'_>) -> Result<Renewal, IssueError> {
         let mut renewal = Renewal::default();
         let name = &self.cluster.name;
         let (nodes, clients) = self.authorities(fresh, &mut renewal)?;
         let files: Vec<_> =
             self.cluster.nodes.iter().map(|node| self.file(node, &clients, &mut renewal)).collect();
+
         let anchors: BTreeSet<_> = files.iter().flat_map(|file| self.anchors(file, &mut renewal)).collect();
         let trust = self.trust(nodes.trusted() + &nodes.parents + &String::from_iter(anchors), fresh)?;
         renewal.secrets.extend(self.changed(
@@ -107,6 +108,7 @@ impl Situation<'_> {
             "Opaque",
             trust,
         ));
+
         for (node, file) in self.cluster.nodes.iter().zip(files) {
             let secret = names::node_secret(&node.name);
             let signed = self.signed(&secret, self.wanted(node), &nodes, fresh)?;
@@ -119,6 +121,7 @@ impl Situation<'_> {
             ));
             renewal.of_nodes.insert(node.name.clone(), mark);
         }
+
         let secret = names::operator_secret(name);
         let signed = self.signed(&secret, operators(), &nodes, fresh)?;
         let made = self.changed(&secret, names::labels(name), TLS, shown(&signed, &nodes));
@@ -127,7 +130,7 @@ impl Situation<'_> {
         Ok(renewal)
     }
 
-    /// What a node's certificate is to be.
+    /// The desired properties of a node's certificate.
     pub(super) fn wanted(&self, node: &Node) -> Wanted {
         let names = certificate_names::of(self.cluster, node, self.addresses, self.observed);
         // Strimzi's nodes authorize each other by this subject.
@@ -143,7 +146,7 @@ impl Situation<'_> {
         }
     }
 
-    /// The certificate that is there while it holds, else a new one.
+    /// Returns the existing certificate, or issues a new one if it is due.
     fn signed(
         &self,
         secret: &str,
@@ -158,13 +161,14 @@ impl Situation<'_> {
                 return Ok(Signed { certificate: certificate.to_owned(), key: key.to_owned() });
             }
             (Some(Due::Names(before)), _) => {
-                // Clients go by addresses that they were told before until they learn of new ones.
+                // Clients keep using the previous addresses until they refresh their metadata.
                 let room = MOST_NAMES.saturating_sub(wanted.names.len());
                 wanted.names.extend(before.into_iter().take(room));
                 Due::Names(BTreeSet::new())
             }
             (why, _) => why.unwrap_or(Due::Missing),
         };
+
         tracing::info!(
             cluster = self.cluster.name, secret, reason = %why,
             "issuing certificate"
@@ -172,8 +176,8 @@ impl Situation<'_> {
         wanted.issue(authority, self.now, &(fresh.key)()?)
     }
 
-    /// What clients check the nodes' certificates with. The file for Java is another one each time that it is
-    /// made, so it is made where the authorities are others, and keeps its password.
+    /// Builds the data of the clients' trust Secret. The Java truststore differs each time it is generated,
+    /// so it is regenerated only if the CAs have changed, and keeps its password.
     fn trust(&self, trusted: String, fresh: &mut Fresh<'_>) -> Result<Data, IssueError> {
         let there = self.find(&names::trust_secret(&self.cluster.name));
         let [store, password] = names::TRUST_STORE_FILES;
@@ -185,6 +189,7 @@ impl Situation<'_> {
         {
             return Ok(data);
         }
+
         let secret = there.and_then(|it| text(it, password)).map_or_else(&mut fresh.password, str::to_owned);
         let parts = [
             (names::AUTHORITIES_FILE, bytes(&trusted)),
@@ -202,8 +207,8 @@ impl Situation<'_> {
         self.present.iter().find(|secret| secret.name_any() == name)
     }
 
-    /// The Secret with this data; none where it is there and has the same. What others have put into it is
-    /// theirs.
+    /// Builds a Secret with this data, or returns `None` if the existing Secret already has it. Ignores keys
+    /// that others have added.
     pub(super) fn changed(
         &self,
         name: &str,
@@ -214,12 +219,14 @@ impl Situation<'_> {
         let there = self.find(name).and_then(|secret| secret.data.as_ref());
         let is_same = |key: &str| there.is_some_and(|there| there.get(key) == data.get(key));
         let has_all = data.keys().map(String::as_str).chain(AT_TIMES).all(is_same);
+
         let mut metadata = build::metadata(self.cluster, name.to_owned(), labels);
         if retention::is_retained(&self.cluster.name, name) {
             metadata.owner_references =
                 retention::owner(self.cluster, self.observed).map(|it| vec![it.clone()]);
             metadata.annotations = Some(build::pvc::marks());
         }
+
         (!has_all).then(|| Secret {
             metadata,
             type_: Some(type_.to_owned()),
@@ -233,7 +240,7 @@ impl Situation<'_> {
 pub(super) const STRIMZI: &str = "io.strimzi";
 const TLS: &str = "kubernetes.io/tls";
 
-/// What the operator's certificate is to be.
+/// The desired properties of the operator's certificate.
 pub(super) fn operators() -> Wanted {
     let names = BTreeSet::from([OPERATOR.to_owned()]);
     Wanted {
@@ -246,8 +253,8 @@ pub(super) fn operators() -> Wanted {
     }
 }
 
-/// What a node's Secret holds, and the fingerprint of its security file. That file begins with a digest of
-/// the others, so its fingerprint stands for all of them.
+/// Returns the data of a node's Secret and the fingerprint of its security file. That file begins with a
+/// digest of the other files, so its fingerprint covers all of them.
 pub(super) fn of_node(
     signed: &Signed,
     file: &SecurityFile,
@@ -258,15 +265,17 @@ pub(super) fn of_node(
     let key_store = format!("{}{}{}", signed.key, signed.certificate, nodes.chain());
     data.insert(names::KEY_STORE_FILE.to_owned(), bytes(&key_store));
     data.insert(names::CLIENTS_AUTHORITIES_FILE.to_owned(), bytes(clients_bundle));
+
     let others: Vec<u8> = data.values().flat_map(|it| it.0.iter().copied()).collect();
     let text = format!("# beside {}\n{file}", fingerprint(&others));
     data.insert(names::SECURITY_FILE.to_owned(), bytes(&text));
-    // The node does not read it, so it is no part of the digest.
+
+    // The node does not read this file, so the digest excludes it.
     data.insert(names::CLIENT_FILE.to_owned(), bytes(&build::security::client_properties()));
     (data, fingerprint(text.as_bytes()))
 }
 
-/// A certificate, its key, and whom its owner trusts.
+/// The data of a TLS Secret: the certificate, its key and the trusted CAs.
 pub(super) fn shown(signed: &Signed, authority: &CertificateAuthority) -> Data {
     let parts = [
         (names::CERTIFICATE_FILE, bytes(&signed.certificate)),

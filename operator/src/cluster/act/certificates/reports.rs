@@ -1,4 +1,4 @@
-//! Asks the nodes that serve which settings and certificates they have in force.
+//! Queries ready nodes for the security settings and certificates that they have loaded.
 
 use crate::cluster::{
     observe::{Observed, pod},
@@ -11,16 +11,17 @@ use ottla_api::{ids::NodeId, names};
 use ottla_client::admin::{AccessReport, AdminClient, AdminError, Identity};
 use std::{collections::BTreeMap, time::Duration};
 
-/// For each question with its answer. Who does not answer in time is asked again in the next pass.
+/// A request that times out is retried in the next reconciliation.
 const DEADLINE: Duration = Duration::from_secs(2);
 const EARLIER: &str = "was started by an older release and cannot apply security changes until it is \
                        upgraded (see docs/operations/upgrades.md)";
 
 pub(super) type Answers = BTreeMap<NodeId, Result<AccessReport, AdminError>>;
 
-/// Asks all at once.
+/// Queries all ready nodes concurrently.
 pub(super) async fn ask(cluster: &ValidatedCluster, observed: &Observed, own: Option<Identity>) -> Answers {
     let Some(own) = &own else { return Answers::new() };
+
     let serves = |node: &Node| {
         observed.pods.iter().any(|it| it.name_any() == names::pod(&node.name) && pod::is_ready(it))
     };
@@ -40,7 +41,7 @@ async fn ask_one(
         .await
 }
 
-/// Sorts the answers by whether each node reports the fingerprint that is `wanted` of it.
+/// Classifies the responses by whether each node reports its `wanted` fingerprint.
 pub(super) fn of(
     cluster: &ValidatedCluster,
     answers: &Answers,

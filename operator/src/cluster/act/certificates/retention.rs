@@ -59,6 +59,7 @@ fn patch(secret: &Secret, cluster: &str, owner: Option<&OwnerReference>) -> Opti
     if missing.is_empty() && ours.iter().map(|it| &it.uid).eq(owner.map(|it| &it.uid)) {
         return None;
     }
+
     let owners: Vec<_> = others.into_iter().chain(owner).collect();
     Some(json!({"metadata": {
         "uid": secret.uid(),

@@ -45,6 +45,7 @@ fn merged(ca: Option<&Secret>, present: &[Secret], now: Timestamp) -> Revocation
         revocation::prune(&mut list, authority.as_ref(), now);
         list.subjects
     };
+
     let mut list = RevocationList { subjects: pruned(ca), ..RevocationList::default() };
     for secret in present.iter().filter(is_of_node) {
         revocation::extend(&mut list, pruned(Some(secret)));
@@ -66,6 +67,7 @@ pub async fn distribute(
     if present.iter().all(|it| text(it, REVOCATION_FILE).is_none()) {
         return Ok(Distributed::default());
     }
+
     let namespace = &cluster.namespace;
     let writer = &context.writer;
     let ca_name = names::clients_authority_secret(&cluster.name);
@@ -80,6 +82,7 @@ pub async fn distribute(
         nodes.iter().filter_map(|it| text(it, names::CLIENTS_AUTHORITIES_FILE)).collect();
     list.issuers = bundles.into_iter().flat_map(revocation::issuers).collect();
     let file = list.to_string();
+
     let mut outdated: BTreeSet<_> = nodes.iter().map(|it| it.name_any()).collect();
     for current in nodes.iter().filter(|it| text(it, REVOCATION_FILE) == Some(&file)) {
         outdated.remove(&current.name_any());
@@ -88,12 +91,14 @@ pub async fn distribute(
         let patch = json!({"data": {REVOCATION_FILE: bytes(&file)}});
         writer.amend_if_there::<Secret>(namespace, &name, &patch).await?;
     }
+
     // The kubelet updates the files of a changed pod at once.
     let mark = fingerprint(file.as_bytes());
     for pod in observed.pods.iter().filter(|it| it.annotations().get(names::REVOCATIONS) != Some(&mark)) {
         let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {names::REVOCATIONS: mark}}});
         writer.amend_if_there::<Pod>(namespace, &pod.name_any(), &patch).await?;
     }
+
     if let Some(patch) = &correction {
         writer.amend_if_there::<Secret>(namespace, &ca_name, patch).await?;
     }
@@ -128,6 +133,7 @@ impl Distributed {
                 "the certificate revocation list is {percent}% full, and a full list revokes no more users: {HOW_TO_SHORTEN}"
             ));
         }
+
         let is_needed = cluster.listeners.iter().any(Listener::asks_for_certificates)
             && self.list.subjects.values().any(|it| it.issued_before > 0);
         let wanted = fingerprint(self.list.to_string().as_bytes());

@@ -40,10 +40,12 @@ pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Ide
     let Some(authority) = find(names::authority_secret(cluster)).and_then(CertificateAuthority::read) else {
         return stored;
     };
+
     let present = own.and_then(|it| text(it, names::CERTIFICATE_FILE).zip(text(it, names::KEY_FILE)));
     if stored.is_some() && operators().due(present, &authority, now).is_none() {
         return stored;
     }
+
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let signed = operators().issue(&authority, now, &key).ok()?;
     Identity::read(signed.certificate.as_bytes(), signed.key.as_bytes(), authority.trusted().as_bytes()).ok()
@@ -62,11 +64,13 @@ pub async fn renew(
     if observed.stateful_sets.is_empty() {
         return Ok(None);
     }
+
     let nodes = observed.stateful_sets.iter().map(|set| names::node_secret(&set.name_any()));
     let all = nodes.chain(common_secrets(&cluster.name)).collect();
     let mut secrets = super::read(context.writer.client(), &cluster.namespace, all).await?;
     secrets.retain(|secret| write::has_same_owner(secret.labels(), &names::labels(&cluster.name)));
     context.metrics.certificates.set(&cluster.namespace, &cluster.name, expiry::of(&cluster.name, &secrets));
+
     let now = clock::now();
     for secret in &secrets {
         let Some(data) = renewed(secret, &secrets, &cluster.name, now) else { continue };
@@ -76,6 +80,7 @@ pub async fn renew(
         context.writer.amend_if_there::<Secret>(&cluster.namespace, &name, &patch).await?;
         tracing::info!(cluster = cluster.name, secret = name, "renewed certificate");
     }
+
     revocation::distribute(cluster, (&secrets, &[]), observed, context).await?;
     let own = secrets.iter().find(|it| it.name_any() == names::operator_secret(&cluster.name));
     Ok(own.and_then(|_| identity(&secrets, &cluster.name, now)))
@@ -91,6 +96,7 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
     let facts = Facts::read(text(secret, names::CERTIFICATE_FILE)?).filter(|it| now >= it.renewed_at())?;
     let nodes = intact(names::authority_secret(cluster));
     let nodes = nodes.filter(|it| now.max(facts.not_after) < it.current.facts.not_after)?;
+
     let wanted = match names::pool_and_id(secret) {
         None => operators(),
         Some((pool, id)) => {
@@ -106,9 +112,11 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
             }
         }
     };
+
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let signed = wanted.issue(&nodes, now, &key).ok()?;
     let Some(file) = text(secret, names::SECURITY_FILE) else { return Some(shown(&signed, &nodes)) };
+
     // A damaged clients CA must not let the nodes' certificates expire.
     let clients = intact(names::clients_authority_secret(cluster)).map(|it| it.trusted());
     let clients = clients.or_else(|| text(secret, names::CLIENTS_AUTHORITIES_FILE).map(str::to_owned))?;

@@ -1,15 +1,16 @@
-//! Authorities that are replaced on request, and Secrets of the user's.
+//! Tests of requested CA rotations and user-provided Secrets.
 
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, IsCa};
 
 const AUTHORITY: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
-/// The Secret `mine`, saved on Windows.
+/// A user-provided Secret named `mine`, whose PEM has a BOM and CRLF line endings, as if saved on Windows.
 fn mine(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     let key = KeyPair::generate().unwrap();
     (params.is_ca, params.not_after) = (is_ca, rcgen::date_time_ymd(last_year, 1, 1));
+
     let saved = |pem: String| bytes(&format!("\u{feff}{}", pem.trim().replace('\n', "\r\n")));
     let data = json!({"tls.crt": saved(params.self_signed(&key).unwrap().pem()), "tls.key": saved(key.serialize_pem())});
     serde_json::from_value(json!({"metadata": {"name": "mine"}, "data": data})).unwrap()
@@ -21,7 +22,7 @@ impl World {
         self.pass()
     }
 
-    /// A pass after all nodes have reported. Nobody distrusts anybody meanwhile.
+    /// Reconciles after all nodes have loaded their Secrets, and checks that mutual trust is never broken.
     fn follow(&mut self) {
         let earlier = self.secrets.clone();
         self.nodes_follow = true;
@@ -49,12 +50,14 @@ fn a_new_authority_signs_once_nodes_trust_it_and_old_clients_believe_it() {
         let before = world.authority().current;
         assert_eq!(world.ask(json!({"clusterCa": desired})).unusable, BTreeSet::new());
         assert!(world.after(DAY).is_empty() && world.authority().current == before, "no node has reported");
+
         world.follow();
         let current = world.authority().current;
         assert!(
             current != before && world.is_believed_by(&first) && world.is_believed_by(&current.certificate)
         );
     }
+
     assert!(world.ask(json!({"clusterCa": {"trustFormer": false}})).secrets.is_empty());
     world.follow();
     assert_eq!(world.text(NODE, "ca.crt"), world.authority().current.certificate);
@@ -66,10 +69,12 @@ fn an_authority_that_cannot_vouch_gives_clients_time() {
     world.given = vec![mine(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
     world.ask(json!({"clusterCa": {"secretName": "mine"}}));
     world.follow();
+
     let told = world.ask(json!({})).authorities.remove(0);
     assert_eq!(told.next_signs_at.unwrap().0, later(world.now, LEAD));
     world.follow();
     assert!(world.authority().next.is_some());
+
     world.ask(json!({"clusterCa": {"leadSeconds": 0}}));
     world.follow();
     assert!(world.authority().next.is_none() && world.authority().cross.is_empty());
@@ -92,6 +97,7 @@ fn a_secret_that_cannot_sign_changes_nothing() {
         );
         assert!(renewal.secrets.is_empty());
     }
+
     world.given = vec![mine(AUTHORITY, "ca", 2040)];
     let both = world.ask(json!({"clusterCa": {"secretName": "mine"}, "clientsCa": {"secretName": "mine"}}));
     assert!(both.unusable.first().unwrap().contains("could impersonate a node"));
@@ -110,6 +116,7 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
     assert_eq!(world.pass().unusable, BTreeSet::new());
     assert!(world.text(NODE, names::SECURITY_FILE).contains("internal.ssl.keystore.key=-----BEGIN"));
     assert_eq!(world.text(TRUST, "ca.crt").matches("BEGIN").count(), 2);
+
     let mut other_key = good();
     other_key.data.as_mut().unwrap().extend(good().data.unwrap().remove_entry("tls.key"));
     for (wrong, why) in [
@@ -129,9 +136,11 @@ fn a_missing_user_provided_ca_is_not_replaced_by_a_generated_one() {
         let mut world = World::new();
         world.cluster = cluster_with(2, |spec| spec["security"] = json!({field: {"secretName": "mine"}}));
         world.forget(secret);
+
         let error = world.try_pass().map(|it| written(&it)).unwrap_err().to_string();
         let expected = format!("spec.security.{field}.secretName: Secret mine does not exist");
         assert!(error.starts_with(&expected), "{error}");
+
         world.given = vec![mine(AUTHORITY, "ca", 2040)];
         world.pass();
         assert_eq!(world.text(secret, "origin"), "given");
@@ -146,6 +155,7 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
         world.given = vec![mine(AUTHORITY, "ca", 2028)];
         world.ask(json!({field: {"secretName": "mine"}}));
         let before = world.text(secret, "ca.crt");
+
         world.now = "2028-01-02T00:00:00Z".parse().unwrap();
         let result = world.try_pass();
         assert_eq!(world.text(secret, "ca.crt"), before, "{field}");
@@ -156,6 +166,7 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
             assert!(renewal.unusable.first().unwrap().contains("expired or not yet valid"));
             assert!(written(&renewal).contains(&NODE.to_owned()), "node certificates are still renewed");
         }
+
         world.given = vec![mine(AUTHORITY, "ca", 2040)];
         world.pass();
         assert_ne!(world.text(secret, "ca.crt"), before, "{field}");
@@ -170,6 +181,7 @@ fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
         BTreeSet::new(),
         Timestamp::UNIX_EPOCH + jiff::SignedDuration::from_hours(480_000),
     );
+
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     let key = KeyPair::generate().unwrap();
     params.is_ca = is_ca;
@@ -185,6 +197,7 @@ fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
     let root = mine(AUTHORITY, "root", 2040);
     let trusted: String = crate::certificates::each(text(&root, "tls.crt").unwrap()).map(|it| it.0).collect();
     world.secrets.clear();
+
     for name in ["first", "renewed"] {
         world.given = vec![signed_by(&root, AUTHORITY, name)];
         assert_eq!(world.ask(json!({"clusterCa": {"secretName": "mine"}})).unusable, BTreeSet::new());
@@ -223,12 +236,15 @@ fn trust_former_false_does_not_apply_to_a_later_automatic_renewal() {
         (0..3).for_each(|_| world.follow());
         world.text(NODE, "clients-ca.crt").matches("BEGIN").count() > 1
     };
+
     let strict = json!({"secretName": "mine", "trustFormer": false});
     world.given = vec![mine(AUTHORITY, "ca", 2040)];
     assert!(!trusts_former(&mut world, &strict));
+
     world.given = vec![mine(AUTHORITY, "ca", 2041)];
     assert!(trusts_former(&mut world, &strict), "users still have certificates of the previous CA");
     assert!(world.pass().warnings.first().unwrap().contains("has already taken effect"));
+
     assert!(trusts_former(&mut world, &json!({"secretName": "mine"})));
     assert!(!trusts_former(&mut world, &strict), "it was set again");
     assert!(
@@ -242,14 +258,17 @@ fn an_older_copy_of_a_ca_secret_is_reported_and_neither_locks_out_nor_readmits_c
     let mut world = World::new();
     let first = world.secret(CLIENTS_CA).clone();
     let first_ca = world.text(CLIENTS_CA, "ca.crt");
+
     world.after(DAY);
     world.ask(json!({"clientsCa": {"generation": 1}}));
     world.follow();
     let second = world.secret(CLIENTS_CA).clone();
     let second_ca = world.text(CLIENTS_CA, "ca.crt");
+
     world.ask(json!({"clientsCa": {"generation": 1, "trustFormer": false}}));
     world.follow();
     assert!(world.ask(json!({"clientsCa": {"generation": 1}})).news.is_empty());
+
     for (copy, is_first_trusted) in [(second, false), (first, true)] {
         *world.secret(CLIENTS_CA) = copy;
         assert!(world.pass().news[0].contains("older copy"));
@@ -278,6 +297,7 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
     let trusted = json!({"metadata": {"name": "trusted"}, "data": {"ca.crt": bytes(&bundle)}});
     let trusted: Secret = serde_json::from_value(trusted).unwrap();
     let start_of = |year| Some(rcgen::date_time_ymd(year, 1, 1).unix_timestamp());
+
     for authentication in [json!({"type": "tls"}), json!({"type": "oauth", "oauth": oauth})] {
         let mut world = World::new();
         world.cluster = cluster_with(2, |spec| {
@@ -289,6 +309,7 @@ fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
         });
         world.given = vec![mine(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
         assert_eq!(world.pass().unusable, BTreeSet::new());
+
         let all = expiry::of("demo", &world.secrets);
         let found = ["listener", "trusted-ca"].map(|kind| all.get(&(kind, "internal".to_owned())).copied());
         assert_eq!(found, [start_of(2040), start_of(2028)], "{authentication}");

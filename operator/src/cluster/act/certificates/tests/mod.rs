@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use ottla_client::admin::{Purpose, UnixTime};
 use serde_json::Value;
 
-/// A cluster of nodes, its Secrets, and the time.
+/// A simulated cluster with its Secrets and a clock.
 struct World {
     cluster: ValidatedCluster,
     secrets: Vec<Secret>,
@@ -34,7 +34,7 @@ fn cluster_with(nodes: u32, change: impl FnOnce(&mut Value)) -> ValidatedCluster
 }
 
 impl World {
-    /// After the first pass.
+    /// A cluster after its first reconciliation.
     fn new() -> Self {
         let now = Timestamp::from_second(1_790_000_000).unwrap();
         let mut world = Self {
@@ -49,7 +49,7 @@ impl World {
         world
     }
 
-    /// What a pass writes is there afterwards.
+    /// Runs a renewal and stores the Secrets that it writes.
     fn pass(&mut self) -> Renewal {
         self.try_pass().unwrap()
     }
@@ -72,6 +72,7 @@ impl World {
             nodes_follow: self.nodes_follow,
             now: self.now,
         };
+
         let renewal = situation.renew(&mut fresh)?;
         for secret in &renewal.secrets {
             self.secrets.retain(|s| s.name_any() != secret.name_any());
@@ -104,8 +105,8 @@ impl World {
         text(self.secret(name), key).unwrap().to_owned()
     }
 
-    /// Whether the operator and every node take each other's certificates, now and with what the other had
-    /// before.
+    /// Asserts that the operator and the nodes accept each other's certificates, even if one side still uses
+    /// its `earlier` Secret.
     fn all_trust_all(&mut self, earlier: &[Secret]) {
         let at = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
             u64::try_from(self.now.as_second()).unwrap(),
@@ -148,6 +149,7 @@ fn a_new_cluster_gets_an_authority_and_a_certificate_for_each_node_and_for_the_o
     let names: Vec<_> = world.secrets.iter().map(ResourceExt::name_any).collect();
     assert_eq!(names, [CA, CLIENTS_CA, TRUST, NODE, "demo-main-1-admin", OPERATORS]);
     assert_eq!(world.keys, 5);
+
     for secret in &world.secrets {
         let owners: Vec<_> = secret.owner_references().iter().map(|it| it.uid.as_str()).collect();
         let is_retained = [CA, CLIENTS_CA, TRUST].contains(&&*secret.name_any());
@@ -160,6 +162,7 @@ fn a_new_cluster_gets_an_authority_and_a_certificate_for_each_node_and_for_the_o
             "an authority's key is in one Secret alone: {keys:?}"
         );
     }
+
     let facts = Facts::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap();
     for reached in ["demo-main-0.shop.svc", "demo-replication-bootstrap.shop.svc"] {
         assert!(facts.names.contains(reached), "{reached}");
@@ -189,6 +192,7 @@ fn what_was_deleted_or_damaged_comes_back_and_nothing_else_changes() {
     let mut world = World::new();
     world.forget(NODE);
     assert_eq!(written(&world.pass()), [NODE]);
+
     let damage = |secret: &mut Secret, key: &str| {
         secret.data.as_mut().unwrap().insert(key.to_owned(), bytes("nonsense"));
     };
@@ -196,6 +200,7 @@ fn what_was_deleted_or_damaged_comes_back_and_nothing_else_changes() {
         damage(world.secret(NODE), key);
         assert_eq!(written(&world.pass()), [NODE], "{key}");
     }
+
     let other = world.text("demo-main-1-admin", names::KEY_FILE);
     world.secret(NODE).data.as_mut().unwrap().insert(names::KEY_FILE.to_owned(), bytes(&other));
     assert_eq!(written(&world.pass()), [NODE], "another one's key");
@@ -208,6 +213,7 @@ fn a_certificate_for_other_names_or_another_purpose_is_made_anew() {
     let other = world.secret("demo-main-1-admin").data.clone();
     world.secret(NODE).data = other;
     assert_eq!(written(&world.pass()), [NODE]);
+
     let operators = world.secret(OPERATORS).data.clone();
     world.secret(NODE).data = operators;
     assert_eq!(written(&world.pass()), [NODE]);
@@ -218,6 +224,7 @@ fn a_lost_authority_is_another_one_and_all_certificates_with_it_and_users_are_to
     let mut world = World::new();
     let before = world.authority();
     world.forget(CA);
+
     let renewal = world.pass();
     assert_eq!(written(&renewal), [CA, TRUST, NODE, "demo-main-1-admin", OPERATORS]);
     assert!(renewal.news[0].contains("was lost"));
@@ -245,6 +252,7 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
             world.secret(name).data.as_mut().unwrap().insert(key.to_owned(), bytes(value));
             let error = world.try_pass().unwrap_err().to_string();
             assert!(error.contains(&format!("Secret {name} is damaged: {named} ")), "{error}");
+
             *world.secret(name) = intact;
             assert!(world.pass().secrets.is_empty());
         }
@@ -258,7 +266,8 @@ fn an_authority_is_followed_by_the_next_and_at_no_time_does_anybody_distrust_any
     let mut signers = vec![first.certificate.clone()];
     let mut trusted = 0;
     let days = (first.facts.not_after.as_second() - world.now.as_second()) / DAY;
-    // Some days later than the end of the first.
+
+    // Run until a few days after the first CA has expired.
     for _ in 0..=days / 20 {
         let earlier = world.secrets.clone();
         world.after(20 * DAY);
@@ -270,6 +279,7 @@ fn an_authority_is_followed_by_the_next_and_at_no_time_does_anybody_distrust_any
         trusted = trusted.max(authority.trusted().matches("BEGIN").count());
         assert_eq!(world.text(NODE, names::AUTHORITIES_FILE), authority.trusted());
     }
+
     assert_eq!((signers.len(), trusted), (2, 2));
     assert!(!world.text(NODE, names::AUTHORITIES_FILE).contains(&first.certificate), "it has expired");
 }
@@ -280,6 +290,7 @@ fn the_next_authority_is_known_long_before_it_signs() {
     let first = world.authority().current;
     world.after(first.facts.renewed_at().as_second() - world.now.as_second());
     let next = world.authority().next.unwrap();
+
     world.after(LEAD - 10 * DAY);
     assert_eq!(world.authority().current, first);
     world.after(10 * DAY);
@@ -304,6 +315,7 @@ fn a_certificate_that_is_for_answering_alone_is_made_anew() {
     let data = world.secret(NODE).data.as_mut().unwrap();
     data.insert(names::CERTIFICATE_FILE.to_owned(), bytes(&signed.certificate));
     data.insert(names::KEY_FILE.to_owned(), bytes(&signed.key));
+
     assert_eq!(written(&world.pass()), [NODE]);
 }
 
@@ -321,7 +333,8 @@ fn clients_get_all_authorities_that_count_and_java_a_file_of_its_own() {
     assert_eq!(world.text(TRUST, "ca.crt"), world.authority().trusted());
     assert_eq!(world.text(TRUST, "ca.password"), "secret");
     assert!(world.pass().secrets.is_empty(), "it is not made anew each time");
-    // What users may have written down stays.
+
+    // The password is kept, because users may have copied it.
     let own = world.secret(TRUST).data.as_mut().unwrap();
     own.insert("ca.password".to_owned(), bytes("chosen"));
     own.remove("ca.p12");
@@ -341,6 +354,7 @@ fn nodes_get_files_for_what_their_listeners_do() {
     assert_ne!(world.text(NODE, "tls.crt"), certificate, "it is for more names");
     let both = world.text(NODE, "tls.key") + &world.text(NODE, "tls.crt");
     assert_eq!(world.text(NODE, "tls.pem"), both);
+
     world.cluster = cluster_with(2, |spec| {
         let authentication = json!({"type": "tls"});
         spec["listeners"][1] = json!({"name": "external", "port": 9094, "type": "internal", "tls": true, "authentication": authentication});
@@ -369,6 +383,7 @@ fn a_certificate_keeps_the_names_that_clients_were_told_before() {
         let names = Facts::read(&world.text(NODE, "tls.crt")).unwrap().names;
         names.into_iter().filter(|it| it.ends_with("example.org")).collect::<Vec<_>>()
     };
+
     assert_eq!(names(&mut world, "a.example.org"), ["a.example.org"]);
     assert_eq!(names(&mut world, "b.example.org"), ["a.example.org", "b.example.org"]);
     world.now = later(world.now, 61 * DAY);

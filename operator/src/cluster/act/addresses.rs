@@ -50,29 +50,31 @@ pub fn wanted(
     addresses: &Addresses,
 ) -> Vec<WantedAddresses> {
     let with_tls = cluster.listeners.iter().filter(|listener| listener.tls);
-    let of = |node: &Node| {
+    let for_node = |node: &Node| {
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name).filter(|p| is_running(p))?;
-        let told = cluster.listeners.iter().filter_map(|listener| {
+        let advertised = cluster.listeners.iter().filter_map(|listener| {
             let address = addresses.told(cluster, listener, node, When::Now(pod))?;
             Some((names::kafka_listener(&listener.name), address))
         });
         let port = u16::try_from(names::REPLICATION_PORT).ok()?;
-        let own = Address { host: names::service_host(&node.name, &cluster.namespace), port };
+        let replication = Address { host: names::service_host(&node.name, &cluster.namespace), port };
 
         Some(WantedAddresses {
             id: node.id,
             name: node.name.clone(),
             is_ready: pod::is_ready(pod),
             addresses: match node.is_broker() {
-                true => told.chain([(cluster.replication_listener().to_owned(), own)]).collect(),
+                true => {
+                    advertised.chain([(cluster.replication_listener().to_owned(), replication)]).collect()
+                }
                 false => BTreeMap::new(),
             },
             with_tls: with_tls.clone().map(|listener| names::kafka_listener(&listener.name)).collect(),
         })
     };
 
-    cluster.nodes.iter().filter(|_| cluster.mode == Mode::Running).filter_map(of).collect()
+    cluster.nodes.iter().filter(|_| cluster.mode == Mode::Running).filter_map(for_node).collect()
 }
 
 fn is_running(pod: &Pod) -> bool {
@@ -86,17 +88,17 @@ fn change(
     registered: &admin::Addresses,
     wanted: &BTreeMap<String, Address>,
 ) -> Option<(admin::Addresses, Vec<String>)> {
-    let mut news = Vec::new();
-    let next = registered.0.iter().map(|(listener, has)| match wanted.get(listener) {
-        Some(wants) if has.as_ref() != Some(wants) => {
-            news.push(format!("listener {listener} now advertises {wants}"));
-            (listener.clone(), Some(wants.clone()))
+    let mut changes = Vec::new();
+    let next = registered.0.iter().map(|(listener, current)| match wanted.get(listener) {
+        Some(desired) if current.as_ref() != Some(desired) => {
+            changes.push(format!("listener {listener} now advertises {desired}"));
+            (listener.clone(), Some(desired.clone()))
         }
-        _ => (listener.clone(), has.clone()),
+        _ => (listener.clone(), current.clone()),
     });
 
     let next = admin::Addresses(next.collect());
-    (!news.is_empty()).then_some((next, news))
+    (!changes.is_empty()).then_some((next, changes))
 }
 
 /// The result of updating the advertised listeners of all brokers.
@@ -121,25 +123,29 @@ struct Answer {
 }
 
 /// Queries the registered addresses of all brokers concurrently, and corrects those that differ.
-pub async fn tell(cluster: &ValidatedCluster, wanted: &[WantedAddresses], own: Option<&Identity>) -> Told {
-    let Some(own) = own else { return Told::default() };
+pub async fn tell(
+    cluster: &ValidatedCluster,
+    wanted: &[WantedAddresses],
+    identity: Option<&Identity>,
+) -> Told {
+    let Some(identity) = identity else { return Told::default() };
 
-    let all = join_all(wanted.iter().map(|broker| tell_one(cluster, broker, own))).await;
+    let results = join_all(wanted.iter().map(|broker| tell_one(cluster, broker, identity))).await;
 
-    let mut told = Told::default();
-    for (broker, answer) in wanted.iter().zip(all) {
-        match answer {
-            Ok(answer) => {
-                told.uncertified.extend(answer.is_uncertified.then_some(broker.id));
-                told.ending.extend(answer.is_ending.then_some(broker.id));
-                if !answer.news.is_empty() {
-                    let news = format!("broker {}: {}", broker.id, answer.news.join(", "));
+    let mut updates = Told::default();
+    for (broker, update) in wanted.iter().zip(results) {
+        match update {
+            Ok(update) => {
+                updates.uncertified.extend(update.is_uncertified.then_some(broker.id));
+                updates.ending.extend(update.is_ending.then_some(broker.id));
+                if !update.news.is_empty() {
+                    let summary = format!("broker {}: {}", broker.id, update.news.join(", "));
                     tracing::info!(
                         cluster = cluster.name,
-                        changes = news,
+                        changes = summary,
                         "updated a broker's advertised listeners"
                     );
-                    told.news.push(news);
+                    updates.news.push(summary);
                 }
             }
             Err(error) if broker.is_ready && !broker.addresses.is_empty() => {
@@ -148,7 +154,7 @@ pub async fn tell(cluster: &ValidatedCluster, wanted: &[WantedAddresses], own: O
                     "failed to update a broker's advertised listeners, so clients may get an outdated \
                      address; retrying at the next reconciliation"
                 );
-                told.unreached.insert(broker.id, error.to_string());
+                updates.unreached.insert(broker.id, error.to_string());
             }
             Err(error) => {
                 tracing::debug!(
@@ -159,46 +165,46 @@ pub async fn tell(cluster: &ValidatedCluster, wanted: &[WantedAddresses], own: O
         }
     }
 
-    told
+    updates
 }
 
 async fn tell_one(
     cluster: &ValidatedCluster,
     broker: &WantedAddresses,
-    own: &Identity,
+    identity: &Identity,
 ) -> Result<Answer, AdminError> {
     let address = names::admin_address(&broker.name, &cluster.namespace);
-    let client = |name: &str| AdminClient::new(own, address.clone(), name, DEADLINE);
-    let client_of_node = client(&names::service_host(&broker.name, &cluster.namespace))?;
+    let client = |name: &str| AdminClient::new(identity, address.clone(), name, DEADLINE);
+    let node_client = client(&names::service_host(&broker.name, &cluster.namespace))?;
     let registered = match broker.addresses.is_empty() {
-        true => client_of_node.state().await.map(|_| admin::Addresses::default())?,
-        false => client_of_node.addresses().await?,
+        true => node_client.state().await.map(|_| admin::Addresses::default())?,
+        false => node_client.addresses().await?,
     };
 
-    let shown = client_of_node.shown().and_then(Facts::of);
-    let is_ending = shown.is_some_and(|it| it.is_late(clock::now()));
+    let presented = node_client.shown().and_then(Facts::of);
+    let is_expiring = presented.is_some_and(|certificate| certificate.is_late(clock::now()));
 
     let mut wanted = broker.addresses.clone();
-    let mut answer = Answer { is_ending, ..Answer::default() };
-    let to_certify = to_certify(&registered, broker);
-    for (listener, host) in &to_certify {
+    let mut update = Answer { is_ending: is_expiring, ..Answer::default() };
+    let new_hosts = to_certify(&registered, broker);
+    for (listener, host) in &new_hosts {
         // The admin port presents the same certificate as the listeners, so connecting with the new host as
         // the server name verifies it.
         if client(host)?.addresses().await.is_err() {
             wanted.remove(listener);
-            answer.is_uncertified = true;
+            update.is_uncertified = true;
         }
     }
 
-    if let Some((next, news)) = change(&registered, &wanted) {
-        if !to_certify.is_empty() {
+    if let Some((next, changes)) = change(&registered, &wanted) {
+        if !new_hosts.is_empty() {
             sleep(SEEN).await;
         }
-        client_of_node.set_addresses(&next).await?;
-        answer.news = news;
+        node_client.set_addresses(&next).await?;
+        update.news = changes;
     }
 
-    Ok(answer)
+    Ok(update)
 }
 
 /// Returns the TLS listeners whose advertised host changes, each with its new host.
@@ -236,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_runs_is_to_be_known_by_what_its_pod_has() {
+    fn derives_the_addresses_of_a_running_broker_from_its_pod() {
         let running = json!([{"name": "broker", "image": "", "imageID": "", "ready": true, "restartCount": 0, "state": {"running": {}}}]);
         let mut status = json!({"hostIP": "10.0.0.7", "containerStatuses": running});
         let [broker] = wanted_of(&status).try_into().unwrap();
@@ -246,7 +252,7 @@ mod tests {
             ("INTERNAL", address("demo-main-0.shop.svc", 9092)),
             ("REPLICATION", address("demo-main-0.shop.svc", 9091)),
         ];
-        assert_eq!(broker.addresses, expected.map(|(name, it)| (name.to_owned(), it)).into());
+        assert_eq!(broker.addresses, expected.map(|(name, address)| (name.to_owned(), address)).into());
 
         status["conditions"] = json!([{"type": "Ready", "status": "True"}]);
         assert!(wanted_of(&status)[0].is_ready);
@@ -256,9 +262,9 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_told_what_differs_of_the_listeners_that_it_has() {
+    fn updates_only_changed_addresses_of_registered_listeners() {
         let wants = |pairs: &[(&str, Address)]| -> BTreeMap<_, _> {
-            pairs.iter().map(|(name, it)| ((*name).to_owned(), it.clone())).collect()
+            pairs.iter().map(|(name, address)| ((*name).to_owned(), address.clone())).collect()
         };
         let old = address("10.0.0.7", 31_001);
         let new = address("fd00::7", 31_001);
@@ -273,17 +279,17 @@ mod tests {
         assert_eq!(
             change(&registered, &wants(&[("LATER", new.clone())])),
             None,
-            "a listener of the next start"
+            "a new listener needs a restart"
         );
-        assert_eq!(change(&registered, &wants(&[])), None, "what is known of it stays");
+        assert_eq!(change(&registered, &wants(&[])), None, "registered addresses are kept");
 
         let edge = address("edge.example", 443);
-        let (next, news) =
+        let (next, changes) =
             change(&registered, &wants(&[("EXTERNAL", new.clone()), ("EDGE", edge.clone())])).unwrap();
         assert_eq!(next.0["EXTERNAL"], Some(new));
         assert_eq!((&next.0["EDGE"], &next.0["REPLICATION"]), (&Some(edge), &registered.0["REPLICATION"]));
         assert_eq!(
-            news,
+            changes,
             [
                 "listener EDGE now advertises edge.example:443",
                 "listener EXTERNAL now advertises [fd00::7]:31001"

@@ -49,7 +49,7 @@ pub async fn foundation(
     status: Option<&KafkaClusterStatus>,
     context: &Context,
 ) -> Result<Foundation, WriteError> {
-    let security = status.and_then(|it| it.security.as_ref());
+    let security = status.and_then(|status| status.security.as_ref());
     let namespace = cluster.namespace.as_str();
     let build::Foundation { claims, services } = build::foundation(cluster, observed);
 
@@ -135,13 +135,14 @@ pub async fn nodes(
 
     for node in others.into_iter().filter(|n| !plan.mend.contains_key(&n.id)) {
         let name = node.stateful_set.name_any();
-        let news = node.stateful_set.annotations();
+        let annotations = node.stateful_set.annotations();
         let present = observed.stateful_sets.iter().find(|set| set.name_any() == name);
-        let is_news = |set: &StatefulSet| set.annotations().get(names::SERVED) != news.get(names::SERVED);
-        if news.contains_key(names::SERVED) && present.is_some_and(is_news) {
-            let noted = [names::SERVED, names::FORMER].map(|key| (key, news.get(key)));
-            let noted = json!({"metadata": {"annotations": BTreeMap::from(noted)}});
-            writer.amend::<StatefulSet>(namespace, &name, &noted).await?;
+        let is_outdated =
+            |set: &StatefulSet| set.annotations().get(names::SERVED) != annotations.get(names::SERVED);
+        if annotations.contains_key(names::SERVED) && present.is_some_and(is_outdated) {
+            let patch = [names::SERVED, names::FORMER].map(|key| (key, annotations.get(key)));
+            let patch = json!({"metadata": {"annotations": BTreeMap::from(patch)}});
+            writer.amend::<StatefulSet>(namespace, &name, &patch).await?;
         }
     }
     Ok(())
@@ -176,11 +177,16 @@ pub async fn close_budgets(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let is_missed = observed.stateful_sets.len() > 1;
-    let of_node = |budget: &&PodDisruptionBudget| budget.labels().contains_key(names::NODE);
-    for budget in observed.budgets.iter().filter(of_node).filter(|it| is_missed && build::pdb::is_open(it)) {
-        let closed = json!({"spec": {"minAvailable": 1}});
-        context.writer.amend::<PodDisruptionBudget>(namespace, &budget.name_any(), &closed).await?;
+    let has_several_nodes = observed.stateful_sets.len() > 1;
+    let is_node_pdb = |budget: &&PodDisruptionBudget| budget.labels().contains_key(names::NODE);
+    for budget in observed
+        .budgets
+        .iter()
+        .filter(is_node_pdb)
+        .filter(|pdb| has_several_nodes && build::pdb::is_open(pdb))
+    {
+        let patch = json!({"spec": {"minAvailable": 1}});
+        context.writer.amend::<PodDisruptionBudget>(namespace, &budget.name_any(), &patch).await?;
     }
     Ok(())
 }
@@ -201,16 +207,17 @@ pub async fn restore_lost(
 
     let namespace = cluster.namespace().unwrap_or_default();
     let owner = cluster.uid().unwrap_or_default();
-    let asked = cluster.status.as_ref().map(|status| status.node_ids.as_slice()).unwrap_or_default();
+    let desired_ids = cluster.status.as_ref().map(|status| status.node_ids.as_slice()).unwrap_or_default();
     let nodes = cluster.status.as_ref().map(|status| status.nodes.as_slice()).unwrap_or_default();
     // By name, not by label: any ConfigMap can have a node's labels.
-    let is_asked = |name: String| nodes.iter().any(|node| node.name == name && asked.contains(&node.id));
+    let is_desired =
+        |name: String| nodes.iter().any(|node| node.name == name && desired_ids.contains(&node.id));
 
     let mut maps = last_served::lost_maps(&owner, &observed.stateful_sets, &observed.config_maps);
-    maps.retain(|map| is_asked(map.name_any()));
+    maps.retain(|map| is_desired(map.name_any()));
     context.writer.apply(&namespace, &maps, &observed.config_maps).await?;
 
     let mut sets = observed.lost_sets.clone();
-    sets.retain(|set| is_asked(set.name_any()));
+    sets.retain(|set| is_desired(set.name_any()));
     context.writer.apply(&namespace, &sets, &observed.stateful_sets).await.map(drop)
 }

@@ -34,14 +34,14 @@ pub async fn resolve(
     let key = cluster.key();
     let client = context.writer.client();
     let spec = &resource.spec;
-    let has_record = resource.status.as_ref().is_some_and(|it| it.applied_backup.is_some());
+    let has_record = resource.status.as_ref().is_some_and(|status| status.applied_backup.is_some());
     if spec.backup.is_none() && spec.restore.is_none() && !has_record {
         return Ok(Ok(false));
     }
     // The status of `resource` comes from a watch, which may lag.
     let status = resource::status(&key, client).await?.unwrap_or_default();
     let applied: AppliedBackup =
-        status.applied_backup.and_then(|it| serde_json::from_str(&it).ok()).unwrap_or_default();
+        status.applied_backup.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
     if let Err(invalid) = backup::check(resource, &applied, observed) {
         return Ok(Err(invalid));
     }
@@ -61,11 +61,23 @@ pub async fn resolve(
         })
     };
     let choice = BackupChoice {
-        backup: read("spec.backup", spec.backup.as_ref().map(|it| (it, &it.store)), cluster, client).await?,
-        restore: read("spec.restore", spec.restore.as_ref().map(|it| (it, &it.store)), cluster, client)
-            .await?,
+        backup: read(
+            "spec.backup",
+            spec.backup.as_ref().map(|backup| (backup, &backup.store)),
+            cluster,
+            client,
+        )
+        .await?,
+        restore: read(
+            "spec.restore",
+            spec.restore.as_ref().map(|restore| (restore, &restore.store)),
+            cluster,
+            client,
+        )
+        .await?,
         applied: applied.clone(),
-        is_restored: reported.point.is_some() || image.as_ref().is_some_and(|it| it.configs.is_restored()),
+        is_restored: reported.point.is_some()
+            || image.as_ref().is_some_and(|image| image.configs.is_restored()),
         reads_own: reads(true),
         reads_other: reads(false),
     };
@@ -124,7 +136,7 @@ pub async fn schedule_drill(
 
     let present = Api::<CronJob>::namespaced(writer.client().clone(), namespace).get_opt(&name).await;
     let present = present.map_err(|error| write::failed::<CronJob>(&name, error))?;
-    let present = present.filter(|it| write::has_same_owner(it.labels(), &names::labels(&cluster.name)));
+    let present = present.filter(|job| write::has_same_owner(job.labels(), &names::labels(&cluster.name)));
 
     match drill::build(cluster, observed.pod_ids) {
         Some(wanted) => writer.apply(namespace, &[wanted], present.as_slice()).await.map(drop),

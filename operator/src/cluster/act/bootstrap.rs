@@ -25,15 +25,17 @@ pub async fn update(observed: &Observed, writer: &Writer) -> Result<(), WriteErr
 
     let open = async |service: &Service| {
         let namespace = service.namespace().unwrap_or_default();
-        let all = json!({"spec": {"publishNotReadyAddresses": true}});
-        writer.amend::<Service>(&namespace, &service.name_any(), &all).await.map(drop)
+        let patch = json!({"spec": {"publishNotReadyAddresses": true}});
+        writer.amend::<Service>(&namespace, &service.name_any(), &patch).await.map(drop)
     };
-    try_join_all(observed.services.iter().filter(|it| leads_to_the_ready(it)).map(open)).await.map(drop)
+    try_join_all(observed.services.iter().filter(|service| leads_to_the_ready(service)).map(open))
+        .await
+        .map(drop)
 }
 
 fn leads_to_the_ready(service: &Service) -> bool {
-    let of_node = service.labels().contains_key(names::NODE);
-    !of_node && service.spec.as_ref().is_some_and(|spec| spec.publish_not_ready_addresses != Some(true))
+    let is_per_node = service.labels().contains_key(names::NODE);
+    !is_per_node && service.spec.as_ref().is_some_and(|spec| spec.publish_not_ready_addresses != Some(true))
 }
 
 #[cfg(test)]
@@ -49,61 +51,63 @@ mod tests {
     /// Three brokers, of which `count` are ready, and their Services.
     fn with_serving(count: usize) -> Observed {
         let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
-        let mut there = volumes_there(&three);
-        for pod in &mut there.pods[count..] {
+        let mut observed = volumes_there(&three);
+        for pod in &mut observed.pods[count..] {
             pod.status = None;
         }
 
-        let validated = validated(&three, &there).unwrap();
-        there.services = foundation(&validated, &there).services;
-        there
+        let validated = validated(&three, &observed).unwrap();
+        observed.services = foundation(&validated, &observed).services;
+        observed
     }
 
-    fn led_to_all(there: &Observed) -> Vec<String> {
-        let all = there.services.iter().filter(|it| !leads_to_the_ready(it));
+    fn led_to_all(observed: &Observed) -> Vec<String> {
+        let all = observed.services.iter().filter(|service| !leads_to_the_ready(service));
         all.map(ResourceExt::name_any).filter(|name| name.ends_with("-bootstrap")).collect()
     }
 
     #[test]
-    fn clients_are_sent_to_those_who_serve_and_to_all_where_none_does() {
+    fn routes_to_ready_brokers_or_to_all_if_none_is_ready() {
         let all = ["demo-replication-bootstrap", "demo-internal-bootstrap", "demo-external-bootstrap"];
         assert_eq!(led_to_all(&with_serving(0)), all);
 
         for count in [1, 3] {
-            let there = with_serving(count);
-            assert_eq!(led_to_all(&there), Vec::<String>::new(), "{count} serve");
-            let own = there.services.iter().filter(|it| it.labels().contains_key(names::NODE));
-            let own: Vec<_> = own.map(|it| it.spec.as_ref().unwrap().publish_not_ready_addresses).collect();
-            assert_eq!(own, [Some(true); 6], "a node's own leads to it in any case");
+            let observed = with_serving(count);
+            assert_eq!(led_to_all(&observed), Vec::<String>::new(), "{count} ready");
+            let per_node =
+                observed.services.iter().filter(|service| service.labels().contains_key(names::NODE));
+            let per_node: Vec<_> =
+                per_node.map(|service| service.spec.as_ref().unwrap().publish_not_ready_addresses).collect();
+            assert_eq!(per_node, [Some(true); 6], "a per-node Service ignores readiness");
         }
 
         let mut leaving = with_serving(1);
         leaving.pods[0].labels_mut().remove(names::REACHED);
-        assert!(!is_served(&leaving.pods), "who is about to stop serves nobody new");
+        assert!(!is_served(&leaving.pods), "a stopping broker gets no new clients");
     }
 
     #[test]
-    fn a_broker_alone_is_led_to_in_any_case() {
+    fn always_routes_to_a_single_broker() {
         let one = cluster(|_| {});
-        let there = volumes_there(&one);
-        let services = foundation(&validated(&one, &there).unwrap(), &there).services;
+        let observed = volumes_there(&one);
+        let services = foundation(&validated(&one, &observed).unwrap(), &observed).services;
         assert!(!services.iter().any(leads_to_the_ready));
     }
 
     #[tokio::test]
-    async fn where_none_serves_any_more_bootstrap_services_are_opened_at_once() {
-        let mut there = with_serving(1);
-        let (writer, asked) = writer(Leadership::always(), |_, _| (200, json!({"metadata": {}})));
-        update(&there, &writer).await.unwrap();
-        assert!(steps(&asked).is_empty());
+    async fn patches_bootstrap_services_as_soon_as_no_broker_is_ready() {
+        let mut observed = with_serving(1);
+        let (writer, requests) = writer(Leadership::always(), |_, _| (200, json!({"metadata": {}})));
+        update(&observed, &writer).await.unwrap();
+        assert!(steps(&requests).is_empty());
 
-        there.pods[0].status = None;
-        update(&there, &writer).await.unwrap();
-        let opened = steps(&asked);
-        assert_eq!(opened.len(), 3, "{opened:?}");
+        observed.pods[0].status = None;
+        update(&observed, &writer).await.unwrap();
+        let patches = steps(&requests);
+        assert_eq!(patches.len(), 3, "{patches:?}");
         assert!(
-            opened.iter().all(|step| step.starts_with("PATCH ") && step.contains("-bootstrap")),
-            "{opened:?}"
+            patches.iter().all(|step| step.starts_with("PATCH ") && step.contains("-bootstrap")),
+            "{patches:?}"
         );
     }
 }

@@ -34,16 +34,16 @@ pub async fn ask(
     context.metadata.follow(&key, &cluster.cluster_id.to_string(), controllers, security);
     let image = context.metadata.image(&key);
 
-    let is_several = cluster.nodes.len() + leaving.len() > 1;
+    let is_multi_node = cluster.nodes.len() + leaving.len() > 1;
     let is_broker = |pod: &&Pod| pod.labels().contains_key(names::BROKER);
-    let is_served = observed.pods.iter().filter(is_broker).any(pod::is_ready);
-    if !is_several || !is_served || (cluster.mode == Mode::Paused && pause::has_begun(observed)) {
+    let has_ready_broker = observed.pods.iter().filter(is_broker).any(pod::is_ready);
+    if !is_multi_node || !has_ready_broker || (cluster.mode == Mode::Paused && pause::has_begun(observed)) {
         return KafkaState { image, ..KafkaState::default() };
     }
 
     let quorum = describe_quorum(cluster, context).await;
-    let is_asked = is_due || !leaving.is_empty();
-    let placement = image.as_deref().filter(|_| is_asked).map(Placement::from);
+    let needs_placement = is_due || !leaving.is_empty();
+    let placement = image.as_deref().filter(|_| needs_placement).map(Placement::from);
     KafkaState { quorum, placement, image }
 }
 

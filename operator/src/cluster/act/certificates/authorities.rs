@@ -31,17 +31,17 @@ impl Situation<'_> {
     /// Returns the cluster CA and the clients CA.
     pub(super) fn authorities(
         &self,
-        fresh: &mut Fresh<'_>,
+        generators: &mut Fresh<'_>,
         renewal: &mut Renewal,
     ) -> Result<(CertificateAuthority, CertificateAuthority), IssueError> {
         let [nodes, clients, trust, operator] = &common_secrets(&self.cluster.name);
         [nodes, clients].into_iter().try_for_each(|name| self.reject_damaged(name))?;
 
-        let of_nodes = self.cluster.security.cluster_ca.as_ref();
-        let of_users = self.cluster.security.clients_ca.as_ref();
+        let cluster_ca_spec = self.cluster.security.cluster_ca.as_ref();
+        let clients_ca_spec = self.cluster.security.clients_ca.as_ref();
         let role = Role {
             field: "clusterCa",
-            spec: of_nodes,
+            spec: cluster_ca_spec,
             title: "Ottla admin CA",
             secret: nodes,
             witness: operator,
@@ -50,19 +50,19 @@ impl Situation<'_> {
         let nodes = self.authority(
             &role,
             self.find(clients).and_then(CertificateAuthority::read).as_ref(),
-            fresh,
+            generators,
             renewal,
         )?;
 
         let role = Role {
             field: "clientsCa",
-            spec: of_users,
+            spec: clients_ca_spec,
             title: "Ottla clients CA",
             secret: clients,
             witness: trust,
             is_for_users: true,
         };
-        let clients = self.authority(&role, Some(&nodes), fresh, renewal)?;
+        let clients = self.authority(&role, Some(&nodes), generators, renewal)?;
         Ok((nodes, clients))
     }
 
@@ -80,17 +80,21 @@ impl Situation<'_> {
         &self,
         role: &Role<'_>,
         other: Option<&CertificateAuthority>,
-        fresh: &mut Fresh<'_>,
+        generators: &mut Fresh<'_>,
         renewal: &mut Renewal,
     ) -> Result<CertificateAuthority, IssueError> {
         let cluster = &self.cluster.name;
         let secret = role.secret;
         let spec = role.spec.cloned().unwrap_or_default();
         let stored = self.find(secret).and_then(CertificateAuthority::read);
-        let before = stored.clone().map(|it| self.compared_with_nodes(role, it, renewal));
-        let given = self.provided(role, before.as_ref(), other, renewal)?;
-        let desired =
-            DesiredCa { spec, given, is_for_users: role.is_for_users, nodes_follow: self.nodes_follow };
+        let before = stored.clone().map(|ca| self.compared_with_nodes(role, ca, renewal));
+        let provided = self.provided(role, before.as_ref(), other, renewal)?;
+        let desired = DesiredCa {
+            spec,
+            given: provided,
+            is_for_users: role.is_for_users,
+            nodes_follow: self.nodes_follow,
+        };
 
         let step = authority::step(before.as_ref(), &desired, self.now);
         if let Step::Make(why) = step
@@ -99,7 +103,8 @@ impl Situation<'_> {
             renewal.news.push(format!("the CA in Secret {secret} {why} and has been replaced: {REPLACED}"));
         }
 
-        let authority = authority::take(before, &desired, (role.title, cluster), self.now, &mut fresh.key)?;
+        let authority =
+            authority::take(before, &desired, (role.title, cluster), self.now, &mut generators.key)?;
         if authority.has_revoked && !authority.old.is_empty() {
             renewal.warnings.insert(format!(
                 "spec.security.{}.trustFormer: false has already taken effect, and does not apply to the CA that was renewed since; to end the trust in that CA, remove the field and then set it again",
@@ -142,14 +147,14 @@ impl Situation<'_> {
 
         if in_use.iter().all(|(it, _)| !stored.trusted().contains(it)) {
             let is_older = stored.current.facts.not_before < facts.not_before && self.now < facts.not_after;
-            let what =
+            let replacement =
                 if is_older { "an older copy; the CA that was in use stays trusted" } else { "another CA" };
-            renewal.news.push(format!("Secret {secret} was replaced by {what}: {REPLACED}"));
+            renewal.news.push(format!("Secret {secret} was replaced by {replacement}: {REPLACED}"));
             stored.old.push_str(if is_older { pem } else { "" });
         } else if in_use.iter().all(|(it, _)| *it == stored.current.certificate) {
             let all = each(&stored.old).map(|(it, _)| it);
             let (kept, revoked): (Vec<_>, Vec<_>) =
-                all.partition(|it| bundles.iter().any(|all| all.contains(it)));
+                all.partition(|pem| bundles.iter().any(|all| all.contains(pem)));
             if !revoked.is_empty() {
                 renewal.news.push(format!(
                     "Secret {secret} was replaced by an older copy, which still lists a previous CA that is \
@@ -170,14 +175,14 @@ impl Situation<'_> {
         other: Option<&CertificateAuthority>,
         renewal: &mut Renewal,
     ) -> Result<Option<CertificateAuthority>, IssueError> {
-        let Some(name) = role.spec.and_then(|it| it.secret_name.as_ref()) else { return Ok(None) };
+        let Some(name) = role.spec.and_then(|spec| spec.secret_name.as_ref()) else { return Ok(None) };
         let why = match self.given_authority(name, role, other) {
-            Ok(given) => return Ok(Some(given)),
+            Ok(provided) => return Ok(Some(provided)),
             Err(why) => why,
         };
 
         let field = format!("spec.security.{}.secretName", role.field);
-        if stored.is_some_and(|it| role.is_for_users || self.now < it.current.facts.not_after) {
+        if stored.is_some_and(|ca| role.is_for_users || self.now < ca.current.facts.not_after) {
             renewal.refuse(&field, name, &why);
             return Ok(None);
         }
@@ -197,24 +202,26 @@ impl Situation<'_> {
     ) -> Result<CertificateAuthority, Unusable> {
         let names =
             self.cluster.nodes.iter().flat_map(|node| self.wanted(node).names).chain(operators().names);
-        let given = user_provided::authority(
+        let provided = user_provided::authority(
             self.given(secret)?,
             names.filter(|_| !role.is_for_users).collect(),
             self.now,
         )?;
 
         let (nodes, users) = match other {
-            Some(other) if role.is_for_users => (other, &given),
-            Some(other) => (&given, other),
-            None => return Ok(given),
+            Some(other) if role.is_for_users => (other, &provided),
+            Some(other) => (&provided, other),
+            None => return Ok(provided),
         };
-        let of_nodes = nodes.trusted();
-        let of_users = users.trusted() + &users.parents;
-        if each(&of_nodes).any(|(_, one)| each(&of_users).any(|(_, it)| it.public_key == one.public_key)) {
+        let cluster_bundle = nodes.trusted();
+        let clients_bundle = users.trusted() + &users.parents;
+        if each(&cluster_bundle)
+            .any(|(_, one)| each(&clients_bundle).any(|(_, it)| it.public_key == one.public_key))
+        {
             let why = "every user could impersonate a node, because spec.security.clusterCa is the same \
                 CA as spec.security.clientsCa or signs it; use separate CAs";
             return Err(Unusable::Signs(why.to_owned()));
         }
-        Ok(given)
+        Ok(provided)
     }
 }

@@ -29,24 +29,27 @@ fn in_secret(cluster: &str, secret: &Secret) -> Vec<(&'static str, String, i64)>
     };
 
     let end = |pem: &str| Some(Facts::read(pem)?.not_after.as_second());
-    let mut found = Vec::from_iter(text(secret, key).and_then(end).map(|at| (kind, name, at)));
+    let mut expiries = Vec::from_iter(text(secret, key).and_then(end).map(|at| (kind, name, at)));
 
     let file = SecurityFile::read(text(secret, names::SECURITY_FILE).unwrap_or_default());
     let own = text(secret, names::CLIENTS_AUTHORITIES_FILE).unwrap_or_default();
     // A bundle works until its last CA expires. The clients CA is in it too, and has its own series.
     let last = |bundle: String| {
-        each(&bundle).filter(|(pem, _)| !own.contains(pem)).map(|(_, it)| it.not_after.as_second()).max()
+        each(&bundle)
+            .filter(|(pem, _)| !own.contains(pem))
+            .map(|(_, facts)| facts.not_after.as_second())
+            .max()
     };
 
     for listener in file.listeners() {
         let pem = |key| file.pem(&listener, key);
         let ends = [
-            ("listener", pem("ssl.keystore.certificate.chain").and_then(|it| end(&it))),
+            ("listener", pem("ssl.keystore.certificate.chain").and_then(|chain| end(&chain))),
             ("trusted-ca", pem("ssl.truststore.certificates").and_then(last)),
             ("trusted-ca", pem("ottla.oauthbearer.truststore.certificates").and_then(last)),
         ];
-        found.extend(ends.into_iter().filter_map(|(kind, at)| Some((kind, listener.clone(), at?))));
+        expiries.extend(ends.into_iter().filter_map(|(kind, at)| Some((kind, listener.clone(), at?))));
     }
 
-    found
+    expiries
 }

@@ -52,7 +52,8 @@ fn requests(cluster: &KafkaCluster, now: Timestamp) -> Vec<Request<'_>> {
         let (at, key) = value.split_once('\n')?;
         Some(Request { id, at: at.parse().ok()?, key: SubjectPublicKeyInfo::from_pem(key).ok()? })
     });
-    let is_current = |it: &Request<'_>| it.at <= later(now, BACKDATED) && now < later(it.at, LIFETIME);
+    let is_current =
+        |request: &Request<'_>| request.at <= later(now, BACKDATED) && now < later(request.at, LIFETIME);
     parsed.filter(is_current).take(MAX_REQUESTS).collect()
 }
 
@@ -67,13 +68,13 @@ async fn write_responses(
     let present = Api::<ConfigMap>::namespaced(client.clone(), &key.namespace).get_opt(&name).await;
     let failed =
         |source| WriteError::Api { kind: "ConfigMap".into(), name: name.clone(), source: Box::new(source) };
-    let mut earlier = present.map_err(failed)?.and_then(|it| it.data).unwrap_or_default();
-    if requests.iter().all(|it| earlier.contains_key(it.id)) {
+    let mut earlier = present.map_err(failed)?.and_then(|map| map.data).unwrap_or_default();
+    if requests.iter().all(|request| earlier.contains_key(request.id)) {
         return Ok(());
     }
 
     let secrets = super::stored::read(client, &key).await?;
-    let ca = secrets.iter().find(|it| it.name_any() == names::authority_secret(&key.name));
+    let ca = secrets.iter().find(|secret| secret.name_any() == names::authority_secret(&key.name));
     let Some(ca) = ca.and_then(CertificateAuthority::read) else { return Ok(()) };
 
     let mut data = BTreeMap::from([(names::AUTHORITIES_FILE.to_owned(), ca.trusted())]);

@@ -80,35 +80,36 @@ pub async fn carry_out(
     context: &Context,
 ) -> Result<Certificates, WriteError> {
     let client = context.writer.client();
-    let named = named(cluster);
-    let is_polled = !named.is_empty();
-    let (present, given) =
-        futures::try_join!(present(client, cluster), read(client, &cluster.namespace, named))?;
+    let referenced = named(cluster);
+    let is_polled = !referenced.is_empty();
+    let (present, provided) =
+        futures::try_join!(present(client, cluster), read(client, &cluster.namespace, referenced))?;
     retention::update(&cluster.key(), retention::owner(cluster, observed), &present, &context.writer).await?;
 
     let present = &*present;
-    let given = &*given;
+    let provided = &*provided;
     let now = clock::now();
-    let situation = Situation { cluster, addresses, observed, present, given, nodes_follow: false, now };
-    let mut renewal = write(&situation, context).await?;
+    let inputs =
+        Situation { cluster, addresses, observed, present, given: provided, nodes_follow: false, now };
+    let mut renewal = write(&inputs, context).await?;
     let revoked =
         revocation::distribute(&cluster.key(), (present, &renewal.secrets), observed, context).await?;
 
-    let (mut reports, mut answers) = (Reports::default(), reports::Answers::new());
+    let (mut reports, mut responses) = (Reports::default(), reports::Answers::new());
     if is_followed(cluster, before, &renewal) {
-        answers = reports::ask(cluster, observed, renewal.operator.as_ref().and_then(identity)).await;
+        responses = reports::ask(cluster, observed, renewal.operator.as_ref().and_then(identity)).await;
         if renewal.secrets.is_empty()
-            && reports::of(cluster, &answers, &renewal.of_nodes).are_complete(cluster)
+            && reports::of(cluster, &responses, &renewal.of_nodes).are_complete(cluster)
         {
-            renewal = write(&Situation { nodes_follow: true, ..situation }, context).await?;
+            renewal = write(&Situation { nodes_follow: true, ..inputs }, context).await?;
         }
-        reports = reports::of(cluster, &answers, &renewal.of_nodes);
+        reports = reports::of(cluster, &responses, &renewal.of_nodes);
         hurry(cluster, &renewal.of_nodes, observed, context).await?;
     }
-    let is_revoking = revoked.report(cluster, &answers, &mut renewal.warnings);
+    let is_revoking = revoked.report(cluster, &responses, &mut renewal.warnings);
 
     let newest: BTreeMap<_, _> =
-        present.iter().chain(&renewal.secrets).map(|it| (it.name_any(), it)).collect();
+        present.iter().chain(&renewal.secrets).map(|secret| (secret.name_any(), secret)).collect();
     let expiries = expiry::of(&cluster.name, newest.into_values());
     context.metrics.certificates.set(&cluster.namespace, &cluster.name, expiries);
 
@@ -126,8 +127,8 @@ pub async fn carry_out(
 }
 
 /// Issues the certificates that are due and writes their Secrets, the CAs first.
-async fn write(situation: &Situation<'_>, context: &Context) -> Result<Renewal, WriteError> {
-    let renewal = situation.renew(&mut Fresh {
+async fn write(inputs: &Situation<'_>, context: &Context) -> Result<Renewal, WriteError> {
+    let renewal = inputs.renew(&mut Fresh {
         key: &mut || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
         password: &mut || ids::random().to_string(),
     });
@@ -136,11 +137,11 @@ async fn write(situation: &Situation<'_>, context: &Context) -> Result<Renewal, 
         error => WriteError::Certificate(error.to_string()),
     })?;
 
-    let Situation { cluster, present, .. } = situation;
+    let Situation { cluster, present, .. } = inputs;
     let is_authority = |secret: &Secret| is_authority(&cluster.name, secret);
     let (authorities, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_authority);
     for secret in &authorities {
-        write_authority(secret, situation, context).await?;
+        write_authority(secret, inputs, context).await?;
     }
 
     let is_first = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
@@ -157,21 +158,22 @@ fn is_authority(cluster: &str, secret: &Secret) -> bool {
 /// Writes a CA Secret, but never overwrites one that this reconciliation has not read.
 async fn write_authority(
     secret: &Secret,
-    situation: &Situation<'_>,
+    inputs: &Situation<'_>,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let namespace = &situation.cluster.namespace;
+    let namespace = &inputs.cluster.namespace;
     let name = secret.name_any();
-    if situation.find(&name).is_none() {
+    if inputs.find(&name).is_none() {
         return context.writer.apply_new(namespace, secret).await;
     }
 
-    let written = context.writer.apply(namespace, std::slice::from_ref(secret), situation.present).await?;
+    let written = context.writer.apply(namespace, std::slice::from_ref(secret), inputs.present).await?;
 
     // Server-side apply keeps keys of other field managers. In a restored Secret that would keep a previous
     // CA trusted, or repeat a rotation step forever.
-    let is_stale =
-        |key: &&str| text(secret, key).is_none() && written.iter().any(|it| text(it, key).is_some());
+    let is_stale = |key: &&str| {
+        text(secret, key).is_none() && written.iter().any(|applied| text(applied, key).is_some())
+    };
     let stale: BTreeMap<_, _> = AT_TIMES.into_iter().filter(is_stale).map(|key| (key, json!(null))).collect();
     if !stale.is_empty() {
         context.writer.amend::<Secret>(namespace, &name, &json!({"data": stale})).await?;
@@ -181,19 +183,24 @@ async fn write_authority(
 
 /// Whether any pending step depends on the nodes having loaded their Secrets.
 fn is_followed(cluster: &ValidatedCluster, before: Option<&SecurityStatus>, renewal: &Renewal) -> bool {
-    let opens = before.is_some_and(|it| {
-        !it.pending_nodes.is_empty() || it.protections.values().any(|it| *it != Stage::Absent)
+    let was_secured = before.is_some_and(|status| {
+        !status.pending_nodes.is_empty() || status.protections.values().any(|stage| *stage != Stage::Absent)
     });
-    let changes = renewal.authorities.iter().any(|it| it.next_signs_at.is_some() || it.trusts_former);
-    cluster.is_protected() || opens || changes || !renewal.news.is_empty()
+    let is_rotating = renewal.authorities.iter().any(|ca| ca.next_signs_at.is_some() || ca.trusts_former);
+    cluster.is_protected() || was_secured || is_rotating || !renewal.news.is_empty()
 }
 
 /// The names of the user-provided Secrets that the spec references.
 fn named(cluster: &ValidatedCluster) -> BTreeSet<String> {
     let authorities = [&cluster.security.cluster_ca, &cluster.security.clients_ca].into_iter().flatten();
-    let of_listeners = cluster.listeners.iter().flat_map(Taken::by).map(|(_, secret)| secret);
-    let of_adoption = cluster.pending_adoption().and_then(|it| it.sasl_secret.as_ref());
-    authorities.flat_map(|it| &it.secret_name).chain(of_listeners).chain(of_adoption).cloned().collect()
+    let listener_secrets = cluster.listeners.iter().flat_map(Taken::by).map(|(_, secret)| secret);
+    let adoption_secret = cluster.pending_adoption().and_then(|adoption| adoption.sasl_secret.as_ref());
+    authorities
+        .flat_map(|ca| &ca.secret_name)
+        .chain(listener_secrets)
+        .chain(adoption_secret)
+        .cloned()
+        .collect()
 }
 
 /// Annotates pods whose certificates are outdated. The kubelet refreshes the Secret volumes of a changed pod
@@ -211,10 +218,10 @@ async fn hurry(
         (pod.annotations().get(names::CERTIFICATE) != Some(mark)).then_some((name, change))
     });
 
-    let amend = async |(name, change): (String, serde_json::Value)| {
+    let annotate = async |(name, change): (String, serde_json::Value)| {
         context.writer.amend_if_there::<Pod>(&cluster.namespace, &name, &change).await
     };
-    try_join_all(due.map(amend)).await.map(drop)
+    try_join_all(due.map(annotate)).await.map(drop)
 }
 
 /// Reads the cluster's Secrets. A foreign Secret with a CA's name fails the reconciliation, so that nothing
@@ -225,7 +232,8 @@ async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secr
     let found = read(client, &cluster.namespace, names).await?.into_iter();
 
     let wanted = names::labels(&cluster.name);
-    let (ours, foreign): (Vec<_>, Vec<_>) = found.partition(|it| write::has_same_owner(it.labels(), &wanted));
+    let (ours, foreign): (Vec<_>, Vec<_>) =
+        found.partition(|secret| write::has_same_owner(secret.labels(), &wanted));
     match foreign.iter().find(|secret| is_authority(&cluster.name, secret)) {
         Some(secret) => {
             Err(WriteError::ForeignAuthority { name: secret.name_any(), cluster: cluster.name.clone() })
@@ -237,9 +245,9 @@ async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secr
 /// Reads the Secrets with these names, skipping those that do not exist.
 async fn read(client: &Client, namespace: &str, names: BTreeSet<String>) -> Result<Vec<Secret>, WriteError> {
     let api = &Api::<Secret>::namespaced(client.clone(), namespace);
-    let one =
+    let read_one =
         |name: String| async move { api.get_opt(&name).await.map_err(|error| unreadable(&name, error)) };
-    Ok(try_join_all(names.into_iter().map(one)).await?.into_iter().flatten().collect())
+    Ok(try_join_all(names.into_iter().map(read_one)).await?.into_iter().flatten().collect())
 }
 
 fn unreadable(name: &str, source: kube::Error) -> WriteError {

@@ -40,10 +40,13 @@ impl Taken {
 
         let named = [
             (Self::Certificate, listener.certificate_secret.as_ref()),
-            (trust, authentication.and_then(|it| it.trust_secret.as_ref())),
-            (Self::ProviderLogin, authentication.and_then(|it| it.oauth.as_ref()?.client_secret.as_ref())),
+            (trust, authentication.and_then(|auth| auth.trust_secret.as_ref())),
+            (
+                Self::ProviderLogin,
+                authentication.and_then(|auth| auth.oauth.as_ref()?.client_secret.as_ref()),
+            ),
         ];
-        named.into_iter().filter_map(|(taken, secret)| Some((taken, secret?)))
+        named.into_iter().filter_map(|(usage, secret)| Some((usage, secret?)))
     }
 
     /// The spec field that references the Secret, and the prefix of the properties that it sets.
@@ -67,21 +70,28 @@ impl Situation<'_> {
         clients: &CertificateAuthority,
         renewal: &mut Renewal,
     ) -> SecurityFile {
-        let before = self.find(&names::node_secret(&node.name)).and_then(|it| text(it, names::SECURITY_FILE));
+        let before =
+            self.find(&names::node_secret(&node.name)).and_then(|secret| text(secret, names::SECURITY_FILE));
         let before = SecurityFile::read(before.unwrap_or_default());
         let mut file = SecurityFile::of(self.cluster, node);
         file.keep_leaving(&before, |listener| self.may_bind(node, listener));
 
-        if let Some(secret) = self.cluster.pending_adoption().and_then(|it| it.sasl_secret.as_ref()) {
-            let text = self.given(secret).and_then(|it| user_provided::part(it, names::SECURITY_FILE));
+        if let Some(secret) =
+            self.cluster.pending_adoption().and_then(|adoption| adoption.sasl_secret.as_ref())
+        {
+            let text =
+                self.given(secret).and_then(|secret| user_provided::part(secret, names::SECURITY_FILE));
             let text = text.inspect_err(|why| renewal.refuse("spec.adoption.saslSecret", secret, why));
             file.inherit_sasl(&text.map_or_else(|_| before.clone(), SecurityFile::read));
         }
 
         for listener in self.cluster.listeners.iter().filter(|_| node.is_broker()) {
-            for (taken, secret) in Taken::by(listener) {
-                let (field, prefix) = taken.places();
-                match self.given(secret).and_then(|it| self.values(taken, it, (listener, node), clients)) {
+            for (usage, secret) in Taken::by(listener) {
+                let (field, prefix) = usage.places();
+                match self
+                    .given(secret)
+                    .and_then(|secret| self.values(usage, secret, (listener, node), clients))
+                {
                     Ok(values) => values.iter().for_each(|(key, value)| {
                         file.set_on(&listener.name, &format!("{prefix}{key}"), value);
                     }),
@@ -104,9 +114,10 @@ impl Situation<'_> {
             let chain = file.pem(&listener.name, CHAIN).unwrap_or_default();
             let Some((last, facts)) = each(&chain).last() else { continue };
 
-            let mut roots: Vec<_> = each(&chain).filter(|(_, it)| it.is_root).map(|(pem, _)| pem).collect();
+            let mut roots: Vec<_> =
+                each(&chain).filter(|(_, facts)| facts.is_root).map(|(pem, _)| pem).collect();
             if roots.is_empty() {
-                roots = each(&chain).flat_map(|(_, it)| public_roots(&it)).collect();
+                roots = each(&chain).flat_map(|(_, facts)| public_roots(&facts)).collect();
             }
             if roots.is_empty() {
                 renewal.warnings.insert(format!(
@@ -124,19 +135,20 @@ impl Situation<'_> {
     /// empty.
     fn values(
         &self,
-        taken: Taken,
+        usage: Taken,
         secret: &Secret,
         (listener, node): (&Listener, &Node),
         clients: &CertificateAuthority,
     ) -> Result<Vec<(&'static str, String)>, Unusable> {
         let no_file = ("location", String::new());
-        Ok(match taken {
+        Ok(match usage {
             Taken::Certificate => {
                 let when = self.pod(node).map_or(When::Start(None), When::Now);
-                let host = self.addresses.told(self.cluster, listener, node, when).map(|it| it.host);
+                let host =
+                    self.addresses.told(self.cluster, listener, node, when).map(|address| address.host);
                 let signed = user_provided::certificate(
                     secret,
-                    host.as_deref().filter(|it| !it.contains('$')),
+                    host.as_deref().filter(|host| !host.contains('$')),
                     self.now,
                 )?;
                 vec![no_file, ("key", signed.key), ("certificate.chain", signed.certificate)]
@@ -155,8 +167,8 @@ impl Situation<'_> {
     /// Whether the node has the listener or may start with it. Only a ready pod without its port rules that
     /// out.
     fn may_bind(&self, node: &Node, listener: &str) -> bool {
-        self.pod(node).filter(|it| pod::is_ready(it)).and_then(|it| it.spec.as_ref()).is_none_or(|spec| {
-            let mut ports = spec.containers.iter().flat_map(|it| it.ports.iter().flatten());
+        self.pod(node).filter(|pod| pod::is_ready(pod)).and_then(|pod| pod.spec.as_ref()).is_none_or(|spec| {
+            let mut ports = spec.containers.iter().flat_map(|container| container.ports.iter().flatten());
             ports.any(|port| port.name == Some(names::container_port(listener)))
         })
     }

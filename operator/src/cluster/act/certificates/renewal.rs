@@ -93,15 +93,15 @@ impl Situation<'_> {
     ///
     /// # Errors
     /// A certificate cannot be issued.
-    pub fn renew(&self, fresh: &mut Fresh<'_>) -> Result<Renewal, IssueError> {
+    pub fn renew(&self, generators: &mut Fresh<'_>) -> Result<Renewal, IssueError> {
         let mut renewal = Renewal::default();
         let name = &self.cluster.name;
-        let (nodes, clients) = self.authorities(fresh, &mut renewal)?;
+        let (nodes, clients) = self.authorities(generators, &mut renewal)?;
         let files: Vec<_> =
             self.cluster.nodes.iter().map(|node| self.file(node, &clients, &mut renewal)).collect();
 
         let anchors: BTreeSet<_> = files.iter().flat_map(|file| self.anchors(file, &mut renewal)).collect();
-        let trust = self.trust(nodes.trusted() + &nodes.parents + &String::from_iter(anchors), fresh)?;
+        let trust = self.trust(nodes.trusted() + &nodes.parents + &String::from_iter(anchors), generators)?;
         renewal.secrets.extend(self.changed(
             &names::trust_secret(name),
             names::labels(name),
@@ -111,22 +111,22 @@ impl Situation<'_> {
 
         for (node, file) in self.cluster.nodes.iter().zip(files) {
             let secret = names::node_secret(&node.name);
-            let signed = self.signed(&secret, self.wanted(node), &nodes, fresh)?;
-            let (data, mark) = of_node(&signed, &file, &nodes, &clients.trusted());
+            let signed = self.signed(&secret, self.wanted(node), &nodes, generators)?;
+            let (data, file_fingerprint) = of_node(&signed, &file, &nodes, &clients.trusted());
             renewal.secrets.extend(self.changed(
                 &secret,
                 names::node_labels(name, &node.pool, node.id),
                 TLS,
                 data,
             ));
-            renewal.of_nodes.insert(node.name.clone(), mark);
+            renewal.of_nodes.insert(node.name.clone(), file_fingerprint);
         }
 
         let secret = names::operator_secret(name);
-        let signed = self.signed(&secret, operators(), &nodes, fresh)?;
-        let made = self.changed(&secret, names::labels(name), TLS, shown(&signed, &nodes));
-        renewal.operator = made.as_ref().or(self.find(&secret)).cloned();
-        renewal.secrets.extend(made);
+        let signed = self.signed(&secret, operators(), &nodes, generators)?;
+        let updated = self.changed(&secret, names::labels(name), TLS, shown(&signed, &nodes));
+        renewal.operator = updated.as_ref().or(self.find(&secret)).cloned();
+        renewal.secrets.extend(updated);
         Ok(renewal)
     }
 
@@ -134,8 +134,8 @@ impl Situation<'_> {
     pub(super) fn wanted(&self, node: &Node) -> Wanted {
         let names = certificate_names::of(self.cluster, node, self.addresses, self.observed);
         // Strimzi's nodes authorize each other by this subject.
-        let strimzi = self.cluster.pending_adoption().and_then(|it| it.strimzi_cluster.as_ref());
-        let subject = strimzi.map_or_else(|| node.name.clone(), |it| format!("{it}-kafka"));
+        let strimzi = self.cluster.pending_adoption().and_then(|adoption| adoption.strimzi_cluster.as_ref());
+        let subject = strimzi.map_or_else(|| node.name.clone(), |name| format!("{name}-kafka"));
         Wanted {
             subject,
             names,
@@ -152,7 +152,7 @@ impl Situation<'_> {
         secret: &str,
         mut wanted: Wanted,
         authority: &CertificateAuthority,
-        fresh: &mut Fresh<'_>,
+        generators: &mut Fresh<'_>,
     ) -> Result<Signed, IssueError> {
         let part = |key| self.find(secret).and_then(|secret| text(secret, key));
         let present = part(names::CERTIFICATE_FILE).zip(part(names::KEY_FILE));
@@ -173,16 +173,18 @@ impl Situation<'_> {
             cluster = self.cluster.name, secret, reason = %why,
             "issuing certificate"
         );
-        wanted.issue(authority, self.now, &(fresh.key)()?)
+        wanted.issue(authority, self.now, &(generators.key)()?)
     }
 
     /// Builds the data of the clients' trust Secret. The Java truststore differs each time it is generated,
     /// so it is regenerated only if the CAs have changed, and keeps its password.
-    fn trust(&self, trusted: String, fresh: &mut Fresh<'_>) -> Result<Data, IssueError> {
-        let there = self.find(&names::trust_secret(&self.cluster.name));
+    fn trust(&self, trusted: String, generators: &mut Fresh<'_>) -> Result<Data, IssueError> {
+        let existing = self.find(&names::trust_secret(&self.cluster.name));
         let [store, password] = names::TRUST_STORE_FILES;
-        let has = |key| there.is_some_and(|it| it.data.as_ref().is_some_and(|data| data.contains_key(key)));
-        if let Some(data) = there.and_then(|it| it.data.clone())
+        let has = |key| {
+            existing.is_some_and(|secret| secret.data.as_ref().is_some_and(|data| data.contains_key(key)))
+        };
+        if let Some(data) = existing.and_then(|secret| secret.data.clone())
             && has(store)
             && has(password)
             && data.get(names::AUTHORITIES_FILE) == Some(&bytes(&trusted))
@@ -190,7 +192,9 @@ impl Situation<'_> {
             return Ok(data);
         }
 
-        let secret = there.and_then(|it| text(it, password)).map_or_else(&mut fresh.password, str::to_owned);
+        let secret = existing
+            .and_then(|secret| text(secret, password))
+            .map_or_else(&mut generators.password, str::to_owned);
         let parts = [
             (names::AUTHORITIES_FILE, bytes(&trusted)),
             (store, ByteString(trust_store(&trusted, &secret)?)),
@@ -216,14 +220,14 @@ impl Situation<'_> {
         type_: &str,
         data: Data,
     ) -> Option<Secret> {
-        let there = self.find(name).and_then(|secret| secret.data.as_ref());
-        let is_same = |key: &str| there.is_some_and(|there| there.get(key) == data.get(key));
+        let existing = self.find(name).and_then(|secret| secret.data.as_ref());
+        let is_same = |key: &str| existing.is_some_and(|existing| existing.get(key) == data.get(key));
         let has_all = data.keys().map(String::as_str).chain(AT_TIMES).all(is_same);
 
         let mut metadata = build::metadata(self.cluster, name.to_owned(), labels);
         if retention::is_retained(&self.cluster.name, name) {
             metadata.owner_references =
-                retention::owner(self.cluster, self.observed).map(|it| vec![it.clone()]);
+                retention::owner(self.cluster, self.observed).map(|owner| vec![owner.clone()]);
             metadata.annotations = Some(build::pvc::marks());
         }
 
@@ -266,7 +270,7 @@ pub(super) fn of_node(
     data.insert(names::KEY_STORE_FILE.to_owned(), bytes(&key_store));
     data.insert(names::CLIENTS_AUTHORITIES_FILE.to_owned(), bytes(clients_bundle));
 
-    let others: Vec<u8> = data.values().flat_map(|it| it.0.iter().copied()).collect();
+    let others: Vec<u8> = data.values().flat_map(|value| value.0.iter().copied()).collect();
     let text = format!("# beside {}\n{file}", fingerprint(&others));
     data.insert(names::SECURITY_FILE.to_owned(), bytes(&text));
 

@@ -19,24 +19,28 @@ const EARLIER: &str = "was started by an older release and cannot apply security
 pub(super) type Answers = BTreeMap<NodeId, Result<AccessReport, AdminError>>;
 
 /// Queries all ready nodes concurrently.
-pub(super) async fn ask(cluster: &ValidatedCluster, observed: &Observed, own: Option<Identity>) -> Answers {
-    let Some(own) = &own else { return Answers::new() };
+pub(super) async fn ask(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    identity: Option<Identity>,
+) -> Answers {
+    let Some(identity) = &identity else { return Answers::new() };
 
-    let serves = |node: &Node| {
-        observed.pods.iter().any(|it| it.name_any() == names::pod(&node.name) && pod::is_ready(it))
+    let is_ready = |node: &Node| {
+        observed.pods.iter().any(|pod| pod.name_any() == names::pod(&node.name) && pod::is_ready(pod))
     };
-    let serving: Vec<_> = cluster.nodes.iter().filter(|node| serves(node)).collect();
-    let answers = join_all(serving.iter().map(|node| ask_one(cluster, node, own))).await;
-    serving.iter().map(|node| node.id).zip(answers).collect()
+    let ready: Vec<_> = cluster.nodes.iter().filter(|node| is_ready(node)).collect();
+    let responses = join_all(ready.iter().map(|node| ask_one(cluster, node, identity))).await;
+    ready.iter().map(|node| node.id).zip(responses).collect()
 }
 
 async fn ask_one(
     cluster: &ValidatedCluster,
     node: &Node,
-    own: &Identity,
+    identity: &Identity,
 ) -> Result<AccessReport, AdminError> {
     let address = names::admin_address(&node.name, &cluster.namespace);
-    AdminClient::new(own, address, &names::service_host(&node.name, &cluster.namespace), DEADLINE)?
+    AdminClient::new(identity, address, &names::service_host(&node.name, &cluster.namespace), DEADLINE)?
         .access()
         .await
 }
@@ -44,17 +48,17 @@ async fn ask_one(
 /// Classifies the responses by whether each node reports its `wanted` fingerprint.
 pub(super) fn of(
     cluster: &ValidatedCluster,
-    answers: &Answers,
+    responses: &Answers,
     wanted: &BTreeMap<String, String>,
 ) -> Reports {
     let mut reports = Reports::default();
-    for (node, answer) in cluster.nodes.iter().filter_map(|node| Some((node, answers.get(&node.id)?))) {
-        reports.all.extend(answer.as_ref().ok().cloned());
-        match answer {
-            Ok(it) if !it.problems.is_empty() => {
-                reports.refusals.push(format!("node {}: {}", node.id, it.problems.join(", ")));
+    for (node, response) in cluster.nodes.iter().filter_map(|node| Some((node, responses.get(&node.id)?))) {
+        reports.all.extend(response.as_ref().ok().cloned());
+        match response {
+            Ok(report) if !report.problems.is_empty() => {
+                reports.refusals.push(format!("node {}: {}", node.id, report.problems.join(", ")));
             }
-            Ok(it) if it.in_force.as_ref() == wanted.get(&node.name) => {}
+            Ok(report) if report.in_force.as_ref() == wanted.get(&node.name) => {}
             Ok(AccessReport { in_force: None, .. }) | Err(AdminError::Refused { code: 404, .. }) => {
                 reports.refusals.push(format!("node {} {EARLIER}", node.id));
             }

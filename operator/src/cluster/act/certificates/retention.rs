@@ -41,7 +41,7 @@ pub async fn update(
     present: &[Secret],
     writer: &Writer,
 ) -> Result<(), WriteError> {
-    for secret in present.iter().filter(|it| is_retained(&cluster.name, &it.name_any())) {
+    for secret in present.iter().filter(|secret| is_retained(&cluster.name, &secret.name_any())) {
         if let Some(patch) = patch(secret, &cluster.name, owner) {
             writer.amend_if_there::<Secret>(&cluster.namespace, &secret.name_any(), &patch).await?;
         }
@@ -52,8 +52,10 @@ pub async fn update(
 /// A merge patch, because server-side apply cannot remove a reference that a restore tool has written. Owners
 /// other than the cluster stay. The annotations keep GitOps tools from pruning a Secret without an owner.
 fn patch(secret: &Secret, cluster: &str, owner: Option<&OwnerReference>) -> Option<Value> {
-    let (ours, others): (Vec<_>, Vec<_>) =
-        secret.owner_references().iter().partition(|it| it.kind == "KafkaCluster" && it.name == cluster);
+    let (ours, others): (Vec<_>, Vec<_>) = secret
+        .owner_references()
+        .iter()
+        .partition(|reference| reference.kind == "KafkaCluster" && reference.name == cluster);
     let mut missing = pvc::marks();
     missing.retain(|key, _| !secret.annotations().contains_key(key));
     if missing.is_empty() && ours.iter().map(|it| &it.uid).eq(owner.map(|it| &it.uid)) {

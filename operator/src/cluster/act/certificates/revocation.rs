@@ -64,14 +64,14 @@ pub async fn distribute(
     observed: &Observed,
     context: &Context,
 ) -> Result<Distributed, WriteError> {
-    if present.iter().all(|it| text(it, REVOCATION_FILE).is_none()) {
+    if present.iter().all(|secret| text(secret, REVOCATION_FILE).is_none()) {
         return Ok(Distributed::default());
     }
 
     let namespace = &cluster.namespace;
     let writer = &context.writer;
     let ca_name = names::clients_authority_secret(&cluster.name);
-    let ca = present.iter().find(|it| it.name_any() == ca_name);
+    let ca = present.iter().find(|secret| secret.name_any() == ca_name);
     let mut list = merged(ca, present, clock::now());
     let correction = ca.and_then(|ca| revocation::patch(ca, &list));
 
@@ -79,12 +79,12 @@ pub async fn distribute(
     let leaving = leaving(cluster, &nodes, observed, context).await?;
     nodes.extend(&leaving);
     let bundles: BTreeSet<_> =
-        nodes.iter().filter_map(|it| text(it, names::CLIENTS_AUTHORITIES_FILE)).collect();
+        nodes.iter().filter_map(|secret| text(secret, names::CLIENTS_AUTHORITIES_FILE)).collect();
     list.issuers = bundles.into_iter().flat_map(revocation::issuers).collect();
     let file = list.to_string();
 
-    let mut outdated: BTreeSet<_> = nodes.iter().map(|it| it.name_any()).collect();
-    for current in nodes.iter().filter(|it| text(it, REVOCATION_FILE) == Some(&file)) {
+    let mut outdated: BTreeSet<_> = nodes.iter().map(|secret| secret.name_any()).collect();
+    for current in nodes.iter().filter(|secret| text(secret, REVOCATION_FILE) == Some(&file)) {
         outdated.remove(&current.name_any());
     }
     for name in outdated {
@@ -94,7 +94,7 @@ pub async fn distribute(
 
     // The kubelet updates the files of a changed pod at once.
     let mark = fingerprint(file.as_bytes());
-    for pod in observed.pods.iter().filter(|it| it.annotations().get(names::REVOCATIONS) != Some(&mark)) {
+    for pod in observed.pods.iter().filter(|pod| pod.annotations().get(names::REVOCATIONS) != Some(&mark)) {
         let patch = json!({"metadata": {"uid": pod.uid(), "annotations": {names::REVOCATIONS: mark}}});
         writer.amend_if_there::<Pod>(namespace, &pod.name_any(), &patch).await?;
     }
@@ -113,7 +113,7 @@ async fn leaving(
     context: &Context,
 ) -> Result<Vec<Secret>, WriteError> {
     let all = observed.stateful_sets.iter().map(|set| names::node_secret(&set.name_any()));
-    let others = all.filter(|name| known.iter().all(|it| it.name_any() != *name)).collect();
+    let others = all.filter(|name| known.iter().all(|secret| secret.name_any() != *name)).collect();
     let mut found = super::read(context.writer.client(), &cluster.namespace, others).await?;
     found.retain(|secret| write::has_same_owner(secret.labels(), &names::labels(&cluster.name)));
     Ok(found)
@@ -124,7 +124,7 @@ impl Distributed {
     pub(super) fn report(
         &self,
         cluster: &ValidatedCluster,
-        answers: &Answers,
+        responses: &Answers,
         warnings: &mut BTreeSet<String>,
     ) -> bool {
         let percent = revocation::size(&self.list) * 100 / MAX_BYTES;
@@ -135,11 +135,11 @@ impl Distributed {
         }
 
         let is_needed = cluster.listeners.iter().any(Listener::asks_for_certificates)
-            && self.list.subjects.values().any(|it| it.issued_before > 0);
+            && self.list.subjects.values().any(|subject| subject.issued_before > 0);
         let wanted = fingerprint(self.list.to_string().as_bytes());
         let mut is_pending = self.is_corrected;
-        for node in cluster.nodes.iter().filter(|it| is_needed && it.is_broker()) {
-            let Some(Ok(report)) = answers.get(&node.id) else { continue };
+        for node in cluster.nodes.iter().filter(|node| is_needed && node.is_broker()) {
+            let Some(Ok(report)) = responses.get(&node.id) else { continue };
             let why = match &report.revocations {
                 Some(loaded) if *loaded == wanted => continue,
                 Some(_) => "it has not loaded the latest revocation list yet",

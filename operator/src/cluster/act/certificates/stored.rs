@@ -41,7 +41,8 @@ pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Ide
         return stored;
     };
 
-    let present = own.and_then(|it| text(it, names::CERTIFICATE_FILE).zip(text(it, names::KEY_FILE)));
+    let present =
+        own.and_then(|secret| text(secret, names::CERTIFICATE_FILE).zip(text(secret, names::KEY_FILE)));
     if stored.is_some() && operators().due(present, &authority, now).is_none() {
         return stored;
     }
@@ -82,7 +83,7 @@ pub async fn renew(
     }
 
     revocation::distribute(cluster, (&secrets, &[]), observed, context).await?;
-    let own = secrets.iter().find(|it| it.name_any() == names::operator_secret(&cluster.name));
+    let own = secrets.iter().find(|secret| secret.name_any() == names::operator_secret(&cluster.name));
     Ok(own.and_then(|_| identity(&secrets, &cluster.name, now)))
 }
 
@@ -90,12 +91,13 @@ pub async fn renew(
 fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Option<Data> {
     let intact = |name: String| {
         all.iter()
-            .find(|it| it.name_any() == name && CertificateAuthority::damage(it).is_none())
+            .find(|secret| secret.name_any() == name && CertificateAuthority::damage(secret).is_none())
             .and_then(CertificateAuthority::read)
     };
-    let facts = Facts::read(text(secret, names::CERTIFICATE_FILE)?).filter(|it| now >= it.renewed_at())?;
+    let facts =
+        Facts::read(text(secret, names::CERTIFICATE_FILE)?).filter(|facts| now >= facts.renewed_at())?;
     let nodes = intact(names::authority_secret(cluster));
-    let nodes = nodes.filter(|it| now.max(facts.not_after) < it.current.facts.not_after)?;
+    let nodes = nodes.filter(|ca| now.max(facts.not_after) < ca.current.facts.not_after)?;
 
     let wanted = match names::pool_and_id(secret) {
         None => operators(),
@@ -118,7 +120,7 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
     let Some(file) = text(secret, names::SECURITY_FILE) else { return Some(shown(&signed, &nodes)) };
 
     // A damaged clients CA must not let the nodes' certificates expire.
-    let clients = intact(names::clients_authority_secret(cluster)).map(|it| it.trusted());
+    let clients = intact(names::clients_authority_secret(cluster)).map(|ca| ca.trusted());
     let clients = clients.or_else(|| text(secret, names::CLIENTS_AUTHORITIES_FILE).map(str::to_owned))?;
     Some(of_node(&signed, &SecurityFile::read(file), &nodes, &clients).0)
 }

@@ -33,8 +33,8 @@ impl World {
 
     fn is_believed_by(&mut self, trusted: &str) -> bool {
         let at = UnixTime::since_unix_epoch(self.now.as_duration().unsigned_abs());
-        let shown = self.text(NODE, names::KEY_STORE_FILE);
-        Identity::read(shown.as_bytes(), shown.as_bytes(), trusted.as_bytes())
+        let key_store = self.text(NODE, names::KEY_STORE_FILE);
+        Identity::read(key_store.as_bytes(), key_store.as_bytes(), trusted.as_bytes())
             .unwrap()
             .check(Purpose::Server, at)
             .is_ok()
@@ -42,7 +42,7 @@ impl World {
 }
 
 #[test]
-fn a_new_authority_signs_once_nodes_trust_it_and_old_clients_believe_it() {
+fn a_new_ca_signs_once_nodes_trust_it_and_existing_clients_keep_working() {
     let mut world = World::new();
     world.given = vec![mine(AUTHORITY, "ca", 2040)];
     let first = world.text(TRUST, "ca.crt");
@@ -64,14 +64,14 @@ fn a_new_authority_signs_once_nodes_trust_it_and_old_clients_believe_it() {
 }
 
 #[test]
-fn an_authority_that_cannot_vouch_gives_clients_time() {
+fn rotation_waits_for_clients_if_the_ca_cannot_cross_sign() {
     let mut world = World::new();
     world.given = vec![mine(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
     world.ask(json!({"clusterCa": {"secretName": "mine"}}));
     world.follow();
 
-    let told = world.ask(json!({})).authorities.remove(0);
-    assert_eq!(told.next_signs_at.unwrap().0, later(world.now, LEAD));
+    let status = world.ask(json!({})).authorities.remove(0);
+    assert_eq!(status.next_signs_at.unwrap().0, later(world.now, LEAD));
     world.follow();
     assert!(world.authority().next.is_some());
 
@@ -83,17 +83,17 @@ fn an_authority_that_cannot_vouch_gives_clients_time() {
 #[test]
 fn a_secret_that_cannot_sign_changes_nothing() {
     let mut world = World::new();
-    for (given, why) in [
+    for (provided, why) in [
         (None, "does not exist"),
         (Some(mine(IsCa::NoCa, "ca", 2040)), "lacks CA:TRUE"),
         (Some(mine(AUTHORITY, "ca", 2020)), "expired or not yet valid"),
     ] {
-        world.given = Vec::from_iter(given);
+        world.given = Vec::from_iter(provided);
         let renewal = world.ask(json!({"clusterCa": {"secretName": "mine"}}));
-        let told = renewal.unusable.first().unwrap();
+        let message = renewal.unusable.first().unwrap();
         assert!(
-            told.starts_with("spec.security.clusterCa.secretName: Secret mine") && told.contains(why),
-            "{told}"
+            message.starts_with("spec.security.clusterCa.secretName: Secret mine") && message.contains(why),
+            "{message}"
         );
         assert!(renewal.secrets.is_empty());
     }
@@ -137,7 +137,7 @@ fn a_missing_user_provided_ca_is_not_replaced_by_a_generated_one() {
         world.cluster = cluster_with(2, |spec| spec["security"] = json!({field: {"secretName": "mine"}}));
         world.forget(secret);
 
-        let error = world.try_pass().map(|it| written(&it)).unwrap_err().to_string();
+        let error = world.try_pass().map(|renewal| written(&renewal)).unwrap_err().to_string();
         let expected = format!("spec.security.{field}.secretName: Secret mine does not exist");
         assert!(error.starts_with(&expected), "{error}");
 
@@ -217,9 +217,9 @@ fn the_bundle_has_the_public_root_of_a_chain_without_one_or_there_is_a_warning()
     assert!(world.pass().warnings.first().unwrap().contains("lacks the root CA"));
 
     // Only the issuer's name selects the root, so any key may sign.
-    let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|it| crate::certificates::pem(it));
+    let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().map(|der| crate::certificates::pem(der));
     let root =
-        roots.into_iter().find(|it| Facts::read(it).unwrap().subject.ends_with("ISRG Root X1")).unwrap();
+        roots.into_iter().find(|pem| Facts::read(pem).unwrap().subject.ends_with("ISRG Root X1")).unwrap();
     let issuer = rcgen::Issuer::from_ca_cert_pem(&root, KeyPair::generate().unwrap()).unwrap();
     let intermediate =
         CertificateParams::default().signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
@@ -282,7 +282,7 @@ fn an_older_copy_of_a_ca_secret_is_reported_and_neither_locks_out_nor_readmits_c
 fn the_tools_in_a_pod_find_every_file_that_their_properties_name() {
     let mut world = World::new();
     let properties = world.text(NODE, names::CLIENT_FILE);
-    let files: Vec<_> = properties.lines().filter_map(|it| it.split_once("=/etc/ottla-admin/")).collect();
+    let files: Vec<_> = properties.lines().filter_map(|line| line.split_once("=/etc/ottla-admin/")).collect();
     assert_eq!(files.len(), 2);
     assert!(files.iter().all(|(_, file)| world.text(NODE, file).contains("BEGIN CERTIFICATE")));
 }

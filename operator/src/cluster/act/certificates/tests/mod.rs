@@ -45,7 +45,7 @@ impl World {
             now,
             keys: 0,
         };
-        assert!(world.pass().news.is_empty(), "there was none before");
+        assert!(world.pass().news.is_empty(), "no CA was replaced");
         world
     }
 
@@ -60,10 +60,10 @@ impl World {
             *keys += 1;
             KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         };
-        let mut fresh = Fresh { key: &mut key, password: &mut || "secret".to_owned() };
+        let mut generators = Fresh { key: &mut key, password: &mut || "secret".to_owned() };
         let addresses = Addresses::default();
         let observed = Observed::default();
-        let situation = Situation {
+        let inputs = Situation {
             cluster: &self.cluster,
             addresses: &addresses,
             observed: &observed,
@@ -73,7 +73,7 @@ impl World {
             now: self.now,
         };
 
-        let renewal = situation.renew(&mut fresh)?;
+        let renewal = inputs.renew(&mut generators)?;
         for secret in &renewal.secrets {
             self.secrets.retain(|s| s.name_any() != secret.name_any());
             self.secrets.push(secret.clone());
@@ -112,19 +112,19 @@ impl World {
             u64::try_from(self.now.as_second()).unwrap(),
         ));
         let ours = self.secrets.clone();
-        for (trusting, shown) in [(&ours[..], earlier), (earlier, &ours[..]), (&ours[..], &ours[..])] {
-            for (by, of, purpose) in [
+        for (trusting, presented) in [(&ours[..], earlier), (earlier, &ours[..]), (&ours[..], &ours[..])] {
+            for (verifier, peer, purpose) in [
                 (OPERATORS, NODE, Purpose::Server),
                 (NODE, OPERATORS, Purpose::Client),
                 (NODE, NODE, Purpose::Both),
             ] {
                 let find = |all: &[Secret], name| all.iter().find(|s| s.name_any() == name).unwrap().clone();
-                let trusting = find(trusting, by);
-                let shown = find(shown, of);
+                let trusting = find(trusting, verifier);
+                let presented = find(presented, peer);
                 let part = |secret: &Secret, key| text(secret, key).unwrap().as_bytes().to_vec();
                 let identity = Identity::read(
-                    &part(&shown, names::CERTIFICATE_FILE),
-                    &part(&shown, names::KEY_FILE),
+                    &part(&presented, names::CERTIFICATE_FILE),
+                    &part(&presented, names::KEY_FILE),
                     &part(&trusting, names::AUTHORITIES_FILE),
                 );
                 identity.unwrap().check(purpose, at).unwrap();
@@ -144,14 +144,14 @@ fn written(renewal: &Renewal) -> Vec<String> {
 }
 
 #[test]
-fn a_new_cluster_gets_an_authority_and_a_certificate_for_each_node_and_for_the_operator() {
+fn a_new_cluster_gets_cas_and_certificates_for_the_nodes_and_the_operator() {
     let mut world = World::new();
     let names: Vec<_> = world.secrets.iter().map(ResourceExt::name_any).collect();
     assert_eq!(names, [CA, CLIENTS_CA, TRUST, NODE, "demo-main-1-admin", OPERATORS]);
     assert_eq!(world.keys, 5);
 
     for secret in &world.secrets {
-        let owners: Vec<_> = secret.owner_references().iter().map(|it| it.uid.as_str()).collect();
+        let owners: Vec<_> = secret.owner_references().iter().map(|owner| owner.uid.as_str()).collect();
         let is_retained = [CA, CLIENTS_CA, TRUST].contains(&&*secret.name_any());
         assert_eq!(owners, if is_retained { vec![] } else { vec!["uid-demo"] }, "the PVCs are retained");
         let keys: Vec<_> = secret.data.as_ref().unwrap().keys().map(String::as_str).collect();
@@ -159,19 +159,19 @@ fn a_new_cluster_gets_an_authority_and_a_certificate_for_each_node_and_for_the_o
         assert_eq!(
             has_ca_key,
             [CA, CLIENTS_CA].contains(&&*secret.name_any()),
-            "an authority's key is in one Secret alone: {keys:?}"
+            "only CA Secrets have a CA key: {keys:?}"
         );
     }
 
     let facts = Facts::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap();
-    for reached in ["demo-main-0.shop.svc", "demo-replication-bootstrap.shop.svc"] {
-        assert!(facts.names.contains(reached), "{reached}");
+    for host in ["demo-main-0.shop.svc", "demo-replication-bootstrap.shop.svc"] {
+        assert!(facts.names.contains(host), "{host}");
     }
     world.all_trust_all(&world.secrets.clone());
 }
 
 #[test]
-fn while_all_hold_nothing_is_made() {
+fn issues_nothing_while_no_certificate_is_due() {
     let mut world = World::new();
     assert!(world.pass().secrets.is_empty());
     assert!(world.after(59 * DAY).is_empty());
@@ -179,7 +179,7 @@ fn while_all_hold_nothing_is_made() {
 }
 
 #[test]
-fn a_certificate_is_renewed_after_two_thirds_of_its_time() {
+fn renews_a_certificate_after_two_thirds_of_its_validity() {
     let mut world = World::new();
     let before = world.text(NODE, names::KEY_FILE);
     assert_eq!(world.after(60 * DAY + 1), [NODE, "demo-main-1-admin", OPERATORS]);
@@ -188,7 +188,7 @@ fn a_certificate_is_renewed_after_two_thirds_of_its_time() {
 }
 
 #[test]
-fn what_was_deleted_or_damaged_comes_back_and_nothing_else_changes() {
+fn rewrites_only_the_deleted_or_damaged_secret() {
     let mut world = World::new();
     world.forget(NODE);
     assert_eq!(written(&world.pass()), [NODE]);
@@ -203,24 +203,24 @@ fn what_was_deleted_or_damaged_comes_back_and_nothing_else_changes() {
 
     let other = world.text("demo-main-1-admin", names::KEY_FILE);
     world.secret(NODE).data.as_mut().unwrap().insert(names::KEY_FILE.to_owned(), bytes(&other));
-    assert_eq!(written(&world.pass()), [NODE], "another one's key");
+    assert_eq!(written(&world.pass()), [NODE], "another node's key");
     assert!(world.pass().secrets.is_empty());
 }
 
 #[test]
-fn a_certificate_for_other_names_or_another_purpose_is_made_anew() {
+fn reissues_a_certificate_with_the_wrong_sans_or_key_usage() {
     let mut world = World::new();
     let other = world.secret("demo-main-1-admin").data.clone();
     world.secret(NODE).data = other;
     assert_eq!(written(&world.pass()), [NODE]);
 
-    let operators = world.secret(OPERATORS).data.clone();
-    world.secret(NODE).data = operators;
+    let operator_data = world.secret(OPERATORS).data.clone();
+    world.secret(NODE).data = operator_data;
     assert_eq!(written(&world.pass()), [NODE]);
 }
 
 #[test]
-fn a_lost_authority_is_another_one_and_all_certificates_with_it_and_users_are_told() {
+fn replaces_a_lost_ca_reissues_all_certificates_and_reports_it() {
     let mut world = World::new();
     let before = world.authority();
     world.forget(CA);
@@ -260,7 +260,7 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
 }
 
 #[test]
-fn an_authority_is_followed_by_the_next_and_at_no_time_does_anybody_distrust_anybody() {
+fn automatic_ca_rotation_never_breaks_mutual_trust() {
     let mut world = World::new();
     let first = world.authority().current;
     let mut signers = vec![first.certificate.clone()];
@@ -285,7 +285,7 @@ fn an_authority_is_followed_by_the_next_and_at_no_time_does_anybody_distrust_any
 }
 
 #[test]
-fn the_next_authority_is_known_long_before_it_signs() {
+fn the_next_ca_is_trusted_long_before_it_signs() {
     let mut world = World::new();
     let first = world.authority().current;
     world.after(first.facts.renewed_at().as_second() - world.now.as_second());
@@ -298,7 +298,7 @@ fn the_next_authority_is_known_long_before_it_signs() {
 }
 
 #[test]
-fn a_certificate_that_is_for_answering_alone_is_made_anew() {
+fn reissues_a_server_only_certificate() {
     let mut world = World::new();
     let names = Facts::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap().names;
     let subject = "demo-main-0".to_owned();
@@ -327,12 +327,12 @@ fn more_nodes_get_certificates_and_the_others_keep_theirs() {
 }
 
 #[test]
-fn clients_get_all_authorities_that_count_and_java_a_file_of_its_own() {
+fn the_trust_secret_has_all_trusted_cas_and_a_java_truststore() {
     let mut world = World::new();
     let store = world.secret(TRUST).data.clone().unwrap()["ca.p12"].clone();
     assert_eq!(world.text(TRUST, "ca.crt"), world.authority().trusted());
     assert_eq!(world.text(TRUST, "ca.password"), "secret");
-    assert!(world.pass().secrets.is_empty(), "it is not made anew each time");
+    assert!(world.pass().secrets.is_empty(), "the truststore is not regenerated");
 
     // The password is kept, because users may have copied it.
     let own = world.secret(TRUST).data.as_mut().unwrap();
@@ -344,14 +344,14 @@ fn clients_get_all_authorities_that_count_and_java_a_file_of_its_own() {
 }
 
 #[test]
-fn nodes_get_files_for_what_their_listeners_do() {
+fn node_secrets_have_the_files_that_the_listeners_need() {
     let mut world = World::new();
     let certificate = world.text(NODE, "tls.crt");
     world.cluster = cluster_with(2, |spec| {
         spec["listeners"][1] = json!({"name": "external", "port": 9094, "type": "internal", "tls": true});
     });
     world.pass();
-    assert_ne!(world.text(NODE, "tls.crt"), certificate, "it is for more names");
+    assert_ne!(world.text(NODE, "tls.crt"), certificate, "it has more SANs");
     let both = world.text(NODE, "tls.key") + &world.text(NODE, "tls.crt");
     assert_eq!(world.text(NODE, "tls.pem"), both);
 
@@ -368,9 +368,9 @@ fn nodes_get_files_for_what_their_listeners_do() {
 }
 
 #[test]
-fn a_certificate_keeps_the_names_that_clients_were_told_before() {
+fn a_certificate_keeps_previous_sans_until_it_is_renewed() {
     let mut world = World::new();
-    let found_at = |name: &str| {
+    let with_san = |name: &str| {
         let names = json!([name]);
         cluster_with(1, move |spec| {
             spec["listeners"][1]["tls"] = json!(true);
@@ -378,10 +378,10 @@ fn a_certificate_keeps_the_names_that_clients_were_told_before() {
         })
     };
     let names = |world: &mut World, name: &str| {
-        world.cluster = found_at(name);
+        world.cluster = with_san(name);
         world.pass();
         let names = Facts::read(&world.text(NODE, "tls.crt")).unwrap().names;
-        names.into_iter().filter(|it| it.ends_with("example.org")).collect::<Vec<_>>()
+        names.into_iter().filter(|san| san.ends_with("example.org")).collect::<Vec<_>>()
     };
 
     assert_eq!(names(&mut world, "a.example.org"), ["a.example.org"]);

@@ -1,4 +1,5 @@
-//! What all partitions of a broker share: who it is, the other brokers, the way to the controller, the time.
+//! State shared by all partitions of a broker: its ID, cluster metadata, the ISR proposal queue and the
+//! clock.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,26 +14,26 @@ use super::proposals::{IsrChanges, IsrProposals};
 use crate::blocking;
 use crate::quota::ReplicationQuotas;
 
-/// Bytes that are copied at a time.
+/// Bytes copied per step when a log moves to another directory.
 pub(super) const PIECE: usize = 1 << 20;
-/// Threads that sync logs for themselves.
+/// Maximum number of threads that sync logs individually in one group commit round.
 const SYNCING: usize = 8;
 
-/// What a partition knows of the broker that hosts it.
+/// Broker-wide state and services available to each partition.
 pub struct BrokerContext {
     /// This broker's id.
     pub node_id: i32,
-    /// `replica.lag.time.max.ms`: after so long without everything a replica is not in sync.
+    /// `replica.lag.time.max.ms`: a replica that has not caught up for this long is out of sync.
     pub max_lag_ms: i64,
-    /// How much catching up may take.
+    /// Throttles for replicas that are catching up.
     pub quotas: ReplicationQuotas,
-    /// What the controller is to be asked.
+    /// ISR changes waiting to be sent to the controller.
     pub proposals: IsrProposals,
-    /// What has become of that.
+    /// Counters for the outcomes of ISR proposals.
     pub isr_changes: IsrChanges,
     pub(super) due: DueWork,
     cluster: ArcSwap<ClusterImage>,
-    /// Bytes of a log that are copied at a time where it moves to another directory.
+    /// Bytes copied per step when a log moves to another directory.
     pub(super) piece: usize,
     /// Whether logs are opened and flushed by the caller's thread alone.
     pub(super) is_one_thread: bool,
@@ -43,7 +44,7 @@ pub struct BrokerContext {
     background: Box<dyn Fn(Work) + Send + Sync>,
 }
 
-/// What waits for a disk.
+/// A task that may block on disk I/O.
 pub type Work = Box<dyn FnOnce() + Send>;
 
 impl fmt::Debug for BrokerContext {
@@ -53,7 +54,7 @@ impl fmt::Debug for BrokerContext {
 }
 
 impl BrokerContext {
-    /// Of the broker `node_id`.
+    /// Creates a context with the system clock and no replication quotas.
     pub fn new(node_id: i32, max_lag_ms: i64, cluster: Arc<ClusterImage>) -> Self {
         Self {
             node_id,
@@ -72,36 +73,36 @@ impl BrokerContext {
         }
     }
 
-    /// With limits to what catching up takes.
+    /// Sets the replication quotas.
     #[must_use]
     pub fn with_replication_quotas(self, quotas: ReplicationQuotas) -> Self {
         Self { quotas, ..self }
     }
 
-    /// With another clock.
+    /// Replaces the clock.
     #[must_use]
     pub fn with_clock(self, clock: impl Fn() -> Millis + Send + Sync + 'static) -> Self {
         Self { clock: Box::new(clock), ..self }
     }
 
-    /// Everything is done by the caller's thread, and what is copied is copied in pieces of so many bytes.
+    /// Opens and flushes logs on the calling thread only, and copies them in chunks of the given size.
     #[cfg(test)]
     pub(crate) fn in_one_thread(self, piece: usize) -> Self {
         Self { piece, is_one_thread: true, ..self }
     }
 
-    /// Threads that sync logs for themselves.
+    /// Maximum number of threads that sync logs individually.
     pub(super) fn syncing_threads(&self) -> usize {
         if self.is_one_thread { 1 } else { SYNCING }
     }
 
-    /// With another way to do what waits for a disk.
+    /// Replaces the executor for blocking disk I/O.
     #[must_use]
     pub fn with_background(self, background: impl Fn(Work) + Send + Sync + 'static) -> Self {
         Self { background: Box::new(background), ..self }
     }
 
-    /// Does what waits for a disk, elsewhere.
+    /// Runs blocking disk I/O in the background.
     pub(super) fn spawn(&self, work: impl FnOnce() + Send + 'static) {
         (self.background)(Box::new(work));
     }
@@ -111,14 +112,14 @@ impl BrokerContext {
         self.has_several_disks
     }
 
-    /// Runs appends on the calling task, so that other tasks go on if the disk stalls.
+    /// Runs appends on the calling task without blocking other tasks if the disk stalls.
     pub fn run_appends<R>(&self, appends: impl FnOnce() -> R) -> R {
         // A blocked worker also holds up the task that it woke last, which may serve another disk.
         if self.has_several_disks { blocking::in_place(appends) } else { blocking::short_write(appends) }
     }
 
-    /// Like [`Self::run_appends`], for a task that may have just answered a client. That client's connection
-    /// goes on too.
+    /// Like [`Self::run_appends`], for a task that may have just responded to a client. That client's
+    /// connection is not blocked either.
     pub fn run_coordinator_appends<R>(&self, appends: impl FnOnce() -> R) -> R {
         if !self.has_several_disks {
             blocking::release_woken_task();
@@ -132,12 +133,12 @@ impl BrokerContext {
         Duration::from_millis(self.max_lag_ms.unsigned_abs() / 2).max(Duration::from_secs(5))
     }
 
-    /// The brokers as the metadata has them.
+    /// The broker registrations in the current metadata.
     pub fn cluster(&self) -> arc_swap::Guard<Arc<ClusterImage>> {
         self.cluster.load()
     }
 
-    /// Takes over newer metadata; whether anything about the brokers changed.
+    /// Applies newer metadata. Returns whether the broker registrations changed.
     pub fn set_cluster(&self, cluster: &Arc<ClusterImage>) -> bool {
         let old = self.cluster.swap(Arc::clone(cluster));
         !Arc::ptr_eq(&old, cluster)
@@ -148,7 +149,7 @@ impl BrokerContext {
         (self.max_lag_ms / 6).min(5_000)
     }
 
-    /// The time.
+    /// The current monotonic time.
     pub fn now(&self) -> Millis {
         (self.clock)()
     }
@@ -157,7 +158,7 @@ impl BrokerContext {
 fn on_the_blocking_pool(work: Work) {
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => drop(runtime.spawn_blocking(work)),
-        // Without a runtime the caller is a thread that may wait.
+        // Outside a runtime, fall back to a plain thread.
         Err(_) => drop(std::thread::spawn(work)),
     }
 }

@@ -1,27 +1,27 @@
-//! What a partition refuses, and Kafka's code for it.
+//! Partition errors and their Kafka error codes.
 
 use ottla_log::{AppendError, LogError, Offset, ReadError, RecordError};
 use ottla_wire::ErrorCode;
 
-/// Why a partition cannot be read or asked.
+/// An error from reading or querying a partition.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum PartitionError {
     /// This broker does not lead the partition.
     #[error("this broker is not the partition leader")]
     NotLeader,
-    /// The client knows an older leader epoch than the broker.
+    /// The client's leader epoch is older than the broker's.
     #[error("the request's leader epoch {0} is fenced: the partition has a newer leader epoch")]
     FencedLeaderEpoch(i32),
-    /// The client knows a newer leader epoch than the broker.
+    /// The client's leader epoch is newer than the broker's.
     #[error("the request's leader epoch {0} is newer than the one that this broker knows")]
     UnknownLeaderEpoch(i32),
     /// The offset is not in the log.
     #[error("offset {0} is out of range for the partition")]
     OffsetOutOfRange(Offset),
-    /// Records of a topic that is only compacted are not deleted by offset.
+    /// DeleteRecords is not allowed on a compact-only topic.
     #[error("records cannot be deleted from a topic whose cleanup.policy does not include delete")]
     Compacted,
-    /// The log directory is offline, or the log failed right now.
+    /// The log directory is offline, or this operation hit an I/O error.
     #[error("storage error: {0}")]
     Storage(String),
     /// The disk is stalled, and another replica takes over.
@@ -83,7 +83,7 @@ impl From<ReadError> for PartitionError {
     }
 }
 
-/// Why nothing was appended, or the append is not acknowledged.
+/// The reason why a batch was not appended or not acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub enum ProduceError {
     /// This broker does not lead the partition.
@@ -106,7 +106,7 @@ pub enum ProduceError {
     /// No coordinator could confirm the transaction of an earlier batch, which has to come first.
     #[error("the batch was rejected because the broker could not verify the transaction of an earlier batch")]
     Unverified,
-    /// The batch was refused by the log.
+    /// The log rejected the batch.
     #[error(transparent)]
     Append(AppendError),
     /// The log directory is offline.
@@ -121,10 +121,10 @@ pub enum ProduceError {
     /// The append must be repeated on a thread that may wait for the disk. Clients never see this.
     #[error("the append would wait for the disk")]
     WouldBlock,
-    /// The disk is full up to what is kept back.
+    /// Only the reserved disk space is left.
     #[error("disk is full: the last {reserve} bytes are reserved (ottla.disk.reserve.bytes)")]
     NoSpace {
-        /// Bytes kept back.
+        /// Size of the reserve in bytes.
         reserve: i64,
     },
 }
@@ -142,7 +142,7 @@ impl ProduceError {
         }
     }
 
-    /// Whether it is only that the disk is full.
+    /// Whether the cause is a full disk.
     pub fn is_no_space(&self) -> bool {
         match self {
             Self::NoSpace { .. } => true,
@@ -151,7 +151,7 @@ impl ProduceError {
         }
     }
 
-    /// The records at fault, if it is about single ones.
+    /// The errors of individual records, if any.
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             Self::Append(error) => error.record_errors(),

@@ -1,9 +1,9 @@
-//! Doing the same with many logs, some of them at a time: each waits for a disk.
+//! Runs blocking work for many logs on a bounded number of threads.
 
 use parking_lot::Mutex;
 
-/// Does `work` with all, on `threads` threads at most: this one is among them. Returns the results in the
-/// order in which the threads had them.
+/// Applies `work` to every item on at most `threads` threads, including the calling thread. The results are
+/// grouped by thread, not in input order.
 pub(super) fn in_parallel<T: Send, R: Send>(
     all: Vec<T>,
     threads: usize,
@@ -15,6 +15,7 @@ pub(super) fn in_parallel<T: Send, R: Send>(
         let next = || queue.lock().next();
         std::iter::from_fn(next).map(&work).collect::<Vec<_>>()
     };
+
     std::thread::scope(|scope| {
         let others: Vec<_> = (1..threads).map(|_| scope.spawn(work)).collect();
         let mut results = work();
@@ -42,6 +43,7 @@ mod tests {
             results.sort_unstable();
             assert!(results.into_iter().eq((0..50).map(|number| number * 2)));
         }
+
         assert!(in_parallel(Vec::<i32>::new(), 4, |number| number).is_empty());
     }
 }

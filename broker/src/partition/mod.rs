@@ -67,7 +67,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// Whether clients may not produce to the topic: it belongs to a coordinator.
+/// Whether the topic belongs to a coordinator, so that clients may not produce to it.
 pub fn is_internal(topic: &str) -> bool {
     ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&topic)
 }

@@ -1,4 +1,4 @@
-//! ISRs that the controller is to be asked for, until they are sent; and how often it took them.
+//! The queue of ISR changes to send to the controller (AlterPartition), and counters for their outcomes.
 
 use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,10 +8,10 @@ use tokio::sync::Notify;
 
 use super::Partition;
 
-/// An ISR that the controller is asked for.
+/// An ISR change that the leader proposes to the controller.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {
-    /// Tells the answer to this proposal from one to an older.
+    /// Distinguishes the response to this proposal from responses to older ones.
     pub version: u64,
     /// The epoch under which this broker leads.
     pub leader_epoch: i32,
@@ -20,7 +20,7 @@ pub struct Proposal {
     /// The members with their broker epochs, [`NO_BROKER_EPOCH`](super::NO_BROKER_EPOCH) if one is not known.
     /// This broker's own epoch is never in it.
     pub isr: Vec<(i32, i64)>,
-    /// It has a member more than the one before, else fewer.
+    /// True for an ISR expansion, false for a shrink.
     pub grows: bool,
 }
 
@@ -31,10 +31,10 @@ impl Proposal {
     }
 }
 
-/// What the controller made of a proposal.
+/// The controller's response to a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// The state of the partition, which has the proposed ISR.
+    /// The change was committed. Contains the partition's new state.
     Accepted {
         /// Its leader epoch.
         leader_epoch: i32,
@@ -43,15 +43,15 @@ pub enum Answer {
         /// Its ISR.
         isr: Vec<i32>,
     },
-    /// Nothing was changed: a member may not be in sync, or it was not tried.
+    /// Nothing changed: a member is ineligible, or the operation was not attempted.
     Refused,
-    /// The controller is further than this broker: the metadata will tell.
+    /// The controller has newer partition state, which this broker will get with a metadata update.
     Overtaken,
-    /// It may be asked again.
+    /// The proposal can be resent.
     Again,
 }
 
-/// The proposals of all partitions, in the order in which they came. At most one of a partition counts.
+/// The unsent proposals of all partitions, in submission order. At most one per partition is current.
 #[derive(Debug, Default)]
 pub struct IsrProposals {
     waiting: Mutex<Vec<(Weak<Partition>, Proposal)>>,
@@ -59,24 +59,24 @@ pub struct IsrProposals {
 }
 
 impl IsrProposals {
-    /// Adds one; whoever waits for it wakes up.
+    /// Queues a proposal and wakes the sender.
     pub fn submit(&self, partition: Weak<Partition>, proposal: Proposal) {
         self.waiting.lock().push((partition, proposal));
         self.more.notify_one();
     }
 
-    /// Takes all that wait.
+    /// Drains the queue.
     pub fn take(&self) -> Vec<(Weak<Partition>, Proposal)> {
         std::mem::take(&mut *self.waiting.lock())
     }
 
-    /// Returns once there may be something to take.
+    /// Waits until the queue may be nonempty.
     pub async fn submitted(&self) {
         self.more.notified().await;
     }
 }
 
-/// How often the ISRs of what is led here changed, and how often the controller refused it.
+/// Counts ISR shrinks, expansions and failed updates for the partitions that this broker leads.
 #[derive(Debug, Default)]
 pub struct IsrChanges {
     shrinks: AtomicU64,
@@ -87,17 +87,17 @@ pub struct IsrChanges {
 /// The counts since the start of the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IsrChangeCounts {
-    /// ISRs with fewer members than before.
+    /// Accepted ISR shrinks.
     pub shrinks: u64,
-    /// ISRs with more members than before.
+    /// Accepted ISR expansions.
     pub expands: u64,
-    /// Refused, or come too late.
+    /// Proposals that were rejected or stale.
     pub failed: u64,
 }
 
 impl IsrChanges {
-    /// An answer of the controller. What it changes on its own, because a broker went, is not among them (as
-    /// in Kafka).
+    /// Counts a controller response. As in Kafka, changes that the controller makes itself when a broker goes
+    /// down are not counted.
     pub(super) fn count(&self, proposal: &Proposal, answer: &Answer) {
         let counter = match answer {
             Answer::Accepted { .. } if proposal.grows => &self.expands,
@@ -108,7 +108,7 @@ impl IsrChanges {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The counts as they are now.
+    /// The current counts.
     pub fn counted(&self) -> IsrChangeCounts {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         IsrChangeCounts {
@@ -127,6 +127,7 @@ mod tests {
     fn what_became_of_proposals_is_counted() {
         let changes = IsrChanges::default();
         let accepted = Answer::Accepted { leader_epoch: 1, partition_epoch: 1, isr: Vec::new() };
+
         for (grows, answer) in [
             (true, &accepted),
             (false, &accepted),
@@ -139,6 +140,7 @@ mod tests {
                 Proposal { version: 1, leader_epoch: 1, partition_epoch: 1, isr: Vec::new(), grows };
             changes.count(&proposal, answer);
         }
+
         assert_eq!(changes.counted(), IsrChangeCounts { shrinks: 2, expands: 1, failed: 2 });
     }
 }

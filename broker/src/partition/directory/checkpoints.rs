@@ -11,7 +11,7 @@ use tracing::warn;
 
 use crate::partition::TopicPartition;
 
-/// The offset checkpoints of a directory, and those last written.
+/// A directory's offset checkpoint files, with their last written contents.
 #[derive(Debug)]
 pub struct Checkpoints {
     /// `recovery-point-offset-checkpoint`.
@@ -34,7 +34,7 @@ pub struct Checkpoint {
 impl Checkpoint {
     fn read(disk: &Arc<dyn Disk>, path: PathBuf) -> Self {
         let file = OffsetCheckpoint::new(Arc::clone(disk), path);
-        // A damaged checkpoint costs a recovery, nothing else.
+        // A corrupt checkpoint only makes recovery take longer.
         let written = file.read().unwrap_or_else(|error| {
             warn!(%error, "ignoring an unreadable checkpoint file; \
                  it will be rewritten, and log recovery may take longer");
@@ -47,7 +47,7 @@ impl Checkpoint {
         self.written.get(&(name.topic.to_string(), name.partition)).copied()
     }
 
-    /// Writes `offsets` unless they are there already.
+    /// Writes `offsets` unless the file already contains them.
     pub(in crate::partition) fn write(
         &mut self,
         offsets: BTreeMap<(String, i32), Offset>,
@@ -72,7 +72,7 @@ impl Checkpoints {
         }
     }
 
-    /// Whether any of the files has `name` beyond its beginning.
+    /// Whether any of the files has a nonzero offset for `name`.
     pub(in crate::partition) fn tell_of(&self, name: &TopicPartition) -> bool {
         let files = [&self.recovery_point, &self.log_start, &self.high_watermark, &self.cleaner];
         files.iter().any(|file| file.get(name).is_some_and(|offset| offset > Offset::ZERO))

@@ -1,4 +1,4 @@
-//! What a log directory holds when the node starts: partitions, checkpoints, leftovers.
+//! Scans a log directory at startup for partitions, checkpoints and leftover directories.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use super::partition_dir::{DELETED, STRAY, copy_name, partition_name, remove, to
 use super::{Checkpoints, LogDirectory};
 use crate::partition::TopicPartition;
 
-/// A directory after a look into it.
+/// The contents of a log directory at startup.
 #[derive(Debug)]
 pub(in crate::partition) struct Found {
     pub(in crate::partition) directory: Arc<LogDirectory>,
@@ -24,7 +24,7 @@ pub(in crate::partition) struct Found {
     left: Vec<TopicPartition>,
 }
 
-/// A directory that is being filled.
+/// The directory of a future replica, left by an unfinished move between log directories.
 #[derive(Debug)]
 struct Copy {
     name: TopicPartition,
@@ -33,11 +33,12 @@ struct Copy {
 }
 
 impl Found {
-    /// Lists partitions with their topic ids, and removes what was being deleted.
+    /// Lists the partitions with their topic IDs, and removes directories marked for deletion.
     pub(in crate::partition) fn look(directory: &Arc<LogDirectory>) -> Result<Self, LogError> {
         let disk = directory.disk();
         let path = directory.path();
         let clean = CleanShutdown::read(&**disk, path)?.is_some();
+
         let mut partitions = BTreeMap::new();
         let mut copies = Vec::new();
         let list = disk.list(path);
@@ -52,6 +53,7 @@ impl Found {
                 copies.push(Copy { name: partition, topic_id: topic_id(&**disk, &path)?, path });
             }
         }
+
         let checkpoints = Checkpoints::read(disk, path);
         Ok(Self {
             directory: Arc::clone(directory),
@@ -63,20 +65,22 @@ impl Found {
         })
     }
 
-    /// Takes out the partition if it is here. A directory of an older topic of the same name is set aside.
+    /// Claims the partition's directory, and returns whether there is one. A directory of an older topic with
+    /// the same name stays unclaimed and becomes a stray.
     pub(in crate::partition) fn take(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
         let fits = match self.partitions.get(name) {
             None => false,
             Some(Some(id)) => *id == topic_id,
             Some(None) => self.clean || self.is_empty(name),
         };
+
         if fits {
             self.partitions.remove(name);
         }
         fits
     }
 
-    /// Takes out a copy of the partition, which moves here.
+    /// Claims a future replica of the partition, and returns its path.
     pub(in crate::partition) fn take_copy(
         &mut self,
         name: &TopicPartition,
@@ -87,12 +91,12 @@ impl Found {
         Some(self.copies.swap_remove(at).path)
     }
 
-    /// Whether a copy of the partition lies here.
+    /// Whether this directory contains a future replica of the partition.
     pub(in crate::partition) fn has_copy(&self, name: &TopicPartition, topic_id: Uuid) -> bool {
         self.copies.iter().any(|copy| copy.name == *name && copy.topic_id == Some(topic_id))
     }
 
-    /// Leaves what there is of the partition as it is.
+    /// Keeps the partition's future replicas from being renamed as strays.
     pub(in crate::partition) fn leave(&mut self, name: &TopicPartition) {
         let before = self.copies.len();
         self.copies.retain(|copy| copy.name != *name);
@@ -101,14 +105,14 @@ impl Found {
         }
     }
 
-    /// The partitions of which something was left.
+    /// Takes the list of partitions whose future replicas were preserved.
     pub(in crate::partition) fn take_left(&mut self) -> Vec<TopicPartition> {
         std::mem::take(&mut self.left)
     }
 
-    /// Whether the partition has no records. After a power cut `partition.metadata` may be missing, if
-    /// nothing of the partition was durable: then its directory may be this topic's, or an older one's of the
-    /// same name.
+    /// Whether the partition has no records. After a power failure, `partition.metadata` may be missing if
+    /// the partition was never flushed. The directory may then belong to this topic or to an older one with
+    /// the same name.
     fn is_empty(&self, name: &TopicPartition) -> bool {
         let disk = self.directory.disk();
         let path = self.directory.path().join(name.to_string());
@@ -123,11 +127,12 @@ impl Found {
         self.partitions.len()
     }
 
-    /// Renames what nobody took, so that it is neither used nor lost.
+    /// Renames all unclaimed directories, so that their data is kept but not used.
     pub(in crate::partition) fn set_strays_aside(&mut self) {
         let partitions = std::mem::take(&mut self.partitions).into_keys();
         let partitions = partitions.map(|name| (self.directory.path().join(name.to_string()), name));
         let copies = std::mem::take(&mut self.copies).into_iter().map(|copy| (copy.path, copy.name));
+
         for (from, name) in partitions.chain(copies).collect::<Vec<_>>() {
             let to = self.directory.path().join(format!("{name}.{}{STRAY}", unique()));
             match self.directory.disk().rename(&from, &to) {
@@ -146,8 +151,8 @@ impl Found {
         }
     }
 
-    /// What is noted of a partition that is here. A log `without_replicas` whose recovery point is unknown is
-    /// kept whole: if it were cut at a gap, the records after it would be nowhere else.
+    /// The partition's checkpointed state. A log `without_replicas` whose recovery point is unknown is not
+    /// truncated at a gap, because no other replica has the records after it.
     pub(in crate::partition) fn noted(&self, name: &TopicPartition, without_replicas: bool) -> Noted {
         let Checkpoints { recovery_point, log_start, high_watermark, cleaner } = &self.checkpoints;
         Noted {
@@ -165,11 +170,11 @@ impl Found {
     }
 }
 
-/// What the files of a directory tell of one of its partitions; nothing of one that is new.
+/// A partition's state according to the checkpoint files. A new partition uses the default.
 #[derive(Debug, Default)]
 pub(in crate::partition) struct Noted {
-    /// How to open the log.
+    /// Options for opening the log.
     pub(in crate::partition) opening: Opening,
-    /// The high watermark as it was last written; 0 when it never was.
+    /// The last checkpointed high watermark, or 0 if there is none.
     pub(in crate::partition) high_watermark: Offset,
 }

@@ -1,16 +1,16 @@
-//! Group commit: partitions of a directory are flushed together, in rounds, if somebody waits for their
-//! appends. One sync of the file system makes all of them durable and costs little more than that of one
-//! file. A round takes along whatever was appended during the one before.
+//! Group commit: a directory's partitions whose appends are being waited for are flushed together, in rounds.
+//! One file system sync makes all of them durable and costs little more than syncing one file. Each round
+//! covers everything appended during the previous round.
 //!
-//! If syncs take long, as on a disk behind a network, several rounds are under way at once. No partition is
-//! in two of them. So a follower does not wait for a round without its partitions.
+//! If syncs are slow, as on network storage, several rounds run concurrently, but no partition is in two of
+//! them. A follower then need not wait for a round that has none of its partitions.
 //!
-//! A thread that waits runs the rounds itself until its own partitions are flushed. Then it hands the rest to
-//! another thread that waits, or to one in the background. So no follower's fetcher works for others for
-//! long, and without load no thread has to be woken.
+//! A waiting thread runs rounds itself until its own partitions are flushed. It then leaves the rest to
+//! another waiting thread or a background thread. So no fetcher spends long flushing other partitions, and
+//! under low load no thread has to be woken.
 //!
-//! A sync of the file system writes what other programs have written there, too. Where that takes longer,
-//! every log is synced for itself (`sync_costs`).
+//! A file system sync also writes other processes' dirty pages. If that makes it slower, each log is synced
+//! individually (see `sync_costs`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,25 +27,25 @@ use crate::partition::Partition;
 use crate::partition::in_parallel::in_parallel;
 use crate::partition::replica::FlushTurn;
 
-/// So many rounds may be under way at once where syncs take long.
+/// Applies only while syncs are slow. Otherwise one round runs at a time.
 const AT_ONCE: usize = 4;
 
-/// The rounds of a directory.
+/// A directory's group commit state.
 #[derive(Debug, Default)]
 pub(super) struct GroupCommit {
     rounds: Mutex<Rounds>,
-    /// A round has ended, or there is more for the next.
+    /// Signaled when a round ends or another can begin.
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct Rounds {
-    /// For the next round.
+    /// Requests queued for the next round.
     waiting: Vec<Waiting>,
     under_way: usize,
-    /// The partitions of the rounds under way, by where they are in memory.
+    /// Memory addresses of the partitions in running rounds.
     in_hand: HashSet<usize>,
-    /// Who runs a round, or waits to begin one.
+    /// Number of threads that are running a round or waiting to begin one.
     hands: usize,
     costs: SyncCosts,
 }
@@ -53,12 +53,12 @@ struct Rounds {
 #[derive(Debug)]
 struct Waiting {
     partition: Arc<Partition>,
-    /// Shared with the follower who waits until this is dropped.
+    /// Shared with the follower's fetcher, which blocks until this is dropped.
     ticket: Option<Arc<()>>,
 }
 
-/// Flushes those partitions of which only what is on disk counts. Waits for the disks. A flush that fails
-/// fences the directory: whoever uses the partition next is told so.
+/// Flushes the partitions that acknowledge only flushed records, and blocks until done. A failed flush takes
+/// the directory offline, so the partition's next operation reports the error.
 pub fn flush_together<'a>(partitions: impl Iterator<Item = &'a Arc<Partition>>) {
     let mut of_directories: Vec<(Arc<LogDirectory>, Vec<Arc<Partition>>)> = Vec::new();
     for partition in partitions.filter(|partition| partition.has_to_flush()) {
@@ -69,6 +69,7 @@ pub fn flush_together<'a>(partitions: impl Iterator<Item = &'a Arc<Partition>>) 
             None => of_directories.push((directory, vec![Arc::clone(partition)])),
         }
     }
+
     let first = of_directories.first().and_then(|(_, partitions)| partitions.first());
     let threads = if first.is_some_and(|it| it.context().is_one_thread) { 1 } else { of_directories.len() };
     in_parallel(of_directories, threads, |(directory, partitions)| directory.flush_together(partitions));
@@ -81,11 +82,12 @@ impl Waiting {
 }
 
 impl Rounds {
-    /// Whether something waits that a round may begin with now.
+    /// Whether a new round can start now.
     fn may_begin(&self) -> bool {
         if self.under_way == 0 {
             return !self.waiting.is_empty();
         }
+
         let hurries = |one: &Waiting| one.ticket.is_some() && self.is_free(one);
         self.under_way < AT_ONCE && self.costs.are_high() && self.waiting.iter().any(hurries)
     }
@@ -98,6 +100,7 @@ impl Rounds {
         let waiting = std::mem::take(&mut self.waiting);
         let (round, later): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|one| self.is_free(one));
         self.waiting = later;
+
         self.in_hand.extend(round.iter().map(Waiting::address));
         self.under_way += 1;
         round
@@ -112,7 +115,7 @@ impl Rounds {
 }
 
 impl LogDirectory {
-    /// Has the partition, which says that it is about to be flushed, flushed with the next round.
+    /// Queues the partition for the next round. It must already be marked as having a flush pending.
     pub(in crate::partition) fn flush_soon(self: &Arc<Self>, partition: Arc<Partition>) {
         let mut rounds = self.commits.rounds.lock();
         rounds.waiting.push(Waiting { partition, ticket: None });
@@ -123,18 +126,20 @@ impl LogDirectory {
         let ticket = Arc::new(());
         let waiting =
             partitions.into_iter().map(|partition| Waiting { partition, ticket: Some(Arc::clone(&ticket)) });
+
         let mut rounds = self.commits.rounds.lock();
         rounds.waiting.extend(waiting);
         rounds.hands += 1;
         while Arc::strong_count(&ticket) > 1 {
             self.next_round(&mut rounds);
         }
+
         rounds.hands -= 1;
         self.hand_over(&mut rounds);
     }
 
-    /// Finds somebody to begin the next round, if one may begin. Otherwise whoever runs a round now looks
-    /// again after it.
+    /// Wakes or spawns a thread for the next round, if that round can begin. Otherwise a thread that is
+    /// running a round checks again when it finishes.
     fn hand_over(self: &Arc<Self>, rounds: &mut Rounds) {
         if !rounds.may_begin() {
             return;
@@ -143,6 +148,7 @@ impl LogDirectory {
             self.commits.changed.notify_one();
             return;
         }
+
         let Some(Waiting { partition, .. }) = rounds.waiting.first() else { return };
         let directory = Arc::clone(self);
         partition.context().spawn(move || directory.flush_waiting());
@@ -162,21 +168,24 @@ impl LogDirectory {
         if !rounds.may_begin() {
             return self.commits.changed.wait(rounds);
         }
+
         let round = rounds.begin();
         let began = clock::running();
         let tree = self.tree().filter(|_| rounds.costs.choose(round.len(), began) == Way::Together);
         MutexGuard::unlocked(rounds, || self.flush_all(&round, tree, clock::now()));
+
         let way = if tree.is_some() { Way::Together } else { Way::Each };
         rounds.costs.took(way, round.len(), clock::running().saturating_sub(began));
         rounds.end(round);
         self.commits.changed.notify_all();
     }
 
-    /// Those of this directory with one sync, where `tree` is given.
+    /// Flushes a round. With `tree`, all partitions still in this directory share one sync.
     fn flush_all(&self, round: &[Waiting], tree: Option<&dyn DiskTree>, now: TimestampMs) {
         let partitions: Vec<_> = round.iter().map(|one| &one.partition).collect();
-        // From here on an append asks for the next round.
+        // From here on, an append requests a new flush in the next round.
         partitions.iter().for_each(|partition| partition.take_up_flush());
+
         let alone = match tree {
             Some(tree) => {
                 let (begun, alone) = self.begin(&partitions);
@@ -185,17 +194,18 @@ impl LogDirectory {
             }
             None => partitions,
         };
+
         let threads = alone.first().map_or(1, |partition| partition.context().syncing_threads());
         in_parallel(alone, threads, |partition| drop(partition.flush(now)));
     }
 
-    /// Prepares the flushes of one round. The others are flushed alone after it: they have moved to another
-    /// directory, or somebody else flushes them now.
+    /// Prepares the flushes of one round. Also returns the partitions to flush individually afterward,
+    /// because they have moved to another directory or another thread is flushing them.
     fn begin<'a>(&self, partitions: &[&'a Arc<Partition>]) -> (Vec<Begun<'a>>, Vec<&'a Arc<Partition>>) {
         let mut begun = Vec::with_capacity(partitions.len());
         let mut alone = Vec::new();
         for &partition in partitions {
-            // Nobody waits for a turn while holding another. During a turn the partition stays in its
+            // Never wait for a flush lock while holding another. The lock keeps the partition in its
             // directory.
             match partition.try_flush_turn() {
                 Some(turn) if partition.lies_in(self) => {
@@ -205,29 +215,31 @@ impl LogDirectory {
                 _ => alone.push(partition),
             }
         }
+
         (begun, alone)
     }
 }
 
-/// A flush that is not completed yet.
 struct Begun<'a> {
     partition: &'a Partition,
     flush: Flush,
     turn: FlushTurn<'a>,
 }
 
-/// Makes all of them durable and tells their logs.
+/// Syncs the file system and completes each prepared flush.
 fn sync(tree: &dyn DiskTree, begun: &[Begun<'_>], now: TimestampMs) {
     if begun.is_empty() {
         return;
     }
+
     let synced = tree.sync();
     if let Err(error) = &synced {
         warn!(%error, "file system sync failed, possibly because of another program's file; syncing each log separately");
     }
+
     for Begun { partition, flush, turn } in begun {
         let result = if synced.is_ok() { Ok(()) } else { flush.run() };
-        // Where that failed it has fenced the directory.
+        // A failure has already taken the directory offline.
         drop(partition.complete_flush(turn, flush, result, now));
     }
 }

@@ -1,9 +1,9 @@
-//! A log directory: its identity, and whether it is still trusted.
+//! A log directory: its identity and health.
 //!
-//! `found` is what a start finds in it, `partition_dir` where in it a partition lies, `checkpoints` are
-//! Kafka's files beside the logs. Logs that somebody waits for are flushed by `group_commit`, all others by
-//! `write_back`. `stall` detects a disk that has stopped, and `write_queue` limits the threads that wait for
-//! it. `handover` tracks the request to move its partitions' leadership.
+//! `scan` lists its contents at startup, `partition_dir` manages each partition's subdirectory, and
+//! `checkpoints` holds Kafka's checkpoint files. `group_commit` flushes logs whose appends are being waited
+//! for, and `write_back` flushes all others. `stall` detects a hung disk, and `write_queue` limits the
+//! threads that wait for it. `handover` tracks the request to move its partitions' leadership.
 
 pub(super) mod checkpoints;
 pub(super) mod found;
@@ -47,7 +47,7 @@ use group_commit::GroupCommit;
 use write_back::WriteBack;
 use write_queue::WriteQueue;
 
-/// One entry of `log.dirs`. Fenced for good at the first I/O error that is not a full disk.
+/// One entry of `log.dirs`. The first I/O error other than a full disk takes it offline until a restart.
 #[derive(Debug)]
 pub struct LogDirectory {
     path: PathBuf,
@@ -59,8 +59,8 @@ pub struct LogDirectory {
     hosted: AtomicUsize,
     opening: Mutex<Opening>,
     failures: Arc<Notify>,
-    /// Opened at once: from then on a sync reports every write that failed. `None` where the system cannot
-    /// sync a whole tree.
+    /// Opened up front, because a sync reports only the write errors since the open. `None` if the platform
+    /// cannot sync a whole tree.
     tree: Option<Arc<dyn DiskTree>>,
     commits: GroupCommit,
     write_back: WriteBack,
@@ -71,19 +71,19 @@ pub struct LogDirectory {
     has_resigned: AtomicBool,
 }
 
-/// The opening of the logs in a directory when the node starts.
+/// Progress of loading a directory's logs at startup.
 #[derive(Clone, Copy, Debug)]
 pub struct Opening {
-    /// How many there are to open.
+    /// Number of logs to open.
     pub found: usize,
-    /// How many of them have been, or were given up.
+    /// Number of logs that were opened or abandoned.
     pub opened: usize,
-    /// When the last one of these was; where there is none, when the node started.
+    /// When `opened` last increased, or when the node started if it is still 0.
     pub last: Millis,
 }
 
 impl LogDirectory {
-    /// A directory in good health; `failures` is notified when it is fenced.
+    /// Creates a healthy directory. `failures` is notified when it goes offline.
     pub fn new(
         path: PathBuf,
         id: Uuid,
@@ -117,6 +117,7 @@ impl LogDirectory {
         let disk: Arc<dyn Disk> = watched_disk::WatchedDisk::new(disk, &stalls);
         let tree = disk.tree(&path).ok();
         let offline = offline.into();
+
         Self {
             path,
             id,
@@ -138,7 +139,7 @@ impl LogDirectory {
         }
     }
 
-    /// Where it is.
+    /// The directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -148,27 +149,26 @@ impl LogDirectory {
         self.id
     }
 
-    /// The file system.
+    /// The disk through which its files are accessed.
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
 
-    /// All that is in it, where that can be made durable at once.
+    /// A handle that syncs the whole directory tree at once, if the platform supports that.
     pub(in crate::partition) fn tree(&self) -> Option<&dyn DiskTree> {
         self.tree.as_deref()
     }
 
-    /// Where it lies, with how much room there is.
+    /// The file system that contains the directory, which tracks free space.
     pub fn file_system(&self) -> &Arc<FileSystem> {
         &self.file_system
     }
 
-    /// Whether it gets no new partitions as long as there is another (KIP-1066).
+    /// Whether new partitions avoid this directory while another is available (KIP-1066).
     pub fn is_cordoned(&self) -> bool {
         self.cordoned.load(Ordering::Acquire)
     }
 
-    /// From now on it gets new partitions, or not.
     pub(in crate::partition) fn set_cordoned(&self, cordoned: bool) {
         if self.cordoned.swap(cordoned, Ordering::AcqRel) != cordoned {
             info!(directory = %self.path.display(), cordoned, "log directory cordon state changed");
@@ -180,17 +180,17 @@ impl LogDirectory {
         self.hosted.load(Ordering::Relaxed)
     }
 
-    /// How far the logs are that the start finds in it.
+    /// The progress of log loading at startup.
     pub fn opening(&self) -> Opening {
         *self.opening.lock()
     }
 
-    /// Counts a log that is to be opened at the start.
+    /// Counts a log to open at startup.
     pub(in crate::partition) fn will_open(&self) {
         self.opening.lock().found += 1;
     }
 
-    /// Counts one that has been opened, or was given up.
+    /// Counts a log that was opened or abandoned.
     #[expect(clippy::disallowed_methods, reason = "the time is only shown, as the progress of a start")]
     pub(in crate::partition) fn has_opened(&self) {
         let mut opening = self.opening.lock();
@@ -198,24 +198,22 @@ impl LogDirectory {
         opening.last = clock::monotonic();
     }
 
-    /// Counts a partition that is now in it.
     pub(in crate::partition) fn took(&self) {
         self.hosted.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts one that no longer is.
     pub(in crate::partition) fn gave(&self) {
         self.hosted.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Makes the entries of partitions' directories durable; where that fails, it is fenced.
+    /// Makes the entries of the partition directories durable. A failure takes the directory offline.
     pub(in crate::partition) fn sync_entries(&self) {
         if let Err(error) = self.disk.sync_dir(&self.path) {
             self.fence(&format!("failed to sync {}: {error}", self.path.display()));
         }
     }
 
-    /// Whether it was fenced.
+    /// Whether the directory has failed.
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Acquire)
     }
@@ -269,13 +267,14 @@ impl LogDirectory {
         self.is_handover_pending.swap(is_pending, Ordering::AcqRel) && !is_pending
     }
 
-    /// Decides what an error means: a full disk passes, everything else fences the directory.
+    /// Takes the directory offline, unless the error is a full disk, which is temporary.
     pub fn judge(&self, partition: &TopicPartition, error: &LogError) {
         if error.is_no_space() {
             warn!(%partition, %error, "disk full: a write to the partition's log failed. Free space or \
                 expand the disk");
             return;
         }
+
         self.fence(&format!("{partition}: {error}"));
     }
 
@@ -284,7 +283,7 @@ impl LogDirectory {
         std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone())
     }
 
-    /// Takes the directory offline; its partitions refuse everything from now on.
+    /// Takes the directory offline. Its partitions reject all operations from now on.
     pub fn fence(&self, reason: &str) {
         if !self.offline.swap(true, Ordering::AcqRel) {
             error!(directory = %self.path.display(), reason, "log directory failed and is now offline; \

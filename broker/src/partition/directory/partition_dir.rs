@@ -1,4 +1,4 @@
-//! A partition's own directory within a log directory: what it is called, how it is made, opened and removed.
+//! Names, creates, opens and removes a partition's subdirectory in a log directory.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -17,10 +17,10 @@ use crate::partition::TopicPartition;
 pub(super) const DELETED: &str = "-delete";
 /// Suffix of directories that no topic of the image accounts for.
 pub(super) const STRAY: &str = "-stray";
-/// Suffix of copies that are being filled, to take their original's place (`alter_log_dirs`).
+/// Suffix of future replicas, which replace the original once copied (see `alter_log_dirs`).
 pub(in crate::partition) const FUTURE: &str = "-future";
 
-/// Opens or creates the log of a partition and writes `partition.metadata` where it is missing.
+/// Opens or creates a partition's log, and writes `partition.metadata` if it is missing.
 pub(in crate::partition) fn open(
     directory: &LogDirectory,
     name: &TopicPartition,
@@ -32,8 +32,8 @@ pub(in crate::partition) fn open(
     open_at(directory, directory.path().join(name.to_string()), topic_id, config, opening, now)
 }
 
-/// As [`open`], for a new partition. If that fails, what was made is removed: the partition may be made in
-/// another directory later, and nobody could tell which of the two is the right one.
+/// Like [`open`], for a new partition. A failure removes the new subdirectory: the partition may later be
+/// created in another log directory, and it would be unclear which of the two is valid.
 pub(in crate::partition) fn create(
     directory: &LogDirectory,
     name: &TopicPartition,
@@ -61,6 +61,7 @@ pub(in crate::partition) fn create(
              permissions"
         );
     }
+
     created
 }
 
@@ -82,7 +83,7 @@ fn set_aside(directory: &LogDirectory, path: &Path) -> Result<(), LogError> {
     Ok(())
 }
 
-/// As [`open`], at a path of its own.
+/// Like [`open`], at an explicit path.
 pub(in crate::partition) fn open_at(
     directory: &LogDirectory,
     path: PathBuf,
@@ -99,7 +100,7 @@ pub(in crate::partition) fn open_at(
     Ok(log)
 }
 
-/// The topic that a partition's directory belongs to, if it says.
+/// The topic ID in a partition directory's `partition.metadata`, if there is a valid one.
 pub(super) fn topic_id(disk: &dyn Disk, path: &Path) -> Result<Option<Uuid>, LogError> {
     match PartitionMetadata::read(disk, path) {
         Err(LogError::Corrupt { reason, .. }) => {
@@ -111,7 +112,7 @@ pub(super) fn topic_id(disk: &dyn Disk, path: &Path) -> Result<Option<Uuid>, Log
     }
 }
 
-/// Topic and index out of a directory's name; `None` for anything that is no partition.
+/// Parses a partition directory's name. Returns `None` for any other name.
 pub(super) fn partition_name(name: &str) -> Option<TopicPartition> {
     if [DELETED, STRAY, FUTURE].iter().any(|suffix| name.ends_with(suffix)) {
         return None;
@@ -119,7 +120,7 @@ pub(super) fn partition_name(name: &str) -> Option<TopicPartition> {
     split(name)
 }
 
-/// The partition that a copy's directory is of.
+/// Parses the name of a future replica's directory.
 pub(super) fn copy_name(name: &str) -> Option<TopicPartition> {
     split(name.strip_suffix(FUTURE)?.rsplit_once('.')?.0)
 }
@@ -142,7 +143,7 @@ pub(in crate::partition) fn remove(disk: &dyn Disk, path: &Path) {
     }
 }
 
-/// What a partition's directory is called before it is removed.
+/// The path to which a partition directory is renamed before its removal.
 pub(in crate::partition) fn deleted_path(path: &Path, unique: &str) -> PathBuf {
     with_suffix(path, &format!(".{unique}{DELETED}"))
 }
@@ -159,23 +160,25 @@ thread_local! {
     static COUNTED: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
 }
 
-/// From now on [`unique`] counts on this thread, so that simulations repeat themselves, or is random again.
+/// Switches [`unique_suffix`] on this thread between random values and a fixed sequence, which makes
+/// simulations reproducible.
 #[cfg(test)]
 pub(crate) fn count_names(counted: bool) {
     COUNTED.set(counted.then_some(0));
 }
 
-/// Distinguishes renamed directories: 32 hexadecimal digits, as Kafka's.
+/// Distinguishes renamed directories: 32 hexadecimal digits, as in Kafka.
 pub(in crate::partition) fn unique() -> String {
     #[cfg(test)]
     if let Some(next) = COUNTED.get() {
         COUNTED.set(Some(next + 1));
-        // In no order, like random ones.
+        // Scrambled, so that the names sort like random ones.
         return format!(
             "{:032x}",
             (u128::from(next) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)
         );
     }
+
     let random = || {
         let state = std::hash::RandomState::new();
         std::hash::BuildHasher::hash_one(&state, 0_u8)
@@ -190,6 +193,7 @@ mod tests {
     #[test]
     fn only_partitions_have_partition_names() {
         assert_eq!(partition_name("orders-eu-12"), Some(TopicPartition::new("orders-eu", 12)));
+
         let others = [
             "__cluster_metadata-0",
             "orders-12.abc-delete",

@@ -78,6 +78,7 @@ impl Operations {
         } else {
             self.age.load(Ordering::Relaxed).saturating_add(1)
         };
+
         self.age.store(age, Ordering::Relaxed);
         age
     }

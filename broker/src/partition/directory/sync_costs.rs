@@ -1,24 +1,21 @@
-//! Which way of making several logs durable is faster now: one sync for each log, or one for their file
-//! system, which also writes what other programs have written there. Both are measured while they are used.
-//! Now and then the slower one is tried: at first after a second, then less and less often while it stays
-//! slower.
+//! Chooses the faster strategy for syncing several logs: one sync per log, or one for the whole file system,
+//! which also writes other processes' dirty pages. Each strategy is timed whenever it is used. The slower one
+//! is probed after a second, and then with exponential backoff while it stays slower.
 
 use std::time::Duration;
 
-/// One sync costs less processor time than several, so it may take so many times as long.
+/// One sync uses less CPU than several, so it is preferred until it is slower by this factor.
 const PREFERENCE: u32 = 2;
-/// The other way is tried after so long, ...
+/// Initial interval between probes of the slower strategy.
 const SOON: Duration = Duration::from_secs(1);
-/// ... and at least so often.
 const LATE: Duration = Duration::from_secs(64);
 
-/// A time that is measured over and over is a mean of about so many.
+/// Approximate number of samples in a moving average.
 const STEADY: u32 = 8;
 
-/// To wait so long for syncs is long.
+/// Syncs count as slow once the average round takes this long.
 const LONG: Duration = Duration::from_millis(2);
 
-/// A way of making logs durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Way {
     /// A sync of each log's files.
@@ -27,17 +24,17 @@ pub(super) enum Way {
     Together,
 }
 
-/// How long both take.
+/// Moving averages of the sync latency of both strategies.
 #[derive(Debug)]
 pub(super) struct SyncCosts {
-    /// For one log.
+    /// Time to sync one log.
     each: Option<Duration>,
-    /// For any number of them.
+    /// Time to sync the file system, for any number of logs.
     together: Option<Duration>,
-    /// For whoever waits, whatever the way.
+    /// Duration of a round with either strategy.
     wait: Duration,
     better: Way,
-    /// When the other one is tried, and how long that was put off.
+    /// When the slower strategy is next tried.
     trial: Duration,
     put_off: Duration,
 }
@@ -51,7 +48,7 @@ impl Default for SyncCosts {
 }
 
 impl SyncCosts {
-    /// What to do with so many logs; `now` since some beginning.
+    /// Chooses the strategy for a round of `logs` logs. `now` is monotonic, with an arbitrary origin.
     pub(super) fn choose(&mut self, logs: usize, now: Duration) -> Way {
         let (each, together) = match (self.each, self.together) {
             _ if logs < 2 => return Way::Each,
@@ -59,15 +56,18 @@ impl SyncCosts {
             (None, _) => return Way::Each,
             (Some(each), Some(together)) => (each, together),
         };
+
         let of_all = each.saturating_mul(count(logs)).saturating_mul(PREFERENCE);
         let better = if together <= of_all { Way::Together } else { Way::Each };
         if better != self.better {
             (self.better, self.put_off) = (better, SOON);
             self.trial = now + SOON;
         }
+
         if now < self.trial {
             return better;
         }
+
         self.put_off = (self.put_off * 2).min(LATE);
         self.trial = now + self.put_off;
         match better {
@@ -76,15 +76,16 @@ impl SyncCosts {
         }
     }
 
-    /// Whether syncs take so long that several should be under way at once.
+    /// Whether syncs are so slow that several should run concurrently.
     pub(super) fn are_high(&self) -> bool {
         self.wait >= LONG
     }
 
-    /// So many logs took so long.
+    /// Records the duration of a round.
     pub(super) fn took(&mut self, way: Way, logs: usize, time: Duration) {
         self.wait = smoothed(Some(self.wait), time, STEADY);
-        // What is seldom used was measured long ago.
+
+        // The slower strategy's average is stale, so the new sample replaces it.
         let of = if way == self.better { STEADY } else { 1 };
         match way {
             Way::Each => self.each = Some(smoothed(self.each, time / count(logs).max(1), of)),
@@ -93,7 +94,7 @@ impl SyncCosts {
     }
 }
 
-/// The mean in which the new time is one of `of`.
+/// Exponential moving average in which the new sample has the weight `1 / window`.
 fn smoothed(old: Option<Duration>, new: Duration, of: u32) -> Duration {
     old.map_or(new, |old| (old * (of - 1) + new) / of)
 }
@@ -112,7 +113,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// Rounds of ten logs for so long; how many there were of each way, and of both.
+    /// Runs rounds of ten logs for `seconds`. Returns the numbers of per-log and of file system rounds.
     fn rounds(
         costs: &mut SyncCosts,
         now: &mut Duration,
@@ -135,6 +136,7 @@ mod tests {
                 Way::Together => counts.1 += 1,
             }
         }
+
         counts
     }
 
@@ -144,10 +146,12 @@ mod tests {
         let mut now = Duration::ZERO;
         let (each, together) = rounds(&mut costs, &mut now, 200, 1, 2);
         assert!((5..10).contains(&each) && together > 90_000, "{each} {together}");
-        // Somebody else begins to write much.
+
+        // Another process starts writing heavily.
         let (each, together) = rounds(&mut costs, &mut now, 200, 1, 500);
         assert!(each > 15_000 && (5..12).contains(&together), "{each} {together}");
-        // And ends.
+
+        // The other process stops.
         rounds(&mut costs, &mut now, LATE.as_secs() + 1, 1, 2);
         let (each, together) = rounds(&mut costs, &mut now, 10, 1, 2);
         assert!(each < 5 && together > 4_000, "{each} {together}");
@@ -160,6 +164,7 @@ mod tests {
             costs.took(Way::Each, LOGS, 4 * LONG);
         }
         assert!(costs.are_high());
+
         for _ in 0..2 * LOGS {
             costs.took(Way::Together, LOGS, LONG / 4);
         }

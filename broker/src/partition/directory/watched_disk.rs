@@ -1,5 +1,5 @@
-//! The disk of a log directory. It reports every write and sync to the stall detector, and it hands a worker
-//! thread's other tasks over before every read and sync.
+//! Wraps a log directory's disk. It reports every write and sync to the stall detector, and moves the Tokio
+//! worker's other tasks to another thread before every read and sync.
 
 use std::fs::File;
 use std::io::{self, IoSlice};

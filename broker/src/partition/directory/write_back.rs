@@ -1,6 +1,6 @@
-//! Logs that nobody waits for are flushed one after the other, each as soon as it has gathered
-//! `ottla.log.flush.bytes` or has finished a segment. Otherwise the kernel would write gigabytes at once, now
-//! and then, and everybody else would wait for the disk.
+//! Background flushing of logs that no request waits for. A log is queued once it has `ottla.log.flush.bytes`
+//! of unflushed data or has rolled a segment. Otherwise the kernel would periodically write gigabytes at once
+//! and stall all other I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,26 +11,27 @@ use parking_lot::Mutex;
 use super::LogDirectory;
 use crate::partition::Partition;
 
-/// So many logs of a directory are flushed at once at most, if more become due than one thread can flush.
+/// Per directory. More than one thread runs only if logs become due faster than it can flush them.
 const AT_ONCE: usize = 4;
 
-/// The logs of a directory whose turn comes.
+/// A directory's queue of logs to flush.
 #[derive(Debug, Default)]
 pub(super) struct WriteBack(Mutex<Queue>);
 
 #[derive(Debug, Default)]
 struct Queue {
     waiting: VecDeque<Arc<Partition>>,
-    /// Who works on it.
+    /// Number of threads that drain the queue.
     hands: usize,
 }
 
 impl LogDirectory {
-    /// Has the partition, which says that it is about to be flushed, flushed in its turn.
+    /// Queues the partition for a background flush. It must already be marked as having a flush pending.
     pub(in crate::partition) fn flush_in_turn(self: &Arc<Self>, partition: Arc<Partition>) {
         let context = Arc::clone(partition.context());
         let mut queue = self.write_back.0.lock();
         queue.waiting.push_back(partition);
+
         if queue.hands < AT_ONCE {
             queue.hands += 1;
             drop(queue);
@@ -51,7 +52,7 @@ impl LogDirectory {
 }
 
 impl WriteBack {
-    /// The next log; `None` if this thread has nothing more to do.
+    /// Pops the next partition. If there is none, deregisters the calling worker.
     fn next(&self) -> Option<Arc<Partition>> {
         let mut queue = self.0.lock();
         let next = queue.waiting.pop_front();

@@ -34,16 +34,17 @@ pub enum AppendMode {
     MayBlock,
 }
 
-/// What was found out about a batch's transaction.
+/// The result of verifying a batch's transaction.
 #[derive(Debug, Clone, Copy)]
 pub enum Verification {
     /// The batch is not transactional, or verification is disabled.
     Skipped,
-    /// The coordinator has confirmed it under this guard. Without a guard it was open in the partition.
+    /// The coordinator confirmed the transaction under this guard. `None` means that the transaction was
+    /// already open in the partition.
     Passed(Option<Guard>),
 }
 
-/// A batch that a leader is asked to append.
+/// The arguments of an append on the leader.
 pub(super) struct LeaderAppend<'a> {
     pub(super) records: Bytes,
     pub(super) origin: Origin,
@@ -52,14 +53,14 @@ pub(super) struct LeaderAppend<'a> {
     pub(super) now: TimestampMs,
 }
 
-/// What entitles a batch to begin or end a transaction.
+/// The basis on which a batch may begin or end a transaction.
 #[derive(Clone, Copy)]
 pub(super) enum Claim<'a> {
-    /// The caller knows.
+    /// The caller has already determined the verification status.
     Standing(Standing),
-    /// This guard, if it still holds when the log is locked.
+    /// A verification guard, which must still be valid once the log is locked.
     Guard(Guard),
-    /// A marker, if `is_current` accepts the leader epoch when the log is locked.
+    /// A marker. `is_current` must accept the leader epoch once the log is locked.
     Marker { standing: Standing, is_current: &'a dyn Fn(i32) -> bool },
 }
 
@@ -74,12 +75,12 @@ impl From<Verification> for Claim<'_> {
 }
 
 impl Partition {
-    /// Appends one produce request's records as the leader. With [`RequiredAcks::All`] the caller waits with
-    /// [`Partition::wait_committed_under`] afterwards. A page-cache write: short, but not for a task that
-    /// must never block. It verifies no transaction: see [`Partition::append_verified`].
+    /// Appends one produce request's records as the leader. With [`RequiredAcks::All`], the caller then
+    /// awaits [`Partition::wait_committed_under`]. The write goes to the page cache, so it is fast but can
+    /// block. Transactions are not verified: see [`Partition::append_verified`].
     ///
     /// # Errors
-    /// Nothing was written then.
+    /// On any error, nothing was written.
     pub fn append(
         self: &Arc<Self>,
         records: Bytes,
@@ -95,7 +96,7 @@ impl Partition {
     /// another broker has taken over, so with acks=1 the caller checks [`Self::is_acknowledgeable`].
     ///
     /// # Errors
-    /// As those, or [`ProduceError::WouldBlock`].
+    /// The same as those methods, or [`ProduceError::WouldBlock`].
     pub fn append_from_client(
         self: &Arc<Self>,
         records: Bytes,
@@ -114,11 +115,11 @@ impl Partition {
         append: &LeaderAppend<'_>,
         mode: AppendMode,
     ) -> Result<Appended, ProduceError> {
-        // Before the lock, too: a follower that truncates the log holds it for long.
+        // Also check before locking, because a follower's truncation can hold the lock for a long time.
         let leadership = self.leadership_state.leadership();
         self.check_may_append(&leadership, RequiredAcks::Leader)?;
 
-        // Before the validation, which the queued attempt would repeat.
+        // Fail before validating, because the queued attempt would validate again.
         if mode == AppendMode::Quick && self.has_slow_writes() && self.log.is_locked() {
             return Err(ProduceError::WouldBlock);
         }
@@ -163,12 +164,14 @@ impl Partition {
             self.guards.lock().appended(&header);
             log.forget_replicated(self.high_watermark());
         }
+
         if let Some(header) = &of_client {
             let mut refusals = self.refusals.lock();
             if outcome.is_err() || !refusals.is_empty() {
                 refusals.note(header, &outcome, leader_epoch, append.now);
             }
         }
+
         outcome
     }
 
@@ -176,7 +179,7 @@ impl Partition {
     /// because its sender's connection also carries the appends for all other partitions.
     ///
     /// # Errors
-    /// The append's own, or the log is blocked.
+    /// The append failed, or the log is blocked.
     pub async fn append_unless_blocked(
         self: &Arc<Self>,
         append: impl FnOnce(&Arc<Self>) -> Result<Appended, ProduceError> + Send + 'static,
@@ -192,7 +195,8 @@ impl Partition {
         if is_blocked() {
             return Err(blocked());
         }
-        // It takes no write permit, which a roll would keep from producers. There are few such senders.
+        // Skip the write permit: during a roll, holding one would starve producers. There are few such
+        // senders.
         self.context.run_coordinator_appends(|| append(self))
     }
 
@@ -218,7 +222,7 @@ impl Partition {
                     .then_some(standing)
                     .ok_or(ProduceError::NotLeader)
             }
-            // Another broker has led meanwhile. That is not the producer's fault: it is to try again.
+            // Another broker has led since the verification, so return an error that the producer retries.
             (Claim::Guard(guard), _) if !self.leadership_state.epochs_led().contains(guard.leader_epoch) => {
                 Err(ProduceError::NotLeader)
             }
@@ -247,7 +251,7 @@ impl Partition {
             .map_err(ProduceError::Append)?;
 
         if appended.duplicate {
-            // The log has it, whoever appended it: it counts under this epoch.
+            // The batch is in the log, so acknowledge it under this epoch even if another leader appended it.
             appended.leader_epoch = epoch;
         } else {
             self.advance(log, appended.size);
@@ -269,21 +273,24 @@ impl Partition {
         if !leadership.here {
             return Err(ProduceError::NotLeader);
         }
+
         if acks == RequiredAcks::All {
             let (isr, min) = self.in_sync(leadership);
             if isr < min {
                 return Err(ProduceError::NotEnoughReplicas { isr, min });
             }
         }
+
         Ok(())
     }
 
-    /// Takes room for `bytes` on the disk. A log whose cut is not noted yet has none.
+    /// Reserves `bytes` of disk space. Always fails while a truncation is not yet checkpointed.
     fn take_room(&self, bytes: usize, origin: Origin) -> Result<(), ProduceError> {
         let is_client = origin == Origin::Client && !has_tiering_state(&self.name.topic);
         let writer = if is_client { Writer::Client } else { Writer::Coordinator };
         let directory = self.log.directory();
         let file_system = directory.file_system();
+
         if self.pending_truncation.unnoted().is_some() || !file_system.take(bytes, writer) {
             return Err(ProduceError::NoSpace { reserve: file_system.reserve() });
         }
@@ -296,8 +303,8 @@ impl Partition {
         }
     }
 
-    /// Hides the records below `before`, or all that are committed; returns the log start. The caller writes
-    /// the checkpoint of log starts then.
+    /// Advances the log start offset to `before`, or to the high watermark, and returns the new log start
+    /// offset. The caller must then checkpoint it.
     ///
     /// # Errors
     /// This broker does not lead, the topic is only compacted, or the offset is not in `0..=` the high
@@ -310,11 +317,13 @@ impl Partition {
         if config.compact && !config.delete {
             return Err(PartitionError::Compacted);
         }
+
         let high_watermark = self.high_watermark();
         let before = before.unwrap_or(high_watermark);
         if before < Offset::ZERO || before > high_watermark {
             return Err(PartitionError::OffsetOutOfRange(before));
         }
+
         log.advance_start_offset(before).inspect_err(|error| self.judge(error))?;
         self.advance(log, 0);
         Ok(log.start_offset())

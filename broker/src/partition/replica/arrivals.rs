@@ -1,19 +1,19 @@
-//! Bytes that were appended above the high watermark. Consumers who wait for a number of bytes are told of
-//! them when the high watermark passes them.
+//! Tracks the bytes appended above the high watermark. They count toward a waiting fetch's `min_bytes` once
+//! the high watermark passes them.
 
 use std::collections::VecDeque;
 
 use ottla_log::Offset;
 
-/// More appends than this are taken together.
+/// Further appends are merged into the last entry.
 const MOST: usize = 1024;
 
-/// Appends above the high watermark: where each ends, and its bytes.
+/// The end offset and size of each append above the high watermark.
 #[derive(Debug, Default)]
 pub(super) struct Arrivals(VecDeque<(Offset, usize)>);
 
 impl Arrivals {
-    /// `bytes` were appended up to `end`.
+    /// Records an append of `bytes` that ends at `end`.
     pub(super) fn push(&mut self, end: Offset, bytes: usize) {
         let is_full = self.0.len() >= MOST;
         match self.0.back_mut().filter(|_| is_full) {
@@ -22,7 +22,7 @@ impl Arrivals {
         }
     }
 
-    /// Everything below `high_watermark` can be read: so many bytes more than before.
+    /// Removes the appends below `high_watermark`, and returns their total size.
     pub(super) fn take(&mut self, high_watermark: Offset) -> usize {
         let mut bytes = 0_usize;
         while let Some((end, more)) = self.0.front().copied()
@@ -45,6 +45,7 @@ mod tests {
         for (end, bytes) in [(10, 100), (20, 200), (30, 300)] {
             arrivals.push(Offset(end), bytes);
         }
+
         assert_eq!(arrivals.take(Offset(9)), 0);
         assert_eq!(arrivals.take(Offset(20)), 300);
         assert_eq!(arrivals.take(Offset(20)), 0);

@@ -1,43 +1,43 @@
 //! A partition's offsets, which are read without its lock.
 //!
-//! - log start ≤ high watermark ≤ log end, once whoever changes the log has told of it.
-//! - The high watermark only rises, whoever raises it. [`Bounds::cut`] alone lowers it, with a log that a
-//!   follower cuts: that does not happen under a leader that is here.
+//! - log start ≤ high watermark ≤ log end, once a change to the log has been published.
+//! - The high watermark is monotonic across threads. Only [`Bounds::truncate`] lowers it, when a follower
+//!   truncates its log. That never happens while this broker leads.
 //! - log start ≤ last stable offset ≤ high watermark.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use ottla_log::{LogView, Offset};
 
-/// A low watermark that is not known.
+/// Sentinel for an unknown offset.
 const UNKNOWN: i64 = -1;
 
 #[derive(Debug)]
 pub(super) struct Bounds {
     log_start: AtomicI64,
     log_end: AtomicI64,
-    /// What is below counts as this replica's, where there are others.
+    /// The end offset that this replica acknowledges for replication.
     own_end: AtomicI64,
     high_watermark: AtomicI64,
     low_watermark: AtomicI64,
-    /// Where the first transaction without a marker begins; `i64::MAX` if there is none.
+    /// First offset of the earliest open transaction, or `i64::MAX` if there is none.
     first_open: AtomicI64,
-    /// No marker that has ended a transaction lies above it. It never goes back.
+    /// Upper bound on the offsets of markers that ended a transaction. It never decreases.
     last_marker: AtomicI64,
 }
 
-/// What the last stable offset does when the high watermark rises.
+/// The effect of a high watermark increase on the last stable offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stability {
     /// It rises no further than the high watermark did.
     Follows,
     /// A transaction may have ended, which makes older records readable.
     MayLeap,
-    /// An open transaction holds it.
+    /// An open transaction blocks it.
     IsHeld,
 }
 
-/// Up to where consumers read. Both offsets are of one moment.
+/// A consistent snapshot of the offsets that limit consumer reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Readable {
     pub(super) high_watermark: Offset,
@@ -45,7 +45,7 @@ pub(super) struct Readable {
 }
 
 impl Bounds {
-    /// Of a log that goes from `start` to `end`. The high watermark begins at `checkpointed`, within the log.
+    /// The high watermark starts at `checkpointed`, clamped to the log's range.
     pub(super) fn new(start: Offset, end: Offset, checkpointed: Offset) -> Self {
         Self {
             log_start: AtomicI64::new(start.0),
@@ -68,14 +68,14 @@ impl Bounds {
         Offset(self.log_end.load(Ordering::Acquire))
     }
 
-    /// Takes over where the log starts and ends.
+    /// Publishes the log's start and end offsets.
     pub(super) fn set_log(&self, start: Offset, end: Offset) {
         self.log_start.store(start.0, Ordering::Release);
         self.log_end.store(end.0, Ordering::Release);
     }
 
-    /// Takes over the log's transactions. This comes before [`Self::set_log`], so that it is known by the
-    /// time that the high watermark passes them.
+    /// Publishes the log's transaction offsets. Call it before [`Self::set_log`], so that they are visible by
+    /// the time the high watermark passes them.
     pub(super) fn set_transactions(&self, first_open: Option<Offset>, last_marker: Option<Offset>) {
         if let Some(marker) = last_marker {
             self.last_marker.fetch_max(marker.0, Ordering::AcqRel);
@@ -83,7 +83,7 @@ impl Bounds {
         self.first_open.store(first_open.unwrap_or(Offset::MAX).0, Ordering::Release);
     }
 
-    /// What the last stable offset has done, now that the high watermark has risen from `before`.
+    /// The effect on the last stable offset of raising the high watermark from `before`.
     pub(super) fn stability_above(&self, before: Offset) -> Stability {
         if self.last_marker.load(Ordering::Acquire) >= before.0 {
             Stability::MayLeap
@@ -94,7 +94,7 @@ impl Bounds {
         }
     }
 
-    /// Up to where the log counts as this replica's: its end, or the end of what is on disk.
+    /// The end offset that this replica acknowledges: the log end, or the end of the flushed data.
     pub(super) fn own_end(&self) -> Offset {
         Offset(self.own_end.load(Ordering::Acquire))
     }
@@ -108,12 +108,12 @@ impl Bounds {
         Offset(self.high_watermark.load(Ordering::Acquire))
     }
 
-    /// Moves the high watermark up to `to`; whether it was below.
+    /// Raises the high watermark to `to`. Returns whether it changed.
     pub(super) fn raise_high_watermark(&self, to: Offset) -> bool {
         self.high_watermark.fetch_max(to.0, Ordering::AcqRel) < to.0
     }
 
-    /// Moves the high watermark into a log that was cut. Returns where it was, if that is above the log's
+    /// Clamps the high watermark to a truncated log. Returns its previous value if that was above the new log
     /// end.
     pub(super) fn cut(&self, start: Offset, end: Offset) -> Option<Offset> {
         let before = self.high_watermark();
@@ -121,18 +121,18 @@ impl Bounds {
         (before > end).then_some(before)
     }
 
-    /// Up to where consumers read `log` now.
+    /// The current limits for consumer reads of `log`.
     pub(super) fn readable(&self, log: &LogView) -> Readable {
         let high_watermark = self.high_watermark().min(log.end_offset());
         Readable::new(high_watermark, log.first_unstable_offset(high_watermark))
     }
 
-    /// The least log start of all replicas that live, `None` while it is not known.
+    /// The lowest log start offset of all live replicas, if known.
     pub(super) fn low_watermark(&self) -> Option<Offset> {
         Some(Offset(self.low_watermark.load(Ordering::Acquire))).filter(|low| low.0 != UNKNOWN)
     }
 
-    /// Notes the least log start; whether it is another than before.
+    /// Returns whether the low watermark changed.
     pub(super) fn set_low_watermark(&self, low: Option<Offset>) -> bool {
         let low = low.map_or(UNKNOWN, |low| low.0);
         self.low_watermark.swap(low, Ordering::AcqRel) != low
@@ -140,7 +140,8 @@ impl Bounds {
 }
 
 impl Readable {
-    /// `first_unstable` is where the first transaction begins whose end is not below the high watermark.
+    /// `first_unstable` is the first offset of the earliest transaction without a marker below the high
+    /// watermark.
     fn new(high_watermark: Offset, first_unstable: Option<Offset>) -> Self {
         let last_stable_offset = first_unstable.map_or(high_watermark, |first| first.min(high_watermark));
         Self { high_watermark, last_stable_offset }

@@ -1,4 +1,4 @@
-//! A partition as the log cleaner sees it: how far it was cleaned, what of it can be cleaned now.
+//! The log cleaner's interface to a partition: its cleaner offset and cleanable range.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,22 +12,22 @@ use super::Partition;
 /// How long a backup that has stopped can hold back the cleaner.
 const BACKUP_LIMIT_MS: i64 = 600_000;
 
-/// Whether the log may be cleaned. How far it was cleaned the log knows itself: a cut lowers that.
+/// Controls whether the log may be cleaned. The log tracks the cleaner offset, because truncation lowers it.
 #[derive(Debug, Default)]
 pub(super) struct CleaningGate {
-    /// A cleaning found the log to be damaged.
+    /// The cleaner found corruption in the log.
     is_damaged: AtomicBool,
     turn: Mutex<Turn>,
 }
 
-/// A paused log may still be cleaned by whoever began before.
+/// A cleaning that began before a pause may still be running.
 #[derive(Debug, Default)]
 struct Turn {
     is_taken: bool,
     is_paused: bool,
-    /// The backup lacks the records from this offset on. The limit holds until this time.
+    /// The first offset that is not backed up, and the time at which this limit expires.
     limit: Option<(Offset, Millis)>,
-    /// Where the backup's upload was when it set the limit.
+    /// The backup's upload position when it set the limit.
     upload_position: Option<Offset>,
 }
 
@@ -45,7 +45,7 @@ impl CleaningGate {
 }
 
 impl Partition {
-    /// Where its last cleaning ended, if there was one.
+    /// The offset at which the last cleaning ended, if any.
     pub fn cleaned_up_to(&self) -> Option<Offset> {
         self.inspect(LogView::cleaned_up_to).flatten()
     }
@@ -55,23 +55,24 @@ impl Partition {
         self.inspect(|log| log.config().compact).unwrap_or(false)
     }
 
-    /// Whether a cleaning found the log to be damaged.
+    /// Whether the cleaner found corruption in the log.
     pub fn is_uncleanable(&self) -> bool {
         self.cleaning.is_damaged.load(Ordering::Acquire)
     }
 
-    /// It is left alone from now on, until the node is started again.
+    /// Excludes the partition from cleaning until the node restarts.
     pub fn set_uncleanable(&self) {
         self.cleaning.is_damaged.store(true, Ordering::Release);
     }
 
-    /// What can be cleaned, for a log that is to be compacted.
+    /// The cleanable range, or `None` if the log is not subject to compaction.
     ///
     /// # Errors
     /// Indexes cannot be read.
     pub fn cleanable(&self, now: TimestampMs) -> Result<Option<Cleanable>, LogError> {
         let limit = self.cleaning.turn.lock().limit.filter(|(_, until)| *until > self.context.now());
         let limit = limit.filter(|_| self.leadership().here).map_or(Offset::MAX, |(offset, _)| offset);
+
         let cleanable = self.look(|log| {
             let compact = log.config().compact && !log.is_restoring();
             compact
@@ -102,6 +103,7 @@ impl Partition {
         if !self.cleaning.begin() {
             return Ok(None);
         }
+
         let mut cleaning = self.look(|log| log.cleaning(cleanable)).transpose();
         match &mut cleaning {
             Ok(Some(_)) if self.is_in_sync_everywhere() => {}
@@ -111,30 +113,29 @@ impl Partition {
         cleaning
     }
 
-    /// Whether every replica has what is below the high watermark. One that lags may have the records of a
-    /// transaction and still need its marker (decision 23).
+    /// Whether all replicas are in the ISR. A lagging replica may have a transaction's records and still need
+    /// its marker (decision 23).
     fn is_in_sync_everywhere(&self) -> bool {
         let isr = self.isr();
         self.leadership().replicas.iter().all(|replica| isr.contains(replica))
     }
 
-    /// Ends a cleaning, however it went.
+    /// Ends a cleaning, whether or not it succeeded.
     pub fn end_cleaning(&self) {
         self.cleaning.end();
     }
 
-    /// Whether the log is not to be cleaned now, because it moves to another directory. A cleaning that goes
-    /// on is to end.
+    /// Whether cleaning is paused because the log is moving to another directory. A running cleaning must
+    /// then abort.
     pub fn is_cleaning_paused(&self) -> bool {
         self.cleaning.turn.lock().is_paused
     }
 
-    /// From now on no cleaning begins, or any may.
+    /// Pauses or resumes cleaning.
     pub(in crate::partition) fn pause_cleaning(&self, is_paused: bool) {
         self.cleaning.turn.lock().is_paused = is_paused;
     }
 
-    /// Whether a cleaning goes on.
     pub(in crate::partition) fn is_being_cleaned(&self) -> bool {
         self.cleaning.turn.lock().is_taken
     }
@@ -154,10 +155,13 @@ mod tests {
     fn a_pause_lets_the_cleaning_end_that_goes_on() {
         let gate = CleaningGate::default();
         assert!(gate.begin());
+
         gate.turn.lock().is_paused = true;
         assert!(!gate.begin() && gate.turn.lock().is_taken, "the first one goes on");
+
         gate.end();
         assert!(!gate.begin() && !gate.turn.lock().is_taken);
+
         gate.turn.lock().is_paused = false;
         assert!(gate.begin());
     }

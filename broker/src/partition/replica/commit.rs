@@ -1,5 +1,5 @@
-//! Who waits for acks=all, until the high watermark has passed the batch; and for DeleteRecords, until the
-//! low watermark has. With acks=0 or 1, a batch waits only during a handover.
+//! Waiting for replication. An acks=all produce waits for the high watermark, and DeleteRecords for the low
+//! watermark. With acks=0 or 1, a batch waits only during a leadership handover.
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{Appended, LeaderEpoch, Offset};
@@ -9,7 +9,7 @@ use super::Partition;
 use super::leadership::EpochsLed;
 use crate::partition::{PartitionError, ProduceError};
 
-/// How far a partition is committed, for those who wait for that.
+/// Publishes a partition's commit progress to waiting requests.
 #[derive(Debug)]
 pub(super) struct Commits(watch::Sender<Committed>);
 
@@ -28,7 +28,7 @@ impl Commits {
 }
 
 impl Committed {
-    /// Whether what was appended under `epoch` is safe below `offset`.
+    /// Whether the records below `offset` that were appended under `epoch` are committed.
     fn has(&self, epoch: i32, offset: Offset) -> bool {
         self.led.contains(epoch) && self.high_watermark >= offset
     }
@@ -41,8 +41,8 @@ impl Committed {
 }
 
 impl Partition {
-    /// Whether what was appended is safe already, because there is no other replica. Otherwise the caller has
-    /// to wait.
+    /// Whether the batch is already committed because this is the only replica. Otherwise the caller must
+    /// wait.
     pub fn is_committed_alone(&self, appended: &Appended) -> bool {
         let leadership = self.leadership_state.leadership();
         leadership.is_alone()
@@ -50,31 +50,31 @@ impl Partition {
             && self.high_watermark() > appended.last_offset
     }
 
-    /// Whether this broker leads, and has since the epoch with no other leader in between.
+    /// Whether this broker has been the leader continuously since `epoch`.
     pub fn leads_since(&self, epoch: i32) -> bool {
         self.leadership_state.leadership().here && self.commits.0.borrow().led.contains(epoch)
     }
 
-    /// The high watermark for what was appended under `epoch`: `None` once another broker may have led,
-    /// when something else may be at these offsets.
+    /// The high watermark for records appended under `epoch`. Returns `None` once another broker may have
+    /// led, because those offsets may then hold different records.
     pub fn committed_under(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let committed = *self.commits.0.borrow();
         let counts = committed.led.contains(epoch.0) || !is_enforced(Invariant::AskForEpoch);
         counts.then_some(committed.high_watermark)
     }
 
-    /// Waits until the high watermark is at or above `offset`, under the epoch of now.
+    /// Waits until the high watermark reaches `offset` in the current leader epoch.
     #[cfg(test)]
     pub(crate) async fn wait_committed(&self, offset: Offset) -> Result<(), ProduceError> {
         let epoch = self.leadership_state.leadership().epoch;
         self.wait_committed_under(LeaderEpoch(epoch), offset).await
     }
 
-    /// Waits until what was appended under `epoch`, below `offset`, is safe.
+    /// Waits until the records below `offset` that were appended under `epoch` are committed.
     ///
     /// # Errors
-    /// The partition has another leader, or had one meanwhile, or is gone, or its directory failed; or fewer
-    /// replicas are in sync by then than must be.
+    /// The leader changed, the partition was removed, its directory failed, or the ISR has shrunk below
+    /// `min.insync.replicas`.
     pub async fn wait_committed_under(&self, epoch: LeaderEpoch, offset: Offset) -> Result<(), ProduceError> {
         let mut committed = self.commits.0.subscribe();
         let decided = |now: &Committed| now.has(epoch.0, offset) || now.is_over(epoch.0);
@@ -83,6 +83,7 @@ impl Partition {
             _ if self.log.is_offline() => return Err(ProduceError::Offline),
             _ => return Err(ProduceError::NotLeader),
         }
+
         if self.leadership_state.leadership().is_alone() || self.has_enough_in_sync() {
             Ok(())
         } else {
@@ -128,7 +129,7 @@ impl Partition {
         self.leadership_state.leadership().here && self.leadership_state.epochs_led().contains(epoch.0)
     }
 
-    /// Waits until all replicas that live begin at `offset` or above; returns where the last of them does.
+    /// Waits until the log start offset of every live replica reaches `offset`. Returns the low watermark.
     ///
     /// # Errors
     /// The partition has another leader or is gone, or its directory failed.
@@ -138,13 +139,13 @@ impl Partition {
         let reached = || self.low_watermark().filter(|low| *low >= offset);
         let decided = |now: &Committed| reached().is_some() || now.is_over(epoch);
         let known = committed.wait_for(decided).await.is_ok_and(|now| now.led.contains(epoch));
+
         self.check_leader(-1)?;
         reached().filter(|_| known).ok_or(PartitionError::NotLeader)
     }
 
-    /// Has those who wait look again. The high watermark is read under the lock of the channel: otherwise one
-    /// thread could read it, another could move it and tell of it, and the first would then tell of the old
-    /// one last.
+    /// Publishes the commit state and wakes the waiters. The high watermark is read under the channel's lock.
+    /// Otherwise a thread could overwrite a newer value that another thread has just published.
     pub(super) fn tell_committed(&self) {
         self.context.due.mark_high_watermarks();
         self.commits.0.send_modify(|committed| {

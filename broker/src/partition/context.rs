@@ -87,8 +87,8 @@ impl BrokerContext {
 
     /// Opens and flushes logs on the calling thread only, and copies them in chunks of the given size.
     #[cfg(test)]
-    pub(crate) fn in_one_thread(self, piece: usize) -> Self {
-        Self { piece, is_one_thread: true, ..self }
+    pub(crate) fn in_one_thread(self, copy_chunk_bytes: usize) -> Self {
+        Self { piece: copy_chunk_bytes, is_one_thread: true, ..self }
     }
 
     /// Maximum number of threads that sync logs individually.

@@ -5,12 +5,12 @@ use parking_lot::Mutex;
 /// Applies `work` to every item on at most `threads` threads, including the calling thread. The results are
 /// grouped by thread, not in input order.
 pub(super) fn in_parallel<T: Send, R: Send>(
-    all: Vec<T>,
+    items: Vec<T>,
     threads: usize,
     work: impl Fn(T) -> R + Sync,
 ) -> Vec<R> {
-    let threads = threads.clamp(1, all.len().max(1));
-    let queue = Mutex::new(all.into_iter());
+    let threads = threads.clamp(1, items.len().max(1));
+    let queue = Mutex::new(items.into_iter());
     let work = || {
         let next = || queue.lock().next();
         std::iter::from_fn(next).map(&work).collect::<Vec<_>>()
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_is_done_once_by_however_many() {
+    fn processes_each_item_once_with_any_thread_count() {
         for threads in [0, 1, 3, 100] {
             let mut results = in_parallel((0..50).collect(), threads, |number: i32| number * 2);
             if threads <= 1 {

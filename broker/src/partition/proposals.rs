@@ -98,8 +98,8 @@ pub struct IsrChangeCounts {
 impl IsrChanges {
     /// Counts a controller response. As in Kafka, changes that the controller makes itself when a broker goes
     /// down are not counted.
-    pub(super) fn count(&self, proposal: &Proposal, answer: &Answer) {
-        let counter = match answer {
+    pub(super) fn count(&self, proposal: &Proposal, outcome: &Answer) {
+        let counter = match outcome {
             Answer::Accepted { .. } if proposal.grows => &self.expands,
             Answer::Accepted { .. } => &self.shrinks,
             Answer::Refused | Answer::Overtaken => &self.failed,
@@ -124,11 +124,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_became_of_proposals_is_counted() {
+    fn counts_proposal_outcomes() {
         let changes = IsrChanges::default();
         let accepted = Answer::Accepted { leader_epoch: 1, partition_epoch: 1, isr: Vec::new() };
 
-        for (grows, answer) in [
+        for (is_expansion, outcome) in [
             (true, &accepted),
             (false, &accepted),
             (false, &accepted),
@@ -136,9 +136,14 @@ mod tests {
             (false, &Answer::Overtaken),
             (true, &Answer::Again),
         ] {
-            let proposal =
-                Proposal { version: 1, leader_epoch: 1, partition_epoch: 1, isr: Vec::new(), grows };
-            changes.count(&proposal, answer);
+            let proposal = Proposal {
+                version: 1,
+                leader_epoch: 1,
+                partition_epoch: 1,
+                isr: Vec::new(),
+                grows: is_expansion,
+            };
+            changes.count(&proposal, outcome);
         }
 
         assert_eq!(changes.counted(), IsrChangeCounts { shrinks: 2, expands: 1, failed: 2 });

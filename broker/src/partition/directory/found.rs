@@ -68,16 +68,16 @@ impl Found {
     /// Claims the partition's directory, and returns whether there is one. A directory of an older topic with
     /// the same name stays unclaimed and becomes a stray.
     pub(in crate::partition) fn take(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
-        let fits = match self.partitions.get(name) {
+        let is_match = match self.partitions.get(name) {
             None => false,
             Some(Some(id)) => *id == topic_id,
             Some(None) => self.clean || self.is_empty(name),
         };
 
-        if fits {
+        if is_match {
             self.partitions.remove(name);
         }
-        fits
+        is_match
     }
 
     /// Claims a future replica of the partition, and returns its path.
@@ -86,9 +86,9 @@ impl Found {
         name: &TopicPartition,
         topic_id: Uuid,
     ) -> Option<PathBuf> {
-        let is_it = |copy: &Copy| copy.name == *name && copy.topic_id == Some(topic_id);
-        let at = self.copies.iter().position(is_it)?;
-        Some(self.copies.swap_remove(at).path)
+        let is_match = |copy: &Copy| copy.name == *name && copy.topic_id == Some(topic_id);
+        let index = self.copies.iter().position(is_match)?;
+        Some(self.copies.swap_remove(index).path)
     }
 
     /// Whether this directory contains a future replica of the partition.

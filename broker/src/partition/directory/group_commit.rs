@@ -60,19 +60,20 @@ struct Waiting {
 /// Flushes the partitions that acknowledge only flushed records, and blocks until done. A failed flush takes
 /// the directory offline, so the partition's next operation reports the error.
 pub fn flush_together<'a>(partitions: impl Iterator<Item = &'a Arc<Partition>>) {
-    let mut of_directories: Vec<(Arc<LogDirectory>, Vec<Arc<Partition>>)> = Vec::new();
+    let mut by_directory: Vec<(Arc<LogDirectory>, Vec<Arc<Partition>>)> = Vec::new();
     for partition in partitions.filter(|partition| partition.has_to_flush()) {
         let directory = partition.directory();
-        let known = of_directories.iter_mut().find(|(other, _)| Arc::ptr_eq(other, &directory));
-        match known {
+        let group = by_directory.iter_mut().find(|(other, _)| Arc::ptr_eq(other, &directory));
+        match group {
             Some((_, partitions)) => partitions.push(Arc::clone(partition)),
-            None => of_directories.push((directory, vec![Arc::clone(partition)])),
+            None => by_directory.push((directory, vec![Arc::clone(partition)])),
         }
     }
 
-    let first = of_directories.first().and_then(|(_, partitions)| partitions.first());
-    let threads = if first.is_some_and(|it| it.context().is_one_thread) { 1 } else { of_directories.len() };
-    in_parallel(of_directories, threads, |(directory, partitions)| directory.flush_together(partitions));
+    let first = by_directory.first().and_then(|(_, partitions)| partitions.first());
+    let threads =
+        if first.is_some_and(|partition| partition.context().is_one_thread) { 1 } else { by_directory.len() };
+    in_parallel(by_directory, threads, |(directory, partitions)| directory.flush_together(partitions));
 }
 
 impl Waiting {
@@ -88,17 +89,17 @@ impl Rounds {
             return !self.waiting.is_empty();
         }
 
-        let hurries = |one: &Waiting| one.ticket.is_some() && self.is_free(one);
-        self.under_way < AT_ONCE && self.costs.are_high() && self.waiting.iter().any(hurries)
+        let is_urgent = |request: &Waiting| request.ticket.is_some() && self.is_free(request);
+        self.under_way < AT_ONCE && self.costs.are_high() && self.waiting.iter().any(is_urgent)
     }
 
-    fn is_free(&self, one: &Waiting) -> bool {
-        !self.in_hand.contains(&one.address())
+    fn is_free(&self, request: &Waiting) -> bool {
+        !self.in_hand.contains(&request.address())
     }
 
     fn begin(&mut self) -> Vec<Waiting> {
         let waiting = std::mem::take(&mut self.waiting);
-        let (round, later): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|one| self.is_free(one));
+        let (round, later): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|request| self.is_free(request));
         self.waiting = later;
 
         self.in_hand.extend(round.iter().map(Waiting::address));
@@ -107,8 +108,8 @@ impl Rounds {
     }
 
     fn end(&mut self, round: Vec<Waiting>) {
-        for one in round {
-            self.in_hand.remove(&one.address());
+        for request in round {
+            self.in_hand.remove(&request.address());
         }
         self.under_way -= 1;
     }
@@ -174,49 +175,49 @@ impl LogDirectory {
         let tree = self.tree().filter(|_| rounds.costs.choose(round.len(), began) == Way::Together);
         MutexGuard::unlocked(rounds, || self.flush_all(&round, tree, clock::now()));
 
-        let way = if tree.is_some() { Way::Together } else { Way::Each };
-        rounds.costs.took(way, round.len(), clock::running().saturating_sub(began));
+        let strategy = if tree.is_some() { Way::Together } else { Way::Each };
+        rounds.costs.took(strategy, round.len(), clock::running().saturating_sub(began));
         rounds.end(round);
         self.commits.changed.notify_all();
     }
 
     /// Flushes a round. With `tree`, all partitions still in this directory share one sync.
     fn flush_all(&self, round: &[Waiting], tree: Option<&dyn DiskTree>, now: TimestampMs) {
-        let partitions: Vec<_> = round.iter().map(|one| &one.partition).collect();
+        let partitions: Vec<_> = round.iter().map(|request| &request.partition).collect();
         // From here on, an append requests a new flush in the next round.
         partitions.iter().for_each(|partition| partition.take_up_flush());
 
-        let alone = match tree {
+        let individual = match tree {
             Some(tree) => {
-                let (begun, alone) = self.begin(&partitions);
-                sync(tree, &begun, now);
-                alone
+                let (prepared, individual) = self.begin(&partitions);
+                sync(tree, &prepared, now);
+                individual
             }
             None => partitions,
         };
 
-        let threads = alone.first().map_or(1, |partition| partition.context().syncing_threads());
-        in_parallel(alone, threads, |partition| drop(partition.flush(now)));
+        let threads = individual.first().map_or(1, |partition| partition.context().syncing_threads());
+        in_parallel(individual, threads, |partition| drop(partition.flush(now)));
     }
 
     /// Prepares the flushes of one round. Also returns the partitions to flush individually afterward,
     /// because they have moved to another directory or another thread is flushing them.
     fn begin<'a>(&self, partitions: &[&'a Arc<Partition>]) -> (Vec<Begun<'a>>, Vec<&'a Arc<Partition>>) {
-        let mut begun = Vec::with_capacity(partitions.len());
-        let mut alone = Vec::new();
+        let mut prepared = Vec::with_capacity(partitions.len());
+        let mut individual = Vec::new();
         for &partition in partitions {
             // Never wait for a flush lock while holding another. The lock keeps the partition in its
             // directory.
             match partition.try_flush_turn() {
-                Some(turn) if partition.lies_in(self) => {
-                    let Ok(Some(flush)) = partition.prepare_flush(&turn) else { continue };
-                    begun.push(Begun { partition, flush, turn });
+                Some(flush_lock) if partition.lies_in(self) => {
+                    let Ok(Some(flush)) = partition.prepare_flush(&flush_lock) else { continue };
+                    prepared.push(Begun { partition, flush, turn: flush_lock });
                 }
-                _ => alone.push(partition),
+                _ => individual.push(partition),
             }
         }
 
-        (begun, alone)
+        (prepared, individual)
     }
 }
 
@@ -227,8 +228,8 @@ struct Begun<'a> {
 }
 
 /// Syncs the file system and completes each prepared flush.
-fn sync(tree: &dyn DiskTree, begun: &[Begun<'_>], now: TimestampMs) {
-    if begun.is_empty() {
+fn sync(tree: &dyn DiskTree, prepared: &[Begun<'_>], now: TimestampMs) {
+    if prepared.is_empty() {
         return;
     }
 
@@ -237,9 +238,9 @@ fn sync(tree: &dyn DiskTree, begun: &[Begun<'_>], now: TimestampMs) {
         warn!(%error, "file system sync failed, possibly because of another program's file; syncing each log separately");
     }
 
-    for Begun { partition, flush, turn } in begun {
+    for Begun { partition, flush, turn: flush_lock } in prepared {
         let result = if synced.is_ok() { Ok(()) } else { flush.run() };
         // A failure has already taken the directory offline.
-        drop(partition.complete_flush(turn, flush, result, now));
+        drop(partition.complete_flush(flush_lock, flush, result, now));
     }
 }

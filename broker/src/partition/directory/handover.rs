@@ -52,7 +52,8 @@ impl Handover {
         };
 
         // The lowest counts: a slow broker may never reach the latest, and a failover can shorten the log.
-        let latest = progress.barrier.filter(|it| it.report >= report).map(|it| it.offset);
+        let latest =
+            progress.barrier.filter(|barrier| barrier.report >= report).map(|barrier| barrier.offset);
         match offset.into_iter().chain(latest).min() {
             Some(offset) if offset <= progress.applied_offset => Self::Settled,
             offset => Self::Withdrawn { report, offset },

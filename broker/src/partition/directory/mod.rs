@@ -193,9 +193,9 @@ impl LogDirectory {
     /// Counts a log that was opened or abandoned.
     #[expect(clippy::disallowed_methods, reason = "the time is only shown, as the progress of a start")]
     pub(in crate::partition) fn has_opened(&self) {
-        let mut opening = self.opening.lock();
-        opening.opened += 1;
-        opening.last = clock::monotonic();
+        let mut progress = self.opening.lock();
+        progress.opened += 1;
+        progress.last = clock::monotonic();
     }
 
     pub(in crate::partition) fn took(&self) {

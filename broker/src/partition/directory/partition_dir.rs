@@ -44,15 +44,15 @@ pub(in crate::partition) fn create(
 ) -> Result<Log, LogError> {
     let disk = directory.disk();
     let path = directory.path().join(name.to_string());
-    let mut was_there = !matches!(disk.len(&path), Ok(None));
-    if was_there && self::topic_id(&**disk, &path)? != Some(topic_id) {
+    let mut existed = !matches!(disk.len(&path), Ok(None));
+    if existed && self::topic_id(&**disk, &path)? != Some(topic_id) {
         set_aside(directory, &path)?;
-        was_there = false;
+        existed = false;
     }
 
     let created = open(directory, name, topic_id, config, Opening { restored, ..Opening::default() }, now);
     if created.is_err()
-        && !was_there
+        && !existed
         && let Err(error) = disk.remove_dir_all(&path)
     {
         warn!(
@@ -163,8 +163,8 @@ thread_local! {
 /// Switches [`unique_suffix`] on this thread between random values and a fixed sequence, which makes
 /// simulations reproducible.
 #[cfg(test)]
-pub(crate) fn count_names(counted: bool) {
-    COUNTED.set(counted.then_some(0));
+pub(crate) fn count_names(enabled: bool) {
+    COUNTED.set(enabled.then_some(0));
 }
 
 /// Distinguishes renamed directories: 32 hexadecimal digits, as in Kafka.
@@ -191,7 +191,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_partitions_have_partition_names() {
+    fn parses_only_partition_directory_names() {
         assert_eq!(partition_name("orders-eu-12"), Some(TopicPartition::new("orders-eu", 12)));
 
         let others = [
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_are_known_by_kafkas_name() {
+    fn parses_kafka_future_directory_names() {
         let unique = unique();
         assert_eq!(copy_name(&format!("a.b-c-3.{unique}-future")), Some(TopicPartition::new("a.b-c", 3)));
         for other in ["a-3", "a-3.-delete", "a-x.1-future", "a-3-future"] {

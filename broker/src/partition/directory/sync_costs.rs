@@ -42,35 +42,35 @@ pub(super) struct SyncCosts {
 impl Default for SyncCosts {
     fn default() -> Self {
         let wait = Duration::ZERO;
-        let trial = Duration::ZERO;
-        Self { each: None, together: None, wait, better: Way::Together, trial, put_off: SOON }
+        let next_probe = Duration::ZERO;
+        Self { each: None, together: None, wait, better: Way::Together, trial: next_probe, put_off: SOON }
     }
 }
 
 impl SyncCosts {
     /// Chooses the strategy for a round of `logs` logs. `now` is monotonic, with an arbitrary origin.
     pub(super) fn choose(&mut self, logs: usize, now: Duration) -> Way {
-        let (each, together) = match (self.each, self.together) {
+        let (per_log, file_system) = match (self.each, self.together) {
             _ if logs < 2 => return Way::Each,
             (_, None) => return Way::Together,
             (None, _) => return Way::Each,
-            (Some(each), Some(together)) => (each, together),
+            (Some(per_log), Some(file_system)) => (per_log, file_system),
         };
 
-        let of_all = each.saturating_mul(count(logs)).saturating_mul(PREFERENCE);
-        let better = if together <= of_all { Way::Together } else { Way::Each };
-        if better != self.better {
-            (self.better, self.put_off) = (better, SOON);
+        let threshold = per_log.saturating_mul(count(logs)).saturating_mul(PREFERENCE);
+        let preferred = if file_system <= threshold { Way::Together } else { Way::Each };
+        if preferred != self.better {
+            (self.better, self.put_off) = (preferred, SOON);
             self.trial = now + SOON;
         }
 
         if now < self.trial {
-            return better;
+            return preferred;
         }
 
         self.put_off = (self.put_off * 2).min(LATE);
         self.trial = now + self.put_off;
-        match better {
+        match preferred {
             Way::Each => Way::Together,
             Way::Together => Way::Each,
         }
@@ -82,21 +82,21 @@ impl SyncCosts {
     }
 
     /// Records the duration of a round.
-    pub(super) fn took(&mut self, way: Way, logs: usize, time: Duration) {
+    pub(super) fn took(&mut self, strategy: Way, logs: usize, time: Duration) {
         self.wait = smoothed(Some(self.wait), time, STEADY);
 
         // The slower strategy's average is stale, so the new sample replaces it.
-        let of = if way == self.better { STEADY } else { 1 };
-        match way {
-            Way::Each => self.each = Some(smoothed(self.each, time / count(logs).max(1), of)),
-            Way::Together => self.together = Some(smoothed(self.together, time, of)),
+        let window = if strategy == self.better { STEADY } else { 1 };
+        match strategy {
+            Way::Each => self.each = Some(smoothed(self.each, time / count(logs).max(1), window)),
+            Way::Together => self.together = Some(smoothed(self.together, time, window)),
         }
     }
 }
 
 /// Exponential moving average in which the new sample has the weight `1 / window`.
-fn smoothed(old: Option<Duration>, new: Duration, of: u32) -> Duration {
-    old.map_or(new, |old| (old * (of - 1) + new) / of)
+fn smoothed(old: Option<Duration>, new: Duration, window: u32) -> Duration {
+    old.map_or(new, |old| (old * (window - 1) + new) / window)
 }
 
 fn count(logs: usize) -> u32 {
@@ -118,20 +118,20 @@ mod tests {
         costs: &mut SyncCosts,
         now: &mut Duration,
         seconds: u64,
-        each: u64,
-        together: u64,
+        per_log_ms: u64,
+        file_system_ms: u64,
     ) -> (u32, u32) {
         let end = *now + Duration::from_secs(seconds);
         let mut counts = (0, 0);
         while *now < end {
-            let way = costs.choose(LOGS, *now);
-            let time = match way {
-                Way::Each => ms(each * LOGS as u64),
-                Way::Together => ms(together),
+            let strategy = costs.choose(LOGS, *now);
+            let time = match strategy {
+                Way::Each => ms(per_log_ms * LOGS as u64),
+                Way::Together => ms(file_system_ms),
             };
-            costs.took(way, LOGS, time);
+            costs.took(strategy, LOGS, time);
             *now += time;
-            match way {
+            match strategy {
                 Way::Each => counts.0 += 1,
                 Way::Together => counts.1 += 1,
             }
@@ -141,24 +141,24 @@ mod tests {
     }
 
     #[test]
-    fn the_better_way_is_used_and_the_other_one_tried_ever_less_often() {
+    fn uses_the_faster_strategy_and_probes_the_other_with_backoff() {
         let mut costs = SyncCosts::default();
         let mut now = Duration::ZERO;
-        let (each, together) = rounds(&mut costs, &mut now, 200, 1, 2);
-        assert!((5..10).contains(&each) && together > 90_000, "{each} {together}");
+        let (per_log, file_system) = rounds(&mut costs, &mut now, 200, 1, 2);
+        assert!((5..10).contains(&per_log) && file_system > 90_000, "{per_log} {file_system}");
 
         // Another process starts writing heavily.
-        let (each, together) = rounds(&mut costs, &mut now, 200, 1, 500);
-        assert!(each > 15_000 && (5..12).contains(&together), "{each} {together}");
+        let (per_log, file_system) = rounds(&mut costs, &mut now, 200, 1, 500);
+        assert!(per_log > 15_000 && (5..12).contains(&file_system), "{per_log} {file_system}");
 
         // The other process stops.
         rounds(&mut costs, &mut now, LATE.as_secs() + 1, 1, 2);
-        let (each, together) = rounds(&mut costs, &mut now, 10, 1, 2);
-        assert!(each < 5 && together > 4_000, "{each} {together}");
+        let (per_log, file_system) = rounds(&mut costs, &mut now, 10, 1, 2);
+        assert!(per_log < 5 && file_system > 4_000, "{per_log} {file_system}");
     }
 
     #[test]
-    fn who_waits_for_many_logs_does_not_wait_less() {
+    fn slow_syncs_are_detected_per_round_not_per_log() {
         let mut costs = SyncCosts::default();
         for _ in 0..LOGS {
             costs.took(Way::Each, LOGS, 4 * LONG);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn one_log_is_synced_for_itself() {
+    fn a_single_log_is_synced_individually() {
         let mut costs = SyncCosts::default();
         costs.took(Way::Together, 1, Duration::ZERO);
         assert_eq!(costs.choose(1, Duration::ZERO), Way::Each);

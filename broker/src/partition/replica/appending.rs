@@ -88,8 +88,11 @@ impl Partition {
         acks: RequiredAcks,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        let claim = Verification::Skipped.into();
-        self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
+        let txn_check = Verification::Skipped.into();
+        self.append_as_leader(
+            &LeaderAppend { records, origin, acks, claim: txn_check, now },
+            AppendMode::MayBlock,
+        )
     }
 
     /// As [`Self::append`] or [`Self::append_verified`], for a produce request. The write may block until
@@ -106,8 +109,8 @@ impl Partition {
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
         let origin = Origin::Client;
-        let claim = verification.into();
-        self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, mode)
+        let txn_check = verification.into();
+        self.append_as_leader(&LeaderAppend { records, origin, acks, claim: txn_check, now }, mode)
     }
 
     pub(super) fn append_as_leader(
@@ -149,14 +152,14 @@ impl Partition {
         batch: Result<ValidatedBatch, AppendError>,
     ) -> Result<Appended, ProduceError> {
         let header = BatchHeader::parse(&append.records).ok();
-        let standing = self.standing(append.claim, header.as_ref())?;
-        let of_client = header.filter(|_| append.origin == Origin::Client);
+        let txn_status = self.standing(append.claim, header.as_ref())?;
+        let client_header = header.filter(|_| append.origin == Origin::Client);
         let leader_epoch = self.leadership_state.leadership().epoch;
-        if let Some(header) = &of_client {
+        if let Some(header) = &client_header {
             self.refusals.lock().check(header, leader_epoch, append.now)?;
         }
 
-        let outcome = self.write_batch(log, append, batch, standing);
+        let outcome = self.write_batch(log, append, batch, txn_status);
 
         if let Some(header) = header.filter(BatchHeader::is_transactional)
             && let Ok(Appended { duplicate: false, .. }) = outcome
@@ -165,7 +168,7 @@ impl Partition {
             log.forget_replicated(self.high_watermark());
         }
 
-        if let Some(header) = &of_client {
+        if let Some(header) = &client_header {
             let mut refusals = self.refusals.lock();
             if outcome.is_err() || !refusals.is_empty() {
                 refusals.note(header, &outcome, leader_epoch, append.now);
@@ -214,12 +217,12 @@ impl Partition {
         error
     }
 
-    fn standing(&self, claim: Claim, batch: Option<&BatchHeader>) -> Result<Standing, ProduceError> {
-        match (claim, batch) {
-            (Claim::Standing(standing), _) => Ok(standing),
-            (Claim::Marker { standing, is_current }, _) => {
+    fn standing(&self, txn_check: Claim, batch: Option<&BatchHeader>) -> Result<Standing, ProduceError> {
+        match (txn_check, batch) {
+            (Claim::Standing(status), _) => Ok(status),
+            (Claim::Marker { standing: status, is_current }, _) => {
                 is_current(self.leadership_state.leadership().epoch)
-                    .then_some(standing)
+                    .then_some(status)
                     .ok_or(ProduceError::NotLeader)
             }
             // Another broker has led since the verification, so return an error that the producer retries.
@@ -237,7 +240,7 @@ impl Partition {
         log: &mut Log,
         append: &LeaderAppend<'_>,
         batch: Result<ValidatedBatch, AppendError>,
-        standing: Standing,
+        txn_status: Standing,
     ) -> Result<Appended, ProduceError> {
         let leadership = self.leadership_state.leadership();
         self.check_may_append(&leadership, append.acks)?;
@@ -246,7 +249,7 @@ impl Partition {
         let epoch = LeaderEpoch(leadership.epoch);
         let now = append.now;
         let mut appended = batch
-            .and_then(|batch| log.append_validated(batch, epoch, standing, now))
+            .and_then(|batch| log.append_validated(batch, epoch, txn_status, now))
             .inspect_err(|error| self.judge_append(error))
             .map_err(ProduceError::Append)?;
 

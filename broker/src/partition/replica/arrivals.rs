@@ -25,10 +25,10 @@ impl Arrivals {
     /// Removes the appends below `high_watermark`, and returns their total size.
     pub(super) fn take(&mut self, high_watermark: Offset) -> usize {
         let mut bytes = 0_usize;
-        while let Some((end, more)) = self.0.front().copied()
+        while let Some((end, size)) = self.0.front().copied()
             && end <= high_watermark
         {
-            bytes = bytes.saturating_add(more);
+            bytes = bytes.saturating_add(size);
             self.0.pop_front();
         }
         bytes
@@ -40,23 +40,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_arrive_with_the_high_watermark() {
-        let mut arrivals = Arrivals::default();
+    fn releases_bytes_as_the_high_watermark_advances() {
+        let mut uncommitted = Arrivals::default();
         for (end, bytes) in [(10, 100), (20, 200), (30, 300)] {
-            arrivals.push(Offset(end), bytes);
+            uncommitted.push(Offset(end), bytes);
         }
 
-        assert_eq!(arrivals.take(Offset(9)), 0);
-        assert_eq!(arrivals.take(Offset(20)), 300);
-        assert_eq!(arrivals.take(Offset(20)), 0);
-        assert_eq!(arrivals.take(Offset(99)), 300);
+        assert_eq!(uncommitted.take(Offset(9)), 0);
+        assert_eq!(uncommitted.take(Offset(20)), 300);
+        assert_eq!(uncommitted.take(Offset(20)), 0);
+        assert_eq!(uncommitted.take(Offset(99)), 300);
     }
 
     #[test]
-    fn many_appends_are_taken_together() {
-        let mut arrivals = Arrivals::default();
-        (1..=5000).for_each(|end| arrivals.push(Offset(end), 1));
-        assert!(arrivals.0.len() <= MOST);
-        assert_eq!(arrivals.take(Offset(5000)), 5000);
+    fn merges_appends_beyond_the_entry_limit() {
+        let mut uncommitted = Arrivals::default();
+        (1..=5000).for_each(|end| uncommitted.push(Offset(end), 1));
+        assert!(uncommitted.0.len() <= MOST);
+        assert_eq!(uncommitted.take(Offset(5000)), 5000);
     }
 }

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_low_watermark_is_unknown_until_it_is_noted() {
+    fn the_low_watermark_is_unknown_until_set() {
         let bounds = Bounds::new(Offset(0), Offset(0), Offset(0));
         assert_eq!(bounds.low_watermark(), None);
         assert!(bounds.set_low_watermark(Some(Offset(0))) && !bounds.set_low_watermark(Some(Offset(0))));
@@ -173,13 +173,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_high_watermark_goes_back_with_a_cut_alone(
+        fn only_truncation_lowers_the_high_watermark(
             steps in prop::collection::vec((any::<bool>(), 0_i64..100), 1..50)
         ) {
             let bounds = Bounds::new(Offset(0), Offset(100), Offset(0));
-            for (is_cut, to) in steps {
+            for (is_truncation, to) in steps {
                 let before = bounds.high_watermark();
-                if is_cut {
+                if is_truncation {
                     let was_above = bounds.cut(Offset(0), Offset(to));
                     prop_assert_eq!(was_above, (before > Offset(to)).then_some(before));
                     prop_assert_eq!(bounds.high_watermark(), before.min(Offset(to)));

@@ -34,9 +34,9 @@ struct Turn {
 impl CleaningGate {
     /// Begins a cleaning, unless it is paused.
     fn begin(&self) -> bool {
-        let mut turn = self.turn.lock();
-        turn.is_taken |= !turn.is_paused;
-        !turn.is_paused
+        let mut state = self.turn.lock();
+        state.is_taken |= !state.is_paused;
+        !state.is_paused
     }
 
     fn end(&self) {
@@ -85,12 +85,12 @@ impl Partition {
     /// Keeps the leader's cleaner below an offset. Otherwise the backup must copy the whole log again.
     /// An upload that is stuck at its `position` does not renew the limit, because the disk would fill up.
     pub fn limit_cleaning(&self, limit: Offset, position: Option<Offset>) {
-        let mut turn = self.cleaning.turn.lock();
-        if std::mem::replace(&mut turn.upload_position, position) != position
+        let mut state = self.cleaning.turn.lock();
+        if std::mem::replace(&mut state.upload_position, position) != position
             || position.is_none()
-            || turn.limit.is_some_and(|it| it.0 != limit)
+            || state.limit.is_some_and(|current| current.0 != limit)
         {
-            turn.limit = Some((limit, self.context.now().plus(BACKUP_LIMIT_MS)));
+            state.limit = Some((limit, self.context.now().plus(BACKUP_LIMIT_MS)));
         }
     }
 
@@ -152,12 +152,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_lets_the_cleaning_end_that_goes_on() {
+    fn a_pause_blocks_only_new_cleanings() {
         let gate = CleaningGate::default();
         assert!(gate.begin());
 
         gate.turn.lock().is_paused = true;
-        assert!(!gate.begin() && gate.turn.lock().is_taken, "the first one goes on");
+        assert!(!gate.begin() && gate.turn.lock().is_taken, "the first cleaning is still running");
 
         gate.end();
         assert!(!gate.begin() && !gate.turn.lock().is_taken);

@@ -59,8 +59,8 @@ impl Partition {
     /// led, because those offsets may then hold different records.
     pub fn committed_under(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let committed = *self.commits.0.borrow();
-        let counts = committed.led.contains(epoch.0) || !is_enforced(Invariant::AskForEpoch);
-        counts.then_some(committed.high_watermark)
+        let is_valid = committed.led.contains(epoch.0) || !is_enforced(Invariant::AskForEpoch);
+        is_valid.then_some(committed.high_watermark)
     }
 
     /// Waits until the high watermark reaches `offset` in the current leader epoch.
@@ -77,7 +77,7 @@ impl Partition {
     /// `min.insync.replicas`.
     pub async fn wait_committed_under(&self, epoch: LeaderEpoch, offset: Offset) -> Result<(), ProduceError> {
         let mut committed = self.commits.0.subscribe();
-        let decided = |now: &Committed| now.has(epoch.0, offset) || now.is_over(epoch.0);
+        let decided = |state: &Committed| state.has(epoch.0, offset) || state.is_over(epoch.0);
         match committed.wait_for(decided).await {
             Ok(now) if now.has(epoch.0, offset) => {}
             _ if self.log.is_offline() => return Err(ProduceError::Offline),
@@ -137,11 +137,11 @@ impl Partition {
         let epoch = self.leadership_state.leadership().epoch;
         let mut committed = self.commits.0.subscribe();
         let reached = || self.low_watermark().filter(|low| *low >= offset);
-        let decided = |now: &Committed| reached().is_some() || now.is_over(epoch);
-        let known = committed.wait_for(decided).await.is_ok_and(|now| now.led.contains(epoch));
+        let decided = |state: &Committed| reached().is_some() || state.is_over(epoch);
+        let kept_leadership = committed.wait_for(decided).await.is_ok_and(|state| state.led.contains(epoch));
 
         self.check_leader(-1)?;
-        reached().filter(|_| known).ok_or(PartitionError::NotLeader)
+        reached().filter(|_| kept_leadership).ok_or(PartitionError::NotLeader)
     }
 
     /// Publishes the commit state and wakes the waiters. The high watermark is read under the channel's lock.

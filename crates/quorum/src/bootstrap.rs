@@ -20,36 +20,36 @@ use crate::replay::ReplayError;
 use crate::snapshot::{self, SnapshotError, SnapshotId, check_batch};
 use crate::voters::VoterSet;
 
-/// Name of the file, in every log directory.
+/// Name of the bootstrap file, which every log directory contains.
 pub const FILE: &str = "bootstrap.checkpoint";
 
-/// What a new cluster begins with.
+/// The initial metadata records of a new cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Bootstrap {
-    /// Records in the order of the file; the first finalises `metadata.version`.
+    /// Records in file order. The first one finalizes `metadata.version`.
     pub records: Vec<VersionedRecord>,
 }
 
 impl Bootstrap {
-    /// A cluster at the level, with nothing else finalised.
+    /// Finalizes `metadata.version` at `level`, and no other feature.
     pub fn at(level: MetadataVersion) -> Self {
         Self { records: vec![feature_level(MetadataVersion::FEATURE, level.level())] }
     }
 
-    /// Finalised `metadata.version`, if it is there and served.
+    /// The finalized `metadata.version`, if it is set and supported.
     pub fn metadata_version(&self) -> Option<MetadataVersion> {
         self.image().ok()?.metadata_version()
     }
 
-    /// Finalised level of a feature, 0 for none.
+    /// The finalized level of a feature, or 0 if it is not finalized.
     pub fn level(&self, feature: &str) -> i16 {
         self.image().map_or(0, |image| image.features.level(feature))
     }
 
-    /// Whether everything that would be finalised is served here.
+    /// Checks that this release supports every feature level that the records finalize.
     ///
     /// # Errors
-    /// Names the first feature and level that is not.
+    /// Reports the first unsupported feature level.
     pub fn check_supported(&self) -> Result<(), FeatureError> {
         let Ok(image) = self.image() else { return Ok(()) };
         image.features.check_supported()
@@ -58,7 +58,7 @@ impl Bootstrap {
     /// The image of a cluster that begins with these records.
     ///
     /// # Errors
-    /// The first record that does not fit those before.
+    /// A record is inconsistent with the preceding records.
     pub(crate) fn image(&self) -> Result<MetadataImage, ReplayError> {
         let mut image = MetadataImage::default();
         for (offset, record) in (0..).zip(&self.records) {
@@ -74,7 +74,7 @@ impl Default for Bootstrap {
     }
 }
 
-/// The record that finalises a feature.
+/// Builds the record that finalizes a feature at `level`.
 pub fn feature_level(name: &str, level: i16) -> VersionedRecord {
     let record = FeatureLevelRecord { name: Str::from(name), feature_level: level, ..Default::default() };
     VersionedRecord { record: MetadataRecord::FeatureLevel(record), version: 0 }
@@ -90,6 +90,7 @@ pub fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<Bootstrap>, Snapsh
     let Some(bytes) = file::read_if_exists(disk, &path).map_err(io)? else {
         return Ok(None);
     };
+
     let mut records = Vec::new();
     for batch in batches(&Bytes::from(bytes)) {
         let failed = |cause| SnapshotError::Replay { path: path.clone(), cause };
@@ -97,6 +98,7 @@ pub fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<Bootstrap>, Snapsh
         if batch.header.is_control() {
             continue;
         }
+
         let damaged = |cause| ReplayError::Batch { offset: batch.header.base_offset, cause };
         for record in batch.records().map_err(|error| failed(damaged(error)))? {
             let record = record.map_err(|error| failed(damaged(error)))?;
@@ -107,22 +109,23 @@ pub fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<Bootstrap>, Snapsh
             records.push(record);
         }
     }
+
     Ok(Some(Bootstrap { records }))
 }
 
 /// Writes the file durably into a log directory.
 ///
 /// # Errors
-/// A record cannot be encoded, or the system refuses.
+/// A record cannot be encoded, or an I/O operation fails.
 pub fn write(disk: &dyn Disk, log_dir: &Path, bootstrap: &Bootstrap, now: i64) -> Result<(), SnapshotError> {
     let bytes = snapshot::render(&[snapshot::header(0)], &bootstrap.records, 0, now)?;
     snapshot::write_file(disk, &log_dir.join(FILE), &bytes)
 }
 
-/// Writes the snapshot at offset 0 that makes the quorum of a new directory a dynamic one with these voters.
+/// Writes the snapshot at offset 0 that initializes a new directory with a dynamic quorum of `voters`.
 ///
 /// # Errors
-/// The system refuses.
+/// An I/O operation fails.
 pub fn write_first_voters(
     disk: &dyn Disk,
     log_dir: &Path,
@@ -133,6 +136,7 @@ pub fn write_first_voters(
     let io = |cause| SnapshotError::Io { path: dir.clone(), cause };
     disk.create_dir_all(&dir).map_err(io)?;
     disk.sync_dir(log_dir).map_err(io)?;
+
     let head = [
         snapshot::header(now),
         ControlRecord::kraft_version(KRaftVersion::Dynamic.level()),

@@ -1,5 +1,5 @@
-//! Control records of the metadata log and of snapshots: elections, voters, and a snapshot's first and last
-//! record.
+//! Control records of the metadata log and its snapshots: leader changes, voter sets, and snapshot headers
+//! and footers.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_wire::batch::{BatchBuilder, Record};
@@ -11,7 +11,7 @@ use ottla_wire::{Decoder, Message, encode_to_bytes};
 
 use crate::record::RecordError;
 
-/// A control record by the type in its key. Types that mean nothing in the metadata log are `Other`.
+/// A control record, identified by the type in its key.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ControlRecord {
     /// A leader's first record in its epoch.
@@ -24,7 +24,7 @@ pub enum ControlRecord {
     KRaftVersion(KRaftVersionRecord),
     /// The voters.
     Voters(VotersRecord),
-    /// Anything else; it has no effect on the metadata.
+    /// A type that the metadata log does not use. It has no effect on the metadata.
     Other(i16),
 }
 
@@ -47,15 +47,15 @@ impl ControlRecord {
         })
     }
 
-    /// The record that finalises `kraft.version`.
+    /// The record that finalizes `kraft.version`.
     pub fn kraft_version(level: i16) -> Self {
         Self::KRaftVersion(KRaftVersionRecord { version: 0, kraft_version: level, ..Default::default() })
     }
 
-    /// Reads key and value of a record in a control batch.
+    /// Decodes a record of a control batch from its key and value.
     ///
     /// # Errors
-    /// The key is too short or the value is not what the type says.
+    /// The key is too short, or the value does not match the record type.
     pub fn decode(key: Option<&Bytes>, value: Option<Bytes>) -> Result<Self, RecordError> {
         let kind = key
             .and_then(|key| key.get(2..4))
@@ -63,6 +63,7 @@ impl ControlRecord {
             .map(i16::from_be_bytes)
             .ok_or(RecordError::Frame)?;
         let value = value.unwrap_or_default();
+
         Ok(match kind {
             LEADER_CHANGE => Self::LeaderChange(decode_value(value)?),
             SNAPSHOT_HEADER => Self::SnapshotHeader(decode_value(value)?),
@@ -82,6 +83,7 @@ impl ControlRecord {
             Self::Voters(record) => (KRAFT_VOTERS, encode_value(record)?),
             Self::Other(kind) => (*kind, Bytes::new()),
         };
+
         let mut key = BytesMut::with_capacity(4);
         key.put_i16(0);
         key.put_i16(kind);
@@ -89,7 +91,7 @@ impl ControlRecord {
     }
 }
 
-/// A control batch of the records.
+/// Encodes `records` as one control batch.
 ///
 /// # Errors
 /// A record cannot be encoded.
@@ -107,7 +109,7 @@ pub fn control_batch(
     Ok(batch.build())
 }
 
-/// The version of these values is their first field.
+/// A control record's value stores its version in the first field.
 fn own_version(value: &Bytes) -> Option<i16> {
     value.get(..2).and_then(|bytes| bytes.try_into().ok()).map(i16::from_be_bytes)
 }
@@ -117,6 +119,7 @@ fn decode_value<M: Message>(value: Bytes) -> Result<M, RecordError> {
     if !M::VERSIONS.contains(&version) {
         return Err(RecordError::Version { name: M::NAME, version });
     }
+
     let mut decoder = Decoder::new(value);
     M::decode(&mut decoder, version).map_err(|error| RecordError::Decode {
         name: M::NAME,

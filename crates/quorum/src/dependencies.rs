@@ -1,27 +1,27 @@
-//! Which levels of features depend on other features (KIP-1022). `kafka-storage feature-dependencies` prints
-//! those of Apache Kafka.
+//! Dependencies between feature levels (KIP-1022). `kafka-storage feature-dependencies` prints Apache
+//! Kafka's.
 
 use std::fmt;
 
 use crate::features::ELIGIBLE_LEADER_REPLICAS;
 use crate::metadata_version::MetadataVersion;
 
-/// A feature at some level, or a higher one, needs another feature.
+/// From a certain level on, one feature requires a minimum level of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dependency {
-    /// Name of the feature that needs something.
+    /// Name of the dependent feature.
     pub feature: &'static str,
-    /// Lowest level of it that does.
+    /// Lowest level of `feature` that has this dependency.
     pub level: i16,
-    /// What it needs.
+    /// Name of the required feature.
     pub needs: &'static str,
-    /// Lowest level of that which will do.
+    /// Minimum level of the required feature.
     pub at_least: i16,
 }
 
-/// One row for each.
+/// All known feature dependencies.
 pub const DEPENDENCIES: &[Dependency] = &[
-    // 4.0-IV1: from there on the records of partitions have a place for eligible leader replicas.
+    // 4.0-IV1 adds the fields for eligible leader replicas to partition records.
     Dependency { feature: ELIGIBLE_LEADER_REPLICAS, level: 1, needs: MetadataVersion::FEATURE, at_least: 23 },
 ];
 
@@ -34,15 +34,15 @@ pub const DEPENDENCIES: &[Dependency] = &[
     Level(.dependency.needs, *.found)
 )]
 pub struct Unmet {
-    /// What is not met.
+    /// The violated dependency.
     pub dependency: Dependency,
-    /// Level that the feature is to have.
+    /// Requested level of the dependent feature.
     pub wanted: i16,
-    /// Level of the other one.
+    /// Actual level of the required feature.
     pub found: i16,
 }
 
-/// Whether the features have what they need at these levels.
+/// Checks that the given feature levels satisfy all dependencies.
 ///
 /// # Errors
 /// The first of the [`DEPENDENCIES`] that is not met.
@@ -50,12 +50,12 @@ pub fn check(level: impl Fn(&str) -> i16) -> Result<(), Unmet> {
     unmet(DEPENDENCIES, level).next().map_or(Ok(()), Err)
 }
 
-/// As [`check`] for a change from `before` to `after`: what it raises must have what it needs, and what it
-/// lowers must not be needed. A dependency that was not met before, and that the change does not touch, is no
-/// reason to refuse it.
+/// Like [`check`], but for a change from `before` to `after`. The dependencies of a requested feature must be
+/// met, and a downgrade must not break another feature's dependency. An existing violation that the change
+/// does not affect is ignored.
 ///
 /// # Errors
-/// As [`check`].
+/// See [`check`].
 pub fn check_change(
     before: impl Fn(&str) -> i16,
     after: impl Fn(&str) -> i16,
@@ -77,7 +77,7 @@ fn unmet(rows: &[Dependency], level: impl Fn(&str) -> i16) -> impl Iterator<Item
     })
 }
 
-/// `metadata.version=23 (4.0-IV1)`; other levels have no names.
+/// Displays as `metadata.version=23 (4.0-IV1)`. The levels of other features have no names.
 struct Level(&'static str, i16);
 
 impl fmt::Display for Level {
@@ -117,6 +117,7 @@ mod tests {
         let change = |before: (i16, i16), after: (i16, i16), feature| {
             check_change(at(before.0, before.1), at(after.0, after.1), asked(feature)).is_ok()
         };
+
         assert!(!change((22, 0), (22, 1), ELIGIBLE_LEADER_REPLICAS), "raised too early");
         assert!(change((23, 0), (23, 1), ELIGIBLE_LEADER_REPLICAS));
         assert!(!change((23, 1), (22, 1), METADATA), "lowered while it is needed");
@@ -125,7 +126,7 @@ mod tests {
         assert!(change((20, 1), (20, 0), ELIGIBLE_LEADER_REPLICAS));
     }
 
-    /// Otherwise a cluster that follows its newest release cannot have what is offered.
+    /// Otherwise even a cluster on the latest release could not enable an advertised feature.
     #[test]
     fn every_level_that_is_served_can_have_what_it_needs() {
         for row in DEPENDENCIES {

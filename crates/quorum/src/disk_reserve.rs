@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub struct DiskReserve(Option<Arc<dyn Fn() + Send + Sync>>);
 
 impl DiskReserve {
-    /// `let_go` frees the reserve. It is called on the quorum's own thread, and may wait for the disk.
+    /// `release` frees the reserve. It is called on the quorum's thread, and may block on disk I/O.
     pub fn new(let_go: impl Fn() + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(let_go)))
     }

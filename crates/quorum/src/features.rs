@@ -1,14 +1,14 @@
-//! Which features and levels this broker serves, and the refusal of a directory that finalises others.
+//! The features and levels that this broker supports, and the check that rejects a directory with others.
 
 use crate::metadata_version::MetadataVersion;
 
 /// The level of `kraft.version`: static voters (0) or a voter set in the log (1, KIP-853).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum KRaftVersion {
-    /// Voters are configured, nothing about them is in the log.
+    /// The voters come from the configuration, not from the log.
     #[default]
     Static,
-    /// Voters, their directories and endpoints are records of the log.
+    /// The log stores the voters, with their directory IDs and endpoints.
     Dynamic,
 }
 
@@ -16,7 +16,7 @@ impl KRaftVersion {
     /// Name of the feature.
     pub const FEATURE: &'static str = "kraft.version";
 
-    /// The level, if it is served.
+    /// Returns `None` if the level is unsupported.
     pub fn from_level(level: i16) -> Option<Self> {
         match level {
             0 => Some(Self::Static),
@@ -25,7 +25,7 @@ impl KRaftVersion {
         }
     }
 
-    /// The level as records carry it.
+    /// The numeric level stored in records.
     pub fn level(self) -> i16 {
         match self {
             Self::Static => 0,
@@ -34,31 +34,32 @@ impl KRaftVersion {
     }
 }
 
-/// A feature and the levels of it that are served.
+/// A feature and its supported range of levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SupportedFeature {
     /// Kafka's name of the feature.
     pub name: &'static str,
-    /// Lowest level served.
+    /// Lowest supported level.
     pub min: i16,
-    /// Highest level served.
+    /// Highest supported level.
     pub max: i16,
 }
 
-/// Eligible leader replicas (KIP-966): at level 1 the controller keeps them.
+/// Level 1 makes the controller track eligible leader replicas (KIP-966).
 pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";
 
-/// Groups: at level 1 brokers serve consumer groups (KIP-848).
+/// Level 1 enables the consumer group protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
 
-/// Share groups: at level 1 brokers serve them (KIP-932), and at 2 their dead letters (KIP-1191).
+/// Level 1 enables share groups (KIP-932), and level 2 their dead-letter queues (KIP-1191).
 pub const SHARE_VERSION: &str = "share.version";
-/// Streams groups: at level 1 brokers serve them (KIP-1071).
+/// Level 1 enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
-/// Transactions: from level 1 on their records have tags, and at 2 each end raises the epoch (KIP-890).
+/// Level 1 adds tagged fields to transaction records. Level 2 bumps the producer epoch at the end of every
+/// transaction (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// Every feature that Kafka 4.4 knows, with the levels served here.
+/// Every feature of Kafka 4.4, with the levels that this broker supports.
 pub const SUPPORTED: &[SupportedFeature] = &[
     SupportedFeature { name: ELIGIBLE_LEADER_REPLICAS, min: 0, max: 1 },
     SupportedFeature { name: GROUP_VERSION, min: 0, max: 1 },
@@ -73,10 +74,10 @@ pub const SUPPORTED: &[SupportedFeature] = &[
     SupportedFeature { name: TRANSACTION_VERSION, min: 0, max: 2 },
 ];
 
-/// A finalised feature or level that this broker does not serve.
+/// A finalized feature or level that this broker does not support.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FeatureError {
-    /// The feature is known, the level is not served.
+    /// The feature is known, but the level is unsupported.
     #[error(
         "feature {name} is finalized at level {level}; this broker supports levels {min} to {max}. Run a \
          release that supports the cluster's level"
@@ -84,14 +85,14 @@ pub enum FeatureError {
     Level {
         /// Name of the feature.
         name: String,
-        /// Level found.
+        /// The finalized level.
         level: i16,
-        /// Lowest level served.
+        /// Lowest supported level.
         min: i16,
-        /// Highest level served.
+        /// Highest supported level.
         max: i16,
     },
-    /// Nobody here has heard of the feature.
+    /// The feature is unknown to this release.
     #[error(
         "feature {name} is finalized at level {level}; this broker does not know it and supports only \
          level 0. Run a release that supports the feature"
@@ -99,15 +100,15 @@ pub enum FeatureError {
     Unknown {
         /// Name of the feature.
         name: String,
-        /// Level found.
+        /// The finalized level.
         level: i16,
     },
 }
 
-/// Whether a feature may be finalised at this level.
+/// Checks that a feature can be finalized at `level`.
 ///
 /// # Errors
-/// The feature is unknown and not 0, or the level is outside what is served.
+/// The level is outside the supported range. An unknown feature supports only level 0.
 pub fn check(name: &str, level: i16) -> Result<(), FeatureError> {
     match SUPPORTED.iter().find(|feature| feature.name == name) {
         Some(feature) if (feature.min..=feature.max).contains(&level) => Ok(()),

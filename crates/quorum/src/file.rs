@@ -1,28 +1,29 @@
-//! Small files that are replaced as a whole or not at all.
+//! Atomic replacement of small files.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
 use ottla_log::disk::{Disk, OpenMode};
 
-/// Writes aside, syncs, renames, and syncs the directory: after a crash the file is the old one or the new
-/// one.
+/// Writes a temporary file, syncs it, renames it, and syncs the directory. After a crash, the file has either
+/// its old or its new content.
 pub(crate) fn write_atomically(disk: &dyn Disk, path: &Path, suffix: &str, bytes: &[u8]) -> io::Result<()> {
     let aside = with_suffix(path, suffix);
     let file = disk.open(&aside, OpenMode::Truncate)?;
     if let Err(error) = file.write_at(&[IoSlice::new(bytes)], 0) {
-        // On a full disk the half-written file would only take up room that somebody tries to make.
+        // On a full disk, the partial file would use up space that is being freed.
         drop(file);
         disk.remove_file(&aside)?;
         return Err(error);
     }
+
     file.sync()?;
     drop(file);
     disk.rename(&aside, path)?;
     sync_parent(disk, path)
 }
 
-/// Whole content, `None` if there is no such file.
+/// Reads the whole file. Returns `None` if it does not exist.
 pub(crate) fn read_if_exists(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
     match disk.read(path) {
         Ok(bytes) => Ok(Some(bytes)),

@@ -1,5 +1,5 @@
-//! The voters and the level of `kraft.version` at each point of the log. A voter set is in force as soon as
-//! it is in the log, and until it is truncated away (KIP-853).
+//! Tracks the voter set and `kraft.version` through the log. A voter set takes effect as soon as it is
+//! appended, and is reverted if its record is truncated (KIP-853).
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::replay::ReplayError;
 use crate::snapshot::control_records;
 use crate::voters::VoterSet;
 
-/// See the module.
+/// The voter sets and `kraft.version` levels in the log, by offset.
 #[derive(Clone, Debug, Default)]
 pub struct VoterHistory {
     /// From the newest snapshot.
@@ -21,15 +21,15 @@ pub struct VoterHistory {
 }
 
 impl VoterHistory {
-    /// Begins with what a snapshot says.
+    /// Starts from the voters and version of a snapshot.
     pub fn new(voters: Option<VoterSet>, version: KRaftVersion) -> Self {
         Self { base: (voters, version), ..Self::default() }
     }
 
-    /// Reads a batch of the log; true if it changed something.
+    /// Applies a batch of the log. Returns whether the history changed.
     ///
     /// # Errors
-    /// The batch is damaged, or of a level that is not served.
+    /// The batch is corrupt, or sets an unsupported `kraft.version`.
     pub fn batch(&mut self, batch: &Batch) -> Result<bool, ReplayError> {
         let mut changed = false;
         for (offset, record) in (batch.header.base_offset..).zip(control_records(batch)?) {
@@ -54,7 +54,7 @@ impl VoterHistory {
         Ok(true)
     }
 
-    /// Forgets voters and levels from the offset on; true if there were any.
+    /// Removes the entries at and after `offset`. Returns whether there were any.
     pub fn truncate(&mut self, offset: i64) -> bool {
         let voters = self.voters.split_off(&offset);
         let versions = self.versions.split_off(&offset);
@@ -66,12 +66,12 @@ impl VoterHistory {
         self.voters.last_key_value().map(|(_, voters)| voters).or(self.base.0.as_ref())
     }
 
-    /// The newest level.
+    /// The latest `kraft.version`.
     pub fn version(&self) -> KRaftVersion {
         self.versions.last_key_value().map_or(self.base.1, |(_, version)| *version)
     }
 
-    /// Whether a record of the log, rather than a snapshot, has the voters.
+    /// Whether the voter set comes from a log record rather than a snapshot.
     pub fn is_in_log(&self) -> bool {
         !self.voters.is_empty()
     }

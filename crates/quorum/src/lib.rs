@@ -1,9 +1,9 @@
 //! KRaft: quorum state, metadata image and snapshots. Events in, commands out.
 //!
-//! What a node persists about the cluster lies in `__cluster_metadata-0`: a log of metadata records,
-//! snapshots of the [`image`] that they add up to, and `quorum-state`, the vote. [`raft`] decides, without
-//! any I/O, and [`Quorum`] carries out what it decides. Messages of other nodes go in, messages for them come
-//! out ([`messages`]). All formats are Kafka's (KIP-500, KIP-595, KIP-630, KIP-853, KIP-868, KIP-996).
+//! A node stores the cluster's metadata in `__cluster_metadata-0`: a log of metadata records, snapshots of
+//! the resulting [`image`], and the election state in `quorum-state`. [`raft`] is a state machine without
+//! I/O, and [`Quorum`] executes its commands. The caller delivers [`messages`] to and from other nodes. All
+//! formats are Kafka's (KIP-500, KIP-595, KIP-630, KIP-853, KIP-868, KIP-996).
 
 pub mod bootstrap;
 pub mod control;

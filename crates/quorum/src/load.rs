@@ -1,8 +1,7 @@
-//! Reads a metadata log as it lies on disk, without changing a byte: newest snapshot, then the segments from
-//! there.
+//! Loads a metadata log from disk without modifying it: first the latest snapshot, then the segments after
+//! it.
 //!
-//! This comes before anything is written, so that a directory which this broker cannot serve is left as it
-//! is.
+//! This runs before any write, so that a directory that this broker does not support stays untouched.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,25 +18,25 @@ use crate::image::MetadataImage;
 use crate::replay::{Replay, ReplayError};
 use crate::snapshot::{self, SnapshotError, SnapshotId};
 
-/// Bytes that are read at once.
+/// Read buffer size in bytes.
 const CHUNK: usize = 1 << 20;
 
 /// Why a metadata log cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// The system refuses.
+    /// An I/O operation failed.
     #[error("cannot read {path}: {cause}")]
     Io {
         /// File or directory.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         cause: io::Error,
     },
     /// The newest snapshot is damaged.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// A whole batch cannot be applied.
+    /// An intact batch cannot be applied.
     #[error(
         "cannot load metadata log {path}: {cause}. If a newer release wrote it, run that release. \
          Otherwise, if a majority of the controllers is healthy, rebuild this node (see \
@@ -46,7 +45,7 @@ pub enum LoadError {
     Replay {
         /// The segment.
         path: PathBuf,
-        /// What is wrong.
+        /// The underlying error.
         cause: ReplayError,
     },
     /// Records are missing.
@@ -58,38 +57,37 @@ pub enum LoadError {
     Gap {
         /// The segment.
         path: PathBuf,
-        /// First offset that is there.
+        /// First available offset.
         begins: i64,
-        /// First offset that is needed.
+        /// First required offset.
         expected: i64,
     },
 }
 
-/// What the directory holds.
+/// The contents of a metadata log directory.
 #[derive(Debug)]
 pub struct Loaded {
-    /// The image of the newest snapshot: what is committed in any case.
+    /// The image of the latest snapshot, which is known to be committed.
     pub base: Replay,
     /// The image at the end of the log.
     pub replay: Replay,
-    /// The voters along the log.
+    /// The voter sets in the log.
     pub history: VoterHistory,
-    /// Whether the log is void, because it is of an older epoch than the newest snapshot.
+    /// Whether the log is obsolete, because its epoch is older than the latest snapshot's.
     pub is_superseded: bool,
-    /// Snapshots that are there.
+    /// The snapshots on disk.
     pub snapshots: BTreeSet<SnapshotId>,
-    /// Offset after the last whole batch, 0 if there is none.
+    /// Offset after the last intact batch, or 0 if there is none.
     pub log_end: i64,
-    /// Epoch of the last whole batch, 0 if there is none.
+    /// Epoch of the last intact batch, or 0 if there is none.
     pub last_epoch: i32,
     /// Bytes of the log after the newest snapshot.
     pub bytes_after_snapshot: u64,
-    /// More than 0 if a crash left an incomplete batch at the end, or a segment that does not follow the one
-    /// before.
+    /// Nonzero if a crash left an incomplete batch at the end, or a gap between two segments.
     pub torn_bytes: u64,
 }
 
-/// Reads the directory of a metadata log; one that does not exist is empty.
+/// Loads a metadata log directory. A missing directory is treated as empty.
 ///
 /// # Errors
 /// See [`LoadError`].
@@ -104,6 +102,7 @@ pub fn load(disk: &dyn Disk, dir: &Path, cluster_id: &Str) -> Result<Loaded, Loa
         }
         None => Replay::new(MetadataImage::empty(cluster_id.clone()), None),
     };
+
     let version = replay.image().features.kraft_version;
     let mut loaded = Loaded {
         base: replay.clone(),
@@ -124,11 +123,12 @@ impl Loaded {
     fn read_segments(&mut self, disk: &dyn Disk, dir: &Path, names: &[String]) -> Result<(), LoadError> {
         let mut bases: Vec<i64> = names.iter().filter_map(|name| segment_base(name)).collect();
         bases.sort_unstable();
+
         let needed = self.replay.last().offset + 1;
         let first = bases.iter().rposition(|base| *base <= needed).unwrap_or(0);
         for (index, base) in bases.into_iter().skip(first).enumerate() {
-            // The segment before has lost its end, so neither of the two was synced. Recovery cuts the log
-            // here, too.
+            // The previous segment has lost its tail, so neither segment was synced. Log recovery also
+            // truncates here.
             if index > 0 && base != self.log_end {
                 self.torn_bytes += 1;
                 break;
@@ -140,11 +140,12 @@ impl Loaded {
         Ok(())
     }
 
-    /// Returns whether the segment is whole to its end.
+    /// Returns whether the entire segment is intact.
     fn read_segment(&mut self, disk: &dyn Disk, path: &Path, base: i64) -> Result<bool, LoadError> {
         let io = |cause| LoadError::Io { path: path.to_owned(), cause };
         let file = disk.open(path, OpenMode::Read).map_err(io)?;
         let mut reader = BatchReader::new(file).map_err(io)?;
+
         self.log_end = self.log_end.max(base);
         while let Some(batch) = reader.next().map_err(io)? {
             let header = &batch.header;
@@ -152,17 +153,20 @@ impl Loaded {
                 self.torn_bytes = reader.remaining() + size_of(&batch);
                 return Ok(false);
             }
+
             let expected = self.replay.last().offset + 1;
             if header.base_offset > expected {
                 let begins = header.base_offset;
                 return Err(LoadError::Gap { path: path.to_owned(), begins, expected });
             }
+
             self.log_end = header.next_offset();
             if header.last_offset() >= expected {
                 if header.partition_leader_epoch < self.base.last().epoch {
                     self.is_superseded = true;
                     return Ok(false);
                 }
+
                 self.history
                     .batch(&batch)
                     .map_err(|cause| LoadError::Replay { path: path.to_owned(), cause })?;
@@ -173,6 +177,7 @@ impl Loaded {
                 self.bytes_after_snapshot += size_of(&batch);
             }
         }
+
         self.torn_bytes = reader.remaining();
         Ok(self.torn_bytes == 0)
     }
@@ -195,7 +200,7 @@ fn size_of(batch: &Batch) -> u64 {
     batch.bytes.len() as u64
 }
 
-/// Reads a segment batch by batch, without holding more of it than a chunk.
+/// Reads a segment batch by batch, buffering one chunk at a time.
 struct BatchReader {
     file: Arc<dyn DiskFile>,
     len: u64,
@@ -209,7 +214,7 @@ impl BatchReader {
         Ok(Self { file, len, position: 0, buffer: Bytes::new() })
     }
 
-    /// Bytes that were not handed out as batches.
+    /// The number of bytes not yet returned as batches.
     fn remaining(&self) -> u64 {
         self.len - self.position
     }
@@ -219,12 +224,14 @@ impl BatchReader {
         if !self.fill(LOG_OVERHEAD)? {
             return Ok(None);
         }
+
         let length = self.buffer.get(8..LOG_OVERHEAD).and_then(|bytes| bytes.try_into().ok());
         let length = length.map_or(-1, i32::from_be_bytes);
         let Ok(length) = usize::try_from(length) else { return Ok(None) };
         if !self.fill(LOG_OVERHEAD.saturating_add(length))? {
             return Ok(None);
         }
+
         let Ok(batch) = Batch::parse(&self.buffer) else { return Ok(None) };
         let size = batch.bytes.len();
         self.buffer = self.buffer.slice(size..);
@@ -232,7 +239,7 @@ impl BatchReader {
         Ok(Some(batch))
     }
 
-    /// Buffers at least `size` bytes; false if the file does not have as many.
+    /// Buffers at least `size` bytes. Returns false if the file is too short.
     fn fill(&mut self, size: usize) -> io::Result<bool> {
         if self.buffer.len() >= size {
             return Ok(true);
@@ -240,6 +247,7 @@ impl BatchReader {
         if size as u64 > self.remaining() {
             return Ok(false);
         }
+
         let rest = usize::try_from(self.remaining()).unwrap_or(usize::MAX);
         let mut chunk = BytesMut::zeroed(size.max(CHUNK).min(rest));
         let read = self.file.read_at(&mut chunk, self.position)?;

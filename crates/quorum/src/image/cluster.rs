@@ -1,4 +1,4 @@
-//! Brokers and controllers, as they registered.
+//! Broker and controller registrations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,11 +22,11 @@ pub struct Endpoint {
     pub host: Str,
     /// Port that clients connect to.
     pub port: u16,
-    /// Kafka's number: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
+    /// Kafka's protocol ID: 0 PLAINTEXT, 1 SSL, 2 SASL_PLAINTEXT, 3 SASL_SSL.
     pub security_protocol: i16,
 }
 
-/// The levels of a feature that a node can work with.
+/// The levels of a feature that a node supports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FeatureRange {
     /// Name of the feature.
@@ -42,25 +42,25 @@ pub struct FeatureRange {
 pub struct BrokerImage {
     /// Node id.
     pub id: i32,
-    /// Offset of the registration, which fences older ones.
+    /// The broker epoch: the offset of the registration record. It fences older registrations.
     pub epoch: i64,
-    /// Differs with every start of the process.
+    /// Changes on every process start.
     pub incarnation_id: Uuid,
     /// Advertised listeners.
     pub endpoints: Vec<Endpoint>,
-    /// Levels of features that it can work with.
+    /// Supported feature levels.
     pub features: Vec<FeatureRange>,
     /// `broker.rack`.
     pub rack: Option<Str>,
-    /// Clients are not sent to it, and it leads nothing.
+    /// A fenced broker is not advertised to clients and leads no partitions.
     pub fenced: bool,
-    /// Wants to stop.
+    /// Whether the broker has begun a controlled shutdown.
     pub in_controlled_shutdown: bool,
     /// A migration from ZooKeeper is under way.
     pub is_migrating_zk_broker: bool,
     /// Ids of its log directories.
     pub log_dirs: Vec<Uuid>,
-    /// Log directories that take no new partitions; `None` if it never said.
+    /// Log directories that accept no new partitions. `None` if the broker has never reported them.
     pub cordoned_log_dirs: Option<Vec<Uuid>>,
 }
 
@@ -70,7 +70,7 @@ impl BrokerImage {
         !self.fenced && !self.in_controlled_shutdown
     }
 
-    /// Whether there is a log directory that takes new partitions.
+    /// Whether at least one log directory accepts new partitions.
     pub fn takes_partitions(&self) -> bool {
         match &self.cordoned_log_dirs {
             Some(cordoned) if !self.log_dirs.is_empty() => {
@@ -80,9 +80,9 @@ impl BrokerImage {
         }
     }
 
-    /// Whether the broker can serve replicas in the directory, as far as is known. A broker from before
-    /// directories had ids (KIP-858) lists none. All of its directories count as online, since a broker
-    /// without any would have stopped.
+    /// Whether `directory` is online, according to the registration. A broker that predates directory IDs
+    /// (KIP-858) registers no directories. All of its directories count as online, because it would have shut
+    /// down without an online one.
     pub fn has_online(&self, directory: Uuid) -> bool {
         match directory {
             directory_id::UNASSIGNED | directory_id::MIGRATING => true,
@@ -91,7 +91,7 @@ impl BrokerImage {
         }
     }
 
-    /// The listener with the name.
+    /// Looks up an endpoint by listener name.
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| &*endpoint.name == listener)
     }
@@ -155,13 +155,13 @@ impl BrokerImage {
 pub struct ControllerImage {
     /// Node id.
     pub id: i32,
-    /// Differs with every start of the process.
+    /// Changes on every process start.
     pub incarnation_id: Uuid,
-    /// A migration from ZooKeeper could begin.
+    /// Whether the controller is ready for a migration from ZooKeeper.
     pub zk_migration_ready: bool,
     /// Listeners of the controller.
     pub endpoints: Vec<Endpoint>,
-    /// Levels of features that it can work with.
+    /// Supported feature levels.
     pub features: Vec<FeatureRange>,
 }
 
@@ -226,6 +226,7 @@ impl ClusterImage {
         record: &BrokerRegistrationChangeRecord,
     ) -> Result<(), ApplyError> {
         let broker = self.broker_mut(record.broker_id, record.broker_epoch)?;
+
         match record.fenced {
             1 => broker.fenced = true,
             -1 => broker.fenced = false,
@@ -240,6 +241,7 @@ impl ClusterImage {
         if record.cordoned_log_dirs.is_some() {
             broker.cordoned_log_dirs.clone_from(&record.cordoned_log_dirs);
         }
+
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use super::owned;
 use super::shared_map::{SharedMap, changes};
 use crate::record::MetadataRecord;
 
-/// Numbers of the kinds of resources that have configs.
+/// IDs of the config resource types.
 pub mod resource_type {
     /// A topic, by name.
     pub const TOPIC: i8 = 2;
@@ -18,23 +18,23 @@ pub mod resource_type {
     pub const BROKER: i8 = 4;
     /// Levels of a broker's loggers.
     pub const BROKER_LOGGER: i8 = 8;
-    /// A subscription of client metrics.
+    /// A client metrics subscription.
     pub const CLIENT_METRICS: i8 = 16;
     /// A group, by id.
     pub const GROUP: i8 = 32;
-    /// Ottla's own: the state of backups and restores, of a topic by name or of the cluster.
+    /// Ottla extension: the backup and restore state of a topic (by name) or of the cluster.
     pub const BACKUP: i8 = 100;
 }
 
-/// In the cluster's [`resource_type::BACKUP`] resource: lower producer IDs are from before a restore.
+/// Key in the cluster's [`resource_type::BACKUP`] resource. Producer IDs below its value predate a restore.
 pub const FIRST_PRODUCER_ID: &str = "first.producer.id";
 
-/// Something that has configs.
+/// Identifies a resource with dynamic configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
-    /// Kind of the resource, see [`resource_type`]; kept even if unknown.
+    /// See [`resource_type`]. Unknown types are preserved.
     pub resource_type: i8,
-    /// Name within the kind.
+    /// Resource name, unique within its type.
     pub name: Str,
 }
 
@@ -54,7 +54,7 @@ impl ConfigResource {
         Self { resource_type: resource_type::BROKER, name: Str::from(id.to_string()) }
     }
 
-    /// What holds for every broker that has no value of its own.
+    /// The cluster-wide broker defaults.
     pub fn default_broker() -> Self {
         Self { resource_type: resource_type::BROKER, name: Str::default() }
     }
@@ -82,7 +82,7 @@ impl ConfigsImage {
         self.get_or_empty(&ConfigResource::broker(id))
     }
 
-    /// The configs of all brokers, empty if there are none.
+    /// The cluster-wide default broker configs, empty if there are none.
     pub fn default_broker(&self) -> Arc<BTreeMap<Str, Str>> {
         self.get_or_empty(&ConfigResource::default_broker())
     }
@@ -92,7 +92,7 @@ impl ConfigsImage {
         self.predates_restore(-1)
     }
 
-    /// Whether a producer ID was given out before this cluster was restored from a backup.
+    /// Whether a producer ID was allocated before this cluster was restored from a backup.
     pub fn predates_restore(&self, producer_id: i64) -> bool {
         let first =
             self.get(&ConfigResource::backup(Str::default())).and_then(|it| it.get(FIRST_PRODUCER_ID));

@@ -1,4 +1,4 @@
-//! Finalised features.
+//! Finalized features.
 
 use std::collections::BTreeMap;
 
@@ -9,22 +9,22 @@ use crate::features::{ELIGIBLE_LEADER_REPLICAS, FeatureError, KRaftVersion, chec
 use crate::metadata_version::MetadataVersion;
 use crate::record::MetadataRecord;
 
-/// Finalised features and their levels; a feature at level 0 is not listed.
+/// Finalized features and their levels. Features at level 0 are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FeaturesImage {
-    /// Level of `kraft.version`, which comes from control records and is no part of `levels`.
+    /// Level of `kraft.version`. It comes from control records, so it is not in `levels`.
     pub kraft_version: KRaftVersion,
-    /// Levels by name, `metadata.version` among them, as they are in the log.
+    /// Levels by feature name as stored in the log, including `metadata.version`.
     pub levels: BTreeMap<Str, i16>,
 }
 
 impl FeaturesImage {
-    /// Finalised level of `metadata.version`, if there is one and it is served.
+    /// The finalized `metadata.version`, if it is set and supported.
     pub fn metadata_version(&self) -> Option<MetadataVersion> {
         self.levels.get(MetadataVersion::FEATURE).and_then(|level| MetadataVersion::from_level(*level))
     }
 
-    /// Finalised level of a feature, 0 if it is not finalised.
+    /// The finalized level of a feature, or 0 if it is not finalized.
     pub fn level(&self, name: &str) -> i16 {
         if name == KRaftVersion::FEATURE {
             return self.kraft_version.level();
@@ -32,17 +32,17 @@ impl FeaturesImage {
         self.levels.get(name).copied().unwrap_or(0)
     }
 
-    /// Whether eligible leader replicas are kept (KIP-966): the feature is finalised, and `metadata.version`
-    /// has a place for them in the records.
+    /// Whether eligible leader replicas are tracked (KIP-966). This requires the feature, and a
+    /// `metadata.version` whose records have the ELR fields.
     pub fn keeps_eligible_leader_replicas(&self) -> bool {
         let has_place = self.metadata_version().is_none_or(MetadataVersion::has_eligible_leader_replicas);
         has_place && self.level(ELIGIBLE_LEADER_REPLICAS) > 0
     }
 
-    /// Whether everything that is finalised is served here.
+    /// Checks that this release supports every finalized feature level.
     ///
     /// # Errors
-    /// Names the first feature and level that is not.
+    /// Reports the first unsupported feature level.
     pub fn check_supported(&self) -> Result<(), FeatureError> {
         self.levels.iter().try_for_each(|(name, level)| check(name, *level))
     }
@@ -55,7 +55,7 @@ impl FeaturesImage {
         }
     }
 
-    /// `metadata.version` goes first: it says how to read the rest.
+    /// `metadata.version` is written first, because it determines how the other records are read.
     pub(super) fn write(&self, records: &mut Vec<MetadataRecord>) {
         let (first, rest): (Vec<_>, Vec<_>) =
             self.levels.iter().partition(|(name, _)| &***name == MetadataVersion::FEATURE);

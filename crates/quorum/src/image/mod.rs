@@ -1,9 +1,9 @@
-//! The metadata image: everything that the metadata records of the log add up to, at one offset.
+//! The metadata image: the cluster state that results from applying the metadata log up to an offset.
 //!
-//! An image is immutable once published and cheap to clone: its parts are behind `Arc`s, and a change copies
-//! the parts that it touches. [`MetadataImage::apply`] is what a record means; [`MetadataImage::to_records`]
-//! is the shortest list of records that gives the image again, which is what a snapshot holds. Applying is
-//! pure and does not know about transactions; see [`crate::replay`].
+//! An image is immutable once published and cheap to clone: its parts are behind `Arc`s and are copied on
+//! write. [`MetadataImage::apply`] defines the effect of each record. [`MetadataImage::to_records`] returns
+//! the minimal list of records that rebuilds the image, for snapshots. Applying a record does no I/O and is
+//! unaware of transactions; see [`crate::replay`].
 
 mod cluster;
 mod configs;
@@ -33,14 +33,15 @@ use crate::features::KRaftVersion;
 use crate::metadata_version::MetadataVersion;
 use crate::record::{MetadataRecord, VersionedRecord};
 
-/// A record that does not fit the image: the log is damaged, or a decision was made on another image.
+/// A record is inconsistent with the image. Either the log is corrupt, or the record was generated from a
+/// different image.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ApplyError {
     /// No topic has the id.
     #[error("a record refers to an unknown topic: no topic has the id {0}")]
     UnknownTopic(Uuid),
-    /// Two topics with one name.
+    /// A topic with the same name or ID already exists.
     #[error("a record creates a topic, but topic {0} already exists")]
     DuplicateTopic(Str),
     /// No such partition in the topic.
@@ -51,7 +52,7 @@ pub enum ApplyError {
         /// Index of the partition.
         partition: i32,
     },
-    /// Replicas and directories are lists of one length.
+    /// The replica and directory lists differ in length.
     #[error(
         "partition {partition} of topic {topic} has {replicas} replicas and {directories} directories, \
          but needs one directory per replica"
@@ -66,7 +67,7 @@ pub enum ApplyError {
         /// Length of the list of directories.
         directories: usize,
     },
-    /// The broker is not registered, or with another epoch.
+    /// The broker is not registered, or is registered with a different epoch.
     #[error("a record refers to an unknown registration: broker {id} is not registered with epoch {epoch}")]
     UnknownBroker {
         /// Id of the broker.
@@ -74,7 +75,7 @@ pub enum ApplyError {
         /// Epoch in the record.
         epoch: i64,
     },
-    /// A transaction's marker has to be resolved before records are applied.
+    /// Transaction markers must be handled by log replay, before records are applied.
     #[error("unexpected {0} outside of log replay")]
     TransactionMarker(&'static str),
 }
@@ -85,10 +86,10 @@ fn owned(text: &Str) -> Str {
     Str::from(&**text)
 }
 
-/// Where an image stands in the log.
+/// An image's position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Provenance {
-    /// Offset of the last record in the image, -1 of an empty one.
+    /// Offset of the last applied record, or -1 for an empty image.
     pub offset: i64,
     /// Epoch of the last record.
     pub epoch: i32,
@@ -97,7 +98,7 @@ pub struct Provenance {
 }
 
 impl Provenance {
-    /// An image of nothing.
+    /// The provenance of an empty image.
     pub const EMPTY: Self = Self { offset: -1, epoch: -1, timestamp: 0 };
 }
 
@@ -107,10 +108,10 @@ impl Default for Provenance {
     }
 }
 
-/// The producer ids that are still to be handed out.
+/// State of producer ID allocation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProducerIdsImage {
-    /// The first id that was not handed out.
+    /// The first unallocated producer ID.
     pub next: i64,
 }
 
@@ -119,9 +120,9 @@ pub struct ProducerIdsImage {
 pub struct MetadataImage {
     /// Id of the cluster, from `meta.properties`.
     pub cluster_id: Str,
-    /// Last offset and epoch that are in here.
+    /// Offset and epoch of the last applied record.
     pub provenance: Provenance,
-    /// Finalised features.
+    /// Finalized features.
     pub features: Arc<FeaturesImage>,
     /// Brokers and controllers.
     pub cluster: Arc<ClusterImage>,
@@ -151,12 +152,12 @@ impl MetadataImage {
         self.provenance.epoch
     }
 
-    /// Finalised level of `metadata.version`, if there is one and it is served.
+    /// The finalized `metadata.version`, if it is set and supported.
     pub fn metadata_version(&self) -> Option<MetadataVersion> {
         self.features.metadata_version()
     }
 
-    /// The topic's partition.
+    /// Looks up a partition by topic name and index.
     pub fn partition(&self, topic: &str, partition: i32) -> Option<&Arc<PartitionImage>> {
         self.topics.by_name(topic)?.partitions.get(&partition)
     }
@@ -171,10 +172,10 @@ impl MetadataImage {
         self.broker(id).filter(|broker| broker.is_active())
     }
 
-    /// Makes the record's change.
+    /// Applies a record to the image.
     ///
     /// # Errors
-    /// The record does not fit; the image is unchanged then.
+    /// The record is inconsistent with the image, which is then left unchanged.
     pub fn apply(&mut self, record: &MetadataRecord) -> Result<(), ApplyError> {
         use MetadataRecord as R;
         match record {
@@ -236,6 +237,7 @@ impl MetadataImage {
     /// The records of a snapshot, in Kafka's order.
     pub fn to_records(&self) -> Vec<VersionedRecord> {
         let level = self.metadata_version().unwrap_or(MetadataVersion::MINIMUM);
+
         let mut records = Vec::new();
         self.features.write(&mut records);
         self.cluster.write(level, &mut records);
@@ -251,6 +253,7 @@ impl MetadataImage {
             }));
         }
         self.security.write_rest(&mut records);
+
         records.into_iter().map(|record| record.at(level)).collect()
     }
 }

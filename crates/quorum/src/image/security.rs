@@ -11,16 +11,17 @@ use ottla_wire::{Str, Uuid};
 
 use crate::record::{MetadataRecord, UnknownRecord};
 
-/// Whom a quota is for: pairs of a kind (`user`, `client-id`, `ip`) and a name, `None` being the default.
+/// The entity that a quota applies to: pairs of an entity type (`user`, `client-id`, `ip`) and a name. `None`
+/// stands for the default entity.
 pub type QuotaEntity = Vec<(Str, Option<Str>)>;
 
 /// Access control entries by id.
 pub type AclRecords = BTreeMap<Uuid, AccessControlEntryRecord>;
 
-/// What is kept of the records that concern security.
+/// The security-related part of the metadata image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SecurityImage {
-    /// Access control entries. The same `Arc` as in another image means the same entries.
+    /// Access control entries. Two images that share this `Arc` have the same ACLs.
     pub acls: Arc<AclRecords>,
     /// SCRAM credentials by mechanism and user.
     pub scram: BTreeMap<(i8, Str), UserScramCredentialRecord>,
@@ -28,9 +29,9 @@ pub struct SecurityImage {
     pub quotas: BTreeMap<QuotaEntity, BTreeMap<Str, f64>>,
     /// Delegation tokens by id.
     pub tokens: BTreeMap<Str, DelegationTokenRecord>,
-    /// State of a migration from ZooKeeper, long over.
+    /// State left by an earlier migration from ZooKeeper.
     pub zk_migration_state: Option<i8>,
-    /// Records of unknown types in the order of the log, each once.
+    /// Records of unknown types, in log order and deduplicated.
     pub unknown: Vec<UnknownRecord>,
 }
 
@@ -70,6 +71,7 @@ impl SecurityImage {
             self.quotas.entry(entity).or_default().insert(quota.key.clone(), quota.value);
             return;
         }
+
         if let Some(values) = self.quotas.get_mut(&entity) {
             values.remove(&quota.key);
             if values.is_empty() {
@@ -113,7 +115,7 @@ impl SecurityImage {
     }
 }
 
-/// The order of the pairs means nothing.
+/// Sorts the pairs, because their order is not significant.
 fn entity_of(quota: &ClientQuotaRecord) -> QuotaEntity {
     let mut entity: QuotaEntity =
         quota.entity.iter().map(|data| (data.entity_type.clone(), data.entity_name.clone())).collect();

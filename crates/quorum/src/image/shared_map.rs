@@ -19,6 +19,7 @@ pub(super) fn changes<'a, K: Ord + Clone, V>(
     if std::ptr::eq(old, new) {
         return changes;
     }
+
     let mut old = old.into_iter().peekable();
     let mut new = new.into_iter().peekable();
     loop {
@@ -31,6 +32,7 @@ pub(super) fn changes<'a, K: Ord + Clone, V>(
             (Some((before, _)), None) => (*before, Ordering::Less),
             (None, Some((after, _))) => (*after, Ordering::Greater),
         };
+
         let before = old.next_if(|_| order.is_le()).map(|(_, value)| value);
         let after = new.next_if(|_| order.is_ge()).map(|(_, value)| value);
         if before.map(Arc::as_ptr) != after.map(Arc::as_ptr) {

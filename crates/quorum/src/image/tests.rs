@@ -1,4 +1,4 @@
-//! What records mean, and that snapshots lose nothing.
+//! Tests of applying records to an image, and of snapshot round trips.
 
 use bytes::Bytes;
 use ottla_wire::records::metadata::*;
@@ -67,6 +67,7 @@ fn from_snapshot(image: &MetadataImage) -> MetadataImage {
     let mut copy = MetadataImage::empty(image.cluster_id.clone());
     copy.provenance = image.provenance;
     copy.set_kraft_version(image.features.kraft_version);
+
     for record in image.to_records() {
         let bytes = record.encode().expect("written by us");
         let decoded = VersionedRecord::decode(bytes).expect("read by us");
@@ -110,14 +111,18 @@ fn other_replicas_need_other_directories_except_where_nobody_ever_named_any() {
     };
     let directories =
         |image: &MetadataImage| image.partition("topic-1", 0).expect("there").directories.clone();
+
     let named = applied(&[topic(1), partition(1, 0, &[1, 2])]);
     let mut image = named.clone();
     assert!(matches!(image.apply(&moved(&[3], None)), Err(ApplyError::Directories { .. })));
     assert_eq!(image, named);
+
     image.apply(&moved(&[2, 1], None)).expect("as many");
     assert_eq!(directories(&image), [id(1), id(2)], "as the record says, in Kafka too");
+
     image.apply(&moved(&[3], Some(vec![id(3)]))).expect("fits");
     assert_eq!(directories(&image), [id(3)]);
+
     let migrating = vec![directory_id::MIGRATING; 3];
     image.apply(&moved(&[1, 2, 3], Some(migrating.clone()))).expect("fits");
     assert_eq!(directories(&image), migrating);
@@ -136,11 +141,13 @@ fn a_directory_is_online_if_the_broker_registered_it_or_it_is_none_in_particular
         };
         (**applied(&[record.into()]).broker(1).expect("registered")).clone()
     };
+
     let one = broker(vec![id(1)], None);
     assert!(one.has_online(id(1)) && !one.has_online(id(2)));
     assert!(one.has_online(directory_id::UNASSIGNED) && one.has_online(directory_id::MIGRATING));
     assert!(!one.has_online(directory_id::LOST));
     assert!(broker(Vec::new(), None).has_online(id(1)), "from before directories had ids");
+
     assert!(one.takes_partitions() && broker(vec![id(1)], Some(Vec::new())).takes_partitions());
     assert!(broker(vec![id(1), id(2)], Some(vec![id(1)])).takes_partitions());
     assert!(!broker(vec![id(1), id(2)], Some(vec![id(2), id(1)])).takes_partitions());
@@ -154,6 +161,7 @@ fn a_removed_topic_takes_its_configs_along() {
         config(4, "", "log.retention.ms", Some("6")),
         RemoveTopicRecord { topic_id: id(1), ..Default::default() }.into(),
     ]);
+
     assert!(image.topics.is_empty() && image.topics.by_id(&id(1)).is_none());
     assert!(image.configs.topic("topic-1").is_empty());
     assert_eq!(image.configs.default_broker().get("log.retention.ms").map(|v| &**v), Some("6"));
@@ -171,8 +179,10 @@ fn a_config_without_value_is_unset() {
 fn published_images_do_not_change() {
     let mut image = applied(&[topic(1), partition(1, 0, &[1])]);
     let published = image.clone();
+
     let change = PartitionChangeRecord { topic_id: id(1), partition_id: 0, leader: -1, ..Default::default() };
     image.apply(&change.into()).expect("fits");
+
     assert_eq!(published.partition("topic-1", 0).map(|p| p.leader), Some(1));
     assert_eq!(image.partition("topic-1", 0).map(|p| p.leader), Some(-1));
 }
@@ -195,6 +205,7 @@ fn records_that_do_not_fit_change_nothing() {
         FenceBrokerRecord { id: 1, epoch: 1, ..Default::default() }.into(),
         EndTransactionRecord::default().into(),
     ];
+
     for record in unfit {
         assert!(image.apply(&record).is_err(), "{record:?}");
         assert_eq!(image, before, "{record:?}");
@@ -217,8 +228,10 @@ fn registrations_follow_changes_of_their_epoch_only() {
         BrokerRegistrationChangeRecord { broker_id: 1, broker_epoch: 5, fenced: -1, ..Default::default() };
     let mut image = applied(&[register.into(), unfence.clone().into()]);
     assert!(image.active_broker(1).is_some());
+
     let stale = BrokerRegistrationChangeRecord { broker_epoch: 4, fenced: 1, ..unfence };
     assert!(image.apply(&stale.into()).is_err());
+
     let shutdown = BrokerRegistrationChangeRecord {
         broker_id: 1,
         broker_epoch: 5,
@@ -233,13 +246,14 @@ fn registrations_follow_changes_of_their_epoch_only() {
 fn what_a_level_cannot_express_is_left_out_of_its_snapshots() {
     let mut image = applied(&[topic(1), partition(1, 0, &[1])]);
     image.apply(&feature("metadata.version", 16)).expect("a level");
+
     let records = image.to_records();
     let version = |name: &str| records.iter().find(|r| r.record.name() == name).map(|r| r.version);
     assert_eq!(version("PartitionRecord"), Some(0));
     assert!(records.iter().all(|record| record.encode().is_ok()));
 }
 
-/// Records over few ids, so that they often meet.
+/// Generates records from a small set of IDs, so that they often refer to the same object.
 fn any_record() -> impl Strategy<Value = MetadataRecord> {
     let n = 0..4u8;
     let broker = 0..3i32;
@@ -341,7 +355,7 @@ fn any_record() -> impl Strategy<Value = MetadataRecord> {
     ]
 }
 
-/// Each topic that a client makes comes in an answer of its own, whose buffer is far larger than its name.
+/// Each created topic arrives in a separate response, whose buffer is far larger than the topic name.
 #[test]
 fn an_image_keeps_nothing_of_the_buffers_that_its_records_came_in() {
     let mut image = at_latest();
@@ -351,6 +365,7 @@ fn an_image_keeps_nothing_of_the_buffers_that_its_records_came_in() {
         image.apply(&VersionedRecord::decode(arrived.clone()).expect("the same").record).expect("it fits");
         assert!(arrived.is_unique(), "{record:?}");
     }
+
     assert_eq!(image.configs.topic(&name(1)).len(), 1);
 }
 
@@ -364,6 +379,7 @@ proptest! {
                 prop_assert_eq!(&image, &before, "a refused record changed something");
             }
         }
+
         let copy = from_snapshot(&image);
         prop_assert_eq!(&copy, &image);
         prop_assert_eq!(copy.to_records(), image.to_records());
@@ -376,6 +392,7 @@ fn images_report_the_topics_and_configs_that_changed() {
     for record in [topic(1), topic(2), topic(3), topic(4), config(2, "topic-1", "a", Some("1"))] {
         old.apply(&record).unwrap();
     }
+
     let removal = |n| RemoveTopicRecord { topic_id: id(n), ..Default::default() }.into();
     let recreation = TopicRecord { name: name(3), topic_id: id(9), ..Default::default() }.into();
     let configs = [config(2, "topic-1", "a", Some("1")), config(2, "topic-2", "a", Some("1"))];
@@ -384,6 +401,7 @@ fn images_report_the_topics_and_configs_that_changed() {
     {
         new.apply(record).unwrap();
     }
+
     assert_eq!(Vec::from_iter(new.topics.changed_since(&old.topics).map(|it| it.id)), [2, 9, 5].map(id));
     assert_eq!(Vec::from_iter(new.topics.deleted_since(&old.topics).map(|it| it.id)), [3, 4].map(id));
     assert_eq!(Vec::from_iter(new.configs.changed_since(&old.configs)), [&ConfigResource::topic(name(2))]);

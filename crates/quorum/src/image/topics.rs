@@ -13,12 +13,12 @@ use super::{ApplyError, owned};
 use crate::metadata_version::MetadataVersion;
 use crate::record::MetadataRecord;
 
-/// The leader of a partition that nobody leads.
+/// The leader ID of a leaderless partition.
 pub const NO_LEADER: i32 = -1;
-/// In a change record: the leader stays, and so does its epoch.
+/// In a `PartitionChangeRecord`, leaves the leader and the leader epoch unchanged.
 pub const LEADER_UNCHANGED: i32 = -2;
 
-/// Directory ids with a meaning of their own (KIP-858).
+/// Reserved directory IDs (KIP-858).
 pub mod directory_id {
     use ottla_wire::Uuid;
 
@@ -26,14 +26,14 @@ pub mod directory_id {
     pub const UNASSIGNED: Uuid = Uuid::ZERO;
     /// The directory is gone.
     pub const LOST: Uuid = Uuid::from_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
-    /// The partition is from before directories had ids.
+    /// The partition predates directory IDs.
     pub const MIGRATING: Uuid = Uuid::from_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2]);
 }
 
-/// Whether a partition's log may lack acked records since an unclean election.
+/// Whether the leader is still recovering from an unclean election, which can lose acknowledged records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LeaderRecoveryState {
-    /// The log is whole.
+    /// No recovery is pending.
     #[default]
     Recovered,
     /// An unclean leader has not finished recovering.
@@ -41,7 +41,7 @@ pub enum LeaderRecoveryState {
 }
 
 impl LeaderRecoveryState {
-    /// The number in records.
+    /// The numeric value stored in records.
     pub fn value(self) -> i8 {
         match self {
             Self::Recovered => 0,
@@ -64,21 +64,21 @@ pub struct PartitionImage {
     pub directories: Vec<Uuid>,
     /// In-sync replicas.
     pub isr: Vec<i32>,
-    /// Replicas that a reassignment takes away.
+    /// Replicas that a reassignment removes.
     pub removing_replicas: Vec<i32>,
     /// Replicas that a reassignment adds.
     pub adding_replicas: Vec<i32>,
     /// Eligible leader replicas (KIP-966).
     pub elr: Vec<i32>,
-    /// Eligible leader replicas of last resort.
+    /// Last known ELR members, which are elected only as a last resort.
     pub last_known_elr: Vec<i32>,
-    /// Broker that leads, or [`NO_LEADER`].
+    /// The leader's broker ID, or [`NO_LEADER`].
     pub leader: i32,
-    /// Whether the leader's log is whole.
+    /// Whether the leader is recovering from an unclean election.
     pub leader_recovery_state: LeaderRecoveryState,
-    /// Goes up with every new leader.
+    /// Incremented on every leader change.
     pub leader_epoch: i32,
-    /// Goes up with every change.
+    /// Incremented on every change.
     pub partition_epoch: i32,
 }
 
@@ -100,10 +100,10 @@ impl PartitionImage {
         partition.check(topic, record.partition_id)
     }
 
-    /// The partition after the change; `topic` is for the error.
+    /// Returns the partition with `record` applied. `topic` is only used in the error.
     ///
     /// # Errors
-    /// The record does not fit: replicas and directories would be lists of different lengths.
+    /// The replica and directory lists would differ in length.
     pub fn changed(&self, topic: &Str, record: &PartitionChangeRecord) -> Result<Self, ApplyError> {
         let replaced = |new: &Option<Vec<i32>>, old: &Vec<i32>| new.as_ref().unwrap_or(old).clone();
         let replicas = replaced(&record.replicas, &self.replicas);
@@ -120,6 +120,7 @@ impl PartitionImage {
             -1 => self.leader_recovery_state,
             value => LeaderRecoveryState::from_value(value),
         };
+
         let partition = Self {
             replicas,
             directories,
@@ -136,17 +137,17 @@ impl PartitionImage {
         partition.check(topic, record.partition_id)
     }
 
-    /// Whether nobody ever said in which directories the replicas lie, as before KIP-858.
+    /// Whether the replicas have never been assigned to directories, as before KIP-858.
     fn is_migrating(&self) -> bool {
         self.directories.iter().all(|directory| *directory == directory_id::MIGRATING)
     }
 
-    /// The leader that the order of replicas asks for.
+    /// The preferred leader, which is the first replica.
     pub fn preferred_leader(&self) -> Option<i32> {
         self.replicas.first().copied()
     }
 
-    /// Whether replicas are being added or taken away.
+    /// Whether replicas are being added or removed.
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
@@ -155,6 +156,7 @@ impl PartitionImage {
         if self.replicas.len() == self.directories.len() {
             return Ok(self);
         }
+
         Err(ApplyError::Directories {
             topic: topic.clone(),
             partition,
@@ -163,11 +165,12 @@ impl PartitionImage {
         })
     }
 
-    /// The partition as a record; what the level cannot express is left out, as Kafka does.
+    /// Converts the partition to a record. Like Kafka, omits the fields that `level` does not support.
     pub fn to_record(&self, topic_id: Uuid, partition: i32, level: MetadataVersion) -> PartitionRecord {
         let listed = |replicas: &Vec<i32>| {
             (level.has_eligible_leader_replicas() && !replicas.is_empty()).then(|| replicas.clone())
         };
+
         PartitionRecord {
             partition_id: partition,
             topic_id,
@@ -193,11 +196,11 @@ impl PartitionImage {
     }
 }
 
-/// How many of `replicas` must be in sync if `min.insync.replicas` is `configured`: as many, but no more than
-/// there are. As in Kafka, replicas that are only being added count.
+/// The `configured` value of `min.insync.replicas`, capped at the number of replicas. As in Kafka, this
+/// includes replicas that a reassignment is still adding.
 ///
-/// Leaders acknowledge records by this number, and controllers decide by it which replicas have everything
-/// that was acknowledged (KIP-966). So both must count alike: otherwise a leader could acknowledge a record
+/// Leaders use this number to acknowledge records, and controllers use it to decide which replicas have all
+/// acknowledged records (KIP-966). Both must compute it the same way, or a leader could acknowledge a record
 /// that the next leader lacks.
 pub fn effective_min_isr(configured: usize, replicas: &[i32]) -> usize {
     configured.min(replicas.len())
@@ -206,7 +209,7 @@ pub fn effective_min_isr(configured: usize, replicas: &[i32]) -> usize {
 /// A topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicImage {
-    /// Id, unique over all time.
+    /// Topic ID, which is never reused.
     pub id: Uuid,
     /// Name, unique among the topics that exist.
     pub name: Str,
@@ -222,12 +225,12 @@ pub struct TopicsImage {
 }
 
 impl TopicsImage {
-    /// The topic with the name.
+    /// Looks up a topic by name.
     pub fn by_name(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.by_name.get(name)
     }
 
-    /// The topic with the id.
+    /// Looks up a topic by ID.
     pub fn by_id(&self, id: &Uuid) -> Option<&Arc<TopicImage>> {
         self.names.get(id).and_then(|name| self.by_name.get(name))
     }
@@ -248,7 +251,7 @@ impl TopicsImage {
         changed.filter(|before| self.by_name(&before.name).is_none_or(|now| now.id != before.id))
     }
 
-    /// Topics whose names are not before `name`, in order.
+    /// Topics in name order, starting at `name`.
     pub fn from_name(&self, name: &str) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.by_name.range(Str::from(name)..).map(|(_, topic)| topic)
     }
@@ -272,6 +275,7 @@ impl TopicsImage {
         if self.by_name(&record.name).is_some() || self.by_id(&record.topic_id).is_some() {
             return Err(ApplyError::DuplicateTopic(record.name.clone()));
         }
+
         let topic =
             TopicImage { id: record.topic_id, name: owned(&record.name), partitions: BTreeMap::new() };
         self.names.insert_cow(topic.id, topic.name.clone());
@@ -294,6 +298,7 @@ impl TopicsImage {
                 partition: record.partition_id,
             });
         };
+
         *partition = Arc::new(partition.changed(&topic.name, record)?);
         Ok(())
     }
@@ -311,6 +316,7 @@ impl TopicsImage {
             true => self.iter().map(|topic| topic.name.clone()).collect(),
             false => vec![record.topic_name.clone()],
         };
+
         for name in names {
             if let Some(topic) = self.by_name.get_mut_cow(&name) {
                 clear_topic_elr(topic);
@@ -344,6 +350,7 @@ fn clear_topic_elr(topic: &mut Arc<TopicImage>) {
     if !topic.partitions.values().any(listed) {
         return;
     }
+
     for partition in Arc::make_mut(topic).partitions.values_mut().filter(|p| listed(p)) {
         let partition = Arc::make_mut(partition);
         partition.elr.clear();

@@ -1,7 +1,7 @@
-//! Kafka's requests and responses between the nodes of a quorum, and what they mean to [`crate::raft`].
+//! Converts between Kafka's quorum requests and responses and the messages of [`crate::raft`].
 //!
-//! All are about the one partition of the metadata log. Requests about anything else, or from another
-//! cluster, are refused here.
+//! Every message addresses the single partition of the metadata log. Requests for other partitions, or from
+//! another cluster, are rejected here.
 
 mod reply;
 mod request;
@@ -38,7 +38,7 @@ pub enum QuorumRequest {
     UpdateRaftVoter(UpdateRaftVoterRequest),
 }
 
-/// The answer to a [`QuorumRequest`], of the same kind.
+/// The response to the matching [`QuorumRequest`] variant.
 #[derive(Clone, Debug, PartialEq)]
 #[expect(missing_docs, reason = "the variants are Kafka's messages")]
 pub enum QuorumResponse {

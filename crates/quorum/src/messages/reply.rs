@@ -1,4 +1,4 @@
-//! Replies of this node as Kafka's responses.
+//! Encodes this node's Raft replies as Kafka responses.
 
 use bytes::Bytes;
 use ottla_wire::messages::{
@@ -13,26 +13,27 @@ use crate::METADATA_TOPIC;
 use crate::raft::message::{FetchReply, FetchSnapshot, Leader, Reply, ReplyBody};
 use crate::voters::VoterEndpoint;
 
-/// What the log adds to a reply.
+/// The log data that accompanies a reply.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Payload {
-    /// Batches, or a piece of a snapshot.
+    /// Record batches, or a chunk of a snapshot.
     pub bytes: Bytes,
     /// Size of the snapshot.
     pub size: i64,
     /// High watermark, -1 if it is not known.
     pub high_watermark: i64,
-    /// Start of the log.
+    /// Log start offset.
     pub log_start: i64,
 }
 
-/// Kafka's response for a reply and its payload. `listener` is the one by which the nodes reach each other.
+/// Builds the Kafka response for a reply and its payload. `listener` is the controller listener's name.
 pub(crate) fn encode(reply: Reply, payload: Payload, listener: &Str) -> QuorumResponse {
     let error_code = reply.error.code();
     let leader_id = reply.leader.as_ref().map_or(-1, |leader| leader.id);
     let leader_epoch = reply.epoch;
     let endpoint = reply.leader.as_ref().and_then(|leader| endpoint_of(leader, listener));
     let topic_name = Str::from(METADATA_TOPIC);
+
     match reply.body {
         ReplyBody::Vote { granted } => {
             let partition = vote::PartitionData {
@@ -151,6 +152,7 @@ fn fetch_partition(body: FetchReply, payload: Payload) -> fetch::PartitionData {
         records: Some(Records::from(payload.bytes)),
         ..Default::default()
     };
+
     match body {
         FetchReply::Nothing | FetchReply::Read { .. } => {}
         FetchReply::Diverging { epoch, end_offset } => {
@@ -174,6 +176,7 @@ fn fetch_response(
         port: i32::from(port),
         ..Default::default()
     });
+
     fetch::FetchResponse {
         responses: vec![fetch::FetchableTopicResponse {
             topic: Str::from(METADATA_TOPIC),
@@ -210,6 +213,7 @@ fn snapshot_response(
         port,
         ..Default::default()
     });
+
     fetch_snapshot::FetchSnapshotResponse {
         topics: vec![fetch_snapshot::TopicSnapshot {
             name: Str::from(METADATA_TOPIC),

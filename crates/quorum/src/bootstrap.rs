@@ -93,19 +93,19 @@ pub fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Option<Bootstrap>, Snapsh
 
     let mut records = Vec::new();
     for batch in batches(&Bytes::from(bytes)) {
-        let failed = |cause| SnapshotError::Replay { path: path.clone(), cause };
-        let batch = check_batch(batch).map_err(failed)?;
+        let replay_error = |cause| SnapshotError::Replay { path: path.clone(), cause };
+        let batch = check_batch(batch).map_err(replay_error)?;
         if batch.header.is_control() {
             continue;
         }
 
-        let damaged = |cause| ReplayError::Batch { offset: batch.header.base_offset, cause };
-        for record in batch.records().map_err(|error| failed(damaged(error)))? {
-            let record = record.map_err(|error| failed(damaged(error)))?;
+        let batch_error = |cause| ReplayError::Batch { offset: batch.header.base_offset, cause };
+        for record in batch.records().map_err(|error| replay_error(batch_error(error)))? {
+            let record = record.map_err(|error| replay_error(batch_error(error)))?;
             let offset = record.offset;
-            let value = record.value.ok_or_else(|| failed(ReplayError::NoValue(offset)))?;
+            let value = record.value.ok_or_else(|| replay_error(ReplayError::NoValue(offset)))?;
             let record = VersionedRecord::decode(value)
-                .map_err(|cause| failed(ReplayError::Record { offset, cause }))?;
+                .map_err(|cause| replay_error(ReplayError::Record { offset, cause }))?;
             records.push(record);
         }
     }

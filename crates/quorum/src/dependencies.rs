@@ -59,13 +59,13 @@ pub fn check(level: impl Fn(&str) -> i16) -> Result<(), Unmet> {
 pub fn check_change(
     before: impl Fn(&str) -> i16,
     after: impl Fn(&str) -> i16,
-    is_asked: impl Fn(&str) -> bool,
+    is_requested: impl Fn(&str) -> bool,
 ) -> Result<(), Unmet> {
-    let is_concerned = |unmet: &Unmet| {
+    let is_affected = |unmet: &Unmet| {
         let Dependency { feature, needs, .. } = unmet.dependency;
-        is_asked(feature) || after(needs) < before(needs)
+        is_requested(feature) || after(needs) < before(needs)
     };
-    unmet(DEPENDENCIES, &after).find(is_concerned).map_or(Ok(()), Err)
+    unmet(DEPENDENCIES, &after).find(is_affected).map_or(Ok(()), Err)
 }
 
 fn unmet(rows: &[Dependency], level: impl Fn(&str) -> i16) -> impl Iterator<Item = Unmet> {
@@ -101,10 +101,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_met_is_named_with_both_levels() {
-        let refused = check(at(22, 1)).expect_err("records have no place for it");
+    fn an_unmet_dependency_reports_both_levels() {
+        let error = check(at(22, 1)).expect_err("level 22 has no ELR fields");
         assert_eq!(
-            refused.to_string(),
+            error.to_string(),
             "eligible.leader.replicas.version=1 needs metadata.version=23 (4.0-IV1) or higher, not metadata.version=22 (4.0-IV0)"
         );
         assert_eq!(check(at(23, 1)), Ok(()));
@@ -112,26 +112,26 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_judged_by_what_it_touches() {
-        let asked = |feature: &'static str| move |name: &str| name == feature;
+    fn a_change_is_validated_only_against_affected_dependencies() {
+        let requested = |feature: &'static str| move |name: &str| name == feature;
         let change = |before: (i16, i16), after: (i16, i16), feature| {
-            check_change(at(before.0, before.1), at(after.0, after.1), asked(feature)).is_ok()
+            check_change(at(before.0, before.1), at(after.0, after.1), requested(feature)).is_ok()
         };
 
         assert!(!change((22, 0), (22, 1), ELIGIBLE_LEADER_REPLICAS), "raised too early");
         assert!(change((23, 0), (23, 1), ELIGIBLE_LEADER_REPLICAS));
         assert!(!change((23, 1), (22, 1), METADATA), "lowered while it is needed");
         assert!(change((23, 0), (22, 0), METADATA));
-        assert!(change((20, 1), (21, 1), METADATA), "on the way out of a state that should not be");
+        assert!(change((20, 1), (21, 1), METADATA), "an existing violation does not block upgrades");
         assert!(change((20, 1), (20, 0), ELIGIBLE_LEADER_REPLICAS));
     }
 
     /// Otherwise even a cluster on the latest release could not enable an advertised feature.
     #[test]
-    fn every_level_that_is_served_can_have_what_it_needs() {
+    fn every_required_level_is_supported() {
         for row in DEPENDENCIES {
-            let served = |name: &str, level: i16| crate::features::check(name, level).is_ok();
-            assert!(served(row.needs, row.at_least), "{row:?}");
+            let is_supported = |name: &str, level: i16| crate::features::check(name, level).is_ok();
+            assert!(is_supported(row.needs, row.at_least), "{row:?}");
         }
     }
 }

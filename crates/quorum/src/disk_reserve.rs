@@ -10,8 +10,8 @@ pub struct DiskReserve(Option<Arc<dyn Fn() + Send + Sync>>);
 
 impl DiskReserve {
     /// `release` frees the reserve. It is called on the quorum's thread, and may block on disk I/O.
-    pub fn new(let_go: impl Fn() + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(let_go)))
+    pub fn new(release: impl Fn() + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(release)))
     }
 
     /// Calls `write`. If the disk is full, frees the reserve and calls it once more.
@@ -21,11 +21,11 @@ impl DiskReserve {
         mut write: impl FnMut() -> Result<T, E>,
     ) -> Result<T, E> {
         match (write(), &self.0) {
-            (Err(error), Some(let_go)) if is_no_space(&error) => {
-                let_go();
+            (Err(error), Some(release)) if is_no_space(&error) => {
+                release();
                 write()
             }
-            (done, _) => done,
+            (result, _) => result,
         }
     }
 }

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn served_levels_pass() {
+    fn accepts_supported_levels() {
         for (name, level) in [
             ("metadata.version", 7),
             ("metadata.version", 30),
@@ -138,18 +138,18 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_feature_level_and_range() {
-        let refused = |name, level| check(name, level).expect_err("not served").to_string();
+    fn errors_report_the_feature_level_and_range() {
+        let error_for = |name, level| check(name, level).expect_err("unsupported").to_string();
         assert_eq!(
-            refused("transaction.version", 3),
+            error_for("transaction.version", 3),
             "feature transaction.version is finalized at level 3; this broker supports levels 0 to 2. \
              Run a release that supports the cluster's level"
         );
         assert_eq!(
-            refused("metadata.version", 34),
+            error_for("metadata.version", 34),
             "feature metadata.version is finalized at level 34; this broker supports levels 7 to 33. \
              Run a release that supports the cluster's level"
         );
-        assert!(refused("a.future.feature", 1).contains("a.future.feature"));
+        assert!(error_for("a.future.feature", 1).contains("a.future.feature"));
     }
 }

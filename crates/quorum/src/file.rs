@@ -8,18 +8,18 @@ use ottla_log::disk::{Disk, OpenMode};
 /// Writes a temporary file, syncs it, renames it, and syncs the directory. After a crash, the file has either
 /// its old or its new content.
 pub(crate) fn write_atomically(disk: &dyn Disk, path: &Path, suffix: &str, bytes: &[u8]) -> io::Result<()> {
-    let aside = with_suffix(path, suffix);
-    let file = disk.open(&aside, OpenMode::Truncate)?;
+    let temp_path = with_suffix(path, suffix);
+    let file = disk.open(&temp_path, OpenMode::Truncate)?;
     if let Err(error) = file.write_at(&[IoSlice::new(bytes)], 0) {
         // On a full disk, the partial file would use up space that is being freed.
         drop(file);
-        disk.remove_file(&aside)?;
+        disk.remove_file(&temp_path)?;
         return Err(error);
     }
 
     file.sync()?;
     drop(file);
-    disk.rename(&aside, path)?;
+    disk.rename(&temp_path, path)?;
     sync_parent(disk, path)
 }
 

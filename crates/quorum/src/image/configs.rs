@@ -94,9 +94,10 @@ impl ConfigsImage {
 
     /// Whether a producer ID was allocated before this cluster was restored from a backup.
     pub fn predates_restore(&self, producer_id: i64) -> bool {
-        let first =
-            self.get(&ConfigResource::backup(Str::default())).and_then(|it| it.get(FIRST_PRODUCER_ID));
-        first.is_some_and(|it| it.parse().is_ok_and(|first: i64| producer_id < first))
+        let first = self
+            .get(&ConfigResource::backup(Str::default()))
+            .and_then(|configs| configs.get(FIRST_PRODUCER_ID));
+        first.is_some_and(|value| value.parse().is_ok_and(|first: i64| producer_id < first))
     }
 
     /// All resources with configs.
@@ -110,7 +111,7 @@ impl ConfigsImage {
         resource_type: i8,
     ) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<Str, Str>>)> {
         let first = ConfigResource { resource_type, name: Str::default() };
-        self.resources.range(first..).take_while(move |(it, _)| it.resource_type == resource_type)
+        self.resources.range(first..).take_while(move |(resource, _)| resource.resource_type == resource_type)
     }
 
     /// The resources whose configs differ from those in `old`.

@@ -35,8 +35,9 @@ impl FeaturesImage {
     /// Whether eligible leader replicas are tracked (KIP-966). This requires the feature, and a
     /// `metadata.version` whose records have the ELR fields.
     pub fn keeps_eligible_leader_replicas(&self) -> bool {
-        let has_place = self.metadata_version().is_none_or(MetadataVersion::has_eligible_leader_replicas);
-        has_place && self.level(ELIGIBLE_LEADER_REPLICAS) > 0
+        let has_elr_fields =
+            self.metadata_version().is_none_or(MetadataVersion::has_eligible_leader_replicas);
+        has_elr_fields && self.level(ELIGIBLE_LEADER_REPLICAS) > 0
     }
 
     /// Checks that this release supports every finalized feature level.

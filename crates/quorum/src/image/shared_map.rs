@@ -62,8 +62,8 @@ mod tests {
                     let (replaced, expected) = match operation {
                         0 => (map.remove_cow(&key), model.remove(&key)),
                         1 => (
-                            map.get_mut_cow(&key).map(|it| std::mem::replace(it, Arc::new(value))),
-                            model.get_mut(&key).map(|it| std::mem::replace(it, Arc::new(value))),
+                            map.get_mut_cow(&key).map(|slot| std::mem::replace(slot, Arc::new(value))),
+                            model.get_mut(&key).map(|slot| std::mem::replace(slot, Arc::new(value))),
                         ),
                         _ => (map.insert_cow(key, Arc::new(value)), model.insert(key, Arc::new(value))),
                     };
@@ -74,7 +74,7 @@ mod tests {
                 prop_assert!(map.into_iter().eq(&model) && old_map.into_iter().eq(&old_model));
                 let keys = Vec::from_iter(0..400);
                 let all = keys.iter().map(|key| (key, old_model.get(key), model.get(key)));
-                prop_assert_eq!(changes(&old_map, &map), Vec::from_iter(all.filter(|it| it.1 != it.2)));
+                prop_assert_eq!(changes(&old_map, &map), Vec::from_iter(all.filter(|change| change.1 != change.2)));
             }
         }
     }

@@ -58,7 +58,7 @@ fn config(kind: i8, resource: &str, key: &str, value: Option<&str>) -> MetadataR
 fn applied(records: &[MetadataRecord]) -> MetadataImage {
     let mut image = at_latest();
     for record in records {
-        image.apply(record).expect("fits");
+        image.apply(record).expect("applies");
     }
     image
 }
@@ -69,10 +69,10 @@ fn from_snapshot(image: &MetadataImage) -> MetadataImage {
     copy.set_kraft_version(image.features.kraft_version);
 
     for record in image.to_records() {
-        let bytes = record.encode().expect("written by us");
-        let decoded = VersionedRecord::decode(bytes).expect("read by us");
+        let bytes = record.encode().expect("encodes");
+        let decoded = VersionedRecord::decode(bytes).expect("decodes");
         assert_eq!(decoded, record);
-        copy.apply(&decoded.record).expect("fits");
+        copy.apply(&decoded.record).expect("applies");
     }
     copy
 }
@@ -87,19 +87,19 @@ fn a_partition_change_bumps_epochs() {
         ..Default::default()
     };
     let image = applied(&[topic(1), partition(1, 0, &[1, 2]), change.clone().into()]);
-    let changed = image.partition("topic-1", 0).expect("there");
+    let changed = image.partition("topic-1", 0).expect("exists");
     assert_eq!((changed.leader, changed.leader_epoch, changed.partition_epoch), (2, 1, 1));
     assert_eq!((changed.isr.as_slice(), changed.replicas.as_slice()), (&[2][..], &[1, 2][..]));
 
     let shrink = PartitionChangeRecord { leader: -2, ..change };
     let image = applied(&[topic(1), partition(1, 0, &[1, 2]), shrink.into()]);
-    let changed = image.partition("topic-1", 0).expect("there");
+    let changed = image.partition("topic-1", 0).expect("exists");
     assert_eq!((changed.leader, changed.leader_epoch, changed.partition_epoch), (1, 0, 1));
 }
 
 #[test]
-fn other_replicas_need_other_directories_except_where_nobody_ever_named_any() {
-    let moved = |replicas: &[i32], directories: Option<Vec<Uuid>>| -> MetadataRecord {
+fn changing_the_replica_count_requires_directories_unless_migrating() {
+    let reassignment = |replicas: &[i32], directories: Option<Vec<Uuid>>| -> MetadataRecord {
         PartitionChangeRecord {
             partition_id: 0,
             topic_id: id(1),
@@ -110,28 +110,28 @@ fn other_replicas_need_other_directories_except_where_nobody_ever_named_any() {
         .into()
     };
     let directories =
-        |image: &MetadataImage| image.partition("topic-1", 0).expect("there").directories.clone();
+        |image: &MetadataImage| image.partition("topic-1", 0).expect("exists").directories.clone();
 
-    let named = applied(&[topic(1), partition(1, 0, &[1, 2])]);
-    let mut image = named.clone();
-    assert!(matches!(image.apply(&moved(&[3], None)), Err(ApplyError::Directories { .. })));
-    assert_eq!(image, named);
+    let original = applied(&[topic(1), partition(1, 0, &[1, 2])]);
+    let mut image = original.clone();
+    assert!(matches!(image.apply(&reassignment(&[3], None)), Err(ApplyError::Directories { .. })));
+    assert_eq!(image, original);
 
-    image.apply(&moved(&[2, 1], None)).expect("as many");
-    assert_eq!(directories(&image), [id(1), id(2)], "as the record says, in Kafka too");
+    image.apply(&reassignment(&[2, 1], None)).expect("same replica count");
+    assert_eq!(directories(&image), [id(1), id(2)], "directories are not reordered, as in Kafka");
 
-    image.apply(&moved(&[3], Some(vec![id(3)]))).expect("fits");
+    image.apply(&reassignment(&[3], Some(vec![id(3)]))).expect("applies");
     assert_eq!(directories(&image), [id(3)]);
 
     let migrating = vec![directory_id::MIGRATING; 3];
-    image.apply(&moved(&[1, 2, 3], Some(migrating.clone()))).expect("fits");
+    image.apply(&reassignment(&[1, 2, 3], Some(migrating.clone()))).expect("applies");
     assert_eq!(directories(&image), migrating);
-    image.apply(&moved(&[1], None)).expect("no directory was ever named");
+    image.apply(&reassignment(&[1], None)).expect("no directory was ever assigned");
     assert_eq!(directories(&image), [directory_id::MIGRATING]);
 }
 
 #[test]
-fn a_directory_is_online_if_the_broker_registered_it_or_it_is_none_in_particular() {
+fn registered_unassigned_and_migrating_directories_are_online() {
     let broker = |log_dirs: Vec<Uuid>, cordoned: Option<Vec<Uuid>>| {
         let record = RegisterBrokerRecord {
             broker_id: 1,
@@ -146,7 +146,7 @@ fn a_directory_is_online_if_the_broker_registered_it_or_it_is_none_in_particular
     assert!(one.has_online(id(1)) && !one.has_online(id(2)));
     assert!(one.has_online(directory_id::UNASSIGNED) && one.has_online(directory_id::MIGRATING));
     assert!(!one.has_online(directory_id::LOST));
-    assert!(broker(Vec::new(), None).has_online(id(1)), "from before directories had ids");
+    assert!(broker(Vec::new(), None).has_online(id(1)), "predates directory IDs");
 
     assert!(one.takes_partitions() && broker(vec![id(1)], Some(Vec::new())).takes_partitions());
     assert!(broker(vec![id(1), id(2)], Some(vec![id(1)])).takes_partitions());
@@ -154,7 +154,7 @@ fn a_directory_is_online_if_the_broker_registered_it_or_it_is_none_in_particular
 }
 
 #[test]
-fn a_removed_topic_takes_its_configs_along() {
+fn removing_a_topic_removes_its_configs() {
     let image = applied(&[
         topic(1),
         config(2, "topic-1", "retention.ms", Some("5")),
@@ -181,17 +181,17 @@ fn published_images_do_not_change() {
     let published = image.clone();
 
     let change = PartitionChangeRecord { topic_id: id(1), partition_id: 0, leader: -1, ..Default::default() };
-    image.apply(&change.into()).expect("fits");
+    image.apply(&change.into()).expect("applies");
 
     assert_eq!(published.partition("topic-1", 0).map(|p| p.leader), Some(1));
     assert_eq!(image.partition("topic-1", 0).map(|p| p.leader), Some(-1));
 }
 
 #[test]
-fn records_that_do_not_fit_change_nothing() {
+fn inconsistent_records_leave_the_image_unchanged() {
     let mut image = applied(&[topic(1), partition(1, 0, &[1])]);
     let before = image.clone();
-    let unfit: [MetadataRecord; 6] = [
+    let inconsistent: [MetadataRecord; 6] = [
         topic(1),
         partition(9, 0, &[1]),
         PartitionChangeRecord { topic_id: id(1), partition_id: 7, ..Default::default() }.into(),
@@ -206,7 +206,7 @@ fn records_that_do_not_fit_change_nothing() {
         EndTransactionRecord::default().into(),
     ];
 
-    for record in unfit {
+    for record in inconsistent {
         assert!(image.apply(&record).is_err(), "{record:?}");
         assert_eq!(image, before, "{record:?}");
     }
@@ -217,12 +217,12 @@ fn old_partitions_get_migrating_directories() {
     let record =
         PartitionRecord { topic_id: id(1), partition_id: 0, replicas: vec![1, 2], ..Default::default() };
     let image = applied(&[topic(1), record.into()]);
-    let partition = image.partition("topic-1", 0).expect("there");
+    let partition = image.partition("topic-1", 0).expect("exists");
     assert_eq!(partition.directories, [directory_id::MIGRATING; 2]);
 }
 
 #[test]
-fn registrations_follow_changes_of_their_epoch_only() {
+fn a_registration_change_requires_the_current_broker_epoch() {
     let register = RegisterBrokerRecord { broker_id: 1, broker_epoch: 5, fenced: true, ..Default::default() };
     let unfence =
         BrokerRegistrationChangeRecord { broker_id: 1, broker_epoch: 5, fenced: -1, ..Default::default() };
@@ -238,12 +238,12 @@ fn registrations_follow_changes_of_their_epoch_only() {
         in_controlled_shutdown: 1,
         ..Default::default()
     };
-    image.apply(&shutdown.into()).expect("fits");
+    image.apply(&shutdown.into()).expect("applies");
     assert!(image.active_broker(1).is_none());
 }
 
 #[test]
-fn what_a_level_cannot_express_is_left_out_of_its_snapshots() {
+fn snapshots_omit_fields_that_the_metadata_version_lacks() {
     let mut image = applied(&[topic(1), partition(1, 0, &[1])]);
     image.apply(&feature("metadata.version", 16)).expect("a level");
 
@@ -357,13 +357,13 @@ fn any_record() -> impl Strategy<Value = MetadataRecord> {
 
 /// Each created topic arrives in a separate response, whose buffer is far larger than the topic name.
 #[test]
-fn an_image_keeps_nothing_of_the_buffers_that_its_records_came_in() {
+fn an_image_does_not_retain_record_buffers() {
     let mut image = at_latest();
     for record in [topic(1), config(resource_type::TOPIC, "topic-1", "retention.ms", Some("1"))] {
-        let text = record.clone().at(MetadataVersion::LATEST).encode().expect("a record").to_vec();
-        let arrived = Bytes::from(text);
-        image.apply(&VersionedRecord::decode(arrived.clone()).expect("the same").record).expect("it fits");
-        assert!(arrived.is_unique(), "{record:?}");
+        let encoded = record.clone().at(MetadataVersion::LATEST).encode().expect("a record").to_vec();
+        let buffer = Bytes::from(encoded);
+        image.apply(&VersionedRecord::decode(buffer.clone()).expect("decodes").record).expect("applies");
+        assert!(buffer.is_unique(), "{record:?}");
     }
 
     assert_eq!(image.configs.topic(&name(1)).len(), 1);
@@ -371,12 +371,12 @@ fn an_image_keeps_nothing_of_the_buffers_that_its_records_came_in() {
 
 proptest! {
     #[test]
-    fn a_snapshot_gives_the_image_again(records in prop::collection::vec(any_record(), 0..60)) {
+    fn a_snapshot_round_trips_the_image(records in prop::collection::vec(any_record(), 0..60)) {
         let mut image = at_latest();
         for record in &records {
             let before = image.clone();
             if image.apply(record).is_err() {
-                prop_assert_eq!(&image, &before, "a refused record changed something");
+                prop_assert_eq!(&image, &before, "a rejected record changed the image");
             }
         }
 
@@ -402,7 +402,10 @@ fn images_report_the_topics_and_configs_that_changed() {
         new.apply(record).unwrap();
     }
 
-    assert_eq!(Vec::from_iter(new.topics.changed_since(&old.topics).map(|it| it.id)), [2, 9, 5].map(id));
-    assert_eq!(Vec::from_iter(new.topics.deleted_since(&old.topics).map(|it| it.id)), [3, 4].map(id));
+    assert_eq!(
+        Vec::from_iter(new.topics.changed_since(&old.topics).map(|topic| topic.id)),
+        [2, 9, 5].map(id)
+    );
+    assert_eq!(Vec::from_iter(new.topics.deleted_since(&old.topics).map(|topic| topic.id)), [3, 4].map(id));
     assert_eq!(Vec::from_iter(new.configs.changed_since(&old.configs)), [&ConfigResource::topic(name(2))]);
 }

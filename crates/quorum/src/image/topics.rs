@@ -105,8 +105,8 @@ impl PartitionImage {
     /// # Errors
     /// The replica and directory lists would differ in length.
     pub fn changed(&self, topic: &Str, record: &PartitionChangeRecord) -> Result<Self, ApplyError> {
-        let replaced = |new: &Option<Vec<i32>>, old: &Vec<i32>| new.as_ref().unwrap_or(old).clone();
-        let replicas = replaced(&record.replicas, &self.replicas);
+        let new_or_old = |new: &Option<Vec<i32>>, old: &Vec<i32>| new.as_ref().unwrap_or(old).clone();
+        let replicas = new_or_old(&record.replicas, &self.replicas);
         let directories = match &record.directories {
             Some(directories) => directories_or_migrating(directories, replicas.len()),
             None if self.is_migrating() => vec![directory_id::MIGRATING; replicas.len()],
@@ -124,11 +124,11 @@ impl PartitionImage {
         let partition = Self {
             replicas,
             directories,
-            isr: replaced(&record.isr, &self.isr),
-            removing_replicas: replaced(&record.removing_replicas, &self.removing_replicas),
-            adding_replicas: replaced(&record.adding_replicas, &self.adding_replicas),
-            elr: replaced(&record.eligible_leader_replicas, &self.elr),
-            last_known_elr: replaced(&record.last_known_elr, &self.last_known_elr),
+            isr: new_or_old(&record.isr, &self.isr),
+            removing_replicas: new_or_old(&record.removing_replicas, &self.removing_replicas),
+            adding_replicas: new_or_old(&record.adding_replicas, &self.adding_replicas),
+            elr: new_or_old(&record.eligible_leader_replicas, &self.elr),
+            last_known_elr: new_or_old(&record.last_known_elr, &self.last_known_elr),
             leader,
             leader_recovery_state,
             leader_epoch,
@@ -167,7 +167,7 @@ impl PartitionImage {
 
     /// Converts the partition to a record. Like Kafka, omits the fields that `level` does not support.
     pub fn to_record(&self, topic_id: Uuid, partition: i32, level: MetadataVersion) -> PartitionRecord {
-        let listed = |replicas: &Vec<i32>| {
+        let elr_field = |replicas: &Vec<i32>| {
             (level.has_eligible_leader_replicas() && !replicas.is_empty()).then(|| replicas.clone())
         };
 
@@ -183,8 +183,8 @@ impl PartitionImage {
             leader_epoch: self.leader_epoch,
             partition_epoch: self.partition_epoch,
             directories: if level.has_directory_assignment() { self.directories.clone() } else { Vec::new() },
-            eligible_leader_replicas: listed(&self.elr),
-            last_known_elr: listed(&self.last_known_elr),
+            eligible_leader_replicas: elr_field(&self.elr),
+            last_known_elr: elr_field(&self.last_known_elr),
             ..Default::default()
         }
     }
@@ -345,13 +345,13 @@ impl TopicsImage {
 }
 
 fn clear_topic_elr(topic: &mut Arc<TopicImage>) {
-    let listed =
+    let has_elr =
         |partition: &Arc<PartitionImage>| !partition.elr.is_empty() || !partition.last_known_elr.is_empty();
-    if !topic.partitions.values().any(listed) {
+    if !topic.partitions.values().any(has_elr) {
         return;
     }
 
-    for partition in Arc::make_mut(topic).partitions.values_mut().filter(|p| listed(p)) {
+    for partition in Arc::make_mut(topic).partitions.values_mut().filter(|p| has_elr(p)) {
         let partition = Arc::make_mut(partition);
         partition.elr.clear();
         partition.last_known_elr.clear();

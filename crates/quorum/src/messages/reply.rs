@@ -98,7 +98,7 @@ pub(crate) fn encode(reply: Reply, payload: Payload, listener: &Str) -> QuorumRe
             };
             QuorumResponse::Fetch(Box::new(fetch_response(partition, endpoint)))
         }
-        ReplyBody::FetchSnapshot(asked) => {
+        ReplyBody::FetchSnapshot(request) => {
             let partition = fetch_snapshot::PartitionSnapshot {
                 error_code,
                 current_leader: fetch_snapshot::LeaderIdAndEpoch {
@@ -106,7 +106,7 @@ pub(crate) fn encode(reply: Reply, payload: Payload, listener: &Str) -> QuorumRe
                     leader_epoch,
                     ..Default::default()
                 },
-                ..snapshot_partition(asked, payload)
+                ..snapshot_partition(request, payload)
             };
             QuorumResponse::FetchSnapshot(snapshot_response(partition, endpoint))
         }
@@ -138,8 +138,8 @@ pub(crate) fn encode(reply: Reply, payload: Payload, listener: &Str) -> QuorumRe
 }
 
 fn endpoint_of(leader: &Leader, listener: &Str) -> Option<(i32, Str, u16)> {
-    let named = |endpoint: &&VoterEndpoint| endpoint.name == *listener;
-    let endpoint = leader.endpoints.iter().find(named).or_else(|| leader.endpoints.first())?;
+    let matches_listener = |endpoint: &&VoterEndpoint| endpoint.name == *listener;
+    let endpoint = leader.endpoints.iter().find(matches_listener).or_else(|| leader.endpoints.first())?;
     Some((leader.id, endpoint.host.clone(), endpoint.port))
 }
 
@@ -189,15 +189,15 @@ fn fetch_response(
     }
 }
 
-fn snapshot_partition(asked: FetchSnapshot, payload: Payload) -> fetch_snapshot::PartitionSnapshot {
+fn snapshot_partition(request: FetchSnapshot, payload: Payload) -> fetch_snapshot::PartitionSnapshot {
     fetch_snapshot::PartitionSnapshot {
         snapshot_id: fetch_snapshot::SnapshotId {
-            end_offset: asked.id.end_offset,
-            epoch: asked.id.epoch,
+            end_offset: request.id.end_offset,
+            epoch: request.id.epoch,
             ..Default::default()
         },
         size: payload.size,
-        position: asked.position,
+        position: request.position,
         unaligned_records: Some(Records::from(payload.bytes)),
         ..Default::default()
     }

@@ -1,26 +1,25 @@
-//! The level of the feature `metadata.version`, and what each level means for the records that are written.
+//! The levels of `metadata.version`, and the record versions and capabilities of each.
 
 use std::fmt;
 
-/// A finalised level of `metadata.version`. Only levels that are served exist: 3.3-IV3 (7) to 4.4-IV2 (33).
+/// A level of `metadata.version`. Only supported levels can be constructed: 3.3-IV3 (7) to 4.4-IV2 (33).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MetadataVersion(i16);
 
 impl MetadataVersion {
     /// Name of the feature.
     pub const FEATURE: &'static str = "metadata.version";
-    /// 3.3-IV3, the lowest level that is served.
+    /// 3.3-IV3, the lowest supported level.
     pub const MINIMUM: Self = Self(7);
-    /// 4.4-IV2, what a new cluster gets.
+    /// 4.4-IV2, the default for new clusters.
     pub const LATEST: Self = Self(33);
 
-    /// The level, if it is served.
+    /// Returns `None` if the level is unsupported.
     pub fn from_level(level: i16) -> Option<Self> {
         (Self::MINIMUM.0..=Self::LATEST.0).contains(&level).then_some(Self(level))
     }
 
-    /// The level that a release or level name stands for: `4.4`, `4.4-IV2`. A release alone is its last
-    /// level.
+    /// Parses a level name such as `4.4-IV2`. A release such as `4.4` stands for its last level.
     pub fn from_name(name: &str) -> Option<Self> {
         let exact = NAMES.iter().find(|(_, known)| *known == name);
         let release = || {
@@ -32,13 +31,13 @@ impl MetadataVersion {
         exact.or_else(release).map(|(level, _)| Self(*level))
     }
 
-    /// The level as records carry it.
+    /// The numeric level stored in records.
     pub const fn level(self) -> i16 {
         self.0
     }
 
-    /// Whether the level brought records that the level before cannot express, so that it cannot be left
-    /// again.
+    /// Whether `level` introduced metadata that the previous level cannot represent, which rules out a
+    /// downgrade below it.
     pub fn changes_metadata(level: i16) -> bool {
         [7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33].contains(&level)
     }
@@ -72,7 +71,7 @@ impl MetadataVersion {
         self.0 >= 17
     }
 
-    /// A leader whose ISR shrinks keeps its epoch (before, every shrink was a new one).
+    /// An ISR shrink does not bump the leader epoch, as it does at lower levels.
     pub fn keeps_epoch_on_isr_shrink(self) -> bool {
         self.0 >= 12
     }
@@ -87,7 +86,7 @@ impl MetadataVersion {
         self.0 >= 15
     }
 
-    /// Controllers that have left the quorum can be forgotten (KIP-1312).
+    /// Controllers that have left the quorum can be unregistered (KIP-1312).
     pub fn has_controller_unregistration(self) -> bool {
         self.0 >= 33
     }
@@ -97,12 +96,12 @@ impl MetadataVersion {
         self.0 >= 11
     }
 
-    /// There may be delegation tokens (KIP-900).
+    /// Delegation tokens are supported (KIP-900).
     pub fn has_delegation_tokens(self) -> bool {
         self.0 >= 14
     }
 
-    /// Access control entries may name ranges of hosts (KIP-1274).
+    /// ACLs may specify host ranges (KIP-1274).
     pub fn has_host_ranges(self) -> bool {
         self.0 >= 32
     }
@@ -168,6 +167,7 @@ mod tests {
         assert_eq!(MetadataVersion::from_name("3.7").map(MetadataVersion::level), Some(19));
         assert_eq!(MetadataVersion::from_name("4.5"), None);
         assert_eq!(MetadataVersion::LATEST.to_string(), "4.4-IV2");
+
         for (level, name) in NAMES {
             let version = MetadataVersion::from_level(*level).expect("every named level is served");
             assert_eq!(version.to_string(), *name);

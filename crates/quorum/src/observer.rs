@@ -1,8 +1,8 @@
-//! Follows a cluster's metadata from outside, without a disk. All it has is the image of what is committed.
+//! A diskless observer of a cluster's metadata, which keeps only the committed image.
 //!
-//! It fetches the metadata log as a consumer would (replica id −1): the quorum answers it, but neither counts
-//! nor lists it. It does no I/O: the owner sends [`Observer::request`] to a controller and passes the answer
-//! to [`Observer::receive`], which says whom to ask next.
+//! It fetches the metadata log like a consumer (replica ID −1), so the leader responds but does not track it
+//! as a replica. It does no I/O: the caller sends [`Observer::request`] to a controller and passes the
+//! response to [`Observer::receive`], whose result indicates where to send the next request.
 
 use std::collections::VecDeque;
 
@@ -17,27 +17,27 @@ use crate::replay::{Replay, ReplayError};
 use crate::snapshot::{SnapshotFault, SnapshotId, SnapshotReader, check_batch};
 use crate::voters::{ReplicaKey, VoterSet};
 
-/// The id with which somebody fetches who is no replica.
+/// The replica key of a fetcher that is not a replica.
 const NO_REPLICA: ReplicaKey = ReplicaKey::new(-1, Uuid::ZERO);
-/// How many bytes to fetch at once. A larger batch comes as a whole.
+/// A batch that exceeds this limit is still returned in full.
 const PIECE: i32 = 256 << 10;
 
-/// What an answer means for the next request.
+/// The result of a fetch, which determines the next request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchOutcome {
-    /// The image is everything that was committed when the leader answered.
+    /// The image includes everything that was committed when the leader responded.
     Current,
-    /// The node has more to read.
+    /// There is more to fetch from the same node.
     Behind,
-    /// The node does not lead. Host and port of the leader, if they are known.
+    /// The node is not the leader. Contains the leader's host and port, if known.
     Elsewhere(Option<(Str, u16)>),
 }
 
-/// Why an answer is of no use.
+/// A response could not be applied.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ObserverError {
-    /// The node refuses to answer.
+    /// The node responded with an error code.
     #[error("{}", .0.name())]
     Refused(ErrorCode),
     /// A batch cannot be applied.
@@ -46,10 +46,10 @@ pub enum ObserverError {
     /// A snapshot cannot be read.
     #[error("cannot load the fetched metadata snapshot: {0}")]
     Snapshot(#[from] SnapshotFault),
-    /// What was taken for committed is not in the leader's log.
+    /// Records that this observer saw as committed are not in the leader's log.
     #[error("the local metadata log has diverged from the leader's log")]
     OtherLog,
-    /// An answer to something else.
+    /// The response does not match the request.
     #[error("the metadata fetch response does not continue from the requested position")]
     Misplaced,
 }
@@ -59,9 +59,9 @@ pub enum ObserverError {
 struct PartialSnapshot {
     id: SnapshotId,
     position: i64,
-    /// The beginning of a batch whose end has not come yet.
+    /// The received bytes of an incomplete batch.
     rest: BytesMut,
-    /// How many bytes `rest` needs at least to have a whole batch.
+    /// The minimum length of `rest` at which the batch can be complete.
     needed: usize,
     reader: SnapshotReader,
 }
@@ -73,14 +73,14 @@ pub struct Observer {
     max_wait_ms: i32,
     epoch: i32,
     committed: Replay,
-    /// Fetched, and not known to be committed.
+    /// Fetched batches that are not yet known to be committed.
     pending: VecDeque<Batch>,
     high_watermark: i64,
     part: Option<PartialSnapshot>,
 }
 
 impl Observer {
-    /// Knows nothing yet. Without news the controller may wait for `max_wait_ms` before it answers.
+    /// Starts with an empty image. The controller may delay a fetch without new data for up to `max_wait_ms`.
     pub fn new(cluster_id: Str, max_wait_ms: i32) -> Self {
         Self {
             committed: Replay::new(MetadataImage::empty(cluster_id.clone()), None),
@@ -93,7 +93,7 @@ impl Observer {
         }
     }
 
-    /// What is committed, as far as it was read.
+    /// The committed metadata fetched so far.
     pub fn image(&self) -> &MetadataImage {
         self.committed.image()
     }
@@ -103,21 +103,22 @@ impl Observer {
         self.part.as_ref().map(|part| part.reader.image())
     }
 
-    /// The voters, where the log has them.
+    /// The voter set, if the log contains one.
     pub fn voters(&self) -> Option<&VoterSet> {
         self.committed.voters()
     }
 
-    /// Everything below is committed, by the last answer; −1 if it did not say.
+    /// The high watermark from the last response, or −1 if unknown.
     pub fn high_watermark(&self) -> i64 {
         self.high_watermark
     }
 
-    /// What to ask next.
+    /// Builds the next request.
     pub fn request(&self) -> QuorumRequest {
         let epoch = self.epoch;
         let replica = NO_REPLICA;
         let max_bytes = PIECE;
+
         let request = match &self.part {
             Some(PartialSnapshot { id, position, .. }) => {
                 let id = *id;
@@ -139,24 +140,26 @@ impl Observer {
                 })
             }
         };
+
         encode_request(&request, &self.cluster_id, NO_REPLICA.id)
     }
 
-    /// Takes the answer to [`Observer::request`].
+    /// Handles the response to [`Observer::request`].
     ///
     /// # Errors
-    /// See [`ObserverError`]. The observer can go on, after a pause. Where reading on would not help, it has
-    /// begun again from nothing.
+    /// See [`ObserverError`]. The caller can retry after a backoff. If the observer cannot continue from its
+    /// position, it has reset itself to an empty image.
     pub fn receive(&mut self, response: QuorumResponse) -> Result<FetchOutcome, ObserverError> {
         let Response { error, epoch, leader, body } = decode_response(response);
         if epoch > self.epoch {
-            // Another leader's snapshot of the same name may have other bytes.
+            // A different leader's snapshot with the same ID may have different bytes.
             (self.epoch, self.part) = (epoch, None);
         }
+
         match error {
             ErrorCode::None => {}
             ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch | ErrorCode::UnknownLeaderEpoch => {
-                // A node of an older epoch knows a former leader at best.
+                // A node in an older epoch can only know a former leader.
                 let leader = leader.filter(|_| epoch == self.epoch);
                 return Ok(FetchOutcome::Elsewhere(leader.and_then(address)));
             }
@@ -165,6 +168,7 @@ impl Observer {
                 return Err(ObserverError::Refused(error));
             }
         }
+
         let heard = match body {
             ResponseBody::Fetch(Fetched::Records { records, high_watermark }) => {
                 self.fetched(&records, high_watermark)
@@ -176,13 +180,14 @@ impl Observer {
             }
             _ => Err(ObserverError::Misplaced),
         };
+
         if heard.is_err() {
             *self = Self { epoch: self.epoch, ..Self::new(self.cluster_id.clone(), self.max_wait_ms) };
         }
         heard
     }
 
-    /// Where the log is read on, and the epoch of the record before.
+    /// The next offset to fetch, and the epoch of the preceding record.
     fn end(&self) -> (i64, i32) {
         let last = self.committed.last();
         let committed = (last.offset + 1, last.epoch.max(0));
@@ -192,8 +197,8 @@ impl Observer {
     }
 
     fn fetched(&mut self, records: &Bytes, high_watermark: i64) -> Result<FetchOutcome, ObserverError> {
-        // The image keeps slices of these bytes, and so their whole buffer. That of the answer may be far
-        // larger than the records in it.
+        // The image retains slices of these bytes, and with them the whole buffer. Copy them, because the
+        // response's buffer may be far larger than the records.
         let records = Bytes::copy_from_slice(records);
         for batch in batches(&records) {
             if matches!(batch, Err(BatchError::Truncated { .. })) {
@@ -205,17 +210,19 @@ impl Observer {
             }
             self.pending.push_back(batch);
         }
+
         self.high_watermark = high_watermark;
         while let Some(batch) =
             self.pending.pop_front_if(|batch| batch.header.next_offset() <= high_watermark)
         {
             self.committed.batch(&batch)?;
         }
+
         let is_current = self.committed.last().offset + 1 == high_watermark;
         Ok(if is_current { FetchOutcome::Current } else { FetchOutcome::Behind })
     }
 
-    /// Drops batches that the leader's log does not have. Committed ones cannot be among them.
+    /// Drops the pending batches that the leader's log lacks. Committed batches must never diverge.
     fn diverged(&mut self, epoch: i32, end_offset: i64) -> Result<FetchOutcome, ObserverError> {
         let before = self.pending.len();
         self.pending.retain(|batch| {
@@ -228,6 +235,7 @@ impl Observer {
         if id.end_offset <= self.committed.last().offset {
             return Err(ObserverError::OtherLog);
         }
+
         let reader = SnapshotReader::new(self.cluster_id.clone());
         self.part = Some(PartialSnapshot { id, position: 0, rest: BytesMut::new(), needed: 0, reader });
         Ok(FetchOutcome::Behind)
@@ -242,8 +250,10 @@ impl Observer {
     ) -> Result<FetchOutcome, ObserverError> {
         let part = self.part.take().filter(|part| part.id == id && part.position == position);
         let mut part = part.filter(|_| !bytes.is_empty()).ok_or(ObserverError::Misplaced)?;
+
         part.position += i64::try_from(bytes.len()).unwrap_or(i64::MAX);
         part.take(bytes)?;
+
         if part.position < size {
             self.part = Some(part);
         } else {
@@ -255,12 +265,13 @@ impl Observer {
 }
 
 impl PartialSnapshot {
-    /// Reads the batches that are whole.
+    /// Buffers a chunk and applies every complete batch.
     fn take(&mut self, bytes: &Bytes) -> Result<(), SnapshotFault> {
         self.rest.extend_from_slice(bytes);
         if self.rest.len() < self.needed {
             return Ok(());
         }
+
         let mut rest = std::mem::take(&mut self.rest).freeze();
         self.needed = 0;
         while !rest.is_empty() {

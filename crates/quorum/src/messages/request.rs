@@ -1,4 +1,4 @@
-//! Requests: those that came, checked for cluster and partition, and those that go.
+//! Decodes incoming requests, validating their cluster ID and partition, and encodes outgoing requests.
 
 use ottla_wire::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, BeginQuorumEpochResponse, EndQuorumEpochResponse,
@@ -15,7 +15,7 @@ use crate::raft::message::{BeginEpoch, EndEpoch, Fetch, FetchSnapshot, Leader, R
 use crate::snapshot::SnapshotId;
 use crate::voters::{ReplicaKey, Voter, VoterEndpoint};
 
-/// Decodes a request, or returns the response that refuses it.
+/// Decodes a request. If it is invalid, returns the error response.
 pub(crate) fn decode(request: QuorumRequest, cluster_id: &Str) -> Result<Request, Box<QuorumResponse>> {
     let cluster = match &request {
         QuorumRequest::Vote(request) => &request.cluster_id,
@@ -30,6 +30,7 @@ pub(crate) fn decode(request: QuorumRequest, cluster_id: &Str) -> Result<Request
     if cluster.as_ref().is_some_and(|other| other != cluster_id) {
         return Err(Box::new(refuse(&request, ErrorCode::InconsistentClusterId)));
     }
+
     let decoded = match &request {
         QuorumRequest::Vote(request) => decode_vote(request),
         QuorumRequest::BeginQuorumEpoch(request) => decode_begin(request),
@@ -42,6 +43,7 @@ pub(crate) fn decode(request: QuorumRequest, cluster_id: &Str) -> Result<Request
         }),
         QuorumRequest::UpdateRaftVoter(request) => Some(decode_update(request)),
     };
+
     decoded.ok_or_else(|| {
         let error = match &request {
             QuorumRequest::FetchSnapshot(asked) if names_one(asked) => ErrorCode::UnknownTopicOrPartition,
@@ -51,12 +53,11 @@ pub(crate) fn decode(request: QuorumRequest, cluster_id: &Str) -> Result<Request
     })
 }
 
-/// Whether a piece of exactly one partition's snapshot is asked for.
 fn names_one(request: &fetch_snapshot::FetchSnapshotRequest) -> bool {
     matches!(request.topics.as_slice(), [topic] if topic.partitions.len() == 1)
 }
 
-/// An error of the whole response.
+/// Builds a response with only a top-level error code.
 fn refuse(request: &QuorumRequest, error: ErrorCode) -> QuorumResponse {
     let error_code = error.code();
     match request {
@@ -92,6 +93,7 @@ fn is_metadata(name: &Str) -> bool {
 fn decode_vote(request: &vote::VoteRequest) -> Option<Request> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
+
     let is_whole = is_metadata(&topic.topic_name)
         && partition.partition_index == 0
         && partition.last_offset >= 0
@@ -115,6 +117,7 @@ fn named(id: i32, directory_id: Uuid) -> Option<ReplicaKey> {
 fn decode_begin(request: &begin::BeginQuorumEpochRequest) -> Option<Request> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
+
     let endpoints = request.leader_endpoints.iter().map(|endpoint| VoterEndpoint {
         name: endpoint.name.clone(),
         host: endpoint.host.clone(),
@@ -132,6 +135,7 @@ fn decode_begin(request: &begin::BeginQuorumEpochRequest) -> Option<Request> {
 fn decode_end(request: &end::EndQuorumEpochRequest) -> Option<Request> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
+
     let endpoints = request.leader_endpoints.iter().map(|endpoint| VoterEndpoint {
         name: endpoint.name.clone(),
         host: endpoint.host.clone(),
@@ -142,6 +146,7 @@ fn decode_end(request: &end::EndQuorumEpochRequest) -> Option<Request> {
         .preferred_candidates
         .iter()
         .map(|candidate| ReplicaKey::new(candidate.candidate_id, candidate.candidate_directory_id));
+
     (is_metadata(&topic.topic_name) && partition.partition_index == 0).then(|| {
         Request::EndEpoch(EndEpoch {
             epoch: partition.leader_epoch,
@@ -154,13 +159,15 @@ fn decode_end(request: &end::EndQuorumEpochRequest) -> Option<Request> {
 fn decode_fetch(request: &FetchRequest) -> Option<Request> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
+
     let is_named = is_metadata(&topic.topic) || topic.topic_id == METADATA_TOPIC_ID;
-    // From version 15 on the id is in the state.
+    // Version 15 moved the replica ID into `replica_state`.
     let id = if request.replica_state.replica_id >= 0 {
         request.replica_state.replica_id
     } else {
         request.replica_id
     };
+
     (is_named && partition.partition == 0).then(|| {
         Request::Fetch(Fetch {
             epoch: partition.current_leader_epoch,
@@ -177,6 +184,7 @@ fn decode_fetch(request: &FetchRequest) -> Option<Request> {
 fn decode_fetch_snapshot(request: &fetch_snapshot::FetchSnapshotRequest) -> Option<Request> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
+
     (is_metadata(&topic.name) && partition.partition == 0).then(|| {
         Request::FetchSnapshot(FetchSnapshot {
             epoch: partition.current_leader_epoch,
@@ -221,7 +229,7 @@ fn decode_update(request: &UpdateRaftVoterRequest) -> Request {
     Request::UpdateVoter { epoch: request.current_leader_epoch, voter }
 }
 
-/// The request as it is sent to the node `to`.
+/// Encodes a request for the node with ID `to`.
 pub(crate) fn encode(request: &Request, cluster_id: &Str, to: i32) -> QuorumRequest {
     let cluster_id = Some(cluster_id.clone());
     match request {
@@ -279,6 +287,7 @@ fn encode_vote(asked: &Vote, cluster_id: Option<Str>, to: i32) -> QuorumRequest 
         partitions: vec![partition],
         ..Default::default()
     };
+
     QuorumRequest::Vote(vote::VoteRequest {
         cluster_id,
         voter_id: to.max(-1),
@@ -306,6 +315,7 @@ fn encode_begin(told: &BeginEpoch, cluster_id: Option<Str>, to: i32) -> QuorumRe
         port: endpoint.port,
         ..Default::default()
     };
+
     QuorumRequest::BeginQuorumEpoch(begin::BeginQuorumEpochRequest {
         cluster_id,
         voter_id: to.max(-1),
@@ -339,6 +349,7 @@ fn encode_end(told: &EndEpoch, cluster_id: Option<Str>) -> QuorumRequest {
         port: endpoint.port,
         ..Default::default()
     };
+
     QuorumRequest::EndQuorumEpoch(end::EndQuorumEpochRequest {
         cluster_id,
         topics: vec![topic],
@@ -366,6 +377,7 @@ fn encode_fetch(fetch: &Fetch, cluster_id: Option<Str>) -> QuorumRequest {
     };
     let replica_state =
         fetch_request::ReplicaState { replica_id: fetch.replica.id, replica_epoch: -1, ..Default::default() };
+
     QuorumRequest::Fetch(Box::new(FetchRequest {
         cluster_id,
         replica_state,
@@ -394,6 +406,7 @@ fn encode_fetch_snapshot(fetch: &FetchSnapshot, cluster_id: Option<Str>) -> Quor
         partitions: vec![partition],
         ..Default::default()
     };
+
     QuorumRequest::FetchSnapshot(fetch_snapshot::FetchSnapshotRequest {
         cluster_id,
         replica_id: fetch.replica.id,
@@ -410,6 +423,7 @@ fn encode_update(epoch: i32, voter: &Voter, cluster_id: Option<Str>) -> QuorumRe
         port: endpoint.port,
         ..Default::default()
     };
+
     QuorumRequest::UpdateRaftVoter(UpdateRaftVoterRequest {
         cluster_id,
         current_leader_epoch: epoch,

@@ -1,4 +1,4 @@
-//! Responses of other nodes. A malformed one counts as an unknown server error.
+//! Decodes responses from other nodes. A malformed response is treated as `UNKNOWN_SERVER_ERROR`.
 
 use bytes::Bytes;
 use ottla_wire::messages::{FetchResponse, FetchSnapshotResponse};
@@ -9,7 +9,6 @@ use crate::raft::message::{Fetched, Leader, Response, ResponseBody};
 use crate::snapshot::SnapshotId;
 use crate::voters::VoterEndpoint;
 
-/// Decodes a response.
 pub(crate) fn decode(response: QuorumResponse) -> Response {
     match response {
         QuorumResponse::Vote(response) => {
@@ -17,6 +16,7 @@ pub(crate) fn decode(response: QuorumResponse) -> Response {
             let Some(partition) = partition.filter(|_| response.error_code == 0) else {
                 return error_alone(response.error_code, ResponseBody::Vote { granted: false });
             };
+
             let node = |id| {
                 let node = response.node_endpoints.iter().find(|node| node.node_id == id)?;
                 Some((node.host.clone(), node.port))
@@ -33,6 +33,7 @@ pub(crate) fn decode(response: QuorumResponse) -> Response {
             let Some(partition) = partition.filter(|_| response.error_code == 0) else {
                 return error_alone(response.error_code, ResponseBody::BeginEpoch);
             };
+
             let node = |id| {
                 let node = response.node_endpoints.iter().find(|node| node.node_id == id)?;
                 Some((node.host.clone(), node.port))
@@ -49,6 +50,7 @@ pub(crate) fn decode(response: QuorumResponse) -> Response {
             let Some(partition) = partition.filter(|_| response.error_code == 0) else {
                 return error_alone(response.error_code, ResponseBody::EndEpoch);
             };
+
             let node = |id| {
                 let node = response.node_endpoints.iter().find(|node| node.node_id == id)?;
                 Some((node.host.clone(), node.port))
@@ -85,10 +87,12 @@ fn decode_fetch(response: FetchResponse) -> Response {
     let Some(partition) = partition.filter(|_| response.error_code == 0) else {
         return error_alone(response.error_code, ResponseBody::Fetch(nothing));
     };
+
     let node = |id| {
         let node = response.node_endpoints.iter().find(|node| node.node_id == id)?;
         Some((node.host.clone(), u16::try_from(node.port).ok()?))
     };
+
     let diverging = &partition.diverging_epoch;
     let snapshot = &partition.snapshot_id;
     let fetched = if diverging.epoch >= 0 && diverging.end_offset >= 0 {
@@ -101,6 +105,7 @@ fn decode_fetch(response: FetchResponse) -> Response {
             high_watermark: partition.high_watermark,
         }
     };
+
     Response {
         error: code(partition.error_code),
         epoch: partition.current_leader.leader_epoch,
@@ -116,6 +121,7 @@ fn decode_snapshot(response: FetchSnapshotResponse) -> Response {
         let body = ResponseBody::FetchSnapshot { id, size: 0, position: 0, bytes: Bytes::new() };
         return error_alone(response.error_code, body);
     };
+
     let node = |id| {
         let node = response.node_endpoints.iter().find(|node| node.node_id == id)?;
         Some((node.host.clone(), node.port))

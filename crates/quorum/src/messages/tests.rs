@@ -1,4 +1,4 @@
-//! What is sent is what arrives; what is not for this quorum is refused.
+//! Round trips of quorum messages, and rejection of requests for another cluster or partition.
 
 use bytes::Bytes;
 use ottla_wire::messages::VoteRequest;
@@ -53,7 +53,7 @@ fn requests() -> Vec<Request> {
     ]
 }
 
-/// Through the codec, in the newest version.
+/// Encodes and decodes a message in its latest version.
 fn on_the_wire<M: Message>(message: &M) -> M {
     let version = *M::VERSIONS.end();
     let bytes = encode_to_bytes(message, version).expect("encoded");
@@ -92,9 +92,11 @@ fn another_cluster_and_other_partitions_are_refused() {
         let response = decode_response(*refusal);
         assert_eq!(response.error, ErrorCode::InconsistentClusterId, "{request:?}");
     }
+
     let empty = QuorumRequest::Vote(VoteRequest::default());
     let refusal = decode_request(empty, &cluster).expect_err("about nothing");
     assert_eq!(decode_response(*refusal).error, ErrorCode::InvalidRequest);
+
     let empty = QuorumRequest::Fetch(Box::default());
     let refusal = decode_request(empty, &cluster).expect_err("about nothing");
     assert_eq!(decode_response(*refusal).error, ErrorCode::InvalidRequest);
@@ -111,6 +113,7 @@ fn replies_arrive_with_leader_and_epoch() {
     let piece = ResponseBody::FetchSnapshot { id, size: 99, position: 10, bytes: bytes.clone() };
     let read = FetchReply::Read { offset: 9, max_bytes: 100 };
     let diverging = FetchReply::Diverging { epoch: 3, end_offset: 7 };
+
     for (body, expected) in [
         (ReplyBody::Vote { granted: true }, ResponseBody::Vote { granted: true }),
         (ReplyBody::BeginEpoch, ResponseBody::BeginEpoch),

@@ -1,4 +1,4 @@
-//! Carries out the commands of the state machine, in their order.
+//! Feeds events to the Raft state machine and executes its commands in order.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -14,20 +14,21 @@ use crate::snapshot::SnapshotId;
 use crate::testing::{Rule, keeps};
 
 impl Quorum {
-    /// Time has passed.
+    /// Advances the clock and fires the timers that are due.
     ///
     /// # Errors
-    /// The log failed, or what must not happen has happened: the node must stop.
+    /// The log failed, or an invariant was violated. The node must shut down.
     pub fn tick(&mut self, now: Now) -> Result<(), QuorumError> {
         self.drive(Event::Tick, now)
     }
 
-    /// Something came from another node, or from an administrator.
+    /// Handles a message from another node or from an admin client.
     ///
     /// # Errors
-    /// As [`Quorum::tick`].
+    /// See [`Quorum::tick`].
     pub fn receive(&mut self, inbound: Inbound, now: Now) -> Result<(), QuorumError> {
         self.check_usable()?;
+
         let event = match inbound {
             Inbound::Request { token, request } => match decode_request(request, &self.config.cluster_id) {
                 Ok(request) => Event::Request { token, request },
@@ -41,22 +42,24 @@ impl Quorum {
             }
             Inbound::Failed { from, correlation, failure } => Event::Failed { from, correlation, failure },
         };
+
         self.drive(event, now)
     }
 
-    /// The node is about to stop: it gives up leadership, tells the others, and does not stand for election
-    /// again. Its messages come out as usual, and should be sent before the process ends.
+    /// Prepares for shutdown: resigns leadership, notifies the other voters, and stops running for election.
+    /// The caller should send the resulting outbound messages before the process exits.
     ///
     /// # Errors
-    /// As [`Quorum::tick`].
+    /// See [`Quorum::tick`].
     pub fn resign(&mut self, now: Now) -> Result<(), QuorumError> {
         self.drive(Event::Resign, now)
     }
 
-    /// Does what the state machine asks for until it asks for nothing more.
+    /// Handles `event`, and then the events that the resulting commands produce, until none are left.
     pub(super) fn drive(&mut self, event: Event, now: Now) -> Result<(), QuorumError> {
         self.check_usable()?;
         self.now = now;
+
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
             let view = View { log: &self.log, snapshots: &self.snapshots };
@@ -64,6 +67,7 @@ impl Quorum {
                 events.extend(self.execute(command, now.wall)?);
             }
         }
+
         if self.raft.is_active_leader() && self.active_epoch != self.raft.epoch() {
             self.active_epoch = self.raft.epoch();
             self.begin(now.wall)?;
@@ -140,6 +144,7 @@ impl Quorum {
         if !keeps(Rule::CountFlushed) {
             return Ok(());
         }
+
         self.log.flush(TimestampMs(now)).map_err(|error| {
             self.failed = Some(error.to_string());
             error.into()
@@ -150,6 +155,7 @@ impl Quorum {
         if !keeps(Rule::RememberVotes) {
             return Ok(());
         }
+
         let voters: Vec<i32> = self.raft.voters().ids().collect();
         let version = self.history.version();
         let full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;

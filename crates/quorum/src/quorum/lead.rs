@@ -1,4 +1,4 @@
-//! Leading: records are appended, flushed together, and count when the quorum has them.
+//! The leader's write path. Records are appended, flushed as a group, and committed once a majority has them.
 
 use bytes::Bytes;
 use ottla_log::{AppendError, LeaderEpoch, LogError, Origin, TimestampMs};
@@ -14,12 +14,12 @@ use crate::snapshot;
 use crate::voters::VoterSet;
 
 impl Quorum {
-    /// Appends the records as one batch: they count all together or not at all. Returns the offset of the
-    /// first. They are in [`Quorum::image`] at once. [`Quorum::commit`] makes them durable here; they are
-    /// committed when [`Quorum::high_watermark`] has passed them, and nobody may be told before.
+    /// Appends the records as one atomic batch, and returns its base offset. They appear in [`Quorum::image`]
+    /// immediately, and [`Quorum::commit`] flushes them locally. They must not be acknowledged or exposed
+    /// until [`Quorum::high_watermark`] has passed them.
     ///
     /// # Errors
-    /// See [`QuorumError`]. After `Log` and `Failed` nothing can be written any more; the node must stop.
+    /// See [`QuorumError`]. `Log` and `Failed` are fatal: the node must shut down.
     pub fn append(&mut self, records: &[VersionedRecord], now: i64) -> Result<i64, QuorumError> {
         self.check_leader()?;
         let first = self.next_offset();
@@ -29,17 +29,18 @@ impl Quorum {
         if records.len() > MAX_RECORDS_PER_BATCH {
             return Err(QuorumError::TooLarge { records: records.len() });
         }
+
         let (replay, batch) = self.prepare(records, now)?;
         self.append_batch(batch, now)?;
         self.decided(replay);
         Ok(first)
     }
 
-    /// Appends the records in as many batches as it takes: after a failure or crash only the first of them
-    /// may be there.
+    /// Appends the records in as many batches as needed. After a failure or crash, only a prefix may be in
+    /// the log.
     ///
     /// # Errors
-    /// As [`Quorum::append`].
+    /// See [`Quorum::append`].
     pub fn append_all(&mut self, records: &[VersionedRecord], now: i64) -> Result<i64, QuorumError> {
         let first = self.next_offset();
         for chunk in records.chunks(RECORDS_AT_ONCE) {
@@ -48,8 +49,8 @@ impl Quorum {
         Ok(first)
     }
 
-    /// Makes everything appended durable here, with one sync. A lone voter commits it with that; otherwise it
-    /// is committed when a majority has fetched it. Nothing to do if this node does not lead.
+    /// Flushes all appended records with one sync. In a single-voter quorum, this commits them. Otherwise
+    /// they are committed once a majority has fetched them. Does nothing unless this node is the leader.
     ///
     /// # Errors
     /// The log failed; the node must stop.
@@ -61,11 +62,12 @@ impl Quorum {
         if !self.raft.is_leader() {
             return Ok(());
         }
+
         self.flush(now)?;
         self.drive(Event::Flushed, Now { wall: now, ..self.now })
     }
 
-    /// Tries the records on a copy of the image and encodes them; nothing is written yet.
+    /// Encodes the records and validates them against a copy of the image, without writing anything.
     fn prepare(&self, records: &[VersionedRecord], now: i64) -> Result<(Replay, Bytes), QuorumError> {
         let epoch = self.raft.epoch();
         let mut offset = self.next_offset();
@@ -73,6 +75,7 @@ impl Quorum {
         if batch.len() > MAX_BATCH_BYTES {
             return Err(QuorumError::TooLarge { records: records.len() });
         }
+
         let mut replay = self.tip.clone().ok_or(QuorumError::NotLeader)?;
         for record in records {
             replay.record(offset, &record.record)?;
@@ -82,7 +85,7 @@ impl Quorum {
         Ok((replay, batch))
     }
 
-    /// The image after the batch that was just appended.
+    /// Stores the image that results from the batch just appended.
     fn decided(&mut self, replay: Replay) {
         self.uncommitted.push_back((self.next_offset(), replay.clone()));
         self.tip = Some(replay);
@@ -102,6 +105,7 @@ impl Quorum {
                 return Err(error.into());
             }
         };
+
         self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(size);
         Ok(appended.base_offset.0)
     }
@@ -118,8 +122,8 @@ impl Quorum {
         if self.is_active() { Ok(()) } else { Err(QuorumError::NotLeader) }
     }
 
-    /// Appends the first record of an epoch. The voters follow if the log lacks them or has old addresses of
-    /// this node.
+    /// Appends the first record of an epoch. Also appends the voter set if the log has none yet, or has stale
+    /// endpoints for this node.
     pub(super) fn append_leader_change(
         &mut self,
         epoch: i32,
@@ -129,6 +133,7 @@ impl Quorum {
         let mut tip = self.tip_at_end()?;
         self.uncommitted.clear();
         self.uncommitted.push_back((self.next_offset(), tip.clone()));
+
         let ids: Vec<i32> = self.raft.voters().ids().collect();
         let mut records = vec![ControlRecord::leader_change(self.config.node_id, &ids, granting)];
         let announced = self.voters_to_announce();
@@ -138,6 +143,7 @@ impl Quorum {
             }
             records.push(ControlRecord::Voters(voters.to_record()));
         }
+
         let offset = self.append_control(&records, now)?;
         if let Some(voters) = announced {
             tip.set_voters(voters);
@@ -146,20 +152,23 @@ impl Quorum {
         Ok(offset)
     }
 
-    /// Raises `kraft.version` from 0 to 1. This writes the configured voters to the log, with the directories
-    /// and addresses that they have reported. Once it is committed, they can be changed. A voter that was
-    /// away goes by its configuration until it has fetched the record.
+    /// Upgrades `kraft.version` from 0 to 1. This writes the static voters to the log, with the directory IDs
+    /// and endpoints that they have reported. Once the record is committed, voters can be added and removed.
+    /// A voter that was offline uses its static configuration until it has fetched the record.
     ///
     /// # Errors
-    /// [`QuorumError::Upgrade`] names the voter that is not known. Nothing was written then.
+    /// [`QuorumError::Upgrade`] identifies the voter that blocks the upgrade. Nothing is written in that
+    /// case.
     pub fn upgrade_voters(&mut self, now: Now) -> Result<(), QuorumError> {
         self.check_leader()?;
         if self.raft.kraft_version() == KRaftVersion::Dynamic {
             return Ok(());
         }
+
         let voters = self.raft.voters_for_log()?;
         let offset = self.append_voters(voters, now.wall)?;
         self.flush(now.wall)?;
+
         self.drive(self.voters_changed(), now)?;
         self.drive(Event::Upgraded { offset }, now)
     }
@@ -167,7 +176,7 @@ impl Quorum {
     /// Whether [`Quorum::upgrade_voters`] would succeed.
     ///
     /// # Errors
-    /// As there.
+    /// The error that the upgrade would return.
     pub fn check_upgrade(&self) -> Result<(), QuorumError> {
         self.raft.voters_for_log()?;
         Ok(())
@@ -178,6 +187,7 @@ impl Quorum {
         let is_first = self.history.version() == KRaftVersion::Static;
         let level = is_first.then(|| ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
         let records: Vec<_> = level.into_iter().chain([ControlRecord::Voters(voters.to_record())]).collect();
+
         let offset = self.append_control(&records, now)?;
         tip.set_voters(voters);
         self.advance_tip(tip, self.raft.epoch(), now);
@@ -198,23 +208,25 @@ impl Quorum {
         self.decided(tip);
     }
 
-    /// The voters to be appended, if the log lacks them or has old addresses of this node.
+    /// The voter set to append, if the log has none yet or has stale endpoints for this node.
     fn voters_to_announce(&self) -> Option<VoterSet> {
         if self.history.version() == KRaftVersion::Static {
             return None;
         }
+
         let voters = self.raft.voters().clone();
         let own = voters.get(self.config.node_id);
         let renewed = own.filter(|_| self.raft.is_voter()).map(|own| self.raft.renewed(own));
         let changed = renewed.as_ref() != own;
         let is_new = !self.history.is_in_log() && self.is_without_snapshot();
+
         (changed || is_new).then(|| match renewed {
             Some(renewed) => voters.with(renewed),
             None => voters,
         })
     }
 
-    /// No snapshot but the one of the formatting, which every first voter has.
+    /// Whether there is no snapshot other than the one that formatting writes on each initial voter.
     fn is_without_snapshot(&self) -> bool {
         self.snapshots.last().is_none_or(|id| id.end_offset == 0)
     }

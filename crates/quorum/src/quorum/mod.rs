@@ -1,17 +1,16 @@
-//! One node's part in the quorum: the metadata log, `quorum-state`, snapshots, and the image at the high
-//! watermark.
+//! A node's replica of the metadata quorum: the metadata log, `quorum-state`, snapshots, and the image at the
+//! high watermark.
 //!
-//! [`Quorum`] owns the directory `__cluster_metadata-0`. It carries out what [`crate::raft`] decides, in its
-//! order: a vote is on disk before it counts, and records are flushed before they are committed.
+//! [`Quorum`] owns the directory `__cluster_metadata-0`. It executes the commands of [`crate::raft`] in
+//! order, so a vote is durable before it is sent, and records are flushed before they are committed.
 //!
-//! It is synchronous and has neither threads nor sockets: its owner calls it from one thread, hands in what
-//! came from other nodes ([`Quorum::receive`]), calls [`Quorum::tick`] when [`Quorum::next_deadline`] has
-//! come, and sends what [`Quorum::take_outbound`] gives. After a failed write or sync it cannot be used
-//! again.
+//! It is synchronous and has no threads or sockets. From a single thread, the caller passes in messages from
+//! other nodes ([`Quorum::receive`]), calls [`Quorum::tick`] at [`Quorum::next_deadline`], and sends the
+//! messages from [`Quorum::take_outbound`]. A failed write or sync makes it unusable.
 //!
-//! There are two images. The *committed* one only grows, on every node. A leader has in addition the
-//! *decided* one ([`Quorum::image`]): what it appended, committed or not. Decisions are made on it, nobody
-//! else may see it, and it is dropped when the node leads no more.
+//! There are two images. Every node has the *committed* image, which only advances. The leader also has an
+//! *uncommitted* image ([`Quorum::image`]) with everything that it has appended. The controller bases its
+//! decisions on that image, but must not expose it. It is dropped when the node loses leadership.
 
 mod drive;
 mod lead;
@@ -51,15 +50,15 @@ pub use status::{QuorumStatus, ReplicaStatus};
 
 /// Largest batch of metadata records, in bytes.
 pub const MAX_BATCH_BYTES: usize = 8 << 20;
-/// Most records in one batch, which takes effect as a whole or not at all.
+/// Maximum number of records in an atomic batch.
 pub const MAX_RECORDS_PER_BATCH: usize = 40_000;
-/// Records in a batch if they need not take effect together: Kafka's own bound.
+/// Batch size for records that need not be atomic. The limit is the same as Kafka's.
 const RECORDS_AT_ONCE: usize = 10_000;
 
-/// Where a node keeps its metadata, and who it is.
+/// The identity, storage location and settings of a quorum node.
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {
-    /// `metadata.log.dir`, or the first of `log.dirs`; the log lies in a directory below.
+    /// `metadata.log.dir`, or the first of `log.dirs`. The log is stored in a subdirectory.
     pub log_dir: PathBuf,
     /// `node.id`.
     pub node_id: i32,
@@ -69,14 +68,13 @@ pub struct QuorumConfig {
     pub cluster_id: Str,
     /// `controller.quorum.voters`, if it is set.
     pub static_voters: Option<VoterSet>,
-    /// This node's controller listeners, as they are advertised.
+    /// This node's advertised controller listeners.
     pub endpoints: Vec<VoterEndpoint>,
-    /// Name of the listener by which the nodes of the quorum reach each other: the first of
-    /// `controller.listener.names`.
+    /// The listener for traffic between quorum nodes: the first of `controller.listener.names`.
     pub listener: Str,
-    /// `controller.quorum.bootstrap.servers`: who is asked for the leader.
+    /// `controller.quorum.bootstrap.servers`, used to discover the leader.
     pub bootstrap_servers: Vec<(Str, u16)>,
-    /// Times of elections and requests.
+    /// Election and request timeouts.
     pub timeouts: Timeouts,
     /// `metadata.log.segment.bytes`.
     pub segment_bytes: u32,
@@ -88,17 +86,17 @@ pub struct QuorumConfig {
     pub retention_ms: i64,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub snapshot_bytes: u64,
-    /// `metadata.log.max.snapshot.interval.ms`, 0 for none by time.
+    /// `metadata.log.max.snapshot.interval.ms`. 0 disables time-based snapshots.
     pub snapshot_interval_ms: i64,
-    /// `min.insync.replicas` as the node is configured. A new cluster with eligible leader replicas begins
-    /// with it as the one value for all (KIP-966).
+    /// The node's static `min.insync.replicas`. A new cluster with eligible leader replicas uses it as the
+    /// cluster-wide default (KIP-966).
     pub min_insync_replicas: i32,
-    /// Asked for room when the disk is full and an election must be noted.
+    /// Released when an election must be persisted and the disk is full.
     pub disk_reserve: DiskReserve,
 }
 
 impl QuorumConfig {
-    /// Kafka's defaults for everything that has one.
+    /// Uses Kafka's defaults for all other settings.
     pub fn new(log_dir: PathBuf, node_id: i32, directory_id: Uuid, cluster_id: Str) -> Self {
         Self {
             log_dir,
@@ -127,14 +125,14 @@ impl QuorumConfig {
     }
 }
 
-/// Why a node cannot take part in the quorum, or something was not written.
+/// An error from opening or writing the metadata log.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum QuorumError {
-    /// The directory finalises what this broker does not serve. Nothing was written.
+    /// The directory finalizes an unsupported feature level. Nothing was written.
     #[error("{path}: {cause}")]
     Feature {
-        /// Where it is finalised.
+        /// The file or directory that finalizes the feature.
         path: PathBuf,
         /// Feature and level.
         cause: FeatureError,
@@ -145,7 +143,7 @@ pub enum QuorumError {
     /// `quorum-state` cannot be read. Nothing was written.
     #[error(transparent)]
     State(#[from] QuorumStateError),
-    /// The voters do not fit this node. Nothing was written.
+    /// The voter set is invalid for this node. Nothing was written.
     #[error("{0}")]
     Voters(String),
     /// A snapshot cannot be read or written.
@@ -154,27 +152,27 @@ pub enum QuorumError {
     /// The log failed.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The log refused a batch. Nothing was written.
+    /// The log rejected a batch. Nothing was written.
     #[error("cannot append to the metadata log: {0}")]
     Append(#[from] AppendError),
-    /// The system refuses.
+    /// An I/O operation failed.
     #[error("{path}: {cause}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         cause: io::Error,
     },
     /// A record cannot be encoded. Nothing was written.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// Records do not fit the image. Nothing was written.
+    /// The records are inconsistent with the image. Nothing was written.
     #[error("metadata records conflict with the current metadata: {0}")]
     Replay(#[from] ReplayError),
     /// The configured voters cannot be written to the log yet. Nothing was written.
     #[error(transparent)]
     Upgrade(#[from] UpgradeError),
-    /// More than one batch holds. Nothing was written.
+    /// The records exceed the limits of one batch. Nothing was written.
     #[error(
         "{records} metadata records do not fit in one batch (at most {max_records} records and {max_bytes} \
          bytes): split the change into smaller requests",
@@ -185,7 +183,7 @@ pub enum QuorumError {
         /// Number of records.
         records: usize,
     },
-    /// Another node leads, or nobody does.
+    /// This node is not the active controller.
     #[error("the node that handled the request is not the active controller")]
     NotLeader,
     /// An earlier write failed.
@@ -194,8 +192,8 @@ pub enum QuorumError {
 }
 
 impl QuorumError {
-    /// Whether the fault is in what was to be written, or there was no space for it: nothing was written, and
-    /// the quorum goes on.
+    /// Whether the write was rejected, for example as invalid or for lack of disk space. Nothing was written,
+    /// and the quorum remains usable.
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::Record(_)
@@ -209,7 +207,7 @@ impl QuorumError {
         }
     }
 
-    /// Whether it is only that the disk is full.
+    /// Whether the cause is a full disk.
     pub fn is_no_space(&self) -> bool {
         let full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;
         match self {
@@ -220,69 +218,69 @@ impl QuorumError {
     }
 }
 
-/// A moment: what a record is stamped with, and what timers run by.
+/// The current time on the wall clock (for record timestamps) and on the monotonic clock (for timers).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// ms since 1970; may jump.
+    /// Milliseconds since the Unix epoch. May jump.
     pub wall: i64,
-    /// ms of a clock that never goes back, from any origin.
+    /// Milliseconds since an arbitrary origin. Never decreases.
     pub monotonic: i64,
 }
 
 impl Now {
-    /// Both clocks say the same.
+    /// Sets both clocks to `ms`.
     pub fn at(ms: i64) -> Self {
         Self { wall: ms, monotonic: ms }
     }
 }
 
-/// What comes from other nodes.
+/// A message from another node, or the failure of a request to it.
 #[derive(Clone, Debug)]
 pub enum Inbound {
-    /// A request; its response comes out with the token, at once or later.
+    /// A request. Its response carries the same token, and may be delayed.
     Request {
-        /// Chosen by the caller, different for each request that waits.
+        /// Chosen by the caller. Must be unique among pending requests.
         token: Token,
         /// The request.
         request: QuorumRequest,
     },
-    /// The answer to an [`Outbound::Request`].
+    /// The response to an [`Outbound::Request`].
     Response {
-        /// Id in the destination.
+        /// Node ID of the request's destination.
         from: i32,
-        /// Number of the request.
+        /// The request's correlation ID.
         correlation: Correlation,
-        /// The answer.
+        /// The response.
         response: QuorumResponse,
     },
-    /// There will be no answer to an [`Outbound::Request`].
+    /// An [`Outbound::Request`] failed without a response.
     Failed {
-        /// Id in the destination.
+        /// Node ID of the request's destination.
         from: i32,
-        /// Number of the request.
+        /// The request's correlation ID.
         correlation: Correlation,
-        /// Why.
+        /// The cause of the failure.
         failure: Failure,
     },
 }
 
-/// What goes to other nodes.
+/// A message to send to another node.
 #[derive(Clone, Debug)]
 pub enum Outbound {
-    /// A request. The connection may be kept for the next.
+    /// A request. The caller may reuse the connection.
     Request {
-        /// To whom.
+        /// The destination node.
         to: Destination,
-        /// Comes back with the answer.
+        /// Must be passed back with the response.
         correlation: Correlation,
         /// The request.
         request: QuorumRequest,
     },
-    /// The answer to an [`Inbound::Request`].
+    /// The response to an [`Inbound::Request`].
     Response {
-        /// Which request.
+        /// The request's token.
         token: Token,
-        /// The answer.
+        /// The response.
         response: QuorumResponse,
     },
 }
@@ -305,9 +303,9 @@ pub struct Quorum {
     raft: Raft,
     /// The image at the high watermark.
     committed: Replay,
-    /// The image at the log's end, where it is known.
+    /// The image at the log end offset, if it has been computed.
     tip: Option<Replay>,
-    /// Images of what a leader has appended and is not committed, each with the log end that it stands for.
+    /// On the leader, the image after each uncommitted batch, with the batch's end offset.
     uncommitted: VecDeque<(i64, Replay)>,
     history: VoterHistory,
     snapshots: BTreeSet<SnapshotId>,
@@ -316,7 +314,7 @@ pub struct Quorum {
     refuses: bool,
     last_snapshot_ms: i64,
     bootstrap: Bootstrap,
-    /// The last epoch in which this node has begun to decide.
+    /// The last epoch in which this node became the active controller.
     active_epoch: i32,
     part: Option<PartialSnapshot>,
     outbound: Vec<Outbound>,
@@ -325,8 +323,8 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// The image on which decisions are made: on the leader everything that it appended, elsewhere the
-    /// committed image.
+    /// The image that the controller bases its decisions on. On the leader, it includes uncommitted records.
+    /// On other nodes, it is the committed image.
     pub fn image(&self) -> &MetadataImage {
         match &self.tip {
             Some(tip) if self.raft.is_leader() => tip.image(),
@@ -334,7 +332,7 @@ impl Quorum {
         }
     }
 
-    /// Which brokers of [`Quorum::image`] failed as leaders and are back.
+    /// The brokers of [`Quorum::image`] that failed while leading partitions and have since restarted.
     pub fn returned(&self) -> &ReturnedBrokers {
         match &self.tip {
             Some(tip) if self.raft.is_leader() => tip.returned(),
@@ -342,32 +340,32 @@ impl Quorum {
         }
     }
 
-    /// What is committed, as far as this node knows.
+    /// The image at this node's high watermark.
     pub fn committed_image(&self) -> &MetadataImage {
         self.committed.image()
     }
 
-    /// The newest image in this node's log that is at hand, committed or not.
+    /// The latest image available without replaying the log. It may include uncommitted records.
     pub fn local_image(&self) -> &MetadataImage {
         self.tip.as_ref().unwrap_or(&self.committed).image()
     }
 
-    /// Whether the committed image has what was committed when this node started.
+    /// Whether the committed image includes all records that were committed when this node started.
     pub fn has_caught_up(&self) -> bool {
         self.is_active() || self.raft.has_caught_up()
     }
 
-    /// Everything below is committed; -1 if nothing is known to be.
+    /// The high watermark, or -1 if it is unknown.
     pub fn high_watermark(&self) -> i64 {
         self.raft.high_watermark().unwrap_or(-1)
     }
 
-    /// Offset that the next record gets.
+    /// The log end offset.
     pub fn next_offset(&self) -> i64 {
         self.log.end_offset().0
     }
 
-    /// Offset of a `BeginTransaction` that has no end.
+    /// Offset of the open transaction's `BeginTransaction` record, if there is one.
     pub fn open_transaction(&self) -> Option<i64> {
         match &self.tip {
             Some(tip) if self.raft.is_leader() => tip.open_transaction(),
@@ -375,13 +373,13 @@ impl Quorum {
         }
     }
 
-    /// Whether this node is the active controller: it leads, a record of its epoch is committed, and a new
-    /// log has its first records.
+    /// Whether this node is the active controller: it is the leader, a record of its epoch is committed, and
+    /// the bootstrap records have been appended.
     pub fn is_active(&self) -> bool {
         self.failed.is_none() && self.raft.is_active_leader() && self.active_epoch == self.raft.epoch()
     }
 
-    /// Whether this node leads its epoch, be it that nothing of the epoch is committed yet.
+    /// Whether this node is the leader, even if no record of its epoch is committed yet.
     pub fn is_leader(&self) -> bool {
         self.raft.is_leader()
     }
@@ -391,12 +389,12 @@ impl Quorum {
         self.raft.epoch()
     }
 
-    /// Who leads in the node's epoch, as far as it knows; it may be itself.
+    /// The leader of the current epoch, if known. It may be this node.
     pub fn leader_id(&self) -> Option<i32> {
         self.raft.leader().map(|leader| leader.id)
     }
 
-    /// Host and port of who leads, on the listener by which the nodes of the quorum reach each other.
+    /// Host and port of the leader's controller listener.
     pub fn leader_address(&self) -> Option<(Str, u16)> {
         let at = self.raft.leader_destination()?;
         Some((at.host, at.port))
@@ -407,7 +405,7 @@ impl Quorum {
         self.raft.next_deadline()
     }
 
-    /// What is to be sent, in order.
+    /// Drains the messages to send, in order.
     pub fn take_outbound(&mut self) -> Vec<Outbound> {
         std::mem::take(&mut self.outbound)
     }
@@ -421,10 +419,10 @@ impl Quorum {
         &self.dir
     }
 
-    /// Flushes and closes the log. A leader [resigns](Quorum::resign) before.
+    /// Flushes and closes the log. A leader should [resign](Quorum::resign) first.
     ///
     /// # Errors
-    /// The system's.
+    /// An I/O operation fails.
     pub fn close(self, now: i64) -> Result<(), QuorumError> {
         Ok(self.log.close_clean(TimestampMs(now))?)
     }

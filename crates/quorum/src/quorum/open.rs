@@ -1,4 +1,4 @@
-//! Opening: read and judge without writing, then recover, elect and begin.
+//! Opens the metadata log: validates it without writing, then recovers it and joins the quorum.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -26,10 +26,10 @@ use crate::record::{MetadataRecord, VersionedRecord};
 use crate::snapshot::{PART_SUFFIX, SUFFIX, SnapshotError, SnapshotId};
 use crate::voters::{Voter, VoterSet};
 
-/// What Kafka writes for the topic of the metadata log, whose id is always the same.
+/// The content of `partition.metadata`, as Kafka writes it. The metadata topic has a fixed ID.
 const PARTITION_METADATA: &str = "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAAAQ";
 
-/// A metadata log that was read and found to be one that this node can serve. Nothing has been written.
+/// A metadata log that has been loaded and validated for this node, but not modified.
 #[derive(Debug)]
 pub struct Examined {
     loaded: Loaded,
@@ -45,14 +45,15 @@ impl Examined {
 }
 
 impl Quorum {
-    /// Reads the directory and judges whether this node can serve it, without writing.
+    /// Loads the directory and validates that this node can use it, without writing.
     ///
     /// # Errors
-    /// Features that are not served, damage, or voters that this node cannot be among.
+    /// A feature level is unsupported, a file is corrupt, or the voter set is invalid for this node.
     pub fn examine(config: &QuorumConfig, disk: &dyn Disk) -> Result<Examined, QuorumError> {
         let dir = config.dir();
         let bootstrap = bootstrap::read(disk, &config.log_dir)?.unwrap_or_default();
         let loaded = load(disk, &dir, &config.cluster_id)?;
+
         let image = loaded.replay.image();
         let refused = |path: &Path| {
             let path = path.to_owned();
@@ -62,28 +63,30 @@ impl Quorum {
         if image.features.levels.is_empty() {
             let path = config.log_dir.join(bootstrap::FILE);
             bootstrap.check_supported().map_err(refused(&path))?;
-            // The first leader has to write these records, so they must fit together.
+            // The first leader will append these records, so they must be consistent.
             bootstrap.image().map_err(|cause| SnapshotError::Replay { path, cause })?;
         }
+
         let election = quorum_state::read(disk, &dir)?.unwrap_or(Election::NONE);
         check_voters(config, &loaded)?;
         Ok(Examined { loaded, bootstrap, election })
     }
 
-    /// Recovers the log and takes the part in the quorum that the voters give to this node. A lone voter
-    /// leads when this returns, in a new epoch, and a new log has its first records.
+    /// Recovers the log and joins the quorum as a voter or an observer, depending on the voter set. In a
+    /// single-voter quorum, the voter is the leader of a new epoch on return, and a new log has its bootstrap
+    /// records.
     ///
     /// # Errors
-    /// As [`Quorum::examine`], and everything that writing can meet.
+    /// The errors of [`Quorum::examine`], or a failed write.
     pub fn open(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
         let examined = Self::examine(&config, &*disk)?;
         Self::open_examined(config, disk, examined, now)
     }
 
-    /// As [`Quorum::open`] for the one voter of a quorum, and for nobody else.
+    /// Like [`Quorum::open`], but requires this node to be the only voter.
     ///
     /// # Errors
-    /// There are other voters (nothing was written then), or those of [`Quorum::open`].
+    /// There are other voters, in which case nothing is written. See also [`Quorum::open`].
     pub fn open_alone(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
         let examined = Self::examine(&config, &*disk)?;
         let (voters, version) = effective_voters(&config, &examined.loaded.history);
@@ -92,6 +95,7 @@ impl Quorum {
             KRaftVersion::Dynamic => "the metadata log's voters",
         };
         check_only_voter(&config, &voters, whose)?;
+
         Self::open_examined(config, disk, examined, now)
     }
 
@@ -105,7 +109,8 @@ impl Quorum {
         let dir = config.dir();
         prepare_dir(&*disk, &config.log_dir, &dir)
             .map_err(|cause| QuorumError::Io { path: dir.clone(), cause })?;
-        // The names are durable when `quorum-state` is written, before anything is flushed.
+
+        // Writing `quorum-state` syncs the directory entries, and that happens before any flush.
         let opening = Opening { names_synced: true, ..Opening::default() };
         let wall = TimestampMs(now.wall);
         let mut log = Log::open(dir.clone(), log_config(&config), Arc::clone(&disk), opening, wall)?;
@@ -116,12 +121,14 @@ impl Quorum {
                  crash or power loss, otherwise check the disk"
             );
         }
+
         if let Some(id) = loaded.snapshots.last().filter(|id| is_superseded(&log, **id)) {
             log.truncate_fully_and_start_at(Offset(id.end_offset), wall)?;
         }
         if loaded.is_superseded || log.end_offset().0 != loaded.replay.last().offset + 1 {
             loaded = load(&*disk, &dir, &config.cluster_id)?;
         }
+
         let raft = raft(&config, &loaded, election, now);
         let mut quorum = Self {
             dir,
@@ -144,9 +151,10 @@ impl Quorum {
             failed: None,
             config,
         };
+
         if quorum.raft.voters().len() != 1 || !quorum.raft.is_voter() {
-            // What was read may only be in the page cache. It must be durable before it counts for a
-            // majority.
+            // The loaded records may exist only in the page cache. They must be durable before they count
+            // toward a majority.
             quorum.sync_names(now.wall)?;
         }
         quorum.drive(Event::Tick, now)?;
@@ -158,24 +166,26 @@ impl Quorum {
         self.flush(now)
     }
 
-    /// Writes what a new active controller has to write first: the end of a transaction that has none, and
-    /// the first records of an empty log.
+    /// Appends a new active controller's activation records: an abort for an open transaction, and the
+    /// bootstrap records if the log is empty.
     pub(super) fn begin(&mut self, now: i64) -> Result<(), QuorumError> {
         if self.open_transaction().is_some() {
             let reason = "this controller took over in the middle of the transaction";
             let abort = AbortTransactionRecord { reason: Some(reason.into()), ..Default::default() };
             self.append(&[unversioned(MetadataRecord::AbortTransaction(abort))], now)?;
         }
+
         if self.image().features.levels.is_empty() {
             let records = first_records(&self.bootstrap, self.config.min_insync_replicas);
             self.append(&records, now)?;
         }
+
         self.commit(now)
     }
 }
 
-/// Whether the snapshot is beyond the log, or of a newer epoch. Then it was fetched from a leader, and a
-/// crash came before the log was cut.
+/// Whether the snapshot is ahead of the log in offset or epoch. This happens if the node fetched it from a
+/// leader and crashed before truncating the log.
 fn is_superseded(log: &Log, id: SnapshotId) -> bool {
     let end = log.end_offset().0;
     let is_empty = log.start_offset() == log.end_offset();
@@ -186,13 +196,16 @@ fn is_superseded(log: &Log, id: SnapshotId) -> bool {
 fn raft(config: &QuorumConfig, loaded: &Loaded, election: Election, now: Now) -> Raft {
     let (voters, version) = effective_voters(config, &loaded.history);
     let local = Voter::standalone(config.node_id, config.directory_id, config.endpoints.clone());
-    // Different for each directory and each start, so that the nodes do not stand for election all at once.
+
+    // The seed differs for each directory and each start, so that nodes do not start elections
+    // simultaneously.
     let (high, low) = config.directory_id.as_bytes().split_at(8);
     let half = |bytes: &[u8]| bytes.try_into().map(u64::from_be_bytes).unwrap_or_default();
     let seed = half(high)
         ^ half(low).rotate_left(17)
         ^ u64::from(config.node_id.unsigned_abs())
         ^ now.wall.unsigned_abs();
+
     let raft = RaftConfig {
         local,
         listener: config.listener.clone(),
@@ -203,7 +216,7 @@ fn raft(config: &QuorumConfig, loaded: &Loaded, election: Election, now: Now) ->
     Raft::new(raft, voters, version, election, loaded.last_epoch, now.monotonic)
 }
 
-/// The voters that count: those of the log where they are dynamic, else those of the configuration.
+/// The voter set in effect: from the log in a dynamic quorum, otherwise from the configuration.
 pub(super) fn effective_voters(config: &QuorumConfig, history: &VoterHistory) -> (VoterSet, KRaftVersion) {
     let version = history.version();
     let voters = match version {
@@ -213,7 +226,7 @@ pub(super) fn effective_voters(config: &QuorumConfig, history: &VoterHistory) ->
     (voters.unwrap_or_default(), version)
 }
 
-/// A node without voters needs somebody to ask; a lone voter must be in the directory that it is known by.
+/// A node without a voter set needs bootstrap servers. A sole voter's directory ID must match the voter set.
 fn check_voters(config: &QuorumConfig, loaded: &Loaded) -> Result<(), QuorumError> {
     let (voters, version) = effective_voters(config, &loaded.history);
     if voters.is_empty() && version == KRaftVersion::Static && config.bootstrap_servers.is_empty() {
@@ -225,6 +238,7 @@ fn check_voters(config: &QuorumConfig, loaded: &Loaded) -> Result<(), QuorumErro
             config.node_id
         )));
     }
+
     match voters.get(config.node_id) {
         Some(own)
             if voters.len() == 1
@@ -244,14 +258,15 @@ fn check_voters(config: &QuorumConfig, loaded: &Loaded) -> Result<(), QuorumErro
     }
 }
 
-/// The records of the bootstrap file and what follows from its features, in a transaction where the level
-/// knows them.
+/// The bootstrap records, plus the config that their features require. They are wrapped in a transaction if
+/// `metadata.version` supports it.
 fn first_records(bootstrap: &Bootstrap, min_isr: i32) -> Vec<VersionedRecord> {
     let keeps_elr = bootstrap.level(features::ELIGIBLE_LEADER_REPLICAS) > 0;
     let records = bootstrap.records.iter().cloned().chain(keeps_elr.then(|| min_isr_of_all(min_isr)));
     if !bootstrap.metadata_version().is_some_and(MetadataVersion::has_transactions) {
         return records.collect();
     }
+
     let name = Some("Bootstrap records".into());
     let begin = BeginTransactionRecord { name, ..Default::default() };
     let end = EndTransactionRecord::default();
@@ -279,6 +294,7 @@ fn check_only_voter(config: &QuorumConfig, voters: &VoterSet, whose: &str) -> Re
     if voters.len() == 1 && voters.get(config.node_id).is_some() {
         return Ok(());
     }
+
     let ids: Vec<String> = voters.ids().map(|id| id.to_string()).collect();
     Err(QuorumError::Voters(format!(
         "{whose} are [{}], but node {} must be the only voter",
@@ -292,11 +308,13 @@ fn prepare_dir(disk: &dyn Disk, log_dir: &Path, dir: &Path) -> std::io::Result<(
         disk.create_dir_all(dir)?;
         disk.sync_dir(log_dir)?;
     }
+
     for name in disk.list(dir)? {
         if name.ends_with(&format!("{SUFFIX}{PART_SUFFIX}")) || name.ends_with(".checkpoint.deleted") {
             disk.remove_file(&dir.join(name))?;
         }
     }
+
     let path = dir.join("partition.metadata");
     if disk.len(&path)?.is_none() {
         file::write_atomically(disk, &path, ".tmp", PARTITION_METADATA.as_bytes())?;
@@ -305,7 +323,7 @@ fn prepare_dir(disk: &dyn Disk, log_dir: &Path, dir: &Path) -> std::io::Result<(
     Ok(())
 }
 
-/// Retention is by snapshots alone; the log deletes nothing by itself.
+/// Disables the log's own retention, because snapshots determine which segments can be deleted.
 pub(super) fn log_config(config: &QuorumConfig) -> LogConfig {
     LogConfig {
         segment_bytes: config.segment_bytes,

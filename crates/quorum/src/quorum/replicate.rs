@@ -1,5 +1,5 @@
-//! Following a leader: appends its records, brings the image up to what is committed, and stores its
-//! snapshots. Also reads what other nodes fetch from this one.
+//! Replication of the metadata log. A follower appends fetched records, advances the committed image, and
+//! installs fetched snapshots. The leader reads the data for fetch responses.
 
 use std::io::IoSlice;
 
@@ -18,11 +18,11 @@ use crate::replay::Replay;
 use crate::snapshot::{self, PART_SUFFIX, SnapshotId, check_batch};
 use crate::testing::{Rule, keeps};
 
-/// How much is read at once from the log or a snapshot, at most.
+/// Maximum size of one read from the log or a snapshot.
 const MAX_READ_BYTES: usize = 8 << 20;
 
 impl Quorum {
-    /// Appends and flushes what the leader sent.
+    /// Appends and flushes the records fetched from the leader.
     pub(super) fn append_fetched(
         &mut self,
         records: &Bytes,
@@ -31,6 +31,7 @@ impl Quorum {
     ) -> Result<Vec<Event>, QuorumError> {
         let before = self.next_offset();
         self.tip = None;
+
         let done = match self.log.append_as_follower(records.clone(), TimestampMs(now)) {
             Ok(Some(appended)) => {
                 self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(appended.size as u64);
@@ -53,8 +54,10 @@ impl Quorum {
                 Event::Refused
             }
         };
-        // Even if the append was refused, some of the batches may be in the log.
+
+        // Even after a failed append, some of the batches may be in the log.
         self.flush(now)?;
+
         let mut events = Vec::new();
         if self.note_voters(records, before)? {
             events.push(self.voters_changed());
@@ -63,12 +66,13 @@ impl Quorum {
         Ok(events)
     }
 
-    /// Notes voters and levels in those of the batches that are in the log, and were not there before.
+    /// Adds the batches that were appended at or after offset `before` to the voter history. Returns whether
+    /// the history changed.
     pub(super) fn note_voters(&mut self, records: &Bytes, before: i64) -> Result<bool, QuorumError> {
         let end = self.next_offset();
         let mut changed = false;
         for batch in batches(records) {
-            // An incomplete batch at the end was left out of the log, too.
+            // The append also skipped an incomplete trailing batch.
             let Ok(batch) = batch else { break };
             if batch.header.base_offset >= before && batch.header.next_offset() <= end {
                 changed |= self.history.batch(&batch)?;
@@ -86,6 +90,7 @@ impl Quorum {
         if !keeps(Rule::Truncate) {
             return Ok(vec![Event::LogChanged { high_watermark: -1 }]);
         }
+
         tracing::info!(
             from = self.next_offset(),
             to = offset,
@@ -95,6 +100,7 @@ impl Quorum {
             self.failed = Some(error.to_string());
             return Err(error.into());
         }
+
         self.tip = None;
         let mut events = Vec::new();
         if self.history.truncate(self.next_offset()) {
@@ -104,8 +110,8 @@ impl Quorum {
         Ok(events)
     }
 
-    /// The image at the log's end. It also stays the tip, because the append that follows may find the disk
-    /// full.
+    /// Returns the image at the log end offset. A copy stays in `tip`, because the caller's append may fail
+    /// on a full disk.
     pub(super) fn tip_at_end(&mut self) -> Result<Replay, QuorumError> {
         let end = self.next_offset();
         let tip = match self.tip.take().filter(|tip| tip.last().offset + 1 == end) {
@@ -116,7 +122,7 @@ impl Quorum {
         Ok(tip)
     }
 
-    /// Brings the committed image to the high watermark.
+    /// Advances the committed image to the high watermark.
     pub(super) fn take_committed(&mut self, high_watermark: i64) -> Result<(), QuorumError> {
         while self.uncommitted.front().is_some_and(|(end, _)| *end <= high_watermark) {
             if let Some((_, replay)) = self.uncommitted.pop_front()
@@ -125,9 +131,11 @@ impl Quorum {
                 self.committed = replay;
             }
         }
+
         if self.raft.is_leader() || self.committed.last().offset + 1 >= high_watermark {
             return Ok(());
         }
+
         let at_end = self.tip.as_ref().filter(|tip| tip.last().offset + 1 == high_watermark);
         self.committed = match at_end {
             Some(tip) => tip.clone(),
@@ -136,7 +144,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// Reads the log from where the replay stands.
+    /// Replays the log from the replay's position up to `end`.
     fn replay_to(&self, mut replay: Replay, end: i64) -> Result<Replay, QuorumError> {
         loop {
             let from = replay.last().offset + 1;
@@ -144,6 +152,7 @@ impl Quorum {
             if next <= from {
                 return Ok(replay);
             }
+
             for batch in batches(&bytes) {
                 let batch = check_batch(batch)?;
                 if batch.header.last_offset() >= from {
@@ -153,26 +162,29 @@ impl Quorum {
         }
     }
 
-    /// Whole batches from the offset on, and the offset behind.
+    /// Returns complete batches starting at `from`, and the offset after the last one.
     fn read_log(&self, from: i64, max_bytes: usize, up_to: i64) -> Result<(Bytes, i64), QuorumError> {
         let slice = match self.log.read(Offset(from), max_bytes, Offset(up_to), true) {
             Ok(slice) => slice,
             Err(ReadError::Log(error)) => return Err(error.into()),
-            // The log was cut since the request came, or has nothing there yet.
+            // The log was truncated after the request arrived, or has not reached this offset yet.
             Err(_) => return Ok((Bytes::new(), from)),
         };
+
         let next = slice.next_offset.0;
         let bytes = slice.records.read();
         Ok((bytes.map_err(|cause| QuorumError::Io { path: self.dir.clone(), cause })?, next))
     }
 
-    /// What a reply needs of log or snapshot; the reply itself may become an error.
+    /// Reads the log or snapshot data for a reply. Sets the reply's error code if the snapshot cannot be
+    /// read.
     pub(super) fn payload(&self, reply: &mut Reply) -> Result<Payload, QuorumError> {
         let mut payload = Payload {
             high_watermark: self.raft.high_watermark().unwrap_or(-1),
             log_start: self.log.start_offset().0,
             ..Payload::default()
         };
+
         match reply.body {
             ReplyBody::Fetch(FetchReply::Read { offset, max_bytes }) if !reply.error.is_error() => {
                 let max_bytes = usize::try_from(max_bytes).unwrap_or(0).min(MAX_READ_BYTES);
@@ -199,12 +211,14 @@ impl Quorum {
         if !self.snapshots.contains(&id) {
             return Err(ErrorCode::SnapshotNotFound);
         }
+
         let failed = |_| ErrorCode::KafkaStorageError;
         let file = self.disk.open(&self.path_of(id), OpenMode::Read).map_err(failed)?;
         let size = file.len().map_err(failed)?;
         let position = u64::try_from(position).map_err(|_| ErrorCode::PositionOutOfRange)?;
         let left =
             size.checked_sub(position).filter(|left| *left > 0).ok_or(ErrorCode::PositionOutOfRange)?;
+
         let wanted = usize::try_from(max_bytes).unwrap_or(0).clamp(1, MAX_READ_BYTES);
         let mut bytes = BytesMut::zeroed(wanted.min(usize::try_from(left).unwrap_or(usize::MAX)));
         let read = file.read_at(&mut bytes, position).map_err(failed)?;
@@ -212,7 +226,8 @@ impl Quorum {
         Ok((bytes.freeze(), i64::try_from(size).unwrap_or(i64::MAX)))
     }
 
-    /// Writes a piece of a snapshot that is fetched; a full disk or damage means that it is fetched anew.
+    /// Writes a chunk of a fetched snapshot. If the disk is full or the snapshot is corrupt, the fetch starts
+    /// over.
     pub(super) fn write_snapshot(
         &mut self,
         id: SnapshotId,
@@ -230,6 +245,7 @@ impl Quorum {
         if !is_last {
             return Ok(vec![Event::SnapshotGrown]);
         }
+
         let Some(part) = self.part.take() else { return Ok(vec![Event::Refused]) };
         if self.install(&part, now)? {
             Ok(vec![self.voters_changed(), Event::SnapshotInstalled(id)])
@@ -244,14 +260,16 @@ impl Quorum {
             let file = self.disk.open(&path, OpenMode::Truncate)?;
             self.part = Some(PartialSnapshot { id, path, file });
         }
+
         let part = self.part.as_ref().filter(|part| part.id == id);
         let part = part.ok_or_else(|| std::io::Error::other("earlier chunks of the snapshot are missing"))?;
         let position = u64::try_from(position).map_err(std::io::Error::other)?;
         part.file.write_at(&[IoSlice::new(bytes)], position)
     }
 
-    /// Checks a whole snapshot and begins the log at its end. The snapshot is in place, durably, before the
-    /// log goes: a crash in between leaves a log that the next start drops, as it is older than the snapshot.
+    /// Validates a complete snapshot and resets the log to its end offset. The snapshot is durable before the
+    /// log is truncated. If the node crashes in between, the next start discards the log, which is older than
+    /// the snapshot.
     fn install(&mut self, part: &PartialSnapshot, now: i64) -> Result<bool, QuorumError> {
         let id = part.id;
         let read = snapshot::read(&*self.disk, &part.path, id, &self.config.cluster_id);
@@ -266,6 +284,7 @@ impl Quorum {
             }
             Err(error) => return self.refuse_snapshot(part, &error),
         };
+
         let path = self.path_of(id);
         let io = |cause| QuorumError::Io { path: path.clone(), cause };
         let placed = part.file.sync().and_then(|()| {
@@ -279,17 +298,20 @@ impl Quorum {
             self.failed = Some(error.to_string());
             return Err(error);
         }
+
         tracing::info!(
             end_offset = id.end_offset,
             epoch = id.epoch,
             "metadata snapshot fetched from the leader"
         );
+
         self.history = VoterHistory::new(checked.voters.clone(), checked.image.features.kraft_version);
         self.committed = Replay::new(checked.image, checked.voters);
         self.tip = None;
         self.snapshots.insert(id);
         (self.bytes_since_snapshot, self.last_snapshot_ms) = (0, now);
-        // Older snapshots are of no use: the log that follows them is gone.
+
+        // Older snapshots are useless without the log that followed them.
         let older: Vec<SnapshotId> = self.snapshots.range(..id).copied().collect();
         for id in older {
             let path = self.path_of(id);
@@ -308,6 +330,7 @@ impl Quorum {
             %reason, snapshot = %part.path.display(),
             "failed to load the metadata snapshot fetched from the leader; discarding it and fetching again"
         );
+
         let path = part.path.clone();
         self.disk.remove_file(&path).map_err(|cause| QuorumError::Io { path, cause })?;
         Ok(false)

@@ -7,10 +7,10 @@ use crate::file;
 use crate::snapshot::{self, SnapshotId};
 
 impl Quorum {
-    /// Writes a snapshot if the log has grown enough since the last, or it is long ago; returns its id.
+    /// Writes a snapshot if enough bytes or time have accumulated since the last one. Returns its ID.
     ///
     /// # Errors
-    /// The snapshot cannot be written; the log is unharmed and the next call tries again.
+    /// The snapshot cannot be written. The log is unaffected, and the next call retries.
     pub fn maybe_snapshot(&mut self, now: i64) -> Result<Option<SnapshotId>, QuorumError> {
         let grown = self.bytes_since_snapshot >= self.config.snapshot_bytes;
         let interval = self.config.snapshot_interval_ms;
@@ -18,19 +18,21 @@ impl Quorum {
         if self.bytes_since_snapshot == 0 || !(grown || long_ago) {
             return Ok(None);
         }
+
         self.snapshot(now)
     }
 
     /// Writes a snapshot of the committed image, if there is not one already.
     ///
     /// # Errors
-    /// As [`Quorum::maybe_snapshot`].
+    /// See [`Quorum::maybe_snapshot`].
     pub fn snapshot(&mut self, now: i64) -> Result<Option<SnapshotId>, QuorumError> {
         let image = self.committed.image();
         let end_offset = image.offset() + 1;
         if self.snapshots.last().is_some_and(|newest| newest.end_offset >= end_offset) {
             return Ok(None);
         }
+
         let id = snapshot::write(&*self.disk, &self.dir, image, self.committed.voters(), now)?;
         self.snapshots.insert(id);
         self.bytes_since_snapshot = 0;
@@ -38,11 +40,11 @@ impl Quorum {
         Ok(Some(id))
     }
 
-    /// Removes the oldest snapshot, and the log below the next one, as often as the limits of size or age
-    /// require. The newest snapshot always stays. Returns how many were removed.
+    /// Deletes the oldest snapshot, and the log up to the next snapshot, until the size and age limits are
+    /// met. Always keeps the latest snapshot. Returns the number of deleted snapshots.
     ///
     /// # Errors
-    /// The system's; what was removed stays removed.
+    /// An I/O operation fails. Earlier deletions are not undone.
     pub fn clean(&mut self, now: i64) -> Result<usize, QuorumError> {
         let mut removed = 0;
         while let Some((oldest, next)) = self.oldest_two() {
@@ -52,6 +54,7 @@ impl Quorum {
             self.remove_before(oldest, next, now)?;
             removed += 1;
         }
+
         self.log.purge(TimestampMs(now))?;
         Ok(removed)
     }
@@ -70,6 +73,7 @@ impl Quorum {
                 return Ok(true);
             }
         }
+
         let Ok(limit) = u64::try_from(self.config.retention_bytes) else { return Ok(false) };
         let mut size = self.log.size();
         for id in &self.snapshots {
@@ -78,11 +82,13 @@ impl Quorum {
         Ok(size > limit)
     }
 
-    /// Cuts the log before it removes the snapshot, so that the log always starts where some snapshot ends.
+    /// Advances the log start offset before deleting the snapshot, so that the log always starts at the end
+    /// offset of an existing snapshot.
     fn remove_before(&mut self, oldest: SnapshotId, next: SnapshotId, now: i64) -> Result<(), QuorumError> {
         let path = self.path_of(oldest);
         self.log.advance_start_offset(Offset(next.end_offset))?;
         self.log.retain(TimestampMs(now), Offset(next.end_offset))?;
+
         let io = |cause| QuorumError::Io { path: path.clone(), cause };
         self.disk.remove_file(&path).map_err(io)?;
         file::sync_parent(&*self.disk, &path).map_err(io)?;

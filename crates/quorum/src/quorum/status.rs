@@ -1,46 +1,46 @@
-//! What DescribeQuorum tells.
+//! The quorum state that DescribeQuorum reports.
 
 use super::Quorum;
 use crate::features::KRaftVersion;
 use crate::raft::ReplicaProgress;
 use crate::voters::{ReplicaKey, Voter};
 
-/// Who leads, who votes, how far everybody is.
+/// The leader, the voters, and the replication progress of each replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumStatus {
-    /// Who leads.
+    /// The leader, if known.
     pub leader_id: Option<i32>,
-    /// In which epoch.
+    /// The current epoch.
     pub leader_epoch: i32,
-    /// End of what is committed.
+    /// The high watermark, or -1 if unknown.
     pub high_watermark: i64,
-    /// This node's log end.
+    /// This node's log end offset.
     pub log_end_offset: i64,
     /// The voters.
     pub voters: Vec<Voter>,
-    /// Voters and observers that have fetched, this node among them; known to the leader only.
+    /// The voters and the observers that have fetched, including this node. Empty except on the leader.
     pub replicas: Vec<ReplicaStatus>,
     /// Level of `kraft.version`.
     pub kraft_version: KRaftVersion,
 }
 
-/// How far a replica is.
+/// The replication progress of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     /// The replica.
     pub key: ReplicaKey,
     /// Whether it is one of the voters.
     pub is_voter: bool,
-    /// Its log end, -1 if not known.
+    /// The replica's log end offset, or -1 if unknown.
     pub log_end_offset: i64,
-    /// When it fetched last, in ms since 1970; -1 if never.
+    /// Time of the last fetch, in ms since the Unix epoch, or -1 if there was none.
     pub last_fetch_ms: i64,
-    /// When it had everything, in ms since 1970; -1 if never.
+    /// When the replica was last caught up, in ms since the Unix epoch, or -1 if it never was.
     pub last_caught_up_ms: i64,
 }
 
 impl Quorum {
-    /// Who leads, and how far everybody is.
+    /// Returns the quorum's state as this node sees it.
     pub fn status(&self) -> QuorumStatus {
         QuorumStatus {
             leader_id: self.leader_id(),
@@ -53,7 +53,7 @@ impl Quorum {
         }
     }
 
-    /// The other nodes that have fetched from this one since it leads.
+    /// The other nodes that have fetched from this node since it became the leader.
     pub fn fetching(&self) -> impl Iterator<Item = i32> {
         let fetched =
             |(key, progress): (ReplicaKey, ReplicaProgress)| (progress.last_fetch >= 0).then_some(key.id);
@@ -64,6 +64,7 @@ impl Quorum {
         if !self.raft.is_leader() {
             return Vec::new();
         }
+
         let own = ReplicaKey::new(self.config.node_id, self.config.directory_id);
         let wall = |at: i64| if at < 0 { -1 } else { self.now.wall - (self.now.monotonic - at) };
         let others = self.raft.progress().into_iter().map(|(key, progress)| ReplicaStatus {
@@ -73,6 +74,7 @@ impl Quorum {
             last_fetch_ms: wall(progress.last_fetch),
             last_caught_up_ms: wall(progress.last_caught_up),
         });
+
         let own = ReplicaStatus {
             key: own,
             is_voter: self.raft.is_voter(),

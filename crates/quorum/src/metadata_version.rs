@@ -169,20 +169,20 @@ mod tests {
         assert_eq!(MetadataVersion::LATEST.to_string(), "4.4-IV2");
 
         for (level, name) in NAMES {
-            let version = MetadataVersion::from_level(*level).expect("every named level is served");
+            let version = MetadataVersion::from_level(*level).expect("every named level is supported");
             assert_eq!(version.to_string(), *name);
         }
     }
 
     #[test]
-    fn levels_out_of_range_are_not_served() {
+    fn rejects_levels_out_of_range() {
         assert_eq!(MetadataVersion::from_level(6), None);
         assert_eq!(MetadataVersion::from_level(34), None);
     }
 
     #[test]
     fn record_versions_follow_the_level() {
-        let at = |level| MetadataVersion::from_level(level).expect("served");
+        let at = |level| MetadataVersion::from_level(level).expect("supported");
         assert_eq!(at(7).register_broker_record_version(), 1);
         assert_eq!(at(16).register_broker_record_version(), 2);
         assert_eq!(at(29).register_broker_record_version(), 3);

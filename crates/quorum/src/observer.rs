@@ -169,7 +169,7 @@ impl Observer {
             }
         }
 
-        let heard = match body {
+        let outcome = match body {
             ResponseBody::Fetch(Fetched::Records { records, high_watermark }) => {
                 self.fetched(&records, high_watermark)
             }
@@ -181,10 +181,10 @@ impl Observer {
             _ => Err(ObserverError::Misplaced),
         };
 
-        if heard.is_err() {
+        if outcome.is_err() {
             *self = Self { epoch: self.epoch, ..Self::new(self.cluster_id.clone(), self.max_wait_ms) };
         }
-        heard
+        outcome
     }
 
     /// The next offset to fetch, and the epoch of the preceding record.
@@ -218,8 +218,8 @@ impl Observer {
             self.committed.batch(&batch)?;
         }
 
-        let is_current = self.committed.last().offset + 1 == high_watermark;
-        Ok(if is_current { FetchOutcome::Current } else { FetchOutcome::Behind })
+        let is_caught_up = self.committed.last().offset + 1 == high_watermark;
+        Ok(if is_caught_up { FetchOutcome::Current } else { FetchOutcome::Behind })
     }
 
     /// Drops the pending batches that the leader's log lacks. Committed batches must never diverge.

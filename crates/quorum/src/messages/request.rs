@@ -46,7 +46,7 @@ pub(crate) fn decode(request: QuorumRequest, cluster_id: &Str) -> Result<Request
 
     decoded.ok_or_else(|| {
         let error = match &request {
-            QuorumRequest::FetchSnapshot(asked) if names_one(asked) => ErrorCode::UnknownTopicOrPartition,
+            QuorumRequest::FetchSnapshot(fetch) if names_one(fetch) => ErrorCode::UnknownTopicOrPartition,
             _ => ErrorCode::InvalidRequest,
         };
         Box::new(refuse(&request, error))
@@ -94,11 +94,11 @@ fn decode_vote(request: &vote::VoteRequest) -> Option<Request> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
 
-    let is_whole = is_metadata(&topic.topic_name)
+    let is_valid = is_metadata(&topic.topic_name)
         && partition.partition_index == 0
         && partition.last_offset >= 0
         && partition.last_offset_epoch >= 0;
-    is_whole.then(|| {
+    is_valid.then(|| {
         Request::Vote(Vote {
             epoch: partition.replica_epoch,
             replica: ReplicaKey::new(partition.replica_id, partition.replica_directory_id),
@@ -160,7 +160,7 @@ fn decode_fetch(request: &FetchRequest) -> Option<Request> {
     let [topic] = request.topics.as_slice() else { return None };
     let [partition] = topic.partitions.as_slice() else { return None };
 
-    let is_named = is_metadata(&topic.topic) || topic.topic_id == METADATA_TOPIC_ID;
+    let is_metadata_topic = is_metadata(&topic.topic) || topic.topic_id == METADATA_TOPIC_ID;
     // Version 15 moved the replica ID into `replica_state`.
     let id = if request.replica_state.replica_id >= 0 {
         request.replica_state.replica_id
@@ -168,7 +168,7 @@ fn decode_fetch(request: &FetchRequest) -> Option<Request> {
         request.replica_id
     };
 
-    (is_named && partition.partition == 0).then(|| {
+    (is_metadata_topic && partition.partition == 0).then(|| {
         Request::Fetch(Fetch {
             epoch: partition.current_leader_epoch,
             replica: ReplicaKey::new(id, partition.replica_directory_id),
@@ -270,16 +270,16 @@ pub(crate) fn encode(request: &Request, cluster_id: &Str, to: i32) -> QuorumRequ
     }
 }
 
-fn encode_vote(asked: &Vote, cluster_id: Option<Str>, to: i32) -> QuorumRequest {
+fn encode_vote(request: &Vote, cluster_id: Option<Str>, to: i32) -> QuorumRequest {
     let partition = vote::PartitionData {
         partition_index: 0,
-        replica_epoch: asked.epoch,
-        replica_id: asked.replica.id,
-        replica_directory_id: asked.replica.directory_id,
-        voter_directory_id: asked.voter.map_or(Uuid::ZERO, |voter| voter.directory_id),
-        last_offset_epoch: asked.last_epoch,
-        last_offset: asked.end_offset,
-        pre_vote: asked.pre_vote,
+        replica_epoch: request.epoch,
+        replica_id: request.replica.id,
+        replica_directory_id: request.replica.directory_id,
+        voter_directory_id: request.voter.map_or(Uuid::ZERO, |voter| voter.directory_id),
+        last_offset_epoch: request.last_epoch,
+        last_offset: request.end_offset,
+        pre_vote: request.pre_vote,
         ..Default::default()
     };
     let topic = vote::TopicData {
@@ -296,12 +296,12 @@ fn encode_vote(asked: &Vote, cluster_id: Option<Str>, to: i32) -> QuorumRequest 
     })
 }
 
-fn encode_begin(told: &BeginEpoch, cluster_id: Option<Str>, to: i32) -> QuorumRequest {
+fn encode_begin(request: &BeginEpoch, cluster_id: Option<Str>, to: i32) -> QuorumRequest {
     let partition = begin::PartitionData {
         partition_index: 0,
-        voter_directory_id: told.voter.map_or(Uuid::ZERO, |voter| voter.directory_id),
-        leader_id: told.leader.id,
-        leader_epoch: told.epoch,
+        voter_directory_id: request.voter.map_or(Uuid::ZERO, |voter| voter.directory_id),
+        leader_id: request.leader.id,
+        leader_epoch: request.epoch,
         ..Default::default()
     };
     let topic = begin::TopicData {
@@ -320,12 +320,12 @@ fn encode_begin(told: &BeginEpoch, cluster_id: Option<Str>, to: i32) -> QuorumRe
         cluster_id,
         voter_id: to.max(-1),
         topics: vec![topic],
-        leader_endpoints: told.leader.endpoints.iter().map(endpoint).collect(),
+        leader_endpoints: request.leader.endpoints.iter().map(endpoint).collect(),
         ..Default::default()
     })
 }
 
-fn encode_end(told: &EndEpoch, cluster_id: Option<Str>) -> QuorumRequest {
+fn encode_end(request: &EndEpoch, cluster_id: Option<Str>) -> QuorumRequest {
     let candidate = |key: &ReplicaKey| end::ReplicaInfo {
         candidate_id: key.id,
         candidate_directory_id: key.directory_id,
@@ -333,9 +333,9 @@ fn encode_end(told: &EndEpoch, cluster_id: Option<Str>) -> QuorumRequest {
     };
     let partition = end::PartitionData {
         partition_index: 0,
-        leader_id: told.leader.id,
-        leader_epoch: told.epoch,
-        preferred_candidates: told.candidates.iter().map(candidate).collect(),
+        leader_id: request.leader.id,
+        leader_epoch: request.epoch,
+        preferred_candidates: request.candidates.iter().map(candidate).collect(),
         ..Default::default()
     };
     let topic = end::TopicData {
@@ -353,7 +353,7 @@ fn encode_end(told: &EndEpoch, cluster_id: Option<Str>) -> QuorumRequest {
     QuorumRequest::EndQuorumEpoch(end::EndQuorumEpochRequest {
         cluster_id,
         topics: vec![topic],
-        leader_endpoints: told.leader.endpoints.iter().map(endpoint).collect(),
+        leader_endpoints: request.leader.endpoints.iter().map(endpoint).collect(),
         ..Default::default()
     })
 }

@@ -82,10 +82,10 @@ pub(crate) fn decode(response: QuorumResponse) -> Response {
 }
 
 fn decode_fetch(response: FetchResponse) -> Response {
-    let nothing = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
+    let empty = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
     let partition = response.responses.first().and_then(|topic| topic.partitions.first());
     let Some(partition) = partition.filter(|_| response.error_code == 0) else {
-        return error_alone(response.error_code, ResponseBody::Fetch(nothing));
+        return error_alone(response.error_code, ResponseBody::Fetch(empty));
     };
 
     let node = |id| {

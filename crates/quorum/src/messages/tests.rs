@@ -74,43 +74,43 @@ fn through(request: QuorumRequest) -> QuorumRequest {
 }
 
 #[test]
-fn requests_arrive_as_they_were_sent() {
+fn requests_round_trip() {
     let cluster: Str = CLUSTER.into();
     for request in requests() {
         let sent = encode_request(&request, &cluster, 2);
-        let arrived = decode_request(through(sent), &cluster).expect("of this cluster");
-        assert_eq!(arrived, request);
+        let decoded = decode_request(through(sent), &cluster).expect("same cluster ID");
+        assert_eq!(decoded, request);
     }
 }
 
 #[test]
-fn another_cluster_and_other_partitions_are_refused() {
+fn rejects_another_cluster_id_and_a_missing_partition() {
     let cluster: Str = CLUSTER.into();
     for request in requests() {
         let sent = encode_request(&request, &"another".into(), 2);
-        let refusal = decode_request(sent, &cluster).expect_err("of another cluster");
-        let response = decode_response(*refusal);
+        let rejection = decode_request(sent, &cluster).expect_err("different cluster ID");
+        let response = decode_response(*rejection);
         assert_eq!(response.error, ErrorCode::InconsistentClusterId, "{request:?}");
     }
 
     let empty = QuorumRequest::Vote(VoteRequest::default());
-    let refusal = decode_request(empty, &cluster).expect_err("about nothing");
-    assert_eq!(decode_response(*refusal).error, ErrorCode::InvalidRequest);
+    let rejection = decode_request(empty, &cluster).expect_err("no partition");
+    assert_eq!(decode_response(*rejection).error, ErrorCode::InvalidRequest);
 
     let empty = QuorumRequest::Fetch(Box::default());
-    let refusal = decode_request(empty, &cluster).expect_err("about nothing");
-    assert_eq!(decode_response(*refusal).error, ErrorCode::InvalidRequest);
+    let rejection = decode_request(empty, &cluster).expect_err("no partition");
+    assert_eq!(decode_response(*rejection).error, ErrorCode::InvalidRequest);
 }
 
 #[test]
-fn replies_arrive_with_leader_and_epoch() {
+fn replies_round_trip_with_leader_and_epoch() {
     let leader = Leader { id: 1, endpoints: vec![endpoint()] };
     let nameless = VoterEndpoint { name: "".into(), ..endpoint() };
     let id = SnapshotId { end_offset: 30, epoch: 2 };
-    let asked = FetchSnapshot { epoch: 5, replica: key(2), id, position: 10, max_bytes: 100 };
+    let request = FetchSnapshot { epoch: 5, replica: key(2), id, position: 10, max_bytes: 100 };
     let bytes = Bytes::from_static(b"some batches");
     let records = Fetched::Records { records: bytes.clone(), high_watermark: 8 };
-    let piece = ResponseBody::FetchSnapshot { id, size: 99, position: 10, bytes: bytes.clone() };
+    let chunk = ResponseBody::FetchSnapshot { id, size: 99, position: 10, bytes: bytes.clone() };
     let read = FetchReply::Read { offset: 9, max_bytes: 100 };
     let diverging = FetchReply::Diverging { epoch: 3, end_offset: 7 };
 
@@ -121,7 +121,7 @@ fn replies_arrive_with_leader_and_epoch() {
         (ReplyBody::Fetch(read), ResponseBody::Fetch(records)),
         (ReplyBody::Fetch(diverging), ResponseBody::Fetch(Fetched::Diverging { epoch: 3, end_offset: 7 })),
         (ReplyBody::Fetch(FetchReply::Snapshot(id)), ResponseBody::Fetch(Fetched::Snapshot(id))),
-        (ReplyBody::FetchSnapshot(asked), piece),
+        (ReplyBody::FetchSnapshot(request), chunk),
         (ReplyBody::UpdateVoter, ResponseBody::UpdateVoter),
     ] {
         for error in [ErrorCode::None, ErrorCode::FencedLeaderEpoch] {

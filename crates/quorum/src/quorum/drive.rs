@@ -158,9 +158,9 @@ impl Quorum {
 
         let voters: Vec<i32> = self.raft.voters().ids().collect();
         let version = self.history.version();
-        let full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;
+        let is_full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;
         let write = || quorum_state::write(&*self.disk, &self.dir, election, version, &voters);
-        self.config.disk_reserve.try_twice(full, write).map_err(|cause| {
+        self.config.disk_reserve.try_twice(is_full, write).map_err(|cause| {
             self.failed = Some(cause.to_string());
             QuorumError::Io { path: self.dir.clone(), cause }
         })

@@ -197,8 +197,8 @@ impl Quorum {
     fn append_control(&mut self, records: &[ControlRecord], now: i64) -> Result<i64, QuorumError> {
         let batch = control_batch(records, self.next_offset(), self.raft.epoch(), now)?;
         let before = self.next_offset();
-        let room = self.config.disk_reserve.clone();
-        let offset = room.try_twice(QuorumError::is_no_space, || self.append_batch(batch.clone(), now))?;
+        let reserve = self.config.disk_reserve.clone();
+        let offset = reserve.try_twice(QuorumError::is_no_space, || self.append_batch(batch.clone(), now))?;
         self.note_voters(&batch, before)?;
         Ok(offset)
     }
@@ -216,12 +216,12 @@ impl Quorum {
 
         let voters = self.raft.voters().clone();
         let own = voters.get(self.config.node_id);
-        let renewed = own.filter(|_| self.raft.is_voter()).map(|own| self.raft.renewed(own));
-        let changed = renewed.as_ref() != own;
+        let updated = own.filter(|_| self.raft.is_voter()).map(|own| self.raft.renewed(own));
+        let changed = updated.as_ref() != own;
         let is_new = !self.history.is_in_log() && self.is_without_snapshot();
 
-        (changed || is_new).then(|| match renewed {
-            Some(renewed) => voters.with(renewed),
+        (changed || is_new).then(|| match updated {
+            Some(updated) => voters.with(updated),
             None => voters,
         })
     }

@@ -209,10 +209,10 @@ impl QuorumError {
 
     /// Whether the cause is a full disk.
     pub fn is_no_space(&self) -> bool {
-        let full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;
+        let is_full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;
         match self {
             Self::Log(error) | Self::Append(AppendError::Log(error)) => error.is_no_space(),
-            Self::Io { cause, .. } | Self::Snapshot(SnapshotError::Io { cause, .. }) => full(cause),
+            Self::Io { cause, .. } | Self::Snapshot(SnapshotError::Io { cause, .. }) => is_full(cause),
             _ => false,
         }
     }
@@ -396,8 +396,8 @@ impl Quorum {
 
     /// Host and port of the leader's controller listener.
     pub fn leader_address(&self) -> Option<(Str, u16)> {
-        let at = self.raft.leader_destination()?;
-        Some((at.host, at.port))
+        let leader = self.raft.leader_destination()?;
+        Some((leader.host, leader.port))
     }
 
     /// Monotonic ms at which [`Quorum::tick`] is due.

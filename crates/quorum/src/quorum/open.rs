@@ -55,14 +55,14 @@ impl Quorum {
         let loaded = load(disk, &dir, &config.cluster_id)?;
 
         let image = loaded.replay.image();
-        let refused = |path: &Path| {
+        let feature_error = |path: &Path| {
             let path = path.to_owned();
             move |cause: FeatureError| QuorumError::Feature { path, cause }
         };
-        image.features.check_supported().map_err(refused(&dir))?;
+        image.features.check_supported().map_err(feature_error(&dir))?;
         if image.features.levels.is_empty() {
             let path = config.log_dir.join(bootstrap::FILE);
-            bootstrap.check_supported().map_err(refused(&path))?;
+            bootstrap.check_supported().map_err(feature_error(&path))?;
             // The first leader will append these records, so they must be consistent.
             bootstrap.image().map_err(|cause| SnapshotError::Replay { path, cause })?;
         }
@@ -79,8 +79,8 @@ impl Quorum {
     /// # Errors
     /// The errors of [`Quorum::examine`], or a failed write.
     pub fn open(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
-        let examined = Self::examine(&config, &*disk)?;
-        Self::open_examined(config, disk, examined, now)
+        let validated = Self::examine(&config, &*disk)?;
+        Self::open_examined(config, disk, validated, now)
     }
 
     /// Like [`Quorum::open`], but requires this node to be the only voter.
@@ -88,24 +88,24 @@ impl Quorum {
     /// # Errors
     /// There are other voters, in which case nothing is written. See also [`Quorum::open`].
     pub fn open_alone(config: QuorumConfig, disk: Arc<dyn Disk>, now: Now) -> Result<Self, QuorumError> {
-        let examined = Self::examine(&config, &*disk)?;
-        let (voters, version) = effective_voters(&config, &examined.loaded.history);
-        let whose = match version {
+        let validated = Self::examine(&config, &*disk)?;
+        let (voters, version) = effective_voters(&config, &validated.loaded.history);
+        let source = match version {
             KRaftVersion::Static => "controller.quorum.voters",
             KRaftVersion::Dynamic => "the metadata log's voters",
         };
-        check_only_voter(&config, &voters, whose)?;
+        check_only_voter(&config, &voters, source)?;
 
-        Self::open_examined(config, disk, examined, now)
+        Self::open_examined(config, disk, validated, now)
     }
 
     fn open_examined(
         config: QuorumConfig,
         disk: Arc<dyn Disk>,
-        examined: Examined,
+        validated: Examined,
         now: Now,
     ) -> Result<Self, QuorumError> {
-        let Examined { mut loaded, bootstrap, election } = examined;
+        let Examined { mut loaded, bootstrap, election } = validated;
         let dir = config.dir();
         prepare_dir(&*disk, &config.log_dir, &dir)
             .map_err(|cause| QuorumError::Io { path: dir.clone(), cause })?;
@@ -261,8 +261,8 @@ fn check_voters(config: &QuorumConfig, loaded: &Loaded) -> Result<(), QuorumErro
 /// The bootstrap records, plus the config that their features require. They are wrapped in a transaction if
 /// `metadata.version` supports it.
 fn first_records(bootstrap: &Bootstrap, min_isr: i32) -> Vec<VersionedRecord> {
-    let keeps_elr = bootstrap.level(features::ELIGIBLE_LEADER_REPLICAS) > 0;
-    let records = bootstrap.records.iter().cloned().chain(keeps_elr.then(|| min_isr_of_all(min_isr)));
+    let has_elr = bootstrap.level(features::ELIGIBLE_LEADER_REPLICAS) > 0;
+    let records = bootstrap.records.iter().cloned().chain(has_elr.then(|| min_isr_of_all(min_isr)));
     if !bootstrap.metadata_version().is_some_and(MetadataVersion::has_transactions) {
         return records.collect();
     }
@@ -290,14 +290,14 @@ fn unversioned(record: MetadataRecord) -> VersionedRecord {
     VersionedRecord { record, version: 0 }
 }
 
-fn check_only_voter(config: &QuorumConfig, voters: &VoterSet, whose: &str) -> Result<(), QuorumError> {
+fn check_only_voter(config: &QuorumConfig, voters: &VoterSet, source: &str) -> Result<(), QuorumError> {
     if voters.len() == 1 && voters.get(config.node_id).is_some() {
         return Ok(());
     }
 
     let ids: Vec<String> = voters.ids().map(|id| id.to_string()).collect();
     Err(QuorumError::Voters(format!(
-        "{whose} are [{}], but node {} must be the only voter",
+        "{source} are [{}], but node {} must be the only voter",
         ids.join(", "),
         config.node_id
     )))

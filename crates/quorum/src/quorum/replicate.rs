@@ -32,7 +32,7 @@ impl Quorum {
         let before = self.next_offset();
         self.tip = None;
 
-        let done = match self.log.append_as_follower(records.clone(), TimestampMs(now)) {
+        let outcome = match self.log.append_as_follower(records.clone(), TimestampMs(now)) {
             Ok(Some(appended)) => {
                 self.bytes_since_snapshot = self.bytes_since_snapshot.saturating_add(appended.size as u64);
                 if std::mem::take(&mut self.refuses) {
@@ -62,7 +62,7 @@ impl Quorum {
         if self.note_voters(records, before)? {
             events.push(self.voters_changed());
         }
-        events.push(done);
+        events.push(outcome);
         Ok(events)
     }
 
@@ -190,8 +190,8 @@ impl Quorum {
                 let max_bytes = usize::try_from(max_bytes).unwrap_or(0).min(MAX_READ_BYTES);
                 payload.bytes = self.read_log(offset, max_bytes, self.next_offset())?.0;
             }
-            ReplyBody::FetchSnapshot(asked) if !reply.error.is_error() => {
-                match self.read_snapshot(asked.id, asked.position, asked.max_bytes) {
+            ReplyBody::FetchSnapshot(request) if !reply.error.is_error() => {
+                match self.read_snapshot(request.id, request.position, request.max_bytes) {
                     Ok((bytes, size)) => (payload.bytes, payload.size) = (bytes, size),
                     Err(error) => reply.error = error,
                 }
@@ -212,16 +212,18 @@ impl Quorum {
             return Err(ErrorCode::SnapshotNotFound);
         }
 
-        let failed = |_| ErrorCode::KafkaStorageError;
-        let file = self.disk.open(&self.path_of(id), OpenMode::Read).map_err(failed)?;
-        let size = file.len().map_err(failed)?;
+        let storage_error = |_| ErrorCode::KafkaStorageError;
+        let file = self.disk.open(&self.path_of(id), OpenMode::Read).map_err(storage_error)?;
+        let size = file.len().map_err(storage_error)?;
         let position = u64::try_from(position).map_err(|_| ErrorCode::PositionOutOfRange)?;
-        let left =
-            size.checked_sub(position).filter(|left| *left > 0).ok_or(ErrorCode::PositionOutOfRange)?;
+        let remaining = size
+            .checked_sub(position)
+            .filter(|remaining| *remaining > 0)
+            .ok_or(ErrorCode::PositionOutOfRange)?;
 
         let wanted = usize::try_from(max_bytes).unwrap_or(0).clamp(1, MAX_READ_BYTES);
-        let mut bytes = BytesMut::zeroed(wanted.min(usize::try_from(left).unwrap_or(usize::MAX)));
-        let read = file.read_at(&mut bytes, position).map_err(failed)?;
+        let mut bytes = BytesMut::zeroed(wanted.min(usize::try_from(remaining).unwrap_or(usize::MAX)));
+        let read = file.read_at(&mut bytes, position).map_err(storage_error)?;
         bytes.truncate(read);
         Ok((bytes.freeze(), i64::try_from(size).unwrap_or(i64::MAX)))
     }
@@ -273,7 +275,7 @@ impl Quorum {
     fn install(&mut self, part: &PartialSnapshot, now: i64) -> Result<bool, QuorumError> {
         let id = part.id;
         let read = snapshot::read(&*self.disk, &part.path, id, &self.config.cluster_id);
-        let checked = match read {
+        let validated = match read {
             Ok(snapshot) if snapshot.image.features.check_supported().is_ok() => snapshot,
             Ok(_) => {
                 return self.refuse_snapshot(
@@ -287,14 +289,14 @@ impl Quorum {
 
         let path = self.path_of(id);
         let io = |cause| QuorumError::Io { path: path.clone(), cause };
-        let placed = part.file.sync().and_then(|()| {
+        let renamed = part.file.sync().and_then(|()| {
             self.disk.rename(&part.path, &path)?;
             file::sync_parent(&*self.disk, &path)
         });
-        let cut = placed.map_err(io).and_then(|()| {
+        let truncated = renamed.map_err(io).and_then(|()| {
             Ok(self.log.truncate_fully_and_start_at(Offset(id.end_offset), TimestampMs(now))?)
         });
-        if let Err(error) = cut {
+        if let Err(error) = truncated {
             self.failed = Some(error.to_string());
             return Err(error);
         }
@@ -305,8 +307,8 @@ impl Quorum {
             "metadata snapshot fetched from the leader"
         );
 
-        self.history = VoterHistory::new(checked.voters.clone(), checked.image.features.kraft_version);
-        self.committed = Replay::new(checked.image, checked.voters);
+        self.history = VoterHistory::new(validated.voters.clone(), validated.image.features.kraft_version);
+        self.committed = Replay::new(validated.image, validated.voters);
         self.tip = None;
         self.snapshots.insert(id);
         (self.bytes_since_snapshot, self.last_snapshot_ms) = (0, now);

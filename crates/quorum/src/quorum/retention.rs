@@ -12,10 +12,10 @@ impl Quorum {
     /// # Errors
     /// The snapshot cannot be written. The log is unaffected, and the next call retries.
     pub fn maybe_snapshot(&mut self, now: i64) -> Result<Option<SnapshotId>, QuorumError> {
-        let grown = self.bytes_since_snapshot >= self.config.snapshot_bytes;
+        let size_reached = self.bytes_since_snapshot >= self.config.snapshot_bytes;
         let interval = self.config.snapshot_interval_ms;
-        let long_ago = interval > 0 && now.saturating_sub(self.last_snapshot_ms) >= interval;
-        if self.bytes_since_snapshot == 0 || !(grown || long_ago) {
+        let interval_elapsed = interval > 0 && now.saturating_sub(self.last_snapshot_ms) >= interval;
+        if self.bytes_since_snapshot == 0 || !(size_reached || interval_elapsed) {
             return Ok(None);
         }
 
@@ -68,8 +68,8 @@ impl Quorum {
         let io = |cause| QuorumError::Io { path: self.path_of(oldest), cause };
         let retention_ms = self.config.retention_ms;
         if retention_ms >= 0 {
-            let written = self.disk.modified_ms(&self.path_of(oldest)).map_err(io)?;
-            if now.saturating_sub(written) > retention_ms {
+            let modified_ms = self.disk.modified_ms(&self.path_of(oldest)).map_err(io)?;
+            if now.saturating_sub(modified_ms) > retention_ms {
                 return Ok(true);
             }
         }

@@ -1,4 +1,5 @@
-//! The committed offsets of all groups in a partition. Offsets in open transactions are kept apart (KIP-98).
+//! The committed offsets of all groups in a shard. Offsets in open transactions are stored separately
+//! (KIP-98).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +15,7 @@ pub type TopicIndex = (Str, i32);
 pub struct CommittedOffset {
     /// The next offset to consume.
     pub offset: i64,
-    /// The epoch of the last consumed record; −1 unknown.
+    /// The leader epoch of the last consumed record, or −1 if unknown.
     pub leader_epoch: i32,
     /// Metadata that the client stores with the offset.
     pub metadata: Str,
@@ -24,25 +25,25 @@ pub struct CommittedOffset {
     pub expire_timestamp_ms: Option<i64>,
     /// The topic's id; zero when the client did not know it.
     pub topic_id: Uuid,
-    /// Grows with the place of the commit's record in the log. [`OffsetStore::put`] sets it.
+    /// Orders commits by their position in the log. Set by [`OffsetStore::put`].
     pub sequence: u64,
 }
 
 impl CommittedOffset {
-    /// Whether it was committed for an earlier topic of the same name.
+    /// Whether the offset was committed for an earlier topic with the same name.
     pub fn is_of_another_topic(&self, topic_id: Uuid) -> bool {
         self.topic_id != Uuid::ZERO && topic_id != Uuid::ZERO && self.topic_id != topic_id
     }
 }
 
-/// A place in the store, and what it holds or held.
+/// A key of the store with its new or previous value. Used to apply and to undo changes.
 #[derive(Debug, Clone)]
 pub struct Replaced {
     /// The group.
     pub group: Str,
     /// Topic and partition.
     pub index: TopicIndex,
-    /// The producer in whose open transaction the offset lies.
+    /// The producer ID, if the offset is part of an open transaction.
     pub transaction: Option<i64>,
     /// The offset.
     pub offset: Option<CommittedOffset>,
@@ -50,7 +51,7 @@ pub struct Replaced {
 
 type ByGroup = BTreeMap<Str, BTreeMap<TopicIndex, CommittedOffset>>;
 
-/// Offsets by group, topic and partition. Each change returns what it has replaced.
+/// Offsets by group, topic and partition. Each update returns the previous value, so that it can be undone.
 #[derive(Debug, Clone, Default)]
 pub struct OffsetStore {
     committed: ByGroup,
@@ -70,22 +71,22 @@ impl OffsetStore {
         self.committed.get(group).into_iter().flatten()
     }
 
-    /// The partitions for which a group has offsets, also in open transactions.
+    /// The partitions for which a group has offsets, including pending transactional offsets.
     pub fn indexes_of(&self, group: &Str) -> BTreeSet<TopicIndex> {
         self.all().filter_map(|groups| groups.get(group)).flat_map(BTreeMap::keys).cloned().collect()
     }
 
-    /// Whether a group has any offset, also in open transactions.
+    /// Whether a group has any offsets, including pending transactional offsets.
     pub fn has_any(&self, group: &Str) -> bool {
         self.all().any(|groups| groups.contains_key(group))
     }
 
-    /// The groups that have offsets, also in open transactions.
+    /// The groups that have offsets, including pending transactional offsets.
     pub fn groups(&self) -> impl Iterator<Item = &Str> {
         self.all().flat_map(BTreeMap::keys)
     }
 
-    /// The groups and partitions that have offsets for a topic, also in open transactions.
+    /// The groups and partitions with offsets for a topic, including pending transactional offsets.
     pub fn of_topic(&self, topic: &Str, topic_id: Uuid) -> BTreeSet<(Str, TopicIndex)> {
         let partitions = (topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX);
         let mut found = BTreeSet::new();
@@ -101,7 +102,7 @@ impl OffsetStore {
         self.transactions_with(group, index).next().is_some()
     }
 
-    /// Adds a commit from the log. With a producer id it belongs to a transaction.
+    /// Applies an offset commit record. `transaction` is the producer ID of a transactional commit.
     pub fn put(
         &mut self,
         group: Str,
@@ -114,14 +115,15 @@ impl OffsetStore {
         self.set(Replaced { group, index, transaction, offset })
     }
 
-    /// Removes an offset whose tombstone is in the log, also from open transactions.
+    /// Applies an offset tombstone, which also removes the offset from open transactions.
     pub fn remove(&mut self, group: Str, index: TopicIndex) -> Vec<Replaced> {
         let places: Vec<_> = self.transactions_with(&group, &index).map(Some).chain([None]).collect();
         let empty = Replaced { group, index, transaction: None, offset: None };
         places.into_iter().map(|transaction| self.set(Replaced { transaction, ..empty.clone() })).collect()
     }
 
-    /// Ends a transaction whose marker is in the log. Its offsets count unless newer ones are there.
+    /// Applies a transaction marker. On commit, the transaction's offsets take effect unless newer offsets
+    /// exist.
     pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> Vec<Replaced> {
         let mut replaced = Vec::new();
         for (group, offsets) in self.pending.remove(&producer_id).unwrap_or_default() {
@@ -143,17 +145,19 @@ impl OffsetStore {
         replaced
     }
 
-    /// Fills or empties one place.
+    /// Sets or removes one offset, and returns the previous value.
     pub fn set(&mut self, new: Replaced) -> Replaced {
         let groups = match new.transaction {
             Some(producer_id) => self.pending.entry(producer_id).or_default(),
             None => &mut self.committed,
         };
+
         let offsets = groups.entry(new.group.clone()).or_default();
         let offset = match new.offset {
             Some(offset) => offsets.insert(new.index.clone(), offset),
             None => offsets.remove(&new.index),
         };
+
         if offsets.is_empty() {
             groups.remove(&new.group);
             self.pending.retain(|_, groups| !groups.is_empty());
@@ -188,7 +192,7 @@ mod tests {
         store.put("g".into(), ("t".into(), partition), offset, transaction);
     }
 
-    /// Of each partition its offset, and whether it is unstable.
+    /// Returns each partition's offset, and whether it is unstable.
     fn seen(store: &OffsetStore) -> [(Option<i64>, bool); 3] {
         let group = Str::from("g");
         let topic = Str::from("t");
@@ -205,9 +209,11 @@ mod tests {
         put(&mut store, 1, 9, None);
         let open = [(None, true), (Some(9), true), (None, true)];
         assert_eq!(seen(&store), open);
+
         let mut replaced = store.end_transaction(7, true);
         replaced.extend(store.end_transaction(8, false));
         assert_eq!(seen(&store), [(Some(1), false), (Some(9), false), (None, false)]);
+
         replaced.into_iter().rev().for_each(|replaced| drop(store.set(replaced)));
         assert_eq!(seen(&store), open, "what was replaced takes it back");
     }
@@ -217,6 +223,7 @@ mod tests {
         let mut store = OffsetStore::default();
         put(&mut store, 0, 1, None);
         put(&mut store, 0, 2, Some(3));
+
         store.remove("g".into(), ("t".into(), 0));
         store.end_transaction(3, true);
         assert!(store.groups().next().is_none() && store.pending.is_empty());

@@ -6,7 +6,7 @@ use ottla_wire::{EncodeError, Message, Record};
 
 use crate::record::{KeyValue, RecordError, decode_value};
 
-/// A key, with its value unless this is its tombstone.
+/// Encodes a key and its value, which is `None` for a tombstone.
 pub(in crate::group) fn pair(
     key: &impl Record,
     value: Option<impl Message>,
@@ -14,7 +14,7 @@ pub(in crate::group) fn pair(
     Ok((encode_key(key)?, value.map(|value| encode_value(&value, 0)).transpose()?))
 }
 
-/// What `take` makes of a value; `None` for a tombstone.
+/// Decodes a value and converts it. Returns `None` for a tombstone.
 pub(in crate::group) fn read<M: Message, T>(
     value: Option<Bytes>,
     take: fn(&M) -> T,

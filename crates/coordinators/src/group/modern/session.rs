@@ -5,15 +5,15 @@ use ottla_common::clock::Now;
 use super::{Entry, Group, Kind, Step, TargetEpoch};
 use crate::group::Str;
 
-/// What a member must do in time.
+/// An action that a member must complete before a deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::group) enum Duty {
     Heartbeat,
-    /// Give up partitions or tasks.
+    /// Revoke partitions or tasks.
     Revoke,
-    /// A classic member: join again, after it was told so.
+    /// Classic members only: rejoin after receiving `REBALANCE_IN_PROGRESS`.
     Join,
-    /// A classic member: fetch its assignment, after it has joined.
+    /// Classic members only: send SyncGroup after joining.
     Sync,
 }
 
@@ -23,7 +23,8 @@ impl<K: Kind> Group<K> {
         self.timers.next()
     }
 
-    /// Starts the time of all members anew. Nothing is written: a new coordinator begins no rebalance.
+    /// Restarts the timers of all members. Writes nothing, so a coordinator change does not cause a
+    /// rebalance.
     pub fn on_loaded(&mut self, step: &Step<'_, K>) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.restart_session(&id, step);
@@ -31,7 +32,7 @@ impl<K: Kind> Group<K> {
         }
     }
 
-    /// Removes one member whose time is over.
+    /// Removes one member that has missed a deadline.
     pub fn on_deadline(&mut self, step: &mut Step<'_, K>) {
         let Some((id, duty)) = self.timers.pop_due(step.now.monotonic_ms) else { return };
         tracing::info!(group = %self.id, member = %id, missed = ?duty, "fenced a group member that missed a \
@@ -39,11 +40,12 @@ impl<K: Kind> Group<K> {
         self.remove_members(&[id], step);
     }
 
-    /// Removes members. What they held is free at once.
+    /// Removes members, which releases their assignments immediately.
     pub(in crate::group) fn remove_members(&mut self, ids: &[Str], step: &mut Step<'_, K>) {
         if K::makes_way(self, ids, step) {
             return;
         }
+
         for id in ids {
             self.remove_member(id, step);
         }
@@ -60,18 +62,20 @@ impl<K: Kind> Group<K> {
         self.watch_member(id, true, step.now);
     }
 
-    /// Gives a member that `begins` a whole session, and forgets the deadlines of one that is gone.
+    /// Restarts the member's session timer if `restart` is set. Cancels all its timers if it was removed.
     pub(super) fn watch_member(&mut self, id: &Str, begins: bool, now: Now) {
         let Some(member) = self.members.get(id) else {
             return self.release(id, &[Duty::Heartbeat, Duty::Revoke, Duty::Join, Duty::Sync]);
         };
+
         if begins {
             let ms = K::terms(member).session_timeout_ms.unwrap_or(self.session_timeout_ms);
             self.timers.schedule((id.clone(), Duty::Heartbeat), now.monotonic_ms + i64::from(ms));
         }
     }
 
-    /// Starts the time in which a member must give up partitions. A classic member does so when it joins.
+    /// Restarts the timer for a pending revocation. Classic members have no such timer, because they revoke
+    /// when they rejoin.
     pub(super) fn watch_revocation(&mut self, id: &Str, now: Now) {
         self.release(id, &[Duty::Revoke]);
         let is_classic = self.members.get(id).is_some_and(|member| K::terms(member).is_classic());
@@ -80,7 +84,7 @@ impl<K: Kind> Group<K> {
         }
     }
 
-    /// Gives a member its rebalance timeout for a duty, unless that time runs already.
+    /// Starts a timer with the member's rebalance timeout, unless it is already running.
     pub(in crate::group) fn expect(&mut self, id: &Str, duty: Duty, now: Now) {
         let timer = (id.clone(), duty);
         if let Some(member) = self.members.get(id).filter(|_| !self.timers.has(&timer)) {

@@ -10,11 +10,12 @@ use super::{Entry, Group, GroupEpoch, Kind, Step, TargetEpoch, metadata_hash};
 use crate::group::Str;
 
 impl<K: Kind> Group<K> {
-    /// Whether the group's topics are not what they were when its epoch began.
+    /// Whether the metadata of the group's topics has changed since the last epoch bump.
     pub(in crate::group) fn has_other_topics(&mut self, image: &MetadataImage) -> bool {
         if self.hashed.is(image) {
             return false;
         }
+
         let written = self.epoch.as_ref().map_or(0, |it| it.metadata_hash);
         let differs = metadata_hash(K::topics(&self.own), image) != written;
         if !differs {
@@ -29,15 +30,16 @@ impl<K: Kind> Group<K> {
 
     pub(in crate::group) fn raise_epoch_on(&mut self, basis: K::Basis, step: &mut Step<'_, K>) {
         K::tidy(self, step);
+
         let metadata_hash = metadata_hash(K::topics(&self.own), step.image);
         let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, basis };
         self.write(Entry::Epoch(Some(epoch)), step);
         self.hashed = step.image.into();
     }
 
-    /// Whether the target is behind, and the assignor has rested for the group's `assignment.interval.ms`.
+    /// Whether the target assignment is stale and `assignment.interval.ms` has elapsed since the last run.
     pub(in crate::group) fn is_assignor_due(&self, step: &Step<'_, K>) -> bool {
-        // The last run may have been under a clock that is ahead.
+        // The last run's timestamp may come from a clock that is ahead.
         let waited_ms = step.now.wall_ms.abs_diff(self.target_epoch.map_or(0, |it| it.timestamp_ms));
         self.target_epoch() < self.epoch()
             && waited_ms >= step.limits.assignment_interval_ms.unsigned_abs().into()
@@ -54,11 +56,12 @@ impl<K: Kind> Group<K> {
                 self.write(Entry::Target(id, Some(Arc::new(target))), step);
             }
         }
+
         self.write(Entry::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: step.now.wall_ms })), step);
     }
 }
 
-/// The topics of some metadata, known by their address. They are not kept alive.
+/// Identifies a topics image by pointer, without keeping it alive.
 #[derive(Debug, Clone, Default)]
 pub(in crate::group) struct Seen(Weak<TopicsImage>);
 

@@ -17,11 +17,11 @@ use super::share::{self, Share};
 use super::streams::{self, Streams};
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 
-/// The version of a group's value that has instance ids.
+/// The group metadata value version that has instance IDs.
 const GROUP_VERSION: i16 = 3;
-/// The version of an offset's value that has a topic id.
+/// The offset commit value version that has a topic ID.
 const OFFSET_VERSION: i16 = 4;
-/// The version of an offset's value that has an expiry time.
+/// The offset commit value version that has an expiry timestamp.
 const EXPIRING_OFFSET_VERSION: i16 = 1;
 
 /// A record of `__consumer_offsets`.
@@ -34,44 +34,44 @@ pub enum GroupRecord {
         /// The entry.
         entry: AnyEntry,
     },
-    /// A classic group. Without a snapshot, this is its tombstone.
+    /// The metadata of a classic group.
     Group {
-        /// Its id.
+        /// The group's id.
         group: Str,
-        /// Its state.
+        /// The group's state, or `None` for a tombstone.
         snapshot: Option<GroupSnapshot>,
     },
-    /// A committed offset. Without one, this is its tombstone.
+    /// An offset commit.
     Offset {
         /// The group's id.
         group: Str,
         /// Topic and partition.
         index: TopicIndex,
-        /// The offset.
+        /// The offset, or `None` for a tombstone.
         offset: Option<CommittedOffset>,
     },
-    /// The end of a producer's transaction. The partition writes it.
+    /// A transaction marker. It is written by the partition, not by the coordinator.
     Marker {
         /// The producer.
         producer_id: i64,
-        /// Whether the transaction's offsets count.
+        /// Whether the transaction was committed.
         commit: bool,
     },
 }
 
-/// An entry, of whichever kind of group.
+/// An entry of any group type.
 #[derive(Debug, Clone, PartialEq)]
 pub enum AnyEntry {
-    /// Of a consumer group.
+    /// A consumer group entry.
     Consumer(Entry<Consumer>),
-    /// Of a share group.
+    /// A share group entry.
     Share(Entry<Share>),
-    /// Of a streams group.
+    /// A streams group entry.
     Streams(Entry<Streams>),
 }
 
 impl GroupRecord {
-    /// The key and the value for the log.
+    /// Encodes the record's key and value.
     ///
     /// # Errors
     /// A string or an array is too long for the format.
@@ -98,10 +98,10 @@ impl GroupRecord {
         }
     }
 
-    /// Reads a record; `None` if it is of another kind. The result does not keep the buffer alive.
+    /// Decodes a record, or returns `None` for an unknown type. The result does not keep the buffer alive.
     ///
     /// # Errors
-    /// Key or value of a known kind cannot be read.
+    /// The record has a known type, but its key or value is malformed.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, RecordError> {
         let (kind, key) = split_prefix(key)?;
         match kind {
@@ -127,6 +127,7 @@ fn decode_entry(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(S
     if let Some((group, entry)) = consumer::record::decode(kind, key.clone(), value.clone())? {
         return Ok(Some((group, AnyEntry::Consumer(entry))));
     }
+
     let value = value.map(|value| Bytes::copy_from_slice(&value));
     if let Some((group, entry)) = share::record::decode(kind, key.clone(), value.clone())? {
         return Ok(Some((group, AnyEntry::Share(entry))));
@@ -144,6 +145,7 @@ fn encode_offset(offset: &CommittedOffset) -> Result<Bytes, EncodeError> {
         topic_id: offset.topic_id,
         ..Default::default()
     };
+
     let version = if offset.expire_timestamp_ms.is_some() { EXPIRING_OFFSET_VERSION } else { OFFSET_VERSION };
     encode_value(&value, version)
 }
@@ -179,6 +181,7 @@ fn group_value(snapshot: &GroupSnapshot) -> GroupMetadataValue {
         assignment: member.assignment.clone(),
         ..Default::default()
     };
+
     GroupMetadataValue {
         protocol_type: snapshot.protocol_type.clone().unwrap_or_default(),
         generation: snapshot.generation,
@@ -201,6 +204,7 @@ fn group_snapshot(value: GroupMetadataValue) -> GroupSnapshot {
         subscription: Bytes::copy_from_slice(&member.subscription),
         assignment: Bytes::copy_from_slice(&member.assignment),
     };
+
     GroupSnapshot {
         protocol_type: Some(owned(&value.protocol_type)).filter(|name| !name.is_empty()),
         generation: value.generation,
@@ -211,7 +215,7 @@ fn group_snapshot(value: GroupMetadataValue) -> GroupSnapshot {
     }
 }
 
-/// A copy that does not keep the buffer alive which it was read from.
+/// Copies a string, so that it does not keep the buffer it was decoded from alive.
 #[inline]
 pub fn owned(text: &Str) -> Str {
     Str::from(String::from(&**text))

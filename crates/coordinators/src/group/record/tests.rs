@@ -1,5 +1,5 @@
-//! The format, against a segment of `__consumer_offsets` that Kafka 4.3.1 wrote: dynamic, static, deleted and
-//! memberless groups, one of the newer protocol, and offsets committed and aborted in transactions.
+//! Tests the record format against a `__consumer_offsets` segment written by Kafka 4.3.1. It has dynamic,
+//! static, deleted and memberless groups, a KIP-848 group, and committed and aborted transactional offsets.
 
 use ottla_wire::Uuid;
 use ottla_wire::batch::batches;
@@ -18,6 +18,7 @@ fn loaded(mut segment: Bytes) -> Rig<Shard> {
         let length = u32::from_be_bytes(length.try_into().unwrap()) as usize;
         log.batches.push(segment.split_to(12 + length));
     }
+
     Rig::on(log, config(), config().runtime, Default::default(), 0, 1_795_230_766_000)
 }
 
@@ -30,6 +31,7 @@ fn what_kafka_wrote_is_read_and_written_again_byte_by_byte() {
         if batch.header.is_control() {
             continue;
         }
+
         for record in batch.records().unwrap() {
             let record = record.unwrap();
             let read =
@@ -42,6 +44,7 @@ fn what_kafka_wrote_is_read_and_written_again_byte_by_byte() {
             assert_eq!(read.encode().unwrap(), (record.key.unwrap(), record.value), "{read:?}");
         }
     }
+
     assert_eq!(kinds, [10, 10, 9]);
 }
 
@@ -49,6 +52,7 @@ fn what_kafka_wrote_is_read_and_written_again_byte_by_byte() {
 fn the_groups_that_kafka_wrote_come_back() {
     let rig = loaded(Bytes::from_static(SEGMENT));
     let shard = rig.machine();
+
     let found: Vec<_> =
         shard.groups().map(|group| (group.id().to_string(), group.state(), group.generation())).collect();
     let expected = [
@@ -112,6 +116,7 @@ fn a_compressed_batch_is_read_like_any_other() {
         }
         let levels = CompressionLevels::default();
         let built = builder.build_with(compression, |body| compress(compression, levels, body)).unwrap();
+
         let rig = loaded(built);
         let shard = rig.machine();
         let found = shard.committed(&"g".into(), &"t".into(), 2).unwrap();
@@ -131,6 +136,7 @@ fn an_offset_with_a_time_of_expiry_is_written_as_of_old() {
         sequence: 0,
     };
     let record = GroupRecord::Offset { group: "g".into(), index: ("t".into(), 0), offset: Some(offset) };
+
     let (key, value) = record.encode().unwrap();
     assert_eq!(value.as_ref().unwrap().get(..2), Some(&[0, 1][..]));
     assert_eq!(GroupRecord::decode(key, value).unwrap(), Some(record));
@@ -141,8 +147,10 @@ fn nonsense_is_refused_without_a_panic() {
     for key in [&b""[..], b"\x00", b"\x00\x01", b"\x00\x01\x00\x05ab", b"\x00\x02\xff\xff"] {
         assert!(GroupRecord::decode(Bytes::from_static(key), None).is_err(), "{key:?}");
     }
+
     let unknown = GroupRecord::decode(Bytes::from_static(b"\x00\x63whatever"), None);
     assert_eq!(unknown.unwrap(), None);
+
     let group = Bytes::from_static(b"\x00\x02\x00\x01g");
     for value in [&b""[..], b"\x00\x03", b"\x00\x63\x00\x00"] {
         assert!(GroupRecord::decode(group.clone(), Some(Bytes::from_static(value))).is_err(), "{value:?}");

@@ -1,4 +1,4 @@
-//! The requests of administrators: ListGroups, DescribeGroups, DeleteGroups, OffsetDelete.
+//! Admin requests: ListGroups, DescribeGroups, DeleteGroups and OffsetDelete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::group::share::Share;
 use crate::group::streams::Streams;
 use crate::runtime::WriteContext;
 
-/// Which groups to list.
+/// The filters of a ListGroups request.
 #[derive(Debug, Clone, Default)]
 pub struct ListFilter {
     /// The states to list, in lower case; empty for all states.
@@ -24,46 +24,46 @@ pub struct ListFilter {
     pub types: BTreeSet<String>,
 }
 
-/// A group in a list.
+/// A group in a ListGroups response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
-    /// Its id.
+    /// The group ID.
     pub id: Str,
     /// The protocol type of its members; `None` if the group only stores offsets.
     pub protocol_type: Option<Str>,
-    /// The name of its type.
+    /// The group type.
     pub kind: &'static str,
-    /// The name of its state.
+    /// The group state.
     pub state: &'static str,
 }
 
 /// A classic group with its members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedGroup {
-    /// Its state.
+    /// The group state.
     pub state: ClassicGroupState,
     /// The protocol type of its members; `None` if the group only stores offsets.
     pub protocol_type: Option<Str>,
-    /// The protocol of its generation; `None` unless the group is stable.
+    /// The selected protocol; `None` unless the group is stable.
     pub protocol_name: Option<Str>,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<DescribedMember>,
 }
 
 /// A member of a described group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member ID.
     pub member_id: Str,
-    /// Its instance id.
+    /// The instance ID of a static member.
     pub instance_id: Option<Str>,
-    /// Its client's id.
+    /// The client ID.
     pub client_id: Str,
-    /// Its client's address.
+    /// The client's address.
     pub client_host: Str,
-    /// The metadata that it offered for the group's protocol; empty unless the group is stable.
+    /// The member's metadata for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its assignment.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
@@ -80,6 +80,7 @@ impl Shard {
         });
         let modern =
             [self.listed::<Consumer>(turn), self.listed::<Share>(turn), self.listed::<Streams>(turn)];
+
         let passes = |names: &BTreeSet<String>, name: &str| {
             names.is_empty() || names.contains(&name.to_ascii_lowercase())
         };
@@ -110,6 +111,7 @@ impl Shard {
             metadata: member.metadata(protocol_name),
             assignment: member.assignment.clone(),
         };
+
         Some(DescribedGroup {
             state: group.state(),
             protocol_type: group.protocol_type().cloned(),
@@ -118,7 +120,8 @@ impl Shard {
         })
     }
 
-    /// Handles DeleteGroups for one group. Its offsets go with it. The states of a share group must be gone.
+    /// Handles DeleteGroups for one group, and deletes its offsets. A share group's partition states must be
+    /// deleted first.
     ///
     /// # Errors
     /// There is no such group, or it has members.
@@ -130,6 +133,7 @@ impl Shard {
         if !is_empty.ok_or(ErrorCode::GroupIdNotFound)? {
             return Err(ErrorCode::NonEmptyGroup);
         }
+
         self.remove_offsets(id, self.offsets.indexes_of(id), turn);
         self.remove_group(id.clone(), turn);
         Ok(())
@@ -139,7 +143,7 @@ impl Shard {
     /// for each partition.
     ///
     /// # Errors
-    /// There is no such group, or it is unknown which topics its members need.
+    /// The group does not exist, or its members' subscriptions are unknown.
     pub fn delete_offsets(
         &mut self,
         id: &Str,
@@ -154,18 +158,20 @@ impl Shard {
         if classic.is_some_and(|group| group.state() != ClassicGroupState::Empty && !group.is_consumer()) {
             return Err(ErrorCode::NonEmptyGroup);
         }
+
         let is_kept = |(topic, _): &TopicIndex| {
             classic.is_some_and(|it| it.may_consume(topic)) || modern.is_some_and(|it| it.may_consume(topic))
         };
         let fate = |index| if is_kept(index) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
         let fates = partitions.iter().map(fate).collect();
+
         let asked: BTreeSet<_> = partitions.iter().filter(|index| !is_kept(index)).cloned().collect();
         self.remove_offsets(id, &asked & &self.offsets.indexes_of(id), turn);
         Ok(fates)
     }
 }
 
-/// The groups that were made or removed by records that are not replicated, as they were before.
+/// The last replicated state of each classic group that an unreplicated record has created or removed.
 fn replicated_groups(turn: &WriteContext<Shard>) -> BTreeMap<&Str, Option<&ClassicGroup>> {
     let mut earlier = BTreeMap::new();
     for change in turn.unreplicated().flatten() {

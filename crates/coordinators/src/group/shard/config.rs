@@ -1,4 +1,4 @@
-//! Settings of groups.
+//! The group coordinator's settings.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::runtime::Settings;
 pub struct ShardConfig {
     /// Limits for classic groups.
     pub limits: Limits,
-    /// Those for consumer groups.
+    /// Settings for consumer groups.
     pub consumer: NodeLimits<Consumer>,
-    /// Those for share groups.
+    /// Settings for share groups.
     pub share: NodeLimits<Share>,
-    /// Those for streams groups.
+    /// Settings for streams groups.
     pub streams: NodeLimits<Streams>,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
@@ -33,12 +33,13 @@ pub struct ShardConfig {
 }
 
 impl ShardConfig {
-    /// The settings in the node's configuration.
+    /// Reads the settings from the broker config.
     pub fn of(config: &Config) -> Self {
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         let short = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
         let node_id = config.node_id;
         let group = &config.group;
+
         Self {
             limits: Limits {
                 min_session_timeout_ms: short(group.min_session_timeout),

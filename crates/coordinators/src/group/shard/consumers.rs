@@ -1,4 +1,4 @@
-//! Consumer groups in the shard: their heartbeats, their work, and their change of kind.
+//! Consumer groups in the shard: heartbeats, background work, upgrades and downgrades.
 
 use ottla_wire::ErrorCode;
 
@@ -32,6 +32,7 @@ impl Hosted for Consumer {
 
     fn carry_out(shard: &mut Shard, id: &Str, effects: Effects, turn: &mut WriteContext<Shard>) {
         effects.work.into_iter().for_each(|work| turn.command((id.clone(), work)));
+
         if let Some(snapshot) = effects.successor {
             let limits = shard.config.limits;
             let now = turn.now;
@@ -42,10 +43,10 @@ impl Hosted for Consumer {
 }
 
 impl Shard {
-    /// Handles ConsumerGroupHeartbeat. A member that joins makes the group, also out of a classic one.
+    /// Handles ConsumerGroupHeartbeat. A joining member creates the group, or upgrades a classic group.
     ///
     /// # Errors
-    /// The group does not take the heartbeat. Nothing is written then.
+    /// The heartbeat is rejected, in which case nothing is written.
     pub fn consumer_heartbeat(
         &mut self,
         id: &Str,
@@ -60,18 +61,20 @@ impl Shard {
                 return Err(Refusal(ErrorCode::GroupIdNotFound, format!("Consumer group {id} not found.")));
             }
         }
+
         let beat = self.with(id, turn, |group: &mut ConsumerGroup, step| {
             group.admit(&request, &step.limits).map(|()| group.heartbeat(request, step))
         });
         beat.ok_or_else(|| self.no_group::<Consumer>(id))?
     }
 
-    /// Takes what came of a group's work beside the coordinator.
+    /// Applies the result of a group's background work.
     pub fn on_outcome(&mut self, id: &Str, outcome: Outcome, turn: &mut WriteContext<Self>) {
         self.with(id, turn, |group: &mut ConsumerGroup, step| group.on_outcome(outcome, step));
     }
 
-    /// Makes the group for its first member, if that is admitted. The members of a classic group come along.
+    /// Creates a consumer group if its first member would be admitted. Migrates the members of an existing
+    /// classic group.
     fn begin_consumer_group(
         &mut self,
         id: &Str,
@@ -81,9 +84,11 @@ impl Shard {
         let limits = self.consumers.limits.of_group(id, &turn.image());
         let classic = self.groups.get(id).filter(|group| group.state() != ClassicGroupState::Empty);
         let entries = classic.map(|group| upgraded(group, &limits, &turn.image())).transpose()?;
+
         let mut trial = self.consumers.empty(id);
         entries.iter().flatten().for_each(|entry| drop(trial.apply(entry.clone(), turn.now)));
         trial.admit(request, &limits)?;
+
         if let Some(topic) = classic.and_then(|group| unknown_assigned_topic(group, &turn.image())) {
             // If the topic was deleted, the next assignment does not have it.
             let limits = self.config.limits;
@@ -95,6 +100,7 @@ impl Shard {
             );
             return Err(Refusal(ErrorCode::CoordinatorLoadInProgress, message));
         }
+
         self.dismiss_classic(id, turn);
         self.consumers.ensure(id);
         if let Some(entries) = entries {
@@ -103,7 +109,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Removes a classic group, if there is one, since a group of another kind takes its place.
+    /// Removes the classic group with this ID, if any, so that a group of another type can replace it.
     pub(super) fn dismiss_classic(&mut self, id: &Str, turn: &mut WriteContext<Self>) {
         let now = turn.now;
         if self.with_group(id, turn, |group, effects| group.dismiss_waiting(now, effects)).is_some() {

@@ -1,4 +1,4 @@
-//! Removes expired offsets, those of deleted topics, and groups that have nothing left.
+//! Removes expired offsets, offsets of deleted topics, and groups without members or offsets.
 
 use ottla_common::clock::Now;
 use ottla_quorum::MetadataImage;
@@ -13,13 +13,13 @@ use crate::group::share::ShareGroup;
 use crate::group::streams::StreamsGroup;
 use crate::runtime::WriteContext;
 
-/// The topics that `old` has and `new` has not.
+/// The topics that are in `old` but not in `new`.
 pub fn deleted_topics(old: &MetadataImage, new: &MetadataImage) -> Vec<(Str, Uuid)> {
     new.topics.deleted_since(&old.topics).map(|topic| (topic.name.clone(), topic.id)).collect()
 }
 
 impl Shard {
-    /// Removes the offsets of deleted topics, and what share groups know of them.
+    /// Removes the offsets and share group metadata of deleted topics.
     pub fn on_topics_deleted(&mut self, topics: &[(Str, Uuid)], turn: &mut WriteContext<Self>) {
         self.with_each(turn, ShareGroup::forget_deleted_topics);
         for (topic, topic_id) in topics {
@@ -29,7 +29,7 @@ impl Shard {
         }
     }
 
-    /// Removes expired offsets and unused groups. The next sweep tries again what the log refuses.
+    /// Removes expired offsets and unused groups. If the append fails, the next sweep retries.
     pub(super) fn sweep(&mut self, turn: &mut WriteContext<Self>) {
         let classic = self.groups.values().map(|group| {
             let start = |topic: &Str, at| group.retention_start(at).filter(|_| !group.may_consume(topic));
@@ -39,6 +39,7 @@ impl Shard {
             let start = |topic: &Str, at| Some(at).filter(|_| !group.may_consume(topic));
             (group.id().clone(), group.size() == 0, self.expired_offsets(group.id(), start, turn.now))
         });
+
         for (id, is_vacant, offsets) in classic.chain(modern).collect::<Vec<_>>() {
             self.remove_offsets(&id, offsets, turn);
             if is_vacant && !self.offsets.has_any(&id) {
@@ -47,7 +48,7 @@ impl Shard {
         }
     }
 
-    /// Writes tombstones. There may be more than a batch holds.
+    /// Writes offset tombstones, which may span several batches.
     pub(super) fn remove_offsets(
         &mut self,
         group: &Str,
@@ -70,7 +71,7 @@ impl Shard {
         turn.split();
     }
 
-    /// `start` gives the begin of an offset's retention time, from its topic and the time of its commit.
+    /// `start` maps an offset's topic and commit time to the start of its retention period.
     fn expired_offsets(
         &self,
         id: &Str,

@@ -1,5 +1,5 @@
-//! The requests of the classic protocol, to classic and consumer groups: JoinGroup, SyncGroup, Heartbeat,
-//! LeaveGroup.
+//! Routes the classic protocol's requests (JoinGroup, SyncGroup, Heartbeat, LeaveGroup) to classic and
+//! consumer groups.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ use crate::group::record::GroupRecord;
 use crate::group::streams::StreamsGroup;
 use crate::runtime::{Reply, WriteContext};
 
-/// The requests that wait in groups.
+/// The reply channels of pending JoinGroup and SyncGroup requests.
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     tokens: u64,
@@ -36,8 +36,8 @@ impl Waiting {
         Token(self.tokens)
     }
 
-    /// Sends the answers. One that rests on a record waits in `turn` for its replication: every assignment,
-    /// and the new id of a static member.
+    /// Sends the responses. Those that depend on a record (every assignment, and a static member's new ID)
+    /// are deferred through `context` until the record is replicated.
     fn answer(&mut self, effects: Effects, mut turn: Option<&mut WriteContext<Shard>>) -> Option<()> {
         let wrote = effects.write.is_some();
         for (token, answer) in effects.answers {
@@ -55,7 +55,7 @@ impl Waiting {
 }
 
 impl Shard {
-    /// Handles JoinGroup. The answer may follow a later event.
+    /// Handles JoinGroup. The response may be deferred until a later event.
     pub fn join(
         &mut self,
         id: &Str,
@@ -74,6 +74,7 @@ impl Shard {
         };
         let is_foreign =
             self.shares.get(id).is_some() || self.streams.get(id).is_some_and(|it| !it.members().is_empty());
+
         if is_foreign && limits.allows_session(join.session_timeout_ms) {
             let error = ErrorCode::InconsistentGroupProtocol;
             return reply.send(Ok(Err(JoinRefused { member_id: Str::default(), error })));
@@ -81,25 +82,29 @@ impl Shard {
         if let Some(error) = refusal {
             return reply.send(Ok(Err(JoinRefused { member_id: join.member_id, error })));
         }
+
         if is_mixed {
             let joined = self.with(id, turn, |group: &mut ConsumerGroup, step| group.join(join, step));
             return turn.answer(reply, joined.ok_or(ErrorCode::UnknownMemberId));
         }
-        // An empty group of another kind makes way, and leaves its offsets.
+
+        // Replace an empty group of another type, and keep its offsets.
         self.with(id, turn, ConsumerGroup::dissolve);
         self.with(id, turn, StreamsGroup::dissolve);
         self.ensure_group(id, now);
+
         let token = self.waiting.token();
         self.waiting.joins.insert(token, reply);
         self.with_group(id, turn, |group, effects| group.join(token, join, &limits, now, effects));
     }
 
-    /// Handles SyncGroup. The answer may follow a later event.
+    /// Handles SyncGroup. The response may be deferred until a later event.
     pub fn sync(&mut self, id: &Str, sync: Sync, reply: Reply<Synced>, turn: &mut WriteContext<Self>) {
         if !self.groups.contains_key(id) {
             let synced = self.with(id, turn, |group: &mut ConsumerGroup, step| group.sync(sync, step));
             return turn.answer(reply, synced.unwrap_or(Err(ErrorCode::UnknownMemberId)));
         }
+
         let token = self.waiting.token();
         let now = turn.now;
         self.waiting.syncs.insert(token, reply);
@@ -109,7 +114,7 @@ impl Shard {
     /// Handles Heartbeat.
     ///
     /// # Errors
-    /// The member must join again.
+    /// The member must rejoin.
     pub fn heartbeat(
         &mut self,
         id: &Str,
@@ -137,7 +142,8 @@ impl Shard {
         fates.unwrap_or_else(|| vec![ErrorCode::UnknownMemberId; leaving.len()])
     }
 
-    /// Passes an event to a group. Takes over its record, its answers and its next deadline.
+    /// Passes an event to a classic group, then updates its deadline, writes its record and sends its
+    /// responses.
     pub(super) fn with_group<R>(
         &mut self,
         id: &Str,
@@ -147,6 +153,7 @@ impl Shard {
         let mut effects = Effects::default();
         let group = self.groups.get_mut(id)?;
         let result = event(group, &mut effects);
+
         self.deadlines.set(id, group.next_deadline());
         if let Some(write) = &mut effects.write {
             let record = GroupRecord::Group { group: id.clone(), snapshot: Some(group.snapshot()) };
@@ -156,13 +163,14 @@ impl Shard {
         Some(result)
     }
 
-    /// The log has refused a group's record. The group goes back to `before`, or else rebalances, which
-    /// writes it again.
+    /// Handles a failed append of a group's record. The group is restored from `before` if that is set.
+    /// Otherwise it rebalances, which writes the record again.
     pub(super) fn unwrite(&mut self, id: Str, before: Option<GroupSnapshot>, now: Now) {
         let goes_back = before.is_some();
         if let Some(before) = before {
             self.replace_group(id.clone(), Some(ClassicGroup::from_snapshot(id.clone(), before)));
         }
+
         let limits = self.config.limits;
         let mut effects = Effects::default();
         let Some(group) = self.groups.get_mut(&id) else { return };
@@ -171,6 +179,7 @@ impl Shard {
         } else {
             group.on_unwritten(&limits, now, &mut effects);
         }
+
         self.deadlines.set(&id, group.next_deadline());
         self.waiting.answer(effects, None);
     }

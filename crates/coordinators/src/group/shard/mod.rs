@@ -1,8 +1,8 @@
 //! One partition of `__consumer_offsets`, with its groups and their offsets, as a [`StateMachine`].
 //!
-//! Offsets, modern groups and the removal of groups change only by their records. A classic group changes
-//! with every event, and its record follows where the next coordinator must know of the change. An id names
-//! one group, of whichever kind.
+//! Offsets, modern (consumer, share and streams) groups and group deletions change state only through
+//! records. A classic group changes in memory with every event, and writes its record only when the next
+//! coordinator must know of the change. Group IDs are unique across group types.
 
 mod admin;
 mod config;
@@ -42,7 +42,7 @@ use crate::record::{KeyValue, RecordError};
 use crate::runtime::{StateMachine, WriteContext};
 use modern::Groups;
 
-/// See the module's documentation.
+/// The group coordinator's state for one `__consumer_offsets` partition.
 #[derive(Debug)]
 pub struct Shard {
     config: ShardConfig,
@@ -57,14 +57,14 @@ pub struct Shard {
     next_sweep: i64,
 }
 
-/// What a record has changed, as it was before.
+/// The previous value of something that a record changed, used to undo the record.
 #[derive(Debug)]
 pub enum Change {
     /// An offset.
     Offset(Replaced),
     /// A whole group, or its absence.
     Group(Str, Option<Box<ClassicGroup>>),
-    /// A classic group has written itself. The snapshot is there if the group can go back to it.
+    /// A classic group wrote its record. Has a snapshot if the group can be rolled back.
     Written(Str, Option<GroupSnapshot>),
     /// An entry of a consumer, share or streams group.
     Entry(Str, AnyEntry),
@@ -81,7 +81,8 @@ impl Shard {
         self.offsets.get(group, topic, partition)
     }
 
-    /// Puts a group in another's place. Members that wait for the other are told to ask again.
+    /// Replaces or removes a classic group. The old group's pending requests fail, so that their clients
+    /// retry.
     fn replace_group(&mut self, id: Str, group: Option<ClassicGroup>) -> Change {
         self.deadlines.set(&id, group.as_ref().and_then(ClassicGroup::next_deadline));
         let previous = match group {
@@ -92,7 +93,7 @@ impl Shard {
         Change::Group(id, previous.map(Box::new))
     }
 
-    /// Makes the group if it is missing. A group that never had members has no record of its own.
+    /// Creates the group if it is missing. A group that never had members has no record of its own.
     fn ensure_group(&mut self, id: &Str, now: Now) -> Option<Change> {
         let is_new = !self.has_group(id);
         is_new.then(|| self.replace_group(id.clone(), Some(ClassicGroup::new(id.clone(), now))))
@@ -168,15 +169,18 @@ impl StateMachine for Shard {
         for id in self.offsets.groups().cloned().collect::<Vec<_>>() {
             self.ensure_group(&id, turn.now);
         }
-        // A group that has had no generation existed only for its offsets.
+
+        // A group at generation 0 exists only to store offsets.
         let offsets = &self.offsets;
         self.groups.retain(|id, group| group.generation() != 0 || offsets.has_any(id));
+
         let limits = self.config.limits;
         let now = turn.now;
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.with_group(&id, turn, |group, effects| group.on_loaded(&limits, now, effects));
             turn.split();
         }
+
         self.with_each::<Consumer>(turn, |group, step| group.on_loaded(step));
         self.with_each::<Streams>(turn, |group, step| group.on_loaded(step));
         self.with_each::<Share>(turn, |group, step| group.on_loaded(step));
@@ -195,9 +199,11 @@ impl StateMachine for Shard {
             self.with_group(&id, turn, |group, effects| group.on_deadline(&limits, now, effects));
             turn.split();
         }
+
         self.fence_overdue::<Consumer>(turn);
         self.fence_overdue::<Share>(turn);
         self.fence_overdue::<Streams>(turn);
+
         if now.monotonic_ms >= self.next_sweep {
             self.next_sweep = now.monotonic_ms + self.config.retention_check_interval_ms;
             self.sweep(turn);

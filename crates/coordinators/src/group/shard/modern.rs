@@ -1,5 +1,5 @@
-//! Consumer, share and streams groups in the shard: their entries, their deadlines, and what is replicated of
-//! them.
+//! Consumer, share and streams groups in the shard: writes their entries, tracks their deadlines, and reads
+//! their replicated state.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,21 +17,21 @@ use crate::runtime::WriteContext;
 /// More entries than this may not fit into one batch.
 const MANY_ENTRIES: usize = 500;
 
-/// A kind of group, and its place in the shard.
+/// Gives generic code access to the shard's groups of one type.
 pub trait Hosted: Kind {
     /// The shard's groups of this kind.
     fn groups(shard: &Shard) -> &Groups<Self>;
 
-    /// The same, to be changed.
+    /// Mutable access to the shard's groups of this kind.
     fn groups_mut(shard: &mut Shard) -> &mut Groups<Self>;
 
-    /// The entry as a record holds it.
+    /// Wraps the entry for use in a record.
     fn wrap(entry: Entry<Self>) -> AnyEntry;
 
     /// The entry, if it is of this kind.
     fn unwrap(entry: &AnyEntry) -> Option<&Entry<Self>>;
 
-    /// Does what else follows from an event of the group `id`.
+    /// Applies the type-specific effects of an event in group `id`.
     fn carry_out(_: &mut Shard, _id: &Str, _: Self::Effects, _: &mut WriteContext<Shard>) {}
 }
 
@@ -56,7 +56,7 @@ impl<K: Kind> Groups<K> {
         Group::new(id.clone(), self.limits.usual.session_timeout_ms)
     }
 
-    /// The group, which is made if it is missing. It goes again unless it gets an entry.
+    /// Returns the group, creating it if needed. A new group is dropped again unless an entry is written.
     pub(super) fn ensure(&mut self, id: &Str) -> &mut Group<K> {
         let empty = self.empty(id);
         self.by_id.entry(id.clone()).or_insert(empty)
@@ -70,7 +70,7 @@ impl<K: Kind> Groups<K> {
         self.get(id).map(|group| group as _)
     }
 
-    /// Forgets a group whose last entry is gone, and notes the next deadline of any other.
+    /// Updates the group's deadline, or drops the group if it has no entries left.
     fn tidy(&mut self, id: &Str) {
         let group = self.by_id.get(id).filter(|group| group.exists());
         self.deadlines.set(id, group.and_then(Group::next_deadline));
@@ -80,7 +80,7 @@ impl<K: Kind> Groups<K> {
     }
 }
 
-/// What requests that know no kinds ask of a group.
+/// The operations that do not depend on the group type.
 pub(super) trait AnyGroup {
     fn id(&self) -> &Str;
     fn size(&self) -> usize;
@@ -112,7 +112,7 @@ impl Shard {
         K::groups(self).by_id.values()
     }
 
-    /// A copy of what is replicated of a group, for the requests that describe it.
+    /// Returns a copy of a group's replicated state, for describe requests.
     ///
     /// # Errors
     /// There is no such group of this kind.
@@ -124,7 +124,7 @@ impl Shard {
         self.replicated(id, turn).map(Cow::into_owned).ok_or_else(|| self.no_group::<K>(id))
     }
 
-    /// A group without its entries that are not replicated.
+    /// Returns a group with its unreplicated entries rolled back.
     pub fn replicated<K: Hosted>(&self, id: &Str, turn: &WriteContext<Self>) -> Option<Cow<'_, Group<K>>> {
         let groups = K::groups(self);
         let mut group = groups.get(id).map_or_else(|| Cow::Owned(groups.empty(id)), Cow::Borrowed);
@@ -134,7 +134,7 @@ impl Shard {
         group.exists().then_some(group)
     }
 
-    /// All groups of a kind, as they are replicated.
+    /// The replicated state of all groups of a kind.
     pub(super) fn all_replicated<K: Hosted>(&self, turn: &WriteContext<Self>) -> Vec<Cow<'_, Group<K>>> {
         let changed: BTreeSet<&Str> = unreplicated::<K>(turn).map(|(id, _)| id).collect();
         let unchanged = self.groups_of().filter(|group| !changed.contains(group.id())).map(Cow::Borrowed);
@@ -146,7 +146,7 @@ impl Shard {
         self.groups.contains_key(id) || self.committing(id).is_some() || self.shares.get(id).is_some()
     }
 
-    /// The consumer or streams group with this id.
+    /// The consumer or streams group with this ID. Unlike share groups, these commit offsets.
     pub(super) fn committing(&self, id: &Str) -> Option<&dyn AnyGroup> {
         self.consumers.any(id).or_else(|| self.streams.any(id))
     }
@@ -156,7 +156,7 @@ impl Shard {
         self.consumers.all().chain(self.streams.all())
     }
 
-    /// Passes an event to a group. Takes over its entries, its effects and its next deadline.
+    /// Passes an event to a group, then updates its deadline, writes its entries and applies its effects.
     pub(super) fn with<K: Hosted, R>(
         &mut self,
         id: &Str,
@@ -167,9 +167,11 @@ impl Shard {
         let image = turn.image();
         let group = groups.by_id.get_mut(id)?;
         let limits = groups.limits.of_group(id, &image);
+
         let mut step =
             Step { image: &image, limits, now: turn.now, written: Vec::new(), effects: Default::default() };
         let result = event(group, &mut step);
+
         groups.tidy(id);
         write(id, step.written, turn);
         K::carry_out(self, id, step.effects, turn);
@@ -188,7 +190,7 @@ impl Shard {
         }
     }
 
-    /// Fences the members of this kind of groups whose time is over.
+    /// Fences the members that have missed a deadline, in all groups of this kind.
     pub(super) fn fence_overdue<K: Hosted>(&mut self, turn: &mut WriteContext<Self>) {
         while let Some(id) = K::groups_mut(self).deadlines.pop_due(turn.now.monotonic_ms) {
             self.with::<K, _>(&id, turn, Group::on_deadline);
@@ -196,7 +198,7 @@ impl Shard {
         }
     }
 
-    /// Applies an entry from the log, or takes one back.
+    /// Applies an entry from the log, or an undo entry.
     pub(super) fn apply_entry(&mut self, id: Str, entry: AnyEntry, now: Now) -> Vec<Change> {
         match entry {
             AnyEntry::Consumer(entry) => self.apply_to(id, entry, now),
@@ -205,7 +207,8 @@ impl Shard {
         }
     }
 
-    /// A restored cluster has no members. GROUP_ID_NOT_FOUND would be fatal to those that have survived.
+    /// A cluster restored from a backup has no group members. Clients that are still running get
+    /// `UNKNOWN_MEMBER_ID`, because `GROUP_ID_NOT_FOUND` would be fatal to them.
     pub(super) fn check_survivor<K: Hosted>(
         &self,
         id: &Str,
@@ -224,18 +227,19 @@ impl Shard {
         Refusal(ErrorCode::GroupIdNotFound, format!("Group {id} {why}."))
     }
 
-    /// The group displaces a classic one that only its offsets have made.
+    /// Applies an entry. Its group replaces a classic group that was created only to store offsets.
     fn apply_to<K: Hosted>(&mut self, id: Str, entry: Entry<K>, now: Now) -> Vec<Change> {
         let groups = K::groups_mut(self);
         let earlier = groups.ensure(&id).apply(entry, now);
         groups.tidy(&id);
+
         let displaces = groups.get(&id).is_some() && self.groups.contains_key(&id);
         let displaced = displaces.then(|| self.replace_group(id.clone(), None));
         displaced.into_iter().chain([Change::Entry(id, K::wrap(earlier))]).collect()
     }
 }
 
-/// What the entries of this kind that are not replicated have replaced, oldest first.
+/// The undo entries of this kind's unreplicated writes, oldest first.
 fn unreplicated<K: Hosted>(turn: &WriteContext<Shard>) -> impl DoubleEndedIterator<Item = (&Str, &Entry<K>)> {
     turn.unreplicated().flatten().filter_map(|change| match change {
         Change::Entry(id, earlier) => Some((id, K::unwrap(earlier)?)),
@@ -244,10 +248,12 @@ fn unreplicated<K: Hosted>(turn: &WriteContext<Shard>) -> impl DoubleEndedIterat
 }
 
 fn write<K: Hosted>(id: &Str, written: Vec<(Entry<K>, Entry<K>)>, turn: &mut WriteContext<Shard>) {
-    // Targets alone may end a batch: a part of them gives nothing two holders.
+    // Only target assignments may be split across batches: a partial write of them cannot give a partition
+    // two owners.
     let is_target =
         |(entry, _): &(_, _)| matches!(entry, &Entry::Target(_, Some(_)) | &Entry::TargetEpoch(Some(_)));
     let is_large = written.len() > MANY_ENTRIES && written.iter().all(is_target);
+
     for (entry, earlier) in written {
         let record = GroupRecord::Modern { group: id.clone(), entry: K::wrap(entry) };
         turn.write_applied(&record, vec![Change::Entry(id.clone(), K::wrap(earlier))]);

@@ -14,7 +14,7 @@ use crate::group::offsets::{CommittedOffset, TopicIndex};
 use crate::group::record::GroupRecord;
 use crate::runtime::{Reply, WriteContext};
 
-/// The replicated offsets of a group, where records that are not replicated have changed them.
+/// The last replicated values of a group's offsets that have unreplicated changes.
 type Earlier<'a> = BTreeMap<&'a TopicIndex, Option<&'a CommittedOffset>>;
 
 impl Shard {
@@ -28,6 +28,7 @@ impl Shard {
         turn: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         self.check_commit(&commit, turn)?;
+
         let now = turn.now.wall_ms;
         let mut fates = Vec::with_capacity(commit.partitions.len());
         for partition in commit.partitions {
@@ -36,6 +37,7 @@ impl Shard {
                 fates.push(ErrorCode::OffsetMetadataTooLarge);
                 continue;
             }
+
             let offset = Some(CommittedOffset {
                 offset: partition.offset,
                 leader_epoch: partition.leader_epoch,
@@ -52,12 +54,14 @@ impl Shard {
         Ok(fates)
     }
 
-    /// Handles OffsetFetch, from the replicated state. A stable read waits for the commits before it.
+    /// Handles OffsetFetch from the replicated state. With `require_stable`, waits for earlier commits to be
+    /// replicated.
     pub fn fetch(&self, fetch: &Fetch, reply: Reply<Vec<FetchedTopic>>, turn: &mut WriteContext<Self>) {
         let member = (fetch.member_id.as_ref(), fetch.member_epoch);
         if let Some(Err(error)) = self.committing(&fetch.group).map(|it| it.check_fetch(member.0, member.1)) {
             return reply.send(Err(error));
         }
+
         let mut earlier = Earlier::new();
         for change in turn.unreplicated().flatten() {
             if let Change::Offset(replaced) = change
@@ -67,6 +71,7 @@ impl Shard {
                 earlier.entry(&replaced.index).or_insert(replaced.offset.as_ref());
             }
         }
+
         if fetch.require_stable && !earlier.is_empty() {
             turn.answer(reply, Ok(self.read(fetch, &Earlier::new())));
         } else {
@@ -81,6 +86,7 @@ impl Shard {
             members,
             offsets: self.offsets.of_group(id).map(|(index, at)| (index.clone(), at.offset)).collect(),
         };
+
         let classic = self.groups.iter().map(|(id, group)| (id, group.roster().len()));
         let committing = self.all_committing().map(|group| (group.id(), group.size()));
         let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
@@ -95,6 +101,7 @@ impl Shard {
                 partitions: topic.partitions.iter().map(fetched).collect(),
             }
         };
+
         match &fetch.topics {
             Some(topics) => topics.iter().map(read).collect(),
             None => self.committed_topics(&fetch.group, earlier).iter().map(read).collect(),
@@ -112,6 +119,7 @@ impl Shard {
         if fetch.require_stable && self.offsets.is_unstable(&fetch.group, &index) {
             return FetchedOffset::Unstable;
         }
+
         let offset =
             earlier.get(&index).copied().unwrap_or_else(|| self.committed(&fetch.group, &index.0, at));
         let offset = offset.filter(|offset| !offset.is_of_another_topic(topic.topic_id));
@@ -121,8 +129,10 @@ impl Shard {
     fn committed_topics(&self, group: &Str, earlier: &Earlier<'_>) -> Vec<WantedTopic> {
         let all = self.offsets.of_group(group).map(|(index, _)| index).chain(earlier.keys().copied());
         let all: BTreeSet<_> = all.filter(|index| earlier.get(index).is_none_or(Option::is_some)).collect();
+
         let mut topics = BTreeMap::<&Str, Vec<i32>>::new();
         all.into_iter().for_each(|(name, partition)| topics.entry(name).or_default().push(*partition));
+
         let topic = |(name, partitions): (&Str, _)| WantedTopic {
             name: name.clone(),
             topic_id: Uuid::ZERO,
@@ -135,6 +145,7 @@ impl Shard {
         let from = Identity { member_id: &commit.member_id, instance_id: commit.instance_id.as_ref() };
         let now = turn.now;
         let is_transactional = turn.transaction().is_some();
+
         if let Some(group) = self.consumers.get(&commit.group) {
             return check_member(group, commit, is_transactional, |it| Some((it.topic_id, it.partition)));
         } else if let Some(group) = self.streams.get(&commit.group) {
@@ -144,13 +155,14 @@ impl Shard {
         } else if self.shares.get(&commit.group).is_some() {
             return Err(ErrorCode::GroupIdNotFound);
         }
+
         let checked = self.with_group(&commit.group, turn, |group, _| match is_transactional {
             true => group.check_transactional_commit(from, commit.generation),
             false => group.check_commit(from, commit.generation, now),
         });
         match checked {
             Some(checked) => checked,
-            // The group is made with its first offset.
+            // The first offset commit creates the group.
             None if commit.generation < 0 => Ok(()),
             None if turn.image().configs.is_restored() => Err(ErrorCode::UnknownMemberId),
             None if commit.knows_consumer_groups => Err(ErrorCode::GroupIdNotFound),
@@ -159,7 +171,7 @@ impl Shard {
     }
 }
 
-/// `unit_of` gives what a member must hold to commit for a partition.
+/// `unit_of` maps a partition to the partition or task that a member must own to commit for it.
 fn check_member<K: Kind>(
     group: &Group<K>,
     commit: &Commit,
@@ -170,10 +182,12 @@ fn check_member<K: Kind>(
     if is_transactional && *epoch == -1 && member_id.is_empty() && commit.instance_id.is_none() {
         return Ok(());
     }
+
     let is_modern = group.members().get(member_id).is_some_and(|member| !K::terms(member).is_classic());
     if is_modern && !is_transactional && !knows_consumer_groups {
         return Err(ErrorCode::UnsupportedVersion);
     }
+
     match group.check_commit(member_id, *epoch, commit.partitions.iter().map(unit_of)) {
         Err(ErrorCode::StaleMemberEpoch) if !knows_consumer_groups => Err(ErrorCode::IllegalGeneration),
         checked => checked,

@@ -1,4 +1,4 @@
-//! The requests about offsets, and their answers.
+//! The shard's request and response types for offsets.
 
 use ottla_wire::Uuid;
 
@@ -12,15 +12,15 @@ pub struct Commit {
     pub group: Str,
     /// The member; empty for clients that do not use groups.
     pub member_id: Str,
-    /// Its instance id.
+    /// The instance ID of a static member.
     pub instance_id: Option<Str>,
-    /// Its generation or member epoch; negative for clients that do not use groups.
+    /// The generation or member epoch; negative for clients that do not use groups.
     pub generation: i32,
     /// Versions 2 to 4: how long to keep the offsets, in milliseconds.
     pub retention_ms: Option<i64>,
     /// Whether the request's version has errors for an unknown group and for a stale member epoch.
     pub knows_consumer_groups: bool,
-    /// What to commit.
+    /// The offsets to commit.
     pub partitions: Vec<CommitPartition>,
 }
 
@@ -35,7 +35,7 @@ pub struct CommitPartition {
     pub partition: i32,
     /// The next offset to consume.
     pub offset: i64,
-    /// −1 unknown.
+    /// The leader epoch, or −1 if unknown.
     pub leader_epoch: i32,
     /// Bounded by `offset.metadata.max.bytes`.
     pub metadata: Str,
@@ -46,9 +46,9 @@ pub struct CommitPartition {
 pub struct Fetch {
     /// The group's id.
     pub group: Str,
-    /// The member of a consumer group that asks, if it says so.
+    /// The ID of the requesting consumer group member, if the request has one.
     pub member_id: Option<Str>,
-    /// Its epoch; negative without a member.
+    /// The member epoch; negative without a member.
     pub member_epoch: i32,
     /// `None` for all offsets of the group.
     pub topics: Option<Vec<WantedTopic>>,
@@ -59,41 +59,41 @@ pub struct Fetch {
 /// A topic of an OffsetFetch.
 #[derive(Debug, Clone)]
 pub struct WantedTopic {
-    /// Its name.
+    /// The topic name.
     pub name: Str,
-    /// Its id; zero if unknown.
+    /// The topic ID; zero if unknown.
     pub topic_id: Uuid,
     /// The partitions.
     pub partitions: Vec<i32>,
 }
 
-/// A topic of an answer to OffsetFetch.
+/// A topic in an OffsetFetch response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct FetchedTopic {
-    /// Its name.
+    /// The topic name.
     pub name: Str,
     /// The partitions.
     pub partitions: Vec<(i32, FetchedOffset)>,
 }
 
-/// The answer of OffsetFetch for a partition.
+/// The OffsetFetch result for one partition.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FetchedOffset {
     /// Committed.
     Committed(CommittedOffset),
     /// Never committed, or expired.
     Absent,
-    /// An open transaction will decide about it.
+    /// An open transaction has a pending offset for the partition.
     Unstable,
 }
 
 /// The members and offsets of a group, for metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupProgress {
-    /// Its id.
+    /// The group ID.
     pub id: Str,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
-    /// The offsets that it has committed.
+    /// The committed offsets.
     pub offsets: Vec<(TopicIndex, i64)>,
 }

@@ -1,5 +1,5 @@
-//! Share groups in the shard. A caller that receives an [`Initialisation`] or partitions to delete sends them
-//! to the share coordinator and reports the result.
+//! Share groups in the shard. Some methods return partitions whose state must be initialized or deleted. The
+//! caller sends them to the share coordinator and reports the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,10 +32,10 @@ impl Hosted for Share {
 }
 
 impl Shard {
-    /// Handles ShareGroupHeartbeat. A member that joins makes the group.
+    /// Handles ShareGroupHeartbeat. A joining member creates the group.
     ///
     /// # Errors
-    /// The group does not take the heartbeat. Nothing is written then.
+    /// The heartbeat is rejected, in which case nothing is written.
     pub fn share_heartbeat(
         &mut self,
         id: &Str,
@@ -46,6 +46,7 @@ impl Shard {
             self.shares.ensure(id);
         }
         self.check_survivor::<Share>(id, request.epoch, turn)?;
+
         let answer = self.with(id, turn, |group: &mut ShareGroup, step| {
             group.admit(&request, &step.limits).map(|()| group.heartbeat(request, step))
         });
@@ -68,12 +69,12 @@ impl Shard {
         if is_latest == Some(false) { Err(ErrorCode::CoordinatorNotAvailable) } else { Ok(()) }
     }
 
-    /// The partitions for which a share group has a state.
+    /// The partitions whose share state is initialized.
     pub fn initialised(&self, id: &Str) -> Partitions {
         self.shares.get(id).map(ShareGroup::initialised).unwrap_or_default()
     }
 
-    /// Begins AlterShareGroupOffsets. That makes the group if it is missing.
+    /// Starts AlterShareGroupOffsets. Creates the group if it is missing.
     ///
     /// # Errors
     /// The group has members, or is of another kind.
@@ -90,7 +91,8 @@ impl Shard {
             .ok_or(ErrorCode::GroupIdNotFound)?
     }
 
-    /// Begins to delete a share group's states, of `only` these topics or of all. Returns their partitions.
+    /// Starts deleting a share group's state for the topics in `only`, or for all topics. Returns the
+    /// affected partitions.
     ///
     /// # Errors
     /// The group has members, or there is no such share group.
@@ -104,7 +106,7 @@ impl Shard {
         begun.ok_or(ErrorCode::GroupIdNotFound)?
     }
 
-    /// Notes that a share group's states of these topics are deleted.
+    /// Records that the share state of these topics has been deleted.
     pub fn on_share_offsets_deleted(
         &mut self,
         id: &Str,

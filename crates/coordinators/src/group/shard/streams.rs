@@ -28,11 +28,11 @@ impl Hosted for Streams {
 }
 
 impl Shard {
-    /// Handles StreamsGroupHeartbeat. A member that joins makes the group. An empty classic group makes way,
-    /// and leaves its offsets.
+    /// Handles StreamsGroupHeartbeat. A joining member creates the group, which replaces an empty classic
+    /// group and keeps its offsets.
     ///
     /// # Errors
-    /// The group does not take the heartbeat. Nothing is written then.
+    /// The heartbeat is rejected, in which case nothing is written.
     pub fn streams_heartbeat(
         &mut self,
         id: &Str,
@@ -40,6 +40,7 @@ impl Shard {
         turn: &mut WriteContext<Self>,
     ) -> Result<Answer, Refusal> {
         self.check_survivor::<Streams>(id, request.epoch, turn)?;
+
         let is_vacant = || self.groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
         if request.epoch == JOIN_EPOCH && (!self.has_group(id) || is_vacant()) {
             let image = turn.image();
@@ -47,6 +48,7 @@ impl Shard {
             self.dismiss_classic(id, turn);
             self.streams.ensure(id);
         }
+
         let answer = self.with(id, turn, |group: &mut StreamsGroup, step| {
             group
                 .admit(&request, &step.limits, step.image)

@@ -1,12 +1,13 @@
-//! The settings of consumer groups: the broker's, and a group's own.
+//! Tests of the broker and group configs for consumer groups.
 
 use super::*;
 
-/// What the first member of a group is told to wait once the group is calm, and when its session ends.
+/// Measures the heartbeat interval and the session timeout of the only member of a stable group.
 fn times(mut world: World) -> (i32, i64) {
     world.beats(joining("a")).unwrap();
     world.pass(25_000);
     let interval = world.beats(beat("a", 2)).unwrap().interval_ms;
+
     let began = world.clock;
     while !world.group().members().is_empty() {
         world.pass(1_000);
@@ -30,12 +31,15 @@ fn a_groups_own_times_count_within_the_brokers_bounds() {
         world.has_config("g", "consumer.session.timeout.ms", session);
         times(world)
     };
+
     assert_eq!(own(&[], "7000", "55000"), (7_000, 55_000));
+
     let lower = [
         ("group.consumer.min.heartbeat.interval.ms", "2000"),
         ("group.consumer.min.session.timeout.ms", "30000"),
     ];
     assert_eq!(own(&lower, "1", "2"), (2_000, 30_000));
+
     let upper = [
         ("group.consumer.max.heartbeat.interval.ms", "8000"),
         ("group.consumer.max.session.timeout.ms", "70000"),
@@ -50,12 +54,14 @@ fn the_assignor_rests_as_long_as_configured() {
         config.into_iter().for_each(|(group, key, value)| world.has_config(group, key, value));
         world.pass(20_000);
         world.beats(joining("a")).unwrap();
+
         let began = world.clock;
         while world.beats(joining("b")).unwrap().epoch < 3 {
             world.pass(500);
         }
         world.clock - began
     };
+
     let key = "group.consumer.assignment.interval.ms";
     let own = |ms| Some(("g", "consumer.assignment.interval.ms", ms));
     assert_eq!(
@@ -107,6 +113,7 @@ fn expressions_are_matched_again_as_often_as_configured() {
         let mut world = shard(settings);
         world.beats(Heartbeat { expression: Some("t".into()), ..joining("a") }).unwrap();
         world.works();
+
         world.pass(20_000);
         world.beats(beat("a", 2)).unwrap();
         assert_eq!(world.works(), runs);
@@ -124,6 +131,7 @@ fn groups_change_their_kind_as_the_policy_allows() {
         let mut world = shard(&[("group.consumer.migration.policy", policy)]);
         world.has_classic_member(b"");
         assert_eq!(world.beats(joining("a")).is_ok(), up, "{policy}");
+
         let mut world = shard(&[("group.consumer.migration.policy", policy)]);
         world.beats(joining("a")).unwrap();
         assert_eq!(world.classic_rejoins().is_ok(), up || down, "{policy}");

@@ -1,4 +1,4 @@
-//! Members of the consumer protocol: how partitions change hands, and who is fenced.
+//! Tests of partition reassignment and member fencing in the consumer protocol.
 
 use super::*;
 use crate::group::shard::modern::AnyGroup as _;
@@ -12,12 +12,14 @@ fn a_partition_changes_hands_only_after_its_holder_has_let_go() {
     let mut world = shard(&[]);
     assert_eq!(told(world.beats(joining("a"))), (2, Some(vec![0, 1, 2, 3])));
     assert_eq!(told(world.beats(joining("b"))), (3, Some(vec![])));
+
     assert_eq!(told(world.beats(beat("a", 2))), (2, Some(vec![0, 1])));
     assert_eq!(told(world.beats(reading("a", 2, &[0, 1, 2]))), (2, None));
     assert_eq!(
         (told(world.beats(beat("b", 3))), world.group().state()),
         ((3, None), GroupState::Reconciling)
     );
+
     assert_eq!(told(world.beats(reading("a", 2, &[0, 1]))), (3, None));
     assert_eq!(told(world.beats(beat("b", 3))), (3, Some(vec![2, 3])));
     assert_eq!(world.group().state(), GroupState::Stable);
@@ -30,6 +32,7 @@ fn heartbeats_come_sooner_while_the_group_changes() {
         world.pass(after_ms);
         world.beats(request).unwrap().interval_ms
     };
+
     assert_eq!(
         [interval(joining("a"), 0), interval(beat("a", 2), 9_999), interval(beat("a", 2), 1)],
         [500, 500, 5_000]
@@ -53,6 +56,7 @@ fn a_member_that_keeps_partitions_too_long_is_fenced_despite_its_heartbeats() {
     world.beats(joining("a")).unwrap();
     world.beats(joining("b")).unwrap();
     world.beats(beat("a", 2)).unwrap();
+
     world.pass(19_999);
     world.beats(beat("a", 2)).unwrap();
     world.pass(1);
@@ -66,6 +70,7 @@ fn a_static_member_returns_to_its_partitions_without_a_rebalance() {
     let named = |request| Heartbeat { instance_id: Some("i".into()), ..request };
     world.beats(named(joining("old"))).unwrap();
     assert_eq!(world.beats(named(joining("new"))), Err(ErrorCode::UnreleasedInstanceId));
+
     world.beats(named(beat("old", -2))).unwrap();
     assert_eq!(told(world.beats(named(joining("new")))), (2, Some(vec![0, 1, 2, 3])));
     assert_eq!(world.beats(named(beat("old", 2))), Err(ErrorCode::FencedInstanceId));
@@ -76,10 +81,13 @@ fn a_static_member_returns_to_its_partitions_without_a_rebalance() {
 fn the_epoch_follows_the_subscribed_topics_alone() {
     let mut world = shard(&[]);
     world.beats(joining("a")).unwrap();
+
     world.has_topics(&[("t", 4), ("u", 1)]);
     assert_eq!(told(world.beats(beat("a", 2))), (2, None));
+
     world.has_topics(&[("t", 5)]);
     assert_eq!(told(world.beats(beat("a", 2))), (3, Some(vec![0, 1, 2, 3, 4])));
+
     world.has_topics(&[]);
     assert_eq!(told(world.beats(beat("a", 3))), (3, Some(vec![])));
 }
@@ -89,6 +97,7 @@ fn a_topic_that_is_given_up_goes_before_the_assignor_runs() {
     let mut world = shard(&[("group.consumer.assignment.interval.ms", "1000")]);
     world.pass(1_000);
     world.beats(joining("a")).unwrap();
+
     let unsubscribed = Heartbeat { topics: Some([].into()), ..beat("a", 2) };
     assert_eq!(told(world.beats(unsubscribed)), (2, Some(vec![])));
     assert_eq!(world.group().state(), GroupState::Assigning);
@@ -99,16 +108,19 @@ fn an_expression_finds_what_its_member_may_see_and_later_topics() {
     let mut world = shard(&[]);
     world.has_topics(&[("t1", 1), ("secret1", 1), ("other", 1)]);
     let limited = |request| Heartbeat { may_describe: Some(Box::new(|topic| topic != "secret1")), ..request };
+
     assert_eq!(told(world.beats(limited(by_expression("a", ".*1")))).1, Some(vec![]));
     assert_eq!(world.works(), 1);
     let epoch = world.group().current(&"a".into()).epoch;
     let Beat { epoch, assignment, .. } = world.beats(limited(beat("a", epoch))).unwrap();
     assert_eq!(assignment, Some(of_t(&[0])));
+
     world.has_topics(&[("t1", 1), ("secret1", 1), ("u1", 2)]);
     world.pass(10_000);
     world.beats(limited(beat("a", epoch))).unwrap();
     assert_eq!(world.works(), 1);
     assert_eq!(told(world.beats(beat("a", epoch))).1, Some(vec![0, 0, 1]));
+
     world.beats(beat("a", -1)).unwrap();
     assert!(!world.group().may_consume(&"t1".into()), "the expression goes with its last member");
 }
@@ -117,6 +129,7 @@ fn an_expression_finds_what_its_member_may_see_and_later_topics() {
 fn an_older_epoch_commits_for_what_the_member_has_held_since() {
     let mut world = shard(&[]);
     world.has_two_members();
+
     let stale = Err(ErrorCode::StaleMemberEpoch);
     let cases = [("a", 3, 0), ("a", 2, 0), ("a", 2, 2), ("a", 1, 0), ("a", 4, 0), ("b", 2, 2), ("", -1, 0)];
     let expected = [Ok(()), Ok(()), stale, stale, stale, stale, Err(ErrorCode::UnknownMemberId)];
@@ -129,11 +142,13 @@ fn offsets_stay_while_subscribed_and_the_group_goes_with_the_last() {
         shard(&[("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "1000")]);
     world.beats(joining("a")).unwrap();
     world.commits_for("a", 2, 0).unwrap();
+
     for _ in 0..3 {
         world.pass(30_000);
         world.beats(beat("a", 2)).unwrap();
     }
     assert_eq!(world.offset(0), Some(1));
+
     world.beats(beat("a", -1)).unwrap();
     world.pass(1_000);
     world.settle();
@@ -145,6 +160,7 @@ fn a_large_group_is_assigned_beside_the_coordinator_even_while_it_grows() {
     let mut world = shard(&[]);
     world.has_topics(&[("t", 6_000)]);
     assert_eq!(told(world.beats(joining("a"))), (1, Some(vec![])));
+
     world.beats(joining("b")).unwrap();
     assert_eq!((world.works(), world.group().target_epoch(), world.group().epoch()), (1, 2, 3));
     assert_eq!(told(world.beats(beat("a", 1))).1.map(|all| all.len()), Some(6_000));
@@ -157,6 +173,7 @@ fn work_that_never_comes_back_is_begun_again() {
     world.has_topics(&[("t", 6_000)]);
     world.beats(joining("a")).unwrap();
     world.commands.clear();
+
     world.pass(10_000);
     world.beats(beat("a", 1)).unwrap();
     assert_eq!((world.works(), world.group().target_epoch()), (1, 2));
@@ -171,6 +188,7 @@ fn partitions_move_on_when_their_member_turns_to_an_expression_without_topics() 
     world.beats(beat("a", 2)).unwrap();
     world.beats(reading("a", 2, &[0, 1])).unwrap();
     assert_eq!(told(world.beats(beat("b", 2))), (3, Some(vec![2, 3])));
+
     let turned = Heartbeat { expression: Some("nothing".into()), ..reading("b", 3, &[]) };
     assert_eq!(told(world.beats(turned)), (3, Some(vec![])));
     assert_eq!(world.works(), 1);
@@ -183,6 +201,7 @@ fn a_first_expression_without_topics_starts_no_rebalance() {
     let (epoch, _) = told(world.beats(by_expression("a", "nothing")));
     assert_eq!(world.works(), 1);
     assert_eq!(told(world.beats(beat("a", epoch))), (epoch, None));
+
     world.has_topics(&[("nothing", 1)]);
     world.pass(10_000);
     world.beats(beat("a", epoch)).unwrap();
@@ -196,11 +215,13 @@ fn an_expression_is_matched_again_if_the_log_has_refused_its_topics() {
     world.beats(by_expression("a", "[tu]")).unwrap();
     world.works();
     assert_eq!(told(world.beats(beat("a", 2))).0, 3);
+
     world.has_topics(&[("t", 4), ("u", 1)]);
     world.pass(10_000);
     world.beats(beat("a", 3)).unwrap();
     world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
     assert_eq!((world.works(), world.group().may_consume(&"u".into())), (1, false));
+
     world.refuse(None);
     world.pass(10_000);
     world.beats(beat("a", 3)).unwrap();
@@ -213,14 +234,18 @@ fn a_static_member_keeps_its_place_in_a_full_group_until_its_session_ends() {
     let named = |instance: &str, request| Heartbeat { instance_id: Some(instance.into()), ..request };
     world.beats(named("i", joining("old"))).unwrap();
     assert_eq!(world.beats(named("i", joining("new"))), Err(ErrorCode::UnreleasedInstanceId));
+
     world.beats(named("i", beat("old", -2))).unwrap();
     assert_eq!(world.beats(named("j", joining("other"))), Err(ErrorCode::GroupMaxSizeReached));
+
     world.pass(30_000);
     assert_eq!(told(world.beats(named("i", joining("new")))), (2, Some(vec![0, 1, 2, 3])));
+
     world.pass(30_000);
     world.beats(named("i", beat("new", -2))).unwrap();
     world.pass(14_999);
     assert_eq!(world.member_ids(), ["new"]);
+
     world.pass(1);
     assert_eq!(told(world.beats(named("j", joining("other")))), (4, Some(vec![0, 1, 2, 3])));
 }
@@ -232,10 +257,12 @@ fn a_new_coordinator_fences_a_member_that_does_not_let_go() {
     world.beats(joining("b")).unwrap();
     world.beats(beat("a", 2)).unwrap();
     world.pass(15_000);
+
     let mut next = world.successor();
     next.pass(19_999);
     assert_eq!(told(next.beats(beat("b", 3))), (3, None));
     assert_eq!(next.member_ids(), ["a", "b"]);
+
     next.pass(1);
     assert_eq!(told(next.beats(beat("b", 3))), (4, Some(vec![0, 1, 2, 3])));
 }
@@ -246,6 +273,7 @@ fn a_partition_that_comes_back_counts_from_its_return() {
     world.beats(joining("a")).unwrap();
     world.beats(joining("b")).unwrap();
     assert_eq!(told(world.beats(beat("a", 2))), (2, Some(vec![0, 1])));
+
     world.beats(beat("b", -1)).unwrap();
     assert_eq!(told(world.beats(reading("a", 2, &[0, 1]))), (4, Some(vec![0, 1, 2, 3])));
     assert_eq!(

@@ -91,8 +91,9 @@ impl OffsetStore {
         let partitions = (topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX);
         let mut found = BTreeSet::new();
         for (group, offsets) in self.all().flatten() {
-            let own = offsets.range(partitions.clone()).filter(|(_, it)| !it.is_of_another_topic(topic_id));
-            found.extend(own.map(|(index, _)| (group.clone(), index.clone())));
+            let matching =
+                offsets.range(partitions.clone()).filter(|(_, offset)| !offset.is_of_another_topic(topic_id));
+            found.extend(matching.map(|(index, _)| (group.clone(), index.clone())));
         }
         found
     }
@@ -117,9 +118,12 @@ impl OffsetStore {
 
     /// Applies an offset tombstone, which also removes the offset from open transactions.
     pub fn remove(&mut self, group: Str, index: TopicIndex) -> Vec<Replaced> {
-        let places: Vec<_> = self.transactions_with(&group, &index).map(Some).chain([None]).collect();
+        let transactions: Vec<_> = self.transactions_with(&group, &index).map(Some).chain([None]).collect();
         let empty = Replaced { group, index, transaction: None, offset: None };
-        places.into_iter().map(|transaction| self.set(Replaced { transaction, ..empty.clone() })).collect()
+        transactions
+            .into_iter()
+            .map(|transaction| self.set(Replaced { transaction, ..empty.clone() }))
+            .collect()
     }
 
     /// Applies a transaction marker. On commit, the transaction's offsets take effect unless newer offsets
@@ -128,18 +132,20 @@ impl OffsetStore {
         let mut replaced = Vec::new();
         for (group, offsets) in self.pending.remove(&producer_id).unwrap_or_default() {
             for (index, offset) in offsets {
-                let is_newest =
-                    self.get(&group, &index.0, index.1).is_none_or(|it| it.sequence < offset.sequence);
-                let held = Replaced {
+                let is_newest = self
+                    .get(&group, &index.0, index.1)
+                    .is_none_or(|current| current.sequence < offset.sequence);
+                let pending = Replaced {
                     group: group.clone(),
                     index,
                     transaction: Some(producer_id),
                     offset: Some(offset),
                 };
                 replaced.extend(
-                    (commit && is_newest).then(|| self.set(Replaced { transaction: None, ..held.clone() })),
+                    (commit && is_newest)
+                        .then(|| self.set(Replaced { transaction: None, ..pending.clone() })),
                 );
-                replaced.push(held);
+                replaced.push(pending);
             }
         }
         replaced
@@ -196,12 +202,12 @@ mod tests {
     fn seen(store: &OffsetStore) -> [(Option<i64>, bool); 3] {
         let group = Str::from("g");
         let topic = Str::from("t");
-        let offset = |partition| store.get(&group, &topic, partition).map(|it| it.offset);
+        let offset = |partition| store.get(&group, &topic, partition).map(|committed| committed.offset);
         [0, 1, 2].map(|partition| (offset(partition), store.is_unstable(&group, &(topic.clone(), partition))))
     }
 
     #[test]
-    fn transactional_offsets_are_seen_after_commit_alone_and_the_newest_wins() {
+    fn transactional_offsets_are_visible_only_after_commit_and_the_newest_wins() {
         let mut store = OffsetStore::default();
         put(&mut store, 0, 1, Some(7));
         put(&mut store, 1, 1, Some(7));
@@ -215,7 +221,7 @@ mod tests {
         assert_eq!(seen(&store), [(Some(1), false), (Some(9), false), (None, false)]);
 
         replaced.into_iter().rev().for_each(|replaced| drop(store.set(replaced)));
-        assert_eq!(seen(&store), open, "what was replaced takes it back");
+        assert_eq!(seen(&store), open, "restoring the previous values undoes the markers");
     }
 
     #[test]

@@ -87,8 +87,8 @@ impl ConsumerGroup {
 
     pub(super) fn drop_unused_expressions(&mut self, context: &mut Step<'_>) {
         let unused = self.own.expressions.keys().filter(|regex| !self.own.wanted_expressions.contains(regex));
-        for text in unused.cloned().collect::<Vec<_>>() {
-            self.write(Entry::Own(Own::Expression(text, None)), context);
+        for regex in unused.cloned().collect::<Vec<_>>() {
+            self.write(Entry::Own(Own::Expression(regex, None)), context);
         }
     }
 }

@@ -65,8 +65,9 @@ impl<K: Kind> Group<K> {
             let owner = self.instances.get(instance_id);
             let owner = owner.ok_or_else(|| unknown(format!("Instance id {instance_id} is unknown.")))?;
             if owner != member_id {
-                let why = format!("Instance id {instance_id} belongs to member {owner}, not {member_id}.");
-                return Err(Refusal(ErrorCode::FencedInstanceId, why));
+                let message =
+                    format!("Instance id {instance_id} belongs to member {owner}, not {member_id}.");
+                return Err(Refusal(ErrorCode::FencedInstanceId, message));
             }
         }
 

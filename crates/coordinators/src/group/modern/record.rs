@@ -17,7 +17,7 @@ pub(in crate::group) fn pair(
 /// Decodes a value and converts it. Returns `None` for a tombstone.
 pub(in crate::group) fn read<M: Message, T>(
     value: Option<Bytes>,
-    take: fn(&M) -> T,
+    convert: fn(&M) -> T,
 ) -> Result<Option<T>, RecordError> {
-    Ok(value.map(decode_value::<M>).transpose()?.as_ref().map(take))
+    Ok(value.map(decode_value::<M>).transpose()?.as_ref().map(convert))
 }

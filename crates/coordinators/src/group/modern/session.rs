@@ -25,50 +25,53 @@ impl<K: Kind> Group<K> {
 
     /// Restarts the timers of all members. Writes nothing, so a coordinator change does not cause a
     /// rebalance.
-    pub fn on_loaded(&mut self, step: &Step<'_, K>) {
+    pub fn on_loaded(&mut self, context: &Step<'_, K>) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
-            self.restart_session(&id, step);
-            self.watch_revocation(&id, step.now);
+            self.restart_session(&id, context);
+            self.watch_revocation(&id, context.now);
         }
     }
 
     /// Removes one member that has missed a deadline.
-    pub fn on_deadline(&mut self, step: &mut Step<'_, K>) {
-        let Some((id, duty)) = self.timers.pop_due(step.now.monotonic_ms) else { return };
-        tracing::info!(group = %self.id, member = %id, missed = ?duty, "fenced a group member that missed a \
+    pub fn on_deadline(&mut self, context: &mut Step<'_, K>) {
+        let Some((id, kind)) = self.timers.pop_due(context.now.monotonic_ms) else { return };
+        tracing::info!(group = %self.id, member = %id, missed = ?kind, "fenced a group member that missed a \
             deadline; it must rejoin the group");
-        self.remove_members(&[id], step);
+        self.remove_members(&[id], context);
     }
 
     /// Removes members, which releases their assignments immediately.
-    pub(in crate::group) fn remove_members(&mut self, ids: &[Str], step: &mut Step<'_, K>) {
-        if K::makes_way(self, ids, step) {
+    pub(in crate::group) fn remove_members(&mut self, ids: &[Str], context: &mut Step<'_, K>) {
+        if K::makes_way(self, ids, context) {
             return;
         }
 
         for id in ids {
-            self.remove_member(id, step);
+            self.remove_member(id, context);
         }
 
-        self.raise_epoch(step);
+        self.raise_epoch(context);
         if self.members.is_empty() {
             // No heartbeat will run the assignor for this epoch.
-            self.write(Entry::TargetEpoch(Some(TargetEpoch { epoch: self.epoch(), timestamp_ms: 0 })), step);
+            self.write(
+                Entry::TargetEpoch(Some(TargetEpoch { epoch: self.epoch(), timestamp_ms: 0 })),
+                context,
+            );
         }
     }
 
-    pub(in crate::group) fn restart_session(&mut self, id: &Str, step: &Step<'_, K>) {
-        self.session_timeout_ms = step.limits.session_timeout_ms;
-        self.watch_member(id, true, step.now);
+    pub(in crate::group) fn restart_session(&mut self, id: &Str, context: &Step<'_, K>) {
+        self.session_timeout_ms = context.limits.session_timeout_ms;
+        self.watch_member(id, true, context.now);
     }
 
     /// Restarts the member's session timer if `restart` is set. Cancels all its timers if it was removed.
-    pub(super) fn watch_member(&mut self, id: &Str, begins: bool, now: Now) {
+    pub(super) fn watch_member(&mut self, id: &Str, restart: bool, now: Now) {
         let Some(member) = self.members.get(id) else {
             return self.release(id, &[Duty::Heartbeat, Duty::Revoke, Duty::Join, Duty::Sync]);
         };
 
-        if begins {
+        if restart {
             let ms = K::terms(member).session_timeout_ms.unwrap_or(self.session_timeout_ms);
             self.timers.schedule((id.clone(), Duty::Heartbeat), now.monotonic_ms + i64::from(ms));
         }
@@ -85,16 +88,16 @@ impl<K: Kind> Group<K> {
     }
 
     /// Starts a timer with the member's rebalance timeout, unless it is already running.
-    pub(in crate::group) fn expect(&mut self, id: &Str, duty: Duty, now: Now) {
-        let timer = (id.clone(), duty);
+    pub(in crate::group) fn expect(&mut self, id: &Str, kind: Duty, now: Now) {
+        let timer = (id.clone(), kind);
         if let Some(member) = self.members.get(id).filter(|_| !self.timers.has(&timer)) {
             self.timers.schedule(timer, now.monotonic_ms + i64::from(K::terms(member).rebalance_timeout_ms));
         }
     }
 
-    pub(in crate::group) fn release(&mut self, id: &Str, duties: &[Duty]) {
-        for duty in duties {
-            self.timers.cancel(&(id.clone(), *duty));
+    pub(in crate::group) fn release(&mut self, id: &Str, kinds: &[Duty]) {
+        for kind in kinds {
+            self.timers.cancel(&(id.clone(), *kind));
         }
     }
 }

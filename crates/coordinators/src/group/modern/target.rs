@@ -16,48 +16,55 @@ impl<K: Kind> Group<K> {
             return false;
         }
 
-        let written = self.epoch.as_ref().map_or(0, |it| it.metadata_hash);
-        let differs = metadata_hash(K::topics(&self.own), image) != written;
+        let stored_hash = self.epoch.as_ref().map_or(0, |epoch| epoch.metadata_hash);
+        let differs = metadata_hash(K::topics(&self.own), image) != stored_hash;
         if !differs {
             self.hashed = image.into();
         }
         differs
     }
 
-    pub(in crate::group) fn raise_epoch(&mut self, step: &mut Step<'_, K>) {
-        self.raise_epoch_on(self.epoch.as_ref().map(|it| it.basis.clone()).unwrap_or_default(), step);
+    pub(in crate::group) fn raise_epoch(&mut self, context: &mut Step<'_, K>) {
+        self.raise_epoch_on(
+            self.epoch.as_ref().map(|epoch| epoch.basis.clone()).unwrap_or_default(),
+            context,
+        );
     }
 
-    pub(in crate::group) fn raise_epoch_on(&mut self, basis: K::Basis, step: &mut Step<'_, K>) {
-        K::tidy(self, step);
+    pub(in crate::group) fn raise_epoch_on(&mut self, basis: K::Basis, context: &mut Step<'_, K>) {
+        K::tidy(self, context);
 
-        let metadata_hash = metadata_hash(K::topics(&self.own), step.image);
+        let metadata_hash = metadata_hash(K::topics(&self.own), context.image);
         let epoch = GroupEpoch { epoch: self.epoch().saturating_add(1), metadata_hash, basis };
-        self.write(Entry::Epoch(Some(epoch)), step);
-        self.hashed = step.image.into();
+        self.write(Entry::Epoch(Some(epoch)), context);
+        self.hashed = context.image.into();
     }
 
     /// Whether the target assignment is stale and `assignment.interval.ms` has elapsed since the last run.
-    pub(in crate::group) fn is_assignor_due(&self, step: &Step<'_, K>) -> bool {
+    pub(in crate::group) fn is_assignor_due(&self, context: &Step<'_, K>) -> bool {
         // The last run's timestamp may come from a clock that is ahead.
-        let waited_ms = step.now.wall_ms.abs_diff(self.target_epoch.map_or(0, |it| it.timestamp_ms));
+        let waited_ms =
+            context.now.wall_ms.abs_diff(self.target_epoch.map_or(0, |target| target.timestamp_ms));
         self.target_epoch() < self.epoch()
-            && waited_ms >= step.limits.assignment_interval_ms.unsigned_abs().into()
+            && waited_ms >= context.limits.assignment_interval_ms.unsigned_abs().into()
     }
 
     pub(in crate::group) fn set_target(
         &mut self,
         epoch: i32,
         targets: BTreeMap<Str, BTreeSet<K::Unit>>,
-        step: &mut Step<'_, K>,
+        context: &mut Step<'_, K>,
     ) {
         for (id, target) in targets {
             if self.members.contains_key(&id) && self.targets.get(&id).is_none_or(|old| **old != target) {
-                self.write(Entry::Target(id, Some(Arc::new(target))), step);
+                self.write(Entry::Target(id, Some(Arc::new(target))), context);
             }
         }
 
-        self.write(Entry::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: step.now.wall_ms })), step);
+        self.write(
+            Entry::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: context.now.wall_ms })),
+            context,
+        );
     }
 }
 

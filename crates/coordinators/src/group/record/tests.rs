@@ -23,7 +23,7 @@ fn loaded(mut segment: Bytes) -> Rig<Shard> {
 }
 
 #[test]
-fn what_kafka_wrote_is_read_and_written_again_byte_by_byte() {
+fn records_from_kafka_round_trip_byte_for_byte() {
     let mut kinds = [0; 3];
     for batch in batches(&Bytes::from_static(SEGMENT)) {
         let batch = batch.unwrap();
@@ -34,14 +34,14 @@ fn what_kafka_wrote_is_read_and_written_again_byte_by_byte() {
 
         for record in batch.records().unwrap() {
             let record = record.unwrap();
-            let read =
+            let decoded =
                 GroupRecord::decode(record.key.clone().unwrap(), record.value.clone()).unwrap().unwrap();
-            kinds[match read {
+            kinds[match decoded {
                 GroupRecord::Offset { .. } => 1,
                 GroupRecord::Modern { .. } => 2,
                 _ => 0,
             }] += 1;
-            assert_eq!(read.encode().unwrap(), (record.key.unwrap(), record.value), "{read:?}");
+            assert_eq!(decoded.encode().unwrap(), (record.key.unwrap(), record.value), "{decoded:?}");
         }
     }
 
@@ -49,9 +49,9 @@ fn what_kafka_wrote_is_read_and_written_again_byte_by_byte() {
 }
 
 #[test]
-fn the_groups_that_kafka_wrote_come_back() {
-    let rig = loaded(Bytes::from_static(SEGMENT));
-    let shard = rig.machine();
+fn loads_groups_written_by_kafka() {
+    let harness = loaded(Bytes::from_static(SEGMENT));
+    let shard = harness.machine();
 
     let found: Vec<_> =
         shard.groups().map(|group| (group.id().to_string(), group.state(), group.generation())).collect();
@@ -92,7 +92,7 @@ fn the_groups_that_kafka_wrote_come_back() {
 }
 
 #[test]
-fn a_compressed_batch_is_read_like_any_other() {
+fn loads_compressed_batches() {
     use ottla_log::CompressionLevels;
     use ottla_log::compression::compress;
     use ottla_wire::batch::{BatchBuilder, Compression, Record};
@@ -117,15 +117,15 @@ fn a_compressed_batch_is_read_like_any_other() {
         let levels = CompressionLevels::default();
         let built = builder.build_with(compression, |body| compress(compression, levels, body)).unwrap();
 
-        let rig = loaded(built);
-        let shard = rig.machine();
+        let harness = loaded(built);
+        let shard = harness.machine();
         let found = shard.committed(&"g".into(), &"t".into(), 2).unwrap();
         assert_eq!((found.offset, found.sequence), (10, 3), "{compression:?}");
     }
 }
 
 #[test]
-fn an_offset_with_a_time_of_expiry_is_written_as_of_old() {
+fn an_offset_with_an_expiry_timestamp_uses_version_1() {
     let offset = CommittedOffset {
         offset: 1,
         leader_epoch: -1,
@@ -143,7 +143,7 @@ fn an_offset_with_a_time_of_expiry_is_written_as_of_old() {
 }
 
 #[test]
-fn nonsense_is_refused_without_a_panic() {
+fn rejects_malformed_records_without_panicking() {
     for key in [&b""[..], b"\x00", b"\x00\x01", b"\x00\x01\x00\x05ab", b"\x00\x02\xff\xff"] {
         assert!(GroupRecord::decode(Bytes::from_static(key), None).is_err(), "{key:?}");
     }

@@ -69,41 +69,45 @@ pub struct DescribedMember {
 
 impl Shard {
     /// Handles ListGroups.
-    pub fn list(&self, filter: &ListFilter, turn: &WriteContext<Self>) -> Vec<ListedGroup> {
-        let earlier = replicated_groups(turn);
-        let unchanged = self.groups.values().filter(|group| !earlier.contains_key(group.id()));
-        let classic = unchanged.chain(earlier.values().flatten().copied()).map(|group| ListedGroup {
+    pub fn list(&self, filter: &ListFilter, context: &WriteContext<Self>) -> Vec<ListedGroup> {
+        let replicated = replicated_groups(context);
+        let unchanged = self.groups.values().filter(|group| !replicated.contains_key(group.id()));
+        let classic = unchanged.chain(replicated.values().flatten().copied()).map(|group| ListedGroup {
             id: group.id().clone(),
             protocol_type: group.protocol_type().cloned(),
             kind: "classic",
             state: group.state().name(),
         });
-        let modern =
-            [self.listed::<Consumer>(turn), self.listed::<Share>(turn), self.listed::<Streams>(turn)];
+        let modern = [
+            self.listed::<Consumer>(context),
+            self.listed::<Share>(context),
+            self.listed::<Streams>(context),
+        ];
 
         let passes = |names: &BTreeSet<String>, name: &str| {
             names.is_empty() || names.contains(&name.to_ascii_lowercase())
         };
-        let is_wanted = |it: &ListedGroup| passes(&filter.states, it.state) && passes(&filter.types, it.kind);
-        classic.chain(modern.into_iter().flatten()).filter(is_wanted).collect()
+        let matches_filter =
+            |group: &ListedGroup| passes(&filter.states, group.state) && passes(&filter.types, group.kind);
+        classic.chain(modern.into_iter().flatten()).filter(matches_filter).collect()
     }
 
-    fn listed<K: Hosted>(&self, turn: &WriteContext<Self>) -> Vec<ListedGroup> {
-        let listed = |group: &Group<K>| ListedGroup {
+    fn listed<K: Hosted>(&self, context: &WriteContext<Self>) -> Vec<ListedGroup> {
+        let to_listing = |group: &Group<K>| ListedGroup {
             id: group.id().clone(),
             protocol_type: Some(Str::from_static(K::NAME)),
             kind: K::NAME,
             state: group.state().name(),
         };
-        self.all_replicated(turn).iter().map(|group| listed(group)).collect()
+        self.all_replicated(context).iter().map(|group| to_listing(group)).collect()
     }
 
     /// Handles DescribeGroups for one group; `None` if there is no such classic group.
-    pub fn describe(&self, id: &Str, turn: &WriteContext<Self>) -> Option<DescribedGroup> {
-        let group = replicated_groups(turn).remove(id).unwrap_or_else(|| self.groups.get(id))?;
+    pub fn describe(&self, id: &Str, context: &WriteContext<Self>) -> Option<DescribedGroup> {
+        let group = replicated_groups(context).remove(id).unwrap_or_else(|| self.groups.get(id))?;
         // During a rebalance, the next protocol is not known yet.
         let protocol_name = group.protocol_name().filter(|_| group.state() == ClassicGroupState::Stable);
-        let described = |member: &Member| DescribedMember {
+        let describe_member = |member: &Member| DescribedMember {
             member_id: member.id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
@@ -116,7 +120,7 @@ impl Shard {
             state: group.state(),
             protocol_type: group.protocol_type().cloned(),
             protocol_name: protocol_name.cloned(),
-            members: group.roster().iter().map(described).collect(),
+            members: group.roster().iter().map(describe_member).collect(),
         })
     }
 
@@ -125,17 +129,17 @@ impl Shard {
     ///
     /// # Errors
     /// There is no such group, or it has members.
-    pub fn delete(&mut self, id: &Str, turn: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
+    pub fn delete(&mut self, id: &Str, context: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
         let is_empty = self.groups.get(id).map(|group| group.state() == ClassicGroupState::Empty);
         let is_empty = is_empty.or_else(|| Some(self.committing(id)?.size() == 0));
-        let is_empty =
-            is_empty.or_else(|| self.shares.get(id).map(|it| it.members().is_empty() && !it.has_states()));
+        let is_empty = is_empty
+            .or_else(|| self.shares.get(id).map(|group| group.members().is_empty() && !group.has_states()));
         if !is_empty.ok_or(ErrorCode::GroupIdNotFound)? {
             return Err(ErrorCode::NonEmptyGroup);
         }
 
-        self.remove_offsets(id, self.offsets.indexes_of(id), turn);
-        self.remove_group(id.clone(), turn);
+        self.remove_offsets(id, self.offsets.indexes_of(id), context);
+        self.remove_group(id.clone(), context);
         Ok(())
     }
 
@@ -148,7 +152,7 @@ impl Shard {
         &mut self,
         id: &Str,
         partitions: &[TopicIndex],
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let classic = self.groups.get(id);
         let modern = self.committing(id);
@@ -160,24 +164,26 @@ impl Shard {
         }
 
         let is_kept = |(topic, _): &TopicIndex| {
-            classic.is_some_and(|it| it.may_consume(topic)) || modern.is_some_and(|it| it.may_consume(topic))
+            classic.is_some_and(|group| group.may_consume(topic))
+                || modern.is_some_and(|group| group.may_consume(topic))
         };
-        let fate = |index| if is_kept(index) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
-        let fates = partitions.iter().map(fate).collect();
+        let result_for =
+            |index| if is_kept(index) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
+        let results = partitions.iter().map(result_for).collect();
 
-        let asked: BTreeSet<_> = partitions.iter().filter(|index| !is_kept(index)).cloned().collect();
-        self.remove_offsets(id, &asked & &self.offsets.indexes_of(id), turn);
-        Ok(fates)
+        let deletable: BTreeSet<_> = partitions.iter().filter(|index| !is_kept(index)).cloned().collect();
+        self.remove_offsets(id, &deletable & &self.offsets.indexes_of(id), context);
+        Ok(results)
     }
 }
 
 /// The last replicated state of each classic group that an unreplicated record has created or removed.
-fn replicated_groups(turn: &WriteContext<Shard>) -> BTreeMap<&Str, Option<&ClassicGroup>> {
-    let mut earlier = BTreeMap::new();
-    for change in turn.unreplicated().flatten() {
+fn replicated_groups(context: &WriteContext<Shard>) -> BTreeMap<&Str, Option<&ClassicGroup>> {
+    let mut replicated = BTreeMap::new();
+    for change in context.unreplicated().flatten() {
         if let Change::Group(id, previous) = change {
-            earlier.entry(id).or_insert(previous.as_deref());
+            replicated.entry(id).or_insert(previous.as_deref());
         }
     }
-    earlier
+    replicated
 }

@@ -36,15 +36,15 @@ impl ShardConfig {
     /// Reads the settings from the broker config.
     pub fn of(config: &Config) -> Self {
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        let short = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
+        let millis_i32 = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
         let node_id = config.node_id;
         let group = &config.group;
 
         Self {
             limits: Limits {
-                min_session_timeout_ms: short(group.min_session_timeout),
-                max_session_timeout_ms: short(group.max_session_timeout),
-                initial_rebalance_delay_ms: short(group.initial_rebalance_delay),
+                min_session_timeout_ms: millis_i32(group.min_session_timeout),
+                max_session_timeout_ms: millis_i32(group.max_session_timeout),
+                initial_rebalance_delay_ms: millis_i32(group.initial_rebalance_delay),
                 max_size: usize::try_from(group.max_size).unwrap_or(1),
             },
             consumer: NodeLimits::new(node_id, &group.consumer.membership, consumer::OwnLimits::of(config)),

@@ -20,30 +20,32 @@ pub fn deleted_topics(old: &MetadataImage, new: &MetadataImage) -> Vec<(Str, Uui
 
 impl Shard {
     /// Removes the offsets and share group metadata of deleted topics.
-    pub fn on_topics_deleted(&mut self, topics: &[(Str, Uuid)], turn: &mut WriteContext<Self>) {
-        self.with_each(turn, ShareGroup::forget_deleted_topics);
+    pub fn on_topics_deleted(&mut self, topics: &[(Str, Uuid)], context: &mut WriteContext<Self>) {
+        self.with_each(context, ShareGroup::forget_deleted_topics);
         for (topic, topic_id) in topics {
             for (group, index) in self.offsets.of_topic(topic, *topic_id) {
-                self.remove_offsets(&group, [index], turn);
+                self.remove_offsets(&group, [index], context);
             }
         }
     }
 
     /// Removes expired offsets and unused groups. If the append fails, the next sweep retries.
-    pub(super) fn sweep(&mut self, turn: &mut WriteContext<Self>) {
+    pub(super) fn sweep(&mut self, context: &mut WriteContext<Self>) {
         let classic = self.groups.values().map(|group| {
-            let start = |topic: &Str, at| group.retention_start(at).filter(|_| !group.may_consume(topic));
-            (group.id().clone(), group.is_vacant(), self.expired_offsets(group.id(), start, turn.now))
+            let start = |topic: &Str, committed_at| {
+                group.retention_start(committed_at).filter(|_| !group.may_consume(topic))
+            };
+            (group.id().clone(), group.is_vacant(), self.expired_offsets(group.id(), start, context.now))
         });
         let modern = self.all_committing().map(|group| {
-            let start = |topic: &Str, at| Some(at).filter(|_| !group.may_consume(topic));
-            (group.id().clone(), group.size() == 0, self.expired_offsets(group.id(), start, turn.now))
+            let start = |topic: &Str, committed_at| Some(committed_at).filter(|_| !group.may_consume(topic));
+            (group.id().clone(), group.size() == 0, self.expired_offsets(group.id(), start, context.now))
         });
 
         for (id, is_vacant, offsets) in classic.chain(modern).collect::<Vec<_>>() {
-            self.remove_offsets(&id, offsets, turn);
+            self.remove_offsets(&id, offsets, context);
             if is_vacant && !self.offsets.has_any(&id) {
-                self.remove_group(id, turn);
+                self.remove_group(id, context);
             }
         }
     }
@@ -53,22 +55,22 @@ impl Shard {
         &mut self,
         group: &Str,
         offsets: impl IntoIterator<Item = TopicIndex>,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) {
         for index in offsets {
-            turn.write(self, GroupRecord::Offset { group: group.clone(), index, offset: None });
-            turn.split();
+            context.write(self, GroupRecord::Offset { group: group.clone(), index, offset: None });
+            context.split();
         }
     }
 
-    pub(super) fn remove_group(&mut self, group: Str, turn: &mut WriteContext<Self>) {
+    pub(super) fn remove_group(&mut self, group: Str, context: &mut WriteContext<Self>) {
         tracing::info!(%group, "removed group");
-        let dissolved = self.with(&group, turn, ConsumerGroup::dissolve);
-        let dissolved = dissolved.or_else(|| self.with(&group, turn, StreamsGroup::dissolve));
-        if dissolved.or_else(|| self.with(&group, turn, ShareGroup::dissolve)).is_none() {
-            turn.write(self, GroupRecord::Group { group, snapshot: None });
+        let removed = self.with(&group, context, ConsumerGroup::dissolve);
+        let removed = removed.or_else(|| self.with(&group, context, StreamsGroup::dissolve));
+        if removed.or_else(|| self.with(&group, context, ShareGroup::dissolve)).is_none() {
+            context.write(self, GroupRecord::Group { group, snapshot: None });
         }
-        turn.split();
+        context.split();
     }
 
     /// `start` maps an offset's topic and commit time to the start of its retention period.
@@ -79,9 +81,9 @@ impl Shard {
         now: Now,
     ) -> Vec<TopicIndex> {
         let is_expired = |(index, offset): &(&TopicIndex, &CommittedOffset)| {
-            let retained = |start: i64| start.saturating_add(self.config.offsets_retention_ms);
+            let expiry_time = |start: i64| start.saturating_add(self.config.offsets_retention_ms);
             let start = start(&index.0, offset.commit_timestamp_ms);
-            start.is_some_and(|start| now.wall_ms >= offset.expire_timestamp_ms.unwrap_or(retained(start)))
+            start.is_some_and(|start| now.wall_ms >= offset.expire_timestamp_ms.unwrap_or(expiry_time(start)))
                 && !self.offsets.is_unstable(id, index)
         };
         self.offsets.of_group(id).filter(is_expired).map(|(index, _)| index.clone()).collect()

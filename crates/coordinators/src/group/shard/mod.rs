@@ -137,9 +137,9 @@ impl StateMachine for Shard {
         let changes = |replaced: Vec<Replaced>| replaced.into_iter().map(Change::Offset).collect();
         match record {
             GroupRecord::Offset { group, index, offset: Some(offset) } => {
-                let made = self.ensure_group(&group, now);
+                let created = self.ensure_group(&group, now);
                 let replaced = self.offsets.put(group, index, offset, transaction);
-                made.into_iter().chain([Change::Offset(replaced)]).collect()
+                created.into_iter().chain([Change::Offset(replaced)]).collect()
             }
             GroupRecord::Offset { group, index, offset: None } => changes(self.offsets.remove(group, index)),
             GroupRecord::Marker { producer_id, commit } => {
@@ -164,10 +164,10 @@ impl StateMachine for Shard {
         }
     }
 
-    fn on_loaded(&mut self, turn: &mut WriteContext<Self>) {
+    fn on_loaded(&mut self, context: &mut WriteContext<Self>) {
         // Offsets may have outlived the record of their group.
         for id in self.offsets.groups().cloned().collect::<Vec<_>>() {
-            self.ensure_group(&id, turn.now);
+            self.ensure_group(&id, context.now);
         }
 
         // A group at generation 0 exists only to store offsets.
@@ -175,15 +175,15 @@ impl StateMachine for Shard {
         self.groups.retain(|id, group| group.generation() != 0 || offsets.has_any(id));
 
         let limits = self.config.limits;
-        let now = turn.now;
+        let now = context.now;
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
-            self.with_group(&id, turn, |group, effects| group.on_loaded(&limits, now, effects));
-            turn.split();
+            self.with_group(&id, context, |group, effects| group.on_loaded(&limits, now, effects));
+            context.split();
         }
 
-        self.with_each::<Consumer>(turn, |group, step| group.on_loaded(step));
-        self.with_each::<Streams>(turn, |group, step| group.on_loaded(step));
-        self.with_each::<Share>(turn, |group, step| group.on_loaded(step));
+        self.with_each::<Consumer>(context, |group, group_context| group.on_loaded(group_context));
+        self.with_each::<Streams>(context, |group, group_context| group.on_loaded(group_context));
+        self.with_each::<Share>(context, |group, group_context| group.on_loaded(group_context));
     }
 
     fn next_deadline(&self) -> i64 {
@@ -192,21 +192,21 @@ impl StateMachine for Shard {
         all.into_iter().filter_map(Timers::next).fold(self.next_sweep, i64::min)
     }
 
-    fn on_deadline(&mut self, turn: &mut WriteContext<Self>) {
+    fn on_deadline(&mut self, context: &mut WriteContext<Self>) {
         let limits = self.config.limits;
-        let now = turn.now;
+        let now = context.now;
         while let Some(id) = self.deadlines.pop_due(now.monotonic_ms) {
-            self.with_group(&id, turn, |group, effects| group.on_deadline(&limits, now, effects));
-            turn.split();
+            self.with_group(&id, context, |group, effects| group.on_deadline(&limits, now, effects));
+            context.split();
         }
 
-        self.fence_overdue::<Consumer>(turn);
-        self.fence_overdue::<Share>(turn);
-        self.fence_overdue::<Streams>(turn);
+        self.fence_overdue::<Consumer>(context);
+        self.fence_overdue::<Share>(context);
+        self.fence_overdue::<Streams>(context);
 
         if now.monotonic_ms >= self.next_sweep {
             self.next_sweep = now.monotonic_ms + self.config.retention_check_interval_ms;
-            self.sweep(turn);
+            self.sweep(context);
         }
     }
 }

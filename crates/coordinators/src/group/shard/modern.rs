@@ -119,26 +119,26 @@ impl Shard {
     pub fn describe_modern<K: Hosted>(
         &self,
         id: &Str,
-        turn: &WriteContext<Self>,
+        context: &WriteContext<Self>,
     ) -> Result<Group<K>, Refusal> {
-        self.replicated(id, turn).map(Cow::into_owned).ok_or_else(|| self.no_group::<K>(id))
+        self.replicated(id, context).map(Cow::into_owned).ok_or_else(|| self.no_group::<K>(id))
     }
 
     /// Returns a group with its unreplicated entries rolled back.
-    pub fn replicated<K: Hosted>(&self, id: &Str, turn: &WriteContext<Self>) -> Option<Cow<'_, Group<K>>> {
+    pub fn replicated<K: Hosted>(&self, id: &Str, context: &WriteContext<Self>) -> Option<Cow<'_, Group<K>>> {
         let groups = K::groups(self);
         let mut group = groups.get(id).map_or_else(|| Cow::Owned(groups.empty(id)), Cow::Borrowed);
-        for (_, earlier) in unreplicated::<K>(turn).rev().filter(|(changed, _)| *changed == id) {
-            group.to_mut().apply(earlier.clone(), turn.now);
+        for (_, undo) in unreplicated::<K>(context).rev().filter(|(changed, _)| *changed == id) {
+            group.to_mut().apply(undo.clone(), context.now);
         }
         group.exists().then_some(group)
     }
 
     /// The replicated state of all groups of a kind.
-    pub(super) fn all_replicated<K: Hosted>(&self, turn: &WriteContext<Self>) -> Vec<Cow<'_, Group<K>>> {
-        let changed: BTreeSet<&Str> = unreplicated::<K>(turn).map(|(id, _)| id).collect();
+    pub(super) fn all_replicated<K: Hosted>(&self, context: &WriteContext<Self>) -> Vec<Cow<'_, Group<K>>> {
+        let changed: BTreeSet<&Str> = unreplicated::<K>(context).map(|(id, _)| id).collect();
         let unchanged = self.groups_of().filter(|group| !changed.contains(group.id())).map(Cow::Borrowed);
-        unchanged.chain(changed.iter().filter_map(|id| self.replicated(id, turn))).collect()
+        unchanged.chain(changed.iter().filter_map(|id| self.replicated(id, context))).collect()
     }
 
     /// Whether a group of any kind has this id.
@@ -160,41 +160,46 @@ impl Shard {
     pub(super) fn with<K: Hosted, R>(
         &mut self,
         id: &Str,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
         event: impl FnOnce(&mut Group<K>, &mut Step<'_, K>) -> R,
     ) -> Option<R> {
         let groups = K::groups_mut(self);
-        let image = turn.image();
+        let image = context.image();
         let group = groups.by_id.get_mut(id)?;
         let limits = groups.limits.of_group(id, &image);
 
-        let mut step =
-            Step { image: &image, limits, now: turn.now, written: Vec::new(), effects: Default::default() };
-        let result = event(group, &mut step);
+        let mut group_context = Step {
+            image: &image,
+            limits,
+            now: context.now,
+            written: Vec::new(),
+            effects: Default::default(),
+        };
+        let result = event(group, &mut group_context);
 
         groups.tidy(id);
-        write(id, step.written, turn);
-        K::carry_out(self, id, step.effects, turn);
+        write(id, group_context.written, context);
+        K::carry_out(self, id, group_context.effects, context);
         Some(result)
     }
 
     /// Passes an event to each group of a kind.
     pub(super) fn with_each<K: Hosted>(
         &mut self,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
         event: fn(&mut Group<K>, &mut Step<'_, K>),
     ) {
         for id in K::groups(self).by_id.keys().cloned().collect::<Vec<_>>() {
-            self.with(&id, turn, event);
-            turn.split();
+            self.with(&id, context, event);
+            context.split();
         }
     }
 
     /// Fences the members that have missed a deadline, in all groups of this kind.
-    pub(super) fn fence_overdue<K: Hosted>(&mut self, turn: &mut WriteContext<Self>) {
-        while let Some(id) = K::groups_mut(self).deadlines.pop_due(turn.now.monotonic_ms) {
-            self.with::<K, _>(&id, turn, Group::on_deadline);
-            turn.split();
+    pub(super) fn fence_overdue<K: Hosted>(&mut self, context: &mut WriteContext<Self>) {
+        while let Some(id) = K::groups_mut(self).deadlines.pop_due(context.now.monotonic_ms) {
+            self.with::<K, _>(&id, context, Group::on_deadline);
+            context.split();
         }
     }
 
@@ -213,52 +218,54 @@ impl Shard {
         &self,
         id: &Str,
         epoch: i32,
-        turn: &WriteContext<Self>,
+        context: &WriteContext<Self>,
     ) -> Result<(), Refusal> {
-        if epoch > 0 && K::groups(self).get(id).is_none() && turn.image().configs.is_restored() {
+        if epoch > 0 && K::groups(self).get(id).is_none() && context.image().configs.is_restored() {
             return Err(Refusal(ErrorCode::UnknownMemberId, format!("Group {id} has no such member.")));
         }
         Ok(())
     }
 
     pub(super) fn no_group<K: Kind>(&self, id: &Str) -> Refusal {
-        let why =
+        let reason =
             if self.has_group(id) { format!("is not a {} group", K::NAME) } else { "not found".to_owned() };
-        Refusal(ErrorCode::GroupIdNotFound, format!("Group {id} {why}."))
+        Refusal(ErrorCode::GroupIdNotFound, format!("Group {id} {reason}."))
     }
 
     /// Applies an entry. Its group replaces a classic group that was created only to store offsets.
     fn apply_to<K: Hosted>(&mut self, id: Str, entry: Entry<K>, now: Now) -> Vec<Change> {
         let groups = K::groups_mut(self);
-        let earlier = groups.ensure(&id).apply(entry, now);
+        let undo = groups.ensure(&id).apply(entry, now);
         groups.tidy(&id);
 
         let displaces = groups.get(&id).is_some() && self.groups.contains_key(&id);
         let displaced = displaces.then(|| self.replace_group(id.clone(), None));
-        displaced.into_iter().chain([Change::Entry(id, K::wrap(earlier))]).collect()
+        displaced.into_iter().chain([Change::Entry(id, K::wrap(undo))]).collect()
     }
 }
 
 /// The undo entries of this kind's unreplicated writes, oldest first.
-fn unreplicated<K: Hosted>(turn: &WriteContext<Shard>) -> impl DoubleEndedIterator<Item = (&Str, &Entry<K>)> {
-    turn.unreplicated().flatten().filter_map(|change| match change {
-        Change::Entry(id, earlier) => Some((id, K::unwrap(earlier)?)),
+fn unreplicated<K: Hosted>(
+    context: &WriteContext<Shard>,
+) -> impl DoubleEndedIterator<Item = (&Str, &Entry<K>)> {
+    context.unreplicated().flatten().filter_map(|change| match change {
+        Change::Entry(id, undo) => Some((id, K::unwrap(undo)?)),
         _ => None,
     })
 }
 
-fn write<K: Hosted>(id: &Str, written: Vec<(Entry<K>, Entry<K>)>, turn: &mut WriteContext<Shard>) {
+fn write<K: Hosted>(id: &Str, written: Vec<(Entry<K>, Entry<K>)>, context: &mut WriteContext<Shard>) {
     // Only target assignments may be split across batches: a partial write of them cannot give a partition
     // two owners.
     let is_target =
         |(entry, _): &(_, _)| matches!(entry, &Entry::Target(_, Some(_)) | &Entry::TargetEpoch(Some(_)));
     let is_large = written.len() > MANY_ENTRIES && written.iter().all(is_target);
 
-    for (entry, earlier) in written {
+    for (entry, undo) in written {
         let record = GroupRecord::Modern { group: id.clone(), entry: K::wrap(entry) };
-        turn.write_applied(&record, vec![Change::Entry(id.clone(), K::wrap(earlier))]);
+        context.write_applied(&record, vec![Change::Entry(id.clone(), K::wrap(undo))]);
         if is_large {
-            turn.split();
+            context.split();
         }
     }
 }

@@ -25,16 +25,16 @@ impl Shard {
     pub fn commit(
         &mut self,
         commit: Commit,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        self.check_commit(&commit, turn)?;
+        self.check_commit(&commit, context)?;
 
-        let now = turn.now.wall_ms;
-        let mut fates = Vec::with_capacity(commit.partitions.len());
+        let now = context.now.wall_ms;
+        let mut results = Vec::with_capacity(commit.partitions.len());
         for partition in commit.partitions {
             // Kafka counts UTF-16 characters.
             if partition.metadata.encode_utf16().count() > self.config.offset_metadata_max_bytes {
-                fates.push(ErrorCode::OffsetMetadataTooLarge);
+                results.push(ErrorCode::OffsetMetadataTooLarge);
                 continue;
             }
 
@@ -48,34 +48,36 @@ impl Shard {
                 sequence: 0,
             });
             let index = (partition.topic, partition.partition);
-            turn.write(self, GroupRecord::Offset { group: commit.group.clone(), index, offset });
-            fates.push(ErrorCode::None);
+            context.write(self, GroupRecord::Offset { group: commit.group.clone(), index, offset });
+            results.push(ErrorCode::None);
         }
-        Ok(fates)
+        Ok(results)
     }
 
     /// Handles OffsetFetch from the replicated state. With `require_stable`, waits for earlier commits to be
     /// replicated.
-    pub fn fetch(&self, fetch: &Fetch, reply: Reply<Vec<FetchedTopic>>, turn: &mut WriteContext<Self>) {
+    pub fn fetch(&self, fetch: &Fetch, reply: Reply<Vec<FetchedTopic>>, context: &mut WriteContext<Self>) {
         let member = (fetch.member_id.as_ref(), fetch.member_epoch);
-        if let Some(Err(error)) = self.committing(&fetch.group).map(|it| it.check_fetch(member.0, member.1)) {
+        if let Some(Err(error)) =
+            self.committing(&fetch.group).map(|group| group.check_fetch(member.0, member.1))
+        {
             return reply.send(Err(error));
         }
 
-        let mut earlier = Earlier::new();
-        for change in turn.unreplicated().flatten() {
+        let mut replicated = Earlier::new();
+        for change in context.unreplicated().flatten() {
             if let Change::Offset(replaced) = change
                 && replaced.group == fetch.group
                 && replaced.transaction.is_none()
             {
-                earlier.entry(&replaced.index).or_insert(replaced.offset.as_ref());
+                replicated.entry(&replaced.index).or_insert(replaced.offset.as_ref());
             }
         }
 
-        if fetch.require_stable && !earlier.is_empty() {
-            turn.answer(reply, Ok(self.read(fetch, &Earlier::new())));
+        if fetch.require_stable && !replicated.is_empty() {
+            context.answer(reply, Ok(self.read(fetch, &Earlier::new())));
         } else {
-            reply.send(Ok(self.read(fetch, &earlier)));
+            reply.send(Ok(self.read(fetch, &replicated)));
         }
     }
 
@@ -84,7 +86,11 @@ impl Shard {
         let progress = |(id, members): (&Str, usize)| GroupProgress {
             id: id.clone(),
             members,
-            offsets: self.offsets.of_group(id).map(|(index, at)| (index.clone(), at.offset)).collect(),
+            offsets: self
+                .offsets
+                .of_group(id)
+                .map(|(index, committed)| (index.clone(), committed.offset))
+                .collect(),
         };
 
         let classic = self.groups.iter().map(|(id, group)| (id, group.roster().len()));
@@ -93,9 +99,10 @@ impl Shard {
         classic.chain(committing).chain(shares).map(progress).collect()
     }
 
-    fn read(&self, fetch: &Fetch, earlier: &Earlier<'_>) -> Vec<FetchedTopic> {
+    fn read(&self, fetch: &Fetch, replicated: &Earlier<'_>) -> Vec<FetchedTopic> {
         let read = |topic: &WantedTopic| {
-            let fetched = |at: &i32| (*at, self.read_partition(fetch, earlier, topic, *at));
+            let fetched =
+                |partition: &i32| (*partition, self.read_partition(fetch, replicated, topic, *partition));
             FetchedTopic {
                 name: topic.name.clone(),
                 partitions: topic.partitions.iter().map(fetched).collect(),
@@ -104,31 +111,34 @@ impl Shard {
 
         match &fetch.topics {
             Some(topics) => topics.iter().map(read).collect(),
-            None => self.committed_topics(&fetch.group, earlier).iter().map(read).collect(),
+            None => self.committed_topics(&fetch.group, replicated).iter().map(read).collect(),
         }
     }
 
     fn read_partition(
         &self,
         fetch: &Fetch,
-        earlier: &Earlier<'_>,
+        replicated: &Earlier<'_>,
         topic: &WantedTopic,
-        at: i32,
+        partition: i32,
     ) -> FetchedOffset {
-        let index = (topic.name.clone(), at);
+        let index = (topic.name.clone(), partition);
         if fetch.require_stable && self.offsets.is_unstable(&fetch.group, &index) {
             return FetchedOffset::Unstable;
         }
 
-        let offset =
-            earlier.get(&index).copied().unwrap_or_else(|| self.committed(&fetch.group, &index.0, at));
+        let offset = replicated
+            .get(&index)
+            .copied()
+            .unwrap_or_else(|| self.committed(&fetch.group, &index.0, partition));
         let offset = offset.filter(|offset| !offset.is_of_another_topic(topic.topic_id));
         offset.cloned().map_or(FetchedOffset::Absent, FetchedOffset::Committed)
     }
 
-    fn committed_topics(&self, group: &Str, earlier: &Earlier<'_>) -> Vec<WantedTopic> {
-        let all = self.offsets.of_group(group).map(|(index, _)| index).chain(earlier.keys().copied());
-        let all: BTreeSet<_> = all.filter(|index| earlier.get(index).is_none_or(Option::is_some)).collect();
+    fn committed_topics(&self, group: &Str, replicated: &Earlier<'_>) -> Vec<WantedTopic> {
+        let all = self.offsets.of_group(group).map(|(index, _)| index).chain(replicated.keys().copied());
+        let all: BTreeSet<_> =
+            all.filter(|index| replicated.get(index).is_none_or(Option::is_some)).collect();
 
         let mut topics = BTreeMap::<&Str, Vec<i32>>::new();
         all.into_iter().for_each(|(name, partition)| topics.entry(name).or_default().push(*partition));
@@ -141,30 +151,32 @@ impl Shard {
         topics.into_iter().map(topic).collect()
     }
 
-    fn check_commit(&mut self, commit: &Commit, turn: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
+    fn check_commit(&mut self, commit: &Commit, context: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
         let from = Identity { member_id: &commit.member_id, instance_id: commit.instance_id.as_ref() };
-        let now = turn.now;
-        let is_transactional = turn.transaction().is_some();
+        let now = context.now;
+        let is_transactional = context.transaction().is_some();
 
         if let Some(group) = self.consumers.get(&commit.group) {
-            return check_member(group, commit, is_transactional, |it| Some((it.topic_id, it.partition)));
+            return check_member(group, commit, is_transactional, |entry| {
+                Some((entry.topic_id, entry.partition))
+            });
         } else if let Some(group) = self.streams.get(&commit.group) {
-            return check_member(group, commit, is_transactional, |it| {
-                group.task_of(&it.topic, it.partition)
+            return check_member(group, commit, is_transactional, |entry| {
+                group.task_of(&entry.topic, entry.partition)
             });
         } else if self.shares.get(&commit.group).is_some() {
             return Err(ErrorCode::GroupIdNotFound);
         }
 
-        let checked = self.with_group(&commit.group, turn, |group, _| match is_transactional {
+        let result = self.with_group(&commit.group, context, |group, _| match is_transactional {
             true => group.check_transactional_commit(from, commit.generation),
             false => group.check_commit(from, commit.generation, now),
         });
-        match checked {
-            Some(checked) => checked,
+        match result {
+            Some(result) => result,
             // The first offset commit creates the group.
             None if commit.generation < 0 => Ok(()),
-            None if turn.image().configs.is_restored() => Err(ErrorCode::UnknownMemberId),
+            None if context.image().configs.is_restored() => Err(ErrorCode::UnknownMemberId),
             None if commit.knows_consumer_groups => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
         }
@@ -190,6 +202,6 @@ fn check_member<K: Kind>(
 
     match group.check_commit(member_id, *epoch, commit.partitions.iter().map(unit_of)) {
         Err(ErrorCode::StaleMemberEpoch) if !knows_consumer_groups => Err(ErrorCode::IllegalGeneration),
-        checked => checked,
+        result => result,
     }
 }

@@ -40,17 +40,17 @@ impl Shard {
         &mut self,
         id: &Str,
         request: Heartbeat,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<(Beat<TopicPartition>, Option<Initialisation>), Refusal> {
         if request.epoch == JOIN_EPOCH && !self.has_group(id) {
             self.shares.ensure(id);
         }
-        self.check_survivor::<Share>(id, request.epoch, turn)?;
+        self.check_survivor::<Share>(id, request.epoch, context)?;
 
-        let answer = self.with(id, turn, |group: &mut ShareGroup, step| {
-            group.admit(&request, &step.limits).map(|()| group.heartbeat(request, step))
+        let response = self.with(id, context, |group: &mut ShareGroup, group_context| {
+            group.admit(&request, &group_context.limits).map(|()| group.heartbeat(request, group_context))
         });
-        answer.ok_or_else(|| self.no_group::<Share>(id))?
+        response.ok_or_else(|| self.no_group::<Share>(id))?
     }
 
     /// Records the result of an initialization.
@@ -60,12 +60,13 @@ impl Shard {
     pub fn on_initialised(
         &mut self,
         id: &Str,
-        done: &Initialisation,
-        has_worked: bool,
-        turn: &mut WriteContext<Self>,
+        initialization: &Initialisation,
+        succeeded: bool,
+        context: &mut WriteContext<Self>,
     ) -> Result<(), ErrorCode> {
-        let is_latest =
-            self.with(id, turn, |group: &mut ShareGroup, step| group.on_initialised(done, has_worked, step));
+        let is_latest = self.with(id, context, |group: &mut ShareGroup, group_context| {
+            group.on_initialised(initialization, succeeded, group_context)
+        });
         if is_latest == Some(false) { Err(ErrorCode::CoordinatorNotAvailable) } else { Ok(()) }
     }
 
@@ -81,14 +82,16 @@ impl Shard {
     pub fn reset_share_offsets(
         &mut self,
         id: &Str,
-        starts: BTreeMap<TopicPartition, i64>,
-        turn: &mut WriteContext<Self>,
+        start_offsets: BTreeMap<TopicPartition, i64>,
+        context: &mut WriteContext<Self>,
     ) -> Result<Initialisation, ErrorCode> {
         if !self.has_group(id) {
             self.shares.ensure(id);
         }
-        self.with(id, turn, |group: &mut ShareGroup, step| group.reset(starts, step))
-            .ok_or(ErrorCode::GroupIdNotFound)?
+        self.with(id, context, |group: &mut ShareGroup, group_context| {
+            group.reset(start_offsets, group_context)
+        })
+        .ok_or(ErrorCode::GroupIdNotFound)?
     }
 
     /// Starts deleting a share group's state for the topics in `only`, or for all topics. Returns the
@@ -100,10 +103,12 @@ impl Shard {
         &mut self,
         id: &Str,
         only: Option<&BTreeSet<Uuid>>,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<Partitions, ErrorCode> {
-        let begun = self.with(id, turn, |group: &mut ShareGroup, step| group.begin_deletion(only, step));
-        begun.ok_or(ErrorCode::GroupIdNotFound)?
+        let partitions = self.with(id, context, |group: &mut ShareGroup, group_context| {
+            group.begin_deletion(only, group_context)
+        });
+        partitions.ok_or(ErrorCode::GroupIdNotFound)?
     }
 
     /// Records that the share state of these topics has been deleted.
@@ -111,8 +116,10 @@ impl Shard {
         &mut self,
         id: &Str,
         topics: &BTreeSet<Uuid>,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) {
-        self.with(id, turn, |group: &mut ShareGroup, step| group.on_deleted(topics, step));
+        self.with(id, context, |group: &mut ShareGroup, group_context| {
+            group.on_deleted(topics, group_context)
+        });
     }
 }

@@ -37,23 +37,23 @@ impl Shard {
         &mut self,
         id: &Str,
         request: Heartbeat,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<Answer, Refusal> {
-        self.check_survivor::<Streams>(id, request.epoch, turn)?;
+        self.check_survivor::<Streams>(id, request.epoch, context)?;
 
         let is_vacant = || self.groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
         if request.epoch == JOIN_EPOCH && (!self.has_group(id) || is_vacant()) {
-            let image = turn.image();
+            let image = context.image();
             self.streams.empty(id).admit(&request, &self.streams.limits.of_group(id, &image), &image)?;
-            self.dismiss_classic(id, turn);
+            self.dismiss_classic(id, context);
             self.streams.ensure(id);
         }
 
-        let answer = self.with(id, turn, |group: &mut StreamsGroup, step| {
+        let response = self.with(id, context, |group: &mut StreamsGroup, group_context| {
             group
-                .admit(&request, &step.limits, step.image)
-                .map(|layout| group.heartbeat(request, &layout, step))
+                .admit(&request, &group_context.limits, group_context.image)
+                .map(|layout| group.heartbeat(request, &layout, group_context))
         });
-        answer.ok_or_else(|| self.no_group::<Streams>(id))?
+        response.ok_or_else(|| self.no_group::<Streams>(id))?
     }
 }

@@ -3,20 +3,20 @@
 use super::*;
 
 /// Measures the heartbeat interval and the session timeout of the only member of a stable group.
-fn times(mut world: World) -> (i32, i64) {
-    world.beats(joining("a")).unwrap();
-    world.pass(25_000);
-    let interval = world.beats(beat("a", 2)).unwrap().interval_ms;
+fn times(mut harness: World) -> (i32, i64) {
+    harness.beats(joining("a")).unwrap();
+    harness.pass(25_000);
+    let interval = harness.beats(beat("a", 2)).unwrap().interval_ms;
 
-    let began = world.clock;
-    while !world.group().members().is_empty() {
-        world.pass(1_000);
+    let started_at = harness.clock;
+    while !harness.group().members().is_empty() {
+        harness.pass(1_000);
     }
-    (interval, world.clock - began)
+    (interval, harness.clock - started_at)
 }
 
 #[test]
-fn heartbeats_and_sessions_are_as_long_as_the_broker_says() {
+fn broker_configs_set_the_heartbeat_interval_and_session_timeout() {
     assert_eq!(times(shard(&[])), (5_000, 45_000));
     let settings =
         [("group.consumer.heartbeat.interval.ms", "6000"), ("group.consumer.session.timeout.ms", "50000")];
@@ -24,64 +24,76 @@ fn heartbeats_and_sessions_are_as_long_as_the_broker_says() {
 }
 
 #[test]
-fn a_groups_own_times_count_within_the_brokers_bounds() {
-    let own = |settings: &[(&str, &str)], heartbeat, session| {
-        let world = shard(settings);
-        world.has_config("g", "consumer.heartbeat.interval.ms", heartbeat);
-        world.has_config("g", "consumer.session.timeout.ms", session);
-        times(world)
+fn group_configs_are_clamped_to_the_brokers_bounds() {
+    let with_overrides = |settings: &[(&str, &str)], heartbeat, session| {
+        let harness = shard(settings);
+        harness.has_config("g", "consumer.heartbeat.interval.ms", heartbeat);
+        harness.has_config("g", "consumer.session.timeout.ms", session);
+        times(harness)
     };
 
-    assert_eq!(own(&[], "7000", "55000"), (7_000, 55_000));
+    assert_eq!(with_overrides(&[], "7000", "55000"), (7_000, 55_000));
 
     let lower = [
         ("group.consumer.min.heartbeat.interval.ms", "2000"),
         ("group.consumer.min.session.timeout.ms", "30000"),
     ];
-    assert_eq!(own(&lower, "1", "2"), (2_000, 30_000));
+    assert_eq!(with_overrides(&lower, "1", "2"), (2_000, 30_000));
 
     let upper = [
         ("group.consumer.max.heartbeat.interval.ms", "8000"),
         ("group.consumer.max.session.timeout.ms", "70000"),
     ];
-    assert_eq!(own(&upper, "90000", "99000"), (8_000, 70_000));
+    assert_eq!(with_overrides(&upper, "90000", "99000"), (8_000, 70_000));
 }
 
 #[test]
-fn the_assignor_rests_as_long_as_configured() {
-    let rest = |settings: &[(&str, &str)], config: Option<(&str, &str, &str)>| {
-        let mut world = shard(settings);
-        config.into_iter().for_each(|(group, key, value)| world.has_config(group, key, value));
-        world.pass(20_000);
-        world.beats(joining("a")).unwrap();
+fn the_assignor_respects_the_assignment_interval() {
+    let measure_interval = |settings: &[(&str, &str)], config: Option<(&str, &str, &str)>| {
+        let mut harness = shard(settings);
+        config.into_iter().for_each(|(group, key, value)| harness.has_config(group, key, value));
+        harness.pass(20_000);
+        harness.beats(joining("a")).unwrap();
 
-        let began = world.clock;
-        while world.beats(joining("b")).unwrap().epoch < 3 {
-            world.pass(500);
+        let started_at = harness.clock;
+        while harness.beats(joining("b")).unwrap().epoch < 3 {
+            harness.pass(500);
         }
-        world.clock - began
+        harness.clock - started_at
     };
 
     let key = "group.consumer.assignment.interval.ms";
-    let own = |ms| Some(("g", "consumer.assignment.interval.ms", ms));
+    let group_config = |ms| Some(("g", "consumer.assignment.interval.ms", ms));
     assert_eq!(
-        [rest(&[], None), rest(&[(key, "1500")], None), rest(&[], Some(("", key, "2000")))],
+        [
+            measure_interval(&[], None),
+            measure_interval(&[(key, "1500")], None),
+            measure_interval(&[], Some(("", key, "2000")))
+        ],
         [0, 1_500, 2_000]
     );
-    assert_eq!(rest(&[], own("2500")), 2_500);
-    assert_eq!(rest(&[("group.consumer.min.assignment.interval.ms", "500")], own("1")), 500);
-    assert_eq!(rest(&[("group.consumer.max.assignment.interval.ms", "3000")], own("9000")), 3_000);
+    assert_eq!(measure_interval(&[], group_config("2500")), 2_500);
+    assert_eq!(
+        measure_interval(&[("group.consumer.min.assignment.interval.ms", "500")], group_config("1")),
+        500
+    );
+    assert_eq!(
+        measure_interval(&[("group.consumer.max.assignment.interval.ms", "3000")], group_config("9000")),
+        3_000
+    );
 }
 
 #[test]
-fn an_assignor_that_is_not_offloaded_runs_at_once() {
-    for (settings, own) in
+fn the_assignor_runs_inline_if_offloading_is_disabled() {
+    for (settings, group_config) in
         [(&[("group.consumer.assignor.offload.enable", "false")][..], None), (&[], Some("false"))]
     {
-        let mut world = shard(settings);
-        world.has_topics(&[("t", 6_000)]);
-        own.into_iter().for_each(|value| world.has_config("g", "consumer.assignor.offload.enable", value));
-        assert_eq!((world.beats(joining("a")).unwrap().epoch, world.works()), (2, 0));
+        let mut harness = shard(settings);
+        harness.has_topics(&[("t", 6_000)]);
+        group_config
+            .into_iter()
+            .for_each(|value| harness.has_config("g", "consumer.assignor.offload.enable", value));
+        assert_eq!((harness.beats(joining("a")).unwrap().epoch, harness.works()), (2, 0));
     }
 }
 
@@ -91,51 +103,51 @@ fn the_first_configured_assignor_is_the_default() {
     for (configured, expected) in
         [("uniform,range", "uniform"), (range, "range"), ("com.example.Own", "uniform")]
     {
-        let mut world = shard(&[("group.consumer.assignors", configured)]);
-        world.beats(Heartbeat { assignor: None, ..joining("a") }).unwrap();
-        assert_eq!(world.group().assignor(&world.machine().config.consumer.usual.own).name(), expected);
+        let mut harness = shard(&[("group.consumer.assignors", configured)]);
+        harness.beats(Heartbeat { assignor: None, ..joining("a") }).unwrap();
+        assert_eq!(harness.group().assignor(&harness.machine().config.consumer.usual.own).name(), expected);
     }
 }
 
 #[test]
-fn a_consumer_group_has_at_most_the_configured_members() {
-    let mut world = shard(&[("group.consumer.max.size", "2")]);
-    world.has_two_members();
+fn enforces_the_maximum_group_size() {
+    let mut harness = shard(&[("group.consumer.max.size", "2")]);
+    harness.has_two_members();
     assert_eq!(
-        (world.beats(joining("c")), world.beats(joining("a")).is_ok()),
+        (harness.beats(joining("c")), harness.beats(joining("a")).is_ok()),
         (Err(ErrorCode::GroupMaxSizeReached), true)
     );
 }
 
 #[test]
-fn expressions_are_matched_again_as_often_as_configured() {
+fn regexes_are_refreshed_at_the_configured_interval() {
     for (settings, runs) in [(&[][..], 0), (&[("group.consumer.regex.refresh.interval.ms", "20000")], 1)] {
-        let mut world = shard(settings);
-        world.beats(Heartbeat { expression: Some("t".into()), ..joining("a") }).unwrap();
-        world.works();
+        let mut harness = shard(settings);
+        harness.beats(Heartbeat { expression: Some("t".into()), ..joining("a") }).unwrap();
+        harness.works();
 
-        world.pass(20_000);
-        world.beats(beat("a", 2)).unwrap();
-        assert_eq!(world.works(), runs);
+        harness.pass(20_000);
+        harness.beats(beat("a", 2)).unwrap();
+        assert_eq!(harness.works(), runs);
     }
 }
 
 #[test]
-fn groups_change_their_kind_as_the_policy_allows() {
-    for (policy, up, down) in [
+fn upgrades_and_downgrades_follow_the_migration_policy() {
+    for (policy, upgrades, downgrades) in [
         ("Bidirectional", true, true),
         ("upgrade", true, false),
         ("downgrade", false, true),
         ("disabled", false, false),
     ] {
-        let mut world = shard(&[("group.consumer.migration.policy", policy)]);
-        world.has_classic_member(b"");
-        assert_eq!(world.beats(joining("a")).is_ok(), up, "{policy}");
+        let mut harness = shard(&[("group.consumer.migration.policy", policy)]);
+        harness.has_classic_member(b"");
+        assert_eq!(harness.beats(joining("a")).is_ok(), upgrades, "{policy}");
 
-        let mut world = shard(&[("group.consumer.migration.policy", policy)]);
-        world.beats(joining("a")).unwrap();
-        assert_eq!(world.classic_rejoins().is_ok(), up || down, "{policy}");
-        world.beats(beat("a", -1)).unwrap();
-        assert_eq!(world.states().len(), usize::from(down), "{policy}");
+        let mut harness = shard(&[("group.consumer.migration.policy", policy)]);
+        harness.beats(joining("a")).unwrap();
+        assert_eq!(harness.classic_rejoins().is_ok(), upgrades || downgrades, "{policy}");
+        harness.beats(beat("a", -1)).unwrap();
+        assert_eq!(harness.states().len(), usize::from(downgrades), "{policy}");
     }
 }

@@ -10,11 +10,10 @@ use tracing::{debug, info};
 use crate::quorum::controller_registration;
 use crate::{ControllerChannel, ControllerHandle, ControllerSettings, auto_join};
 
-/// Pause between two attempts.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Registers this run of the controller whenever the metadata does not have it, and joins the quorum if
-/// configured, until `stopping`.
+/// Registers this controller incarnation whenever it is missing from the metadata, and auto-joins the quorum
+/// if configured. Runs until `stopping` is canceled.
 pub async fn announce(
     controller: ControllerHandle,
     channel: ControllerChannel,
@@ -23,7 +22,7 @@ pub async fn announce(
 ) {
     let voting = auto_join::keep_voting(&controller, channel.clone(), &settings);
     let registered = keep_registered(controller.clone(), channel, settings.clone());
-    // This also ends while a controller does not answer.
+    // Cancellation also interrupts a request to an unresponsive controller.
     stopping.run_until_cancelled(futures::future::join(voting, registered)).await;
 }
 
@@ -39,6 +38,7 @@ async fn keep_registered(
             let knows = image.metadata_version().is_some_and(|level| level.has_controller_registration());
             knows && !controller_registration::is_registered(&image, &settings)
         };
+
         if is_due && !controller.is_active() {
             let request = controller_registration::request(&settings);
             match channel.call(move |_| request).await {

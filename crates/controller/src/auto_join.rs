@@ -23,16 +23,19 @@ pub(super) async fn keep_voting(
     if !settings.config.quorum.auto_join {
         return warn_of_lost_vote(controller, channel, settings).await;
     }
+
     let mut last = None;
     while let Ok(status) = controller.quorum_status().await {
         let voter =
             status.voters.iter().find(|it| it.id == settings.config.node_id).map(|it| it.directory_id);
         let can_join = status.kraft_version == KRaftVersion::Dynamic && controller.has_caught_up();
+
         if can_join && voter != Some(settings.identity.directory_id) {
             let code = match voter {
                 Some(former) => channel.remote(|_| removal(settings, former)).await.map(|it| it.error_code),
                 None => channel.remote(|_| addition(settings)).await.map(|it| it.error_code),
             };
+
             let outcome = code.ok().and_then(|code| ErrorCode::try_from(code).ok());
             if let Some(error) = outcome.filter(|_| last.replace((voter, outcome)) != Some((voter, outcome)))
             {
@@ -44,6 +47,7 @@ pub(super) async fn keep_voting(
                 );
             }
         }
+
         channel.pause(PAUSE).await;
     }
 }

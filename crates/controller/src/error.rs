@@ -7,17 +7,17 @@ use ottla_wire::{ErrorCode, Str};
 /// Messages repeat the client's input, and a string on the wire has at most 32,767 bytes.
 const MAX_MESSAGE_BYTES: usize = 8 << 10;
 
-/// The error for one topic or resource, as responses have it.
+/// The error for one topic or resource in a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicError {
     /// Kafka's error code.
     pub code: ErrorCode,
-    /// For people.
+    /// A human-readable explanation.
     pub message: Str,
 }
 
 impl TopicError {
-    /// A code with its message, which is shortened if a response cannot hold it.
+    /// Creates an error, truncating the message so that it fits in a response.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let mut message = message.into();
         if message.len() > MAX_MESSAGE_BYTES {
@@ -27,12 +27,12 @@ impl TopicError {
         Self { code, message: Str::from(message) }
     }
 
-    /// For access control entries on a node that has none.
+    /// The error for an ACL request to a node without an authorizer.
     pub fn no_authorizer() -> Self {
         Self::new(ErrorCode::SecurityDisabled, "No Authorizer is configured.")
     }
 
-    /// The error for a request whose timeout leaves no time at all.
+    /// The error for a request with a zero or negative timeout.
     pub(crate) fn out_of_time() -> Self {
         Self::new(
             ErrorCode::RequestTimedOut,
@@ -41,26 +41,26 @@ impl TopicError {
     }
 }
 
-/// For codes whose own text says enough.
+/// Uses the error code's default message.
 impl From<ErrorCode> for TopicError {
     fn from(code: ErrorCode) -> Self {
         Self::new(code, code.to_string())
     }
 }
 
-/// Why the controller has not done what it was asked.
+/// The reason that a controller operation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
-    /// It has stopped, or its log failed.
+    /// The controller has stopped, or its metadata log has failed.
     #[error(
         "the controller has stopped: its node is shutting down, or its metadata log failed; see that \
          node's log"
     )]
     Stopped,
-    /// The quorum has not taken the records.
+    /// The quorum did not accept the records.
     #[error(transparent)]
     Quorum(#[from] QuorumError),
-    /// The request is refused with this code.
+    /// The request was rejected with this error code.
     #[error("{0}")]
     Refused(ErrorCode),
 }

@@ -17,17 +17,16 @@ use tracing::{debug, info};
 
 use crate::ControllerHandle;
 
-/// How long a listener may take to accept. A broker that does not answer at all is left to its session.
+/// The connect timeout of a probe. A broker that does not respond at all is fenced by session expiry instead.
 const PROBE: Duration = Duration::from_millis(500);
-/// By then every voter that lives fetches metadata from a controller that has become active: it is told.
+/// The time within which every live voter fetches from a new active controller, which notifies the voters.
 const FOUND_BY_VOTERS: Duration = Duration::from_millis(300);
-/// The same for brokers that are no voters: they look for the controller themselves.
+/// The same for observers, which have to discover the new controller themselves.
 const FOUND_BY_OTHERS: Duration = Duration::from_secs(1);
-/// How long to wait before each check of the listeners, in milliseconds.
+/// The delay before each probe of a broker's listeners.
 const AGAIN_AFTER_MS: [u64; 5] = [0, 10, 40, 100, 250];
 
-/// The connection with a broker's heartbeats has ended. If its listeners refuse connections, too, the broker
-/// is fenced.
+/// Fences a broker whose heartbeat connection has closed, if its listeners also refuse connections.
 pub async fn connection_ended(controller: &ControllerHandle, id: i32, epoch: i64) {
     let image = controller.image();
     let since = clock::monotonic_ms();
@@ -39,13 +38,15 @@ pub async fn connection_ended(controller: &ControllerHandle, id: i32, epoch: i64
     }
 }
 
-/// Checks the listeners of all brokers whenever this node becomes the active controller, until `stopping`. It
-/// has no connections from them yet that could end. A broker that fetches metadata lives, though its
-/// listeners refuse: on Kubernetes a pod that is to stop has left its Services already. If half of the
-/// brokers or more refuse, it is rather this node that is cut off. All brokers are checked at the same time,
-/// so that a dead one is fenced without waiting for the others.
+/// Probes all brokers whenever this node becomes the active controller, because it has no heartbeat
+/// connections to watch yet. Runs until `stopping` is canceled.
+///
+/// A broker that fetches metadata is alive even if its listeners refuse connections: on Kubernetes, a
+/// terminating pod has already been removed from its Services. If half of the brokers or more refuse, this
+/// node is probably the one that is partitioned. The probes run concurrently, so a dead broker is fenced
+/// without waiting for the others.
 pub async fn look_when_active(controller: ControllerHandle, node_id: i32, stopping: CancellationToken) {
-    // This also ends while a listener does not answer.
+    // Cancellation also interrupts a probe of an unresponsive listener.
     stopping.run_until_cancelled(look_whenever_active(controller, node_id)).await;
 }
 
@@ -60,10 +61,11 @@ async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
             let others = all.iter().filter(|broker| broker.id != node_id);
             let gone = AtomicUsize::new(0);
             let disconnected_leader = controller.take_disconnected_leader().await;
+
             let look = async |broker: &BrokerImage| {
                 if soon_refuses(broker).await && (gone.fetch_add(1, Ordering::Relaxed) + 1) * 2 < all.len() {
                     let is_voter = image.cluster.controllers.contains_key(&broker.id);
-                    // A closed connection and a refusal are both signals, so there is nothing to wait for.
+                    // The previous leader's closed connection is already the second signal, so skip the wait.
                     if disconnected_leader != Some(broker.id) {
                         sleep(if is_voter { FOUND_BY_VOTERS } else { FOUND_BY_OTHERS }).await;
                     }
@@ -74,6 +76,7 @@ async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
             };
             join_all(others.map(|broker| look(broker))).await;
         }
+
         if leader.changed().await.is_err() {
             return;
         }
@@ -98,8 +101,8 @@ async fn fence(controller: &ControllerHandle, broker: &BrokerImage, since: i64) 
     }
 }
 
-/// Whether the broker's listeners refuse connections within a moment. A killed process closes its sockets one
-/// after the other, in any order, so one check is not enough.
+/// Returns whether the broker's listeners start to refuse connections within a few probes. A killed process
+/// closes its sockets one by one in any order, so one probe is not enough.
 async fn soon_refuses(broker: &BrokerImage) -> bool {
     for pause in AGAIN_AFTER_MS {
         sleep(Duration::from_millis(pause)).await;
@@ -110,7 +113,6 @@ async fn soon_refuses(broker: &BrokerImage) -> bool {
     false
 }
 
-/// Whether all listeners of the broker refuse connections.
 async fn is_gone(broker: &BrokerImage) -> bool {
     let refusals = join_all(broker.endpoints.iter().map(|it| refuses(address(&it.host, it.port)))).await;
     !refusals.is_empty() && refusals.into_iter().all(|refused| refused)

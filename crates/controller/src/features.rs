@@ -14,16 +14,17 @@ use crate::partitions::elr;
 use crate::state::Controller;
 use crate::{ControllerError, Decision, TopicError};
 
-/// What an update of features must know about the quorum.
+/// The quorum state needed to validate a feature update.
 #[derive(Debug)]
 pub(crate) struct Voting {
-    /// Ids of the voters.
+    /// The node IDs of the voters.
     pub(crate) voters: Vec<i32>,
-    /// Whether the voters can be written to the log, which raising `kraft.version` requires; else why not.
+    /// `Ok` if the voter set can be written to the log, as upgrading `kraft.version` requires. Otherwise the
+    /// reason why it cannot.
     pub(crate) upgrade: Result<(), String>,
 }
 
-/// Which changes of a level the client allows.
+/// The kind of level change that the client allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UpgradeType {
     Upgrade,
@@ -32,7 +33,7 @@ enum UpgradeType {
     Unknown,
 }
 
-/// Finalises all levels in the request, or none.
+/// Finalizes all levels in the request, or none.
 pub(crate) fn update_features(
     image: &MetadataImage,
     request: &UpdateFeaturesRequest,
@@ -45,6 +46,7 @@ pub(crate) fn update_features(
     if request.feature_updates.iter().find(elr).is_some_and(|update| update.max_version_level > 0) {
         records.extend(elr::prepared(image, config));
     }
+
     let checked = request.feature_updates.iter().try_for_each(|update| {
         records.extend(check(image, update, upgrade_type(update, version), voting)?);
         Ok(())
@@ -56,9 +58,11 @@ pub(crate) fn update_features(
         );
         return Decision::answer(refuse(&TopicError::new(error.code, message)));
     }
+
     if request.validate_only {
         records.clear();
     }
+
     let result = |update: &FeatureUpdateKey| UpdatableFeatureResult {
         feature: update.feature.clone(),
         // Kafka's text for success.
@@ -72,7 +76,7 @@ pub(crate) fn update_features(
     }
 }
 
-/// The answer if nothing is changed.
+/// Builds a response with a top-level error.
 pub fn refuse(error: &TopicError) -> UpdateFeaturesResponse {
     UpdateFeaturesResponse {
         error_code: error.code.code(),
@@ -92,7 +96,7 @@ fn upgrade_type(update: &FeatureUpdateKey, version: i16) -> UpgradeType {
 }
 
 impl Controller {
-    /// Finalises all levels in the request, or none.
+    /// Finalizes all levels in the request, or none.
     pub(super) fn update_features(
         &mut self,
         request: &UpdateFeaturesRequest,
@@ -106,9 +110,11 @@ impl Controller {
             voters: self.quorum.status().voters.iter().map(|voter| voter.id).collect(),
             upgrade: self.quorum.check_upgrade().map_err(|error| error.to_string()),
         };
+
         let decision = update_features(self.image(), request, version, &self.settings.config, &voting);
         let is_refused = decision.response.error_code != ErrorCode::None.code();
         let response = self.write(decision)?;
+
         if raises && !is_refused && !request.validate_only {
             self.upgrade_voters()?;
             tracing::info!("upgraded to a dynamic controller quorum: kraft.version is now {level}");
@@ -122,7 +128,7 @@ fn invalid(name: &str, level: i16, reason: &str) -> TopicError {
     TopicError::new(ErrorCode::InvalidUpdateVersion, message)
 }
 
-/// Checks that the features on which a level depends stay or become high enough.
+/// Checks that all feature dependencies are still met after the updates.
 fn check_dependencies(image: &MetadataImage, updates: &[FeatureUpdateKey]) -> Result<(), TopicError> {
     let asked = |name: &str| updates.iter().rev().find(|update| &*update.feature == name);
     let before = |name: &str| image.features.level(name);
@@ -144,6 +150,7 @@ fn check(
     let level = update.max_version_level;
     let current = image.features.level(name);
     let invalid = |reason: &str| Err(invalid(name, level, reason));
+
     if upgrade == UpgradeType::Unknown {
         let message = "The controller does not support the given upgrade type.";
         return Err(TopicError::new(ErrorCode::InvalidUpdateVersion, message));
@@ -163,6 +170,7 @@ fn check(
     if level > current && upgrade != UpgradeType::Upgrade {
         return invalid("Can't downgrade to a newer version.");
     }
+
     match name {
         MetadataVersion::FEATURE => check_metadata_downgrade(current, level, upgrade)?,
         KRaftVersion::FEATURE if level < current => {
@@ -176,6 +184,7 @@ fn check(
         }
         _ => {}
     }
+
     Ok(Some(MetadataRecord::FeatureLevel(FeatureLevelRecord {
         name: Str::from(name),
         feature_level: level,
@@ -193,9 +202,8 @@ fn not_served(name: &str, level: i16) -> Option<String> {
     }
 }
 
-/// Why some node of the cluster does not support the level, if so. A node that does not name a feature
-/// supports only level 0. Where controllers register, a voter that has not done so counts as not supporting
-/// anything.
+/// Returns a reason if any node does not support the level. A node that does not list a feature supports only
+/// level 0. If `metadata.version` has controller registration, an unregistered voter supports nothing.
 fn not_served_by_all(image: &MetadataImage, name: &str, level: i16, voters: &[i32]) -> Option<String> {
     let reason =
         |kind: &str, id: i32, ranges: &[FeatureRange]| match ranges.iter().find(|range| &*range.name == name)
@@ -205,6 +213,7 @@ fn not_served_by_all(image: &MetadataImage, name: &str, level: i16, voters: &[i3
             None if level == 0 => None,
             None => Some(format!("{kind} {id} does not support this feature.")),
         };
+
     let mut controllers = image.cluster.controllers.values();
     let mut brokers = image.cluster.brokers.values();
     controllers
@@ -217,12 +226,13 @@ fn not_served_by_all(image: &MetadataImage, name: &str, level: i16, voters: &[i3
         })
 }
 
-/// Refuses to lower `metadata.version` if the metadata may need the current level.
+/// Rejects a `metadata.version` downgrade that could lose metadata.
 fn check_metadata_downgrade(current: i16, level: i16, upgrade: UpgradeType) -> Result<(), TopicError> {
     let changed = (level.saturating_add(1)..=current).any(MetadataVersion::changes_metadata);
     if !changed {
         return Ok(());
     }
+
     let reason = match upgrade {
         UpgradeType::UnsafeDowngrade => "Unsafe metadata downgrade is not supported in this version.",
         _ => "Refusing to perform the requested downgrade because it might delete metadata information.",

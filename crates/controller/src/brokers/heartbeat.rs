@@ -1,14 +1,14 @@
-//! BrokerHeartbeat: renews a broker's session, and takes its requested state and failed log directories. The
-//! response says whether the broker is fenced and whether it may shut down.
+//! BrokerHeartbeat: renews a broker's session, and applies the state it requests and the log directory
+//! failures it reports. The response indicates whether the broker is fenced and whether it may shut down.
 //!
 //! ```text
 //! fenced ──(caught up, wants no fence)──> unfenced ──(wants to shut down, leads partitions)──> shutting down
 //!    ^──────(wants the fence, or must stop now)──┴──(leads nothing, and all brokers know it)────────┘
 //! ```
 //!
-//! If the cluster cannot stay available without a broker that wants to shut down, the shutdown request is
-//! removed from its heartbeat before it arrives here. A broker that will wait no longer also requests a
-//! fence. Its shutdown request is then kept, and its leadership moves to other brokers.
+//! If shutting a broker down would make the cluster unavailable, the caller clears `want_shut_down` before
+//! the heartbeat gets here. A broker that cannot wait any longer also sets `want_fence`. Its shutdown request
+//! is then honored, and its leadership moves to other brokers.
 
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::BrokerImage;
@@ -23,18 +23,18 @@ use crate::partitions::leadership;
 use crate::{ControllerError, Decision};
 use BrokerControlState::{ControlledShutdown, Fenced, ShutdownNow, Unfenced};
 
-/// What a broker is to the controller, by Kafka's names.
+/// A broker's state as seen by the controller. The names are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BrokerControlState {
     Fenced,
     Unfenced,
-    /// The broker leads nothing any more, but not all others know it yet.
+    /// Leadership has moved off the broker, but not all other brokers have seen that yet.
     ControlledShutdown,
-    /// The broker may stop at once. It is fenced.
+    /// The broker is fenced and may shut down immediately.
     ShutdownNow,
 }
 
-/// Takes a heartbeat, and brings the broker into its next state.
+/// Handles a heartbeat and moves the broker to its next state.
 ///
 /// # Errors
 /// `STALE_BROKER_EPOCH`: the broker is not registered with this epoch.
@@ -49,10 +49,12 @@ pub(crate) fn heartbeat(
     let epoch = request.broker_epoch;
     let broker = view.broker_at(id, epoch)?;
     let registered_at = brokers.registered_at(id, epoch);
+
     let before = current(brokers, broker);
-    // A broker that has begun to stop does not come back in the same run.
+    // A broker that has entered controlled shutdown is never unfenced again in the same incarnation.
     let ready = request.current_metadata_offset >= registered_at && !broker.in_controlled_shutdown;
     let next = next(view, brokers, before, request, ready);
+
     let mut draft = Draft::new(view.image);
     if next != before {
         draft.push(transition(view, next, id, epoch)?);
@@ -61,6 +63,7 @@ pub(crate) fn heartbeat(
     offline_directories(view, &mut draft, request);
     leave_stalled_directories(view, &mut draft, request);
     cordoned_directories(view, &mut draft, request);
+
     let records = draft.into_records();
     let end = next_offset.saturating_add(i64::try_from(records.len()).unwrap_or(i64::MAX));
     let last_offset = end.saturating_sub(1);
@@ -70,6 +73,7 @@ pub(crate) fn heartbeat(
         ShutdownNow => brokers.end(id),
         ControlledShutdown | Unfenced => {}
     }
+
     let response = BrokerHeartbeatResponse {
         is_caught_up: request.current_metadata_offset >= registered_at,
         is_fenced: matches!(next, Fenced | ShutdownNow),
@@ -80,7 +84,6 @@ pub(crate) fn heartbeat(
     Ok(Decision { records, response })
 }
 
-/// The answer if nothing is done.
 pub(crate) fn refuse(code: ErrorCode) -> BrokerHeartbeatResponse {
     BrokerHeartbeatResponse { error_code: code.code(), ..Default::default() }
 }
@@ -89,7 +92,7 @@ fn current(brokers: &Brokers, broker: &BrokerImage) -> BrokerControlState {
     if broker.fenced {
         Fenced
     } else if broker.in_controlled_shutdown && brokers.shutdown_offset(broker.id, broker.epoch).is_some() {
-        // Checks the metadata, too, because the change may not have been written.
+        // Check the image as well as the session, because the change may not have been written.
         ControlledShutdown
     } else {
         Unfenced
@@ -117,7 +120,7 @@ fn next(
     }
 }
 
-/// Whether all active brokers have the metadata in which others lead this broker's partitions.
+/// Whether all active brokers have caught up to the records that moved leadership off this broker.
 fn everybody_knows(view: &View<'_>, brokers: &Brokers, request: &BrokerHeartbeatRequest) -> bool {
     let needed = brokers.shutdown_offset(request.broker_id, request.broker_epoch);
     match (needed, brokers.lowest_active_offset(view.image)) {
@@ -140,7 +143,7 @@ fn transition(
     Ok(decision?.records)
 }
 
-/// Takes the broker's leadership away for partitions in log directories that have failed (KIP-858).
+/// Moves leadership off the broker for partitions in failed log directories (KIP-858).
 fn offline_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
     let Some(broker) = view.image.broker(request.broker_id) else { return };
     let failed = |directory: &Uuid| request.offline_log_dirs.contains(directory);
@@ -148,12 +151,13 @@ fn offline_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeart
     if lost.is_empty() || online.is_empty() || !view.level().has_directory_assignment() {
         return;
     }
+
     let changes = leadership::leave_directories(&view.over(draft.image()), broker.id, &lost);
     draft.push(changes);
     draft.push([registration::change(broker.id, broker.epoch, |record| record.log_dirs = online)]);
 }
 
-/// Hands the partitions in stalled log directories to their other in-sync replicas.
+/// Moves leadership of partitions in stalled log directories to other in-sync replicas.
 fn leave_stalled_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
     let Some(broker) = view.image.broker(request.broker_id) else { return };
     let stalled: Vec<Uuid> =
@@ -164,12 +168,13 @@ fn leave_stalled_directories(view: &View<'_>, draft: &mut Draft, request: &Broke
     }
 }
 
-/// Notes which log directories get no new partitions, if `metadata.version` has a place for it.
+/// Records the cordoned log directories, which get no new partitions, if `metadata.version` supports it.
 fn cordoned_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
     let (Some(broker), Some(cordoned)) = (view.image.broker(request.broker_id), &request.cordoned_log_dirs)
     else {
         return;
     };
+
     let mut known = broker.cordoned_log_dirs.clone().unwrap_or_default();
     let mut wanted = cordoned.clone();
     known.sort_unstable();
@@ -177,6 +182,7 @@ fn cordoned_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHear
     if known == wanted || !view.level().has_cordoned_log_dirs() {
         return;
     }
+
     let change = registration::change(broker.id, broker.epoch, |record| {
         record.cordoned_log_dirs = Some(cordoned.clone());
     });

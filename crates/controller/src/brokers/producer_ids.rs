@@ -8,19 +8,18 @@ use ottla_wire::records::metadata::ProducerIdsRecord;
 use crate::metadata::view::View;
 use crate::{ControllerError, Decision};
 
-/// The number of ids in a block.
 const BLOCK_SIZE: i64 = 1000;
 
-/// The producer ids that a broker may give out.
+/// A range of producer IDs that a broker may assign to producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
-    /// First id of the block.
+    /// The first ID in the block.
     pub first: i64,
-    /// Number of ids.
+    /// The number of IDs.
     pub len: i64,
 }
 
-/// Handles AllocateProducerIds: takes the next block.
+/// Handles AllocateProducerIds by reserving the next block.
 ///
 /// # Errors
 /// `STALE_BROKER_EPOCH`: the broker is not registered with the epoch.
@@ -34,6 +33,7 @@ pub(crate) fn allocate(
     let first = image.producer_ids.next;
     let next =
         first.checked_add(BLOCK_SIZE).ok_or(ControllerError::Refused(ErrorCode::UnknownServerError))?;
+
     let record = ProducerIdsRecord {
         broker_id,
         broker_epoch: broker.epoch,
@@ -46,7 +46,6 @@ pub(crate) fn allocate(
     })
 }
 
-/// The response for the broker.
 pub(crate) fn response(result: Result<ProducerIdBlock, ControllerError>) -> AllocateProducerIdsResponse {
     match result {
         Ok(block) => AllocateProducerIdsResponse {

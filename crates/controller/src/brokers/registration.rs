@@ -17,34 +17,34 @@ use crate::metadata::view::View;
 use crate::partitions::leadership;
 use crate::{ControllerError, Decision};
 
-/// The first version in which a broker says how it was shut down (KIP-966).
+/// The first request version with `previous_broker_epoch`, which signals a clean shutdown (KIP-966).
 const FIRST_WITH_PREVIOUS_EPOCH: i16 = 3;
 
-/// What a broker says about itself when it starts.
+/// The details that a broker registers at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerRegistration {
     /// `node.id`.
     pub id: i32,
-    /// Id of this run of the process.
+    /// Unique to each start of the broker process.
     pub incarnation_id: Uuid,
     /// Advertised listeners.
     pub endpoints: Vec<Endpoint>,
     /// `broker.rack`.
     pub rack: Option<Str>,
-    /// Ids of its log directories.
+    /// The IDs of the broker's log directories.
     pub log_dirs: Vec<Uuid>,
-    /// The epoch that the broker had when it was last shut down cleanly. -1 if it was not, or if the broker
-    /// or one of its log directories is new: then some directory may lack records that the broker had.
+    /// The broker epoch at the last clean shutdown. It is -1 after an unclean shutdown, or if the broker or
+    /// one of its log directories is new, because records may have been lost in these cases.
     pub previous_epoch: i64,
 }
 
 impl BrokerRegistration {
-    /// The advertised listeners as they are registered.
+    /// Converts advertised listeners to registration endpoints.
     pub fn endpoints(listeners: &[Listener]) -> Vec<Endpoint> {
         listeners.iter().map(endpoint).collect()
     }
 
-    /// The endpoints as a request has them.
+    /// Converts endpoints to the listeners of a registration request.
     pub fn listeners(endpoints: &[Endpoint]) -> Vec<broker_registration_request::Listener> {
         let listener = |endpoint: &Endpoint| broker_registration_request::Listener {
             name: endpoint.name.clone(),
@@ -56,7 +56,7 @@ impl BrokerRegistration {
         endpoints.iter().map(listener).collect()
     }
 
-    /// The request that registers the broker, for the newest version.
+    /// Builds the registration request for the latest API version.
     pub fn request(&self, cluster_id: Str) -> BrokerRegistrationRequest {
         let feature = |feature: features::SupportedFeature| broker_registration_request::Feature {
             name: Str::from(feature.name),
@@ -64,6 +64,7 @@ impl BrokerRegistration {
             max_supported_version: feature.max,
             ..Default::default()
         };
+
         BrokerRegistrationRequest {
             broker_id: self.id,
             cluster_id,
@@ -79,12 +80,12 @@ impl BrokerRegistration {
     }
 }
 
-/// Registers a broker. It is fenced, and gets a new epoch: the offset of the decision's first record. It
-/// loses the leadership that an earlier run had. If the same run registers again, it only changes its
-/// registration.
+/// Registers a broker. A new incarnation starts fenced, and its epoch is the offset of the decision's first
+/// record. It loses any leadership that the previous incarnation had. If the same incarnation registers
+/// again, its registration is only amended.
 ///
 /// # Errors
-/// Kafka's error codes.
+/// The same error codes as Kafka for an invalid, duplicate or unsupported registration.
 pub(crate) fn register_broker(
     view: &View<'_>,
     brokers: &mut Brokers,
@@ -100,6 +101,7 @@ pub(crate) fn register_broker(
     let level = image.metadata_version().ok_or(refused(ErrorCode::UnsupportedVersion))?;
     check_directories(image, request, level)?;
     check_features(image, request)?;
+
     let amended = earlier.filter(|broker| broker.incarnation_id == request.incarnation_id);
     let mut records = Vec::new();
     if amended.is_none() {
@@ -112,6 +114,7 @@ pub(crate) fn register_broker(
         };
         brokers.end(id);
     }
+
     let epoch = amended.map_or(next_offset, |broker| broker.epoch);
     records.push(MetadataRecord::RegisterBroker(record(request, level, epoch, amended)));
     let offset = next_offset.saturating_add(i64::try_from(records.len()).unwrap_or(i64::MAX)) - 1;
@@ -132,13 +135,14 @@ fn check_identity(
     if request.is_migrating_zk_broker {
         return Err(refused(ErrorCode::BrokerIdNotRegistered));
     }
+
     let another = earlier.is_some_and(|broker| {
         broker.incarnation_id != request.incarnation_id && brokers.is_live(broker.id, broker.epoch, now)
     });
     if another { Err(refused(ErrorCode::DuplicateBrokerRegistration)) } else { Ok(()) }
 }
 
-/// Checks the ids of the log directories. `metadata.version` has none before KIP-858.
+/// Validates the log directory IDs, if `metadata.version` supports them (KIP-858).
 fn check_directories(
     image: &MetadataImage,
     request: &BrokerRegistrationRequest,
@@ -147,12 +151,14 @@ fn check_directories(
     if !level.has_directory_assignment() {
         return Ok(());
     }
+
     let distinct: BTreeSet<&Uuid> = request.log_dirs.iter().collect();
     let anothers = |directory: &Uuid| {
         let mut others = image.cluster.brokers.values().filter(|broker| broker.id != request.broker_id);
         others.any(|broker| broker.log_dirs.contains(directory))
     };
     let bad = |directory: &Uuid| is_reserved(directory) || anothers(directory);
+
     if request.log_dirs.is_empty()
         || distinct.len() != request.log_dirs.len()
         || request.log_dirs.iter().any(bad)
@@ -162,17 +168,18 @@ fn check_directories(
     Ok(())
 }
 
-/// The first hundred ids are reserved for special meanings.
+/// The first 100 directory IDs are reserved as sentinel values.
 fn is_reserved(directory: &Uuid) -> bool {
     matches!(directory.as_bytes(), [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, last] if *last < 100)
 }
 
-/// The broker must support all finalised features.
+/// The broker must support all finalized features.
 fn check_features(image: &MetadataImage, request: &BrokerRegistrationRequest) -> Result<(), ControllerError> {
     let served = |name: &str| request.features.iter().find(|feature| &*feature.name == name);
     if served(MetadataVersion::FEATURE).is_none() {
         return Err(refused(ErrorCode::InvalidRegistration));
     }
+
     let level = |name: &str| image.features.level(name);
     let out_of_range = request.features.iter().any(|feature| {
         !(feature.min_supported_version..=feature.max_supported_version).contains(&level(&feature.name))
@@ -204,6 +211,7 @@ fn record(
         ..Default::default()
     };
     let log_dirs = if level.has_directory_assignment() { request.log_dirs.clone() } else { Vec::new() };
+
     RegisterBrokerRecord {
         broker_id: request.broker_id,
         incarnation_id: request.incarnation_id,
@@ -219,17 +227,18 @@ fn record(
     }
 }
 
-/// Unfences a broker. Partitions without a leader may have waited for it.
+/// Unfences a broker, and elects it for leaderless partitions where it is eligible.
 pub(crate) fn unfence_broker(view: &View<'_>, id: i32, epoch: i64) -> Result<Decision<()>, ControllerError> {
     if !check_epoch(view.image, id, epoch)?.fenced {
         return Ok(Decision::answer(()));
     }
+
     let mut records = vec![change(id, epoch, |record| record.fenced = -1)];
     records.extend(leadership::join(view, id));
     Ok(Decision { records, response: () })
 }
 
-/// Begins the controlled shutdown of a broker: it leads nothing from now on.
+/// Starts a broker's controlled shutdown by moving all leadership off it.
 pub(crate) fn controlled_shutdown(
     view: &View<'_>,
     id: i32,
@@ -241,11 +250,12 @@ pub(crate) fn controlled_shutdown(
     Ok(Decision { records, response: () })
 }
 
-/// Fences a broker that has stopped, or is silent.
+/// Fences a broker that has shut down or stopped sending heartbeats.
 pub(crate) fn fence_broker(view: &View<'_>, id: i32, epoch: i64) -> Result<Decision<()>, ControllerError> {
     if check_epoch(view.image, id, epoch)?.fenced {
         return Ok(Decision::answer(()));
     }
+
     let mut records = leadership::leave(view, id);
     records.push(change(id, epoch, |record| record.fenced = 1));
     Ok(Decision { records, response: () })
@@ -261,10 +271,12 @@ pub(crate) fn unregister_broker(
     id: i32,
 ) -> Result<Decision<()>, ControllerError> {
     let broker = view.image.broker(id).ok_or(refused(ErrorCode::BrokerIdNotRegistered))?;
+
     let mut draft = Draft::new(view.image);
     draft.push(leadership::leave_for_good(view, id));
     let gone = UnregisterBrokerRecord { broker_id: id, broker_epoch: broker.epoch, ..Default::default() };
     draft.push([MetadataRecord::UnregisterBroker(gone)]);
+
     brokers.end(id);
     Ok(Decision { records: draft.into_records(), response: () })
 }
@@ -277,7 +289,7 @@ fn check_epoch(image: &MetadataImage, id: i32, epoch: i64) -> Result<&BrokerImag
     Ok(broker)
 }
 
-/// The record for a change of a broker's registration.
+/// Builds a `BrokerRegistrationChangeRecord` whose fields are filled in by `set`.
 pub(crate) fn change(
     broker_id: i32,
     broker_epoch: i64,
@@ -292,7 +304,7 @@ fn refused(code: ErrorCode) -> ControllerError {
     ControllerError::Refused(code)
 }
 
-/// A listener as it is registered.
+/// Converts a listener to a registration endpoint.
 pub(crate) fn endpoint(listener: &Listener) -> Endpoint {
     Endpoint {
         name: Str::from(listener.name.as_str()),

@@ -13,18 +13,17 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ottla_quorum::MetadataImage;
 
-/// How many intervals must be known to tell a broker's habit.
+/// The number of heartbeat intervals needed to estimate a broker's usual interval.
 const HABIT: usize = 4;
-/// Shorter intervals say nothing about a broker's habit.
+/// Shorter intervals are left out of the estimate.
 const SHORTEST_HABIT_MS: i64 = 200;
-/// A silence is strange if it is so many times as long as the longest usual interval.
+/// A heartbeat is overdue after this multiple of the longest recent interval.
 const STRANGE: i64 = 4;
-/// No shorter silence is strange.
+/// The lower bound of the early fencing timeout.
 const SHORTEST_SILENCE_MS: i64 = 2500;
-/// The sessions are checked at least so often. If a check comes much later, the controller stood still.
+/// The longest time between expiry checks. A much later check means that the controller stalled.
 const LOOK_MS: i64 = 250;
 
-/// The sessions of brokers.
 #[derive(Clone, Debug)]
 pub(crate) struct Brokers {
     session_timeout_ms: i64,
@@ -36,23 +35,23 @@ pub(crate) struct Brokers {
 struct Session {
     epoch: i64,
     contact_ms: i64,
-    /// The log end that must be committed before the last heartbeat is answered.
+    /// The log end offset that must be committed before the last heartbeat gets its response.
     awaits_commit: Option<i64>,
-    /// When a heartbeat last waited for that.
+    /// The last time at which a heartbeat response was waiting for a commit.
     waited_ms: i64,
-    /// Whether this controller has heard from the broker itself.
+    /// Whether the broker has contacted this controller. False for a session created on failover.
     heard: bool,
     /// Whether the broker fetches metadata from this controller, even if it has sent no heartbeat.
     fetches: bool,
-    /// The last intervals between two contacts.
+    /// The most recent intervals between contacts.
     gaps: VecDeque<i64>,
-    /// The offset of the newest metadata that the broker has; -1 if it has not said.
+    /// The broker's latest metadata offset, or -1 if it has not reported one.
     metadata_offset: i64,
-    /// The offset of its registration, if this controller has written that.
+    /// The offset of the registration record, if this controller wrote it.
     registered_at: Option<i64>,
-    /// The offset of the last change that took its leadership away, during a controlled shutdown.
+    /// During a controlled shutdown, the offset of the last record that moved leadership off the broker.
     shutdown_offset: Option<i64>,
-    /// Since when the broker wants to stop.
+    /// When the broker first requested a shutdown.
     told_to_stop_ms: Option<i64>,
 }
 
@@ -73,24 +72,25 @@ impl Session {
         }
     }
 
-    /// Notes an interval between two contacts. Short ones say nothing about the broker's habit: it may be
-    /// waiting for something, and then sends heartbeats quickly.
+    /// Ignores short intervals: a broker that is waiting for something sends heartbeats faster than usual.
     fn note_gap(&mut self, gap: i64) {
         if gap < SHORTEST_HABIT_MS {
             return;
         }
+
         self.gaps.push_back(gap);
         if self.gaps.len() > HABIT {
             self.gaps.pop_front();
         }
     }
 
-    /// Whether the broker has been silent for longer than is normal for it.
+    /// Whether the early fencing timeout has passed.
     fn is_strange(&self, now: i64) -> bool {
         self.patience().is_some_and(|patience| self.silence(now) > patience)
     }
 
-    /// Brokers that fall silent together have left this state before the first of them is strange.
+    /// Uses half the timeout, so that when several brokers fall silent together, none of them still counts as
+    /// responsive by the time the first is overdue.
     fn is_heard_lately(&self, now: i64) -> bool {
         self.patience().is_none_or(|patience| self.silence(now) <= patience / 2)
     }
@@ -99,12 +99,13 @@ impl Session {
         now.saturating_sub(self.contact_ms.max(self.waited_ms))
     }
 
-    /// How long a silence is normal; `None` while the broker's habit is unknown. A broker that does not even
-    /// fetch from a new controller has been silent since that became active.
+    /// The early fencing timeout, or `None` until there are enough samples. A broker that has not even
+    /// fetched from a new active controller counts as silent since the failover.
     fn patience(&self) -> Option<i64> {
         if !self.heard && !self.fetches {
             return Some(SHORTEST_SILENCE_MS);
         }
+
         let known = self.gaps.len() == HABIT;
         let longest = self.gaps.iter().max().copied().filter(|_| known)?;
         Some(longest.saturating_mul(STRANGE).max(SHORTEST_SILENCE_MS))
@@ -112,19 +113,18 @@ impl Session {
 }
 
 impl Brokers {
-    /// No broker is known yet.
     pub(crate) fn new(session_timeout_ms: i64) -> Self {
         Self { session_timeout_ms, sessions: BTreeMap::new(), looked_ms: None }
     }
 
-    /// This controller has become active. All unfenced brokers have a whole session to be heard.
+    /// Starts a fresh session for every unfenced broker when this controller becomes active.
     pub(crate) fn activate(&mut self, image: &MetadataImage, now: i64) {
         let unfenced = image.cluster.brokers.values().filter(|broker| !broker.fenced);
         self.sessions = unfenced.map(|broker| (broker.id, Session::new(broker.epoch, now))).collect();
         self.looked_ms = Some(now);
     }
 
-    /// Notes that a request of the broker has arrived. Nobody has checked yet whether the broker has sent it.
+    /// Records the arrival of a request with this broker ID and epoch. The sender has not been verified yet.
     pub(crate) fn contact(&mut self, id: i32, epoch: i64, now: i64) {
         if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.epoch == epoch) {
             if session.heard {
@@ -135,36 +135,37 @@ impl Brokers {
         }
     }
 
-    /// Whether the broker was heard at that time or later.
+    /// Whether the broker contacted this controller at or after `since`.
     pub(crate) fn was_heard(&self, id: i32, epoch: i64, since: i64) -> bool {
         self.sessions.get(&id).is_some_and(|it| it.epoch == epoch && it.heard && it.contact_ms >= since)
     }
 
-    /// Notes that the node fetches metadata from this controller. So its process lives.
+    /// Records that the node fetches metadata from this controller, which proves that its process is running.
     pub(crate) fn fetches(&mut self, id: i32) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.fetches = true;
         }
     }
 
-    /// Notes that the record at `offset` registered the broker.
+    /// Records the broker's registration, which is at `offset` in the metadata log.
     pub(crate) fn register(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
         self.session(id, epoch, now).registered_at = Some(offset);
         self.contact(id, epoch, now);
     }
 
-    /// Notes a heartbeat. `offset` is that of the metadata which the broker has.
+    /// Records a heartbeat. `offset` is the broker's current metadata offset.
     pub(crate) fn heartbeat(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
         self.session(id, epoch, now).metadata_offset = offset;
         self.contact(id, epoch, now);
     }
 
-    /// Notes that the broker gets no response, and so sends no heartbeat, until `end` is committed.
+    /// Pauses the broker's timeout until `end` is committed. Until then it gets no response, and so sends no
+    /// further heartbeat.
     pub(crate) fn await_commit(&mut self, id: i32, end: i64) {
         self.sessions.entry(id).and_modify(|session| session.awaits_commit = Some(end));
     }
 
-    /// Notes the high watermark. Call this before [`Brokers::expired`].
+    /// Resumes the timeouts whose awaited offset is now committed. Call this before [`Self::expired`].
     pub(crate) fn committed(&mut self, high_watermark: i64, now: i64) {
         for session in self.sessions.values_mut().filter(|session| session.awaits_commit.is_some()) {
             session.waited_ms = now;
@@ -172,13 +173,13 @@ impl Brokers {
         }
     }
 
-    /// Whether the broker lives: this controller has heard from it, and not too long ago.
+    /// Whether the broker has contacted this controller within the session timeout.
     pub(crate) fn is_live(&self, id: i32, epoch: i64, now: i64) -> bool {
         self.sessions.get(&id).is_some_and(|it| it.epoch == epoch && it.heard && !self.is_expired(it, now))
     }
 
-    /// Ends the session of a broker that is gone or may stop. Another one with its id can then register at
-    /// once.
+    /// Ends the session of a broker that is down or may shut down. A new incarnation can then register
+    /// immediately.
     pub(crate) fn end(&mut self, id: i32) {
         self.sessions.remove(&id);
     }
@@ -190,37 +191,38 @@ impl Brokers {
         session.and_then(|session| session.registered_at).unwrap_or(epoch)
     }
 
-    /// Notes that the broker wants to stop. Returns since when it does.
+    /// Returns the time of the broker's first shutdown request.
     pub(crate) fn told_to_stop(&mut self, id: i32, epoch: i64, now: i64) -> i64 {
         *self.session(id, epoch, now).told_to_stop_ms.get_or_insert(now)
     }
 
-    /// Whether all brokers that serve want to stop, so that none is left that would miss another.
+    /// Whether all active brokers have requested a shutdown, in which case there is no availability to
+    /// protect.
     pub(crate) fn all_stop(&self, image: &MetadataImage) -> bool {
         let stops = |id: &i32| self.sessions.get(id).is_some_and(|session| session.told_to_stop_ms.is_some());
         image.cluster.brokers.values().filter(|broker| broker.is_active()).all(|broker| stops(&broker.id))
     }
 
-    /// Notes that a controlled shutdown has begun. The last change that took the broker's leadership away is
-    /// at `offset`.
+    /// Records the start of a controlled shutdown. `offset` is that of the last record that moved leadership
+    /// off the broker.
     pub(crate) fn begin_shutdown(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
         self.session(id, epoch, now).shutdown_offset = Some(offset);
     }
 
-    /// Notes that the broker is fenced, which ends a controlled shutdown.
+    /// Fencing ends any controlled shutdown.
     pub(crate) fn fenced(&mut self, id: i32) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.shutdown_offset = None;
         }
     }
 
-    /// The offset of the last change that the broker's controlled shutdown has led to. `None` if this
-    /// controller has granted none.
+    /// The offset of the last record written for the broker's controlled shutdown, or `None` if this
+    /// controller has not started one.
     pub(crate) fn shutdown_offset(&self, id: i32, epoch: i64) -> Option<i64> {
         self.sessions.get(&id).filter(|session| session.epoch == epoch)?.shutdown_offset
     }
 
-    /// The oldest metadata offset of all active brokers; `None` if there are none.
+    /// The lowest metadata offset among the active brokers, or `None` if there are none.
     pub(crate) fn lowest_active_offset(&self, image: &MetadataImage) -> Option<i64> {
         let active = image.cluster.brokers.values().filter(|broker| broker.is_active());
         active
@@ -231,13 +233,15 @@ impl Brokers {
             .min()
     }
 
-    /// The brokers whose sessions are over, the longest silent first. They are returned again until
-    /// [`Brokers::end`] is called.
+    /// The IDs and epochs of brokers whose sessions have expired, oldest contact first. They are returned
+    /// again until [`Self::end`] is called.
     pub(crate) fn expired(&mut self, now: i64) -> Vec<(i32, i64)> {
         self.forgive_stall(now);
+
         let over = |session: &Session| self.is_expired(session, now);
         let heard = self.sessions.values().filter(|it| !over(it) && it.is_heard_lately(now)).count();
         let most_are_heard = heard.saturating_mul(2) > self.sessions.len();
+
         let ended = self.sessions.iter().filter(|(_, it)| over(it) || (most_are_heard && it.is_strange(now)));
         let mut expired: Vec<_> =
             ended.map(|(id, session)| (session.contact_ms, *id, session.epoch)).collect();
@@ -245,8 +249,7 @@ impl Brokers {
         expired.into_iter().map(|(_, id, epoch)| (id, epoch)).collect()
     }
 
-    /// Undoes what was decided since `before`, because it could not be written. Contacts since then still
-    /// count.
+    /// Restores the state `before` after a failed write, but keeps the contacts recorded since.
     pub(crate) fn take_back(&mut self, before: Self) {
         for (id, later) in std::mem::replace(&mut self.sessions, before.sessions) {
             if let Some(session) = self.sessions.get_mut(&id).filter(|session| session.epoch == later.epoch) {
@@ -267,9 +270,9 @@ impl Brokers {
         session.silence(now) > self.session_timeout_ms
     }
 
-    /// Takes out the time in which the controller stood still: more than twice the usual time has passed
-    /// between two checks. The usual time still counts, so that even a controller that is always slow fences
-    /// silent brokers in the end.
+    /// Excludes a controller stall from the session timeouts. A stall is a gap of more than twice the usual
+    /// interval between checks. One interval still counts, so that even a consistently slow controller
+    /// eventually fences silent brokers.
     fn forgive_stall(&mut self, now: i64) {
         let since = now.saturating_sub(self.looked_ms.unwrap_or(now));
         self.looked_ms = Some(now);
@@ -277,13 +280,14 @@ impl Brokers {
         if since <= usual * 2 {
             return;
         }
+
         for session in self.sessions.values_mut() {
             session.contact_ms = session.contact_ms.saturating_add(since - usual).min(now);
             session.waited_ms = session.waited_ms.saturating_add(since - usual).min(now);
         }
     }
 
-    /// The session of this registration. It replaces the session of an older one.
+    /// Gets or creates the session for this broker epoch, replacing any session with another epoch.
     fn session(&mut self, id: i32, epoch: i64, now: i64) -> &mut Session {
         let session = self.sessions.entry(id).or_insert_with(|| Session::new(epoch, now));
         if session.epoch != epoch {
@@ -299,8 +303,8 @@ mod tests {
 
     use super::*;
 
-    /// Thirty brokers with staggered heartbeats. Those below `silent` send none from 5 s on. With
-    /// `commit_at`, the responses to their last ones wait until then. Returns how many are fenced by `end`.
+    /// Simulates 30 brokers with staggered heartbeats. Those with IDs below `silent` stop after 5 s.
+    /// `commit_at` delays the responses to their last heartbeats. Returns how many are fenced by `end`.
     fn fenced(silent: i32, commit_at: Option<i64>, end: i64) -> usize {
         let mut brokers = Brokers::new(9_000);
         let mut fenced = BTreeSet::new();
@@ -312,6 +316,7 @@ mod tests {
                     brokers.await_commit(id, 1);
                 }
             }
+
             if now % 100 == 0 {
                 brokers.committed(commit_at.is_some_and(|at| at <= now).into(), now);
                 fenced.extend(brokers.expired(now));

@@ -1,5 +1,5 @@
-//! How this node's broker reaches the active controller: by a call if that is this node, otherwise over a
-//! connection.
+//! The broker's channel to the active controller: a direct call if the controller is on this node, otherwise
+//! a network connection.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -21,19 +21,18 @@ use crate::handle::ControllerHandle;
 use crate::mutation_quota::Unlimited;
 use crate::task::Leadership;
 
-/// The longest response of a controller, in bytes.
 const LONGEST_ANSWER: usize = 16 << 20;
 
-/// A request of a broker to the active controller.
+/// A request that a broker sends to the active controller.
 pub trait ControllerRequest: Request + Send + Sync {
-    /// Decides the request, if this node is the active controller.
+    /// Handles the request without a connection, when this node is the active controller.
     fn decide(
         self,
         controller: &ControllerHandle,
         version: i16,
     ) -> impl Future<Output = Self::Response> + Send;
 
-    /// The error of the whole response, if it has one.
+    /// The response's top-level error code.
     fn error_code(response: &Self::Response) -> i16;
 }
 
@@ -43,11 +42,11 @@ pub struct ControllerChannel {
     controller: ControllerHandle,
     options: Options,
     connection: Option<(Leadership, Connection)>,
-    /// What the controller serves to which a clone has last connected.
+    /// The API versions of the controller that any clone of this channel last connected to.
     served: Arc<Mutex<Option<Served>>>,
 }
 
-/// A controller, by its leadership, and the versions that it serves.
+/// A quorum leader and the API versions that it supports.
 type Served = (Leadership, Arc<Versions>);
 
 impl Clone for ControllerChannel {
@@ -59,20 +58,20 @@ impl Clone for ControllerChannel {
 }
 
 impl ControllerChannel {
-    /// The channel calls itself `client_id`. It gives up a controller that does not answer within `deadline`.
+    /// Creates a channel that identifies itself as `client_id`. Remote requests time out after `deadline`.
     pub fn new(controller: ControllerHandle, client_id: Str, deadline: Duration) -> Self {
         let security = controller.links().to_controllers();
         let options = Options { client_id, deadline, longest_answer: LONGEST_ANSWER, security };
         Self { controller, options, connection: None, served: Arc::default() }
     }
 
-    /// The newest metadata that this node knows to be committed.
+    /// The latest committed metadata on this node.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.controller.image()
     }
 
-    /// The versions that the active controller serves, if that is another node to which there was a
-    /// connection.
+    /// The API versions that the active controller supports. `None` if it runs on this node, or if there has
+    /// been no connection to it yet.
     pub fn served(&self) -> Option<Arc<Versions>> {
         let leader = self.controller.leader();
         let now = leader.borrow();
@@ -81,11 +80,11 @@ impl ControllerChannel {
         Some(Arc::clone(versions))
     }
 
-    /// Sends a request once. `build` makes it for the version in which it is sent.
+    /// Sends a request without retrying. `build` creates it for the negotiated API version.
     ///
     /// # Errors
-    /// No controller is active or can be reached, or the node that was asked is not the active controller.
-    /// The request may be repeated after [`ControllerChannel::pause`].
+    /// There is no reachable active controller, or the contacted node is not the active controller. The
+    /// caller may retry after [`ControllerChannel::back_off`].
     pub async fn call<R: ControllerRequest>(
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
@@ -96,6 +95,7 @@ impl ControllerChannel {
         } else {
             self.remote(build).await?
         };
+
         if R::error_code(&response) == ErrorCode::NotController.code() {
             self.connection = None;
             return Err(PeerError("the contacted node is not the active controller".to_owned()));
@@ -103,19 +103,20 @@ impl ControllerChannel {
         Ok(response)
     }
 
-    /// As [`ControllerChannel::call`], for any request, and for a controller on another node.
+    /// Like [`ControllerChannel::call`], but accepts any request type and always uses the network.
     ///
     /// # Errors
-    /// As [`ControllerChannel::call`]. But the response may say that the node is not the active controller.
+    /// As for [`ControllerChannel::call`], except that `NOT_CONTROLLER` is returned in the response.
     pub async fn remote<R: Request + Send>(
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
         let told = |error: CallError| PeerError(error.to_string());
         let leader = self.controller.leader().borrow().clone();
-        // Taken out while it is in use: a call that is cancelled halfway must not leave a half-read
-        // connection.
+        // Take the connection out of `self`, so that a canceled call cannot leave a half-read connection
+        // behind.
         let known = self.connection.take().filter(|(known, _)| *known == leader);
+
         let exchange = async {
             let mut connection = match known {
                 Some((_, connection)) => connection,
@@ -130,31 +131,34 @@ impl ControllerChannel {
             let result = connection.send_for(build).await;
             Ok((connection, result))
         };
+
         let (connection, result) = tokio::select! {
             exchanged = exchange => exchanged?,
             () = self.overtaken(&leader) => return Err(PeerError("the active controller changed during the request".to_owned())),
         };
+
         if result.as_ref().err().is_none_or(CallError::is_harmless) {
             self.connection = Some((leader, connection));
         }
         result.map_err(told)
     }
 
-    /// Returns when another node leads. The node that was asked may then never answer.
+    /// Waits until another node leads the quorum. The contacted node may then never respond.
     async fn overtaken(&self, asked: &Leadership) {
         let mut leader = self.controller.leader();
-        // This fails only if the node's own controller has ended. The answer may still come.
+        // This fails only if the local controller has stopped. The response may still arrive.
         if leader.wait_for(|now| now.id != asked.id && now.id.is_some()).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Returns when another controller may be active, or after `time`.
+    /// Waits for `time`, or until the quorum's leadership changes.
     pub async fn pause(&self, time: Duration) {
         let mut leader = self.controller.leader();
         leader.mark_unchanged();
-        // This fails only if the node's own controller has ended. The caller must not repeat its request
-        // without any pause then.
+
+        // `changed` fails only if the local controller has stopped. Wait for the timeout in that case, so
+        // that the caller does not retry in a busy loop.
         let changed = async {
             if leader.changed().await.is_err() {
                 std::future::pending::<()>().await;
@@ -206,7 +210,7 @@ impl ControllerRequest for CreateTopicsRequest {
         controller.create_topics(self, Unlimited).await
     }
 
-    /// Each topic has its own error. If no controller is active, all have the same.
+    /// There is no top-level error code, but `NOT_CONTROLLER` is set on every topic.
     fn error_code(response: &Self::Response) -> i16 {
         response.topics.first().map_or(0, |topic| topic.error_code)
     }

@@ -1,4 +1,4 @@
-//! Sends Envelopes to the active controller, if that is another node (KIP-590).
+//! Forwards Envelope requests to an active controller on another node (KIP-590).
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use super::channel::ControllerChannel;
 /// How many idle connections are kept for later requests.
 const MAX_IDLE: usize = 4;
 
-/// The active controller, if that is another node.
+/// A client for an active controller on another node.
 pub trait RemoteController: Send + Sync + fmt::Debug {
-    /// Sends an Envelope to the node that is the active controller now.
+    /// Sends an Envelope request to the current active controller.
     fn send(&self, request: EnvelopeRequest) -> BoxFuture<'static, Result<EnvelopeResponse, PeerError>>;
 }
 
-/// Connections to the active controller: one for each request in progress.
+/// A pool of connections to the active controller, with one connection per in-flight request.
 #[derive(Debug)]
 pub struct ControllerConnections(Arc<Pool>);
 
@@ -30,7 +30,7 @@ struct Pool {
 }
 
 impl ControllerConnections {
-    /// Makes connections like `channel`.
+    /// Creates a pool whose connections are clones of `channel`.
     pub fn new(channel: ControllerChannel) -> Self {
         Self(Arc::new(Pool { channel, idle: Mutex::default() }))
     }
@@ -43,6 +43,7 @@ impl RemoteController for ControllerConnections {
             let idle = pool.idle.lock().pop();
             let mut channel = idle.unwrap_or_else(|| pool.channel.clone());
             let result = channel.remote(move |_| request).await;
+
             let mut idle = pool.idle.lock();
             if idle.len() < MAX_IDLE {
                 idle.push(channel);

@@ -17,7 +17,7 @@ use super::{check_result, target, twice};
 use crate::partitions::elr;
 use crate::{Decision, TopicError};
 
-/// Replaces configs. Resources that cannot be changed are refused one by one.
+/// Handles AlterConfigs. Each resource succeeds or fails independently.
 pub(crate) fn alter_configs(
     image: &MetadataImage,
     request: &AlterConfigsRequest,
@@ -35,6 +35,7 @@ pub(crate) fn alter_configs(
         let error = outcome.map(|changes| records.extend(changes)).err();
         responses.push(response(resource, error.as_ref()));
     }
+
     records.extend(elr::cleared(image, &records, config));
     if request.validate_only {
         records.clear();
@@ -42,13 +43,13 @@ pub(crate) fn alter_configs(
     Decision { records, response: AlterConfigsResponse { responses, ..Default::default() } }
 }
 
-/// The answer if nothing can be changed at all.
+/// Builds a response that fails every resource with `error`.
 pub fn refuse_all(request: &AlterConfigsRequest, error: &TopicError) -> AlterConfigsResponse {
     let responses = request.resources.iter().map(|resource| response(resource, Some(error))).collect();
     AlterConfigsResponse { responses, ..Default::default() }
 }
 
-/// The answer for one resource.
+/// Builds the response for one resource.
 pub fn response(resource: &AlterConfigsResource, error: Option<&TopicError>) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
         error_code: error.map_or(ErrorCode::None, |error| error.code).code(),
@@ -69,6 +70,7 @@ fn replace(
     let id = ConfigResource { resource_type: resource.resource_type, name: resource.resource_name.clone() };
     let current = image.configs.get(&id).map(|configs| (**configs).clone()).unwrap_or_default();
     check_result(image, &target, &current, &wanted, config)?;
+
     let record = |name: &Str, value: Option<&Str>| {
         MetadataRecord::Config(ConfigRecord {
             resource_type: resource.resource_type,
@@ -84,6 +86,7 @@ fn replace(
         .map(|(name, value)| record(name, Some(value)))
         .chain(gone.map(|name| record(name, None)))
         .collect();
+
     elr::check(image, &records)?;
     Ok(records)
 }
@@ -102,6 +105,7 @@ fn wanted(resource: &AlterConfigsResource, scope: Scope) -> Result<BTreeMap<Str,
             None => without_value.push(&*config.name),
         }
     }
+
     if twice {
         return invalid("Error due to duplicate config keys".to_owned());
     }

@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs: changes the configs of topics, brokers, groups and subscriptions to metrics.
+//! IncrementalAlterConfigs: changes the configs of topics, brokers, groups and client metrics subscriptions.
 
 pub(crate) mod legacy_alter;
 pub(crate) mod quotas;
@@ -22,17 +22,17 @@ use crate::partitions::elr;
 use crate::topics::{name, with_layers};
 use crate::{Decision, TopicError};
 
-/// The key that cordons log directories.
 const CORDONED: &str = "cordoned.log.dirs";
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// Applies APPEND or SUBTRACT. Takes the scope, the key, its current value and the given one.
+/// Applies APPEND or SUBTRACT. The arguments are the scope, the property name, its current value and the
+/// operand.
 type Edit = fn(Scope, &str, Option<&str>, &str) -> Result<String, ConfigError>;
 
-/// The resource whose configs are changed, which decides how they are checked.
+/// The type of resource being altered, which determines how its configs are validated.
 pub(super) enum Target {
     Topic,
     Broker(BrokerScope),
@@ -51,7 +51,7 @@ impl Target {
     }
 }
 
-/// Changes configs. Resources that cannot be changed are refused one by one.
+/// Handles IncrementalAlterConfigs. Each resource succeeds or fails independently.
 pub(crate) fn incremental_alter_configs(
     image: &MetadataImage,
     request: &IncrementalAlterConfigsRequest,
@@ -74,6 +74,7 @@ pub(crate) fn incremental_alter_configs(
             Err(error) => responses.push(response(resource, Some(&error))),
         }
     }
+
     records.extend(elr::cleared(image, &records, config));
     if request.validate_only {
         records.clear();
@@ -81,7 +82,7 @@ pub(crate) fn incremental_alter_configs(
     Decision { records, response: IncrementalAlterConfigsResponse { responses, ..Default::default() } }
 }
 
-/// The answer if nothing can be changed at all.
+/// Builds a response that fails every resource with `error`.
 pub fn refuse_all(
     request: &IncrementalAlterConfigsRequest,
     error: &TopicError,
@@ -90,7 +91,7 @@ pub fn refuse_all(
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
-/// The resources, by type and name, that a request has more than once.
+/// Returns the type and name of each resource that appears more than once in a request.
 pub fn twice<'a>(resources: impl Iterator<Item = (i8, &'a Str)>) -> BTreeSet<(i8, &'a Str)> {
     let mut seen = BTreeSet::new();
     resources.filter(|id| !seen.insert(*id)).collect()
@@ -103,6 +104,7 @@ fn alter_resource(
 ) -> Result<Vec<MetadataRecord>, TopicError> {
     let target = target(image, resource.resource_type, &resource.resource_name)?;
     check_operations(&resource.configs)?;
+
     let id = ConfigResource { resource_type: resource.resource_type, name: resource.resource_name.clone() };
     let current = image.configs.get(&id).map(|configs| (**configs).clone()).unwrap_or_default();
     let mut changed = current.clone();
@@ -113,7 +115,7 @@ fn alter_resource(
             Some(value) => changed.insert(change.name.clone(), value.clone()),
             None => changed.remove(&change.name),
         };
-        // A value is written even if it stays the same: brokers then read their key stores again.
+        // Write the value even if it is unchanged, because that makes brokers reload their keystores.
         records.push(MetadataRecord::Config(ConfigRecord {
             resource_type: resource.resource_type,
             resource_name: resource.resource_name.clone(),
@@ -122,6 +124,7 @@ fn alter_resource(
             ..Default::default()
         }));
     }
+
     elr::check(image, &records)?;
     check_result(image, &target, &current, &changed, config)?;
     Ok(records)
@@ -159,14 +162,14 @@ pub(super) fn target(image: &MetadataImage, kind: i8, name: &Str) -> Result<Targ
     }
 }
 
-/// Checks the changes of a resource: each operation is known and has what it needs, and no key is there
-/// twice.
+/// Rejects duplicate properties, missing values and unknown operation types in a resource's changes.
 pub fn check_operations(changes: &[AlterableConfig]) -> Result<(), TopicError> {
     let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
     let mut seen = BTreeSet::new();
     if changes.iter().any(|change| !seen.insert(&change.name)) {
         return invalid("Error due to duplicate config keys".to_owned());
     }
+
     let without_value: Vec<&str> = changes
         .iter()
         .filter(|change| change.config_operation != DELETE && change.value.is_none())
@@ -175,6 +178,7 @@ pub fn check_operations(changes: &[AlterableConfig]) -> Result<(), TopicError> {
     if !without_value.is_empty() {
         return invalid(format!("Null value not supported for : {}", without_value.join(", ")));
     }
+
     match changes.iter().find(|change| !(SET..=SUBTRACT).contains(&change.config_operation)) {
         Some(change) => invalid(format!(
             "Unknown config operation type {}: expected SET (0), DELETE (1), APPEND (2) or SUBTRACT (3)",
@@ -184,7 +188,7 @@ pub fn check_operations(changes: &[AlterableConfig]) -> Result<(), TopicError> {
     }
 }
 
-/// The value after the change, `None` if the key is unset.
+/// The value after the change, or `None` if the property is deleted.
 fn new_value(
     image: &MetadataImage,
     target: &Target,
@@ -199,6 +203,7 @@ fn new_value(
         SET => return Ok(Some(stored(target.scope(), &change.name, given).into())),
         _ => return Ok(None),
     };
+
     let base = match target {
         Target::Topic => with_layers(config, image, |layers| topic_value(&change.name, layers, current)),
         Target::Group | Target::ClientMetrics => current.get(&change.name).map(ToString::to_string),
@@ -212,6 +217,7 @@ fn new_value(
             own.or_else(fixed)
         }
     };
+
     edit(target.scope(), &change.name, base.as_deref(), given).map(|value| Some(Str::from(value))).map_err(
         |_| {
             TopicError::new(
@@ -222,7 +228,7 @@ fn new_value(
     )
 }
 
-/// Checks a resource's configs as the change leaves them.
+/// Validates the configs that the resource would have after the change.
 pub(super) fn check_result(
     image: &MetadataImage,
     target: &Target,
@@ -266,7 +272,7 @@ fn knows_cordons(image: &MetadataImage) -> bool {
     image.metadata_version().is_some_and(MetadataVersion::has_cordoned_log_dirs)
 }
 
-/// The answer for one resource.
+/// Builds the response for one resource.
 pub fn response(resource: &AlterConfigsResource, error: Option<&TopicError>) -> AlterConfigsResourceResponse {
     AlterConfigsResourceResponse {
         error_code: error.map_or(ErrorCode::None, |error| error.code).code(),

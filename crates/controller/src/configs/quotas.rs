@@ -12,16 +12,17 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::{Decision, TopicError};
 
-/// The quotas of users and client ids in bytes per second.
+/// The user and client ID quotas that are measured in bytes per second.
 const BYTE_RATES: [&str; 2] = ["producer_byte_rate", "consumer_byte_rate"];
-/// The other quotas of users and client ids. They may be fractions.
+/// The user and client ID quotas that allow fractional values.
 const OTHERS: [&str; 2] = ["request_percentage", "controller_mutation_rate"];
-/// The only quota of addresses.
+/// The only quota for IP addresses.
 const CONNECTION_RATE: &str = "connection_creation_rate";
-/// A smaller fraction counts as none.
+/// The tolerance when checking that a value is an integer.
 const EPSILON: f64 = 1e-6;
 
-/// Sets and removes quotas. An entity that is refused changes nothing. `unknown_hosts` have no address.
+/// Handles AlterClientQuotas. An entity's changes apply together or not at all. `unknown_hosts` are the host
+/// names that did not resolve.
 pub(crate) fn alter_client_quotas(
     image: &MetadataImage,
     request: &AlterClientQuotasRequest,
@@ -34,7 +35,7 @@ pub(crate) fn alter_client_quotas(
         let entity = entity(asked);
         let place = *places.entry(entity.clone()).or_insert(entries.len());
         if let Some(first) = entries.get_mut(place) {
-            // As in Kafka, the first entry keeps its effect, but the answer says that there is another.
+            // As in Kafka, the first entry still takes effect, but its result reports the duplicate.
             let twice = TopicError::new(
                 ErrorCode::InvalidRequest,
                 "a quota entity must not appear more than once in a request",
@@ -42,18 +43,20 @@ pub(crate) fn alter_client_quotas(
             *first = entry(asked, Some(&twice));
             continue;
         }
+
         let outcome = check_entity(&entity, unknown_hosts)
             .and_then(|of_address| alter(image, asked, &entity, of_address));
         let error = outcome.map(|changes| records.extend(changes)).err();
         entries.push(entry(asked, error.as_ref()));
     }
+
     if request.validate_only {
         records.clear();
     }
     Decision { records, response: AlterClientQuotasResponse { entries, ..Default::default() } }
 }
 
-/// The answer if nothing can be changed at all.
+/// Builds a response that fails every entity with `error`.
 pub fn refuse_all(request: &AlterClientQuotasRequest, error: &TopicError) -> AlterClientQuotasResponse {
     let entries = request.entries.iter().map(|asked| entry(asked, Some(error))).collect();
     AlterClientQuotasResponse { entries, ..Default::default() }
@@ -73,13 +76,13 @@ fn entry(asked: &Asked, error: Option<&TopicError>) -> EntryData {
     }
 }
 
-/// The entity of an entry. If a type is named twice, the last name counts. The order has no meaning.
+/// The entry's entity, in canonical order. If an entity type appears twice, the last name wins.
 fn entity(asked: &Asked) -> QuotaEntity {
     let parts = asked.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
     parts.collect::<BTreeMap<_, _>>().into_iter().collect()
 }
 
-/// The entity in the order in which Kafka answers: addresses last.
+/// The entity in Kafka's response order, with `ip` last.
 fn echoed(asked: &Asked) -> QuotaEntity {
     let mut echoed = entity(asked);
     echoed.sort_by_key(|(kind, _)| &**kind == "ip");
@@ -96,6 +99,7 @@ fn alter(
     if asked.ops.iter().any(|op| !keys.insert(&op.key)) {
         return invalid("a quota key must not appear more than once for an entity");
     }
+
     let current = image.security.quotas.get(entity);
     let mut records = Vec::new();
     for op in &asked.ops {
@@ -128,11 +132,12 @@ fn record(entity: &QuotaEntity, op: &OpData) -> MetadataRecord {
     })
 }
 
-/// Whether the entity is an address; otherwise it is a user, a client id or both.
+/// Validates the entity. Returns true for an IP entity, and false for a user, a client ID or both.
 fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<bool, TopicError> {
     if entity.is_empty() {
         return invalid("Invalid empty client quota entity");
     }
+
     for (kind, name) in entity {
         if !["user", "client-id", "ip"].contains(&&**kind) {
             return invalid(format!("Unhandled client quota entity type: {kind}"));
@@ -141,10 +146,12 @@ fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<b
             return invalid(format!("Empty {kind} not supported"));
         }
     }
+
     let of_address = entity.iter().any(|(kind, _)| &**kind == "ip");
     if of_address && entity.len() > 1 {
         return invalid("an ip quota entity cannot be combined with a user or client-id entity");
     }
+
     let host = entity.first().and_then(|(_, name)| name.as_ref()).filter(|_| of_address);
     if let Some(host) = host.filter(|host| unknown_hosts.contains(*host)) {
         return invalid(format!("{host} is not a valid IP address or resolvable host name"));
@@ -160,6 +167,7 @@ fn check_value(op: &OpData, of_address: bool) -> Result<(), TopicError> {
     if !known {
         return invalid(format!("Invalid configuration key {key}"));
     }
+
     if !value.is_finite() {
         return invalid(format!("Quota {key} must be a finite number"));
     }
@@ -169,6 +177,7 @@ fn check_value(op: &OpData, of_address: bool) -> Result<(), TopicError> {
     if OTHERS.contains(&key) {
         return Ok(());
     }
+
     let (most, integer) =
         if of_address { (f64::from(i32::MAX), "an INT") } else { (9_223_372_036_854_775_807.0, "a LONG") };
     if value > most {

@@ -23,7 +23,7 @@ use crate::state::Controller;
 use crate::{ControllerError, ProducerIdBlock};
 
 impl ControllerHandle {
-    /// BrokerRegistration. `version` is that of the request.
+    /// Handles a BrokerRegistration request with the API version `version`.
     pub async fn broker_registration(
         &self,
         request: BrokerRegistrationRequest,
@@ -40,7 +40,8 @@ impl ControllerHandle {
         }
     }
 
-    /// BrokerHeartbeat. It arrived at `arrived_ms` of [`monotonic_ms`](ottla_common::clock::monotonic_ms).
+    /// Handles BrokerHeartbeat. `arrived_ms` is its arrival time, from
+    /// [`monotonic_ms`](ottla_common::clock::monotonic_ms).
     pub async fn broker_heartbeat(
         &self,
         mut request: BrokerHeartbeatRequest,
@@ -49,9 +50,11 @@ impl ControllerHandle {
         let result = self.ask(move |task| {
             let asks = request.want_shut_down && !request.want_fence;
             request.want_shut_down &= !(asks && task.is_held_back(request.broker_id, request.broker_epoch));
+
             let response = task.carry_out(|view, brokers, next_offset| {
                 heartbeat::heartbeat(view, brokers, &request, next_offset, arrived_ms)
             })?;
+
             if task.quorum.high_watermark() < task.quorum.next_offset() {
                 task.brokers.await_commit(request.broker_id, task.quorum.next_offset());
             }
@@ -60,7 +63,7 @@ impl ControllerHandle {
         result.await.unwrap_or_else(|error| heartbeat::refuse(error.code()))
     }
 
-    /// ControllerRegistration.
+    /// Handles ControllerRegistration.
     pub async fn controller_registration(
         &self,
         request: ControllerRegistrationRequest,
@@ -69,6 +72,7 @@ impl ControllerHandle {
             let decision = controller_registration::register(task.image(), &request)?;
             Ok(task.write(decision)?)
         });
+
         match result.await {
             Ok(()) => ControllerRegistrationResponse::default(),
             Err(error) => ControllerRegistrationResponse {
@@ -79,13 +83,14 @@ impl ControllerHandle {
         }
     }
 
-    /// UnregisterBroker.
+    /// Handles UnregisterBroker.
     pub async fn unregister_broker(&self, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse {
         let result = self.ask(move |task| {
             task.carry_out(|view, brokers, _| {
                 registration::unregister_broker(view, brokers, request.broker_id)
             })
         });
+
         match result.await {
             Ok(()) => UnregisterBrokerResponse::default(),
             Err(error) => UnregisterBrokerResponse {
@@ -96,8 +101,8 @@ impl ControllerHandle {
         }
     }
 
-    /// ElectLeaders. A broker that has just come back gets leadership only when clients have found it, see
-    /// `leader_preference`. The answer waits for that, if the request's timeout allows it.
+    /// Handles ElectLeaders. A restarted broker is elected only after clients have had time to discover it
+    /// (see `leader_preference`). The request waits for that if its timeout allows.
     pub async fn elect_leaders(&self, request: ElectLeadersRequest) -> ElectLeadersResponse {
         let request = Arc::new(request);
         let asked = Arc::clone(&request);
@@ -107,12 +112,13 @@ impl ControllerHandle {
             Ok(patience) => tokio::time::sleep(patience).await,
             Err(error) => return elections::refuse(error.code()),
         }
+
         let result =
             self.ask(move |task| task.carry_out(|view, _, _| Ok(elections::elect_leaders(view, &request))));
         result.await.unwrap_or_else(|error| elections::refuse(error.code()))
     }
 
-    /// Whether the node may stop now, if up to `at_a_time` nodes may be away at once. See
+    /// Requests permission to restart `node` now, with at most `max_concurrent` nodes down at once. See
     /// [`permits`](crate::permits).
     ///
     /// # Errors
@@ -121,10 +127,10 @@ impl ControllerHandle {
         self.ask(move |task| Ok(task.ask_permit(node, at_a_time))).await
     }
 
-    /// Takes back the permit of a node that does not stop after all.
+    /// Releases the permit of a node whose restart was canceled.
     ///
     /// # Errors
-    /// As [`ControllerHandle::ask_restart_permit`].
+    /// As for [`ControllerHandle::request_restart_permit`].
     pub async fn return_restart_permit(&self, node: i32) -> Result<(), ControllerError> {
         self.ask(move |task| {
             task.permits.give_back(node);
@@ -133,9 +139,9 @@ impl ControllerHandle {
         .await
     }
 
-    /// Fences a broker that is known to be gone, for example because its connections have ended. Does nothing
-    /// if the broker was heard since `since_ms` of `clock::monotonic_ms`. Returns whether the broker is
-    /// fenced.
+    /// Fences a broker that was detected as dead, for example because its connections closed. Does nothing if
+    /// the broker has been in contact since `since_ms` (from `clock::monotonic_ms`). Returns whether the
+    /// broker is fenced.
     ///
     /// # Errors
     /// The broker is not registered with this epoch, or the controller cannot write.
@@ -144,6 +150,7 @@ impl ControllerHandle {
             if task.brokers.was_heard(id, epoch, since_ms) {
                 return Ok(false);
             }
+
             task.carry_out(|view, brokers, _| {
                 let decision = registration::fence_broker(view, id, epoch)?;
                 brokers.end(id);
@@ -154,7 +161,7 @@ impl ControllerHandle {
         .await
     }
 
-    /// Whether the node has fetched metadata from this controller since that is active.
+    /// Whether the node has fetched metadata since this controller became active.
     pub async fn is_followed_by(&self, node: i32) -> bool {
         self.ask(move |task| Ok(task.is_followed_by(node))).await.unwrap_or(false)
     }
@@ -164,7 +171,7 @@ impl ControllerHandle {
         self.ask(|task| Ok(task.leader_connection.take_closed())).await.ok().flatten()
     }
 
-    /// AllocateProducerIds.
+    /// Handles AllocateProducerIds.
     pub async fn allocate_producer_ids_for(
         &self,
         request: AllocateProducerIdsRequest,
@@ -174,7 +181,7 @@ impl ControllerHandle {
         producer_ids::response(self.ask(move |task| task.allocate_producer_ids(id, epoch)).await)
     }
 
-    /// AlterPartition. `version` is that of the request.
+    /// Handles an AlterPartition request with the API version `version`.
     pub async fn alter_partition(
         &self,
         request: AlterPartitionRequest,
@@ -186,7 +193,7 @@ impl ControllerHandle {
         result.await.unwrap_or_else(|error| alter_partition::refuse(error.code()))
     }
 
-    /// AlterPartitionReassignments.
+    /// Handles AlterPartitionReassignments.
     pub async fn alter_partition_reassignments(
         &self,
         request: AlterPartitionReassignmentsRequest,
@@ -199,7 +206,7 @@ impl ControllerHandle {
         self.decide(request, reassignment::refuse_alter, job).await
     }
 
-    /// ListPartitionReassignments, from the newest committed image.
+    /// Handles ListPartitionReassignments, using the latest committed image.
     pub fn list_partition_reassignments(
         &self,
         request: &ListPartitionReassignmentsRequest,
@@ -207,7 +214,7 @@ impl ControllerHandle {
         reassignment::list_reassignments(&self.image(), request)
     }
 
-    /// AssignReplicasToDirs.
+    /// Handles AssignReplicasToDirs.
     pub async fn assign_replicas_to_dirs(
         &self,
         request: AssignReplicasToDirsRequest,

@@ -50,8 +50,7 @@ pub struct ControllerHandle {
     links: NodeLinks,
 }
 
-/// The longest response of another node in the quorum, in bytes. It has room for a part of the log or of a
-/// snapshot.
+/// The size limit for quorum responses. It must fit a chunk of the log or of a snapshot.
 const LONGEST_ANSWER: usize = 64 << 20;
 
 impl ControllerHandle {
@@ -60,7 +59,7 @@ impl ControllerHandle {
     /// other nodes.
     ///
     /// # Errors
-    /// The log directory cannot be used, and nothing was written; or writing has failed.
+    /// The log directory is unusable, in which case nothing was written, or a write failed.
     pub fn start(
         settings: ControllerSettings,
         disk: Arc<dyn Disk>,
@@ -75,9 +74,11 @@ impl ControllerHandle {
         };
         let config = QuorumConfig { disk_reserve, ..settings.quorum() };
         let quorum = Quorum::open(config, disk, now())?;
+
         let (mut handle, publisher, messages) = Self::wired(settings.identity.cluster_id.clone());
         handle.stale_security.store(Some(Arc::clone(&quorum.local_image().security)));
         handle.links = settings.links.clone();
+
         let controller = Controller::new(quorum, settings, now())?;
         let network = Network::new(runtime, options, handle.jobs.clone());
         let task = Task::begin(controller, publisher, network);
@@ -94,7 +95,7 @@ impl ControllerHandle {
         Self::wired("cluster".into()).0
     }
 
-    /// A handle, and the other ends of its channels for the controller's thread.
+    /// Creates a handle, along with the controller thread's ends of its channels.
     pub(super) fn wired(cluster_id: Str) -> (Self, Publisher, Receiver<Message>) {
         let empty = Arc::new(MetadataImage::empty(cluster_id));
         let current = Arc::new(ArcSwap::new(Arc::clone(&empty)));
@@ -107,6 +108,7 @@ impl ControllerHandle {
             changes: sender,
             leadership: leaders,
         };
+
         let (jobs, messages) = channel();
         (
             Self { jobs, current, stale_security, changes, leadership, links: NodeLinks::default() },
@@ -121,7 +123,7 @@ impl ControllerHandle {
         drop(self.jobs.send(message));
     }
 
-    /// How this node and others reach each other.
+    /// The settings for connections between nodes.
     pub fn links(&self) -> &NodeLinks {
         &self.links
     }
@@ -132,35 +134,34 @@ impl ControllerHandle {
         self.current.load_full()
     }
 
-    /// The ACLs in this node's own log at its start, until [`Self::has_caught_up`].
+    /// The possibly stale ACLs that the local log had at startup. `None` once [`Self::has_caught_up`].
     #[inline]
     pub fn stale_security(&self) -> Option<Arc<SecurityImage>> {
         self.stale_security.load_full()
     }
 
-    /// Whether [`Self::image`] has what the quorum had committed when this node started.
+    /// Whether [`Self::image`] includes everything that the quorum had committed when this node started.
     pub fn has_caught_up(&self) -> bool {
         self.stale_security.load().is_none()
     }
 
-    /// Receives every new image. A slow reader sees only the newest.
+    /// Subscribes to new images. A slow receiver sees only the latest.
     pub fn image_changes(&self) -> watch::Receiver<Arc<MetadataImage>> {
         self.changes.clone()
     }
 
-    /// The quorum's leader. The receiver learns of changes.
+    /// Subscribes to the quorum's leadership.
     pub fn leader(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
     /// Whether this node is the active controller.
     pub fn is_active(&self) -> bool {
-        // After the thread has ended, its last word means nothing.
+        // The last published value is stale once the controller thread has exited.
         self.leadership.has_changed().is_ok() && self.leadership.borrow().is_active_here
     }
 
-    /// Passes another node's request to the quorum. The response to a fetch may take as long as the fetch is
-    /// willing to wait.
+    /// Passes another node's request to the quorum. A fetch may block for up to its maximum wait time.
     ///
     /// # Errors
     /// The controller has stopped.
@@ -176,8 +177,8 @@ impl ControllerHandle {
         while changes.changed().await.is_ok() {}
     }
 
-    /// CreateTopics, see `topics`. `quota` is charged for the partitions. All topics that could be created
-    /// are in the image when this returns.
+    /// Handles CreateTopics, charging `quota` for the partitions. The created topics are in the image when
+    /// this returns.
     pub async fn create_topics(
         &self,
         request: CreateTopicsRequest,
@@ -186,6 +187,7 @@ impl ControllerHandle {
         if request.timeout_ms <= 0 {
             return topics::refuse_create(&request, &TopicError::out_of_time());
         }
+
         let job = move |controller: &mut Controller, request: &CreateTopicsRequest| {
             let mut context = Context {
                 config: &controller.settings.config,
@@ -198,7 +200,7 @@ impl ControllerHandle {
         self.decide(request, topics::refuse_create, job).await
     }
 
-    /// DeleteTopics. `quota` is charged for the partitions.
+    /// Handles DeleteTopics, charging `quota` for the partitions.
     pub async fn delete_topics(
         &self,
         request: DeleteTopicsRequest,
@@ -207,6 +209,7 @@ impl ControllerHandle {
         if request.timeout_ms <= 0 {
             return topics::refuse_delete(&request, &TopicError::out_of_time());
         }
+
         let job = move |controller: &mut Controller, request: &DeleteTopicsRequest| {
             let enabled = controller.settings.config.topics.delete_enable;
             let mut charge = |partitions| charge(&quota, partitions);
@@ -216,7 +219,7 @@ impl ControllerHandle {
         self.decide(request, topics::refuse_delete, job).await
     }
 
-    /// CreatePartitions. `quota` is charged for the partitions.
+    /// Handles CreatePartitions, charging `quota` for the partitions.
     pub async fn create_partitions(
         &self,
         request: CreatePartitionsRequest,
@@ -231,7 +234,7 @@ impl ControllerHandle {
         self.decide(request, topics::refuse_grow, job).await
     }
 
-    /// IncrementalAlterConfigs.
+    /// Handles IncrementalAlterConfigs.
     pub async fn incremental_alter_configs(
         &self,
         request: IncrementalAlterConfigsRequest,
@@ -244,7 +247,7 @@ impl ControllerHandle {
         self.decide(request, configs::refuse_all, job).await
     }
 
-    /// AlterConfigs.
+    /// Handles AlterConfigs.
     pub async fn alter_configs(&self, request: AlterConfigsRequest) -> AlterConfigsResponse {
         let job = |controller: &mut Controller, request: &AlterConfigsRequest| {
             let decision =
@@ -254,7 +257,7 @@ impl ControllerHandle {
         self.decide(request, legacy_alter::refuse_all, job).await
     }
 
-    /// AlterClientQuotas. `unknown_hosts` are those in the request that have no address.
+    /// Handles AlterClientQuotas. `unknown_hosts` are the request's host names that did not resolve.
     pub async fn alter_client_quotas(
         &self,
         request: AlterClientQuotasRequest,
@@ -267,7 +270,7 @@ impl ControllerHandle {
         self.decide(request, quotas::refuse_all, job).await
     }
 
-    /// UpdateFeatures. `version` is that of the request.
+    /// Handles an UpdateFeatures request with the API version `version`.
     pub async fn update_features(
         &self,
         request: UpdateFeaturesRequest,
@@ -277,7 +280,7 @@ impl ControllerHandle {
         result.unwrap_or_else(|error| features::refuse(&refusal(&error)))
     }
 
-    /// DescribeQuorum.
+    /// Handles DescribeQuorum.
     pub async fn describe_quorum(&self, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
         match self.quorum_status().await {
             Ok(status) => describe::describe_quorum(&request, &status),
@@ -285,7 +288,7 @@ impl ControllerHandle {
         }
     }
 
-    /// The quorum's leader and voters, and how far they are.
+    /// The quorum's leader and voters, with their replication progress.
     ///
     /// # Errors
     /// The controller has stopped.
@@ -305,23 +308,24 @@ impl ControllerHandle {
         .await
     }
 
-    /// Closes the metadata log and ends the controller's thread.
+    /// Closes the metadata log and stops the controller thread.
     ///
     /// # Errors
     /// The log cannot be closed cleanly, or the controller had stopped before.
     pub async fn stop(&self) -> Result<(), ControllerError> {
         let (done, stopped) = oneshot::channel();
         let message = Message::Stop(Box::new(move |result| {
-            // The caller may have gone.
+            // The caller may have dropped the receiver.
             let _ = done.send(result);
         }));
+
         self.jobs.send(message).map_err(|_| ControllerError::Stopped)?;
         stopped.await.map_err(|_| ControllerError::Stopped)?
     }
 
-    /// Lets the active controller decide about a request. Returns the response when the decision is
-    /// committed. `refuse` makes the response if this node is not the active controller, or loses that role
-    /// before the commit.
+    /// Runs `job` for a request on the active controller, and returns the response once its records are
+    /// committed. `error_response` builds the response if the job fails, or if this node is not the active
+    /// controller or loses that role before the commit.
     pub async fn decide<Q: Send + Sync + 'static, R: Send + 'static>(
         &self,
         request: Q,
@@ -334,17 +338,18 @@ impl ControllerHandle {
         result.unwrap_or_else(|error| refuse(&request, &refusal(&error)))
     }
 
-    /// Runs a job on the active controller. Its result arrives when everything decided so far is committed.
+    /// Runs a job on the active controller, and returns its result once all records written so far are
+    /// committed.
     ///
     /// # Errors
-    /// The job's own error, at once. Or this node is not the active controller, or loses that role before the
-    /// commit.
+    /// The job's own error is returned immediately. Also fails if this node is not the active controller, or
+    /// loses that role before the commit.
     pub(super) async fn ask<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Controller) -> Result<T, ControllerError> + Send + 'static,
     ) -> Result<T, ControllerError> {
         let (answer, answered) = oneshot::channel();
-        // The caller may have gone, here and below.
+        // Send errors are ignored, because the caller may have dropped the receiver.
         let run =
             move |controller: &mut Controller| match controller.check_active().and_then(|()| job(controller))
             {
@@ -356,21 +361,23 @@ impl ControllerHandle {
                     None
                 }
             };
+
         self.jobs.send(Message::Run(Box::new(run))).map_err(|_| ControllerError::Stopped)?;
         answered.await.map_err(|_| ControllerError::Stopped)?
     }
 
-    /// Runs a job that decides nothing, so that any node can do it.
+    /// Runs a job that writes no records, and so does not need the active controller.
     async fn inspect<T: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Controller) -> Result<T, ControllerError> + Send + 'static,
     ) -> Result<T, ControllerError> {
         let (answer, answered) = oneshot::channel();
         let run = move |controller: &mut Controller| {
-            // The caller may have gone.
+            // The caller may have dropped the receiver.
             let _ = answer.send(job(controller));
             None
         };
+
         self.jobs.send(Message::Run(Box::new(run))).map_err(|_| ControllerError::Stopped)?;
         answered.await.map_err(|_| ControllerError::Stopped)?
     }

@@ -20,10 +20,10 @@ pub async fn announce(
     settings: ControllerSettings,
     stopping: CancellationToken,
 ) {
-    let voting = auto_join::keep_voting(&controller, channel.clone(), &settings);
-    let registered = keep_registered(controller.clone(), channel, settings.clone());
+    let auto_join = auto_join::keep_voting(&controller, channel.clone(), &settings);
+    let registration = keep_registered(controller.clone(), channel, settings.clone());
     // Cancellation also interrupts a request to an unresponsive controller.
-    stopping.run_until_cancelled(futures::future::join(voting, registered)).await;
+    stopping.run_until_cancelled(futures::future::join(auto_join, registration)).await;
 }
 
 async fn keep_registered(
@@ -33,13 +33,14 @@ async fn keep_registered(
 ) {
     let mut changes = controller.image_changes();
     loop {
-        let is_due = {
+        let needs_registration = {
             let image = changes.borrow_and_update();
-            let knows = image.metadata_version().is_some_and(|level| level.has_controller_registration());
-            knows && !controller_registration::is_registered(&image, &settings)
+            let is_supported =
+                image.metadata_version().is_some_and(|level| level.has_controller_registration());
+            is_supported && !controller_registration::is_registered(&image, &settings)
         };
 
-        if is_due && !controller.is_active() {
+        if needs_registration && !controller.is_active() {
             let request = controller_registration::request(&settings);
             match channel.call(move |_| request).await {
                 Ok(response) if response.error_code == ErrorCode::None.code() => {

@@ -24,20 +24,26 @@ pub(super) async fn keep_voting(
         return warn_of_lost_vote(controller, channel, settings).await;
     }
 
-    let mut last = None;
+    let mut last_logged = None;
     while let Ok(status) = controller.quorum_status().await {
-        let voter =
-            status.voters.iter().find(|it| it.id == settings.config.node_id).map(|it| it.directory_id);
+        let voter = status
+            .voters
+            .iter()
+            .find(|replica| replica.id == settings.config.node_id)
+            .map(|replica| replica.directory_id);
         let can_join = status.kraft_version == KRaftVersion::Dynamic && controller.has_caught_up();
 
         if can_join && voter != Some(settings.identity.directory_id) {
             let code = match voter {
-                Some(former) => channel.remote(|_| removal(settings, former)).await.map(|it| it.error_code),
-                None => channel.remote(|_| addition(settings)).await.map(|it| it.error_code),
+                Some(former) => {
+                    channel.remote(|_| removal(settings, former)).await.map(|response| response.error_code)
+                }
+                None => channel.remote(|_| addition(settings)).await.map(|response| response.error_code),
             };
 
             let outcome = code.ok().and_then(|code| ErrorCode::try_from(code).ok());
-            if let Some(error) = outcome.filter(|_| last.replace((voter, outcome)) != Some((voter, outcome)))
+            if let Some(error) =
+                outcome.filter(|_| last_logged.replace((voter, outcome)) != Some((voter, outcome)))
             {
                 info!(
                     removing_old_voter = voter.is_some(),
@@ -63,7 +69,7 @@ async fn warn_of_lost_vote(
     }
     if let Ok(status) = controller.quorum_status().await
         && status.kraft_version == KRaftVersion::Dynamic
-        && let Some(voter) = status.voters.iter().find(|it| it.id == settings.config.node_id)
+        && let Some(voter) = status.voters.iter().find(|replica| replica.id == settings.config.node_id)
         && voter.directory_id != settings.identity.directory_id
     {
         warn!(
@@ -84,7 +90,12 @@ fn addition(settings: &ControllerSettings) -> AddRaftVoterRequest {
         voter_id: settings.config.node_id,
         voter_directory_id: settings.identity.directory_id,
         listeners: endpoints
-            .map(|it| Listener { name: it.name, host: it.host, port: it.port, ..Default::default() })
+            .map(|endpoint| Listener {
+                name: endpoint.name,
+                host: endpoint.host,
+                port: endpoint.port,
+                ..Default::default()
+            })
             .collect(),
         ..Default::default()
     }

@@ -57,13 +57,16 @@ async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
         if active {
             let image = controller.image();
             let since = clock::monotonic_ms();
-            let all: Vec<_> = image.cluster.brokers.values().filter(|broker| broker.is_active()).collect();
-            let others = all.iter().filter(|broker| broker.id != node_id);
-            let gone = AtomicUsize::new(0);
+            let active_brokers: Vec<_> =
+                image.cluster.brokers.values().filter(|broker| broker.is_active()).collect();
+            let others = active_brokers.iter().filter(|broker| broker.id != node_id);
+            let refused_count = AtomicUsize::new(0);
             let disconnected_leader = controller.take_disconnected_leader().await;
 
-            let look = async |broker: &BrokerImage| {
-                if soon_refuses(broker).await && (gone.fetch_add(1, Ordering::Relaxed) + 1) * 2 < all.len() {
+            let probe = async |broker: &BrokerImage| {
+                if soon_refuses(broker).await
+                    && (refused_count.fetch_add(1, Ordering::Relaxed) + 1) * 2 < active_brokers.len()
+                {
                     let is_voter = image.cluster.controllers.contains_key(&broker.id);
                     // The previous leader's closed connection is already the second signal, so skip the wait.
                     if disconnected_leader != Some(broker.id) {
@@ -74,7 +77,7 @@ async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
                     }
                 }
             };
-            join_all(others.map(|broker| look(broker))).await;
+            join_all(others.map(|broker| probe(broker))).await;
         }
 
         if leader.changed().await.is_err() {
@@ -114,7 +117,9 @@ async fn soon_refuses(broker: &BrokerImage) -> bool {
 }
 
 async fn is_gone(broker: &BrokerImage) -> bool {
-    let refusals = join_all(broker.endpoints.iter().map(|it| refuses(address(&it.host, it.port)))).await;
+    let refusals =
+        join_all(broker.endpoints.iter().map(|endpoint| refuses(address(&endpoint.host, endpoint.port))))
+            .await;
     !refusals.is_empty() && refusals.into_iter().all(|refused| refused)
 }
 

@@ -39,7 +39,7 @@ pub(crate) fn update_features(
     request: &UpdateFeaturesRequest,
     version: i16,
     config: &Config,
-    voting: &Voting,
+    voter_state: &Voting,
 ) -> Decision<UpdateFeaturesResponse> {
     let mut records = Vec::new();
     let elr = |update: &&FeatureUpdateKey| &*update.feature == features::ELIGIBLE_LEADER_REPLICAS;
@@ -48,7 +48,7 @@ pub(crate) fn update_features(
     }
 
     let checked = request.feature_updates.iter().try_for_each(|update| {
-        records.extend(check(image, update, upgrade_type(update, version), voting)?);
+        records.extend(check(image, update, upgrade_type(update, version), voter_state)?);
         Ok(())
     });
     if let Err(error) = checked.and_then(|()| check_dependencies(image, &request.feature_updates)) {
@@ -104,18 +104,20 @@ impl Controller {
     ) -> Result<UpdateFeaturesResponse, ControllerError> {
         let name = KRaftVersion::FEATURE;
         let level = KRaftVersion::Dynamic.level();
-        let asks = |update: &FeatureUpdateKey| &*update.feature == name && update.max_version_level == level;
-        let raises = self.image().features.level(name) < level && request.feature_updates.iter().any(asks);
-        let voting = Voting {
+        let requests_dynamic_quorum =
+            |update: &FeatureUpdateKey| &*update.feature == name && update.max_version_level == level;
+        let upgrades_kraft = self.image().features.level(name) < level
+            && request.feature_updates.iter().any(requests_dynamic_quorum);
+        let voter_state = Voting {
             voters: self.quorum.status().voters.iter().map(|voter| voter.id).collect(),
             upgrade: self.quorum.check_upgrade().map_err(|error| error.to_string()),
         };
 
-        let decision = update_features(self.image(), request, version, &self.settings.config, &voting);
-        let is_refused = decision.response.error_code != ErrorCode::None.code();
+        let decision = update_features(self.image(), request, version, &self.settings.config, &voter_state);
+        let is_rejected = decision.response.error_code != ErrorCode::None.code();
         let response = self.write(decision)?;
 
-        if raises && !is_refused && !request.validate_only {
+        if upgrades_kraft && !is_rejected && !request.validate_only {
             self.upgrade_voters()?;
             tracing::info!("upgraded to a dynamic controller quorum: kraft.version is now {level}");
         }
@@ -130,12 +132,12 @@ fn invalid(name: &str, level: i16, reason: &str) -> TopicError {
 
 /// Checks that all feature dependencies are still met after the updates.
 fn check_dependencies(image: &MetadataImage, updates: &[FeatureUpdateKey]) -> Result<(), TopicError> {
-    let asked = |name: &str| updates.iter().rev().find(|update| &*update.feature == name);
+    let requested = |name: &str| updates.iter().rev().find(|update| &*update.feature == name);
     let before = |name: &str| image.features.level(name);
-    let after = |name: &str| asked(name).map_or_else(|| before(name), |update| update.max_version_level);
-    dependencies::check_change(before, after, |name| asked(name).is_some()).map_err(|unmet| {
+    let after = |name: &str| requested(name).map_or_else(|| before(name), |update| update.max_version_level);
+    dependencies::check_change(before, after, |name| requested(name).is_some()).map_err(|unmet| {
         let feature = unmet.dependency.feature;
-        let changed = if asked(feature).is_some() { feature } else { unmet.dependency.needs };
+        let changed = if requested(feature).is_some() { feature } else { unmet.dependency.needs };
         invalid(changed, after(changed), &format!("{unmet}."))
     })
 }
@@ -144,7 +146,7 @@ fn check(
     image: &MetadataImage,
     update: &FeatureUpdateKey,
     upgrade: UpgradeType,
-    voting: &Voting,
+    voter_state: &Voting,
 ) -> Result<Option<MetadataRecord>, TopicError> {
     let name = &*update.feature;
     let level = update.max_version_level;
@@ -161,7 +163,7 @@ fn check(
     if let Some(reason) = not_served(name, level) {
         return invalid(&reason);
     }
-    if let Some(reason) = not_served_by_all(image, name, level, &voting.voters) {
+    if let Some(reason) = not_served_by_all(image, name, level, &voter_state.voters) {
         return invalid(&reason);
     }
     if level < current && upgrade == UpgradeType::Upgrade {
@@ -177,7 +179,7 @@ fn check(
             return invalid("Can't downgrade the version of this feature.");
         }
         KRaftVersion::FEATURE => {
-            return match &voting.upgrade {
+            return match &voter_state.upgrade {
                 Err(reason) if level > current => invalid(&format!("{reason}.")),
                 _ => Ok(None),
             };

@@ -2,8 +2,8 @@
 //! failures it reports. The response indicates whether the broker is fenced and whether it may shut down.
 //!
 //! ```text
-//! fenced ──(caught up, wants no fence)──> unfenced ──(wants to shut down, leads partitions)──> shutting down
-//!    ^──────(wants the fence, or must stop now)──┴──(leads nothing, and all brokers know it)────────┘
+//! fenced ──(caught up, !want_fence)─────> unfenced ──(want_shut_down, leads partitions)──────> shutting down
+//!    ^──────(want_fence, or immediate shutdown)──┴──(all brokers have seen the new leaders)─────────┘
 //! ```
 //!
 //! If shutting a broker down would make the cluster unavailable, the caller clears `want_shut_down` before
@@ -147,12 +147,13 @@ fn transition(
 fn offline_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
     let Some(broker) = view.image.broker(request.broker_id) else { return };
     let failed = |directory: &Uuid| request.offline_log_dirs.contains(directory);
-    let (lost, online): (Vec<Uuid>, Vec<Uuid>) = broker.log_dirs.iter().partition(|it| failed(it));
-    if lost.is_empty() || online.is_empty() || !view.level().has_directory_assignment() {
+    let (offline, online): (Vec<Uuid>, Vec<Uuid>) =
+        broker.log_dirs.iter().partition(|directory| failed(directory));
+    if offline.is_empty() || online.is_empty() || !view.level().has_directory_assignment() {
         return;
     }
 
-    let changes = leadership::leave_directories(&view.over(draft.image()), broker.id, &lost);
+    let changes = leadership::leave_directories(&view.over(draft.image()), broker.id, &offline);
     draft.push(changes);
     draft.push([registration::change(broker.id, broker.epoch, |record| record.log_dirs = online)]);
 }
@@ -175,11 +176,11 @@ fn cordoned_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHear
         return;
     };
 
-    let mut known = broker.cordoned_log_dirs.clone().unwrap_or_default();
-    let mut wanted = cordoned.clone();
-    known.sort_unstable();
-    wanted.sort_unstable();
-    if known == wanted || !view.level().has_cordoned_log_dirs() {
+    let mut registered = broker.cordoned_log_dirs.clone().unwrap_or_default();
+    let mut requested = cordoned.clone();
+    registered.sort_unstable();
+    requested.sort_unstable();
+    if registered == requested || !view.level().has_cordoned_log_dirs() {
         return;
     }
 

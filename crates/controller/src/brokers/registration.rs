@@ -96,17 +96,17 @@ pub(crate) fn register_broker(
 ) -> Result<Decision<i64>, ControllerError> {
     let image = view.image;
     let id = request.broker_id;
-    let earlier = image.broker(id).map(|broker| &**broker);
-    check_identity(image, brokers, request, earlier, now)?;
+    let existing = image.broker(id).map(|broker| &**broker);
+    check_identity(image, brokers, request, existing, now)?;
     let level = image.metadata_version().ok_or(refused(ErrorCode::UnsupportedVersion))?;
     check_directories(image, request, level)?;
     check_features(image, request)?;
 
-    let amended = earlier.filter(|broker| broker.incarnation_id == request.incarnation_id);
+    let amended = existing.filter(|broker| broker.incarnation_id == request.incarnation_id);
     let mut records = Vec::new();
     if amended.is_none() {
-        let stopped = earlier.map_or(-2, |broker| broker.epoch) == request.previous_broker_epoch;
-        let clean = version < FIRST_WITH_PREVIOUS_EPOCH || stopped;
+        let epoch_matches = existing.map_or(-2, |broker| broker.epoch) == request.previous_broker_epoch;
+        let clean = version < FIRST_WITH_PREVIOUS_EPOCH || epoch_matches;
         records = if view.keeps_elr() && !clean {
             leadership::leave_uncleanly(view, id)
         } else {
@@ -126,7 +126,7 @@ fn check_identity(
     image: &MetadataImage,
     brokers: &Brokers,
     request: &BrokerRegistrationRequest,
-    earlier: Option<&BrokerImage>,
+    existing: Option<&BrokerImage>,
     now: i64,
 ) -> Result<(), ControllerError> {
     if image.cluster_id != request.cluster_id {
@@ -136,10 +136,10 @@ fn check_identity(
         return Err(refused(ErrorCode::BrokerIdNotRegistered));
     }
 
-    let another = earlier.is_some_and(|broker| {
+    let is_duplicate = existing.is_some_and(|broker| {
         broker.incarnation_id != request.incarnation_id && brokers.is_live(broker.id, broker.epoch, now)
     });
-    if another { Err(refused(ErrorCode::DuplicateBrokerRegistration)) } else { Ok(()) }
+    if is_duplicate { Err(refused(ErrorCode::DuplicateBrokerRegistration)) } else { Ok(()) }
 }
 
 /// Validates the log directory IDs, if `metadata.version` supports them (KIP-858).
@@ -153,15 +153,15 @@ fn check_directories(
     }
 
     let distinct: BTreeSet<&Uuid> = request.log_dirs.iter().collect();
-    let anothers = |directory: &Uuid| {
+    let used_by_other_broker = |directory: &Uuid| {
         let mut others = image.cluster.brokers.values().filter(|broker| broker.id != request.broker_id);
         others.any(|broker| broker.log_dirs.contains(directory))
     };
-    let bad = |directory: &Uuid| is_reserved(directory) || anothers(directory);
+    let is_invalid = |directory: &Uuid| is_reserved(directory) || used_by_other_broker(directory);
 
     if request.log_dirs.is_empty()
         || distinct.len() != request.log_dirs.len()
-        || request.log_dirs.iter().any(bad)
+        || request.log_dirs.iter().any(is_invalid)
     {
         return Err(refused(ErrorCode::InvalidRegistration));
     }
@@ -175,8 +175,8 @@ fn is_reserved(directory: &Uuid) -> bool {
 
 /// The broker must support all finalized features.
 fn check_features(image: &MetadataImage, request: &BrokerRegistrationRequest) -> Result<(), ControllerError> {
-    let served = |name: &str| request.features.iter().find(|feature| &*feature.name == name);
-    if served(MetadataVersion::FEATURE).is_none() {
+    let supported = |name: &str| request.features.iter().find(|feature| &*feature.name == name);
+    if supported(MetadataVersion::FEATURE).is_none() {
         return Err(refused(ErrorCode::InvalidRegistration));
     }
 
@@ -185,8 +185,8 @@ fn check_features(image: &MetadataImage, request: &BrokerRegistrationRequest) ->
         !(feature.min_supported_version..=feature.max_supported_version).contains(&level(&feature.name))
     });
     let kraft = features::KRaftVersion::FEATURE;
-    let finalised = image.features.levels.keys().map(|name| &**name).chain([kraft]);
-    let missing = finalised.into_iter().any(|name| level(name) > 0 && served(name).is_none());
+    let finalized = image.features.levels.keys().map(|name| &**name).chain([kraft]);
+    let missing = finalized.into_iter().any(|name| level(name) > 0 && supported(name).is_none());
     if out_of_range || missing { Err(refused(ErrorCode::UnsupportedVersion)) } else { Ok(()) }
 }
 
@@ -244,9 +244,10 @@ pub(crate) fn controlled_shutdown(
     id: i32,
     epoch: i64,
 ) -> Result<Decision<()>, ControllerError> {
-    let known = check_epoch(view.image, id, epoch)?.in_controlled_shutdown;
-    let note = (!known).then(|| change(id, epoch, |record| record.in_controlled_shutdown = 1));
-    let records = note.into_iter().chain(leadership::leave(view, id)).collect();
+    let already_shutting_down = check_epoch(view.image, id, epoch)?.in_controlled_shutdown;
+    let state_change =
+        (!already_shutting_down).then(|| change(id, epoch, |record| record.in_controlled_shutdown = 1));
+    let records = state_change.into_iter().chain(leadership::leave(view, id)).collect();
     Ok(Decision { records, response: () })
 }
 
@@ -274,8 +275,8 @@ pub(crate) fn unregister_broker(
 
     let mut draft = Draft::new(view.image);
     draft.push(leadership::leave_for_good(view, id));
-    let gone = UnregisterBrokerRecord { broker_id: id, broker_epoch: broker.epoch, ..Default::default() };
-    draft.push([MetadataRecord::UnregisterBroker(gone)]);
+    let record = UnregisterBrokerRecord { broker_id: id, broker_epoch: broker.epoch, ..Default::default() };
+    draft.push([MetadataRecord::UnregisterBroker(record)]);
 
     brokers.end(id);
     Ok(Decision { records: draft.into_records(), response: () })

@@ -73,12 +73,12 @@ impl Session {
     }
 
     /// Ignores short intervals: a broker that is waiting for something sends heartbeats faster than usual.
-    fn note_gap(&mut self, gap: i64) {
-        if gap < SHORTEST_HABIT_MS {
+    fn note_gap(&mut self, interval: i64) {
+        if interval < SHORTEST_HABIT_MS {
             return;
         }
 
-        self.gaps.push_back(gap);
+        self.gaps.push_back(interval);
         if self.gaps.len() > HABIT {
             self.gaps.pop_front();
         }
@@ -86,13 +86,13 @@ impl Session {
 
     /// Whether the early fencing timeout has passed.
     fn is_strange(&self, now: i64) -> bool {
-        self.patience().is_some_and(|patience| self.silence(now) > patience)
+        self.patience().is_some_and(|timeout| self.silence(now) > timeout)
     }
 
     /// Uses half the timeout, so that when several brokers fall silent together, none of them still counts as
     /// responsive by the time the first is overdue.
     fn is_heard_lately(&self, now: i64) -> bool {
-        self.patience().is_none_or(|patience| self.silence(now) <= patience / 2)
+        self.patience().is_none_or(|timeout| self.silence(now) <= timeout / 2)
     }
 
     fn silence(&self, now: i64) -> i64 {
@@ -106,8 +106,8 @@ impl Session {
             return Some(SHORTEST_SILENCE_MS);
         }
 
-        let known = self.gaps.len() == HABIT;
-        let longest = self.gaps.iter().max().copied().filter(|_| known)?;
+        let has_enough_samples = self.gaps.len() == HABIT;
+        let longest = self.gaps.iter().max().copied().filter(|_| has_enough_samples)?;
         Some(longest.saturating_mul(STRANGE).max(SHORTEST_SILENCE_MS))
     }
 }
@@ -137,7 +137,9 @@ impl Brokers {
 
     /// Whether the broker contacted this controller at or after `since`.
     pub(crate) fn was_heard(&self, id: i32, epoch: i64, since: i64) -> bool {
-        self.sessions.get(&id).is_some_and(|it| it.epoch == epoch && it.heard && it.contact_ms >= since)
+        self.sessions
+            .get(&id)
+            .is_some_and(|session| session.epoch == epoch && session.heard && session.contact_ms >= since)
     }
 
     /// Records that the node fetches metadata from this controller, which proves that its process is running.
@@ -175,7 +177,9 @@ impl Brokers {
 
     /// Whether the broker has contacted this controller within the session timeout.
     pub(crate) fn is_live(&self, id: i32, epoch: i64, now: i64) -> bool {
-        self.sessions.get(&id).is_some_and(|it| it.epoch == epoch && it.heard && !self.is_expired(it, now))
+        self.sessions
+            .get(&id)
+            .is_some_and(|session| session.epoch == epoch && session.heard && !self.is_expired(session, now))
     }
 
     /// Ends the session of a broker that is down or may shut down. A new incarnation can then register
@@ -199,8 +203,14 @@ impl Brokers {
     /// Whether all active brokers have requested a shutdown, in which case there is no availability to
     /// protect.
     pub(crate) fn all_stop(&self, image: &MetadataImage) -> bool {
-        let stops = |id: &i32| self.sessions.get(id).is_some_and(|session| session.told_to_stop_ms.is_some());
-        image.cluster.brokers.values().filter(|broker| broker.is_active()).all(|broker| stops(&broker.id))
+        let requested_shutdown =
+            |id: &i32| self.sessions.get(id).is_some_and(|session| session.told_to_stop_ms.is_some());
+        image
+            .cluster
+            .brokers
+            .values()
+            .filter(|broker| broker.is_active())
+            .all(|broker| requested_shutdown(&broker.id))
     }
 
     /// Records the start of a controlled shutdown. `offset` is that of the last record that moved leadership
@@ -238,11 +248,18 @@ impl Brokers {
     pub(crate) fn expired(&mut self, now: i64) -> Vec<(i32, i64)> {
         self.forgive_stall(now);
 
-        let over = |session: &Session| self.is_expired(session, now);
-        let heard = self.sessions.values().filter(|it| !over(it) && it.is_heard_lately(now)).count();
-        let most_are_heard = heard.saturating_mul(2) > self.sessions.len();
+        let timed_out = |session: &Session| self.is_expired(session, now);
+        let responsive = self
+            .sessions
+            .values()
+            .filter(|session| !timed_out(session) && session.is_heard_lately(now))
+            .count();
+        let majority_responsive = responsive.saturating_mul(2) > self.sessions.len();
 
-        let ended = self.sessions.iter().filter(|(_, it)| over(it) || (most_are_heard && it.is_strange(now)));
+        let ended = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| timed_out(session) || (majority_responsive && session.is_strange(now)));
         let mut expired: Vec<_> =
             ended.map(|(id, session)| (session.contact_ms, *id, session.epoch)).collect();
         expired.sort_unstable();
@@ -261,9 +278,9 @@ impl Brokers {
 
     /// When to check for expired sessions again; `None` if there are no sessions.
     pub(crate) fn next_look(&self) -> Option<i64> {
-        let looked = self.looked_ms.unwrap_or_default();
+        let last_check = self.looked_ms.unwrap_or_default();
         (!self.sessions.is_empty())
-            .then(|| looked.saturating_add(LOOK_MS.min((self.session_timeout_ms / 8).max(1))))
+            .then(|| last_check.saturating_add(LOOK_MS.min((self.session_timeout_ms / 8).max(1))))
     }
 
     fn is_expired(&self, session: &Session, now: i64) -> bool {
@@ -274,16 +291,16 @@ impl Brokers {
     /// interval between checks. One interval still counts, so that even a consistently slow controller
     /// eventually fences silent brokers.
     fn forgive_stall(&mut self, now: i64) {
-        let since = now.saturating_sub(self.looked_ms.unwrap_or(now));
+        let elapsed = now.saturating_sub(self.looked_ms.unwrap_or(now));
         self.looked_ms = Some(now);
         let usual = LOOK_MS.min((self.session_timeout_ms / 8).max(1));
-        if since <= usual * 2 {
+        if elapsed <= usual * 2 {
             return;
         }
 
         for session in self.sessions.values_mut() {
-            session.contact_ms = session.contact_ms.saturating_add(since - usual).min(now);
-            session.waited_ms = session.waited_ms.saturating_add(since - usual).min(now);
+            session.contact_ms = session.contact_ms.saturating_add(elapsed - usual).min(now);
+            session.waited_ms = session.waited_ms.saturating_add(elapsed - usual).min(now);
         }
     }
 
@@ -326,13 +343,13 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_is_fenced_early_and_a_majority_at_the_end_of_its_sessions() {
+    fn fences_a_minority_early_and_a_majority_at_the_session_timeout() {
         assert_eq!([1, 14, 20, 30].map(|silent| fenced(silent, None, 8_000)), [1, 14, 0, 0]);
         assert_eq!(fenced(30, None, 14_200), 30);
     }
 
     #[test]
-    fn silence_begins_when_the_last_heartbeat_is_answered() {
+    fn timeout_starts_at_the_last_heartbeat_response() {
         assert_eq!([10_000, 10_700].map(|end| fenced(5, Some(7_900), end)), [0, 5]);
     }
 }

@@ -74,9 +74,10 @@ impl ControllerChannel {
     /// been no connection to it yet.
     pub fn served(&self) -> Option<Arc<Versions>> {
         let leader = self.controller.leader();
-        let now = leader.borrow();
-        let served = self.served.lock();
-        let (_, versions) = served.as_ref().filter(|(of, _)| *of == *now && !now.is_active_here)?;
+        let current = leader.borrow();
+        let cached = self.served.lock();
+        let (_, versions) =
+            cached.as_ref().filter(|(leadership, _)| *leadership == *current && !current.is_active_here)?;
         Some(Arc::clone(versions))
     }
 
@@ -111,11 +112,11 @@ impl ControllerChannel {
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
-        let told = |error: CallError| PeerError(error.to_string());
+        let peer_error = |error: CallError| PeerError(error.to_string());
         let leader = self.controller.leader().borrow().clone();
         // Take the connection out of `self`, so that a canceled call cannot leave a half-read connection
         // behind.
-        let known = self.connection.take().filter(|(known, _)| *known == leader);
+        let known = self.connection.take().filter(|(cached, _)| *cached == leader);
 
         let exchange = async {
             let mut connection = match known {
@@ -123,7 +124,7 @@ impl ControllerChannel {
                 None => {
                     let (host, port) = leader.address.as_ref().ok_or_else(nobody)?;
                     let opened = connect_to_node(&address(host, *port), self.options.clone()).await;
-                    let opened = opened.map_err(told)?;
+                    let opened = opened.map_err(peer_error)?;
                     *self.served.lock() = Some((leader.clone(), Arc::clone(opened.versions())));
                     opened
                 }
@@ -140,14 +141,14 @@ impl ControllerChannel {
         if result.as_ref().err().is_none_or(CallError::is_harmless) {
             self.connection = Some((leader, connection));
         }
-        result.map_err(told)
+        result.map_err(peer_error)
     }
 
     /// Waits until another node leads the quorum. The contacted node may then never respond.
-    async fn overtaken(&self, asked: &Leadership) {
+    async fn overtaken(&self, contacted: &Leadership) {
         let mut leader = self.controller.leader();
         // This fails only if the local controller has stopped. The response may still arrive.
-        if leader.wait_for(|now| now.id != asked.id && now.id.is_some()).await.is_err() {
+        if leader.wait_for(|current| current.id != contacted.id && current.id.is_some()).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -181,7 +182,7 @@ impl AsksForIsrs for ControllerChannel {
     }
 }
 
-macro_rules! asked_by_brokers {
+macro_rules! impl_controller_request {
     ($($request:ident => |$controller:ident, $it:ident, $version:ident| $decide:expr;)+) => {
         $(impl ControllerRequest for $request {
             async fn decide(self, $controller: &ControllerHandle, $version: i16) -> Self::Response {
@@ -196,7 +197,7 @@ macro_rules! asked_by_brokers {
     };
 }
 
-asked_by_brokers! {
+impl_controller_request! {
     BrokerRegistrationRequest => |controller, it, version| controller.broker_registration(it, version);
     BrokerHeartbeatRequest => |controller, it, _version| controller.broker_heartbeat(it, clock::monotonic_ms());
     ControllerRegistrationRequest => |controller, it, _version| controller.controller_registration(it);

@@ -23,11 +23,12 @@ pub(crate) fn alter_configs(
     request: &AlterConfigsRequest,
     config: &Config,
 ) -> Decision<AlterConfigsResponse> {
-    let twice = twice(request.resources.iter().map(|it| (it.resource_type, &it.resource_name)));
+    let duplicates =
+        twice(request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)));
     let mut records = Vec::new();
     let mut responses = Vec::new();
     for resource in &request.resources {
-        let outcome = if twice.contains(&(resource.resource_type, &resource.resource_name)) {
+        let outcome = if duplicates.contains(&(resource.resource_type, &resource.resource_name)) {
             Err(TopicError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
             replace(image, resource, config)
@@ -81,10 +82,10 @@ fn replace(
         })
     };
     let set = wanted.iter().filter(|(name, value)| current.get(*name) != Some(value));
-    let gone = current.keys().filter(|name| !wanted.contains_key(*name));
+    let removed = current.keys().filter(|name| !wanted.contains_key(*name));
     let records: Vec<_> = set
         .map(|(name, value)| record(name, Some(value)))
-        .chain(gone.map(|name| record(name, None)))
+        .chain(removed.map(|name| record(name, None)))
         .collect();
 
     elr::check(image, &records)?;
@@ -93,24 +94,24 @@ fn replace(
 
 fn wanted(resource: &AlterConfigsResource, scope: Scope) -> Result<BTreeMap<Str, Str>, TopicError> {
     let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidRequest, message));
-    let mut wanted = BTreeMap::new();
+    let mut requested = BTreeMap::new();
     let mut without_value = Vec::new();
-    let mut twice = false;
+    let mut has_duplicates = false;
     for config in &resource.configs {
         match &config.value {
             Some(value) => {
                 let value = Str::from(stored(scope, &config.name, value));
-                twice |= wanted.insert(config.name.clone(), value).is_some();
+                has_duplicates |= requested.insert(config.name.clone(), value).is_some();
             }
             None => without_value.push(&*config.name),
         }
     }
 
-    if twice {
+    if has_duplicates {
         return invalid("Error due to duplicate config keys".to_owned());
     }
     if !without_value.is_empty() {
         return invalid(format!("Null value not supported for : {}", without_value.join(", ")));
     }
-    Ok(wanted)
+    Ok(requested)
 }

@@ -57,11 +57,12 @@ pub(crate) fn incremental_alter_configs(
     request: &IncrementalAlterConfigsRequest,
     config: &Config,
 ) -> Decision<IncrementalAlterConfigsResponse> {
-    let twice = twice(request.resources.iter().map(|it| (it.resource_type, &it.resource_name)));
+    let duplicates =
+        twice(request.resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)));
     let mut records = Vec::new();
     let mut responses = Vec::new();
     for resource in &request.resources {
-        let outcome = if twice.contains(&(resource.resource_type, &resource.resource_name)) {
+        let outcome = if duplicates.contains(&(resource.resource_type, &resource.resource_name)) {
             Err(TopicError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."))
         } else {
             alter_resource(image, resource, config)
@@ -196,11 +197,11 @@ fn new_value(
     change: &AlterableConfig,
     config: &Config,
 ) -> Result<Option<Str>, TopicError> {
-    let given = change.value.as_deref().unwrap_or_default();
+    let operand = change.value.as_deref().unwrap_or_default();
     let (edit, verb): (Edit, _) = match change.config_operation {
         APPEND => (list_append, "APPEND"),
         SUBTRACT => (list_subtract, "SUBTRACT"),
-        SET => return Ok(Some(stored(target.scope(), &change.name, given).into())),
+        SET => return Ok(Some(stored(target.scope(), &change.name, operand).into())),
         _ => return Ok(None),
     };
 
@@ -208,17 +209,17 @@ fn new_value(
         Target::Topic => with_layers(config, image, |layers| topic_value(&change.name, layers, current)),
         Target::Group | Target::ClientMetrics => current.get(&change.name).map(ToString::to_string),
         Target::Broker(_) => {
-            let own = current.get(&change.name).map(ToString::to_string);
-            let fixed = || {
+            let dynamic_value = current.get(&change.name).map(ToString::to_string);
+            let static_value = || {
                 let names = &keys::broker(&change.name)?.synonyms;
                 let found = config.layers().synonyms(names);
                 found.into_iter().next().map(|synonym| synonym.value)
             };
-            own.or_else(fixed)
+            dynamic_value.or_else(static_value)
         }
     };
 
-    edit(target.scope(), &change.name, base.as_deref(), given).map(|value| Some(Str::from(value))).map_err(
+    edit(target.scope(), &change.name, base.as_deref(), operand).map(|value| Some(Str::from(value))).map_err(
         |_| {
             TopicError::new(
                 ErrorCode::InvalidConfig,

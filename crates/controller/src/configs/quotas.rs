@@ -30,24 +30,24 @@ pub(crate) fn alter_client_quotas(
 ) -> Decision<AlterClientQuotasResponse> {
     let mut records = Vec::new();
     let mut entries = Vec::new();
-    let mut places = BTreeMap::new();
-    for asked in &request.entries {
-        let entity = entity(asked);
-        let place = *places.entry(entity.clone()).or_insert(entries.len());
-        if let Some(first) = entries.get_mut(place) {
+    let mut positions = BTreeMap::new();
+    for requested in &request.entries {
+        let entity = entity(requested);
+        let position = *positions.entry(entity.clone()).or_insert(entries.len());
+        if let Some(first) = entries.get_mut(position) {
             // As in Kafka, the first entry still takes effect, but its result reports the duplicate.
-            let twice = TopicError::new(
+            let duplicate = TopicError::new(
                 ErrorCode::InvalidRequest,
                 "a quota entity must not appear more than once in a request",
             );
-            *first = entry(asked, Some(&twice));
+            *first = entry(requested, Some(&duplicate));
             continue;
         }
 
-        let outcome = check_entity(&entity, unknown_hosts)
-            .and_then(|of_address| alter(image, asked, &entity, of_address));
+        let outcome =
+            check_entity(&entity, unknown_hosts).and_then(|is_ip| alter(image, requested, &entity, is_ip));
         let error = outcome.map(|changes| records.extend(changes)).err();
-        entries.push(entry(asked, error.as_ref()));
+        entries.push(entry(requested, error.as_ref()));
     }
 
     if request.validate_only {
@@ -58,11 +58,11 @@ pub(crate) fn alter_client_quotas(
 
 /// Builds a response that fails every entity with `error`.
 pub fn refuse_all(request: &AlterClientQuotasRequest, error: &TopicError) -> AlterClientQuotasResponse {
-    let entries = request.entries.iter().map(|asked| entry(asked, Some(error))).collect();
+    let entries = request.entries.iter().map(|requested| entry(requested, Some(error))).collect();
     AlterClientQuotasResponse { entries, ..Default::default() }
 }
 
-fn entry(asked: &Asked, error: Option<&TopicError>) -> EntryData {
+fn entry(requested: &Asked, error: Option<&TopicError>) -> EntryData {
     let part = |(entity_type, entity_name): (Str, Option<Str>)| EntityData {
         entity_type,
         entity_name,
@@ -71,43 +71,43 @@ fn entry(asked: &Asked, error: Option<&TopicError>) -> EntryData {
     EntryData {
         error_code: error.map_or(ErrorCode::None, |error| error.code).code(),
         error_message: error.map(|error| error.message.clone()),
-        entity: echoed(asked).into_iter().map(part).collect(),
+        entity: echoed(requested).into_iter().map(part).collect(),
         ..Default::default()
     }
 }
 
 /// The entry's entity, in canonical order. If an entity type appears twice, the last name wins.
-fn entity(asked: &Asked) -> QuotaEntity {
-    let parts = asked.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
+fn entity(requested: &Asked) -> QuotaEntity {
+    let parts = requested.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
     parts.collect::<BTreeMap<_, _>>().into_iter().collect()
 }
 
 /// The entity in Kafka's response order, with `ip` last.
-fn echoed(asked: &Asked) -> QuotaEntity {
-    let mut echoed = entity(asked);
-    echoed.sort_by_key(|(kind, _)| &**kind == "ip");
-    echoed
+fn echoed(requested: &Asked) -> QuotaEntity {
+    let mut parts = entity(requested);
+    parts.sort_by_key(|(kind, _)| &**kind == "ip");
+    parts
 }
 
 fn alter(
     image: &MetadataImage,
-    asked: &Asked,
+    requested: &Asked,
     entity: &QuotaEntity,
-    of_address: bool,
+    is_ip: bool,
 ) -> Result<Vec<MetadataRecord>, TopicError> {
     let mut keys = BTreeSet::new();
-    if asked.ops.iter().any(|op| !keys.insert(&op.key)) {
+    if requested.ops.iter().any(|op| !keys.insert(&op.key)) {
         return invalid("a quota key must not appear more than once for an entity");
     }
 
     let current = image.security.quotas.get(entity);
     let mut records = Vec::new();
-    for op in &asked.ops {
+    for op in &requested.ops {
         let value = current.and_then(|values| values.get(&op.key));
         let changed = if op.remove {
             value.is_some()
         } else {
-            check_value(op, of_address)?;
+            check_value(op, is_ip)?;
             value != Some(&op.value)
         };
         if changed {
@@ -147,23 +147,23 @@ fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<b
         }
     }
 
-    let of_address = entity.iter().any(|(kind, _)| &**kind == "ip");
-    if of_address && entity.len() > 1 {
+    let is_ip = entity.iter().any(|(kind, _)| &**kind == "ip");
+    if is_ip && entity.len() > 1 {
         return invalid("an ip quota entity cannot be combined with a user or client-id entity");
     }
 
-    let host = entity.first().and_then(|(_, name)| name.as_ref()).filter(|_| of_address);
+    let host = entity.first().and_then(|(_, name)| name.as_ref()).filter(|_| is_ip);
     if let Some(host) = host.filter(|host| unknown_hosts.contains(*host)) {
         return invalid(format!("{host} is not a valid IP address or resolvable host name"));
     }
-    Ok(of_address)
+    Ok(is_ip)
 }
 
-fn check_value(op: &OpData, of_address: bool) -> Result<(), TopicError> {
+fn check_value(op: &OpData, is_ip: bool) -> Result<(), TopicError> {
     let key = &*op.key;
     let value = op.value;
     let known =
-        if of_address { key == CONNECTION_RATE } else { BYTE_RATES.contains(&key) || OTHERS.contains(&key) };
+        if is_ip { key == CONNECTION_RATE } else { BYTE_RATES.contains(&key) || OTHERS.contains(&key) };
     if !known {
         return invalid(format!("Invalid configuration key {key}"));
     }
@@ -178,10 +178,10 @@ fn check_value(op: &OpData, of_address: bool) -> Result<(), TopicError> {
         return Ok(());
     }
 
-    let (most, integer) =
-        if of_address { (f64::from(i32::MAX), "an INT") } else { (9_223_372_036_854_775_807.0, "a LONG") };
-    if value > most {
-        return invalid(format!("Proposed value for {key} is too large for {integer}."));
+    let (max, type_name) =
+        if is_ip { (f64::from(i32::MAX), "an INT") } else { (9_223_372_036_854_775_807.0, "a LONG") };
+    if value > max {
+        return invalid(format!("Proposed value for {key} is too large for {type_name}."));
     }
     if value % 1.0 > EPSILON {
         return invalid(format!("{key} cannot be a fractional value."));

@@ -48,8 +48,9 @@ impl ControllerHandle {
         arrived_ms: i64,
     ) -> BrokerHeartbeatResponse {
         let result = self.ask(move |task| {
-            let asks = request.want_shut_down && !request.want_fence;
-            request.want_shut_down &= !(asks && task.is_held_back(request.broker_id, request.broker_epoch));
+            let can_wait = request.want_shut_down && !request.want_fence;
+            request.want_shut_down &=
+                !(can_wait && task.is_held_back(request.broker_id, request.broker_epoch));
 
             let response = task.carry_out(|view, brokers, next_offset| {
                 heartbeat::heartbeat(view, brokers, &request, next_offset, arrived_ms)
@@ -105,11 +106,11 @@ impl ControllerHandle {
     /// (see `leader_preference`). The request waits for that if its timeout allows.
     pub async fn elect_leaders(&self, request: ElectLeadersRequest) -> ElectLeadersResponse {
         let request = Arc::new(request);
-        let asked = Arc::clone(&request);
-        let patience = self.ask(move |task| task.look(|view| elections::patience(view, &asked))).await;
-        match patience.map(|ms| Duration::from_millis(ms.unsigned_abs())) {
+        let job_request = Arc::clone(&request);
+        let delay = self.ask(move |task| task.look(|view| elections::patience(view, &job_request))).await;
+        match delay.map(|ms| Duration::from_millis(ms.unsigned_abs())) {
             Ok(Duration::ZERO) => {}
-            Ok(patience) => tokio::time::sleep(patience).await,
+            Ok(delay) => tokio::time::sleep(delay).await,
             Err(error) => return elections::refuse(error.code()),
         }
 
@@ -123,8 +124,12 @@ impl ControllerHandle {
     ///
     /// # Errors
     /// The controller has stopped, or is not the active one.
-    pub async fn ask_restart_permit(&self, node: i32, at_a_time: usize) -> Result<Verdict, ControllerError> {
-        self.ask(move |task| Ok(task.ask_permit(node, at_a_time))).await
+    pub async fn ask_restart_permit(
+        &self,
+        node: i32,
+        max_concurrent: usize,
+    ) -> Result<Verdict, ControllerError> {
+        self.ask(move |task| Ok(task.ask_permit(node, max_concurrent))).await
     }
 
     /// Releases the permit of a node whose restart was canceled.

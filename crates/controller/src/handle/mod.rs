@@ -166,9 +166,9 @@ impl ControllerHandle {
     /// # Errors
     /// The controller has stopped.
     pub async fn quorum_request(&self, request: QuorumRequest) -> Result<QuorumResponse, ControllerError> {
-        let (caller, answered) = oneshot::channel();
-        self.jobs.send(Message::Asked(request, caller)).map_err(|_| ControllerError::Stopped)?;
-        answered.await.map_err(|_| ControllerError::Stopped)
+        let (sender, receiver) = oneshot::channel();
+        self.jobs.send(Message::Asked(request, sender)).map_err(|_| ControllerError::Stopped)?;
+        receiver.await.map_err(|_| ControllerError::Stopped)
     }
 
     /// Returns when the controller has stopped, on request or because its log has failed.
@@ -329,13 +329,13 @@ impl ControllerHandle {
     pub async fn decide<Q: Send + Sync + 'static, R: Send + 'static>(
         &self,
         request: Q,
-        refuse: impl FnOnce(&Q, &TopicError) -> R,
+        error_response: impl FnOnce(&Q, &TopicError) -> R,
         job: impl FnOnce(&mut Controller, &Q) -> Result<R, ControllerError> + Send + 'static,
     ) -> R {
         let request = Arc::new(request);
-        let asked = Arc::clone(&request);
-        let result = self.ask(move |controller| job(controller, &asked)).await;
-        result.unwrap_or_else(|error| refuse(&request, &refusal(&error)))
+        let job_request = Arc::clone(&request);
+        let result = self.ask(move |controller| job(controller, &job_request)).await;
+        result.unwrap_or_else(|error| error_response(&request, &refusal(&error)))
     }
 
     /// Runs a job on the active controller, and returns its result once all records written so far are
@@ -348,22 +348,22 @@ impl ControllerHandle {
         &self,
         job: impl FnOnce(&mut Controller) -> Result<T, ControllerError> + Send + 'static,
     ) -> Result<T, ControllerError> {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         // Send errors are ignored, because the caller may have dropped the receiver.
         let run =
             move |controller: &mut Controller| match controller.check_active().and_then(|()| job(controller))
             {
                 Ok(result) => Some(Box::new(move |committed: Result<(), ControllerError>| {
-                    let _ = answer.send(committed.map(|()| result));
+                    let _ = sender.send(committed.map(|()| result));
                 }) as Answer),
                 Err(error) => {
-                    let _ = answer.send(Err(error));
+                    let _ = sender.send(Err(error));
                     None
                 }
             };
 
         self.jobs.send(Message::Run(Box::new(run))).map_err(|_| ControllerError::Stopped)?;
-        answered.await.map_err(|_| ControllerError::Stopped)?
+        receiver.await.map_err(|_| ControllerError::Stopped)?
     }
 
     /// Runs a job that writes no records, and so does not need the active controller.
@@ -371,15 +371,15 @@ impl ControllerHandle {
         &self,
         job: impl FnOnce(&mut Controller) -> Result<T, ControllerError> + Send + 'static,
     ) -> Result<T, ControllerError> {
-        let (answer, answered) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let run = move |controller: &mut Controller| {
             // The caller may have dropped the receiver.
-            let _ = answer.send(job(controller));
+            let _ = sender.send(job(controller));
             None
         };
 
         self.jobs.send(Message::Run(Box::new(run))).map_err(|_| ControllerError::Stopped)?;
-        answered.await.map_err(|_| ControllerError::Stopped)?
+        receiver.await.map_err(|_| ControllerError::Stopped)?
     }
 }
 
@@ -388,9 +388,9 @@ fn fresh_id() -> Result<Uuid, TopicError> {
 }
 
 fn charge(quota: &impl MutationLimit, partitions: usize) -> Result<(), TopicError> {
-    let refused =
+    let throttled =
         |error: QuotaExceeded| TopicError::new(ErrorCode::ThrottlingQuotaExceeded, error.to_string());
-    quota.charge(partitions, Instant::now()).map_err(refused)
+    quota.charge(partitions, Instant::now()).map_err(throttled)
 }
 
 fn refusal(error: &ControllerError) -> TopicError {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{MetadataImage, QuotaEntity};
-use ottla_wire::messages::alter_client_quotas_request::{EntryData as Asked, OpData};
+use ottla_wire::messages::alter_client_quotas_request::{EntryData as RequestEntry, OpData};
 use ottla_wire::messages::alter_client_quotas_response::{EntityData, EntryData};
 use ottla_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_wire::records::metadata::{ClientQuotaRecord, client_quota_record};
@@ -62,7 +62,7 @@ pub fn refuse_all(request: &AlterClientQuotasRequest, error: &TopicError) -> Alt
     AlterClientQuotasResponse { entries, ..Default::default() }
 }
 
-fn entry(requested: &Asked, error: Option<&TopicError>) -> EntryData {
+fn entry(requested: &RequestEntry, error: Option<&TopicError>) -> EntryData {
     let part = |(entity_type, entity_name): (Str, Option<Str>)| EntityData {
         entity_type,
         entity_name,
@@ -77,13 +77,13 @@ fn entry(requested: &Asked, error: Option<&TopicError>) -> EntryData {
 }
 
 /// The entry's entity, in canonical order. If an entity type appears twice, the last name wins.
-fn entity(requested: &Asked) -> QuotaEntity {
+fn entity(requested: &RequestEntry) -> QuotaEntity {
     let parts = requested.entity.iter().map(|part| (part.entity_type.clone(), part.entity_name.clone()));
     parts.collect::<BTreeMap<_, _>>().into_iter().collect()
 }
 
 /// The entity in Kafka's response order, with `ip` last.
-fn echoed(requested: &Asked) -> QuotaEntity {
+fn echoed(requested: &RequestEntry) -> QuotaEntity {
     let mut parts = entity(requested);
     parts.sort_by_key(|(kind, _)| &**kind == "ip");
     parts
@@ -91,7 +91,7 @@ fn echoed(requested: &Asked) -> QuotaEntity {
 
 fn alter(
     image: &MetadataImage,
-    requested: &Asked,
+    requested: &RequestEntry,
     entity: &QuotaEntity,
     is_ip: bool,
 ) -> Result<Vec<MetadataRecord>, TopicError> {

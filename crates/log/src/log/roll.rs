@@ -1,4 +1,4 @@
-//! Beginning a new segment.
+//! Rolls a new active segment.
 
 use super::Log;
 use crate::error::LogError;
@@ -9,17 +9,17 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 impl Log {
-    /// Begins a new segment at the log's end, unless the active one is empty.
+    /// Rolls a new segment at the log end offset, unless the active segment is empty.
     ///
     /// # Errors
-    /// When files cannot be made; the log is unchanged then.
+    /// When the files cannot be created. The log is then unchanged.
     pub fn roll(&mut self, now: TimestampMs) -> Result<(), LogError> {
         self.check_usable()?;
         self.roll_to(self.end, now)
     }
 
-    /// Begins a new segment if the active one cannot take batches from `first` up to `last` with `size`
-    /// bytes.
+    /// Rolls if the active segment cannot accept the batches from `first` to offset `last`, which total
+    /// `size` bytes.
     pub(super) fn prepare_for(
         &mut self,
         first: &BatchInfo,
@@ -50,10 +50,12 @@ impl Log {
         if active.size() == 0 {
             return Ok(false);
         }
+
         let size = u64::try_from(size).unwrap_or(u64::MAX);
         if active.size().saturating_add(size) > u64::from(self.config.segment_bytes) {
             return Ok(true);
         }
+
         let waited = match active.first_timestamp()? {
             Some(first) => newest.0.saturating_sub(first.0),
             None => now.0.saturating_sub(active.created().0),
@@ -62,12 +64,13 @@ impl Log {
             || active.indexes_are_full(&self.config)?)
     }
 
-    /// Up to `segment.jitter.ms`, always the same for one segment.
+    /// A jitter of up to `segment.jitter.ms` that is deterministic per segment.
     fn jitter(&self, base: Offset) -> i64 {
         let bound = self.config.segment_jitter_ms.min(self.config.max_segment_ms());
         if bound <= 0 {
             return 0;
         }
+
         let earlier = spread((self.dir.file_name(), base), u64::try_from(bound).unwrap_or_default());
         i64::try_from(earlier).unwrap_or_default()
     }
@@ -82,20 +85,24 @@ impl Log {
         if empty && self.active()?.base() == base {
             return Ok(());
         }
-        // A recovery takes a gap between segments for a lost file, unless compaction explains it. So where
-        // there may be a gap, everything below it must be durable first.
+
+        // Recovery treats a gap between segments as a lost file, unless compaction explains it. If a gap is
+        // possible, everything below it must therefore be durable first.
         if base > self.end || self.config.compact {
             self.flush_again(now)?;
         }
+
         self.finish_active()?;
         self.producers.set_end(base);
         self.snapshots.take(&self.producers)?;
-        // A crash must not lose this segment's files and keep the next one's. Nearly always a flush has
-        // synced their names by now.
+
+        // A crash must not lose this segment's files but keep the next segment's. A flush has almost always
+        // synced the directory by now.
         if self.unnamed.is_some() || !self.names_synced {
             self.sync_dir()?;
         }
         self.remove_resume_point_above(Offset::ZERO)?;
+
         let segment = match Segment::create(&self.disk, &self.dir, base, &self.config, now) {
             Ok(segment) => segment,
             Err(error) => {
@@ -103,10 +110,12 @@ impl Log {
                 return Err(error);
             }
         };
+
         let old = self.active()?.base();
         self.segments.insert(base, Box::new(segment));
         self.unnamed = Some(base);
         self.tail = Arc::default();
+
         if empty && let Some(mut old) = self.segments.remove(&old) {
             self.sync_dir()?;
             old.remove()?;
@@ -114,19 +123,20 @@ impl Log {
         Ok(())
     }
 
-    /// As [`Log::flush`], but also syncs files that a flush of another thread has taken: they count as
-    /// durable, although that flush may still be running.
+    /// Like [`Log::flush`], but also syncs files that a concurrent flush has collected. These are already
+    /// marked as synced, although that flush may still be running.
     fn flush_again(&mut self, now: TimestampMs) -> Result<(), LogError> {
         let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
         self.segments.range(first..).for_each(|(_, segment)| segment.set_dirty());
         self.flush(now)
     }
 
-    /// Completes the active segment's indexes and the checkpoint of epochs, since a recovery may not read
-    /// this segment's batches any more. Syncs the segment if all its records are durable, because then no
-    /// later flush looks at it.
+    /// Completes the active segment's indexes and the leader epoch checkpoint, because recovery may never
+    /// scan this segment again. Syncs the segment if all its records are durable, because later flushes then
+    /// skip it.
     fn finish_active(&mut self) -> Result<(), LogError> {
         self.epochs.save()?;
+
         let flushed = self.recovery_point >= self.end;
         let is_preallocated = self.config.preallocate;
         let active = self.active_mut()?;
@@ -134,6 +144,7 @@ impl Log {
         if is_preallocated {
             active.release_unused_space()?;
         }
+
         let base = active.base();
         if flushed { self.sync_finished(base) } else { Ok(()) }
     }
@@ -145,8 +156,8 @@ impl Log {
     }
 }
 
-/// A number below `bound` that is always the same for `what`. It keeps many logs from doing their periodic
-/// work at the same time.
+/// A deterministic jitter below `bound`, derived from `key`. Keeps logs from doing their periodic work at the
+/// same time.
 pub(super) fn spread(what: impl Hash, bound: u64) -> u64 {
     let mut hasher = DefaultHasher::new();
     what.hash(&mut hasher);

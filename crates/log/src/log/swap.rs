@@ -1,14 +1,13 @@
-//! Putting a cleaned segment in the place of those that it was made from, so that a crash leaves one or the
-//! other.
+//! Replaces source segments with a cleaned segment, so that a crash leaves either the old or the new data.
 //!
 //! 1. `.cleaned` files are written and synced, without the lock.
-//! 2. With the lock they are renamed to `.swap`; without it the directory is synced. After a crash before the
-//!    end of this step at least one `.cleaned` name is left, and the next opening undoes everything. After a
-//!    later crash it goes on with step 3.
-//! 3. With the lock the sources are renamed to `.deleted`, and the new files lose the suffix `.swap`. Without
-//!    it the directory is synced.
+//! 2. They are renamed to `.swap` under the lock, and the directory is synced without it. If a crash leaves
+//!    any `.cleaned` file, recovery rolls the swap back. After a later crash, recovery continues with step 3.
+//! 3. Under the lock, the sources are renamed to `.deleted` and the `.swap` suffix is removed. The directory
+//!    is then synced without the lock.
 //!
-//! A truncation between 2 and 3 removes the `.swap` files before it goes on: they hold what it cuts off.
+//! A truncation between steps 2 and 3 first removes the `.swap` files, because they may contain truncated
+//! records.
 
 use super::Log;
 use super::cleaning::{Aborted, CleanError, Cleanable, Cleaning, LogAccess, Replacement, Source};
@@ -29,7 +28,7 @@ pub(super) struct Swap {
     sources: Vec<(Offset, u64)>,
 }
 
-/// Does steps 2 and 3.
+/// Runs steps 2 and 3 of the swap.
 pub(crate) fn swap(
     access: &impl LogAccess,
     disk: &dyn Disk,
@@ -38,14 +37,16 @@ pub(crate) fn swap(
     now: TimestampMs,
 ) -> Result<(), CleanError> {
     let sync = || disk.sync_dir(dir).map_err(|e| LogError::sync(dir, e));
+
     access.with_log(|log| log.begin_swap(replacement, now)).unwrap_or(Err(CleanError::Changed))?;
     sync()?;
+
     access.with_log(|log| log.complete_swap(now)).unwrap_or(Err(CleanError::Changed))?;
     Ok(sync()?)
 }
 
 impl Log {
-    /// Which part of this log can be cleaned. `stable` is the last stable offset.
+    /// Computes the cleanable range. `stable` is the last stable offset.
     ///
     /// # Errors
     /// When indexes cannot be read.
@@ -56,6 +57,7 @@ impl Log {
         let bytes = |from: Offset, to: Offset| -> u64 {
             if from < to { self.segments.range(from..to).map(|(_, segment)| segment.size()).sum() } else { 0 }
         };
+
         Ok(Cleanable {
             first_dirty,
             first_uncleanable,
@@ -66,7 +68,7 @@ impl Log {
         })
     }
 
-    /// Base of the first segment, at or after the one with `first_dirty`, that must stay as it is.
+    /// Base offset of the first uncleanable segment at or after the one that contains `first_dirty`.
     fn first_uncleanable(
         &self,
         first_dirty: Offset,
@@ -75,6 +77,7 @@ impl Log {
     ) -> Result<Offset, LogError> {
         let active = self.active()?.base();
         let mut limit = stable.min(active).min(self.recovery_point);
+
         let lag = self.config.min_compaction_lag_ms;
         if lag > 0 {
             let floor = self.floor(first_dirty).unwrap_or_default();
@@ -85,10 +88,11 @@ impl Log {
                 }
             }
         }
+
         Ok(self.floor(limit.max(first_dirty)).unwrap_or(active).min(active))
     }
 
-    /// By how much the oldest record from `floor` on is over `max.compaction.lag.ms`.
+    /// Milliseconds by which the oldest record from `floor` on exceeds `max.compaction.lag.ms`.
     fn compaction_overdue(&self, floor: Offset, now: TimestampMs) -> Result<i64, LogError> {
         let until = now.0.saturating_sub(self.config.max_compaction_lag_ms.max(0));
         let active = self.active()?.base();
@@ -96,6 +100,7 @@ impl Log {
         if until <= 0 || floor >= active {
             return Ok(0);
         }
+
         for segment in self.segments.range(floor..active).map(|(_, segment)| segment) {
             if let Some(first) = segment.first_timestamp()?.filter(|first| first.0 > 0) {
                 overdue = overdue.max(until - first.0);
@@ -104,15 +109,17 @@ impl Log {
         Ok(overdue)
     }
 
-    /// Takes a note of the segments for a cleaning, which then runs without the lock.
+    /// Snapshots the segments for a compaction run, which then proceeds without the lock.
     ///
     /// # Errors
     /// When indexes cannot be read.
     pub fn cleaning(&self, cleanable: &Cleanable) -> Result<Cleaning, LogError> {
         self.check_usable()?;
-        // A truncation may have opened a transaction again since `cleanable` was found.
+
+        // A truncation may have reopened a transaction since `cleanable` was computed.
         let undecided = self.first_open_offset().and_then(|first| self.floor(first));
         let upper = cleanable.first_uncleanable.min(undecided.unwrap_or(Offset::MAX));
+
         let mut aborted = Aborted::default();
         let mut sources = Vec::new();
         let mut dirty_position = 0;
@@ -124,6 +131,7 @@ impl Log {
                 aborted.add(&segment.txn_index().read()?);
                 continue;
             }
+
             if segment.base() < cleanable.first_dirty && cleanable.first_dirty < next_base {
                 dirty_position =
                     segment.find(cleanable.first_dirty)?.map_or(segment.size(), |batch| batch.position);
@@ -132,6 +140,7 @@ impl Log {
             aborted.add(&source.aborted);
             sources.push(source);
         }
+
         Ok(Cleaning {
             dir: self.dir.clone(),
             disk: self.disk.clone(),
@@ -147,8 +156,8 @@ impl Log {
         })
     }
 
-    /// Notes that a cleaning has ended at `end`. `truncations` is the log's count of truncations when it
-    /// began. If the log was truncated since, the cleaning does not count, and this returns false.
+    /// Records that the log is compacted up to `end`. `truncations` is the truncation count at the start of
+    /// the run. Returns `false` and does nothing if the log was truncated since.
     pub(crate) fn note_cleaned(&mut self, end: Offset, truncations: u64) -> bool {
         let counts = self.truncations == truncations;
         if counts {
@@ -157,13 +166,13 @@ impl Log {
         counts
     }
 
-    /// Sets where the last cleaning ended: the next one begins there, or at the log's start if `None`.
+    /// Sets the offset where the next compaction starts. `None` means the log start offset.
     pub fn set_cleaned_up_to(&mut self, end: Option<Offset>) {
         self.cleaned_up_to = end;
     }
 
-    /// Whether the log was not truncated since, and still has the segment `first`. A cleaning replaces other
-    /// segments itself, but never removes the first.
+    /// Whether the truncation count is unchanged and a segment still starts at `first`. Compaction merges
+    /// other segments away, but always preserves the first base offset.
     pub(crate) fn has_segment_since(&self, truncations: u64, first: Option<Offset>) -> bool {
         self.truncations == truncations && first.is_none_or(|first| self.segments.contains_key(&first))
     }
@@ -180,10 +189,12 @@ impl Log {
             replacement.segment.remove()?;
             return Err(CleanError::Changed);
         }
+
         if replacement.lacks_markers {
             let deleted = self.delete_snapshots_up_to(replacement.segment.base(), now);
             self.poison_on_error(deleted)?;
         }
+
         let renamed = self.rename_to_swap(&replacement.segment);
         let files = self.poison_on_error(renamed)?;
         self.swap = Some(Swap {
@@ -195,8 +206,8 @@ impl Log {
         Ok(())
     }
 
-    /// These snapshots may have a transaction as open whose marker goes. A replay from one of them would
-    /// never end that transaction.
+    /// These snapshots may list an open transaction whose marker is being removed. A replay from such a
+    /// snapshot would never complete that transaction.
     fn delete_snapshots_up_to(&mut self, base: Offset, now: TimestampMs) -> Result<(), LogError> {
         let due = TimestampMs(now.0.saturating_add(self.config.file_delete_delay_ms));
         let bases: Vec<_> = self.segments.range(..=base).map(|(base, _)| *base).collect();
@@ -209,6 +220,7 @@ impl Log {
             if self.disk.len(&path).map_err(|e| LogError::io("stat", &path, e))?.is_none() {
                 continue;
             }
+
             let to = with_suffix(&without_suffix(&path, names::CLEANED), names::SWAP);
             self.disk.rename(&path, &to).map_err(|e| LogError::io("rename", &path, e))?;
             files.push(to);
@@ -225,10 +237,12 @@ impl Log {
     fn replace_segments(&mut self, swap: &Swap, now: TimestampMs) -> Result<(), LogError> {
         let due = TimestampMs(now.0.saturating_add(self.config.file_delete_delay_ms));
         self.cleanings += 1;
+
         for (base, _) in &swap.sources {
             let Some(mut old) = self.segments.remove(base) else { continue };
             if old.size() == EMPTIED_SIZE {
-                // A rename could replace its large predecessor, and free that under the log's lock.
+                // A rename could overwrite its large predecessor's `.deleted` file, and free that space under
+                // the log's lock.
                 old.remove()?;
             } else {
                 self.deleted.extend(old.rename_to_deleted()?.into_iter().map(|path| (due, path)));
@@ -237,18 +251,20 @@ impl Log {
                 self.delete_snapshot(*base, due)?;
             }
         }
+
         for path in &swap.files {
             let to = without_suffix(path, names::SWAP);
             self.disk.rename(path, &to).map_err(|e| LogError::io("rename", path, e))?;
         }
+
         let new = Segment::existing(&self.disk, &self.dir, swap.base, swap.size, now);
         self.segments.insert(swap.base, Box::new(new));
         self.places = Arc::default();
         Ok(())
     }
 
-    /// Removes a cleaned segment that waits to be put in place. A truncation does this first, since the
-    /// segment has records that are to be cut off.
+    /// Removes a cleaned segment whose swap is pending. Truncation calls this first, because the segment may
+    /// contain truncated records.
     pub(super) fn abandon_swap(&mut self) -> Result<(), LogError> {
         let Some(swap) = self.swap.take() else { return Ok(()) };
         for path in &swap.files {

@@ -1,5 +1,4 @@
-//! Where the newest batches lie, so that consumers at the end of the log are served without looking into
-//! files.
+//! Caches the positions of the newest batches, so that fetches at the log end need no file search.
 
 use crate::segment::{BatchAt, BatchInfo};
 use crate::types::Offset;
@@ -8,7 +7,7 @@ use std::collections::VecDeque;
 
 const BATCHES: usize = 64;
 
-/// A batch's offsets, and where it lies in its segment.
+/// A batch's offsets and its byte range in the segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub base_offset: Offset,
@@ -28,17 +27,18 @@ impl From<&BatchAt> for Place {
     }
 }
 
-/// The last batches of the active segment, without a gap up to its end.
+/// The last batches of the active segment, contiguous up to its end.
 #[derive(Debug, Default)]
 pub(super) struct Tail(Mutex<VecDeque<Place>>);
 
 impl Tail {
-    /// Notes a batch that was written at `position`.
+    /// Adds a batch that was written at `position`.
     pub(super) fn push(&self, batch: &BatchInfo, position: u64) {
         let mut batches = self.0.lock();
         if batches.len() == BATCHES {
             batches.pop_front();
         }
+
         batches.push_back(Place {
             base_offset: batch.base_offset,
             last_offset: batch.last_offset,
@@ -47,7 +47,7 @@ impl Tail {
         });
     }
 
-    /// The first batch whose last offset is `offset` or above, if it is known for sure.
+    /// The first batch whose last offset is at least `offset`, if the cache covers that offset.
     pub(super) fn find(&self, offset: Offset) -> Option<Place> {
         let batches = self.0.lock();
         if offset < batches.front()?.base_offset {
@@ -56,7 +56,7 @@ impl Tail {
         batches.get(batches.partition_point(|batch| batch.last_offset < offset)).copied()
     }
 
-    /// The first batch that ends after `position`, if it is known for sure.
+    /// The batch that spans the byte at `position`, if it is cached.
     pub(super) fn across(&self, position: u64) -> Option<Place> {
         let batches = self.0.lock();
         let count = batches.partition_point(|batch| batch.end <= position);

@@ -94,12 +94,14 @@ impl Log {
         if self.start == self.local_start {
             return Ok(None);
         }
+
         let path = self.snapshots.path(self.local_start);
         let producers = match self.disk.read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => snapshot::encode(&[]),
             stored => stored.map_err(|e| LogError::io("read", &path, e))?,
         };
         snapshot::decode(&producers).map_err(|reason| checkpoint::corrupt(&path, reason.to_string()))?;
+
         let epochs = self.epochs.between(self.start, self.local_start);
         Ok(Some(RemotePrefix { offsets: self.start..self.local_start, epochs, producers: producers.into() }))
     }
@@ -114,8 +116,10 @@ impl Log {
         let end = prefix.offsets.end;
         let entries = snapshot::decode(&prefix.producers)
             .map_err(|reason| checkpoint::corrupt(&self.snapshots.path(end), reason.to_string()))?;
+
         let replaced = self.replace_files(prefix, now);
         self.poison_on_error(replaced)?;
+
         self.producers =
             ProducerStates::from_entries(entries, end, now, self.config.producer_id_expiration_ms);
         self.start = prefix.offsets.start.min(end);
@@ -135,10 +139,12 @@ impl Log {
         for (path, content) in &files {
             checkpoint::stage(&*self.disk, path, content)?.sync().map_err(|e| LogError::sync(path, e))?;
         }
+
         self.discard_all(now)?;
         self.sync_dir()?;
         files.iter().try_for_each(|(path, _)| checkpoint::publish(&*self.disk, path))?;
         self.sync_dir()?;
+
         self.snapshots.adopt(end);
         self.epochs = Epochs::open(self.disk.clone(), &self.dir)?;
         self.create_first_segment(end, now)?;
@@ -167,9 +173,11 @@ impl Log {
             let written = if newest > now { segment.modified()? } else { newest };
             Ok((0..now.0.saturating_sub(written.0)).contains(&tiering.local_retention_ms))
         };
+
         let limit = high_watermark.min(self.uploaded_end);
         let count = self.delete_over_size(tiering.local_retention_bytes, limit, now)?
             + self.delete_while(limit, now, |segment, _| is_old(segment))?;
+
         let active = self.active()?;
         let is_next = self.segments.len() == 1 && active.size() > 0;
         if is_next && (tiering.local_retention_bytes == 0 || is_old(active)?) {
@@ -204,6 +212,7 @@ impl Log {
         if self.config.tiering.is_none() || self.epochs.at(self.local_start).is_some() {
             return Ok(());
         }
+
         let known = self.epochs.entries().first().map_or(self.end, |first| first.start);
         let mut older: Vec<EpochStart> = Vec::new();
         for (_, segment) in self.segments.range(..known) {
@@ -218,6 +227,7 @@ impl Log {
                 }
             }
         }
+
         older.retain(|entry| entry.start < known);
         self.epochs.prepend(&older);
         Ok(())

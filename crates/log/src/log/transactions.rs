@@ -1,4 +1,4 @@
-//! What a log tells of transactions: which are open, which hold back readers, which were aborted.
+//! Transaction queries: open transactions, the first unstable offset, and aborted transactions.
 
 use super::{FileAccess, Log};
 use crate::error::{AppendError, ReadError};
@@ -8,13 +8,14 @@ impl Log {
     /// Whether the producer has an open transaction here under this epoch.
     ///
     /// # Errors
-    /// [`AppendError::InvalidProducerEpoch`] if the log knows a higher epoch.
+    /// [`AppendError::InvalidProducerEpoch`] if the producer already has a higher epoch.
     pub fn is_in_transaction(&self, producer_id: i64, epoch: i16) -> Result<bool, AppendError> {
         self.producers.is_in_transaction(producer_id, epoch)
     }
 
-    /// First offset of an open transaction, or of one whose marker is not below the high watermark. Never
-    /// below the log's start: retention and DeleteRecords may pass the begin of a transaction.
+    /// The first offset of the earliest transaction that is open or whose marker is at or above the high
+    /// watermark. Clamped to the log start offset, because retention and DeleteRecords can pass a
+    /// transaction's first offset.
     #[must_use]
     pub fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
         self.producers.first_unstable_offset(high_watermark).map(|first| first.max(self.start))
@@ -32,13 +33,13 @@ impl Log {
         self.producers.last_marker()
     }
 
-    /// When the producer of the oldest open transaction last wrote.
+    /// The last write time of the producer with the oldest open transaction.
     #[must_use]
     pub fn oldest_transaction_time(&self) -> Option<TimestampMs> {
         self.producers.oldest_transaction_time()
     }
 
-    /// Frees what is kept of transactions whose marker is below the high watermark.
+    /// Drops the state of transactions whose marker is below the high watermark.
     pub fn forget_replicated(&mut self, high_watermark: Offset) {
         self.producers.forget_replicated(high_watermark);
     }

@@ -10,10 +10,10 @@ use crate::types::{Offset, TimestampMs};
 use std::sync::Arc;
 
 impl Log {
-    /// Removes everything at and above `offset`, durably. A batch that straddles it goes as a whole.
+    /// Durably removes everything at and above `offset`. A batch that straddles it is removed entirely.
     ///
-    /// The recovery point moves back, and so do the log start and the end of the last cleaning: their
-    /// checkpoints must be written before anything is appended again.
+    /// This can lower the recovery point, the log start offset and the cleaner offset. Their checkpoints must
+    /// be written before the next append.
     ///
     /// # Errors
     /// I/O errors poison the log.
@@ -23,13 +23,14 @@ impl Log {
             return Ok(());
         }
         if self.segments.first_key_value().is_some_and(|(first, _)| offset < *first) {
-            // Starting at `offset` would give up the remote records below it.
+            // Starting at `offset` would discard the remote records below it.
             let start = if self.start < self.local_start { self.start.min(offset) } else { offset };
             return self.truncate_fully_and_start_at(start, now);
         }
+
         let truncated = self.try_truncate_to(offset, now);
         if let Err(LogError::Corrupt { .. }) = truncated {
-            // The next recovery must find the damage, which may lie below the resume point.
+            // The next recovery must find the corruption, which may be below the resume point.
             drop(self.discard_resume_point());
         }
         self.poison_on_error(truncated)
@@ -42,10 +43,12 @@ impl Log {
         self.tail = Arc::default();
         self.places = Arc::default();
         self.remove_resume_point_above(offset)?;
+
         let cut = self.segments.split_off(&offset.plus(1));
         self.discard(cut.into_values(), now)?;
         let end = self.active_mut()?.truncate_to(offset, now)?;
         self.active()?.preload_first_timestamp();
+
         self.end = end;
         self.start = self.start.min(end);
         self.local_start = self.local_start.min(end);
@@ -53,9 +56,11 @@ impl Log {
         if keeps(Rule::ForgetCleaned) {
             self.cleaned_up_to = self.cleaned_up_to.map(|cleaned| cleaned.min(end));
         }
+
         self.epochs.truncate_from_end(end);
         self.snapshots.remove_above(end)?;
         self.producers = self.replay_producers(end, now)?;
+
         self.sync_cut()?;
         self.epochs.save_if_room()
     }
@@ -75,13 +80,14 @@ impl Log {
         Ok(())
     }
 
-    /// Makes the cut durable. Otherwise a crash could bring back what was cut, beside newer records.
+    /// Makes the truncation durable. Otherwise a crash could resurrect truncated records alongside newer
+    /// ones.
     pub(super) fn sync_cut(&mut self) -> Result<(), LogError> {
         self.active_mut()?.sync()?;
         self.sync_dir()
     }
 
-    /// Removes everything, durably; the next append begins at `offset`.
+    /// Durably removes all records. The next append starts at `offset`.
     ///
     /// # Errors
     /// I/O errors poison the log.
@@ -97,6 +103,7 @@ impl Log {
             // After a crash, the old epochs would seem to describe remote records.
             self.epochs.remove_file()?;
         }
+
         self.create_first_segment(offset, now)?;
         self.epochs.truncate_from_end(Offset(i64::MIN));
         self.sync_cut()?;
@@ -110,16 +117,18 @@ impl Log {
         self.tail = Arc::default();
         self.places = Arc::default();
         self.remove_resume_point_above(Offset::ZERO)?;
+
         let all = std::mem::take(&mut *self.segments);
         self.discard(all.into_values(), now)?;
         self.snapshots.remove_above(Offset(-1))
     }
 
     pub(super) fn create_first_segment(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
-        // Reserves no space: on a full disk that would fail, and leave the log without any segment.
+        // No preallocation: on a full disk it would fail and leave the log without a segment.
         let config = LogConfig { preallocate: false, ..self.config().clone() };
         let segment = Segment::create(&self.disk, &self.dir, offset, &config, now)?;
         self.segments.insert(offset, Box::new(segment));
+
         self.producers = ProducerStates::empty(offset);
         (self.start, self.local_start, self.end, self.recovery_point) = (offset, offset, offset, offset);
         if keeps(Rule::ForgetCleaned) {
@@ -128,8 +137,8 @@ impl Log {
         Ok(())
     }
 
-    /// Moves the log start up to `offset`; returns whether it moved. The next [`Log::retain`] deletes the
-    /// segments below.
+    /// Advances the log start offset to `offset`, and returns whether it changed. The next [`Log::retain`]
+    /// deletes the segments below it.
     ///
     /// The caller bounds it by the high watermark and writes the log start checkpoint.
     ///
@@ -143,9 +152,10 @@ impl Log {
         if offset <= self.start {
             return Ok(false);
         }
+
         self.start = offset;
         self.local_start = self.local_start.max(offset);
-        // In memory only: when the log is opened again, its start offset drops the same epochs.
+        // In memory only, because reopening the log drops the same epochs based on its start offset.
         self.epochs.truncate_from_start(offset);
         Ok(true)
     }

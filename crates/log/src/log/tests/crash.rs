@@ -1,4 +1,4 @@
-//! Seeded power cuts, and random operations against a model. `OTTLA_SEED` replays one.
+//! Seeded power losses and random operations, checked against a model. Set `OTTLA_SEED` to replay a run.
 
 use crate::config::LogConfig;
 use crate::log::world::{Op, World};
@@ -19,7 +19,7 @@ fn small(compact: bool, segment_bytes: u32) -> LogConfig {
     }
 }
 
-/// Some operations, a power cut, and the same once more on what is left.
+/// Runs two rounds of random operations, each followed by a power loss and recovery.
 fn power_cut(seed: u64) {
     power_cut_with(seed, false);
 }
@@ -28,6 +28,7 @@ fn power_cut_with(seed: u64, compact: bool) {
     let mut rng = Rng::new(seed);
     let segment_bytes = 5_000 + u32::try_from(rng.below(5_000)).unwrap();
     let mut world = World::new(small(compact, segment_bytes));
+
     for _ in 0..2 {
         for _ in 0..10 + rng.below(50) {
             world.apply(&Op::random(&mut rng));
@@ -35,6 +36,7 @@ fn power_cut_with(seed: u64, compact: bool) {
         world.lose_power(rng.next_u64());
         world.check_after_crash();
     }
+
     world.apply(&Op::CloseAndOpen);
     world.check();
 }
@@ -44,6 +46,7 @@ fn power_cuts_leave_a_prefix_with_everything_flushed() {
     if let Ok(seed) = std::env::var("OTTLA_SEED") {
         return power_cut(seed.parse().expect("OTTLA_SEED is a number"));
     }
+
     let threads = 4;
     std::thread::scope(|scope| {
         for first in 0..threads {
@@ -52,7 +55,7 @@ fn power_cuts_leave_a_prefix_with_everything_flushed() {
     });
 }
 
-/// The recovery of a compacted log accepts gaps, so only the sync before each roll keeps it a prefix.
+/// Recovery accepts gaps in a compacted log, so only the sync before each roll guarantees a gapless prefix.
 #[test]
 fn power_cuts_leave_no_gap_in_a_compacted_log() {
     for seed in 0..200 {
@@ -67,17 +70,19 @@ fn replayable(seed: u64) {
     }
 }
 
-/// The test above is worth something only if it fails for a recovery that does not truncate.
+/// Mutation test: the power loss test must fail if recovery does not truncate.
 #[test]
 fn without_truncation_power_cuts_are_noticed() {
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
+
     let noticed = (0..100)
         .filter(|seed| {
             breaking(Rule::CutDamaged, || catch_unwind(AssertUnwindSafe(|| power_cut(*seed))).is_err())
         })
         .count();
     std::panic::set_hook(hook);
+
     assert!(noticed >= 15, "only {noticed} of 100 power cuts were noticed");
 }
 
@@ -86,6 +91,7 @@ fn power_cuts_with_resume_points(seed: u64) -> usize {
     let mut rng = Rng::new(seed);
     let segment_bytes = 10_000 + u32::try_from(rng.below(40_000)).unwrap();
     let mut world = World::new(LogConfig { flush_bytes: 1, ..small(false, segment_bytes) });
+
     for _ in 0..2 {
         for _ in 0..10 + rng.below(50) {
             world.step_with_resume_points(&mut rng);
@@ -102,6 +108,7 @@ fn resumed_recoveries_equal_full_recoveries() {
         power_cuts_with_resume_points(seed.parse().expect("OTTLA_SEED is a number"));
         return;
     }
+
     let run = |seed| {
         catch_unwind(|| power_cuts_with_resume_points(seed))
             .unwrap_or_else(|_| panic!("failed with OTTLA_SEED={seed}"))
@@ -125,6 +132,7 @@ proptest! {
             world.apply(op);
         }
         world.check();
+
         world.apply(&Op::KillAndOpen);
         world.check();
         world.apply(&Op::CloseAndOpen);

@@ -15,6 +15,7 @@ use std::os::unix::fs::FileExt as _;
 fn consume(log: &Log, max_bytes: usize) -> (Vec<i64>, Option<String>) {
     let mut offset = log.start_offset();
     let mut bases = Vec::new();
+
     while offset < log.end_offset() {
         drop(log.view().lookup(offset).unwrap().map(|lookup| lookup.run(max_bytes)));
         let bytes = match log.read(offset, max_bytes, Offset::MAX, true) {
@@ -24,6 +25,7 @@ fn consume(log: &Log, max_bytes: usize) -> (Vec<i64>, Option<String>) {
         if bytes.is_empty() {
             break;
         }
+
         for header in batches(&bytes).map(|batch| batch.unwrap().header) {
             bases.push(header.base_offset);
             offset = offset.max(Offset(header.next_offset()));
@@ -50,14 +52,17 @@ fn a_consumer_gets_everything_before_a_wrong_base_offset_and_then_an_error() {
     let bases = stopped(&fixture);
     let path = fixture.file(bases[1], names::LOG);
     let file = fs::File::options().write(true).open(&path).unwrap();
+
     let mut position = 0;
     for batch in batches(&fs::read(&path).unwrap().into()).map(Result::unwrap) {
         let base = batch.header.base_offset;
         for shift in [1 << 16, i64::MIN, 16, 4, 1, -1, -4, -16] {
             file.write_all_at(&(base + shift).to_be_bytes(), position).unwrap();
+
             let place = format!("{}: at position {position}:", path.display());
             let damage = verify(&StdDisk, &fixture.path(), None).unwrap().damage;
             assert!(damage.len() == 1 && damage[0].starts_with(&place), "{base} by {shift}: {damage:?}");
+
             for max_bytes in [1, 1_000, 1 << 20] {
                 let (got, error) = consume(&open_clean(&fixture), max_bytes);
                 let case = format!("{base} shifted by {shift}, {max_bytes} bytes: {error:?}");
@@ -65,9 +70,11 @@ fn a_consumer_gets_everything_before_a_wrong_base_offset_and_then_an_error() {
                 assert!(error.is_some_and(|error| error.contains(&place)), "{case}");
             }
         }
+
         file.write_all_at(&base.to_be_bytes(), position).unwrap();
         position += batch.bytes.len() as u64;
     }
+
     assert_eq!(consume(&open_clean(&fixture), 1_000), ((0..180).step_by(3).collect(), None));
 }
 
@@ -100,10 +107,12 @@ fn a_deleted_or_emptied_segment_is_reported_and_the_rest_is_served() {
         let bases = stopped(&fixture);
         fixture.config.compact = compact;
         assert!(open_clean(&fixture).take_lost_segments().is_empty());
+
         let path = fixture.file(bases[1], names::LOG);
         if is_deleted { fs::remove_file(&path) } else { fs::write(&path, []) }.unwrap();
         let damage = verify(&StdDisk, &fixture.path(), None).unwrap().damage;
         assert!(damage.len() == 1 && damage[0].starts_with(path.to_str().unwrap()), "{damage:?}");
+
         let mut log = open_clean(&fixture);
         assert_eq!(log.take_lost_segments(), damage);
         let slice = log.read(bases[1], 1_000, Offset::MAX, true).unwrap();
@@ -117,6 +126,7 @@ fn a_gap_without_index_files_is_reported_unless_compaction_explains_it() {
     let bases = stopped(&fixture);
     let healthy = verify(&StdDisk, &fixture.path(), None).unwrap();
     assert_eq!((healthy.offsets, healthy.records, healthy.missing_offsets), (Offset(0)..Offset(180), 180, 0));
+
     for extension in [names::LOG, names::INDEX, names::TIME_INDEX] {
         fs::remove_file(fixture.file(bases[1], extension)).unwrap();
     }
@@ -125,10 +135,12 @@ fn a_gap_without_index_files_is_reported_unless_compaction_explains_it() {
         (found.first_gap, found.missing_offsets, found.damage),
         (Some(bases[1]..bases[2]), 30, vec![])
     );
+
     let mut log = open_clean(&fixture);
     let missing = |log: &Log, offset| log.read(offset, 1_000, Offset::MAX, true).unwrap().missing;
     assert!(missing(&log, bases[1]).unwrap().starts_with("offsets 30 to 59 are missing before"));
     assert_eq!((missing(&log, bases[0]), missing(&log, bases[2])), (None, None));
+
     log.set_cleaned_up_to(Some(bases[2]));
     assert_eq!(missing(&log, bases[1]), None);
 }

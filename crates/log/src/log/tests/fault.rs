@@ -1,4 +1,4 @@
-//! Full disks, failing fsyncs, gaps: what a log does when the disk does not do what it should.
+//! Log behavior under disk faults: full disks, failing fsyncs and offset gaps.
 
 use crate::error::AppendError;
 use crate::log::*;
@@ -50,6 +50,7 @@ fn a_full_disk_refuses_the_batch_and_leaves_the_log_as_it_was() {
     let mut setup = setup(LogConfig::default());
     setup.append(100).unwrap();
     let size = setup.log.size();
+
     for space in [0, 1, 100, 500] {
         setup.disk.set_space_left(Some(space));
         let error = setup.append(1000).unwrap_err();
@@ -60,26 +61,30 @@ fn a_full_disk_refuses_the_batch_and_leaves_the_log_as_it_was() {
         assert_eq!(file.len().unwrap(), size, "cut back to the last whole batch");
     }
     assert_eq!(setup.log.poisoned(), None);
+
     setup.disk.set_space_left(None);
     assert_eq!(setup.append(1000).unwrap().base_offset, Offset(1));
     assert_eq!(setup.reopened().end_offset(), Offset(2));
 }
 
-/// The disk has room for the first of two batches only, so the log cuts off the first one too.
+/// Only the first of two batches fits on the disk, so the log rolls back both.
 #[test]
 fn what_a_full_disk_refused_does_not_come_back_after_a_power_cut() {
     for seed in 0..200 {
         let mut setup = setup(LogConfig::default());
         let refused = [batch(0, 100), batch(1, 4000)].concat();
         let kept = batch(0, 300);
+
         setup.disk.set_space_left(Some(1000));
         setup.log.append_as_follower(refused.into(), NOW).unwrap_err();
         setup.disk.set_space_left(None);
         setup.log.append_as_follower(kept.clone(), NOW).unwrap();
+
         let dir = setup.log.dir().to_path_buf();
         let config = setup.log.config().clone();
         drop(setup.log);
         setup.disk.cut_power(seed).unwrap();
+
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
         let log = Log::open(dir, config, disk, Opening::default(), NOW).unwrap();
         assert!([0, kept.len() as u64].contains(&log.size()), "seed {seed}: {} bytes", log.size());
@@ -90,16 +95,17 @@ fn what_a_full_disk_refused_does_not_come_back_after_a_power_cut() {
 fn a_full_disk_while_rolling_keeps_the_old_segment() {
     let mut setup = setup(LogConfig { segment_bytes: 2000, ..LogConfig::default() });
     setup.append(1500).unwrap();
+
     setup.disk.set_space_left(Some(3));
     assert!(matches!(setup.append(1500), Err(AppendError::Log(LogError::NoSpace { .. }))));
     assert_eq!(setup.log.poisoned(), None);
+
     setup.disk.set_space_left(None);
     assert_eq!(setup.append(1500).unwrap().base_offset, Offset(1));
     assert_eq!((setup.log.segment_count(), setup.reopened().end_offset()), (2, Offset(2)));
 }
 
-/// Its producers' state is cut back as well: otherwise a batch that was cut off would count as a duplicate
-/// when it is sent again.
+/// The producer state must be truncated too, or a resent batch would be treated as a duplicate.
 #[test]
 fn a_log_is_cut_on_a_full_disk() {
     let mut setup = setup(LogConfig { preallocate: true, segment_bytes: 100, ..LogConfig::default() });
@@ -112,11 +118,13 @@ fn a_log_is_cut_on_a_full_disk() {
         write(&mut setup.log, sequence);
     }
     assert_eq!(setup.log.segment_count(), 3);
+
     setup.disk.set_space_left(Some(0));
     setup.log.truncate_to(Offset(1), NOW).unwrap();
     assert_eq!((setup.log.end_offset(), setup.log.last_epoch()), (Offset(1), Some(LeaderEpoch(0))));
     setup.disk.set_space_left(None);
     assert!(!write(&mut setup.log, 1).duplicate);
+
     setup.disk.set_space_left(Some(0));
     setup.log.truncate_fully_and_start_at(Offset(9), NOW).unwrap();
     setup.disk.set_space_left(None);
@@ -130,8 +138,10 @@ fn a_failed_fsync_is_final() {
     setup.append(10).unwrap();
     setup.log.flush(NOW).unwrap();
     setup.append(10).unwrap();
+
     setup.disk.set_sync_fails(true);
     assert!(setup.log.flush(NOW).is_err());
+
     setup.disk.set_sync_fails(false);
     assert!(matches!(setup.log.flush(NOW), Err(LogError::Poisoned(_))), "not tried again");
     assert!(matches!(setup.append(10), Err(AppendError::Log(LogError::Poisoned(_)))));
@@ -140,7 +150,7 @@ fn a_failed_fsync_is_final() {
     assert!(!setup.log.read(Offset(0), 100, Offset::MAX, true).unwrap().records.is_empty(), "reads go on");
 }
 
-/// In a compacted log offsets are missing here and there. A crash must not take such a gap for lost data.
+/// A compacted log has offset gaps. Recovery must not mistake them for data loss.
 #[test]
 fn gaps_of_a_compacted_log_survive_power_cuts() {
     for seed in 0..50 {
@@ -150,10 +160,12 @@ fn gaps_of_a_compacted_log_survive_power_cuts() {
         }
         let flushed = setup.log.recovery_point();
         assert!(flushed >= Offset(61));
+
         let dir = setup.log.dir().to_path_buf();
         let config = setup.log.config().clone();
         drop(setup.log);
         setup.disk.cut_power(seed).unwrap();
+
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
         let log = Log::open(dir, config, disk, Opening::default(), NOW).unwrap();
         assert!(log.end_offset() >= flushed, "{} < {flushed}", log.end_offset());
@@ -162,8 +174,8 @@ fn gaps_of_a_compacted_log_survive_power_cuts() {
     }
 }
 
-/// Records that a running flush has taken are not durable yet. The recovery point moves above them when the
-/// log rolls, so rolling must sync them itself.
+/// Records that an in-flight flush has collected are not durable yet. A roll advances the recovery point past
+/// them, so it must sync them itself.
 #[test]
 fn a_compacted_log_rolls_on_nothing_that_is_not_durable() {
     for seed in 0..50 {
@@ -171,35 +183,41 @@ fn a_compacted_log_rolls_on_nothing_that_is_not_durable() {
         for base in 0..5 {
             setup.log.append_as_follower(batch(base, 1200), NOW).unwrap();
         }
+
         let under_way = setup.log.prepare_flush().unwrap();
         setup.log.roll(NOW).unwrap();
         let opening = Opening { recovery_point: setup.log.recovery_point(), ..Opening::default() };
         assert_eq!(opening.recovery_point, Offset(5));
+
         let dir = setup.log.dir().to_path_buf();
         let config = setup.log.config().clone();
         drop((under_way, setup.log));
         setup.disk.cut_power(seed).unwrap();
+
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
         let log = Log::open(dir, config, disk, opening, NOW).unwrap();
         assert_eq!(log.end_offset(), Offset(5));
     }
 }
 
-/// Index entries wait in memory while there is no room for them; the records are made durable all the same.
+/// Index entries stay buffered while the disk is full, but the records are still made durable.
 #[test]
 fn a_full_disk_does_not_keep_records_from_being_flushed() {
     let mut setup = setup(LogConfig { index_interval_bytes: 0, ..LogConfig::default() });
     for _ in 0..10 {
         setup.append(50).unwrap();
     }
+
     setup.disk.set_space_left(Some(0));
     setup.log.flush(NOW).unwrap();
     assert_eq!((setup.log.recovery_point(), setup.log.poisoned()), (Offset(10), None));
+
     let dir = setup.log.dir().to_path_buf();
     let config = setup.log.config().clone();
     drop(setup.log);
     setup.disk.set_space_left(None);
     setup.disk.cut_power(1).unwrap();
+
     let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
     let opening = Opening { recovery_point: Offset(10), ..Opening::default() };
     let log = Log::open(dir, config, disk, opening, NOW).unwrap();
@@ -214,16 +232,19 @@ fn records_can_be_deleted_without_a_byte_to_write() {
     for _ in 0..4 {
         setup.append(1500).unwrap();
     }
+
     setup.disk.set_space_left(Some(0));
     assert!(setup.log.advance_start_offset(Offset(3)).unwrap());
     assert_eq!(setup.log.retain(NOW, Offset(4)).unwrap(), 3);
     setup.log.purge(TimestampMs(i64::MAX)).unwrap();
     assert_eq!((setup.log.segment_count(), setup.log.poisoned()), (1, None));
+
     setup.disk.set_space_left(None);
     assert_eq!(setup.append(10).unwrap().base_offset, Offset(4));
 }
 
-/// However many index entries there are to be built anew, a node that was killed on a full disk starts again.
+/// A broker that was killed with a full disk must restart, no matter how many index entries it has to
+/// rebuild.
 #[test]
 fn a_log_is_recovered_without_a_byte_to_write() {
     for batches in 1..10 {
@@ -232,10 +253,12 @@ fn a_log_is_recovered_without_a_byte_to_write() {
             setup.append(50).unwrap();
         }
         setup.log.flush(NOW).unwrap();
+
         setup.disk.set_space_left(Some(0));
         let disk = setup.disk.clone();
         let mut log = setup.reopened();
         assert_eq!((log.end_offset(), log.poisoned()), (Offset(batches), None));
+
         assert!(matches!(
             log.append_as_leader(batch(0, 50), EPOCH, Origin::Client, NOW),
             Err(AppendError::Log(LogError::NoSpace { .. }))
@@ -248,9 +271,8 @@ fn a_log_is_recovered_without_a_byte_to_write() {
     }
 }
 
-/// Indexes that are built anew on a full disk are only in memory at first. A start must not trust what a
-/// crash leaves of their files: a segment whose time index lacks the newest timestamp would seem to be very
-/// old.
+/// Indexes rebuilt on a full disk exist only in memory at first. After a crash, recovery must not trust their
+/// files: a segment whose time index lacks the latest timestamp would appear expired.
 #[test]
 fn indexes_that_had_no_room_are_built_anew_after_a_crash() {
     for seed in 0..20 {
@@ -259,6 +281,7 @@ fn indexes_that_had_no_room_are_built_anew_after_a_crash() {
             setup.append(1500).unwrap();
         }
         setup.log.flush(NOW).unwrap();
+
         let dir = setup.log.dir().to_path_buf();
         let config = setup.log.config().clone();
         let disk = setup.disk.clone();
@@ -268,12 +291,15 @@ fn indexes_that_had_no_room_are_built_anew_after_a_crash() {
             let opening = Opening { recovery_point, ..Opening::default() };
             Log::open(dir.clone(), config.clone(), Arc::new(disk.clone()), opening, NOW).unwrap()
         };
+
         let mut log = open(&disk, Offset::ZERO);
         log.flush(NOW).unwrap();
         assert_eq!((log.recovery_point(), log.recovery_checkpoint()), (Offset(3), Offset(0)));
+
         let noted = log.recovery_checkpoint();
         drop(log);
         disk.cut_power(seed).unwrap();
+
         let disk = FaultyDisk::new(disk.root()).unwrap();
         let mut log = open(&disk, noted);
         log.segments.values().for_each(|segment| segment.check_indexes(&config));

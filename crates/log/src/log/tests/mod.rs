@@ -36,7 +36,7 @@ impl Fixture {
         Self { dir: tempfile::tempdir().unwrap(), config, now: TimestampMs(1_000_000) }
     }
 
-    /// Segments of ten batches of [`Fixture::filled`], about.
+    /// Each segment holds about ten of the batches that [`Fixture::filled`] writes.
     pub(super) fn with_small_segments() -> Self {
         Self::with(|config| config.segment_bytes = 4000)
     }
@@ -53,13 +53,13 @@ impl Fixture {
         self.open(Opening::default())
     }
 
-    /// As after kill -9 with nothing known.
+    /// Reopens the log as after `kill -9`, without checkpoints.
     fn reopen(&self, log: Log) -> Log {
         drop(log);
         self.fresh()
     }
 
-    /// As after a clean stop.
+    /// Reopens the log after a clean shutdown.
     fn stop_and_start(&self, log: Log) -> Log {
         log.close_clean(self.now).unwrap();
         self.open(Opening { clean: true, ..Opening::default() })
@@ -73,7 +73,7 @@ impl Fixture {
         log.append_as_leader(batch, EPOCH, Origin::Client, self.now).unwrap()
     }
 
-    /// A new log of so many batches of three records.
+    /// Creates a log with `batches` batches of three records each.
     pub(super) fn filled(&self, batches: usize) -> Log {
         let mut log = self.fresh();
         for _ in 0..batches {
@@ -87,23 +87,23 @@ impl Fixture {
         self.path().join(names::file_name(base, extension))
     }
 
-    /// Files whose name ends like this.
+    /// Counts the files with this suffix.
     fn count_files(&self, suffix: &str) -> usize {
         StdDisk.list(&self.path()).unwrap().iter().filter(|name| name.ends_with(suffix)).count()
     }
 }
 
-/// Where the segments begin.
+/// The base offsets of the segments.
 pub(super) fn segments(log: &Log) -> Vec<Offset> {
     log.segments.keys().copied().collect()
 }
 
-/// Everything from the offset on.
+/// Reads from `from` to the end of its segment.
 fn rest(log: &Log, from: Offset) -> Bytes {
     bytes_of(&log.read(from, 1 << 20, Offset::MAX, true).unwrap())
 }
 
-/// The base offsets of so many batches of three records.
+/// The base offsets of `batches` batches of three records each.
 fn threes(batches: i64) -> Vec<i64> {
     (0..batches).map(|i| i * 3).collect()
 }
@@ -130,7 +130,7 @@ fn headers(slice: &Slice) -> Vec<BatchHeader> {
         .collect()
 }
 
-/// Base offsets of all batches, read in small pieces.
+/// Base offsets of all batches, collected with small reads.
 fn all_bases(log: &Log) -> Vec<i64> {
     let mut bases = Vec::new();
     let mut at = log.start_offset();
@@ -152,6 +152,7 @@ fn appended_batches_get_offsets_and_are_read_back_whole() {
         assert_eq!((appended.base_offset.0, appended.last_offset.0), (i * 3, i * 3 + 2));
         assert_eq!(appended.max_timestamp.0, fixture.now.0 + 2);
     }
+
     let one = batch(3, 100, 0).len();
     for offset in [0, 1, 2, 3, 100, 301, 599] {
         let slice = log.read(Offset(offset), one * 4 + 5, Offset::MAX, true).unwrap();
@@ -161,6 +162,7 @@ fn appended_batches_get_offsets_and_are_read_back_whole() {
         assert_eq!((slice.first_offset.0, slice.next_offset.0), (base, expected.last().unwrap() + 3));
         assert!(headers(&slice).iter().all(|h| h.partition_leader_epoch == EPOCH.0));
     }
+
     assert_eq!(log.read(Offset(5), 10, Offset::MAX, false).unwrap().records.len(), 0);
     assert_eq!(log.read(Offset(5), 10, Offset::MAX, true).unwrap().records.len(), one);
     assert_eq!(headers(&log.read(Offset(0), 1 << 20, Offset(30), true).unwrap()).len(), 10);
@@ -178,9 +180,11 @@ fn segments_roll_and_reopening_finds_everything_again() {
     assert!(log.segment_count() > 8);
     let size = log.size();
     let bases = all_bases(&log);
+
     let log = fixture.reopen(log);
     assert_eq!((log.end_offset().0, log.size(), all_bases(&log)), (300, size, bases.clone()));
     assert_eq!(log.last_epoch(), Some(EPOCH));
+
     let mut log = fixture.stop_and_start(log);
     assert_eq!((log.end_offset().0, log.size(), all_bases(&log)), (300, size, bases));
     assert_eq!(fixture.append(&mut log, 1).base_offset, Offset(300));
@@ -192,11 +196,13 @@ fn a_torn_end_is_cut_off_and_later_segments_go() {
     let log = fixture.filled(100);
     let bases = segments(&log);
     drop(log);
+
     let damaged = fixture.file(bases[3], names::LOG);
     let mut raw = fs::read(&damaged).unwrap();
     let at = raw.len() - 10;
     raw[at] ^= 1;
     fs::write(&damaged, raw).unwrap();
+
     let mut log = fixture.fresh();
     let end = log.end_offset();
     assert_eq!(end, bases[4].plus(-3));
@@ -212,9 +218,11 @@ fn a_segment_that_lost_its_end_at_a_batch_boundary_ends_the_log() {
     let bases = segments(&log);
     let one = batch(3, 100, 0).len();
     drop(log);
+
     let damaged = fixture.file(bases[2], names::LOG);
     let file = fs::OpenOptions::new().write(true).open(&damaged).unwrap();
     file.set_len(file.metadata().unwrap().len() - one as u64).unwrap();
+
     let log = fixture.fresh();
     assert_eq!(log.end_offset(), bases[3].plus(-3), "no hole inside the log");
 }
@@ -228,16 +236,20 @@ fn repeated_batches_are_answered_with_the_first_and_known_after_restart() {
         (0..count).for_each(|_| builder.push(Record { timestamp: fixture.now.0, ..Record::default() }));
         log.append_as_leader(builder.build(), EPOCH, Origin::Client, fixture.now)
     };
+
     fixture.append(&mut log, 5);
     for i in 0..4 {
         assert_eq!(send(&mut log, i * 2, 2).unwrap().base_offset.0, 5 + i64::from(i) * 2);
     }
+
     let again = send(&mut log, 4, 2).unwrap();
     assert_eq!((again.base_offset.0, again.last_offset.0, again.duplicate), (9, 10, true));
     assert_eq!(log.end_offset(), Offset(13));
     assert!(matches!(send(&mut log, 10, 2), Err(AppendError::OutOfOrderSequence(_))));
+
     let mut log = fixture.reopen(log);
     assert!(send(&mut log, 2, 2).unwrap().duplicate, "rebuilt from the log: all five are known");
+
     let mut log = fixture.stop_and_start(log);
     assert!(send(&mut log, 6, 2).unwrap().duplicate, "from the snapshot: the last one is known");
     assert!(!send(&mut log, 8, 1).unwrap().duplicate);
@@ -256,16 +268,19 @@ fn all_that_a_client_had_on_its_way_is_recognised_after_a_clean_stop() {
         });
         log.append_as_leader(builder.build(), EPOCH, Origin::Client, fixture.now)
     };
+
     for sequence in 0..7 {
         send(&mut log, 9, sequence).unwrap();
         send(&mut log, 8, sequence).unwrap();
     }
+
     let mut log = fixture.stop_and_start(log);
     assert!(log.segments.len() > 2, "they are in more than one segment");
     for sequence in 3..7 {
         let again = send(&mut log, 9, sequence).unwrap();
         assert_eq!((again.duplicate, again.base_offset.0), (true, i64::from(sequence) * 2));
     }
+
     assert!(matches!(send(&mut log, 9, 8), Err(AppendError::OutOfOrderSequence(_))), "a gap is one still");
     assert!(!send(&mut log, 9, 7).unwrap().duplicate);
     assert!(
@@ -282,6 +297,7 @@ fn followers_write_what_they_are_given() {
         fixture.append(&mut leader, 4);
     }
     let raw = rest(&leader, Offset(0));
+
     let other = Fixture::new();
     let mut follower = other.fresh();
     let appended = follower.append_as_follower(raw.slice(..raw.len() - 1), other.now).unwrap().unwrap();
@@ -289,10 +305,12 @@ fn followers_write_what_they_are_given() {
     assert_eq!(follower.last_epoch(), Some(EPOCH));
     let copied = rest(&follower, Offset(0));
     assert_eq!(copied, raw[..copied.len()]);
+
     assert!(matches!(
         follower.append_as_follower(raw.clone(), other.now),
         Err(AppendError::OffsetsOutOfOrder { .. })
     ));
+
     let mut bad = raw.slice(raw.len() - raw.len() / 10..).to_vec();
     bad[70] ^= 1;
     assert_eq!(follower.append_as_follower(bad.into(), other.now).unwrap_err().code(), 2);
@@ -312,6 +330,7 @@ fn truncation_cuts_batches_epochs_and_producers() {
         )
         .unwrap();
     }
+
     log.truncate_to(Offset(152), fixture.now).unwrap();
     assert_eq!(
         (log.end_offset().0, log.last_epoch()),
@@ -321,9 +340,11 @@ fn truncation_cuts_batches_epochs_and_producers() {
     assert_eq!(all_bases(&log), threes(50));
     assert_eq!(log.end_offset_for_epoch(LeaderEpoch(4)), Some((LeaderEpoch(4), Offset(150))));
     assert_eq!(log.view().offset_of_max_timestamp().unwrap().unwrap().offset, Offset(149));
+
     fixture.append(&mut log, 3);
     let mut log = fixture.reopen(log);
     assert_eq!(log.end_offset(), Offset(153));
+
     log.truncate_fully_and_start_at(Offset(1000), fixture.now).unwrap();
     assert_eq!((log.start_offset().0, log.end_offset().0, log.last_epoch()), (1000, 1000, None));
     assert_eq!(fixture.append(&mut log, 1).base_offset, Offset(1000));
@@ -338,6 +359,7 @@ fn old_segments_go_by_size_age_and_start_but_not_beyond_the_high_watermark() {
     for i in 0..100 {
         fixture.append_raw(&mut log, batch(3, 100, i * 1000));
     }
+
     let bases = segments(&log);
     assert_eq!(log.retain(fixture.now, log.end_offset()).unwrap(), 0, "unlimited by default here");
     let kept = log.read(Offset(0), 1 << 20, Offset::MAX, true).unwrap();
@@ -401,6 +423,7 @@ fn offsets_are_found_by_time_in_compressed_batches_too() {
         let raw = builder.build_with(codec, compress).unwrap();
         fixture.append_raw(&mut log, raw);
     }
+
     let find = |log: &Log, at| {
         log.view().offset_for_timestamp(TimestampMs(at)).unwrap().map(|f| (f.timestamp.0, f.offset.0))
     };
@@ -420,11 +443,13 @@ fn records_without_a_time_have_the_largest_there_is() {
     let fixture = Fixture::with(|_| ());
     let mut log = fixture.fresh();
     assert!(log.view().offset_of_max_timestamp().unwrap().is_none());
+
     let mut builder = BatchBuilder::new(0);
     for _ in 0..2 {
         builder.push(Record { timestamp: -1, ..Default::default() });
     }
     fixture.append_raw(&mut log, builder.build());
+
     for log in [log, fixture.fresh()] {
         let max = log.view().offset_of_max_timestamp().unwrap().unwrap();
         assert_eq!((max.timestamp.0, max.offset.0), (-1, 0));
@@ -449,6 +474,7 @@ fn flushes_are_asked_for_by_size_not_by_all_logs_at_once() {
         };
         (until_due(), until_due())
     };
+
     let due: Vec<_> = (0..20).map(|index| appended_until_due(format!("t-{index}"))).collect();
     assert!(due.iter().all(|(_, second)| (10_000..11_000).contains(second)), "{due:?}");
     assert!(
@@ -462,21 +488,25 @@ fn flushes_are_asked_for_by_count_age_and_finished_segments() {
     let fixture = Fixture::with(|config| (config.flush_messages, config.flush_ms) = (10, 1000));
     let mut log = fixture.fresh();
     assert!(!log.should_flush(TimestampMs(i64::MAX)), "nothing to flush");
+
     fixture.append(&mut log, 9);
     assert!(!log.should_flush(fixture.now));
     assert!(log.should_flush(TimestampMs(fixture.now.0 + 1000)));
     fixture.append(&mut log, 1);
     assert!(log.should_flush(fixture.now));
+
     let flush = log.prepare_flush().unwrap();
     fixture.append(&mut log, 1);
     let result = flush.run();
     log.complete_flush(&flush, result, fixture.now).unwrap();
     assert_eq!(log.recovery_point(), Offset(10), "what came while it ran is not claimed");
+
     log.roll(fixture.now).unwrap();
     assert!(log.should_flush(fixture.now), "a finished segment");
     log.flush(fixture.now).unwrap();
     assert_eq!(log.recovery_point(), Offset(11));
     assert!(!log.should_flush(fixture.now));
+
     let flush = log.prepare_flush().unwrap();
     log.truncate_to(Offset(9), fixture.now).unwrap();
     let end = fixture.append(&mut log, 5).base_offset;
@@ -492,6 +522,7 @@ fn segments_roll_by_time_and_offset_distance() {
         fixture.append_raw(&mut log, batch(1, 10, timestamp));
     }
     assert_eq!(log.segments.keys().map(|b| b.0).collect::<Vec<_>>(), [0, 2]);
+
     let far = 2 + i64::from(i32::MAX) + 1;
     let mut builder = BatchBuilder::new(far).leader_epoch(4);
     builder.push(Record { timestamp: 1501, ..Record::default() });
@@ -507,6 +538,7 @@ fn a_deleted_directory_gets_kafkas_name_and_stays_readable() {
     let mut log = fixture.fresh();
     fixture.append(&mut log, 3);
     let slice = log.read(Offset(0), 100, Offset::MAX, true).unwrap();
+
     let to = log.rename_for_delete("0123456789abcdef0123456789abcdef").unwrap();
     assert_eq!(to.file_name().unwrap(), "topic-0.0123456789abcdef0123456789abcdef-delete");
     assert!(!fixture.path().exists());
@@ -515,6 +547,7 @@ fn a_deleted_directory_gets_kafkas_name_and_stays_readable() {
         Err(AppendError::Log(LogError::Poisoned(_)))
     ));
     assert_eq!(all_bases(&log), [0]);
+
     log.delete().unwrap();
     assert!(!to.exists());
     assert_eq!(headers(&slice).len(), 1);
@@ -539,12 +572,14 @@ fn damaged_or_missing_indexes_are_made_good() {
     let bases = segments(&log);
     let expected = all_bases(&log);
     log.close_clean(fixture.now).unwrap();
+
     let index = |i: usize, extension| fixture.file(bases[i], extension);
     let whole = fs::read(index(0, names::INDEX)).unwrap();
     fs::write(index(0, names::INDEX), &whole[..whole.len() - 3]).unwrap();
     fs::remove_file(index(1, names::TIME_INDEX)).unwrap();
     fs::write(index(2, names::INDEX), [0xff; 16]).unwrap();
     fs::write(fixture.path().join(checkpoint::LEADER_EPOCH), "rubbish").unwrap();
+
     let log = fixture.open(Opening { clean: true, ..Opening::default() });
     assert_eq!(all_bases(&log), expected);
     assert_eq!(fs::read(index(0, names::INDEX)).unwrap(), whole);
@@ -558,12 +593,14 @@ fn leftovers_of_an_interrupted_cleaning_are_finished_or_undone() {
     let raw = rest(&log, Offset(0));
     let next = rest(&log, bases[1]);
     log.close_clean(fixture.now).unwrap();
+
     fs::write(fixture.file(bases[0], "log.swap"), [&raw[..], &next[..]].concat()).unwrap();
     fs::write(fixture.file(bases[0], "index.swap"), []).unwrap();
     fs::write(fixture.file(bases[0], "timeindex.swap"), []).unwrap();
     fs::write(fixture.file(bases[3], "log.cleaned"), b"half").unwrap();
     fs::write(fixture.file(bases[3], "log.swap"), b"half").unwrap();
     fs::write(fixture.file(bases[2], "log.deleted"), b"old").unwrap();
+
     let log = fixture.open(Opening { clean: true, ..Opening::default() });
     assert_eq!(segments(&log), [&bases[..1], &bases[2..]].concat());
     assert_eq!(all_bases(&log), threes(60));
@@ -589,7 +626,7 @@ fn a_second_crash_does_not_complete_an_unfinished_swap() {
     }
 }
 
-/// Where the records of a slice lie.
+/// The file position and length of a slice.
 fn region_of(slice: &Slice) -> (u64, usize) {
     let Records::Region(region) = &slice.records else { panic!("a region of a file") };
     (region.position, region.len)
@@ -603,16 +640,19 @@ fn after_a_lookup_a_read_and_the_next_one_look_into_no_file() {
     let second = *log.segments.keys().nth(2).unwrap();
     let two = 2 * batch(3, 100, 0).len() + 5;
     let read = |offset: Offset| log.read(offset, two, Offset::MAX, false).unwrap();
+
     let before = read(first.plus(4));
     let next = before.next_offset;
     assert!(next < second, "the segment goes on after two batches");
     log.view().lookup(first.plus(4)).unwrap().unwrap().run(two).unwrap();
     log.view().lookup(next).unwrap().unwrap().run(two).unwrap();
     let after = read(next);
-    // Whoever looks into the file from now on finds damage.
+
+    // Zero the file, so that any further search fails.
     let path = f.file(first, "log");
     let size = usize::try_from(fs::metadata(&path).unwrap().len()).unwrap();
     fs::write(&path, vec![0; size]).unwrap();
+
     assert_eq!(region_of(&read(first.plus(4))), region_of(&before));
     assert_eq!(region_of(&read(next)), region_of(&after));
     assert!(log.read(first, two, Offset::MAX, false).is_err(), "what was not looked up is read");
@@ -627,12 +667,14 @@ fn what_was_looked_up_is_forgotten_where_the_log_is_cut() {
             lookup.run(1000).unwrap();
         }
     }
+
     let stale = log.view().lookup(Offset(790)).unwrap();
     log.truncate_to(Offset(750), f.now).unwrap();
     stale.map(|lookup| lookup.run(1000));
     for _ in 0..100 {
         f.append(&mut log, 2);
     }
+
     let bases: Vec<i64> = (0..250).map(|i| i * 3).chain((0..100).map(|i| 750 + i * 2)).collect();
     assert_eq!(all_bases(&log), bases);
 }
@@ -644,6 +686,7 @@ fn a_lookup_reads_ahead_what_a_read_will_need() {
     let end = log.end_offset();
     let segments = log.segment_count();
     assert!(segments > 5);
+
     for offset in [0, 1, 44, 100, 333, 599].map(Offset) {
         let lookup = log.view().lookup(offset).unwrap().unwrap();
         let slice = log.read(offset, usize::MAX, end, true).unwrap();
@@ -654,9 +697,11 @@ fn a_lookup_reads_ahead_what_a_read_will_need() {
         );
         assert_eq!(lookup.run(100).unwrap().min(100), 100);
     }
+
     for known in [end, end.plus(-1), end.plus(7), Offset(-1)] {
         assert!(log.view().lookup(known).unwrap().is_none(), "{known:?} needs no look into files");
     }
+
     let reopened = f.stop_and_start(log);
     let last = reopened.view().lookup(end.plus(-1)).unwrap().unwrap();
     assert!(last.run(1).unwrap() > 0);

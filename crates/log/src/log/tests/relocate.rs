@@ -43,7 +43,7 @@ impl Pair {
         }
     }
 
-    /// Cuts the copy back if it does not agree with the original; returns whether it did.
+    /// Truncates the copy if it diverges from the original. Returns whether it did.
     fn fit(&mut self, below: Offset) -> bool {
         let misfit = self.copy.misfit(&self.original, below);
         if let Some(offset) = misfit {
@@ -71,8 +71,10 @@ fn a_copy_takes_the_place_of_its_original_with_all_that_is_known() {
     pair.original.begin_epoch(LeaderEpoch(4));
     pair.original.advance_start_offset(Offset(25)).unwrap();
     pair.original.drop_below_start(NOW).unwrap();
+
     assert!(pair.fit(Offset::MAX), "the original begins later");
     pair.catch_up();
+
     let end = pair.original.end_offset();
     pair.copy.succeed(&pair.original).unwrap();
     assert_eq!((pair.copy.start_offset(), pair.copy.end_offset()), (Offset(25), end));
@@ -86,6 +88,7 @@ fn a_copy_takes_the_place_of_its_original_with_all_that_is_known() {
     pair.append(5, 3);
     pair.catch_up();
     assert_eq!(content(&pair.copy), content(&pair.original), "both go on under other names");
+
     pair.copy.flush(NOW).unwrap();
     let before = content(&pair.copy);
     drop(pair.copy);
@@ -98,6 +101,7 @@ fn a_copy_that_lags_takes_no_place() {
     pair.append(1, 2);
     pair.catch_up();
     pair.append(1, 1);
+
     assert!(pair.copy.succeed(&pair.original).is_err());
 }
 
@@ -108,17 +112,21 @@ fn a_copy_is_cut_back_to_where_histories_part() {
     pair.append(2, 10);
     pair.catch_up();
     assert!(!pair.fit(Offset::MAX));
+
     pair.original.truncate_to(Offset(14), NOW).unwrap();
     pair.append(3, 10);
     assert!(pair.fit(Offset::MAX));
     assert_eq!(pair.copy.end_offset(), Offset(14));
     pair.catch_up();
-    // The same epoch is written again from offset 18 on. The epochs do not show that; only the caller knows.
+
+    // Offsets from 18 on are rewritten in the same epoch. Epochs cannot reveal that, so the caller passes the
+    // offset.
     pair.original.truncate_to(Offset(18), NOW).unwrap();
     pair.append(3, 20);
     assert!(pair.fit(Offset(18)));
     pair.catch_up();
     assert_eq!(content(&pair.copy), content(&pair.original));
+
     pair.original.truncate_fully_and_start_at(Offset(5), NOW).unwrap();
     pair.append(7, 2);
     assert!(pair.fit(Offset(5)));
@@ -131,9 +139,11 @@ fn files_that_wait_for_their_removal_go_with_the_name() {
     pair.append(1, 30);
     pair.original.advance_start_offset(Offset(25)).unwrap();
     assert!(pair.original.drop_below_start(NOW).unwrap() > 0);
+
     let to = pair.dir.path().join("elsewhere");
     pair.original.rename(&to).unwrap();
     pair.original.purge(TimestampMs(i64::MAX)).unwrap();
+
     let left = std::fs::read_dir(&to)
         .unwrap()
         .filter(|entry| entry.as_ref().unwrap().file_name().to_string_lossy().ends_with(".deleted"));

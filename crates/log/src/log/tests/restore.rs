@@ -74,6 +74,7 @@ fn assert_no_gap(log: &Log, start: i64) {
     let mut next = log.local_start_offset();
     let backup = backup();
     assert!(next <= END.max(Offset(start)));
+
     while next < log.end_offset() {
         let records = bytes_of(&log.read(next, 1, Offset::MAX, true).unwrap());
         let batch = batches(&records).next().unwrap().unwrap();
@@ -82,6 +83,7 @@ fn assert_no_gap(log: &Log, start: i64) {
         assert_eq!(log.epoch_at(next), Some(LeaderEpoch(batch.header.partition_leader_epoch)), "at {next}");
         next = Offset(batch.header.next_offset());
     }
+
     assert_eq!(log.active_producers().iter().map(|it| it.producer_id).collect::<Vec<_>>(), [NEW_PRODUCER]);
 }
 
@@ -199,6 +201,7 @@ fn records_that_are_deleted_during_the_download_stay_deleted() {
         let prefix = log.begin_restore(NOW).unwrap().unwrap();
         log.advance_start_offset(Offset(start)).unwrap();
         log.finish_restore(download(prefix).unwrap(), NOW).unwrap();
+
         for log in [log, open(&disk, Opening { log_start_offset: Offset(start), ..restoring(0) })] {
             assert_complete(&log, start);
             assert!(log.read(Offset(start - 1), 1, Offset::MAX, true).is_err());
@@ -214,6 +217,7 @@ fn restored_producers_stay_unknown_after_a_recovery() {
         restore(&mut log).unwrap();
         drop(log);
         disk.cut_power(0).unwrap();
+
         let mut log = open(&disk, opening);
         assert_complete(&log, 0);
         produce(&mut log, OLD_PRODUCER, 100).unwrap();
@@ -263,6 +267,7 @@ fn switching_tiering_during_the_download_keeps_the_records_in_the_backup() {
         copy_lag_ms: 0,
         copy_lag_bytes: -1,
     };
+
     for tiering in [Some(enabled), None] {
         log.update_config(LogConfig { tiering, is_downloading: true, ..log.config().clone() });
         assert_eq!(log.start_offset()..log.backup_end(), Offset(0)..END);

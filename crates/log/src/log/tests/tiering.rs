@@ -38,6 +38,7 @@ fn filled(disk: &FaultyDisk) -> Log {
         batch.push(Record { timestamp: NOW.0 + i64::from(offset), ..Record::default() });
         log.append_as_leader(batch.build(), LeaderEpoch(offset / 10), Origin::Client, NOW).unwrap();
     }
+
     log.flush(NOW).unwrap();
     disk.settle();
     log
@@ -97,6 +98,7 @@ fn disabling_gives_up_the_remote_records_and_a_read_only_tier_uses_the_total_ret
         let mut log = tiered_below(&FaultyDisk::in_memory(), 10);
         log.update_config(LogConfig { tiering, ..log.config().clone() });
         assert_eq!(bounds(&log), [start, 10, 30]);
+
         log.advance_start_offset(Offset(10)).unwrap();
         log.retain(LATER, Offset(30)).unwrap();
         assert_eq!(bounds(&log), [30, 30, 30]);
@@ -126,10 +128,12 @@ fn a_crash_during_a_restart_leaves_an_empty_log_or_the_whole_state() {
         let disk = FaultyDisk::in_memory();
         let mut log = open(&disk, 0);
         disk.settle();
+
         disk.set_changes_left(Some(changes));
         let is_done = log.restart_after(&prefix, NOW).is_ok();
         disk.set_changes_left(None);
         disk.cut_power(changes as u64).unwrap();
+
         let log = open(&disk, 0);
         if is_done || bounds(&log) != [0, 0, 0] {
             assert_eq!(
@@ -150,6 +154,7 @@ fn an_export_rebuilds_a_missing_snapshot_and_has_the_indexes_of_the_files() {
     let files = [file(10, names::INDEX), file(10, names::TIME_INDEX), file(20, names::SNAPSHOT)];
     let expected = files.each_ref().map(|path| disk.read(path).unwrap());
     disk.remove_file(&files[2]).unwrap();
+
     let mut log = open(&disk, 30);
     let indexes = log.export(Offset(10), NOW).unwrap().unwrap().verify().unwrap();
     assert_eq!(segment_bytes::leader_epochs(&indexes.epochs).unwrap(), log.leader_epochs()[..2]);
@@ -162,11 +167,13 @@ fn a_segment_with_any_damaged_byte_is_not_exported() {
     let disk = FaultyDisk::in_memory();
     let mut export = filled(&disk).export(Offset(10), NOW).unwrap().unwrap();
     let segment = disk.open(&file(10, names::LOG), OpenMode::Create).unwrap();
+
     for (position, byte) in (0..).zip(export.read(0..export.size).unwrap()) {
         segment.write_at(&[IoSlice::new(&[byte ^ 1])], position).unwrap();
         assert!(export.verify().is_err(), "{position}");
         segment.write_at(&[IoSlice::new(&[byte])], position).unwrap();
     }
+
     export.verify().unwrap();
 }
 
@@ -200,8 +207,10 @@ fn an_export_rebuilds_a_lost_transaction_index() {
     abort.push(Record { key: Some(vec![0; 4].into()), value: Some(vec![0; 6].into()), ..Record::default() });
     log.append_as_leader(abort.build(), LeaderEpoch(2), Origin::Coordinator, NOW).unwrap();
     log.roll(NOW).unwrap();
+
     let expected = disk.read(&file(20, names::TXN_INDEX)).unwrap();
     disk.remove_file(&file(20, names::TXN_INDEX)).unwrap();
+
     let mut export = open(&disk, 31).export(Offset(20), NOW).unwrap().unwrap();
     assert_eq!(export.verify().unwrap().transactions, expected);
 }

@@ -1,4 +1,4 @@
-//! Looks up an offset ahead of a read, and checks for damage there. Both wait for the disk.
+//! Locates an offset ahead of a read, and checks for corruption there. Both block on disk I/O.
 
 use super::LogView;
 use crate::error::LogError;
@@ -8,8 +8,7 @@ use crate::segment::{BatchAt, Segment, SegmentView};
 use crate::types::Offset;
 use std::sync::Arc;
 
-/// Finds where in the segment a [`LogView::read`] from an offset on begins and ends, and remembers that for
-/// the read.
+/// Finds the start and end positions of an upcoming [`LogView::read`], and caches them for that read.
 #[derive(Debug)]
 pub struct Lookup {
     offset: Offset,
@@ -20,8 +19,8 @@ pub struct Lookup {
 }
 
 impl LogView {
-    /// The look-up to run before a read from `offset` on. `None` if the read finds its way from memory: at
-    /// the end, among the newest batches, and out of range.
+    /// The lookup to run before a read from `offset`. Returns `None` if the read needs no file search: at the
+    /// log end, among the newest batches, or out of range.
     ///
     /// # Errors
     /// Files cannot be opened.
@@ -32,8 +31,8 @@ impl LogView {
         self.segments_from(offset).next().map(|segment| self.lookup_in(segment, offset)).transpose()
     }
 
-    /// Checks the base offset of every batch that a read of `max_bytes` from `offset` on would return. The
-    /// read then ends before a wrong one, or fails at it. Waits for the disk.
+    /// Checks the base offset of every batch that a read of `max_bytes` from `offset` would return. The read
+    /// then stops before a corrupt batch, or fails if it starts there. Blocks on disk I/O.
     ///
     /// # Errors
     /// When files cannot be read. The read itself will report it.
@@ -59,8 +58,8 @@ impl LogView {
 }
 
 impl Lookup {
-    /// Looks up what a read of `max_bytes` needs, and returns about how many bytes that read will give. May
-    /// wait for the disk.
+    /// Caches the positions for a read of `max_bytes`, and returns the approximate size of that read. May
+    /// block on disk I/O.
     ///
     /// # Errors
     /// When files cannot be read, or have changed meanwhile. The read itself will report it.
@@ -75,20 +74,23 @@ impl Lookup {
             self.check_offsets(self.segment.size());
             return Ok(0);
         };
+
         let limit = limit(first.position, max_bytes);
         self.verify(first, known.is_none(), limit);
+
         if limit < self.segment.size()
             && self.places.across(base, limit).is_none()
             && let Some(batch) = self.segment.across(limit)?
         {
             self.noted(&batch);
         }
+
         let found = limit.min(self.segment.size()) - first.position;
         Ok(usize::try_from(found).unwrap_or(usize::MAX))
     }
 
-    /// Records are sent unread, so CRCs are checked where a reader may have met damage. A consumer then asks
-    /// for exactly that batch, and a follower repeats its request.
+    /// Records are sent zero-copy, so CRCs are checked only when the fetch pattern suggests corruption: a
+    /// consumer seeks to exactly that batch, and a follower repeats its request.
     fn verify(&self, first: Place, is_seek: bool, limit: u64) {
         let reads = self.places.count_read(self.segment.base(), first);
         let crcs_end = match reads {
@@ -99,8 +101,9 @@ impl Lookup {
         if let Some(damage) = self.segment.first_damage(first.position, first.base_offset, crcs_end) {
             self.places.note_damage(self.segment.base(), damage);
         }
-        // No client notices a wrong base offset. Finding one within a response means reading the response, so
-        // that is done only for data from before the last start and for the first response of a segment.
+
+        // Clients cannot detect a wrong base offset. Finding one requires reading the whole response, so this
+        // is done only for data written before the last restart and for the first response from a segment.
         if first.position <= self.segment.size_at_open() {
             self.check_offsets(limit.max(first.end));
         } else if crcs_end > first.position {

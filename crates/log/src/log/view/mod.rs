@@ -1,6 +1,6 @@
 //! The state of a log at one moment, for readers that do not hold its lock (decision 34).
 //!
-//! Appends and rolls never invalidate a view, and hold no lock of its readers during I/O. After a truncation,
+//! Appends and rolls never invalidate a view, and never block its readers during I/O. After a truncation,
 //! retention, compaction or a rename, a read of an affected segment fails with [`ReadError::Outdated`].
 
 mod lookup;
@@ -23,7 +23,7 @@ use crate::segment::Segment;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use std::sync::Arc;
 
-/// What readers see of a [`Log`]. Methods that share a name with one of the log have the same meaning.
+/// A read-only snapshot of a [`Log`]. Its methods behave like the log's methods of the same name.
 #[derive(Debug)]
 pub struct LogView {
     config: Arc<LogConfig>,
@@ -48,7 +48,8 @@ pub struct LogView {
 }
 
 impl Log {
-    /// The log as it is now. Does no I/O, and takes constant time unless the list of segments has changed.
+    /// Takes a snapshot of the log. Does no I/O, and runs in constant time unless the segment list has
+    /// changed.
     #[must_use]
     pub fn view(&self) -> LogView {
         LogView {
@@ -72,7 +73,7 @@ impl Log {
         }
     }
 
-    /// [`LogView::read`] for a caller that holds the log and may wait for the disk.
+    /// [`LogView::read`] for a caller that holds the log's lock and may block on disk I/O.
     ///
     /// # Errors
     /// The offset is out of range, or files cannot be read.
@@ -88,7 +89,7 @@ impl Log {
 }
 
 impl LogView {
-    /// The settings in force.
+    /// The log's configuration.
     #[must_use]
     pub fn config(&self) -> &LogConfig {
         &self.config
@@ -112,7 +113,7 @@ impl LogView {
         self.end
     }
 
-    /// Everything below is durable.
+    /// The offset below which all records are durable.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point
@@ -166,7 +167,7 @@ impl LogView {
         self.finished.len() + usize::from(self.active.is_some())
     }
 
-    /// Where each leader epoch starts, oldest first.
+    /// The start offset of each leader epoch, oldest first.
     #[must_use]
     pub fn leader_epochs(&self) -> &[EpochStart] {
         &self.epochs
@@ -191,7 +192,7 @@ impl LogView {
         self.unstable.first(high_watermark).map(|first| first.max(self.start))
     }
 
-    /// When the producer of the oldest open transaction last wrote.
+    /// The last write time of the producer with the oldest open transaction.
     #[must_use]
     pub fn oldest_transaction_time(&self) -> Option<TimestampMs> {
         self.oldest_transaction_time
@@ -206,7 +207,7 @@ impl LogView {
         self.finished.iter().skip(first).chain(&self.active)
     }
 
-    /// Base offset of what follows the segment.
+    /// The next segment's base offset, or the log end offset.
     fn end_of(&self, segment: &Segment) -> Offset {
         self.segments_from(segment.base()).nth(1).map_or(self.end, Segment::base)
     }

@@ -24,13 +24,13 @@ impl Log {
         &mut self,
         first: &BatchInfo,
         last: Offset,
-        newest: TimestampMs,
+        max_timestamp: TimestampMs,
         size: usize,
         now: TimestampMs,
     ) -> Result<(), LogError> {
-        if self.must_roll(last, newest, size, now)? {
-            let is_near = i32::try_from(last.0.saturating_sub(self.end.0)).is_ok();
-            let base = if self.rolls_without_gaps && is_near { self.end } else { first.base_offset };
+        if self.must_roll(last, max_timestamp, size, now)? {
+            let fits_index = i32::try_from(last.0.saturating_sub(self.end.0)).is_ok();
+            let base = if self.rolls_without_gaps && fits_index { self.end } else { first.base_offset };
             self.roll_to(base, now)?;
         }
         Ok(())
@@ -39,7 +39,7 @@ impl Log {
     pub(super) fn must_roll(
         &self,
         last: Offset,
-        newest: TimestampMs,
+        max_timestamp: TimestampMs,
         size: usize,
         now: TimestampMs,
     ) -> Result<bool, LogError> {
@@ -56,11 +56,11 @@ impl Log {
             return Ok(true);
         }
 
-        let waited = match active.first_timestamp()? {
-            Some(first) => newest.0.saturating_sub(first.0),
+        let age_ms = match active.first_timestamp()? {
+            Some(first) => max_timestamp.0.saturating_sub(first.0),
             None => now.0.saturating_sub(active.created().0),
         };
-        Ok(waited > self.config.max_segment_ms() - self.jitter(active.base())
+        Ok(age_ms > self.config.max_segment_ms() - self.jitter(active.base())
             || active.indexes_are_full(&self.config)?)
     }
 
@@ -71,8 +71,8 @@ impl Log {
             return 0;
         }
 
-        let earlier = spread((self.dir.file_name(), base), u64::try_from(bound).unwrap_or_default());
-        i64::try_from(earlier).unwrap_or_default()
+        let jitter = spread((self.dir.file_name(), base), u64::try_from(bound).unwrap_or_default());
+        i64::try_from(jitter).unwrap_or_default()
     }
 
     pub(super) fn roll_to(&mut self, base: Offset, now: TimestampMs) -> Result<(), LogError> {
@@ -158,8 +158,8 @@ impl Log {
 
 /// A deterministic jitter below `bound`, derived from `key`. Keeps logs from doing their periodic work at the
 /// same time.
-pub(super) fn spread(what: impl Hash, bound: u64) -> u64 {
+pub(super) fn spread(key: impl Hash, bound: u64) -> u64 {
     let mut hasher = DefaultHasher::new();
-    what.hash(&mut hasher);
+    key.hash(&mut hasher);
     hasher.finish().checked_rem(bound).unwrap_or_default()
 }

@@ -94,16 +94,16 @@ impl Log {
 
     /// Milliseconds by which the oldest record from `floor` on exceeds `max.compaction.lag.ms`.
     fn compaction_overdue(&self, floor: Offset, now: TimestampMs) -> Result<i64, LogError> {
-        let until = now.0.saturating_sub(self.config.max_compaction_lag_ms.max(0));
+        let cutoff = now.0.saturating_sub(self.config.max_compaction_lag_ms.max(0));
         let active = self.active()?.base();
         let mut overdue = 0;
-        if until <= 0 || floor >= active {
+        if cutoff <= 0 || floor >= active {
             return Ok(0);
         }
 
         for segment in self.segments.range(floor..active).map(|(_, segment)| segment) {
             if let Some(first) = segment.first_timestamp()?.filter(|first| first.0 > 0) {
-                overdue = overdue.max(until - first.0);
+                overdue = overdue.max(cutoff - first.0);
             }
         }
         Ok(overdue)
@@ -117,8 +117,8 @@ impl Log {
         self.check_usable()?;
 
         // A truncation may have reopened a transaction since `cleanable` was computed.
-        let undecided = self.first_open_offset().and_then(|first| self.floor(first));
-        let upper = cleanable.first_uncleanable.min(undecided.unwrap_or(Offset::MAX));
+        let first_open_segment = self.first_open_offset().and_then(|first| self.floor(first));
+        let upper = cleanable.first_uncleanable.min(first_open_segment.unwrap_or(Offset::MAX));
 
         let mut aborted = Aborted::default();
         let mut sources = Vec::new();
@@ -159,11 +159,11 @@ impl Log {
     /// Records that the log is compacted up to `end`. `truncations` is the truncation count at the start of
     /// the run. Returns `false` and does nothing if the log was truncated since.
     pub(crate) fn note_cleaned(&mut self, end: Offset, truncations: u64) -> bool {
-        let counts = self.truncations == truncations;
-        if counts {
+        let is_current = self.truncations == truncations;
+        if is_current {
             self.cleaned_up_to = Some(end);
         }
-        counts
+        is_current
     }
 
     /// Sets the offset where the next compaction starts. `None` means the log start offset.

@@ -71,9 +71,9 @@ impl Log {
     /// When a time index cannot be read.
     pub fn local_segments(&self, from: Offset) -> Result<Vec<LocalSegment>, LogError> {
         let segments = self.segments.range(self.floor(from).unwrap_or_default()..);
-        let described = segments.map(|(base, it)| {
+        let described = segments.map(|(base, segment)| {
             let offsets = *base..self.base_after(*base).unwrap_or(self.end);
-            Ok(LocalSegment { offsets, size: it.size(), max_timestamp: it.retention_time()? })
+            Ok(LocalSegment { offsets, size: segment.size(), max_timestamp: segment.retention_time()? })
         });
         described.collect()
     }

@@ -44,8 +44,8 @@ impl Log {
         self.places = Arc::default();
         self.remove_resume_point_above(offset)?;
 
-        let cut = self.segments.split_off(&offset.plus(1));
-        self.discard(cut.into_values(), now)?;
+        let removed = self.segments.split_off(&offset.plus(1));
+        self.discard(removed.into_values(), now)?;
         let end = self.active_mut()?.truncate_to(offset, now)?;
         self.active()?.preload_first_timestamp();
 

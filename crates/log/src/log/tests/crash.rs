@@ -72,18 +72,18 @@ fn replayable(seed: u64) {
 
 /// Mutation test: the power loss test must fail if recovery does not truncate.
 #[test]
-fn without_truncation_power_cuts_are_noticed() {
+fn power_cut_test_fails_if_recovery_does_not_truncate() {
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
 
-    let noticed = (0..100)
+    let detected = (0..100)
         .filter(|seed| {
             breaking(Rule::CutDamaged, || catch_unwind(AssertUnwindSafe(|| power_cut(*seed))).is_err())
         })
         .count();
     std::panic::set_hook(hook);
 
-    assert!(noticed >= 15, "only {noticed} of 100 power cuts were noticed");
+    assert!(detected >= 15, "only {detected} of 100 power cuts were noticed");
 }
 
 /// Returns how many recoveries started at a resume point. `World` compares each with a full recovery.

@@ -59,15 +59,15 @@ fn a_consumer_gets_everything_before_a_wrong_base_offset_and_then_an_error() {
         for shift in [1 << 16, i64::MIN, 16, 4, 1, -1, -4, -16] {
             file.write_all_at(&(base + shift).to_be_bytes(), position).unwrap();
 
-            let place = format!("{}: at position {position}:", path.display());
+            let location = format!("{}: at position {position}:", path.display());
             let damage = verify(&StdDisk, &fixture.path(), None).unwrap().damage;
-            assert!(damage.len() == 1 && damage[0].starts_with(&place), "{base} by {shift}: {damage:?}");
+            assert!(damage.len() == 1 && damage[0].starts_with(&location), "{base} by {shift}: {damage:?}");
 
             for max_bytes in [1, 1_000, 1 << 20] {
                 let (got, error) = consume(&open_clean(&fixture), max_bytes);
                 let case = format!("{base} shifted by {shift}, {max_bytes} bytes: {error:?}");
                 assert_eq!(got, (0..base).step_by(3).collect::<Vec<_>>(), "{case}");
-                assert!(error.is_some_and(|error| error.contains(&place)), "{case}");
+                assert!(error.is_some_and(|error| error.contains(&location)), "{case}");
             }
         }
 

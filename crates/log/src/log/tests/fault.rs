@@ -46,7 +46,7 @@ impl Setup {
 }
 
 #[test]
-fn a_full_disk_refuses_the_batch_and_leaves_the_log_as_it_was() {
+fn full_disk_rejects_the_batch_and_leaves_the_log_unchanged() {
     let mut setup = setup(LogConfig::default());
     setup.append(100).unwrap();
     let size = setup.log.size();
@@ -58,7 +58,7 @@ fn a_full_disk_refuses_the_batch_and_leaves_the_log_as_it_was() {
         assert_eq!(error.code(), 56);
         assert_eq!((setup.log.size(), setup.log.end_offset()), (size, Offset(1)));
         let file = setup.log.active().unwrap().file().unwrap();
-        assert_eq!(file.len().unwrap(), size, "cut back to the last whole batch");
+        assert_eq!(file.len().unwrap(), size, "truncated to the last complete batch");
     }
     assert_eq!(setup.log.poisoned(), None);
 
@@ -69,14 +69,14 @@ fn a_full_disk_refuses_the_batch_and_leaves_the_log_as_it_was() {
 
 /// Only the first of two batches fits on the disk, so the log rolls back both.
 #[test]
-fn what_a_full_disk_refused_does_not_come_back_after_a_power_cut() {
+fn batches_rejected_on_a_full_disk_do_not_reappear_after_a_power_loss() {
     for seed in 0..200 {
         let mut setup = setup(LogConfig::default());
-        let refused = [batch(0, 100), batch(1, 4000)].concat();
+        let rejected = [batch(0, 100), batch(1, 4000)].concat();
         let kept = batch(0, 300);
 
         setup.disk.set_space_left(Some(1000));
-        setup.log.append_as_follower(refused.into(), NOW).unwrap_err();
+        setup.log.append_as_follower(rejected.into(), NOW).unwrap_err();
         setup.disk.set_space_left(None);
         setup.log.append_as_follower(kept.clone(), NOW).unwrap();
 
@@ -107,7 +107,7 @@ fn a_full_disk_while_rolling_keeps_the_old_segment() {
 
 /// The producer state must be truncated too, or a resent batch would be treated as a duplicate.
 #[test]
-fn a_log_is_cut_on_a_full_disk() {
+fn truncation_works_on_a_full_disk() {
     let mut setup = setup(LogConfig { preallocate: true, segment_bytes: 100, ..LogConfig::default() });
     let write = |log: &mut Log, sequence| {
         let mut batch = BatchBuilder::new(0).producer(7, 0, sequence);
@@ -133,7 +133,7 @@ fn a_log_is_cut_on_a_full_disk() {
 }
 
 #[test]
-fn a_failed_fsync_is_final() {
+fn failed_fsync_poisons_the_log() {
     let mut setup = setup(LogConfig::default());
     setup.append(10).unwrap();
     setup.log.flush(NOW).unwrap();
@@ -143,11 +143,14 @@ fn a_failed_fsync_is_final() {
     assert!(setup.log.flush(NOW).is_err());
 
     setup.disk.set_sync_fails(false);
-    assert!(matches!(setup.log.flush(NOW), Err(LogError::Poisoned(_))), "not tried again");
+    assert!(matches!(setup.log.flush(NOW), Err(LogError::Poisoned(_))), "not retried");
     assert!(matches!(setup.append(10), Err(AppendError::Log(LogError::Poisoned(_)))));
     assert_eq!(setup.log.recovery_point(), Offset(1));
     assert!(setup.log.poisoned().unwrap().contains("sync"));
-    assert!(!setup.log.read(Offset(0), 100, Offset::MAX, true).unwrap().records.is_empty(), "reads go on");
+    assert!(
+        !setup.log.read(Offset(0), 100, Offset::MAX, true).unwrap().records.is_empty(),
+        "reads still work"
+    );
 }
 
 /// A compacted log has offset gaps. Recovery must not mistake them for data loss.
@@ -177,32 +180,32 @@ fn gaps_of_a_compacted_log_survive_power_cuts() {
 /// Records that an in-flight flush has collected are not durable yet. A roll advances the recovery point past
 /// them, so it must sync them itself.
 #[test]
-fn a_compacted_log_rolls_on_nothing_that_is_not_durable() {
+fn compacted_log_syncs_all_records_before_rolling() {
     for seed in 0..50 {
         let mut setup = setup(LogConfig { compact: true, ..LogConfig::default() });
         for base in 0..5 {
             setup.log.append_as_follower(batch(base, 1200), NOW).unwrap();
         }
 
-        let under_way = setup.log.prepare_flush().unwrap();
+        let in_flight = setup.log.prepare_flush().unwrap();
         setup.log.roll(NOW).unwrap();
-        let opening = Opening { recovery_point: setup.log.recovery_point(), ..Opening::default() };
-        assert_eq!(opening.recovery_point, Offset(5));
+        let options = Opening { recovery_point: setup.log.recovery_point(), ..Opening::default() };
+        assert_eq!(options.recovery_point, Offset(5));
 
         let dir = setup.log.dir().to_path_buf();
         let config = setup.log.config().clone();
-        drop((under_way, setup.log));
+        drop((in_flight, setup.log));
         setup.disk.cut_power(seed).unwrap();
 
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
-        let log = Log::open(dir, config, disk, opening, NOW).unwrap();
+        let log = Log::open(dir, config, disk, options, NOW).unwrap();
         assert_eq!(log.end_offset(), Offset(5));
     }
 }
 
 /// Index entries stay buffered while the disk is full, but the records are still made durable.
 #[test]
-fn a_full_disk_does_not_keep_records_from_being_flushed() {
+fn flush_works_on_a_full_disk() {
     let mut setup = setup(LogConfig { index_interval_bytes: 0, ..LogConfig::default() });
     for _ in 0..10 {
         setup.append(50).unwrap();
@@ -219,15 +222,15 @@ fn a_full_disk_does_not_keep_records_from_being_flushed() {
     setup.disk.cut_power(1).unwrap();
 
     let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
-    let opening = Opening { recovery_point: Offset(10), ..Opening::default() };
-    let log = Log::open(dir, config, disk, opening, NOW).unwrap();
+    let options = Opening { recovery_point: Offset(10), ..Opening::default() };
+    let log = Log::open(dir, config, disk, options, NOW).unwrap();
     assert_eq!(log.end_offset(), Offset(10));
     let slice = log.read(Offset(7), 10, Offset::MAX, true).unwrap();
     assert_eq!(slice.first_offset, Offset(7));
 }
 
 #[test]
-fn records_can_be_deleted_without_a_byte_to_write() {
+fn deleting_records_works_on_a_full_disk() {
     let mut setup = setup(LogConfig { segment_bytes: 2000, ..LogConfig::default() });
     for _ in 0..4 {
         setup.append(1500).unwrap();
@@ -246,7 +249,7 @@ fn records_can_be_deleted_without_a_byte_to_write() {
 /// A broker that was killed with a full disk must restart, no matter how many index entries it has to
 /// rebuild.
 #[test]
-fn a_log_is_recovered_without_a_byte_to_write() {
+fn recovery_works_on_a_full_disk() {
     for batches in 1..10 {
         let mut setup = setup(LogConfig { index_interval_bytes: 0, ..LogConfig::default() });
         for _ in 0..batches {
@@ -274,7 +277,7 @@ fn a_log_is_recovered_without_a_byte_to_write() {
 /// Indexes rebuilt on a full disk exist only in memory at first. After a crash, recovery must not trust their
 /// files: a segment whose time index lacks the latest timestamp would appear expired.
 #[test]
-fn indexes_that_had_no_room_are_built_anew_after_a_crash() {
+fn indexes_left_unwritten_on_a_full_disk_are_rebuilt_after_a_crash() {
     for seed in 0..20 {
         let mut setup = setup(LogConfig { segment_bytes: 2000, ..LogConfig::default() });
         for _ in 0..3 {
@@ -288,22 +291,22 @@ fn indexes_that_had_no_room_are_built_anew_after_a_crash() {
         drop(setup.log);
         disk.set_space_left(Some(0));
         let open = |disk: &FaultyDisk, recovery_point| {
-            let opening = Opening { recovery_point, ..Opening::default() };
-            Log::open(dir.clone(), config.clone(), Arc::new(disk.clone()), opening, NOW).unwrap()
+            let options = Opening { recovery_point, ..Opening::default() };
+            Log::open(dir.clone(), config.clone(), Arc::new(disk.clone()), options, NOW).unwrap()
         };
 
         let mut log = open(&disk, Offset::ZERO);
         log.flush(NOW).unwrap();
         assert_eq!((log.recovery_point(), log.recovery_checkpoint()), (Offset(3), Offset(0)));
 
-        let noted = log.recovery_checkpoint();
+        let checkpointed = log.recovery_checkpoint();
         drop(log);
         disk.cut_power(seed).unwrap();
 
         let disk = FaultyDisk::new(disk.root()).unwrap();
-        let mut log = open(&disk, noted);
+        let mut log = open(&disk, checkpointed);
         log.segments.values().for_each(|segment| segment.check_indexes(&config));
-        assert_eq!(log.retain(NOW, Offset(3)).unwrap(), 0, "nothing is old");
+        assert_eq!(log.retain(NOW, Offset(3)).unwrap(), 0, "nothing has expired");
         log.flush(NOW).unwrap();
         assert_eq!(log.recovery_checkpoint(), Offset(3));
     }

@@ -45,8 +45,8 @@ impl Fixture {
         self.dir.path().join("topic-0")
     }
 
-    pub(super) fn open(&self, opening: Opening) -> Log {
-        Log::open(self.path(), self.config.clone(), Arc::new(StdDisk), opening, self.now).unwrap()
+    pub(super) fn open(&self, options: Opening) -> Log {
+        Log::open(self.path(), self.config.clone(), Arc::new(StdDisk), options, self.now).unwrap()
     }
 
     fn fresh(&self) -> Log {
@@ -153,9 +153,9 @@ fn appended_batches_get_offsets_and_are_read_back_whole() {
         assert_eq!(appended.max_timestamp.0, fixture.now.0 + 2);
     }
 
-    let one = batch(3, 100, 0).len();
+    let batch_size = batch(3, 100, 0).len();
     for offset in [0, 1, 2, 3, 100, 301, 599] {
-        let slice = log.read(Offset(offset), one * 4 + 5, Offset::MAX, true).unwrap();
+        let slice = log.read(Offset(offset), batch_size * 4 + 5, Offset::MAX, true).unwrap();
         let base = offset / 3 * 3;
         let expected: Vec<_> = (0..4).map(|i| base + i * 3).filter(|base| *base < 600).collect();
         assert_eq!(headers(&slice).iter().map(|h| h.base_offset).collect::<Vec<_>>(), expected);
@@ -164,7 +164,7 @@ fn appended_batches_get_offsets_and_are_read_back_whole() {
     }
 
     assert_eq!(log.read(Offset(5), 10, Offset::MAX, false).unwrap().records.len(), 0);
-    assert_eq!(log.read(Offset(5), 10, Offset::MAX, true).unwrap().records.len(), one);
+    assert_eq!(log.read(Offset(5), 10, Offset::MAX, true).unwrap().records.len(), batch_size);
     assert_eq!(headers(&log.read(Offset(0), 1 << 20, Offset(30), true).unwrap()).len(), 10);
     assert_eq!(headers(&log.read(Offset(570), 1 << 20, Offset(597), true).unwrap()).len(), 9);
     assert!(log.read(Offset(600), 100, Offset::MAX, true).unwrap().records.is_empty());
@@ -174,7 +174,7 @@ fn appended_batches_get_offsets_and_are_read_back_whole() {
 }
 
 #[test]
-fn segments_roll_and_reopening_finds_everything_again() {
+fn segments_roll_and_survive_reopening() {
     let fixture = Fixture::with_small_segments();
     let log = fixture.filled(100);
     assert!(log.segment_count() > 8);
@@ -191,7 +191,7 @@ fn segments_roll_and_reopening_finds_everything_again() {
 }
 
 #[test]
-fn a_torn_end_is_cut_off_and_later_segments_go() {
+fn recovery_truncates_a_torn_batch_and_deletes_later_segments() {
     let fixture = Fixture::with_small_segments();
     let log = fixture.filled(100);
     let bases = segments(&log);
@@ -212,23 +212,23 @@ fn a_torn_end_is_cut_off_and_later_segments_go() {
 }
 
 #[test]
-fn a_segment_that_lost_its_end_at_a_batch_boundary_ends_the_log() {
+fn recovery_truncates_at_a_segment_that_lost_its_last_batch() {
     let fixture = Fixture::with_small_segments();
     let log = fixture.filled(100);
     let bases = segments(&log);
-    let one = batch(3, 100, 0).len();
+    let batch_size = batch(3, 100, 0).len();
     drop(log);
 
     let damaged = fixture.file(bases[2], names::LOG);
     let file = fs::OpenOptions::new().write(true).open(&damaged).unwrap();
-    file.set_len(file.metadata().unwrap().len() - one as u64).unwrap();
+    file.set_len(file.metadata().unwrap().len() - batch_size as u64).unwrap();
 
     let log = fixture.fresh();
     assert_eq!(log.end_offset(), bases[3].plus(-3), "no hole inside the log");
 }
 
 #[test]
-fn repeated_batches_are_answered_with_the_first_and_known_after_restart() {
+fn duplicates_return_the_original_offsets_even_after_a_restart() {
     let fixture = Fixture::new();
     let mut log = fixture.fresh();
     let send = |log: &mut Log, sequence, count| {
@@ -242,8 +242,8 @@ fn repeated_batches_are_answered_with_the_first_and_known_after_restart() {
         assert_eq!(send(&mut log, i * 2, 2).unwrap().base_offset.0, 5 + i64::from(i) * 2);
     }
 
-    let again = send(&mut log, 4, 2).unwrap();
-    assert_eq!((again.base_offset.0, again.last_offset.0, again.duplicate), (9, 10, true));
+    let retry = send(&mut log, 4, 2).unwrap();
+    assert_eq!((retry.base_offset.0, retry.last_offset.0, retry.duplicate), (9, 10, true));
     assert_eq!(log.end_offset(), Offset(13));
     assert!(matches!(send(&mut log, 10, 2), Err(AppendError::OutOfOrderSequence(_))));
 
@@ -256,7 +256,7 @@ fn repeated_batches_are_answered_with_the_first_and_known_after_restart() {
 }
 
 #[test]
-fn all_that_a_client_had_on_its_way_is_recognised_after_a_clean_stop() {
+fn detects_duplicates_of_all_in_flight_batches_after_a_clean_shutdown() {
     let fixture = Fixture::with_small_segments();
     let mut log = fixture.fresh();
     let send = |log: &mut Log, producer, sequence| {
@@ -275,22 +275,22 @@ fn all_that_a_client_had_on_its_way_is_recognised_after_a_clean_stop() {
     }
 
     let mut log = fixture.stop_and_start(log);
-    assert!(log.segments.len() > 2, "they are in more than one segment");
+    assert!(log.segments.len() > 2, "the batches span several segments");
     for sequence in 3..7 {
-        let again = send(&mut log, 9, sequence).unwrap();
-        assert_eq!((again.duplicate, again.base_offset.0), (true, i64::from(sequence) * 2));
+        let retry = send(&mut log, 9, sequence).unwrap();
+        assert_eq!((retry.duplicate, retry.base_offset.0), (true, i64::from(sequence) * 2));
     }
 
-    assert!(matches!(send(&mut log, 9, 8), Err(AppendError::OutOfOrderSequence(_))), "a gap is one still");
+    assert!(matches!(send(&mut log, 9, 8), Err(AppendError::OutOfOrderSequence(_))), "sequence gap");
     assert!(!send(&mut log, 9, 7).unwrap().duplicate);
     assert!(
         matches!(send(&mut log, 9, 0), Err(AppendError::OutOfOrderSequence(_))),
-        "more than clients have on their way"
+        "older than any in-flight batch"
     );
 }
 
 #[test]
-fn followers_write_what_they_are_given() {
+fn followers_append_fetched_batches_unchanged() {
     let fixture = Fixture::new();
     let mut leader = fixture.fresh();
     for _ in 0..10 {
@@ -318,7 +318,7 @@ fn followers_write_what_they_are_given() {
 }
 
 #[test]
-fn truncation_cuts_batches_epochs_and_producers() {
+fn truncation_removes_batches_epochs_and_producers() {
     let fixture = Fixture::with_small_segments();
     let mut log = fixture.fresh();
     for i in 0..100 {
@@ -335,7 +335,7 @@ fn truncation_cuts_batches_epochs_and_producers() {
     assert_eq!(
         (log.end_offset().0, log.last_epoch()),
         (150, Some(LeaderEpoch(4))),
-        "the straddling batch goes too"
+        "the straddling batch is removed too"
     );
     assert_eq!(all_bases(&log), threes(50));
     assert_eq!(log.end_offset_for_epoch(LeaderEpoch(4)), Some((LeaderEpoch(4), Offset(150))));
@@ -353,7 +353,7 @@ fn truncation_cuts_batches_epochs_and_producers() {
 }
 
 #[test]
-fn old_segments_go_by_size_age_and_start_but_not_beyond_the_high_watermark() {
+fn retention_deletes_by_size_age_and_start_offset_up_to_the_high_watermark() {
     let fixture = Fixture::with_small_segments();
     let mut log = fixture.fresh();
     for i in 0..100 {
@@ -362,7 +362,7 @@ fn old_segments_go_by_size_age_and_start_but_not_beyond_the_high_watermark() {
 
     let bases = segments(&log);
     assert_eq!(log.retain(fixture.now, log.end_offset()).unwrap(), 0, "unlimited by default here");
-    let kept = log.read(Offset(0), 1 << 20, Offset::MAX, true).unwrap();
+    let old_slice = log.read(Offset(0), 1 << 20, Offset::MAX, true).unwrap();
 
     log.update_config(LogConfig {
         retention_bytes: i64::try_from(log.size()).unwrap() - 4000,
@@ -371,7 +371,11 @@ fn old_segments_go_by_size_age_and_start_but_not_beyond_the_high_watermark() {
     assert_eq!(log.retain(fixture.now, Offset(2)).unwrap(), 0, "high watermark inside the first segment");
     assert_eq!(log.retain(fixture.now, log.end_offset()).unwrap(), 1);
     assert_eq!(log.start_offset(), bases[1]);
-    assert_eq!(headers(&kept).len(), usize::try_from(bases[1].0 / 3).unwrap(), "a region outlives its file");
+    assert_eq!(
+        headers(&old_slice).len(),
+        usize::try_from(bases[1].0 / 3).unwrap(),
+        "a region outlives its file"
+    );
 
     let deleted = || fixture.count_files(".deleted");
     assert_eq!(deleted(), 3);
@@ -400,7 +404,7 @@ fn old_segments_go_by_size_age_and_start_but_not_beyond_the_high_watermark() {
     assert_eq!(
         (log.start_offset(), log.end_offset(), log.segment_count()),
         (end, end, 1),
-        "the active one, too"
+        "the active segment expires too"
     );
     assert_eq!(fixture.append(&mut log, 1).base_offset, end);
 }
@@ -439,7 +443,7 @@ fn offsets_are_found_by_time_in_compressed_batches_too() {
 }
 
 #[test]
-fn records_without_a_time_have_the_largest_there_is() {
+fn max_timestamp_lookup_finds_records_without_a_timestamp() {
     let fixture = Fixture::with(|_| ());
     let mut log = fixture.fresh();
     assert!(log.view().offset_of_max_timestamp().unwrap().is_none());
@@ -457,13 +461,13 @@ fn records_without_a_time_have_the_largest_there_is() {
 }
 
 #[test]
-fn flushes_are_asked_for_by_size_not_by_all_logs_at_once() {
+fn size_triggered_flushes_are_staggered_across_logs() {
     let fixture = Fixture::with(|config| config.flush_bytes = 10_000);
     let appended_until_due = |name: String| {
         let path = fixture.dir.path().join(name);
-        let opening = Opening::default();
+        let options = Opening::default();
         let mut log =
-            Log::open(path, fixture.config.clone(), Arc::new(StdDisk), opening, fixture.now).unwrap();
+            Log::open(path, fixture.config.clone(), Arc::new(StdDisk), options, fixture.now).unwrap();
         let mut until_due = || {
             let mut bytes = 0;
             while !log.should_flush(fixture.now) {
@@ -484,7 +488,7 @@ fn flushes_are_asked_for_by_size_not_by_all_logs_at_once() {
 }
 
 #[test]
-fn flushes_are_asked_for_by_count_age_and_finished_segments() {
+fn flushes_are_triggered_by_count_age_and_rolled_segments() {
     let fixture = Fixture::with(|config| (config.flush_messages, config.flush_ms) = (10, 1000));
     let mut log = fixture.fresh();
     assert!(!log.should_flush(TimestampMs(i64::MAX)), "nothing to flush");
@@ -499,10 +503,10 @@ fn flushes_are_asked_for_by_count_age_and_finished_segments() {
     fixture.append(&mut log, 1);
     let result = flush.run();
     log.complete_flush(&flush, result, fixture.now).unwrap();
-    assert_eq!(log.recovery_point(), Offset(10), "what came while it ran is not claimed");
+    assert_eq!(log.recovery_point(), Offset(10), "concurrent appends are not marked durable");
 
     log.roll(fixture.now).unwrap();
-    assert!(log.should_flush(fixture.now), "a finished segment");
+    assert!(log.should_flush(fixture.now), "a rolled segment");
     log.flush(fixture.now).unwrap();
     assert_eq!(log.recovery_point(), Offset(11));
     assert!(!log.should_flush(fixture.now));
@@ -511,7 +515,7 @@ fn flushes_are_asked_for_by_count_age_and_finished_segments() {
     log.truncate_to(Offset(9), fixture.now).unwrap();
     let end = fixture.append(&mut log, 5).base_offset;
     log.complete_flush(&flush, flush.run(), fixture.now).unwrap();
-    assert!(log.recovery_point() <= end, "a flush from before a truncation claims nothing");
+    assert!(log.recovery_point() <= end, "a flush from before a truncation is ignored");
 }
 
 #[test]
@@ -554,7 +558,7 @@ fn a_deleted_directory_gets_kafkas_name_and_stays_readable() {
 }
 
 #[test]
-fn append_time_is_the_brokers() {
+fn log_append_time_uses_the_broker_clock() {
     let fixture = Fixture::with(|config| config.timestamp_type = TimestampType::LogAppendTime);
     let mut log = fixture.fresh();
     let appended = fixture.append(&mut log, 2);
@@ -566,7 +570,7 @@ fn append_time_is_the_brokers() {
 }
 
 #[test]
-fn damaged_or_missing_indexes_are_made_good() {
+fn tolerates_damaged_or_missing_indexes() {
     let fixture = Fixture::with(|config| config.segment_bytes = 8000);
     let log = fixture.filled(100);
     let bases = segments(&log);
@@ -574,19 +578,19 @@ fn damaged_or_missing_indexes_are_made_good() {
     log.close_clean(fixture.now).unwrap();
 
     let index = |i: usize, extension| fixture.file(bases[i], extension);
-    let whole = fs::read(index(0, names::INDEX)).unwrap();
-    fs::write(index(0, names::INDEX), &whole[..whole.len() - 3]).unwrap();
+    let original = fs::read(index(0, names::INDEX)).unwrap();
+    fs::write(index(0, names::INDEX), &original[..original.len() - 3]).unwrap();
     fs::remove_file(index(1, names::TIME_INDEX)).unwrap();
     fs::write(index(2, names::INDEX), [0xff; 16]).unwrap();
     fs::write(fixture.path().join(checkpoint::LEADER_EPOCH), "rubbish").unwrap();
 
     let log = fixture.open(Opening { clean: true, ..Opening::default() });
     assert_eq!(all_bases(&log), expected);
-    assert_eq!(fs::read(index(0, names::INDEX)).unwrap(), whole);
+    assert_eq!(fs::read(index(0, names::INDEX)).unwrap(), original);
 }
 
 #[test]
-fn leftovers_of_an_interrupted_cleaning_are_finished_or_undone() {
+fn interrupted_compaction_is_completed_or_rolled_back() {
     let fixture = Fixture::with_small_segments();
     let log = fixture.filled(60);
     let bases = segments(&log);
@@ -633,19 +637,19 @@ fn region_of(slice: &Slice) -> (u64, usize) {
 }
 
 #[test]
-fn after_a_lookup_a_read_and_the_next_one_look_into_no_file() {
+fn reads_after_a_lookup_do_not_search_the_file() {
     let f = Fixture::with_small_segments();
     let log = f.filled(300);
     let first = *log.segments.keys().nth(1).unwrap();
     let second = *log.segments.keys().nth(2).unwrap();
-    let two = 2 * batch(3, 100, 0).len() + 5;
-    let read = |offset: Offset| log.read(offset, two, Offset::MAX, false).unwrap();
+    let two_batches = 2 * batch(3, 100, 0).len() + 5;
+    let read = |offset: Offset| log.read(offset, two_batches, Offset::MAX, false).unwrap();
 
     let before = read(first.plus(4));
     let next = before.next_offset;
-    assert!(next < second, "the segment goes on after two batches");
-    log.view().lookup(first.plus(4)).unwrap().unwrap().run(two).unwrap();
-    log.view().lookup(next).unwrap().unwrap().run(two).unwrap();
+    assert!(next < second, "the segment has more than two batches");
+    log.view().lookup(first.plus(4)).unwrap().unwrap().run(two_batches).unwrap();
+    log.view().lookup(next).unwrap().unwrap().run(two_batches).unwrap();
     let after = read(next);
 
     // Zero the file, so that any further search fails.
@@ -655,11 +659,11 @@ fn after_a_lookup_a_read_and_the_next_one_look_into_no_file() {
 
     assert_eq!(region_of(&read(first.plus(4))), region_of(&before));
     assert_eq!(region_of(&read(next)), region_of(&after));
-    assert!(log.read(first, two, Offset::MAX, false).is_err(), "what was not looked up is read");
+    assert!(log.read(first, two_batches, Offset::MAX, false).is_err(), "an uncached offset reads the file");
 }
 
 #[test]
-fn what_was_looked_up_is_forgotten_where_the_log_is_cut() {
+fn truncation_invalidates_cached_positions() {
     let f = Fixture::new();
     let mut log = f.filled(300);
     for offset in (0..800).map(Offset) {
@@ -680,7 +684,7 @@ fn what_was_looked_up_is_forgotten_where_the_log_is_cut() {
 }
 
 #[test]
-fn a_lookup_reads_ahead_what_a_read_will_need() {
+fn lookup_returns_the_size_of_the_following_read() {
     let f = Fixture::with_small_segments();
     let log = f.filled(300);
     let end = log.end_offset();
@@ -699,7 +703,7 @@ fn a_lookup_reads_ahead_what_a_read_will_need() {
     }
 
     for known in [end, end.plus(-1), end.plus(7), Offset(-1)] {
-        assert!(log.view().lookup(known).unwrap().is_none(), "{known:?} needs no look into files");
+        assert!(log.view().lookup(known).unwrap().is_none(), "{known:?} needs no file access");
     }
 
     let reopened = f.stop_and_start(log);

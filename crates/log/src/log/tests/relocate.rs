@@ -14,8 +14,8 @@ struct Pair {
 
 fn open(path: PathBuf, start: Offset) -> Log {
     let config = LogConfig { segment_bytes: 1_000, retention_ms: -1, ..LogConfig::default() };
-    let opening = Opening { log_start_offset: start, ..Opening::default() };
-    Log::open(path, config, Arc::new(StdDisk), opening, NOW).unwrap()
+    let options = Opening { log_start_offset: start, ..Opening::default() };
+    Log::open(path, config, Arc::new(StdDisk), options, NOW).unwrap()
 }
 
 impl Pair {
@@ -45,11 +45,11 @@ impl Pair {
 
     /// Truncates the copy if it diverges from the original. Returns whether it did.
     fn fit(&mut self, below: Offset) -> bool {
-        let misfit = self.copy.misfit(&self.original, below);
-        if let Some(offset) = misfit {
+        let diverging = self.copy.misfit(&self.original, below);
+        if let Some(offset) = diverging {
             self.copy.cut_to(offset, NOW).unwrap();
         }
-        misfit.is_some()
+        diverging.is_some()
     }
 }
 
@@ -65,7 +65,7 @@ fn content(log: &Log) -> Vec<u8> {
 }
 
 #[test]
-fn a_copy_takes_the_place_of_its_original_with_all_that_is_known() {
+fn copy_replaces_the_original_and_inherits_its_state() {
     let mut pair = Pair::new();
     pair.append(1, 30);
     pair.original.begin_epoch(LeaderEpoch(4));
@@ -87,7 +87,7 @@ fn a_copy_takes_the_place_of_its_original_with_all_that_is_known() {
     pair.copy.rename(&new).unwrap();
     pair.append(5, 3);
     pair.catch_up();
-    assert_eq!(content(&pair.copy), content(&pair.original), "both go on under other names");
+    assert_eq!(content(&pair.copy), content(&pair.original), "both work after the rename");
 
     pair.copy.flush(NOW).unwrap();
     let before = content(&pair.copy);
@@ -96,7 +96,7 @@ fn a_copy_takes_the_place_of_its_original_with_all_that_is_known() {
 }
 
 #[test]
-fn a_copy_that_lags_takes_no_place() {
+fn lagging_copy_cannot_replace_the_original() {
     let mut pair = Pair::new();
     pair.append(1, 2);
     pair.catch_up();
@@ -106,7 +106,7 @@ fn a_copy_that_lags_takes_no_place() {
 }
 
 #[test]
-fn a_copy_is_cut_back_to_where_histories_part() {
+fn copy_is_truncated_to_the_diverging_offset() {
     let mut pair = Pair::new();
     pair.append(1, 10);
     pair.append(2, 10);
@@ -134,7 +134,7 @@ fn a_copy_is_cut_back_to_where_histories_part() {
 }
 
 #[test]
-fn files_that_wait_for_their_removal_go_with_the_name() {
+fn pending_deletions_follow_a_directory_rename() {
     let mut pair = Pair::new();
     pair.append(1, 30);
     pair.original.advance_start_offset(Offset(25)).unwrap();
@@ -144,8 +144,8 @@ fn files_that_wait_for_their_removal_go_with_the_name() {
     pair.original.rename(&to).unwrap();
     pair.original.purge(TimestampMs(i64::MAX)).unwrap();
 
-    let left = std::fs::read_dir(&to)
+    let remaining = std::fs::read_dir(&to)
         .unwrap()
         .filter(|entry| entry.as_ref().unwrap().file_name().to_string_lossy().ends_with(".deleted"));
-    assert_eq!(left.count(), 0);
+    assert_eq!(remaining.count(), 0);
 }

@@ -54,7 +54,7 @@ fn in_use(start: i64) -> (FaultyDisk, Log) {
 }
 
 fn download(mut prefix: RestoredPrefix) -> Result<SealedPrefix, AppendError> {
-    backup().iter().try_for_each(|it| prefix.push(it))?;
+    backup().iter().try_for_each(|batch| prefix.push(batch))?;
     assert!(prefix.remaining().is_empty());
     Ok(prefix.seal()?)
 }
@@ -84,7 +84,10 @@ fn assert_no_gap(log: &Log, start: i64) {
         next = Offset(batch.header.next_offset());
     }
 
-    assert_eq!(log.active_producers().iter().map(|it| it.producer_id).collect::<Vec<_>>(), [NEW_PRODUCER]);
+    assert_eq!(
+        log.active_producers().iter().map(|producer| producer.producer_id).collect::<Vec<_>>(),
+        [NEW_PRODUCER]
+    );
 }
 
 #[track_caller]
@@ -92,7 +95,7 @@ fn assert_complete(log: &Log, start: i64) {
     assert!(!log.is_restoring());
     assert_no_gap(log, start);
     let aborted = log.aborted_transactions(Offset(start), Offset::MAX).unwrap();
-    assert_eq!(aborted.first().map(|it| it.first_offset), (start < END.0).then_some(Offset(18)));
+    assert_eq!(aborted.first().map(|txn| txn.first_offset), (start < END.0).then_some(Offset(18)));
 }
 
 #[test]
@@ -230,7 +233,7 @@ fn a_download_resumes_after_a_kill_or_a_power_cut() {
     for power_cut in [None, Some(0), Some(1), Some(2)] {
         let (disk, log) = in_use(0);
         let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
-        backup()[..10].iter().for_each(|it| prefix.push(it).unwrap());
+        backup()[..10].iter().for_each(|batch| prefix.push(batch).unwrap());
         drop((prefix, log));
         power_cut.into_iter().for_each(|seed| disk.cut_power(seed).unwrap());
 
@@ -249,7 +252,7 @@ fn the_gaps_of_a_formerly_compacted_log_are_not_taken_for_damage() {
     for base in (2..END.0).step_by(4) {
         prefix.push(&batch(BatchBuilder::new(base).leader_epoch(0), 2)).unwrap();
     }
-    prefix.seal().and_then(|it| log.finish_restore(it, NOW)).unwrap();
+    prefix.seal().and_then(|sealed| log.finish_restore(sealed, NOW)).unwrap();
 
     assert!(log.segment_count() > 2);
     for offset in 0..END.0 {

@@ -52,7 +52,7 @@ fn tiered_below(disk: &FaultyDisk, end: i64) -> Log {
 }
 
 fn bounds(log: &Log) -> [i64; 3] {
-    [log.start_offset(), log.local_start_offset(), log.end_offset()].map(|it| it.0)
+    [log.start_offset(), log.local_start_offset(), log.end_offset()].map(|offset| offset.0)
 }
 
 fn file(base: i64, extension: &str) -> PathBuf {

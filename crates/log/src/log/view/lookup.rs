@@ -41,7 +41,7 @@ impl LogView {
             let lookup = self.lookup_in(segment, offset)?;
             let first = segment.find(offset)?;
             lookup.check_offsets(
-                first.map_or(segment.size(), |it| limit(it.position, max_bytes).max(it.end())),
+                first.map_or(segment.size(), |batch| limit(batch.position, max_bytes).max(batch.end())),
             );
             if first.is_some() {
                 break;
@@ -52,8 +52,8 @@ impl LogView {
 
     fn lookup_in(&self, segment: &Segment, offset: Offset) -> Result<Lookup, LogError> {
         let end = self.end_of(segment);
-        let places = Arc::clone(&self.places);
-        Ok(Lookup { offset, segment: segment.view()?, end, places })
+        let position_cache = Arc::clone(&self.places);
+        Ok(Lookup { offset, segment: segment.view()?, end, places: position_cache })
     }
 }
 
@@ -65,9 +65,9 @@ impl Lookup {
     /// When files cannot be read, or have changed meanwhile. The read itself will report it.
     pub fn run(&self, max_bytes: usize) -> Result<usize, LogError> {
         let base = self.segment.base();
-        let known = self.places.holding(base, self.offset);
-        let found = match known {
-            Some(known) => Some(known),
+        let cached = self.places.holding(base, self.offset);
+        let found = match cached {
+            Some(cached) => Some(cached),
             None => self.segment.find(self.offset)?.map(|batch| self.noted(&batch)),
         };
         let Some(first) = found else {
@@ -76,7 +76,7 @@ impl Lookup {
         };
 
         let limit = limit(first.position, max_bytes);
-        self.verify(first, known.is_none(), limit);
+        self.verify(first, cached.is_none(), limit);
 
         if limit < self.segment.size()
             && self.places.across(base, limit).is_none()
@@ -118,9 +118,9 @@ impl Lookup {
     }
 
     fn noted(&self, batch: &BatchAt) -> Place {
-        let place = Place::from(batch);
-        self.places.note(self.segment.base(), place);
-        place
+        let location = Place::from(batch);
+        self.places.note(self.segment.base(), location);
+        location
     }
 }
 

@@ -1,4 +1,5 @@
-//! DescribeDelegationToken (41): the tokens that a client has to do with or may see, with their secrets.
+//! DescribeDelegationToken (41): lists the tokens that a client owns, requested, may renew or may describe,
+//! with their HMACs.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub async fn handle(
             return DescribeDelegationTokenResponse { error_code: code.code(), ..Default::default() };
         }
     };
+
     let wanted: Option<HashSet<String>> = request.owners.map(|owners| {
         owners.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect()
     });
@@ -38,13 +40,14 @@ pub async fn handle(
             || broker.would_allow(context, Operation::Describe, Resource::DelegationToken(&token.token_id))
             || broker.would_allow(context, Operation::DescribeTokens, Resource::User(&token.owner))
     };
+
     let image = broker.image();
     let shown = image.security.tokens.values().filter(is_wanted).filter(may_see);
     let tokens = shown.filter_map(|token| described(token, tokens, context.api_version)).collect();
     DescribeDelegationTokenResponse { tokens, ..Default::default() }
 }
 
-/// Who owns a token, who has asked for it, and who may renew it.
+/// The token's owner, requester and renewers.
 fn parties(token: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
     [&token.owner, &token.requester].into_iter().chain(&token.renewers).map(|it| &**it)
 }
@@ -62,6 +65,7 @@ fn described(
         principal_name,
         ..Default::default()
     };
+
     Some(DescribedDelegationToken {
         principal_type,
         principal_name,

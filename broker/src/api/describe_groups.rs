@@ -28,6 +28,7 @@ pub async fn handle(
     repeats::bound(&mut request.groups, |group| Some(group.clone()));
     let described = request.groups.iter().map(|group| describe(broker, context, group));
     let mut groups = join_all(described).await;
+
     if request.include_authorized_operations {
         for group in groups.iter_mut().filter(|group| group.error_code == 0) {
             group.authorized_operations = of_group(broker, context, &group.group_id);
@@ -40,6 +41,7 @@ async fn describe(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -
     if !broker.allows(context, Operation::Describe, Resource::Group(group)) {
         return refusal(group, ErrorCode::GroupAuthorizationFailed);
     }
+
     let id = owned(group);
     let described = broker.groups.ask(group, move |shard, turn, reply| {
         let why = || {
@@ -79,6 +81,7 @@ fn unknown(context: &RequestContext, group_id: Str, why: &str) -> DescribedGroup
     if context.api_version < GROUP_ID_NOT_FOUND {
         return DescribedGroup { group_id, ..dead };
     }
+
     DescribedGroup {
         error_code: ErrorCode::GroupIdNotFound.code(),
         error_message: Some(format!("Group {group_id} {why}.").into()),

@@ -18,7 +18,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::partition::{FutureReplica, LogDirectory, Partition};
 
-/// The partitions that the request asks for; `None` for all.
+/// `None` selects all partitions.
 type RequestedPartitions = Option<BTreeSet<(Str, i32)>>;
 
 /// Describes every log directory. A failed one has an error.
@@ -31,6 +31,7 @@ pub async fn handle(
         let error_code = ErrorCode::ClusterAuthorizationFailed.code();
         return DescribeLogDirsResponse { error_code, ..Default::default() };
     }
+
     let asked: RequestedPartitions = request.topics.map(|topics| {
         let indexes = topics.into_iter().flat_map(|topic| {
             let name = topic.topic;
@@ -38,6 +39,7 @@ pub async fn handle(
         });
         indexes.collect()
     });
+
     let partitions = Arc::clone(&broker.partitions);
     let knows_cordons = broker.image().metadata_version().is_some_and(MetadataVersion::has_cordoned_log_dirs);
     let look = move || {
@@ -48,6 +50,7 @@ pub async fn handle(
         };
         partitions.directories().iter().map(describe).collect()
     };
+
     match tokio::task::spawn_blocking(look).await {
         Ok(results) => DescribeLogDirsResponse { results, ..Default::default() },
         Err(_) => {
@@ -56,7 +59,7 @@ pub async fn handle(
     }
 }
 
-/// All partitions, and the future replicas that will take their place in other directories.
+/// The current replicas, and the future replicas that will replace them in other directories.
 type Replicas = (Vec<Arc<Partition>>, Vec<FutureReplica>);
 
 fn describe(
@@ -73,6 +76,7 @@ fn describe(
             ..Default::default()
         };
     };
+
     let mut topics: BTreeMap<Str, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     let current = all.iter().filter(|partition| Arc::ptr_eq(&partition.directory(), directory));
     let future = future.iter().filter(|future| Arc::ptr_eq(&future.directory, directory));
@@ -83,6 +87,7 @@ fn describe(
             topics.entry(key.0).or_default().push(row);
         }
     }
+
     let topics = topics.into_iter().map(|(name, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name, partitions, ..Default::default() }
@@ -107,7 +112,7 @@ fn row(partition: &Partition) -> DescribeLogDirsPartition {
     }
 }
 
-/// The lag of a future replica: the records that the current log has and it does not.
+/// A future replica's lag is measured against the end of the current log.
 fn future_row(future: &FutureReplica) -> DescribeLogDirsPartition {
     DescribeLogDirsPartition {
         partition_index: future.partition.name().partition,

@@ -1,4 +1,4 @@
-//! DescribeProducers (61): the producers that partitions remember, and their open transactions (KIP-664).
+//! DescribeProducers (61): the active producers of partitions, and their open transactions (KIP-664).
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::broker::Broker;
 /// An error and its message.
 type Refusal = (ErrorCode, Option<Str>);
 
-/// Answers from the producer state of each partition's log.
+/// Responds from the producer state of each partition's log.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -34,6 +34,7 @@ pub async fn handle(
         }
         topics.push(TopicResponse { name: topic.name, partitions, ..Default::default() });
     }
+
     DescribeProducersResponse { topics, ..Default::default() }
 }
 
@@ -41,6 +42,7 @@ fn refusal(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<Ref
     if let Err(error) = check_topic_name(topic) {
         return Some((error.code, Some(error.message)));
     }
+
     let code = if !broker.allows(context, Operation::Read, Resource::Topic(topic)) {
         ErrorCode::TopicAuthorizationFailed
     } else if broker.image().topics.by_name(topic).is_none() {
@@ -67,6 +69,7 @@ fn row(partition_index: i32, found: Result<Vec<ActiveProducer>, Refusal>) -> Par
         current_txn_start_offset: producer.txn_start.map_or(-1, |offset| offset.0),
         ..Default::default()
     };
+
     match found {
         Ok(producers) => PartitionResponse {
             partition_index,

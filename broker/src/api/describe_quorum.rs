@@ -1,4 +1,4 @@
-//! DescribeQuorum (55): the leader of the metadata quorum, and how far voters and observers are.
+//! DescribeQuorum (55): the leader of the metadata quorum, and the progress of its voters and observers.
 
 use ottla_controller::TopicError;
 use ottla_security::{Operation, Resource};
@@ -11,7 +11,7 @@ use crate::broker::NodeContext;
 /// The first version with directory ids and the voters' addresses (KIP-853).
 const KNOWS_DIRECTORIES: i16 = 2;
 
-/// Answers those who may describe the cluster.
+/// Requires `Describe` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -21,6 +21,7 @@ pub(crate) async fn decide(
         let code = ErrorCode::ClusterAuthorizationFailed;
         return refused(&request, &TopicError::from(code));
     }
+
     let mut response = node.controller.describe_quorum(request).await;
     if context.api_version < KNOWS_DIRECTORIES {
         leave_out_directories(&mut response);
@@ -28,7 +29,6 @@ pub(crate) async fn decide(
     response
 }
 
-/// The response if the request is refused.
 pub(crate) fn refused(_: &DescribeQuorumRequest, error: &TopicError) -> DescribeQuorumResponse {
     DescribeQuorumResponse {
         error_code: error.code.code(),

@@ -1,5 +1,4 @@
-//! DescribeShareGroupOffsets (90): where share groups stand in their partitions, and how many records are
-//! left.
+//! DescribeShareGroupOffsets (90): the start offset and lag of each partition of a share group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,10 +25,10 @@ use super::share_sessions::message;
 use super::{RequestContext, repeats};
 use crate::broker::Broker;
 
-/// From this version on, the answer has the lag.
+/// The first version whose response includes the lag.
 const LAG_FROM: i16 = 1;
 
-/// Asks the share coordinators for the start offsets, and the leaders for the ends.
+/// Reads the start offsets from the share coordinators, and the end offsets from the partition leaders.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request: Request) -> Response {
     repeats::bound(&mut request.groups, |group| Some(group.group_id.clone()));
     let mut groups = Vec::new();
@@ -45,6 +44,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request:
 
 async fn describe(broker: &Broker, context: &RequestContext, asked: Asked) -> Result<Vec<Topic>, ErrorCode> {
     admit::<Share>(broker, context, Operation::Describe, &asked.group_id)?;
+
     let group = owned(&asked.group_id);
     let image = broker.image();
     let may = |name: &Str| broker.allows(context, Operation::Describe, Resource::Topic(name));
@@ -57,6 +57,7 @@ async fn describe(broker: &Broker, context: &RequestContext, asked: Asked) -> Re
             by_topic(&all).into_iter().filter_map(named).filter(|(name, _)| may(name)).collect()
         }
     };
+
     let (seen, hidden): (Vec<_>, Vec<_>) = wanted.into_iter().partition(|(name, _)| may(name));
     let existing =
         seen.iter().filter_map(|(name, partitions)| Some((image.topics.by_name(name)?, partitions)));
@@ -65,6 +66,7 @@ async fn describe(broker: &Broker, context: &RequestContext, asked: Asked) -> Re
             asked.iter().filter(|it| topic.partitions.contains_key(it)).map(|it| (topic.id, *it))
         })
         .collect();
+
     let summaries = broker.sharing.persister.summaries(&group, &existing).await;
     let rows = summaries.into_iter().filter_map(|(at, summary)| {
         let name = image.topics.by_id(&at.0)?.name.clone();
@@ -72,6 +74,7 @@ async fn describe(broker: &Broker, context: &RequestContext, asked: Asked) -> Re
     });
     let rows: Vec<_> = rows.collect();
     let rows: BTreeMap<_, _> = join_all(rows).await.into_iter().collect();
+
     let seen = seen.into_iter().map(|(topic_name, asked)| {
         let topic_id = image.topics.by_name(&topic_name).map(|it| it.id).unwrap_or_default();
         let row = |index| {
@@ -102,6 +105,7 @@ async fn row(
     if context.api_version < LAG_FROM || start_offset == UNCHOSEN || done < 0 {
         return row;
     }
+
     match broker.sharing.end_of(topic, partition_index).await {
         Ok(end) => Row { lag: end.saturating_sub(start_offset).saturating_sub(done.into()).max(0), ..row },
         Err(error) => without_offset(partition_index, error),

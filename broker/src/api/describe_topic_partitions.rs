@@ -15,7 +15,7 @@ use super::{RequestContext, metadata, operations};
 use crate::broker::Broker;
 use crate::partition;
 
-/// Answers from the metadata image, with at most `max.request.partition.size.limit` partitions.
+/// Responds from the metadata image, with at most `max.request.partition.size.limit` partitions.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -27,6 +27,7 @@ pub async fn handle(
         Some(cursor) => (cursor.topic_name.clone(), cursor.partition_index),
         None => (Str::default(), 0),
     };
+
     // The cursor must name one of the requested topics.
     let goes_on_elsewhere = request.cursor.is_some()
         && !request.topics.is_empty()
@@ -34,6 +35,7 @@ pub async fn handle(
     if from_partition < 0 || goes_on_elsewhere {
         return refused(&request);
     }
+
     let page = Page { broker, context, image: &image, left: usize::try_from(limit).unwrap_or(1) };
     let names: BTreeSet<Str> = match request.topics.is_empty() {
         true => image.topics.from_name(&from_topic).map(|topic| topic.name.clone()).collect(),
@@ -85,6 +87,7 @@ impl Page<'_> {
                 });
                 continue;
             };
+
             let first = if name == *from_topic { from_partition } else { 0 };
             let (row, next) = self.topic(topic, first);
             response.topics.push(row);
@@ -93,6 +96,7 @@ impl Page<'_> {
                 break;
             }
         }
+
         response
     }
 
@@ -112,6 +116,7 @@ impl Page<'_> {
             self.left -= 1;
             partitions.push(self.partition(*index, state));
         }
+
         let row = DescribeTopicPartitionsResponseTopic {
             name: Some(topic.name.clone()),
             topic_id: topic.id,

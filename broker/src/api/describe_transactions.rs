@@ -41,11 +41,13 @@ async fn describe(
     if id.is_empty() {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let own = owned(id);
     let found = broker.transactions.ask(id, move |transactions, turn, reply| {
         reply.send(transactions.describe(&own, turn).cloned().ok_or(ErrorCode::TransactionalIdNotFound));
     });
     let found = found.await?;
+
     let visible = |(topic, _): &(Str, _)| broker.allows(context, Operation::Describe, Resource::Topic(topic));
     let topic = |(topic, partitions)| TopicData { topic, partitions, ..Default::default() };
     Ok(TransactionState {

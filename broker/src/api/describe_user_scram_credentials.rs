@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials (50): which users have a password, and how it is hashed (KIP-554).
+//! DescribeUserScramCredentials (50): lists users' SCRAM mechanisms and iteration counts (KIP-554).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::Broker;
 
-/// For those who may see the cluster.
+/// Requires `Describe` on the cluster.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -28,13 +28,14 @@ pub async fn handle(
             ..Default::default()
         };
     }
+
     DescribeUserScramCredentialsResponse {
         results: describe(&broker.image().security, &request),
         ..Default::default()
     }
 }
 
-/// The users that are asked for; all of them where none is named.
+/// Describes the requested users, or all users if the request names none.
 fn describe(
     security: &SecurityImage,
     request: &DescribeUserScramCredentialsRequest,
@@ -46,6 +47,7 @@ fn describe(
         let all: BTreeSet<_> = security.scram.keys().map(|(_, user)| user.clone()).collect();
         users = all.into_iter().map(|user| (user, 1)).collect();
     }
+
     users.into_iter().map(|(user, count)| result(security, user, count > 1)).collect()
 }
 
@@ -60,6 +62,7 @@ fn result(security: &SecurityImage, user: Str, is_repeated: bool) -> DescribeUse
         let reason = "Cannot describe SCRAM credentials for the same user twice in a single request";
         return failed(ErrorCode::DuplicateResource, reason);
     }
+
     let credential_infos: Vec<_> = [1, 2]
         .into_iter()
         .filter_map(|mechanism| {
@@ -71,5 +74,6 @@ fn result(security: &SecurityImage, user: Str, is_repeated: bool) -> DescribeUse
         let reason = "Attempt to describe a user credential that does not exist";
         return failed(ErrorCode::ResourceNotFound, reason);
     }
+
     DescribeUserScramCredentialsResult { user, credential_infos, ..Default::default() }
 }

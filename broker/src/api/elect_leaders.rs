@@ -9,10 +9,10 @@ use ottla_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// The first version with an error for the whole request.
+/// The first version with a top-level error code.
 const KNOWS_ERROR: i16 = 1;
 
-/// Elects leaders for those who may alter the cluster.
+/// Requires `Alter` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -27,6 +27,7 @@ pub(crate) async fn decide(
     } else {
         ErrorCode::ClusterAuthorizationFailed
     };
+
     let mut response = refused(&request, &TopicError::from(code));
     if context.api_version < KNOWS_ERROR {
         response.error_code = 0;
@@ -34,7 +35,6 @@ pub(crate) async fn decide(
     response
 }
 
-/// The response if no election was held.
 pub(crate) fn refused(request: &ElectLeadersRequest, error: &TopicError) -> ElectLeadersResponse {
     let partition = |partition_id: &i32| PartitionResult {
         partition_id: *partition_id,
@@ -47,6 +47,7 @@ pub(crate) fn refused(request: &ElectLeadersRequest, error: &TopicError) -> Elec
         partition_result: topic.partitions.iter().map(partition).collect(),
         ..Default::default()
     });
+
     ElectLeadersResponse {
         error_code: error.code.code(),
         replica_election_results: topics.collect(),

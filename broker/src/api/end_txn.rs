@@ -1,4 +1,4 @@
-//! EndTxn (26): commits or aborts a transaction. The answer does not wait for the markers.
+//! EndTxn (26): commits or aborts a transaction. The response does not wait for the markers.
 
 use std::sync::Arc;
 
@@ -8,12 +8,12 @@ use ottla_wire::messages::{EndTxnRequest, EndTxnResponse};
 use super::{RequestContext, transactions};
 use crate::broker::Broker;
 
-/// From this version on, clients know PRODUCER_FENCED.
+/// The first version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
-/// From this version on, each end raises the epoch (KIP-890).
+/// From this version on, every commit or abort bumps the producer epoch (KIP-890).
 const BUMPS_FROM: i16 = 5;
 
-/// Answers with the producer of the next transaction.
+/// Responds with the producer ID and epoch for the next transaction.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -22,6 +22,7 @@ pub async fn handle(
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let how =
         (request.committed, if context.api_version >= BUMPS_FROM { Version::Two } else { Version::One });
+
     let ended = async {
         transactions::authorise(broker, context, &request.transactional_id)?;
         transactions::decide_with_producer_id(
@@ -31,6 +32,7 @@ pub async fn handle(
         )
         .await
     };
+
     match ended.await {
         Ok(next) => EndTxnResponse { producer_id: next.id, producer_epoch: next.epoch, ..Default::default() },
         Err(error) => EndTxnResponse {

@@ -21,7 +21,7 @@ const MANY_KEYS: i16 = 4;
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE_STATE: i8 = 2;
-/// From this version on, there is that kind of key.
+/// The first version that supports the share state key type.
 const SHARE_STATES_FROM: i16 = 6;
 
 /// The message that Kafka gives for success.
@@ -48,6 +48,7 @@ pub async fn handle(
         }
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
+
     let found = find(broker, context, request.key_type, &request.key).await;
     let only = coordinator(request.key, found);
     // Old versions have a message for success, too.
@@ -92,7 +93,7 @@ async fn find(
     }
 }
 
-/// The leader of the partition that holds the key. The first request has the topic created.
+/// Finds the leader of the key's partition in the internal topic, and creates that topic if necessary.
 async fn leader<M: StateMachine>(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -104,6 +105,7 @@ async fn leader<M: StateMachine>(
         asked.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
         broker.catch_up().await;
     }
+
     let image = broker.image();
     let partition = coordinator.partition_for(key).ok_or(ErrorCode::CoordinatorNotAvailable)?;
     let leader = image.partition(M::TOPIC, partition).map_or(-1, |partition| partition.leader);

@@ -1,4 +1,4 @@
-//! GetTelemetrySubscriptions (71): which metrics a client is to push, and how often (KIP-714).
+//! GetTelemetrySubscriptions (71): which metrics a client should push, and how often (KIP-714).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::client_metrics::{Client, Demand};
 
-/// The best first.
+/// In order of preference.
 const CODECS: [Compression; 4] =
     [Compression::Zstd, Compression::Lz4, Compression::Gzip, Compression::Snappy];
 
-/// Gives a new client its id. Everybody may ask.
+/// Assigns an instance ID to a new client. Requires no permission.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -35,22 +35,24 @@ fn answer(
     if instance.is_zero() {
         instance = random_uuid().map_err(|_| ErrorCode::UnknownServerError)?;
     }
+
     let demand = demand(broker, context, instance);
     broker.client_metrics.instances.lock().ask(&context.lifetime, &demand, clock::monotonic())?;
+
     Ok(GetTelemetrySubscriptionsResponse {
         client_instance_id: instance,
         subscription_id: demand.id(),
         accepted_compression_types: CODECS.map(|codec| codec as i8).into(),
         push_interval_ms: demand.interval_ms,
         telemetry_max_bytes: broker.config.network.max_telemetry_bytes,
-        // Prometheus wants totals, and a push that is lost then loses nothing.
+        // Prometheus expects cumulative values, which also make a lost push harmless.
         delta_temporality: false,
         requested_metrics: demand.prefixes.into_iter().map(Str::from).collect(),
         ..Default::default()
     })
 }
 
-/// What the subscriptions ask of the client that has sent a request.
+/// The combined subscription that applies to the request's client.
 pub(super) fn demand(broker: &Broker, context: &RequestContext, instance: Uuid) -> Demand {
     let source = SocketAddr::new(context.client_address, context.lifetime.port);
     let client = Client { instance, id: context.client(), software: context.lifetime.software(), source };

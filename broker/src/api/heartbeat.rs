@@ -37,6 +37,7 @@ async fn beat(
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
+
     let member_id = owned(&request.member_id);
     let generation_id = request.generation_id;
     let group_instance_id = request.group_instance_id.as_ref().map(owned);
@@ -44,8 +45,9 @@ async fn beat(
         let from = Identity { member_id: &member_id, instance_id: group_instance_id.as_ref() };
         reply.send(shard.heartbeat(&group, from, generation_id, turn));
     });
+
     match broker.groups.unless_blocked(&request.group_id, answer).await {
-        // All sessions start anew once the group is loaded, so no heartbeat is missed now.
+        // All session timers restart once the group is loaded, so this heartbeat is not needed.
         Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
         answer => answer,
     }

@@ -22,7 +22,7 @@ const DELETE: i8 = 1;
 /// The operation that removes entries from a list.
 const SUBTRACT: i8 = 3;
 
-/// Changes the configs of the resources that the principal may alter. Answers in the order of the request.
+/// Changes the configs of the resources that the principal may alter. Results are in request order.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -39,11 +39,13 @@ pub async fn handle(
     if fates.iter().all(Option::is_none) {
         return forward::handle(broker, context, request).await;
     }
+
     keep_undecided(&mut request, &fates);
     if request.resources.is_empty() {
         let responses = fates.into_iter().flatten().collect();
         return IncrementalAlterConfigsResponse { responses, ..Default::default() };
     }
+
     let decided = forward::handle(broker, context, request).await;
     IncrementalAlterConfigsResponse { responses: merged(fates, decided.responses), ..decided }
 }
@@ -64,6 +66,7 @@ async fn cannot_listen(
         }
         configs
     };
+
     let id = (resource.resource_type, &*resource.resource_name);
     Some(refused_change(resource, Some(&unusable_by_listeners(node, context, id, after).await?)))
 }
@@ -79,7 +82,7 @@ fn cannot_cordon(
     not_to_be_cordoned(node, context, id, values).map(|error| refused_change(resource, Some(&error)))
 }
 
-/// As [`handle`], on the active controller.
+/// The active controller's part of [`handle`].
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -89,17 +92,20 @@ pub(crate) async fn decide(
     for (resource, fate) in request.resources.iter().zip(&mut fates).filter(|(_, fate)| fate.is_none()) {
         *fate = refused(node, context, resource).await;
     }
+
     let resources = request.resources.clone();
     keep_undecided(&mut request, &fates);
     let validate_only = request.validate_only;
     let decided = node.controller.incremental_alter_configs(request).await;
     let responses = merged(fates, decided.responses);
+
     let altered = |response: &&AlterConfigsResourceResponse| response.error_code == 0 && !validate_only;
     for (resource, _) in resources.iter().zip(&responses).filter(|(_, response)| altered(response)) {
         let set = resource.configs.iter().filter(|change| change.value.is_some());
         let set = set.map(|change| (&change.name, &change.value));
         warn_of_set(resource.resource_type, &resource.resource_name, set);
     }
+
     IncrementalAlterConfigsResponse { responses, ..decided }
 }
 
@@ -114,7 +120,7 @@ async fn refused(
     Some(refused_change(resource, Some(&error)))
 }
 
-/// Keeps the resources that have no answer yet.
+/// Keeps only the resources that have no local result.
 fn keep_undecided(
     request: &mut IncrementalAlterConfigsRequest,
     fates: &[Option<AlterConfigsResourceResponse>],
@@ -123,7 +129,7 @@ fn keep_undecided(
     request.resources.retain(|_| fates.next().is_some_and(Option::is_none));
 }
 
-/// Joins all answers in the order of the request.
+/// Merges the local and the controller's results in request order.
 fn merged(
     fates: Vec<Option<AlterConfigsResourceResponse>>,
     decided: Vec<AlterConfigsResourceResponse>,
@@ -132,7 +138,7 @@ fn merged(
     fates.into_iter().filter_map(|fate| fate.or_else(|| decided.next())).collect()
 }
 
-/// Changes the levels of this node's loggers. The answers for all other resources are `None`.
+/// Changes this node's log levels. Returns `None` for all other resources.
 async fn alter_loggers(
     node: &NodeContext,
     context: &RequestContext,
@@ -140,6 +146,7 @@ async fn alter_loggers(
 ) -> Vec<Option<AlterConfigsResourceResponse>> {
     let resources = &request.resources;
     let twice = twice(resources.iter().map(|it| (it.resource_type, &it.resource_name)));
+
     let mut fates = Vec::with_capacity(resources.len());
     for resource in resources {
         fates.push(if resource.resource_type == resource_type::BROKER_LOGGER {
@@ -163,6 +170,7 @@ fn alter_levels(
     if is_twice {
         return Err(TopicError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."));
     }
+
     logger_levels::check_node(&resource.resource_name, node.node_id)?;
     logger_levels::alter(&node.loggers, &resource.configs, validate_only)
 }

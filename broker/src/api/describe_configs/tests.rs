@@ -9,7 +9,7 @@ fn lookup(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 
 type Pairs<'a> = &'a [(&'a str, &'a str)];
 
-/// Asks a broker with `log.retention.minutes=5` and a password in its static settings.
+/// Describes a resource on a broker with `log.retention.minutes=5` and a password in its static config.
 fn ask(
     (kind, name): (i8, &str),
     asked: &[&str],
@@ -28,6 +28,7 @@ fn ask(
     let broker = lookup(broker);
     let cluster = lookup(cluster);
     let layers = BrokerLayers { broker: &broker, cluster: &cluster, fixed: &config.settings };
+
     let resource = DescribeConfigsResource {
         resource_type: kind,
         resource_name: name.into(),
@@ -40,6 +41,7 @@ fn ask(
         include_documentation: true,
         ..Default::default()
     };
+
     describe(
         &View {
             node_id: 1,
@@ -74,11 +76,13 @@ fn a_topics_value_comes_from_the_strongest_layer() {
     let key = ["retention.ms"];
     let broker: &[_] = &[("log.retention.ms", "3")];
     let cluster: &[_] = &[("log.retention.ms", "2")];
+
     let found = ask((TOPIC, "t"), &key, (&[], &[], &[]));
     assert_eq!(value(&found), ("300000", 5, false));
     assert_eq!(synonyms(&found), []);
     assert_eq!(value(&ask((TOPIC, "t"), &key, (&[], cluster, &[]))), ("2", 3, false));
     assert_eq!(value(&ask((TOPIC, "t"), &key, (broker, cluster, &[]))), ("3", 2, false));
+
     let found = ask((TOPIC, "t"), &key, (broker, cluster, &[("retention.ms", "4")]));
     assert_eq!(value(&found), ("4", 1, false));
     assert_eq!(
@@ -109,6 +113,7 @@ fn a_brokers_value_has_its_source_and_says_whether_it_can_change() {
     assert_eq!(value(&ask((BROKER, "1"), &["node.id"], nothing)), ("1", 4, true));
     assert_eq!(value(&ask((BROKER, "1"), &["log.retention.minutes"], nothing)), ("5", 4, true));
     assert_eq!(value(&ask((BROKER, "1"), &["message.max.bytes"], nothing)), ("1048588", 5, false));
+
     let changed: (Pairs<'_>, Pairs<'_>, Pairs<'_>) =
         (&[("message.max.bytes", "9")], &[("message.max.bytes", "8")], &[]);
     let found = ask((BROKER, "1"), &["message.max.bytes"], changed);
@@ -134,6 +139,7 @@ fn listener_overrides_are_shown_unless_they_may_be_secret() {
     let key = "listener.name.internal.ssl.keystore.location";
     assert_eq!(value(&describe(key)), ("text", 2, false));
     assert_eq!(synonyms(&describe(key)), [(key, "text", 2)]);
+
     for key in ["ssl.keystore.key", "plain.sasl.jaas.config", "plugin.token", "plugin.ssl.protocol"] {
         let found = describe(&format!("listener.name.internal.{key}"));
         assert!(found.configs[0].is_sensitive && !format!("{found:?}").contains("text"), "{found:?}");

@@ -1,9 +1,9 @@
-//! Holds back some answers to followers for a moment, so that under load they are fewer and fuller.
+//! Briefly delays some responses to followers, so that under load there are fewer and larger ones.
 //!
-//! A fetch names the partitions of which the follower has just received records. If only other partitions
-//! have records for it, and few, the answer waits a moment for more. This does not delay producers that write
-//! to a single partition, nor anybody when there is little load. What the follower has received counts when
-//! its fetch arrives, not when it is answered.
+//! An incremental fetch lists the partitions for which the follower has just received records. If other
+//! partitions have records and the response is small, it lingers for more. This delays neither producers that
+//! write to a single partition, nor any producer under light load. The follower's progress is recorded when
+//! its fetch arrives, not when the response is sent.
 
 use std::time::Duration;
 
@@ -13,27 +13,27 @@ use tokio::time::Instant;
 use super::reading::Reading;
 use crate::fetch_session::{PartitionKey, Wanted, has_records};
 
-/// How long an answer is held back, more or less: timers are exact to a millisecond.
+/// The approximate delay. Timers have millisecond resolution.
 const MOMENT: Duration = Duration::from_millis(1);
-/// An answer of so many bytes is not held back.
+/// A response of at least this size is sent immediately.
 const FULL: usize = 64 * 1024;
 
-/// A follower's fetch whose answer may be held back.
+/// The linger state of a follower's fetch.
 #[derive(Debug)]
 pub(super) struct Gathering {
     until: Instant,
-    /// The partitions that the fetch names. The follower has received what it was sent of them.
+    /// The partitions that the request lists, for which the follower has just received records.
     taken: Vec<PartitionKey>,
 }
 
 impl Gathering {
-    /// For a fetch that arrives now and names these partitions. Its session has others, too.
+    /// Creates the state for a fetch that arrives `now`, and lists these of its session's partitions.
     pub(super) fn after(named: &[Wanted], now: Instant) -> Option<Self> {
         let taken: Vec<_> = named.iter().map(|wanted| wanted.key.clone()).collect();
         (!taken.is_empty()).then(|| Self { until: now + MOMENT, taken })
     }
 
-    /// Until when to hold back this answer, if at all.
+    /// The time until which to delay this response, if at all.
     pub(super) fn until(&self, reading: &Reading, now: Instant) -> Option<Instant> {
         let is_of_another =
             |(key, data): &(PartitionKey, PartitionData)| has_records(data) && !self.taken.contains(key);
@@ -60,12 +60,13 @@ mod tests {
         Wanted { key: key(partition), leader_epoch: 0, offset, last_fetched_epoch: 0, log_start, max_bytes }
     }
 
-    /// So many bytes of each of these partitions.
+    /// Builds a read result from pairs of a partition and its record bytes.
     fn found(rows: &[(i32, usize)]) -> Reading {
         let answer = |&(partition, bytes): &(i32, usize)| {
             let records = Some(Records::Bytes(Bytes::from(vec![0; bytes])));
             (key(partition), PartitionData { partition_index: partition, records, ..Default::default() })
         };
+
         let mut reading = Reading::default();
         reading.answers.extend(rows.iter().map(answer));
         reading.bytes = rows.iter().map(|(_, bytes)| bytes).sum();
@@ -98,6 +99,7 @@ mod tests {
         let now = Instant::now();
         let gathering = Gathering::after(&[names(1)], now).unwrap();
         assert_eq!(gathering.until(&found(&[(2, FULL)]), now), None);
+
         let mut refused = found(&[(2, 100)]);
         refused.urgent = true;
         assert_eq!(gathering.until(&refused, now), None);

@@ -29,20 +29,21 @@ use crate::fetch_session::{FetchTarget, PartitionKey, Wanted};
 use crate::net::timed;
 use crate::quota::QuotaKind;
 
-/// About how many bytes a partition takes in a response besides its records.
+/// The approximate size of a partition's entry in a response, without its records.
 const ROW_BYTES: usize = 48;
-/// From this version on there are sessions, and an error for the whole response (KIP-227).
+/// The first version with fetch sessions and a top-level error code (KIP-227).
 const SESSIONS_FROM: i16 = 7;
 /// From this version on, requests name topics by id (KIP-516).
 const IDS_FROM: i16 = 13;
 /// From this version on, the response names new leaders (KIP-951).
 const HINTS_FROM: i16 = 16;
 
-/// Finds the session, reads until there is enough, and answers with what is new to the client.
+/// Resolves the fetch session, waits for enough data, and responds with the changes since the last fetch.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: FetchRequest) -> FetchResponse {
     if !matches!(request.isolation_level, 0 | 1) {
         return refused(context, request, ErrorCode::InvalidRequest);
     }
+
     let limits = Limits::of(broker, context, &request);
     let deadline = limits.max_wait.map(|wait| tokio::time::Instant::now() + wait);
     let epoch = (request.session_id, request.session_epoch);
@@ -50,6 +51,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     if limits.replica.is_some() && !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
         return replica::unauthorised(wanted);
     }
+
     let gathering = limits.replica.and_then(|_| Gathering::after(&wanted, tokio::time::Instant::now()));
     let sessions = &broker.fetch_sessions;
     let partitions = broker.partitions.context();
@@ -57,14 +59,16 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
         Ok(begun) => begun,
         Err(error) => return FetchResponse { error_code: error.code(), ..Default::default() },
     };
+
     let find = reading::finder(broker, context, limits.replica.is_some());
     let mut fetch = PendingFetch::new(begun, limits, broker.acl_version(), partitions, find);
     let (reading, spent) = timed(pin!(poll(broker, context, &mut fetch, deadline, gathering))).await;
     if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &reading, spent) {
-        // Nothing is sent, and the session stays as it was. The client asks again after the pause.
+        // Send no records, and leave the session unchanged. The client fetches again after the throttle time.
         remote::keep_unsent(&reading, &fetch.targets, &fetch.limits);
         return FetchResponse { session_id: fetch.session.id(), throttle_time_ms, ..Default::default() };
     }
+
     count(broker, &fetch, &reading);
     let is_follower = fetch.limits.replica.is_some();
     let (session_id, answers) = fetch.finish(sessions, reading, partitions, Instant::now());
@@ -76,8 +80,8 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     response
 }
 
-/// Counts the answer's bytes and the time that it took. Returns how long a client above its quotas must wait,
-/// in ms.
+/// Charges the response's size and processing time to the client's quotas. Returns the throttle time in
+/// milliseconds if a quota is exceeded.
 fn throttle(
     broker: &Broker,
     context: &RequestContext,
@@ -88,6 +92,7 @@ fn throttle(
     if limits.replica.is_some() {
         return None;
     }
+
     let client = context.client_id.as_deref().unwrap_or_default();
     let user = &context.principal.name;
     let bytes = reading.bytes + ROW_BYTES * reading.answers.len();
@@ -96,15 +101,17 @@ fn throttle(
     if pause.is_zero() && for_time == 0 {
         return None;
     }
+
     broker.quotas.take_back(QuotaKind::Fetch, user, client, bytes);
     Some(context.mute.pause(pause).max(for_time))
 }
 
-/// Refuses the whole request. Versions without a field for that have the error in each partition.
+/// Fails the whole request. Versions without a top-level error code get the error in each partition.
 fn refused(context: &RequestContext, request: FetchRequest, error: ErrorCode) -> FetchResponse {
     if context.api_version >= SESSIONS_FROM {
         return FetchResponse { error_code: error.code(), ..Default::default() };
     }
+
     let row = |topic: FetchTopic| FetchableTopicResponse {
         topic: topic.topic,
         partitions: topic.partitions.iter().map(|one| reading::not_read(one.partition, error)).collect(),
@@ -117,6 +124,7 @@ fn count(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
     fn topic(target: &FetchTarget) -> Option<&str> {
         target.partition.as_ref().ok().map(|it| &*it.name().topic)
     }
+
     let is_follower = fetch.limits.replica.is_some();
     let mut answers = reading.answers.iter().map(|(_, data)| data);
     for run in fetch.targets.chunk_by(|one, next| topic(one) == topic(next)) {
@@ -126,6 +134,7 @@ fn count(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
             is_follower,
         );
     }
+
     if is_follower {
         replica::count(broker, &fetch.targets, reading);
     } else if reading.bytes > 0 {
@@ -137,10 +146,12 @@ fn count_consumed(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
     let rack = broker.config.rack.as_deref();
     let limits = &fetch.limits;
     broker.metrics.locality.fetched(rack, &limits.rack, reading.bytes);
+
     // A leader change does not move a same-rack read, so it does not count as leader traffic.
     if limits.prefers_own_rack(broker) && !limits.rack.is_empty() && rack == Some(&*limits.rack) {
         return;
     }
+
     for (target, (_, data)) in fetch.targets.iter().zip(&reading.answers) {
         if let (Ok(partition), Some(records)) = (&target.partition, &data.records) {
             partition.count_bytes_out(records.len());
@@ -148,8 +159,8 @@ fn count_consumed(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
     }
 }
 
-/// Reads until there are `min_bytes` or an error, or until the time is over. The answer to a follower may be
-/// held back a moment longer.
+/// Reads until there are `min_bytes` or an error, or until the deadline. A response to a follower may linger
+/// slightly longer.
 async fn poll(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -163,6 +174,7 @@ async fn poll(
         fetch.limits.min_bytes = 1;
         deadline = Some(tokio::time::Instant::now() + tiering.config().fetch_max_wait);
     }
+
     let Some(deadline) = deadline else { return reading };
     loop {
         let gathers = |it: &Gathering| it.until(&reading, tokio::time::Instant::now());
@@ -174,6 +186,7 @@ async fn poll(
         if fetch.is_complete(&reading) {
             return reading;
         }
+
         let (waiter, is_current) = fetch.watch(&reading);
         if !is_current {
             let before = reading.bytes;
@@ -183,6 +196,7 @@ async fn poll(
             }
             waiter.count(reading.bytes.saturating_sub(before));
         }
+
         tokio::select! {
             () = waiter.woken() => reading = read_again(broker, context, fetch, reading).await,
             () = broker.resources.stopping.cancelled() => return reading,
@@ -202,13 +216,14 @@ async fn read_again(
         fetch.refresh(find);
         return disk_reads::read(broker, context, &fetch.targets, &fetch.limits).await;
     };
+
     let newer = disk_reads::read(broker, context, &outdated.1, &fetch.limits).await;
     fetch.merge(&mut last, outdated, newer);
     last
 }
 
-/// The requested partitions, each once, and those that the client removes from its session. If a partition is
-/// repeated, its last entry counts, in the place of the first.
+/// Returns the requested partitions without duplicates, and the partitions to remove from the session. For a
+/// duplicate, the last entry wins, at the position of the first.
 pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKey>) {
     let has_repeats = has_repeats(&request.topics);
     let mut wanted = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
@@ -231,6 +246,7 @@ pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKe
             }
         }
     }
+
     let mut forgotten = Vec::new();
     for topic in request.forgotten_topics_data {
         for partition in topic.partitions {
@@ -248,12 +264,13 @@ fn has_repeats(topics: &[FetchTopic]) -> bool {
     if keys.clone().is_sorted_by(|one, next| one < next) {
         return false;
     }
+
     let mut keys: Vec<_> = keys.collect();
     keys.sort();
     !keys.is_sorted_by(|one, next| one < next)
 }
 
-/// Groups successive answers of the same topic. Adds the leaders of partitions that are led elsewhere.
+/// Builds the response: groups consecutive partitions by topic, and adds leader hints to leadership errors.
 fn respond(
     broker: &Broker,
     context: &RequestContext,
@@ -270,6 +287,7 @@ fn respond(
             data.current_leader.leader_id = leader;
             data.current_leader.leader_epoch = epoch;
         }
+
         match responses.last_mut() {
             Some(last) if last.topic == key.topic && last.topic_id == key.topic_id => {
                 last.partitions.push(data);
@@ -282,6 +300,7 @@ fn respond(
             }),
         }
     }
+
     let node = |(node_id, node): (i32, HintedNode)| NodeEndpoint {
         node_id,
         host: node.host,

@@ -36,6 +36,7 @@ impl PendingFetch {
         let target = |wanted: Wanted| FetchTarget { partition: find(&wanted.key), wanted };
         let targets = wanted.into_iter().map(target).collect();
         let mut fetch = Self { limits, session, targets, since: None, asked_again: Vec::new() };
+
         if let Context::Incremental(session) = &fetch.session {
             session.set_reader(fetch.limits.reader(acl_version), context);
             fetch.refresh(find);
@@ -44,6 +45,7 @@ impl PendingFetch {
             fetch.session = fetch.session.of_replica();
             fetch.asked_again = replica::note(&fetch.targets, replica, context.now());
         }
+
         fetch
     }
 
@@ -81,6 +83,7 @@ impl PendingFetch {
             (!is_current)
                 .then(|| (index, FetchTarget { wanted: wanted.clone(), partition: find(&wanted.key) }))
         });
+
         let is_full = !matches!(self.session, Context::Incremental(_));
         (is_full && self.limits.replica.is_none()).then(|| outdated.unzip())
     }
@@ -119,6 +122,7 @@ impl PendingFetch {
                 }
             }
         }
+
         (waiter, is_current)
     }
 
@@ -134,6 +138,7 @@ impl PendingFetch {
             replica::note_sent(&self.asked_again, &reading, replica);
             replica::note_high_watermarks(&self.targets, &reading, replica);
         }
+
         if let Context::Incremental(session) = &self.session {
             let rows = self.targets.iter().zip(&reading.answers);
             let at = context.now();
@@ -145,6 +150,7 @@ impl PendingFetch {
                 _ => true,
             });
         }
+
         let wanted = match self.session {
             Context::Full { .. } => self.targets.into_iter().map(|it| it.wanted).collect(),
             _ => Vec::new(),

@@ -18,6 +18,7 @@ pub(super) fn replica(
     if rack.is_empty() || !partition.leadership().here {
         return None;
     }
+
     let image = broker.image();
     choose(
         &image,
@@ -28,8 +29,8 @@ pub(super) fn replica(
     )
 }
 
-/// The replica in the rack with the longest log. Of several, the one that caught up last. `None` if the
-/// leader is in the rack, too.
+/// Picks the replica in `rack` with the longest log, and breaks ties by the lowest time lag. Returns `None`
+/// if the leader is in that rack.
 fn choose(
     image: &MetadataImage,
     listener: &str,
@@ -44,6 +45,7 @@ fn choose(
     if is_near(leader) {
         return None;
     }
+
     let near = replicas.iter().filter(|replica| is_near(replica.id));
     let best = near.max_by_key(|replica| (replica.end, std::cmp::Reverse(replica.behind_ms), replica.id));
     best.map(|replica| replica.id)
@@ -80,6 +82,7 @@ mod tests {
         let image = image();
         let all = [replica(2, 10, 5), replica(3, 9, 0), replica(4, 10, 0)];
         let choose = |rack, replicas: &[ReadableReplica]| choose(&image, "L", 1, rack, replicas);
+
         assert_eq!(choose("b", &all), Some(2), "the one with the most");
         assert_eq!(choose("b", &[replica(2, 9, 5), replica(3, 9, 0)]), Some(3), "the one that keeps up best");
         assert_eq!(choose("a", &all), None, "the leader is there");

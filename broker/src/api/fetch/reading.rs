@@ -33,7 +33,7 @@ pub(crate) enum DiskAccess {
     Device(u64),
 }
 
-/// What a request allows, within the limits of the broker and of the client's quota.
+/// The limits and options of a fetch request, capped by the broker's config and the client's quota.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
     pub(crate) max_wait: Option<Duration>,
@@ -61,6 +61,7 @@ impl Limits {
         let quota = quota(broker, context).filter(|_| Replica::of(context.api_version, request).is_none());
         let mut limits =
             Self::within(quota.map_or(most, |quota| quota.min(most)), context.api_version, request);
+
         if limits.rack.is_empty() && limits.replica.is_none() {
             let racks = broker.client_racks.load();
             limits.rack =
@@ -70,11 +71,12 @@ impl Limits {
         limits
     }
 
-    /// The limits of a request whose response may have `most` bytes.
+    /// The limits of a request whose response is capped at `cap` bytes.
     pub(crate) fn within(most: i32, api_version: i16, request: &FetchRequest) -> Self {
         let replica = Replica::of(api_version, request);
         let max_bytes = request.max_bytes.min(most);
         let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
+
         Self {
             max_wait: super::max_wait(request.max_wait_ms),
             min_bytes: size(request.min_bytes).min(size(max_bytes)),
@@ -105,30 +107,31 @@ impl Limits {
     }
 }
 
-/// The most bytes that the client's quota allows in one response.
+/// The largest response that the client's quota allows, in bytes.
 fn quota(broker: &Broker, context: &RequestContext) -> Option<i32> {
     let client = context.client_id.as_deref().unwrap_or_default();
     let largest = broker.quotas.largest(QuotaKind::Fetch, &context.principal.name, client)?;
     Some(i32::try_from(largest).unwrap_or(i32::MAX))
 }
 
-/// What was read.
+/// The result of one pass over the requested partitions.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
-    /// One for each target, in their order.
+    /// One entry per target, in the same order.
     pub(crate) answers: Vec<(PartitionKey, PartitionData)>,
-    /// For each target, its wakeups before it was read. `None` if it was not found.
+    /// Each target's wakeup count from before it was read, or `None` if its partition was not found.
     pub(super) wakeups: Vec<Option<WakeupCount>>,
     pub(crate) bytes: usize,
     pub(super) urgent: bool,
     /// The bytes from tiered storage, if any partition is read from there.
     pub(super) remote_bytes: Option<usize>,
     pub(super) downloads: RemoteDownloads,
-    /// The limit of the whole response has cut a read short. No more files are searched for what may fit.
+    /// The response size limit has cut a read short, so no more files are searched for batches that might
+    /// fit.
     is_full: bool,
 }
 
-/// The answer for one partition, and whether a limit has left readable records out of it.
+/// One partition's response, and whether a limit excluded readable records from it.
 type PartitionAnswer = (PartitionData, bool);
 
 impl Reading {
@@ -149,7 +152,7 @@ impl Reading {
         Self { answers, wakeups, urgent: true, ..Self::default() }
     }
 
-    /// Whether the answer should go out now: enough bytes, or something that the client must know.
+    /// Whether to respond now, because there are enough bytes or something urgent, such as an error.
     pub(crate) fn is_enough(&self, limits: &Limits) -> bool {
         self.urgent || self.bytes >= limits.min_bytes
     }
@@ -164,8 +167,8 @@ impl Reading {
         }
     }
 
-    /// Whether this pass takes no records of a remote partition: it has no download yet, or the next response
-    /// has room for the whole download. Taking a part would discard the rest.
+    /// Whether this pass skips the records of a remote partition: either its download is not ready, or only
+    /// the next response has room for all of it. Sending a part would discard the rest.
     fn postpones(&mut self, partition: &Partition, offset: Offset, asked: usize, limits: &Limits) -> bool {
         let max_bytes = asked.min(limits.max_bytes);
         let Some(fetch) = partition.remote_fetch(offset, max_bytes, limits.isolation) else { return false };
@@ -180,6 +183,7 @@ impl Reading {
         if is_remote {
             *self.remote_bytes.get_or_insert(0) += bytes;
         }
+
         // Clients would retry at once, and the disk or the store may recover while the request waits.
         let is_slow = |it: &Arc<Partition>| !it.directory().is_offline() && (is_remote || it.is_paused());
         let may_recover = [ErrorCode::KafkaStorageError, ErrorCode::ReplicaNotAvailable]
@@ -192,12 +196,13 @@ impl Reading {
             || (has_more && self.bytes > 0)
             || data.diverging_epoch.end_offset >= 0
             || data.preferred_read_replica >= 0;
+
         self.answers.push((target.wanted.key.clone(), data));
     }
 }
 
-/// Adds `rows` to `reading`: partitions, each with the replica from which a consumer should read instead. It
-/// stops before a partition that needs a disk to which it has no `access`, and returns that disk.
+/// Reads `rows`, which are partitions with their preferred read replicas, into `result`. Stops before a
+/// partition that needs a disk outside `access`, and returns that disk.
 pub(crate) fn pass<'a>(
     reading: &mut Reading,
     rows: impl Iterator<Item = (&'a FetchTarget, Option<i32>)>,
@@ -251,16 +256,17 @@ pub(super) fn finder<'a>(
         } else {
             broker.image().topics.by_id(&key.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name.clone()
         };
-        // Whether a replica is allowed was decided for the whole request.
+        // Followers were authorized once for the whole request.
         let is_allowed = is_replica || broker.allows(context, Operation::Read, Resource::Topic(&topic));
         is_allowed.then_some(topic).ok_or(ErrorCode::TopicAuthorizationFailed)
     };
+
     let mut last: Option<(Uuid, Str, Result<Str, ErrorCode>)> = None;
     move |key| {
         last.take_if(|(id, name, _)| *id != key.topic_id || *name != key.topic);
         let (.., topic) = last.get_or_insert_with(|| (key.topic_id, key.topic.clone(), authorized_name(key)));
         let partition = broker.find_partition(topic.as_ref().map_err(|error| *error)?, key.partition)?;
-        // A topic that is created again has its new partitions before the image that names them is in effect.
+        // A recreated topic's partitions appear before the metadata image with its new ID is published.
         let is_same_topic = key.topic_id.is_zero() || key.topic_id == partition.topic_id();
         is_same_topic.then_some(partition).ok_or(ErrorCode::InconsistentTopicId)
     }
@@ -275,7 +281,7 @@ struct PartitionFetch<'a> {
     offset: Offset,
     limits: &'a Limits,
     preferred: Option<i32>,
-    /// The most bytes, and whether a larger first batch is returned too.
+    /// The byte limit, and whether a first batch that exceeds it is returned anyway.
     size: (usize, bool),
 }
 
@@ -336,7 +342,7 @@ impl PartitionFetch<'_> {
     }
 }
 
-/// Whether this broker may answer for the partition.
+/// Checks that this broker may serve the fetch for this partition.
 fn check(partition: &Partition, wanted: &Wanted, limits: &Limits) -> Result<(), PartitionError> {
     // In Fetch, unlike in ListOffsets, any negative epoch means none.
     let epoch = wanted.leader_epoch.max(-1);
@@ -374,13 +380,14 @@ pub(super) fn diverging(
     if wanted.last_fetched_epoch < 0 {
         return Ok(None);
     }
+
     let end = reader.end_offset_for_epoch(LeaderEpoch(wanted.last_fetched_epoch));
     // This broker has not seen the epoch yet.
     let (epoch, end) = end.ok_or(PartitionError::OffsetOutOfRange(Offset(wanted.offset)))?;
     Ok((epoch.0 < wanted.last_fetched_epoch || end.0 < wanted.offset).then_some((epoch, end)))
 }
 
-/// An answer with the offsets of the log, but without records.
+/// A response with the log's offsets, but without records.
 fn bounds(partition: &Partition, reader: &PartitionReader<'_>, wanted: &Wanted) -> PartitionData {
     PartitionData {
         partition_index: wanted.key.partition,
@@ -393,7 +400,7 @@ fn bounds(partition: &Partition, reader: &PartitionReader<'_>, wanted: &Wanted) 
     }
 }
 
-/// The answer for a partition that was not looked at.
+/// The error response for a partition whose log was not accessed.
 pub(super) fn not_read(partition_index: i32, error: ErrorCode) -> PartitionData {
     PartitionData { aborted_transactions: Some(Vec::new()), ..failed(partition_index, error) }
 }

@@ -1,4 +1,5 @@
-//! Fetches by followers. They read up to the log's end, and their offsets tell the leader how far they are.
+//! Fetches by followers. They read up to the log end offset, and their fetch offsets report their progress to
+//! the leader.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// The follower that sent the request, if it is one.
+    /// Returns the follower that sent the request, or `None` for a consumer.
     pub(super) fn of(api_version: i16, request: &FetchRequest) -> Option<Self> {
         let (id, broker_epoch) = if api_version < BROKER_EPOCH_FROM {
             (request.replica_id, NO_BROKER_EPOCH)
@@ -34,7 +35,7 @@ impl Replica {
         (id >= 0).then_some(Self { id, broker_epoch })
     }
 
-    /// What this follower's request says about one partition.
+    /// The progress that this follower's request reports for one partition.
     pub(super) fn fetch(self, wanted: &Wanted, at: Millis) -> FollowerFetch {
         let offset = Offset(wanted.offset);
         let log_start = Offset(wanted.log_start);
@@ -54,12 +55,13 @@ pub(super) fn is_held(context: &BrokerContext, partition: &Partition, replica: R
         && !partition.isr().contains(&replica.id)
 }
 
-/// Counts the bytes of throttled partitions that replicas are sent.
+/// Charges the bytes sent for throttled partitions to the leader replication quota.
 pub(super) fn count(broker: &Broker, targets: &[FetchTarget], reading: &Reading) {
     let quota = &broker.partitions.context().quotas.leader;
     if !quota.is_limited() {
         return;
     }
+
     for (target, (_, data)) in targets.iter().zip(&reading.answers) {
         let bytes = data.records.as_ref().map_or(0, Records::len);
         if bytes > 0 && target.partition.as_ref().is_ok_and(|it| it.leadership().throttled.leading) {
@@ -68,9 +70,9 @@ pub(super) fn count(broker: &Broker, targets: &[FetchTarget], reading: &Reading)
     }
 }
 
-/// Notes how far the follower is, once for each request: while a request waits, reading again says nothing
-/// new about the follower. Returns the partitions of which the follower asks for the same records again.
-/// There are nearly never any.
+/// Records the follower's progress. This happens once per request, because reading again during a long poll
+/// reveals nothing new about the follower. Returns the partitions for which the follower requests the same
+/// records again, which is rare.
 pub(super) fn note(
     targets: &[FetchTarget],
     replica: Replica,
@@ -86,7 +88,8 @@ pub(super) fn note(
     asked_again
 }
 
-/// Notes which records are sent again. The leader stops waiting for a follower that never takes them.
+/// Records which partitions' records were resent. The leader stops waiting for a follower that never appends
+/// them.
 pub(super) fn note_sent(asked_again: &[(PartitionKey, Arc<Partition>)], reading: &Reading, replica: Replica) {
     for (key, partition) in asked_again {
         if reading.answers.iter().any(|(answered, data)| answered == key && has_records(data)) {
@@ -95,7 +98,7 @@ pub(super) fn note_sent(asked_again: &[(PartitionKey, Arc<Partition>)], reading:
     }
 }
 
-/// Whether `reading` has a high watermark for which the follower's consumers may be waiting.
+/// Whether `result` has a high watermark for which the follower's consumers may be waiting.
 pub(super) fn needs_high_watermark(targets: &[FetchTarget], reading: &Reading, replica: Replica) -> bool {
     high_watermarks(targets, reading).any(|(it, offset)| it.follower_needs_high_watermark(replica.id, offset))
 }
@@ -107,7 +110,8 @@ pub(super) fn note_high_watermarks(targets: &[FetchTarget], reading: &Reading, r
     }
 }
 
-/// The high watermarks that a follower takes from `reading`. It ignores those with an error or a truncation.
+/// The high watermarks in `result` that the follower will apply. It ignores partitions with an error or a
+/// diverging epoch.
 fn high_watermarks<'a>(
     targets: &'a [FetchTarget],
     reading: &'a Reading,
@@ -125,7 +129,7 @@ fn note_one(partition: &Arc<Partition>, wanted: &Wanted, replica: Replica, at: M
     is_answered && partition.follower_fetched(&replica.fetch(wanted, at), epoch)
 }
 
-/// The answer to a client that calls itself a follower, but may not act for the cluster.
+/// The response to a client that claims to be a follower, but lacks `ClusterAction`.
 pub(super) fn unauthorised(wanted: Vec<Wanted>) -> FetchResponse {
     let row = |wanted: Wanted| FetchableTopicResponse {
         topic: wanted.key.topic,

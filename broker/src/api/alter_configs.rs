@@ -72,8 +72,8 @@ pub(crate) async fn decide(
     let mut results = node.controller.alter_configs(request).await.responses.into_iter();
 
     let mut responses = Vec::with_capacity(resources.len());
-    for (resource, fate) in resources.iter().zip(rejections) {
-        let Some(response) = fate.or_else(|| results.next()) else { continue };
+    for (resource, rejected) in resources.iter().zip(rejections) {
+        let Some(response) = rejected.or_else(|| results.next()) else { continue };
         if response.error_code == 0 && !validate_only {
             let set = resource.configs.iter().map(|config| (&config.name, &config.value));
             warn_of_set(resource.resource_type, &resource.resource_name, set);

@@ -28,28 +28,30 @@ pub async fn handle(
         }
     };
 
-    let wanted: Option<HashSet<String>> = request.owners.map(|owners| {
-        owners.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect()
+    let owner_filter: Option<HashSet<String>> = request.owners.map(|owners| {
+        owners.iter().map(|owner| format!("{}:{}", owner.principal_type, owner.principal_name)).collect()
     });
-    let is_wanted = |token: &&DelegationTokenRecord| {
-        wanted.as_ref().is_none_or(|wanted| parties(token).any(|it| wanted.contains(it)))
+    let is_requested = |token: &&DelegationTokenRecord| {
+        owner_filter
+            .as_ref()
+            .is_none_or(|owner_filter| parties(token).any(|principal| owner_filter.contains(principal)))
     };
     let client = context.principal.to_string();
     let may_see = |token: &&DelegationTokenRecord| {
-        parties(token).any(|it| it == client)
+        parties(token).any(|principal| principal == client)
             || broker.would_allow(context, Operation::Describe, Resource::DelegationToken(&token.token_id))
             || broker.would_allow(context, Operation::DescribeTokens, Resource::User(&token.owner))
     };
 
     let image = broker.image();
-    let shown = image.security.tokens.values().filter(is_wanted).filter(may_see);
-    let tokens = shown.filter_map(|token| described(token, tokens, context.api_version)).collect();
+    let visible = image.security.tokens.values().filter(is_requested).filter(may_see);
+    let tokens = visible.filter_map(|token| described(token, tokens, context.api_version)).collect();
     DescribeDelegationTokenResponse { tokens, ..Default::default() }
 }
 
 /// The token's owner, requester and renewers.
 fn parties(token: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
-    [&token.owner, &token.requester].into_iter().chain(&token.renewers).map(|it| &**it)
+    [&token.owner, &token.requester].into_iter().chain(&token.renewers).map(|name| &**name)
 }
 
 fn described(
@@ -57,7 +59,7 @@ fn described(
     tokens: &Tokens,
     version: i16,
 ) -> Option<DescribedDelegationToken> {
-    let parts = |text: &Str| Principal::parse(text).map(|it| (it.kind, it.name));
+    let parts = |text: &Str| Principal::parse(text).map(|principal| (principal.kind, principal.name));
     let (principal_type, principal_name) = parts(&token.owner)?;
     let requester = parts(&token.requester).filter(|_| version >= 3).unwrap_or_default();
     let renewer = |(principal_type, principal_name)| DescribedDelegationTokenRenewer {

@@ -43,15 +43,15 @@ async fn describe(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -
     }
 
     let id = owned(group);
-    let described = broker.groups.ask(group, move |shard, turn, reply| {
-        let why = || {
+    let described = broker.groups.ask(group, move |shard, write_context, reply| {
+        let reason = || {
             if shard.has_group(&id) { "is not a classic group" } else { "not found" }
         };
-        reply.send(Ok(shard.describe(&id, turn).ok_or_else(why)));
+        reply.send(Ok(shard.describe(&id, write_context).ok_or_else(reason)));
     });
     match described.await {
         Ok(Ok(described)) => response(group.clone(), described),
-        Ok(Err(why)) => unknown(context, group.clone(), why),
+        Ok(Err(reason)) => unknown(context, group.clone(), reason),
         Err(error) => refusal(group, error),
     }
 }
@@ -76,7 +76,7 @@ fn response(group_id: Str, group: shard::DescribedGroup) -> DescribedGroup {
     }
 }
 
-fn unknown(context: &RequestContext, group_id: Str, why: &str) -> DescribedGroup {
+fn unknown(context: &RequestContext, group_id: Str, reason: &str) -> DescribedGroup {
     let dead = DescribedGroup { group_state: "Dead".into(), ..Default::default() };
     if context.api_version < GROUP_ID_NOT_FOUND {
         return DescribedGroup { group_id, ..dead };
@@ -84,7 +84,7 @@ fn unknown(context: &RequestContext, group_id: Str, why: &str) -> DescribedGroup
 
     DescribedGroup {
         error_code: ErrorCode::GroupIdNotFound.code(),
-        error_message: Some(format!("Group {group_id} {why}.").into()),
+        error_message: Some(format!("Group {group_id} {reason}.").into()),
         group_id,
         ..dead
     }

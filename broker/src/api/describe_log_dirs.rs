@@ -32,7 +32,7 @@ pub async fn handle(
         return DescribeLogDirsResponse { error_code, ..Default::default() };
     }
 
-    let asked: RequestedPartitions = request.topics.map(|topics| {
+    let requested: RequestedPartitions = request.topics.map(|topics| {
         let indexes = topics.into_iter().flat_map(|topic| {
             let name = topic.topic;
             topic.partitions.into_iter().map(move |index| (name.clone(), index))
@@ -41,17 +41,18 @@ pub async fn handle(
     });
 
     let partitions = Arc::clone(&broker.partitions);
-    let knows_cordons = broker.image().metadata_version().is_some_and(MetadataVersion::has_cordoned_log_dirs);
-    let look = move || {
+    let supports_cordons =
+        broker.image().metadata_version().is_some_and(MetadataVersion::has_cordoned_log_dirs);
+    let describe_all = move || {
         let replicas = (partitions.all(), partitions.future_replicas());
         let describe = |directory: &Arc<LogDirectory>| {
-            let result = describe(directory, &replicas, &asked);
-            DescribeLogDirsResult { is_cordoned: knows_cordons && result.is_cordoned, ..result }
+            let result = describe(directory, &replicas, &requested);
+            DescribeLogDirsResult { is_cordoned: supports_cordons && result.is_cordoned, ..result }
         };
         partitions.directories().iter().map(describe).collect()
     };
 
-    match tokio::task::spawn_blocking(look).await {
+    match tokio::task::spawn_blocking(describe_all).await {
         Ok(results) => DescribeLogDirsResponse { results, ..Default::default() },
         Err(_) => {
             DescribeLogDirsResponse { error_code: ErrorCode::UnknownServerError.code(), ..Default::default() }
@@ -65,7 +66,7 @@ type Replicas = (Vec<Arc<Partition>>, Vec<FutureReplica>);
 fn describe(
     directory: &Arc<LogDirectory>,
     (all, future): &Replicas,
-    asked: &RequestedPartitions,
+    requested: &RequestedPartitions,
 ) -> DescribeLogDirsResult {
     let log_dir = Str::from(directory.absolute_path().to_string_lossy().into_owned());
     let space = if directory.is_offline() { None } else { space(directory.path()) };
@@ -83,7 +84,7 @@ fn describe(
     let rows = current.map(|partition| (partition.name(), row(partition)));
     for (name, row) in rows.chain(future.map(|future| (future.partition.name(), future_row(future)))) {
         let key = (name.topic.clone(), name.partition);
-        if asked.as_ref().is_none_or(|asked| asked.contains(&key)) {
+        if requested.as_ref().is_none_or(|requested| requested.contains(&key)) {
             topics.entry(key.0).or_default().push(row);
         }
     }

@@ -23,14 +23,14 @@ pub async fn handle(
 ) -> DescribeProducersResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let refused = refusal(broker, context, &topic.name);
+        let topic_error = refusal(broker, context, &topic.name);
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in &topic.partition_indexes {
-            let found = match &refused {
-                Some(refusal) => Err(refusal.clone()),
+            let result = match &topic_error {
+                Some(error) => Err(error.clone()),
                 None => producers(broker, &topic.name, *index).await.map_err(|code| (code, None)),
             };
-            partitions.push(row(*index, found));
+            partitions.push(row(*index, result));
         }
         topics.push(TopicResponse { name: topic.name, partitions, ..Default::default() });
     }
@@ -55,11 +55,12 @@ fn refusal(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<Ref
 
 async fn producers(broker: &Broker, topic: &Str, index: i32) -> Result<Vec<ActiveProducer>, ErrorCode> {
     let partition = broker.find_partition(topic, index)?;
-    let producers = partition.run_when_unlocked(|| partition.is_handed_over(), |it| it.active_producers());
+    let producers =
+        partition.run_when_unlocked(|| partition.is_handed_over(), |partition| partition.active_producers());
     producers.await.ok_or(ErrorCode::KafkaStorageError)?.map_err(|error| error.code())
 }
 
-fn row(partition_index: i32, found: Result<Vec<ActiveProducer>, Refusal>) -> PartitionResponse {
+fn row(partition_index: i32, result: Result<Vec<ActiveProducer>, Refusal>) -> PartitionResponse {
     let state = |producer: ActiveProducer| ProducerState {
         producer_id: producer.producer_id,
         producer_epoch: i32::from(producer.epoch),
@@ -70,7 +71,7 @@ fn row(partition_index: i32, found: Result<Vec<ActiveProducer>, Refusal>) -> Par
         ..Default::default()
     };
 
-    match found {
+    match result {
         Ok(producers) => PartitionResponse {
             partition_index,
             active_producers: producers.into_iter().map(state).collect(),

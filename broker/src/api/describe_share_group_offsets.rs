@@ -32,9 +32,9 @@ const LAG_FROM: i16 = 1;
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request: Request) -> Response {
     repeats::bound(&mut request.groups, |group| Some(group.group_id.clone()));
     let mut groups = Vec::new();
-    for asked in request.groups {
-        let group_id = asked.group_id.clone();
-        groups.push(match describe(broker, context, asked).await {
+    for requested in request.groups {
+        let group_id = requested.group_id.clone();
+        groups.push(match describe(broker, context, requested).await {
             Ok(topics) => Group { group_id, topics, ..Default::default() },
             Err(error) => Group { group_id, error_code: error.code(), ..Default::default() },
         });
@@ -42,52 +42,67 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request:
     Response { groups, ..Default::default() }
 }
 
-async fn describe(broker: &Broker, context: &RequestContext, asked: Asked) -> Result<Vec<Topic>, ErrorCode> {
-    admit::<Share>(broker, context, Operation::Describe, &asked.group_id)?;
+async fn describe(
+    broker: &Broker,
+    context: &RequestContext,
+    request: Asked,
+) -> Result<Vec<Topic>, ErrorCode> {
+    admit::<Share>(broker, context, Operation::Describe, &request.group_id)?;
 
-    let group = owned(&asked.group_id);
+    let group = owned(&request.group_id);
     let image = broker.image();
-    let may = |name: &Str| broker.allows(context, Operation::Describe, Resource::Topic(name));
-    let wanted: Vec<(Str, Vec<i32>)> = match asked.topics {
-        Some(topics) => topics.into_iter().map(|it| (it.topic_name, it.partitions)).collect(),
+    let can_describe = |name: &Str| broker.allows(context, Operation::Describe, Resource::Topic(name));
+    let requested: Vec<(Str, Vec<i32>)> = match request.topics {
+        Some(topics) => topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)).collect(),
         None => {
             let id = group.clone();
             let all = broker.groups.decide(&group, move |shard, _| Ok(shard.initialised(&id))).await?;
             let named = |(id, partitions)| Some((image.topics.by_id(&id)?.name.clone(), partitions));
-            by_topic(&all).into_iter().filter_map(named).filter(|(name, _)| may(name)).collect()
+            by_topic(&all).into_iter().filter_map(named).filter(|(name, _)| can_describe(name)).collect()
         }
     };
 
-    let (seen, hidden): (Vec<_>, Vec<_>) = wanted.into_iter().partition(|(name, _)| may(name));
+    let (authorized, unauthorized): (Vec<_>, Vec<_>) =
+        requested.into_iter().partition(|(name, _)| can_describe(name));
     let existing =
-        seen.iter().filter_map(|(name, partitions)| Some((image.topics.by_name(name)?, partitions)));
+        authorized.iter().filter_map(|(name, partitions)| Some((image.topics.by_name(name)?, partitions)));
     let existing: Partitions = existing
-        .flat_map(|(topic, asked)| {
-            asked.iter().filter(|it| topic.partitions.contains_key(it)).map(|it| (topic.id, *it))
+        .flat_map(|(topic, indexes)| {
+            indexes
+                .iter()
+                .filter(|index| topic.partitions.contains_key(index))
+                .map(|index| (topic.id, *index))
         })
         .collect();
 
     let summaries = broker.sharing.persister.summaries(&group, &existing).await;
-    let rows = summaries.into_iter().filter_map(|(at, summary)| {
-        let name = image.topics.by_id(&at.0)?.name.clone();
-        Some(async move { (at, row(broker, context, &name, at.1, summary).await) })
+    let rows = summaries.into_iter().filter_map(|(key, summary)| {
+        let name = image.topics.by_id(&key.0)?.name.clone();
+        Some(async move { (key, row(broker, context, &name, key.1, summary).await) })
     });
     let rows: Vec<_> = rows.collect();
     let rows: BTreeMap<_, _> = join_all(rows).await.into_iter().collect();
 
-    let seen = seen.into_iter().map(|(topic_name, asked)| {
-        let topic_id = image.topics.by_name(&topic_name).map(|it| it.id).unwrap_or_default();
+    let authorized = authorized.into_iter().map(|(topic_name, indexes)| {
+        let topic_id = image.topics.by_name(&topic_name).map(|topic| topic.id).unwrap_or_default();
         let row = |index| {
             rows.get(&(topic_id, index)).cloned().unwrap_or_else(|| without_offset(index, ErrorCode::None))
         };
-        Topic { topic_name, topic_id, partitions: asked.into_iter().map(row).collect(), ..Default::default() }
+        Topic {
+            topic_name,
+            topic_id,
+            partitions: indexes.into_iter().map(row).collect(),
+            ..Default::default()
+        }
     });
-    let hidden = hidden.into_iter().map(|(topic_name, asked)| {
-        let partitions =
-            asked.into_iter().map(|it| without_offset(it, ErrorCode::TopicAuthorizationFailed)).collect();
+    let unauthorized = unauthorized.into_iter().map(|(topic_name, indexes)| {
+        let partitions = indexes
+            .into_iter()
+            .map(|index| without_offset(index, ErrorCode::TopicAuthorizationFailed))
+            .collect();
         Topic { topic_name, partitions, ..Default::default() }
     });
-    Ok(seen.chain(hidden).collect())
+    Ok(authorized.chain(unauthorized).collect())
 }
 
 async fn row(

@@ -29,10 +29,10 @@ pub async fn handle(
     };
 
     // The cursor must name one of the requested topics.
-    let goes_on_elsewhere = request.cursor.is_some()
+    let is_cursor_unrequested = request.cursor.is_some()
         && !request.topics.is_empty()
         && !request.topics.iter().any(|topic| topic.name == from_topic);
-    if from_partition < 0 || goes_on_elsewhere {
+    if from_partition < 0 || is_cursor_unrequested {
         return refused(&request);
     }
 
@@ -129,12 +129,12 @@ impl Page<'_> {
     }
 
     fn partition(&self, index: i32, state: &PartitionImage) -> DescribeTopicPartitionsResponsePartition {
-        let led = self.image.broker(state.leader).is_some_and(|leader| !leader.fenced);
-        let error = if led { ErrorCode::None } else { ErrorCode::LeaderNotAvailable };
+        let has_leader = self.image.broker(state.leader).is_some_and(|leader| !leader.fenced);
+        let error = if has_leader { ErrorCode::None } else { ErrorCode::LeaderNotAvailable };
         DescribeTopicPartitionsResponsePartition {
             error_code: error.code(),
             partition_index: index,
-            leader_id: if led { state.leader } else { -1 },
+            leader_id: if has_leader { state.leader } else { -1 },
             leader_epoch: state.leader_epoch,
             replica_nodes: state.replicas.clone(),
             isr_nodes: state.isr.clone(),

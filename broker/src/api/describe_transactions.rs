@@ -42,21 +42,26 @@ async fn describe(
         return Err(ErrorCode::InvalidRequest);
     }
 
-    let own = owned(id);
-    let found = broker.transactions.ask(id, move |transactions, turn, reply| {
-        reply.send(transactions.describe(&own, turn).cloned().ok_or(ErrorCode::TransactionalIdNotFound));
+    let owned_id = owned(id);
+    let transaction = broker.transactions.ask(id, move |transactions, write_context, reply| {
+        reply.send(
+            transactions
+                .describe(&owned_id, write_context)
+                .cloned()
+                .ok_or(ErrorCode::TransactionalIdNotFound),
+        );
     });
-    let found = found.await?;
+    let transaction = transaction.await?;
 
     let visible = |(topic, _): &(Str, _)| broker.allows(context, Operation::Describe, Resource::Topic(topic));
     let topic = |(topic, partitions)| TopicData { topic, partitions, ..Default::default() };
     Ok(TransactionState {
-        transaction_state: found.state.name().into(),
-        transaction_timeout_ms: found.timeout_ms,
-        transaction_start_time_ms: found.started_ms,
-        producer_id: found.producer.id,
-        producer_epoch: found.producer.epoch,
-        topics: found.topics().into_iter().filter(visible).map(topic).collect(),
+        transaction_state: transaction.state.name().into(),
+        transaction_timeout_ms: transaction.timeout_ms,
+        transaction_start_time_ms: transaction.started_ms,
+        producer_id: transaction.producer.id,
+        producer_epoch: transaction.producer.epoch,
+        topics: transaction.topics().into_iter().filter(visible).map(topic).collect(),
         ..Default::default()
     })
 }

@@ -20,7 +20,7 @@ pub async fn handle(
     request: EndTxnRequest,
 ) -> EndTxnResponse {
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    let how =
+    let completion =
         (request.committed, if context.api_version >= BUMPS_FROM { Version::Two } else { Version::One });
 
     let ended = async {
@@ -28,7 +28,9 @@ pub async fn handle(
         transactions::decide_with_producer_id(
             broker,
             &request.transactional_id,
-            move |it, id, fresh, turn| it.end(id, producer, how, fresh, turn),
+            move |shard, id, new_id, write_context| {
+                shard.end(id, producer, completion, new_id, write_context)
+            },
         )
         .await
     };

@@ -50,15 +50,16 @@ pub async fn handle(
     }
 
     let found = find(broker, context, request.key_type, &request.key).await;
-    let only = coordinator(request.key, found);
+    let single = coordinator(request.key, found);
     // Old versions have a message for success, too.
-    let message = only.error_message.filter(|_| only.error_code != 0).unwrap_or(Str::from_static(NO_ERROR));
+    let message =
+        single.error_message.filter(|_| single.error_code != 0).unwrap_or(Str::from_static(NO_ERROR));
     FindCoordinatorResponse {
-        error_code: only.error_code,
+        error_code: single.error_code,
         error_message: Some(message),
-        node_id: only.node_id,
-        host: only.host,
-        port: only.port,
+        node_id: single.node_id,
+        host: single.host,
+        port: single.port,
         ..Default::default()
     }
 }
@@ -101,8 +102,8 @@ async fn leader<M: StateMachine>(
     key: &str,
 ) -> Result<Node, ErrorCode> {
     if broker.image().topics.by_name(M::TOPIC).is_none() {
-        let asked = create_internal_topic(M::TOPIC, &broker.config, broker.channel.clone()).await;
-        asked.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
+        let created = create_internal_topic(M::TOPIC, &broker.config, broker.channel.clone()).await;
+        created.map_err(|_| ErrorCode::CoordinatorNotAvailable)?;
         broker.catch_up().await;
     }
 

@@ -41,14 +41,14 @@ async fn beat(
     let member_id = owned(&request.member_id);
     let generation_id = request.generation_id;
     let group_instance_id = request.group_instance_id.as_ref().map(owned);
-    let answer = broker.groups.ask(&request.group_id, move |shard, turn, reply| {
-        let from = Identity { member_id: &member_id, instance_id: group_instance_id.as_ref() };
-        reply.send(shard.heartbeat(&group, from, generation_id, turn));
+    let result = broker.groups.ask(&request.group_id, move |shard, write_context, reply| {
+        let member = Identity { member_id: &member_id, instance_id: group_instance_id.as_ref() };
+        reply.send(shard.heartbeat(&group, member, generation_id, write_context));
     });
 
-    match broker.groups.unless_blocked(&request.group_id, answer).await {
+    match broker.groups.unless_blocked(&request.group_id, result).await {
         // All session timers restart once the group is loaded, so this heartbeat is not needed.
         Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
-        answer => answer,
+        result => result,
     }
 }

@@ -29,25 +29,25 @@ pub async fn handle(
     mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     // The controller does not know this broker's loggers, log directories and key stores.
-    let mut fates = alter_loggers(&broker.node, context, &request).await;
-    for (resource, fate) in request.resources.iter().zip(&mut fates) {
-        *fate = fate.take().or_else(|| cannot_cordon(&broker.node, context, resource));
-        if fate.is_none() {
-            *fate = cannot_listen(&broker.node, context, resource).await;
+    let mut local_results = alter_loggers(&broker.node, context, &request).await;
+    for (resource, result) in request.resources.iter().zip(&mut local_results) {
+        *result = result.take().or_else(|| cannot_cordon(&broker.node, context, resource));
+        if result.is_none() {
+            *result = cannot_listen(&broker.node, context, resource).await;
         }
     }
-    if fates.iter().all(Option::is_none) {
+    if local_results.iter().all(Option::is_none) {
         return forward::handle(broker, context, request).await;
     }
 
-    keep_undecided(&mut request, &fates);
+    keep_undecided(&mut request, &local_results);
     if request.resources.is_empty() {
-        let responses = fates.into_iter().flatten().collect();
+        let responses = local_results.into_iter().flatten().collect();
         return IncrementalAlterConfigsResponse { responses, ..Default::default() };
     }
 
-    let decided = forward::handle(broker, context, request).await;
-    IncrementalAlterConfigsResponse { responses: merged(fates, decided.responses), ..decided }
+    let forwarded = forward::handle(broker, context, request).await;
+    IncrementalAlterConfigsResponse { responses: merged(local_results, forwarded.responses), ..forwarded }
 }
 
 async fn cannot_listen(
@@ -88,16 +88,18 @@ pub(crate) async fn decide(
     context: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let mut fates = alter_loggers(node, context, &request).await;
-    for (resource, fate) in request.resources.iter().zip(&mut fates).filter(|(_, fate)| fate.is_none()) {
-        *fate = refused(node, context, resource).await;
+    let mut local_results = alter_loggers(node, context, &request).await;
+    for (resource, result) in
+        request.resources.iter().zip(&mut local_results).filter(|(_, result)| result.is_none())
+    {
+        *result = refused(node, context, resource).await;
     }
 
     let resources = request.resources.clone();
-    keep_undecided(&mut request, &fates);
+    keep_undecided(&mut request, &local_results);
     let validate_only = request.validate_only;
-    let decided = node.controller.incremental_alter_configs(request).await;
-    let responses = merged(fates, decided.responses);
+    let from_controller = node.controller.incremental_alter_configs(request).await;
+    let responses = merged(local_results, from_controller.responses);
 
     let altered = |response: &&AlterConfigsResourceResponse| response.error_code == 0 && !validate_only;
     for (resource, _) in resources.iter().zip(&responses).filter(|(_, response)| altered(response)) {
@@ -106,7 +108,7 @@ pub(crate) async fn decide(
         warn_of_set(resource.resource_type, &resource.resource_name, set);
     }
 
-    IncrementalAlterConfigsResponse { responses, ..decided }
+    IncrementalAlterConfigsResponse { responses, ..from_controller }
 }
 
 async fn refused(
@@ -123,19 +125,19 @@ async fn refused(
 /// Keeps only the resources that have no local result.
 fn keep_undecided(
     request: &mut IncrementalAlterConfigsRequest,
-    fates: &[Option<AlterConfigsResourceResponse>],
+    local_results: &[Option<AlterConfigsResourceResponse>],
 ) {
-    let mut fates = fates.iter();
-    request.resources.retain(|_| fates.next().is_some_and(Option::is_none));
+    let mut local_results = local_results.iter();
+    request.resources.retain(|_| local_results.next().is_some_and(Option::is_none));
 }
 
 /// Merges the local and the controller's results in request order.
 fn merged(
-    fates: Vec<Option<AlterConfigsResourceResponse>>,
-    decided: Vec<AlterConfigsResourceResponse>,
+    local_results: Vec<Option<AlterConfigsResourceResponse>>,
+    from_controller: Vec<AlterConfigsResourceResponse>,
 ) -> Vec<AlterConfigsResourceResponse> {
-    let mut decided = decided.into_iter();
-    fates.into_iter().filter_map(|fate| fate.or_else(|| decided.next())).collect()
+    let mut from_controller = from_controller.into_iter();
+    local_results.into_iter().filter_map(|result| result.or_else(|| from_controller.next())).collect()
 }
 
 /// Changes this node's log levels. Returns `None` for all other resources.
@@ -145,29 +147,29 @@ async fn alter_loggers(
     request: &IncrementalAlterConfigsRequest,
 ) -> Vec<Option<AlterConfigsResourceResponse>> {
     let resources = &request.resources;
-    let twice = twice(resources.iter().map(|it| (it.resource_type, &it.resource_name)));
+    let twice = twice(resources.iter().map(|resource| (resource.resource_type, &resource.resource_name)));
 
-    let mut fates = Vec::with_capacity(resources.len());
+    let mut results = Vec::with_capacity(resources.len());
     for resource in resources {
-        fates.push(if resource.resource_type == resource_type::BROKER_LOGGER {
-            let refused = refused(node, context, resource).await;
-            let is_twice = twice.contains(&(resource.resource_type, &resource.resource_name));
-            let alter = || alter_levels(node, resource, is_twice, request.validate_only).err();
-            Some(refused.unwrap_or_else(|| refused_change(resource, alter().as_ref())))
+        results.push(if resource.resource_type == resource_type::BROKER_LOGGER {
+            let rejection = refused(node, context, resource).await;
+            let is_duplicate = twice.contains(&(resource.resource_type, &resource.resource_name));
+            let alter = || alter_levels(node, resource, is_duplicate, request.validate_only).err();
+            Some(rejection.unwrap_or_else(|| refused_change(resource, alter().as_ref())))
         } else {
             None
         });
     }
-    fates
+    results
 }
 
 fn alter_levels(
     node: &NodeContext,
     resource: &AlterConfigsResource,
-    is_twice: bool,
+    is_duplicate: bool,
     validate_only: bool,
 ) -> Result<(), TopicError> {
-    if is_twice {
+    if is_duplicate {
         return Err(TopicError::new(ErrorCode::InvalidRequest, "Each resource must appear at most once."));
     }
 

@@ -12,7 +12,7 @@ type Pairs<'a> = &'a [(&'a str, &'a str)];
 /// Describes a resource on a broker with `log.retention.minutes=5` and a password in its static config.
 fn ask(
     (kind, name): (i8, &str),
-    asked: &[&str],
+    keys: &[&str],
     (broker, cluster, topic): (Pairs<'_>, Pairs<'_>, Pairs<'_>),
 ) -> DescribeConfigsResult {
     let config = Config::from_overrides(&[
@@ -21,9 +21,9 @@ fn ask(
         ("listener.name.plaintext.ssl.key.password", "secret"),
     ])
     .unwrap();
-    let topics = |asked: &str| {
+    let topics = |topic_name: &str| {
         let found: Arc<dyn Lookup> = Arc::new(lookup(topic));
-        (asked == "t").then_some(found)
+        (topic_name == "t").then_some(found)
     };
     let broker = lookup(broker);
     let cluster = lookup(cluster);
@@ -32,7 +32,7 @@ fn ask(
     let resource = DescribeConfigsResource {
         resource_type: kind,
         resource_name: name.into(),
-        configuration_keys: (!asked.is_empty()).then(|| asked.iter().map(|key| Str::from(*key)).collect()),
+        configuration_keys: (!keys.is_empty()).then(|| keys.iter().map(|key| Str::from(*key)).collect()),
         ..Default::default()
     };
     let request = DescribeConfigsRequest {
@@ -72,21 +72,21 @@ fn synonyms(result: &DescribeConfigsResult) -> Vec<(&str, &str, i8)> {
 }
 
 #[test]
-fn a_topics_value_comes_from_the_strongest_layer() {
+fn a_topic_config_comes_from_the_source_with_the_highest_precedence() {
     let key = ["retention.ms"];
     let broker: &[_] = &[("log.retention.ms", "3")];
     let cluster: &[_] = &[("log.retention.ms", "2")];
 
-    let found = ask((TOPIC, "t"), &key, (&[], &[], &[]));
-    assert_eq!(value(&found), ("300000", 5, false));
-    assert_eq!(synonyms(&found), []);
+    let result = ask((TOPIC, "t"), &key, (&[], &[], &[]));
+    assert_eq!(value(&result), ("300000", 5, false));
+    assert_eq!(synonyms(&result), []);
     assert_eq!(value(&ask((TOPIC, "t"), &key, (&[], cluster, &[]))), ("2", 3, false));
     assert_eq!(value(&ask((TOPIC, "t"), &key, (broker, cluster, &[]))), ("3", 2, false));
 
-    let found = ask((TOPIC, "t"), &key, (broker, cluster, &[("retention.ms", "4")]));
-    assert_eq!(value(&found), ("4", 1, false));
+    let result = ask((TOPIC, "t"), &key, (broker, cluster, &[("retention.ms", "4")]));
+    assert_eq!(value(&result), ("4", 1, false));
     assert_eq!(
-        synonyms(&found),
+        synonyms(&result),
         [
             ("retention.ms", "4", 1),
             ("log.retention.ms", "3", 2),
@@ -95,41 +95,41 @@ fn a_topics_value_comes_from_the_strongest_layer() {
             ("log.retention.hours", "168", 5)
         ]
     );
-    assert_eq!(found.configs[0].config_type, 5);
+    assert_eq!(result.configs[0].config_type, 5);
 }
 
 #[test]
 fn all_public_topic_keys_are_described_without_a_filter() {
-    let found = ask((TOPIC, "t"), &[], (&[], &[], &[]));
-    let names: Vec<_> = found.configs.iter().map(|entry| entry.name.to_string()).collect();
+    let result = ask((TOPIC, "t"), &[], (&[], &[], &[]));
+    let names: Vec<_> = result.configs.iter().map(|entry| entry.name.to_string()).collect();
     assert_eq!(names.len(), keys::all(Scope::Topic).count() - 1, "{names:?}");
     assert!(!names.contains(&"internal.segment.bytes".to_owned()));
-    assert!(found.configs.iter().all(|entry| entry.documentation.is_some() && entry.config_type > 0));
+    assert!(result.configs.iter().all(|entry| entry.documentation.is_some() && entry.config_type > 0));
 }
 
 #[test]
-fn a_brokers_value_has_its_source_and_says_whether_it_can_change() {
-    let nothing: (Pairs<'_>, Pairs<'_>, Pairs<'_>) = (&[], &[], &[]);
-    assert_eq!(value(&ask((BROKER, "1"), &["node.id"], nothing)), ("1", 4, true));
-    assert_eq!(value(&ask((BROKER, "1"), &["log.retention.minutes"], nothing)), ("5", 4, true));
-    assert_eq!(value(&ask((BROKER, "1"), &["message.max.bytes"], nothing)), ("1048588", 5, false));
+fn a_broker_config_reports_its_source_and_read_only_flag() {
+    let no_overrides: (Pairs<'_>, Pairs<'_>, Pairs<'_>) = (&[], &[], &[]);
+    assert_eq!(value(&ask((BROKER, "1"), &["node.id"], no_overrides)), ("1", 4, true));
+    assert_eq!(value(&ask((BROKER, "1"), &["log.retention.minutes"], no_overrides)), ("5", 4, true));
+    assert_eq!(value(&ask((BROKER, "1"), &["message.max.bytes"], no_overrides)), ("1048588", 5, false));
 
     let changed: (Pairs<'_>, Pairs<'_>, Pairs<'_>) =
         (&[("message.max.bytes", "9")], &[("message.max.bytes", "8")], &[]);
-    let found = ask((BROKER, "1"), &["message.max.bytes"], changed);
-    assert_eq!(value(&found), ("9", 2, false));
+    let result = ask((BROKER, "1"), &["message.max.bytes"], changed);
+    assert_eq!(value(&result), ("9", 2, false));
     let expected =
         [("message.max.bytes", "9", 2), ("message.max.bytes", "8", 3), ("message.max.bytes", "1048588", 5)];
-    assert_eq!(synonyms(&found), expected);
+    assert_eq!(synonyms(&result), expected);
 }
 
 #[test]
 fn secrets_are_not_shown() {
     for key in ["ssl.key.password", "listener.name.plaintext.ssl.key.password"] {
-        let found = ask((BROKER, "1"), &[key], (&[], &[], &[]));
-        assert_eq!(value(&found).0, "null", "{key}");
-        assert!(found.configs[0].is_sensitive);
-        assert!(!format!("{found:?}").contains("secret"));
+        let result = ask((BROKER, "1"), &[key], (&[], &[], &[]));
+        assert_eq!(value(&result).0, "null", "{key}");
+        assert!(result.configs[0].is_sensitive);
+        assert!(!format!("{result:?}").contains("secret"));
     }
 }
 
@@ -141,21 +141,21 @@ fn listener_overrides_are_shown_unless_they_may_be_secret() {
     assert_eq!(synonyms(&describe(key)), [(key, "text", 2)]);
 
     for key in ["ssl.keystore.key", "plain.sasl.jaas.config", "plugin.token", "plugin.ssl.protocol"] {
-        let found = describe(&format!("listener.name.internal.{key}"));
-        assert!(found.configs[0].is_sensitive && !format!("{found:?}").contains("text"), "{found:?}");
+        let result = describe(&format!("listener.name.internal.{key}"));
+        assert!(result.configs[0].is_sensitive && !format!("{result:?}").contains("text"), "{result:?}");
     }
 }
 
 #[test]
-fn the_default_of_all_brokers_has_only_what_was_set() {
-    let found = ask((BROKER, ""), &[], (&[], &[("log.retention.ms", "2")], &[]));
-    assert_eq!(value(&found), ("2", 3, false));
-    assert_eq!(synonyms(&found), [("log.retention.ms", "2", 3)]);
+fn the_cluster_default_lists_only_configs_that_are_set() {
+    let result = ask((BROKER, ""), &[], (&[], &[("log.retention.ms", "2")], &[]));
+    assert_eq!(value(&result), ("2", 3, false));
+    assert_eq!(synonyms(&result), [("log.retention.ms", "2", 3)]);
 }
 
 #[test]
-fn what_is_not_there_is_refused() {
-    let nothing: (Pairs<'_>, Pairs<'_>, Pairs<'_>) = (&[], &[], &[]);
+fn rejects_invalid_unknown_and_unauthorized_resources() {
+    let no_overrides: (Pairs<'_>, Pairs<'_>, Pairs<'_>) = (&[], &[], &[]);
     for (resource, code) in [
         ((TOPIC, "a b"), ErrorCode::InvalidTopicException),
         ((TOPIC, "u"), ErrorCode::UnknownTopicOrPartition),
@@ -166,9 +166,9 @@ fn what_is_not_there_is_refused() {
         ((TOPIC, "secret"), ErrorCode::TopicAuthorizationFailed),
         ((BROKER, "secret"), ErrorCode::ClusterAuthorizationFailed),
     ] {
-        let found = ask(resource, &[], nothing);
-        assert_eq!(found.error_code, code.code(), "{resource:?}");
-        assert!(found.configs.is_empty() && found.error_message.is_some());
+        let result = ask(resource, &[], no_overrides);
+        assert_eq!(result.error_code, code.code(), "{resource:?}");
+        assert!(result.configs.is_empty() && result.error_message.is_some());
     }
     assert!(Nothing.keys().is_empty());
 }

@@ -28,17 +28,17 @@ pub(super) struct Gathering {
 
 impl Gathering {
     /// Creates the state for a fetch that arrives `now`, and lists these of its session's partitions.
-    pub(super) fn after(named: &[Wanted], now: Instant) -> Option<Self> {
-        let taken: Vec<_> = named.iter().map(|wanted| wanted.key.clone()).collect();
-        (!taken.is_empty()).then(|| Self { until: now + MOMENT, taken })
+    pub(super) fn after(partitions: &[Wanted], now: Instant) -> Option<Self> {
+        let listed: Vec<_> = partitions.iter().map(|partition| partition.key.clone()).collect();
+        (!listed.is_empty()).then(|| Self { until: now + MOMENT, taken: listed })
     }
 
     /// The time until which to delay this response, if at all.
-    pub(super) fn until(&self, reading: &Reading, now: Instant) -> Option<Instant> {
-        let is_of_another =
+    pub(super) fn until(&self, result: &Reading, now: Instant) -> Option<Instant> {
+        let is_unlisted_with_records =
             |(key, data): &(PartitionKey, PartitionData)| has_records(data) && !self.taken.contains(key);
-        let waits = now < self.until && !reading.urgent && reading.bytes < FULL;
-        (waits && reading.answers.iter().any(is_of_another)).then_some(self.until)
+        let may_linger = now < self.until && !result.urgent && result.bytes < FULL;
+        (may_linger && result.answers.iter().any(is_unlisted_with_records)).then_some(self.until)
     }
 }
 
@@ -62,46 +62,46 @@ mod tests {
 
     /// Builds a read result from pairs of a partition and its record bytes.
     fn found(rows: &[(i32, usize)]) -> Reading {
-        let answer = |&(partition, bytes): &(i32, usize)| {
+        let response = |&(partition, bytes): &(i32, usize)| {
             let records = Some(Records::Bytes(Bytes::from(vec![0; bytes])));
             (key(partition), PartitionData { partition_index: partition, records, ..Default::default() })
         };
 
-        let mut reading = Reading::default();
-        reading.answers.extend(rows.iter().map(answer));
-        reading.bytes = rows.iter().map(|(_, bytes)| bytes).sum();
-        reading
+        let mut result = Reading::default();
+        result.answers.extend(rows.iter().map(response));
+        result.bytes = rows.iter().map(|(_, bytes)| bytes).sum();
+        result
     }
 
     #[test]
-    fn what_another_partition_has_waits_a_moment() {
+    fn lingers_for_records_of_an_unlisted_partition() {
         let now = Instant::now();
-        let gathering = Gathering::after(&[names(1)], now).unwrap();
-        assert_eq!(gathering.until(&found(&[(1, 0), (2, 100)]), now), Some(now + MOMENT));
-        assert_eq!(gathering.until(&found(&[(1, 100), (2, 100)]), now), Some(now + MOMENT));
-        assert_eq!(gathering.until(&found(&[(2, 100)]), now + MOMENT), None, "not for longer");
+        let linger = Gathering::after(&[names(1)], now).unwrap();
+        assert_eq!(linger.until(&found(&[(1, 0), (2, 100)]), now), Some(now + MOMENT));
+        assert_eq!(linger.until(&found(&[(1, 100), (2, 100)]), now), Some(now + MOMENT));
+        assert_eq!(linger.until(&found(&[(2, 100)]), now + MOMENT), None, "the delay has passed");
     }
 
     #[test]
-    fn more_of_the_same_partition_goes_at_once() {
+    fn does_not_linger_for_records_of_listed_partitions() {
         let now = Instant::now();
-        let gathering = Gathering::after(&[names(1), names(3)], now).unwrap();
-        assert_eq!(gathering.until(&found(&[(1, 100), (2, 0), (3, 100)]), now), None);
+        let linger = Gathering::after(&[names(1), names(3)], now).unwrap();
+        assert_eq!(linger.until(&found(&[(1, 100), (2, 0), (3, 100)]), now), None);
     }
 
     #[test]
-    fn a_follower_that_has_taken_nothing_does_not_wait() {
+    fn does_not_linger_if_the_fetch_lists_no_partition() {
         assert!(Gathering::after(&[], Instant::now()).is_none());
     }
 
     #[test]
-    fn full_answers_and_those_that_must_be_known_go_at_once() {
+    fn does_not_linger_for_full_or_urgent_responses() {
         let now = Instant::now();
-        let gathering = Gathering::after(&[names(1)], now).unwrap();
-        assert_eq!(gathering.until(&found(&[(2, FULL)]), now), None);
+        let linger = Gathering::after(&[names(1)], now).unwrap();
+        assert_eq!(linger.until(&found(&[(2, FULL)]), now), None);
 
-        let mut refused = found(&[(2, 100)]);
-        refused.urgent = true;
-        assert_eq!(gathering.until(&refused, now), None);
+        let mut failed = found(&[(2, 100)]);
+        failed.urgent = true;
+        assert_eq!(linger.until(&failed, now), None);
     }
 }

@@ -47,32 +47,32 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     let limits = Limits::of(broker, context, &request);
     let deadline = limits.max_wait.map(|wait| tokio::time::Instant::now() + wait);
     let epoch = (request.session_id, request.session_epoch);
-    let (wanted, forgotten) = partitions(request);
+    let (requested, forgotten) = partitions(request);
     if limits.replica.is_some() && !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
-        return replica::unauthorised(wanted);
+        return replica::unauthorised(requested);
     }
 
-    let gathering = limits.replica.and_then(|_| Gathering::after(&wanted, tokio::time::Instant::now()));
+    let linger = limits.replica.and_then(|_| Gathering::after(&requested, tokio::time::Instant::now()));
     let sessions = &broker.fetch_sessions;
     let partitions = broker.partitions.context();
-    let begun = match sessions.begin(epoch, limits.by_id, wanted, &forgotten, Instant::now()) {
-        Ok(begun) => begun,
+    let session = match sessions.begin(epoch, limits.by_id, requested, &forgotten, Instant::now()) {
+        Ok(session) => session,
         Err(error) => return FetchResponse { error_code: error.code(), ..Default::default() },
     };
 
     let find = reading::finder(broker, context, limits.replica.is_some());
-    let mut fetch = PendingFetch::new(begun, limits, broker.acl_version(), partitions, find);
-    let (reading, spent) = timed(pin!(poll(broker, context, &mut fetch, deadline, gathering))).await;
-    if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &reading, spent) {
+    let mut fetch = PendingFetch::new(session, limits, broker.acl_version(), partitions, find);
+    let (result, spent) = timed(pin!(poll(broker, context, &mut fetch, deadline, linger))).await;
+    if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &result, spent) {
         // Send no records, and leave the session unchanged. The client fetches again after the throttle time.
-        remote::keep_unsent(&reading, &fetch.targets, &fetch.limits);
+        remote::keep_unsent(&result, &fetch.targets, &fetch.limits);
         return FetchResponse { session_id: fetch.session.id(), throttle_time_ms, ..Default::default() };
     }
 
-    count(broker, &fetch, &reading);
+    count(broker, &fetch, &result);
     let is_follower = fetch.limits.replica.is_some();
-    let (session_id, answers) = fetch.finish(sessions, reading, partitions, Instant::now());
-    let mut response = respond(broker, context, session_id, answers);
+    let (session_id, responses) = fetch.finish(sessions, result, partitions, Instant::now());
+    let mut response = respond(broker, context, session_id, responses);
     if is_follower {
         // As in Kafka: followers get addresses from the metadata log.
         response.node_endpoints.clear();
@@ -86,7 +86,7 @@ fn throttle(
     broker: &Broker,
     context: &RequestContext,
     limits: &Limits,
-    reading: &Reading,
+    result: &Reading,
     spent: Duration,
 ) -> Option<i32> {
     if limits.replica.is_some() {
@@ -95,15 +95,15 @@ fn throttle(
 
     let client = context.client_id.as_deref().unwrap_or_default();
     let user = &context.principal.name;
-    let bytes = reading.bytes + ROW_BYTES * reading.answers.len();
+    let bytes = result.bytes + ROW_BYTES * result.answers.len();
     let pause = broker.quotas.record(QuotaKind::Fetch, user, client, bytes, Instant::now());
-    let for_time = context.throttle_time(&broker.quotas, spent);
-    if pause.is_zero() && for_time == 0 {
+    let request_throttle_ms = context.throttle_time(&broker.quotas, spent);
+    if pause.is_zero() && request_throttle_ms == 0 {
         return None;
     }
 
     broker.quotas.take_back(QuotaKind::Fetch, user, client, bytes);
-    Some(context.mute.pause(pause).max(for_time))
+    Some(context.mute.pause(pause).max(request_throttle_ms))
 }
 
 /// Fails the whole request. Versions without a top-level error code get the error in each partition.
@@ -114,45 +114,49 @@ fn refused(context: &RequestContext, request: FetchRequest, error: ErrorCode) ->
 
     let row = |topic: FetchTopic| FetchableTopicResponse {
         topic: topic.topic,
-        partitions: topic.partitions.iter().map(|one| reading::not_read(one.partition, error)).collect(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| reading::not_read(partition.partition, error))
+            .collect(),
         ..Default::default()
     };
     FetchResponse { responses: request.topics.into_iter().map(row).collect(), ..Default::default() }
 }
 
-fn count(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
+fn count(broker: &Broker, fetch: &PendingFetch, result: &Reading) {
     fn topic(target: &FetchTarget) -> Option<&str> {
-        target.partition.as_ref().ok().map(|it| &*it.name().topic)
+        target.partition.as_ref().ok().map(|partition| &*partition.name().topic)
     }
 
     let is_follower = fetch.limits.replica.is_some();
-    let mut answers = reading.answers.iter().map(|(_, data)| data);
+    let mut responses = result.answers.iter().map(|(_, data)| data);
     for run in fetch.targets.chunk_by(|one, next| topic(one) == topic(next)) {
         broker.metrics.topics.fetched(
             run.first().and_then(topic),
-            answers.by_ref().take(run.len()),
+            responses.by_ref().take(run.len()),
             is_follower,
         );
     }
 
     if is_follower {
-        replica::count(broker, &fetch.targets, reading);
-    } else if reading.bytes > 0 {
-        count_consumed(broker, fetch, reading);
+        replica::count(broker, &fetch.targets, result);
+    } else if result.bytes > 0 {
+        count_consumed(broker, fetch, result);
     }
 }
 
-fn count_consumed(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
+fn count_consumed(broker: &Broker, fetch: &PendingFetch, result: &Reading) {
     let rack = broker.config.rack.as_deref();
     let limits = &fetch.limits;
-    broker.metrics.locality.fetched(rack, &limits.rack, reading.bytes);
+    broker.metrics.locality.fetched(rack, &limits.rack, result.bytes);
 
     // A leader change does not move a same-rack read, so it does not count as leader traffic.
     if limits.prefers_own_rack(broker) && !limits.rack.is_empty() && rack == Some(&*limits.rack) {
         return;
     }
 
-    for (target, (_, data)) in fetch.targets.iter().zip(&reading.answers) {
+    for (target, (_, data)) in fetch.targets.iter().zip(&result.answers) {
         if let (Ok(partition), Some(records)) = (&target.partition, &data.records) {
             partition.count_bytes_out(records.len());
         }
@@ -166,41 +170,41 @@ async fn poll(
     context: &RequestContext,
     fetch: &mut PendingFetch,
     mut deadline: Option<tokio::time::Instant>,
-    mut gathering: Option<Gathering>,
+    mut linger: Option<Gathering>,
 ) -> Reading {
-    let mut reading = disk_reads::read(broker, context, &fetch.targets, &fetch.limits).await;
-    if let (Some(tiering), Some(0)) = (&broker.tiering, reading.remote_bytes) {
+    let mut result = disk_reads::read(broker, context, &fetch.targets, &fetch.limits).await;
+    if let (Some(tiering), Some(0)) = (&broker.tiering, result.remote_bytes) {
         // Any records end this wait, so that a slow store does not delay the local partitions.
         fetch.limits.min_bytes = 1;
         deadline = Some(tokio::time::Instant::now() + tiering.config().fetch_max_wait);
     }
 
-    let Some(deadline) = deadline else { return reading };
+    let Some(deadline) = deadline else { return result };
     loop {
-        let gathers = |it: &Gathering| it.until(&reading, tokio::time::Instant::now());
-        if let Some(until) = gathering.as_ref().and_then(gathers) {
+        let lingers_until = |linger: &Gathering| linger.until(&result, tokio::time::Instant::now());
+        if let Some(until) = linger.as_ref().and_then(lingers_until) {
             tokio::time::sleep_until(until).await;
-            gathering = None;
-            reading = read_again(broker, context, fetch, reading).await;
+            linger = None;
+            result = read_again(broker, context, fetch, result).await;
         }
-        if fetch.is_complete(&reading) {
-            return reading;
+        if fetch.is_complete(&result) {
+            return result;
         }
 
-        let (waiter, is_current) = fetch.watch(&reading);
+        let (waiter, is_current) = fetch.watch(&result);
         if !is_current {
-            let before = reading.bytes;
-            reading = read_again(broker, context, fetch, reading).await;
-            if fetch.is_complete(&reading) {
-                return reading;
+            let before = result.bytes;
+            result = read_again(broker, context, fetch, result).await;
+            if fetch.is_complete(&result) {
+                return result;
             }
-            waiter.count(reading.bytes.saturating_sub(before));
+            waiter.count(result.bytes.saturating_sub(before));
         }
 
         tokio::select! {
-            () = waiter.woken() => reading = read_again(broker, context, fetch, reading).await,
-            () = broker.resources.stopping.cancelled() => return reading,
-            () = tokio::time::sleep_until(deadline) => return read_again(broker, context, fetch, reading).await,
+            () = waiter.woken() => result = read_again(broker, context, fetch, result).await,
+            () = broker.resources.stopping.cancelled() => return result,
+            () = tokio::time::sleep_until(deadline) => return read_again(broker, context, fetch, result).await,
         }
     }
 }
@@ -225,12 +229,12 @@ async fn read_again(
 /// Returns the requested partitions without duplicates, and the partitions to remove from the session. For a
 /// duplicate, the last entry wins, at the position of the first.
 pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKey>) {
-    let has_repeats = has_repeats(&request.topics);
-    let mut wanted = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
-    let mut places: HashMap<PartitionKey, usize> = HashMap::new();
+    let has_duplicates = has_repeats(&request.topics);
+    let mut requested = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
+    let mut positions: HashMap<PartitionKey, usize> = HashMap::new();
     for FetchTopic { topic, topic_id, partitions, .. } in request.topics {
         for partition in partitions {
-            let one = Wanted {
+            let entry = Wanted {
                 key: PartitionKey { topic: topic.clone(), topic_id, partition: partition.partition },
                 leader_epoch: partition.current_leader_epoch,
                 offset: partition.fetch_offset,
@@ -238,11 +242,12 @@ pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKe
                 log_start: partition.log_start_offset,
                 max_bytes: partition.partition_max_bytes,
             };
-            let end = wanted.len();
-            let place = if has_repeats { *places.entry(one.key.clone()).or_insert(end) } else { end };
-            match wanted.get_mut(place) {
-                Some(repeated) => *repeated = one,
-                None => wanted.push(one),
+            let end = requested.len();
+            let position =
+                if has_duplicates { *positions.entry(entry.key.clone()).or_insert(end) } else { end };
+            match requested.get_mut(position) {
+                Some(repeated) => *repeated = entry,
+                None => requested.push(entry),
             }
         }
     }
@@ -253,7 +258,7 @@ pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKe
             forgotten.push(PartitionKey { topic: topic.topic.clone(), topic_id: topic.topic_id, partition });
         }
     }
-    (wanted, forgotten)
+    (requested, forgotten)
 }
 
 /// Whether a partition is named twice. Requests are mostly in order, so sorting is cheaper than hashing.
@@ -275,12 +280,12 @@ fn respond(
     broker: &Broker,
     context: &RequestContext,
     session_id: i32,
-    answers: Vec<(PartitionKey, PartitionData)>,
+    partitions: Vec<(PartitionKey, PartitionData)>,
 ) -> FetchResponse {
     let image = broker.committed_image();
     let mut hints = LeaderHints::new(&image, &context.listener);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
-    for (key, mut data) in answers {
+    for (key, mut data) in partitions {
         if context.api_version >= HINTS_FROM && is_about_the_leader(data.error_code) {
             let name = topic_name(&image, &key);
             let (leader, epoch) = hints.leader(&name, key.partition);

@@ -60,7 +60,7 @@ impl PendingFetch {
             (self.since, self.targets) = (Some(since), targets);
         } else {
             self.since = None;
-            self.targets.iter_mut().for_each(|it| it.partition = find(&it.wanted.key));
+            self.targets.iter_mut().for_each(|target| target.partition = find(&target.wanted.key));
         }
     }
 
@@ -74,10 +74,10 @@ impl PendingFetch {
         let rows = self.targets.iter().zip(&reading.answers).zip(&reading.wakeups).enumerate();
         let outdated = rows.filter_map(|(index, ((FetchTarget { wanted, partition }, (_, data)), since))| {
             // These offsets can change without a wakeup.
-            let is_unchanged = |it: &Arc<Partition>| {
-                (it.high_watermark().0, it.log_start_offset().0)
+            let is_unchanged = |partition: &Arc<Partition>| {
+                (partition.high_watermark().0, partition.log_start_offset().0)
                     == (data.high_watermark, data.log_start_offset)
-                    && Some(it.told(self.limits.isolation)) == *since
+                    && Some(partition.told(self.limits.isolation)) == *since
             };
             let is_current = is_caught_up(wanted, data) && partition.as_ref().is_ok_and(is_unchanged);
             (!is_current)
@@ -106,7 +106,10 @@ impl PendingFetch {
     pub(crate) fn is_complete(&self, reading: &Reading) -> bool {
         reading.is_enough(&self.limits)
             || (self.since.is_none() && self.targets.is_empty())
-            || self.limits.replica.is_some_and(|it| replica::needs_high_watermark(&self.targets, reading, it))
+            || self
+                .limits
+                .replica
+                .is_some_and(|follower| replica::needs_high_watermark(&self.targets, reading, follower))
     }
 
     /// Returns a waiter for the bytes that `reading` lacks, and whether nothing has arrived since that read.
@@ -142,17 +145,21 @@ impl PendingFetch {
         if let Context::Incremental(session) = &self.session {
             let rows = self.targets.iter().zip(&reading.answers);
             let at = context.now();
-            let caught_up = rows.filter(|(it, (_, data))| is_caught_up(&it.wanted, data)).map(|(it, _)| it);
-            session.set_idle(caught_up, |it, last_fetch| match (self.limits.replica, &it.partition) {
-                (Some(replica), Ok(partition)) => {
-                    partition.try_idle_follower(&replica.fetch(&it.wanted, at), last_fetch)
+            let caught_up = rows
+                .filter(|(target, (_, data))| is_caught_up(&target.wanted, data))
+                .map(|(target, _)| target);
+            session.set_idle(caught_up, |target, last_fetch| {
+                match (self.limits.replica, &target.partition) {
+                    (Some(replica), Ok(partition)) => {
+                        partition.try_idle_follower(&replica.fetch(&target.wanted, at), last_fetch)
+                    }
+                    _ => true,
                 }
-                _ => true,
             });
         }
 
         let wanted = match self.session {
-            Context::Full { .. } => self.targets.into_iter().map(|it| it.wanted).collect(),
+            Context::Full { .. } => self.targets.into_iter().map(|target| target.wanted).collect(),
             _ => Vec::new(),
         };
         sessions.finish(self.session, self.limits.by_id, wanted, reading.answers, now)

@@ -38,16 +38,16 @@ fn choose(
     rack: &str,
     replicas: &[ReadableReplica],
 ) -> Option<i32> {
-    let is_near = |id: i32| {
+    let is_in_rack = |id: i32| {
         let broker = image.broker(id).filter(|broker| !broker.fenced && broker.endpoint(listener).is_some());
         broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
     };
-    if is_near(leader) {
+    if is_in_rack(leader) {
         return None;
     }
 
-    let near = replicas.iter().filter(|replica| is_near(replica.id));
-    let best = near.max_by_key(|replica| (replica.end, std::cmp::Reverse(replica.behind_ms), replica.id));
+    let in_rack = replicas.iter().filter(|replica| is_in_rack(replica.id));
+    let best = in_rack.max_by_key(|replica| (replica.end, std::cmp::Reverse(replica.behind_ms), replica.id));
     best.map(|replica| replica.id)
 }
 
@@ -83,11 +83,11 @@ mod tests {
         let all = [replica(2, 10, 5), replica(3, 9, 0), replica(4, 10, 0)];
         let choose = |rack, replicas: &[ReadableReplica]| choose(&image, "L", 1, rack, replicas);
 
-        assert_eq!(choose("b", &all), Some(2), "the one with the most");
-        assert_eq!(choose("b", &[replica(2, 9, 5), replica(3, 9, 0)]), Some(3), "the one that keeps up best");
-        assert_eq!(choose("a", &all), None, "the leader is there");
+        assert_eq!(choose("b", &all), Some(2), "the longest log");
+        assert_eq!(choose("b", &[replica(2, 9, 5), replica(3, 9, 0)]), Some(3), "the lowest lag");
+        assert_eq!(choose("a", &all), None, "the leader is in that rack");
         assert_eq!(choose("c", &all), None, "its only replica is fenced");
-        assert_eq!(choose("d", &all), None, "nobody is there");
+        assert_eq!(choose("d", &all), None, "no replica is in that rack");
         assert_eq!(super::choose(&image, "other", 1, "b", &all), None, "not on this listener");
     }
 }

@@ -57,10 +57,10 @@ pub(crate) struct Limits {
 
 impl Limits {
     pub(super) fn of(broker: &Broker, context: &RequestContext, request: &FetchRequest) -> Self {
-        let most = broker.config.fetch.max_bytes;
+        let cap = broker.config.fetch.max_bytes;
         let quota = quota(broker, context).filter(|_| Replica::of(context.api_version, request).is_none());
         let mut limits =
-            Self::within(quota.map_or(most, |quota| quota.min(most)), context.api_version, request);
+            Self::within(quota.map_or(cap, |quota| quota.min(cap)), context.api_version, request);
 
         if limits.rack.is_empty() && limits.replica.is_none() {
             let racks = broker.client_racks.load();
@@ -72,9 +72,9 @@ impl Limits {
     }
 
     /// The limits of a request whose response is capped at `cap` bytes.
-    pub(crate) fn within(most: i32, api_version: i16, request: &FetchRequest) -> Self {
+    pub(crate) fn within(cap: i32, api_version: i16, request: &FetchRequest) -> Self {
         let replica = Replica::of(api_version, request);
-        let max_bytes = request.max_bytes.min(most);
+        let max_bytes = request.max_bytes.min(cap);
         let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
 
         Self {
@@ -102,7 +102,7 @@ impl Limits {
     }
 
     pub(super) fn reader(&self, acl_version: usize) -> SessionReader {
-        let follower = self.replica.map(|it| (it.id, it.broker_epoch));
+        let follower = self.replica.map(|replica| (replica.id, replica.broker_epoch));
         SessionReader { isolation: self.isolation, follower, is_valid: !self.negative, acl_version }
     }
 }
@@ -146,10 +146,11 @@ impl Reading {
 
     /// The same error for all `targets`.
     pub(super) fn failed(targets: &[FetchTarget], error: ErrorCode) -> Self {
-        let answer = |it: &FetchTarget| (it.wanted.key.clone(), failed(it.wanted.key.partition, error));
-        let answers = targets.iter().map(answer).collect();
+        let response =
+            |target: &FetchTarget| (target.wanted.key.clone(), failed(target.wanted.key.partition, error));
+        let responses = targets.iter().map(response).collect();
         let wakeups = vec![None; targets.len()];
-        Self { answers, wakeups, urgent: true, ..Self::default() }
+        Self { answers: responses, wakeups, urgent: true, ..Self::default() }
     }
 
     /// Whether to respond now, because there are enough bytes or something urgent, such as an error.
@@ -169,12 +170,20 @@ impl Reading {
 
     /// Whether this pass skips the records of a remote partition: either its download is not ready, or only
     /// the next response has room for all of it. Sending a part would discard the rest.
-    fn postpones(&mut self, partition: &Partition, offset: Offset, asked: usize, limits: &Limits) -> bool {
-        let max_bytes = asked.min(limits.max_bytes);
+    fn postpones(
+        &mut self,
+        partition: &Partition,
+        offset: Offset,
+        requested_bytes: usize,
+        limits: &Limits,
+    ) -> bool {
+        let max_bytes = requested_bytes.min(limits.max_bytes);
         let Some(fetch) = partition.remote_fetch(offset, max_bytes, limits.isolation) else { return false };
 
         let size = self.downloads.add(self.answers.len(), partition, fetch);
-        size.is_none_or(|size| self.remote_bytes > Some(0) && size.min(asked) > self.room(limits, true))
+        size.is_none_or(|size| {
+            self.remote_bytes > Some(0) && size.min(requested_bytes) > self.room(limits, true)
+        })
     }
 
     fn add(&mut self, target: &FetchTarget, (data, has_more): PartitionAnswer, is_remote: bool) {
@@ -185,7 +194,9 @@ impl Reading {
         }
 
         // Clients would retry at once, and the disk or the store may recover while the request waits.
-        let is_slow = |it: &Arc<Partition>| !it.directory().is_offline() && (is_remote || it.is_paused());
+        let is_slow = |partition: &Arc<Partition>| {
+            !partition.directory().is_offline() && (is_remote || partition.is_paused())
+        };
         let may_recover = [ErrorCode::KafkaStorageError, ErrorCode::ReplicaNotAvailable]
             .map(ErrorCode::code)
             .contains(&data.error_code)
@@ -204,7 +215,7 @@ impl Reading {
 /// Reads `rows`, which are partitions with their preferred read replicas, into `result`. Stops before a
 /// partition that needs a disk outside `access`, and returns that disk.
 pub(crate) fn pass<'a>(
-    reading: &mut Reading,
+    result: &mut Reading,
     rows: impl Iterator<Item = (&'a FetchTarget, Option<i32>)>,
     limits: &Limits,
     access: DiskAccess,
@@ -213,33 +224,35 @@ pub(crate) fn pass<'a>(
         let FetchTarget { wanted, partition: found } = target;
         let wakeups = found.as_ref().ok().map(|partition| partition.told(limits.isolation));
         let offset = Offset(wanted.offset);
-        let offset = found.as_ref().map_or(offset, |it| it.remote_fetch_start(offset, limits.isolation));
-        let is_remote = found.as_ref().is_ok_and(|it| it.is_remote(offset));
+        let offset =
+            found.as_ref().map_or(offset, |partition| partition.remote_fetch_start(offset, limits.isolation));
+        let is_remote = found.as_ref().is_ok_and(|partition| partition.is_remote(offset));
         let index = wanted.key.partition;
-        let room = reading.room(limits, is_remote);
-        let asked = usize::try_from(wanted.max_bytes).unwrap_or(0);
+        let room = result.room(limits, is_remote);
+        let requested_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0);
 
-        let answer = match found {
+        let response = match found {
             Ok(_) if limits.negative || wanted.max_bytes < 0 => {
                 (failed(index, ErrorCode::InvalidRequest), false)
             }
             Ok(partition) => {
-                let is_postponed = is_remote && reading.postpones(partition, offset, asked, limits);
-                let size = if is_postponed { (0, false) } else { (asked.min(room), reading.bytes == 0) };
+                let is_postponed = is_remote && result.postpones(partition, offset, requested_bytes, limits);
+                let size =
+                    if is_postponed { (0, false) } else { (requested_bytes.min(room), result.bytes == 0) };
                 let fetch = PartitionFetch { partition, wanted, offset, limits, preferred, size };
-                match fetch.run(reading, access) {
+                match fetch.run(result, access) {
                     Err(PartitionError::NeedsDisk) => return Some(partition.device()),
-                    answer => answer.unwrap_or_else(|error| (failed(index, error.code()), false)),
+                    response => response.unwrap_or_else(|error| (failed(index, error.code()), false)),
                 }
             }
             Err(error @ ErrorCode::NotLeaderOrFollower) => (failed(index, *error), false),
             Err(error) => (not_read(index, *error), false),
         };
 
-        let is_cut_by_room = answer.1 && room <= asked;
-        reading.wakeups.push(wakeups);
-        reading.add(target, answer, is_remote);
-        reading.is_full |= is_cut_by_room && reading.bytes > 0;
+        let is_cut_by_room = response.1 && room <= requested_bytes;
+        result.wakeups.push(wakeups);
+        result.add(target, response, is_remote);
+        result.is_full |= is_cut_by_room && result.bytes > 0;
     }
     None
 }
@@ -287,15 +300,15 @@ struct PartitionFetch<'a> {
 
 impl PartitionFetch<'_> {
     /// Reads from memory if it can, and else from the disk.
-    fn run(self, reading: &Reading, access: DiskAccess) -> Result<PartitionAnswer, PartitionError> {
+    fn run(self, result: &Reading, access: DiskAccess) -> Result<PartitionAnswer, PartitionError> {
         match self.read(FileAccess::Denied) {
             Err(PartitionError::NeedsDisk | PartitionError::Outdated) => {}
-            answer => return answer,
+            response => return response,
         }
 
         // The request or its session may have partitions on other disks, which must not wait.
         let is_skipped = self.partition.is_paused() && self.partition.context().has_several_disks();
-        if reading.is_full || is_skipped {
+        if result.is_full || is_skipped {
             Self { size: (0, false), ..self }.read(FileAccess::Denied)
         } else if access == DiskAccess::Device(self.partition.device()) {
             self.partition.retry_outdated(|| self.read(FileAccess::Allowed))
@@ -319,7 +332,7 @@ impl PartitionFetch<'_> {
         }
 
         let is_throttled =
-            limits.replica.is_some_and(|it| replica::is_held(partition.context(), partition, it));
+            limits.replica.is_some_and(|follower| replica::is_held(partition.context(), partition, follower));
         let size = if is_throttled { (0, false) } else { self.size };
         let offset = reader.fetch_start(self.offset, limits.isolation);
         if files == FileAccess::Allowed {

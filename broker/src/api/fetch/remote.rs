@@ -61,7 +61,9 @@ pub(super) fn start_downloads(
         let waits_for_records = reading.answers.get(row).is_some_and(|(_, data)| {
             data.error_code == 0 && data.diverging_epoch.end_offset < 0 && data.preferred_read_replica < 0
         });
-        let Some(partition) = targets.get(row).and_then(|it| it.partition.as_ref().ok()) else { continue };
+        let Some(partition) = targets.get(row).and_then(|target| target.partition.as_ref().ok()) else {
+            continue;
+        };
         let tier = partition.remote_tier(fetch.offsets.start);
         let Some(tier) = tier.filter(|_| waits_for_records) else { continue };
 

@@ -36,9 +36,9 @@ impl Replica {
     }
 
     /// The progress that this follower's request reports for one partition.
-    pub(super) fn fetch(self, wanted: &Wanted, at: Millis) -> FollowerFetch {
-        let offset = Offset(wanted.offset);
-        let log_start = Offset(wanted.log_start);
+    pub(super) fn fetch(self, requested: &Wanted, at: Millis) -> FollowerFetch {
+        let offset = Offset(requested.offset);
+        let log_start = Offset(requested.log_start);
         FollowerFetch { replica: self.id, broker_epoch: self.broker_epoch, offset, log_start, at }
     }
 
@@ -56,15 +56,17 @@ pub(super) fn is_held(context: &BrokerContext, partition: &Partition, replica: R
 }
 
 /// Charges the bytes sent for throttled partitions to the leader replication quota.
-pub(super) fn count(broker: &Broker, targets: &[FetchTarget], reading: &Reading) {
+pub(super) fn count(broker: &Broker, targets: &[FetchTarget], result: &Reading) {
     let quota = &broker.partitions.context().quotas.leader;
     if !quota.is_limited() {
         return;
     }
 
-    for (target, (_, data)) in targets.iter().zip(&reading.answers) {
+    for (target, (_, data)) in targets.iter().zip(&result.answers) {
         let bytes = data.records.as_ref().map_or(0, Records::len);
-        if bytes > 0 && target.partition.as_ref().is_ok_and(|it| it.leadership().throttled.leading) {
+        if bytes > 0
+            && target.partition.as_ref().is_ok_and(|partition| partition.leadership().throttled.leading)
+        {
             quota.record(bytes, broker.partitions.context().now());
         }
     }
@@ -78,34 +80,35 @@ pub(super) fn note(
     replica: Replica,
     at: Millis,
 ) -> Vec<(PartitionKey, Arc<Partition>)> {
-    let mut asked_again = Vec::new();
+    let mut repeated = Vec::new();
     for FetchTarget { wanted, partition } in targets {
         let Ok(partition) = partition else { continue };
         if note_one(partition, wanted, replica, at) {
-            asked_again.push((wanted.key.clone(), Arc::clone(partition)));
+            repeated.push((wanted.key.clone(), Arc::clone(partition)));
         }
     }
-    asked_again
+    repeated
 }
 
 /// Records which partitions' records were resent. The leader stops waiting for a follower that never appends
 /// them.
-pub(super) fn note_sent(asked_again: &[(PartitionKey, Arc<Partition>)], reading: &Reading, replica: Replica) {
-    for (key, partition) in asked_again {
-        if reading.answers.iter().any(|(answered, data)| answered == key && has_records(data)) {
+pub(super) fn note_sent(repeated: &[(PartitionKey, Arc<Partition>)], result: &Reading, replica: Replica) {
+    for (key, partition) in repeated {
+        if result.answers.iter().any(|(sent, data)| sent == key && has_records(data)) {
             partition.follower_sent_again(replica.id);
         }
     }
 }
 
 /// Whether `result` has a high watermark for which the follower's consumers may be waiting.
-pub(super) fn needs_high_watermark(targets: &[FetchTarget], reading: &Reading, replica: Replica) -> bool {
-    high_watermarks(targets, reading).any(|(it, offset)| it.follower_needs_high_watermark(replica.id, offset))
+pub(super) fn needs_high_watermark(targets: &[FetchTarget], result: &Reading, replica: Replica) -> bool {
+    high_watermarks(targets, result)
+        .any(|(partition, offset)| partition.follower_needs_high_watermark(replica.id, offset))
 }
 
 /// Records the high watermarks of a response, so that each ends only one long poll.
-pub(super) fn note_high_watermarks(targets: &[FetchTarget], reading: &Reading, replica: Replica) {
-    for (partition, offset) in high_watermarks(targets, reading) {
+pub(super) fn note_high_watermarks(targets: &[FetchTarget], result: &Reading, replica: Replica) {
+    for (partition, offset) in high_watermarks(targets, result) {
         partition.follower_sent_high_watermark(replica.id, offset);
     }
 }
@@ -114,28 +117,28 @@ pub(super) fn note_high_watermarks(targets: &[FetchTarget], reading: &Reading, r
 /// diverging epoch.
 fn high_watermarks<'a>(
     targets: &'a [FetchTarget],
-    reading: &'a Reading,
+    result: &'a Reading,
 ) -> impl Iterator<Item = (&'a Arc<Partition>, Offset)> {
-    targets.iter().zip(&reading.answers).filter_map(|(target, (_, data))| {
-        let is_taken = data.error_code == 0 && data.diverging_epoch.end_offset < 0;
-        is_taken.then_some((target.partition.as_ref().ok()?, Offset(data.high_watermark)))
+    targets.iter().zip(&result.answers).filter_map(|(target, (_, data))| {
+        let is_applied = data.error_code == 0 && data.diverging_epoch.end_offset < 0;
+        is_applied.then_some((target.partition.as_ref().ok()?, Offset(data.high_watermark)))
     })
 }
 
-fn note_one(partition: &Arc<Partition>, wanted: &Wanted, replica: Replica, at: Millis) -> bool {
-    let epoch = wanted.leader_epoch.max(-1);
-    let is_answered = partition.check_leader(epoch).is_ok()
-        && partition.reader().is_ok_and(|reader| matches!(reading::diverging(&reader, wanted), Ok(None)));
-    is_answered && partition.follower_fetched(&replica.fetch(wanted, at), epoch)
+fn note_one(partition: &Arc<Partition>, requested: &Wanted, replica: Replica, at: Millis) -> bool {
+    let epoch = requested.leader_epoch.max(-1);
+    let is_valid = partition.check_leader(epoch).is_ok()
+        && partition.reader().is_ok_and(|reader| matches!(reading::diverging(&reader, requested), Ok(None)));
+    is_valid && partition.follower_fetched(&replica.fetch(requested, at), epoch)
 }
 
 /// The response to a client that claims to be a follower, but lacks `ClusterAction`.
-pub(super) fn unauthorised(wanted: Vec<Wanted>) -> FetchResponse {
-    let row = |wanted: Wanted| FetchableTopicResponse {
-        topic: wanted.key.topic,
-        topic_id: wanted.key.topic_id,
-        partitions: vec![reading::not_read(wanted.key.partition, ErrorCode::TopicAuthorizationFailed)],
+pub(super) fn unauthorised(requested: Vec<Wanted>) -> FetchResponse {
+    let row = |requested: Wanted| FetchableTopicResponse {
+        topic: requested.key.topic,
+        topic_id: requested.key.topic_id,
+        partitions: vec![reading::not_read(requested.key.partition, ErrorCode::TopicAuthorizationFailed)],
         ..Default::default()
     };
-    FetchResponse { responses: wanted.into_iter().map(row).collect(), ..Default::default() }
+    FetchResponse { responses: requested.into_iter().map(row).collect(), ..Default::default() }
 }

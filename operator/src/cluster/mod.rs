@@ -1,5 +1,5 @@
-//! Reconciles a `KafkaCluster`. `controller::pass` lists the steps of a pass. Each folder is one of them, and
-//! uses only those above it in this table:
+//! Reconciles a `KafkaCluster`. `controller::reconcile_cluster` lists the steps. Each folder implements one
+//! step, and uses only the folders above it in this table:
 //!
 //! | | |
 //! |---|---|

@@ -1,6 +1,5 @@
 //! Builds PVCs. Each has a fixed name, and annotations with the cluster and directory IDs. The cluster owns a
-//! PVC only under `deletionPolicy: Delete`. Other annotations keep deployment tools from pruning it
-//! ([`marks`]).
+//! PVC only under `deletionPolicy: Delete`. Other annotations keep deployment tools from pruning it.
 
 use super::names;
 use crate::cluster::{
@@ -14,7 +13,7 @@ use k8s_openapi::{
 use ottla_api::DeletionPolicy;
 use std::collections::BTreeMap;
 
-/// The claims of one node.
+/// Builds the PVCs of one node.
 pub fn build(cluster: &ValidatedCluster, node: &Node) -> Vec<PersistentVolumeClaim> {
     node.volumes
         .iter()
@@ -47,12 +46,14 @@ fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Persis
         annotations.insert(names::RESTORE_TARGET.to_owned(), backup::restore_target(&restore.spec));
     }
     annotations.insert(names::FIRST_VOTER.to_owned(), node.first_voter.to_string());
+
     let mut labels = node.claim_metadata.labels.clone();
     labels.extend(names::claim_labels(&cluster.name, &node.pool, node.id));
     let owner = match node.deletion_policy {
         DeletionPolicy::Delete => Some(vec![cluster.owner.clone()]),
         DeletionPolicy::Retain => None,
     };
+
     PersistentVolumeClaim {
         metadata: ObjectMeta {
             name: Some(volume.claim.clone()),
@@ -75,8 +76,8 @@ fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Persis
     }
 }
 
-/// Read on the object itself, whatever its manifest says: by Argo CD when it syncs, deletes an application
-/// and compares; by Flux; by Helm, and Argo CD too.
+/// Argo CD (on sync, application deletion and diff), Flux and Helm read these from the live object,
+/// regardless of its manifest. Argo CD also honors the Helm annotation.
 const MARKS: [(&str, &str); 4] = [
     ("argocd.argoproj.io/sync-options", "Prune=false,Delete=false"),
     ("argocd.argoproj.io/compare-options", "IgnoreExtraneous"),
@@ -84,7 +85,7 @@ const MARKS: [(&str, &str); 4] = [
     ("helm.sh/resource-policy", "keep"),
 ];
 
-/// Annotations of every claim.
+/// The annotations that keep deployment tools from pruning a PVC.
 pub fn marks() -> BTreeMap<String, String> {
     MARKS.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }

@@ -203,9 +203,11 @@ fn route(
     let of_node = |node: &Node| names::node_labels(&cluster.name, &node.pool, node.id);
     let mut labels = node.map_or_else(|| names::labels(&cluster.name), of_node);
     labels.extend(listener.metadata.labels.clone());
+
     let rules = vec![json!({"backendRefs": [{"name": self::name(cluster, target), "port": listener.port}]})];
     let mut metadata = super::metadata(cluster, name, labels);
     metadata.annotations = Some(listener.metadata.annotations.clone()).filter(|it| !it.is_empty());
+
     let spec = TlsRouteSpec { parent_refs, hostnames, rules };
     TlsRoute { metadata, spec, status: None }
 }

@@ -1,9 +1,9 @@
-//! Services: one of its own for every node, one bootstrap Service per listener, and for a `nodeport`,
-//! `loadbalancer` or `cluster-ip` listener one per broker as well.
+//! Builds the Services: one per node, one bootstrap Service per listener, and one per broker for each
+//! `nodeport`, `loadbalancer`, `cluster-ip` or `gateway` listener.
 //!
-//! A node's own publish its address before it is ready: a broker that starts must be found by its peers, and
-//! a Service's address does not change while a pod's name in DNS is cached. Bootstrap Services lead to those
-//! who serve ([`crate::cluster::act::bootstrap`]). One that stops has left them all before
+//! Per-node Services publish not-ready addresses, because peers must be able to reach a starting broker.
+//! Their IPs are stable, whereas a cached DNS record of a pod can go stale. Bootstrap Services route to ready
+//! brokers ([`crate::cluster::act::bootstrap`]). A broker is removed from all Services before it stops
 //! ([`crate::cluster::act::endpoints`]).
 
 use super::adoption;
@@ -22,7 +22,9 @@ use std::collections::BTreeMap;
 /// All Services of a cluster.
 pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
     let nodes = cluster.nodes.iter().map(|node| node_service(cluster, node));
-    // For one broker alone it makes no difference, and would be written at each of its starts.
+
+    // With a single broker, filtering by readiness gains nothing and would rewrite the Service at each
+    // restart.
     let leads_to_all = cluster.brokers().count() == 1 || !is_served(&observed.pods);
     let is_inherited =
         |it: &Listener| cluster.brokers().any(|node| adoption::has_load_balancer(cluster, it, node));
@@ -32,6 +34,7 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
         service.spec.get_or_insert_default().publish_not_ready_addresses = Some(leads_to_all);
         service
     });
+
     let has_own = |l: &&Listener| l.type_.has_node_services();
     let own = cluster.listeners.iter().filter(has_own);
     let own = own.flat_map(|listener| {
@@ -40,6 +43,7 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
             .filter(|node| !adoption::has_load_balancer(cluster, listener, node))
             .map(move |node| node_listener(cluster, node, listener))
     });
+
     nodes.chain(bootstraps).chain(own).collect()
 }
 
@@ -50,8 +54,9 @@ fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
         ports.extend(inside.map(|l| port(&l.name, l.port, None)));
         ports.push(port("replication", names::REPLICATION_PORT, None));
     }
-    // Whatever its roles are: one that is no controller any more votes until others have agreed to do without
-    // it.
+
+    // Exposed regardless of roles: a node that loses the controller role keeps voting until the quorum has
+    // removed it.
     ports.push(port("controller", names::CONTROLLER_PORT, None));
     ports.push(port(names::ADMIN, names::ADMIN_PORT, None));
     if let Some(old) =
@@ -59,10 +64,11 @@ fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
     {
         ports.push(ServicePort { port: old, ..port("old-controller", names::CONTROLLER_PORT, None) });
     }
+
     service(super::node_metadata(cluster, node), node_selector(cluster, node), "ClusterIP", ports)
 }
 
-/// Where the operator itself finds a broker.
+/// The bootstrap Service that the operator uses.
 fn replication(cluster: &ValidatedCluster) -> Service {
     let metadata = super::metadata(
         cluster,
@@ -128,7 +134,7 @@ fn node_selector(cluster: &ValidatedCluster, node: &Node) -> BTreeMap<String, St
     ])
 }
 
-/// With the listener's labels and annotations, and the node's over these.
+/// Adds the listener's labels and annotations. Per-node annotations take precedence.
 fn told(mut metadata: ObjectMeta, listener: &Listener, node: Option<&Advertised>) -> ObjectMeta {
     let mut annotations = listener.metadata.annotations.clone();
     annotations.extend(node.map(|given| given.annotations.clone()).unwrap_or_default());

@@ -1,5 +1,5 @@
-//! One StatefulSet per node, with one replica and `OnDelete`: a pod takes a new template when the operator
-//! says so, and that node alone.
+//! Builds one StatefulSet per node, with one replica and the `OnDelete` strategy, so that the operator
+//! controls when each pod gets a new template.
 
 use super::{names, requests, security};
 use crate::{
@@ -30,10 +30,10 @@ use ottla_api::cluster::ListenerType;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Long enough for a clean stop that hands over leadership and flushes.
+/// Long enough for a graceful shutdown that hands over leadership and flushes the logs.
 const TERMINATION_GRACE_SECONDS: i64 = 120;
 
-/// How long a pod serves on after it has been told to stop. kube-proxy takes in changes once a second.
+/// How long a terminating pod keeps serving. kube-proxy syncs endpoint changes once per second.
 pub const PRE_STOP_SECONDS: i64 = 2;
 
 /// How long the node's pod may take to stop.
@@ -43,7 +43,7 @@ fn grace_seconds(node: &Node) -> i64 {
     given.unwrap_or(TERMINATION_GRACE_SECONDS)
 }
 
-/// The set of one node; `before` is the one that it has.
+/// Builds a node's StatefulSet. `deployed` is its existing one.
 pub fn build(
     cluster: &ValidatedCluster,
     node: &Node,
@@ -56,12 +56,14 @@ pub fn build(
     for (purpose, store) in stores.filter(|_| node.is_broker()) {
         super::object_store::apply(&mut template, purpose, store, secret_mode(ids));
     }
+
     super::pod_details::apply(&mut template, cluster, node);
     if let Some(overrides) = node.overrides.clone() {
         replace_spread(&mut template, &overrides);
         template.merge_from(overrides);
     }
     requests::complete(&mut template);
+
     if let Some(spec) = template.spec.as_mut().filter(|_| cluster.has_ephemeral_quorum()) {
         let gate = PodSchedulingGate { name: names::FORMAT_GATE.to_owned() };
         spec.scheduling_gates.get_or_insert_default().push(gate);
@@ -69,6 +71,7 @@ pub fn build(
     if let Some(restart) = &node.restart {
         annotate(&mut template.metadata, names::RESTART, restart);
     }
+
     let properties = &without_transaction_defaults(cluster, node, properties);
     let content = rendered(&template, node.newer.as_ref(), &needing_restart(properties));
     let all = || rendered(&template, node.newer.as_ref(), properties);
@@ -78,11 +81,13 @@ pub fn build(
     if let Some(ids) = to_format(node) {
         annotate(&mut template.metadata, names::FORMATS, &ids);
     }
+
     let mut metadata = super::node_metadata(cluster, node);
     let marks = [(names::TEMPLATE, &digest), (names::CONTENT, &content), (names::REQUEST, &node.request)];
     for (key, value) in marks {
         metadata.annotations.get_or_insert_default().insert(key.to_owned(), value.clone());
     }
+
     StatefulSet {
         metadata,
         spec: Some(StatefulSetSpec {
@@ -106,8 +111,9 @@ fn annotate(metadata: &mut Option<ObjectMeta>, key: &str, value: &str) {
     annotations.insert(key.to_owned(), value.to_owned());
 }
 
-/// The digest that `set` and its pod have, where what is rendered now makes no difference to them. A set
-/// without `content` comes from a release whose digest covered `all`, with the addresses of the controllers.
+/// The template digest of `set` and its pod, if the newly rendered `content` is equivalent. A StatefulSet
+/// without a content annotation is from an older release, whose `legacy_digest` also covered the controller
+/// addresses.
 fn unchanged(set: &StatefulSet, content: &String, all: impl Fn() -> String) -> Option<String> {
     let digest = set.annotations().get(names::TEMPLATE)?;
     let is_same = match set.annotations().get(names::CONTENT) {
@@ -117,15 +123,16 @@ fn unchanged(set: &StatefulSet, content: &String, all: impl Fn() -> String) -> O
     is_same.then(|| digest.clone())
 }
 
-/// A node of a release without transactions has no use for these lines, and takes them with its next image.
+/// These defaults must not cause a restart. A release without transactions does not need them, and the node
+/// picks them up with its next image.
 fn without_transaction_defaults(cluster: &ValidatedCluster, node: &Node, properties: &str) -> String {
     let defaults = super::properties::transaction_defaults(cluster, node);
     let lines = properties.lines().filter(|line| defaults.iter().all(|it| it != line));
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// The lines that a node restarts for. One that runs knows the controllers from their quorum, and its
-/// security from its Secret.
+/// The properties whose change requires a restart. A running node learns the controllers from the quorum, and
+/// reloads its security settings from its Secret.
 fn needing_restart(properties: &str) -> String {
     let lines = properties
         .lines()
@@ -133,8 +140,8 @@ fn needing_restart(properties: &str) -> String {
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Digest of what a running pod consists of. Formatting is not part of it: it happens once and changes
-/// nothing afterwards.
+/// Digest of everything that defines a running pod. The format container is excluded, because it runs once
+/// and has no later effect.
 pub(super) fn rendered(template: &PodTemplateSpec, newer: Option<&Value>, properties: &str) -> String {
     let mut template = template.clone();
     if let Some(spec) = &mut template.spec {
@@ -144,6 +151,7 @@ pub(super) fn rendered(template: &PodTemplateSpec, newer: Option<&Value>, proper
             .map(|list| list.into_iter().filter(|c| c.name != names::FORMAT_CONTAINER).collect::<Vec<_>>())
             .filter(|list| !list.is_empty());
     }
+
     match newer {
         None => digest(&json!([template, properties])),
         Some(newer) => digest(&json!([template, properties, newer])),
@@ -169,6 +177,7 @@ fn template(cluster: &ValidatedCluster, node: &Node, ids: PodIds) -> PodTemplate
     if node.ephemeral.is_some() {
         labels.insert(names::EPHEMERAL.to_owned(), "true".to_owned());
     }
+
     PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(labels), ..ObjectMeta::default() }),
         spec: Some(PodSpec {
@@ -188,7 +197,8 @@ fn template(cluster: &ValidatedCluster, node: &Node, ids: PodIds) -> PodTemplate
     }
 }
 
-/// Over machines: preferred, so that a Kubernetes cluster smaller than the Kafka cluster will do.
+/// Spreads pods across Kubernetes nodes. The constraint is soft, so that there may be fewer Kubernetes nodes
+/// than Kafka nodes.
 fn spread(cluster: &ValidatedCluster, node: &Node) -> Vec<TopologySpreadConstraint> {
     vec![TopologySpreadConstraint {
         max_skew: 1,
@@ -199,8 +209,9 @@ fn spread(cluster: &ValidatedCluster, node: &Node) -> Vec<TopologySpreadConstrai
     }]
 }
 
-/// Over zones. Not a second constraint: the scheduler passes over machines that lack the label of any of
-/// them, and those without zones would be spread over nothing.
+/// Spreads pods across zones. This is not a second spread constraint, because the scheduler ignores
+/// Kubernetes nodes that lack the topology label of any constraint. Without zone labels, pods would not be
+/// spread at all.
 fn apart(cluster: &ValidatedCluster, node: &Node) -> Affinity {
     let term = PodAffinityTerm {
         topology_key: "topology.kubernetes.io/zone".to_owned(),
@@ -215,7 +226,7 @@ fn apart(cluster: &ValidatedCluster, node: &Node) -> Affinity {
     Affinity { pod_anti_affinity, ..Affinity::default() }
 }
 
-/// Brokers are spread among brokers, controllers that are nothing else among controllers.
+/// Selects the pods to spread against: brokers for a broker, and controllers for a dedicated controller.
 pub(super) fn alike(cluster: &ValidatedCluster, node: &Node) -> LabelSelector {
     let role = if node.is_broker() { names::BROKER } else { names::CONTROLLER };
     let labels = BTreeMap::from([
@@ -225,8 +236,8 @@ pub(super) fn alike(cluster: &ValidatedCluster, node: &Node) -> LabelSelector {
     LabelSelector { match_labels: Some(labels), match_expressions: None }
 }
 
-/// The user's constraints and affinity are in place of ours, not beside them; an empty list or object is
-/// none.
+/// The user's spread constraints and affinity replace the defaults instead of merging with them. An empty
+/// list or object disables the default.
 fn replace_spread(template: &mut PodTemplateSpec, overrides: &PodTemplateSpec) {
     let (Some(spec), Some(given)) = (template.spec.as_mut(), overrides.spec.as_ref()) else { return };
     if given.topology_spread_constraints.is_some() {
@@ -237,14 +248,14 @@ fn replace_spread(template: &mut PodTemplateSpec, overrides: &PodTemplateSpec) {
     }
 }
 
-/// Ids of the directories that are not formatted yet.
+/// The comma-separated IDs of the directories that are not formatted yet.
 fn to_format(node: &Node) -> Option<String> {
     let ids = node.volumes.iter().filter(|v| !v.directory.formatted).map(|v| v.directory.id.to_string());
     Some(ids.collect::<Vec<_>>().join(",")).filter(|ids| !ids.is_empty())
 }
 
-/// What the container that formats is told of the first voters: all of them, with the ids that the operator
-/// assigned, where the node is among them and its metadata log is still to be made; else nothing.
+/// The quorum option of the format container. It lists all initial voters with their operator-assigned
+/// directory IDs only if this node is one of them and its metadata log is not formatted yet.
 pub fn first_controllers(cluster: &ValidatedCluster, node: &Node) -> String {
     let begins = node.first_voter && node.volumes.first().is_some_and(|v| !v.directory.formatted);
     match begins {
@@ -253,11 +264,12 @@ pub fn first_controllers(cluster: &ValidatedCluster, node: &Node) -> String {
     }
 }
 
-/// Formats what is not formatted yet.
+/// The init container that formats new volumes, if the node needs one.
 pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Option<Container> {
     if node.ephemeral.is_none() {
         to_format(node)?;
     }
+
     let (cluster_id, env) = match cluster.has_ephemeral_quorum() {
         true => (
             format!("$({})", names::OWN_CLUSTER_ID),
@@ -268,6 +280,7 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
             vec![of_config_map(node, names::FIRST_CONTROLLERS, names::FIRST_CONTROLLERS)],
         ),
     };
+
     let args = [
         "format",
         "--cluster-id",
@@ -278,6 +291,7 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
         &format!("$({})", names::FIRST_CONTROLLERS),
     ];
     let args = args.map(str::to_owned).to_vec();
+
     Some(Container {
         name: names::FORMAT_CONTAINER.to_owned(),
         image: Some(cluster.image.clone()),
@@ -296,7 +310,7 @@ fn broker_container(cluster: &ValidatedCluster, node: &Node) -> Container {
         name: names::BROKER_CONTAINER.to_owned(),
         image: Some(cluster.image.clone()),
         args: Some(vec![config_path()]),
-        // For `kubectl exec POD -- bin/kafka-topics.sh`, as tutorials have it.
+        // Lets `kubectl exec POD -- bin/kafka-topics.sh` work as in Kafka tutorials.
         working_dir: Some("/opt/kafka".to_owned()),
         env: Some(environment(cluster, node)),
         ports: Some(container_ports(cluster, node)),
@@ -306,13 +320,13 @@ fn broker_container(cluster: &ValidatedCluster, node: &Node) -> Container {
         security_context: Some(container_security()),
         resources: requests::given(node),
         lifecycle: Some(Lifecycle { pre_stop: Some(out_of_reach_first()), ..Lifecycle::default() }),
-        // The last lines of the log become the condition's message where the broker does not start.
+        // If the broker fails to start, the last lines of its log become the condition's message.
         termination_message_policy: Some("FallbackToLogsOnError".to_owned()),
         ..Container::default()
     }
 }
 
-/// It serves on until nobody is sent to it any more.
+/// Keeps the broker serving until Services no longer route to it.
 fn out_of_reach_first() -> LifecycleHandler {
     LifecycleHandler { sleep: Some(SleepAction { seconds: PRE_STOP_SECONDS }), ..LifecycleHandler::default() }
 }
@@ -321,7 +335,7 @@ fn config_path() -> String {
     format!("{}/{}", names::CONFIG_DIRECTORY, names::CONFIG_FILE)
 }
 
-/// A variable whose value may be another one at each start.
+/// A variable from the node's ConfigMap, so that its value can change between starts.
 fn of_config_map(node: &Node, name: &str, key: &str) -> EnvVar {
     let source = ConfigMapKeySelector { name: node.name.clone(), key: key.to_owned(), optional: None };
     EnvVar {
@@ -368,18 +382,21 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
         ..EnvVar::default()
     };
     let advertised = of_config_map(node, names::ADVERTISED_LISTENERS, names::ADDRESSES);
-    // Half of its time for others, who may need it still, and half to close its logs. A variable: releases
-    // that have no such key take no notice.
+
+    // Half of the grace period is for waiting while other nodes still need this broker, and half for closing
+    // its logs. It is set through a variable, which releases without this property ignore.
     let is_told = configuration::all(cluster, node).contains_key("ottla.stop.patience.ms");
     let patience = (node.is_broker() && !is_told).then(|| EnvVar {
         name: names::SHUTDOWN_DELAY_TIMEOUT.to_owned(),
         value: Some((grace_seconds(node) * 500).to_string()),
         ..EnvVar::default()
     });
-    // Kubernetes copies the label from the machine to the pod when it assigns one to the other: nobody needs
-    // a right to read machines.
+
+    // Kubernetes copies the topology label from the Kubernetes node to the pod at scheduling, so no
+    // permission to read Nodes is needed.
     let rack = cluster.rack.filter(|_| node.is_broker());
     let rack = rack.map(|label| field(names::RACK, format!("metadata.labels['{}']", label.as_str())));
+
     [host_ip]
         .into_iter()
         .chain(pod_ip)
@@ -393,6 +410,7 @@ fn container_ports(cluster: &ValidatedCluster, node: &Node) -> Vec<ContainerPort
     let asked = cluster.listeners.iter().map(|l| (l.name.as_str(), l.port));
     let broker = asked.chain([("replication", names::REPLICATION_PORT)]).filter(|_| node.is_broker());
     let controller = node.is_controller().then_some(("controller", names::CONTROLLER_PORT));
+
     broker
         .chain(controller)
         .chain([("http", names::HTTP_PORT), (names::ADMIN, names::ADMIN_PORT)])
@@ -436,10 +454,11 @@ fn mounts(node: &Node) -> Vec<VolumeMount> {
         read_only: Some(true),
         ..VolumeMount::default()
     };
+
     data.chain([config]).collect()
 }
 
-/// As a directory: Kubernetes brings a changed Secret to a running pod unless single files of it are mounted.
+/// Mounted as a directory, because Kubernetes does not update Secret files that are mounted with `subPath`.
 fn admin_mount() -> VolumeMount {
     VolumeMount {
         name: names::ADMIN.to_owned(),
@@ -476,6 +495,7 @@ fn volumes(node: &Node, ids: PodIds) -> Vec<Volume> {
         }),
         ..Volume::default()
     };
+
     data.chain([config, admin]).collect()
 }
 
@@ -484,8 +504,8 @@ pub(super) fn secret_mode(ids: PodIds) -> i32 {
     if ids == PodIds::Image { 0o440 } else { 0o444 }
 }
 
-/// Without ids a platform that has its own for every namespace writes them into the pod; it refuses any
-/// other. Elsewhere volumes would be root's.
+/// A platform that assigns user and group IDs per namespace fills in missing IDs and rejects any others.
+/// Elsewhere the IDs must be set, or volumes would be owned by root.
 fn pod_security(ids: PodIds) -> PodSecurityContext {
     let id = (ids == PodIds::Image).then_some(names::USER);
     PodSecurityContext {
@@ -493,7 +513,7 @@ fn pod_security(ids: PodIds) -> PodSecurityContext {
         run_as_user: id,
         run_as_group: id,
         fs_group: id,
-        // Walking over a full volume at each start would cost minutes.
+        // Changing the ownership of a full volume at each start would take minutes.
         fs_group_change_policy: Some("OnRootMismatch".to_owned()),
         seccomp_profile: Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), localhost_profile: None }),
         ..PodSecurityContext::default()

@@ -17,7 +17,7 @@ pub(super) fn built(change: impl FnOnce(&mut serde_json::Value)) -> (Foundation,
     (foundation(&cluster, &Observed::default()), workload(&cluster, &Observed::default(), &ports()))
 }
 
-/// As YAML would have it: 3 brokers, and 3 controllers that are nothing else.
+/// Changes the spec to 3 brokers and 3 dedicated controllers.
 pub(super) fn apart(spec: &mut serde_json::Value) {
     let mut controllers = spec["nodePools"][0].clone();
     spec["nodePools"][0]["roles"] = json!(["broker"]);
@@ -46,7 +46,7 @@ fn broker(workload: &Workload) -> k8s_openapi::api::core::v1::Container {
         .clone()
 }
 
-/// What the first node tells when it starts.
+/// The advertised listeners of the first node at startup.
 fn advertised(workload: &Workload) -> &str {
     &workload.nodes[0].config_map.data.as_ref().unwrap()[names::ADDRESSES]
 }
@@ -66,10 +66,12 @@ fn a_broker_and_a_controller_of_three_each() {
         apart(s);
         s["rack"] = json!({});
     });
+
     let of = |id: &str, labels: &BTreeMap<String, String>| labels.get(names::NODE).is_some_and(|v| v == id);
     let both = |labels: &BTreeMap<String, String>| of("1", labels) || of("4", labels);
     let claims: Vec<_> = foundation.claims.iter().filter(|c| both(c.labels())).collect();
     let services: Vec<_> = foundation.services.iter().filter(|s| both(s.labels())).collect();
+
     insta::assert_yaml_snapshot!("apart_claims", claims);
     insta::assert_yaml_snapshot!("apart_services", services);
     insta::assert_yaml_snapshot!(
@@ -91,6 +93,7 @@ fn copies_follow_the_number_of_brokers_unless_told_otherwise() {
         let (_, workload) = built(|s| s["nodePools"][0]["replicas"] = json!(brokers));
         assert_eq!(keys.map(|key| property(&workload, 0, key).unwrap()), expected, "{brokers} brokers");
     }
+
     let (_, workload) = built(|s| {
         s["nodePools"][0]["replicas"] = json!(3);
         s["config"]["default.replication.factor"] = json!(1);
@@ -119,6 +122,7 @@ fn the_state_of_share_groups_has_the_copies_of_transactions_unless_it_has_its_ow
         });
         properties::share_state_replicas(&validated(&resource, &Observed::default()).unwrap())
     };
+
     let mut config = json!({});
     assert_eq!(replicas(config.clone()), 3);
     config["transaction.state.log.replication.factor"] = json!(2);
@@ -137,6 +141,7 @@ fn a_node_restarts_for_the_users_copies_of_transactions_and_not_for_ours() {
         stateful_set::build(&cluster, node, &properties, PodIds::Image, None).annotations()[names::TEMPLATE]
             .clone()
     };
+
     let earlier = digest(json!({}), |line| !line.starts_with("transaction."));
     assert_eq!(digest(json!({}), |_| true), earlier);
     assert_ne!(digest(json!({"transaction.state.log.min.isr": 1}), |_| true), earlier);
@@ -150,6 +155,7 @@ fn the_users_spread_is_in_place_of_ours() {
         let keys = pod.topology_spread_constraints.unwrap_or_default().into_iter().map(|c| c.topology_key);
         keys.collect::<Vec<_>>()
     };
+
     assert_eq!(spread(json!({})), ["kubernetes.io/hostname"]);
     let own = json!([{"maxSkew": 1, "topologyKey": "rack.example", "whenUnsatisfiable": "DoNotSchedule"}]);
     assert_eq!(spread(json!({"topologySpreadConstraints": own})), ["rack.example"]);
@@ -164,6 +170,7 @@ fn who_comes_later_does_not_begin_a_quorum_of_its_own() {
     let observed = Observed { claims: kept, ..Observed::default() };
     let five = cluster(|s| s["nodePools"][0]["replicas"] = json!(5));
     let five = validated(&five, &observed).unwrap();
+
     let workload = workload(&five, &observed, &ports());
     let formats: Vec<_> = workload
         .nodes
@@ -174,6 +181,7 @@ fn who_comes_later_does_not_begin_a_quorum_of_its_own() {
             n.config_map.data.as_ref()?.get(names::FIRST_CONTROLLERS).cloned()
         })
         .collect();
+
     let first = |id: i32, directory: u8| {
         format!("{id}@demo-main-{id}.shop.svc:9090:{}", ottla_api::ids::Uuid::from_bytes([directory; 16]))
     };
@@ -184,6 +192,7 @@ fn who_comes_later_does_not_begin_a_quorum_of_its_own() {
         [None, Some(initial.clone()), Some(initial), Some(later.clone()), Some(later)],
         "the late ones of the first three still write all three"
     );
+
     let bootstrap = property(&workload, 4, "controller.quorum.bootstrap.servers").unwrap();
     assert_eq!(bootstrap.split(',').count(), 5);
 }
@@ -204,6 +213,7 @@ fn a_formatted_node_is_not_formatted_again_and_that_restarts_nothing() {
     let new = validated(&cluster, &Observed { claims: kept.clone(), ..Observed::default() }).unwrap();
     kept[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
     let old = validated(&cluster, &Observed { claims: kept, ..Observed::default() }).unwrap();
+
     let sets = [new, old].map(|c| workload(&c, &Observed::default(), &ports()).nodes.remove(0).stateful_set);
     let inits = sets
         .each_ref()
@@ -221,16 +231,18 @@ fn clients_are_told_the_override_or_the_mapped_port() {
         advertised(&workload).contains("EXTERNAL://127.0.0.1:31001"),
         "the port that Kubernetes says it has"
     );
+
     let (_, workload) = built(|s| {
         s["listeners"][1]["advertised"] = json!([{"node": 0, "host": "kafka.example", "port": 443}]);
     });
     assert!(advertised(&workload).contains("EXTERNAL://kafka.example:443"));
+
     let (_, workload) = built(|s| s["listeners"][1]["advertised"] = json!([{"node": 5, "host": "other"}]));
     assert!(advertised(&workload).contains("EXTERNAL://[${env:HOST_IP}]:31001"));
 }
 
-/// Node 0 of a cluster whose nodes prefer external addresses: what it tells when it starts, with this pod and
-/// this ConfigMap there.
+/// The advertised listeners of node 0 at startup, in a cluster that prefers external IPs. Its pod is
+/// scheduled on `kube_node`, and its ConfigMap has the addresses `before`.
 fn told_with(node: Option<&str>, before: Option<&str>) -> String {
     let asked = cluster(|s| s["listeners"][1]["preferredAddressTypes"] = json!(["ExternalIP"]));
     let cluster = validated(&asked, &Observed::default()).unwrap();
@@ -242,6 +254,7 @@ fn told_with(node: Option<&str>, before: Option<&str>) -> String {
         config_maps: before.map(|_| serde_json::from_value(map).unwrap()).into_iter().collect(),
         ..Observed::default()
     };
+
     let kube_nodes = crate::kube_nodes::KubeNodes::from([("m0", &[("ExternalIP", "203.0.113.2")][..])]);
     let mut services = foundation(&cluster, &Observed::default()).services;
     for service in &mut services {
@@ -267,6 +280,7 @@ fn a_change_of_address_changes_no_pod() {
         let template = |set: &StatefulSet| set.spec.as_ref().unwrap().template.clone();
         (advertised(&workload).to_owned(), stateful_sets(&workload).iter().map(template).collect::<Vec<_>>())
     };
+
     let (told, before) = sets(&|_| {}, ports());
     let moved = Addresses::node_ports([("demo-main-0-external", 32_001)]);
     let overridden = json!([{"node": 0, "host": "a", "annotations": {"dns": "a"}}]);
@@ -286,6 +300,7 @@ fn new_controllers_find_those_whose_place_they_take() {
     let after = validated(&cluster(apart), &Observed::default()).unwrap();
     let observed = Observed { stateful_sets: stateful_sets(&before), ..Observed::default() };
     let [with, without] = [observed, Observed::default()].map(|it| workload(&after, &it, &ports()));
+
     let line = |workload: &Workload| property(workload, 0, "controller.quorum.bootstrap.servers").unwrap();
     assert_eq!(line(&with), format!("{},demo-old-0.shop.svc:9090", line(&without)));
     assert_eq!(stateful_sets(&with), stateful_sets(&without), "no pod is another one for it");
@@ -300,6 +315,7 @@ fn services_carry_what_is_asked_for_them() {
             "advertised": [{"node": 0, "annotations": {"dns": "zero"}}],
         });
     });
+
     let service = |name: &str| foundation.services.iter().find(|s| s.name_any() == name).unwrap();
     for (name, dns) in [("demo-main-0-external", "zero"), ("demo-external-bootstrap", "all")] {
         let service = service(name);
@@ -326,6 +342,7 @@ fn the_users_node_ports_are_asked_for() {
         s["listeners"][1]["nodePort"] = json!(32092);
         s["listeners"][1]["advertised"] = json!([{"node": 0, "nodePort": 32093}]);
     });
+
     let ports = Addresses::of(&foundation.services, None);
     assert_eq!(ports.node_port("demo-external-bootstrap"), Some(32092));
     assert_eq!(ports.node_port("demo-main-0-external"), Some(32093));
@@ -342,11 +359,13 @@ fn overrides_merge_by_name() {
             }
         });
     });
+
     let template = &workload.nodes[0].stateful_set.spec.as_ref().unwrap().template;
     assert_eq!(template.metadata.as_ref().unwrap().annotations.as_ref().unwrap()["team"], "shop");
     let spec = template.spec.as_ref().unwrap();
     assert_eq!(spec.containers.len(), 1);
     assert_eq!(spec.node_selector.as_ref().unwrap()["disk"], "fast");
+
     let names: Vec<_> = broker(&workload).env.unwrap().into_iter().map(|e| e.name).collect();
     let own = [
         "HOST_IP",
@@ -372,11 +391,13 @@ fn ids_are_left_to_a_platform_that_has_its_own() {
             .spec
             .unwrap()
     };
+
     for (by, expected) in [(PodIds::Image, Some(65532)), (PodIds::Platform, None)] {
         let security = pod(by).security_context.unwrap();
         assert_eq!([security.run_as_user, security.run_as_group, security.fs_group], [expected; 3]);
         assert_eq!(security.run_as_non_root, Some(true), "the image's user is none of a name");
     }
+
     let containers = |pod: PodSpec| pod.containers.into_iter().chain(pod.init_containers.unwrap_or_default());
     let fixed = containers(pod(PodIds::Platform))
         .filter(|it| it.security_context.as_ref().unwrap().run_as_user.is_some());
@@ -394,11 +415,14 @@ fn every_container_asks_and_the_pod_for_no_more_than_the_broker() {
         let all = pod.init_containers.unwrap().into_iter().chain(pod.containers);
         all.map(|it| json!(it.resources)).collect::<Vec<_>>()
     };
+
     let least = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
     assert_eq!(asked(json!({}), json!({})), [least.clone(), least]);
+
     let own = json!({"requests": {"cpu": "1"}, "limits": {"memory": "1Gi"}});
     let of_broker = json!({"spec": {"containers": [{"name": "broker", "resources": own}]}});
     assert_eq!(asked(json!({}), of_broker), [own.clone(), own.clone()]);
+
     let less = json!({"requests": {"cpu": "10m"}});
     let of_format = json!({"spec": {"initContainers": [{"name": "format", "resources": less}]}});
     let both = json!({"requests": {"cpu": "10m"}, "limits": {"memory": "1Gi"}});
@@ -413,6 +437,7 @@ fn more_nodes_make_no_difference_to_one_that_runs() {
         stateful_sets(&workload(&cluster, observed, &ports()))
     };
     let three = Observed { stateful_sets: made(3, &Observed::default()), ..Observed::default() };
+
     let marks =
         |sets: &[StatefulSet]| sets.iter().take(3).map(|it| it.annotations().clone()).collect::<Vec<_>>();
     assert_eq!(marks(&made(4, &three)), marks(&three.stateful_sets));
@@ -428,6 +453,7 @@ fn a_pod_of_the_first_releases_is_known_by_the_digest_that_it_has() {
     let build = |before: Option<&StatefulSet>| {
         stateful_set::build(&cluster, node, &properties, PodIds::Image, before)
     };
+
     let mut old = build(None);
     let mut template = old.spec.clone().unwrap().template;
     template.metadata.as_mut().unwrap().annotations = None;
@@ -435,9 +461,11 @@ fn a_pod_of_the_first_releases_is_known_by_the_digest_that_it_has() {
     old.annotations_mut().remove(names::CONTENT);
     assert_ne!(old.annotations()[names::TEMPLATE], digest);
     old.annotations_mut().insert(names::TEMPLATE.into(), digest.clone());
+
     let now = build(Some(&old));
     assert_eq!(now.annotations()[names::TEMPLATE], digest);
     assert_eq!(build(Some(&now)).annotations(), now.annotations());
+
     old.annotations_mut().insert(names::TEMPLATE.into(), "another".into());
     assert_eq!(build(Some(&old)).annotations()[names::TEMPLATE], now.annotations()[names::CONTENT]);
 }
@@ -447,6 +475,7 @@ fn what_changes_a_running_pod_changes_its_digest() {
     let digest = |change: &dyn Fn(&mut serde_json::Value)| {
         built(change).1.nodes[0].stateful_set.annotations()[names::TEMPLATE].clone()
     };
+
     let same = digest(&|_| {});
     assert_eq!(same, digest(&|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("6Gi")));
     assert_eq!(same, digest(&|s| s["listeners"][1]["advertised"] = json!([{"node": 0, "host": "a"}])));

@@ -1,4 +1,4 @@
-//! The reconcile of a `KafkaCluster`, and the watches that call it.
+//! The `KafkaCluster` reconciler, and the watches that trigger it.
 
 use super::{
     act::{self, dynamic_config, spec_record},
@@ -47,8 +47,8 @@ use tokio_util::sync::CancellationToken;
 
 type Watched<K> = BoxStream<'static, watcher::Result<K>>;
 
-/// Watches clusters in `namespace` (all without one) until `stop`. The store is for whoever else needs to
-/// know the clusters.
+/// Watches the clusters in `namespace`, or in all namespaces, until `stop` is canceled. Also returns the
+/// cache of clusters for other components.
 pub fn run(
     context: Arc<Context>,
     namespace: Option<&str>,
@@ -58,9 +58,11 @@ pub fn run(
     let client = context.writer.client().clone();
     let changed = context.metadata.changes(namespace);
     let changed = changed.map(|key| ObjectRef::new(&key.name).within(&key.namespace));
+
     let (store, writer) = reflector::store();
     let clusters = watcher(api::<Guarded>(&client, namespace), watcher::Config::default().page_size(100));
     let clusters = retried(clusters.reflect(writer).applied_objects());
+
     let children = Controller::for_stream(clusters, store.clone())
         .with_config(Config::default().debounce(Duration::from_millis(50)).concurrency(16))
         .watches_stream(watch_children::<StatefulSet>(&client, namespace), parent)
@@ -73,6 +75,7 @@ pub fn run(
         .reconcile_all_on(again)
         .reconcile_on(changed)
         .graceful_shutdown_on(stop.cancelled_owned());
+
     let run = children.run(reconcile, on_error, Arc::clone(&context)).for_each(move |result| {
         if let Err(error) = result {
             tracing::debug!(%error, "controller");
@@ -83,7 +86,7 @@ pub fn run(
     (store, run)
 }
 
-/// The metadata of the objects of a kind that belong to any cluster, whenever one changes.
+/// Watches the metadata of the objects of kind `K` that belong to any cluster.
 fn watch_children<K>(client: &Client, namespace: Option<&str>) -> Watched<PartialObjectMeta<K>>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Send + 'static,
@@ -107,19 +110,19 @@ where
     watch.default_backoff().inspect_err(log).filter(|it| future::ready(it.is_ok())).boxed()
 }
 
-/// What a deleted cluster leaves behind goes one by one, and each calls for a pass over a cluster that is not
-/// there.
+/// Drops the state of a deleted cluster. Each of its garbage-collected children triggers a reconciliation,
+/// which fails with `ObjectNotFound`.
 fn forget_gone<R, Q>(error: &controller::Error<R, Q>, context: &Context) {
     let controller::Error::ObjectNotFound(gone) = error else { return };
     if let Some(namespace) = gone.namespace.clone() {
         let key = ClusterKey { namespace, name: gone.name.clone() };
         context.remove_cluster(&key);
-        // Its topics are to say that it is gone.
+        // Its topics must report that the cluster is gone.
         context.triggers.call(key, Duration::ZERO);
     }
 }
 
-/// The cluster that a child belongs to, by its label: kept claims have no owner.
+/// Finds a child's cluster by label, because retained PVCs have no owner reference.
 fn parent<K: Resource>(child: K) -> Option<ObjectRef<Guarded>> {
     let cluster = child.labels().get(names::CLUSTER)?;
     Some(ObjectRef::new(cluster).within(&child.namespace()?))
@@ -127,14 +130,15 @@ fn parent<K: Resource>(child: K) -> Option<ObjectRef<Guarded>> {
 
 async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action, ReconcileError> {
     if object.meta().deletion_timestamp.is_some() {
-        // What is deleted is collected by owner reference.
+        // Children are garbage-collected through their owner references.
         return Ok(Action::await_change());
     }
     if context.writer.is_leading().is_err() {
         context.metrics.certificates.forget(&object.namespace().unwrap_or_default(), &object.name_any());
-        // On taking over, everything is reconciled; but a hold that lapses and is renewed is not taken over.
+        // Acquiring leadership reconciles everything, but renewing an expired lease does not, so requeue.
         return Ok(Action::requeue(HOLD));
     }
+
     let start = Instant::now();
     let result = tokio::time::timeout(RECONCILE_DEADLINE, async {
         match &object.0 {
@@ -146,6 +150,7 @@ async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action
         }
     });
     let result = result.await.unwrap_or(Err(ReconcileError::Deadline));
+
     let label = result.as_ref().map_or_else(ReconcileError::label, |_| "ok");
     context.metrics.reconciled("KafkaCluster", label, start.elapsed());
     if result.is_ok() {
@@ -186,6 +191,7 @@ async fn unparsed(
     let Some(Unparsed { mut cluster, has_valid_status }) = found.map_err(Box::new)? else {
         return Ok(Action::requeue(reporting::UNDER_WAY));
     };
+
     let observed = observe::observe(&cluster, context).await.map_err(Box::new)?;
     if has_valid_status
         && let Some(last) = spec_record::read(&cluster, &observed, context).await.map_err(Box::new)?
@@ -194,6 +200,7 @@ async fn unparsed(
         context.clusters.set_substitute(cluster.clone());
         return pass_and_report(cluster, Some(Invalid::Unparsed(invalid.error.clone())), context).await;
     }
+
     context.clusters.clear_substitute(key);
     act::resume::renew_certificates(&cluster, &observed, context).await;
     report::invalid::<KafkaCluster>(invalid, context).await?;
@@ -201,7 +208,7 @@ async fn unparsed(
     Ok(Action::requeue(reporting::UNDER_WAY))
 }
 
-/// One pass over one cluster: when to look at it again. `cluster` has the status that was written last.
+/// Reconciles one cluster and returns the requeue delay. `cluster` has the most recently written status.
 /// `rejected` is set if its spec is already known to be invalid.
 async fn pass(
     cluster: &mut KafkaCluster,
@@ -280,6 +287,7 @@ async fn last_valid_spec(
     if Bug::CertificateLoadedLate.is_injected() || Bug::InvalidSpecStopsRenewal.is_injected() {
         return None;
     }
+
     let (reason, message) = why.rejection()?;
     let last = spec_record::read(cluster, observed, context).await.ok()??;
     let wanted = accept_spec(&last, SpecSource::LastValid, observed, context).await.ok()?;

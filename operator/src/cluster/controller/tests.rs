@@ -58,6 +58,7 @@ fn node_certificate(store: &SecretStore) -> Facts {
 async fn due_for_renewal() -> SecretStore {
     let store = SecretStore::default();
     after_restart(&store, fixtures::cluster(|_| {})).await;
+
     let names = node_certificate(&store).names;
     let purpose = ottla_client::admin::Purpose::Both;
     let wanted = Wanted {
@@ -68,6 +69,7 @@ async fn due_for_renewal() -> SecretStore {
         organization: None,
         renewal: None,
     };
+
     let ca = CertificateAuthority::read(&store.get("demo-admin-ca")).unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
     let old = wanted.issue(&ca, later(clock::now(), -80 * DAY), &key).unwrap();
@@ -79,15 +81,19 @@ async fn due_for_renewal() -> SecretStore {
 async fn the_last_valid_spec_is_reconciled_while_the_current_one_is_invalid() {
     let store = due_for_renewal().await;
     store.take("services/demo-internal-bootstrap").unwrap();
+
     let metrics = after_restart(&store, with_typo()).await;
+
     let expiry = node_certificate(&store).not_after;
     assert!(expiry > later(clock::now(), 80 * DAY));
     assert!(store.take("services/demo-internal-bootstrap").is_some(), "a lost Service is created again");
     assert!(store.take("services/demo-main-1").is_none(), "nothing of the invalid spec is applied");
+
     let status = store.take("kafkaclusters/demo/status").unwrap()["status"].clone();
     let degraded = &status["conditions"][2];
     assert_eq!((&degraded["reason"], &status["observedGeneration"]), (&json!("InvalidSpec"), &json!(2)));
     assert!(degraded["message"].as_str().unwrap().contains("last valid spec (generation 1)"), "{degraded}");
+
     assert!(
         metrics.contains(&format!("kind=\"node\",name=\"{NODE}\"}} {}", expiry.as_second())),
         "{metrics}"
@@ -159,6 +165,7 @@ async fn certificates_are_renewed_even_if_neither_spec_nor_status_parses() {
     store.patch_other(STATUS, &object);
     let object: Guarded = serde_json::from_value(object).unwrap();
     assert!(object.0.is_err());
+
     reconcile(Arc::new(object), Arc::new(restarted(&store))).await.unwrap();
     assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
     assert_eq!(store.take(STATUS).unwrap()["status"]["nodes"], "of-a-later-release");

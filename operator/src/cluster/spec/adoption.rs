@@ -22,6 +22,7 @@ pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed)
             )),
         };
     };
+
     let is_inherited = |node: &Node| {
         let has_data = node.volumes.iter().all(|it| it.directory.formatted && it.sub_path.is_some());
         has_data
@@ -36,6 +37,7 @@ pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed)
                 .to_owned(),
         );
     }
+
     Ok(())
 }
 

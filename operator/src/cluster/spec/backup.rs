@@ -77,6 +77,7 @@ impl AppliedBackup {
     pub fn properties(&self) -> Vec<(String, String)> {
         let millis = |text: &Option<String>| Some(duration(text.as_deref()?)?.as_millis().to_string());
         let flag = |is_set: bool| is_set.then(|| "true".to_owned());
+
         let backup = self.backup.iter().flat_map(|WithStore { spec, .. }| {
             let excluded: Vec<_> = spec.exclude_topics.iter().map(|it| format!("(?:{it})")).collect();
             [
@@ -86,6 +87,7 @@ impl AppliedBackup {
                 ("ottla.backup.exclude.topics", (!excluded.is_empty()).then(|| excluded.join("|"))),
             ]
         });
+
         let restore = self.restore.iter().flat_map(|WithStore { spec, .. }| {
             [
                 ("ottla.restore.brokers", Some(self.restore_brokers.to_string())),
@@ -97,6 +99,7 @@ impl AppliedBackup {
                 (HOLD_PROPERTY, millis(&spec.retention_hold)),
             ]
         });
+
         let own = backup.chain(restore).filter_map(|(key, value)| Some((key.to_owned(), value?)));
         own.chain(self.store_properties()).collect()
     }
@@ -120,10 +123,12 @@ pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observ
         }
         JavaRegex::new(pattern).map_err(|error| invalid(error.to_string()))?;
     }
+
     let Some(restore) = &resource.spec.restore else { return Ok(()) };
     if let Some(Err(error)) = restore.time.as_deref().map(ottla_backup::time::parse) {
         return Err(invalid("spec.restore.time", error.to_string()));
     }
+
     let target = restore_target(restore);
     let is_known = applied.restore.is_some()
         || observed.claims.iter().any(|it| it.annotations().get(names::RESTORE_TARGET) == Some(&target));
@@ -146,12 +151,14 @@ pub fn resolve(
     let needs_backup = reads_own || (reads_other && applied.restore.is_none());
     // Otherwise a manifest without the field would turn a pending restore into an empty cluster.
     let needs_restore = reads_other || (!is_restored && resource.spec.restore.is_none());
+
     let backup = backup.map(|it| it.map(|it| with_shared_store(it, cluster, resource, &applied)));
     let mut chosen = AppliedBackup {
         backup: choose(cluster, "spec.backup", backup, applied.backup.as_ref(), needs_backup)?,
         restore: choose(cluster, "spec.restore", restore, applied.restore.as_ref(), needs_restore)?,
         restore_brokers: 0,
     };
+
     match (&mut chosen.restore, applied.restore) {
         (Some(new), Some(old)) if is_restored => {
             cluster.warnings.extend(ignored_changes(&old.spec, &new.spec));
@@ -163,9 +170,11 @@ pub fn resolve(
         (Some(_), _) => chosen.restore_brokers = cluster.brokers().count(),
         (None, _) => {}
     }
+
     if chosen.stores().next().is_none() {
         return Ok(());
     }
+
     chosen.stores().try_for_each(|(_, store)| tiering::check_service_accounts(cluster, store))?;
     cluster.brokers().try_for_each(|node| tiering::check_config(cluster, resource, node, objection))?;
     if chosen.restore.as_ref().is_some_and(|it| it.spec.retention_hold.is_some()) {
@@ -173,10 +182,12 @@ pub fn resolve(
             .brokers()
             .try_for_each(|node| tiering::check_config(cluster, resource, node, hold_conflict))?;
     }
+
     let rendered = json!([chosen.properties(), Vec::from_iter(chosen.stores().map(|(_, store)| store))]);
     for node in cluster.nodes.iter_mut().filter(|it| it.is_broker()) {
         node.request = digest(&json!([node.request, rendered]));
     }
+
     cluster.backup = chosen;
     Ok(())
 }
@@ -194,6 +205,7 @@ fn ignored_changes(applied: &RestoreSpec, requested: &RestoreSpec) -> Vec<String
                        restored. Run kubectl ottla backup hold";
         warnings.push(warning.to_owned());
     }
+
     warnings
 }
 
@@ -220,6 +232,7 @@ fn choose<T: Clone>(
     is_needed: bool,
 ) -> Result<Option<WithStore<T>>, Invalid> {
     let Some(applied) = applied else { return Ok(requested?) };
+
     // A new endpoint or new credentials may be what lets the download finish.
     let objects = |it: &WithStore<T>| (it.store.bucket(), it.store.base_prefix());
     match requested {
@@ -232,6 +245,7 @@ fn choose<T: Clone>(
             cluster.store_problem.get_or_insert(problem);
         }
     }
+
     Ok(Some(applied.clone()))
 }
 

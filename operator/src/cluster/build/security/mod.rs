@@ -1,6 +1,6 @@
-//! A node's `security.properties`: how it encrypts, asks clients who they are, and decides what they may do.
-//! The file lies in the node's Secret, so that it arrives together with the certificates that it names. The
-//! node follows it while it runs (docs/decisions/0020).
+//! Renders a node's `security.properties`, which configures TLS, authentication and authorization. The file
+//! is stored in the node's Secret, so that it arrives together with the certificates that it refers to. The
+//! node reloads it at runtime (docs/decisions/0020).
 
 use super::{names, properties};
 use crate::cluster::spec::{Node, ValidatedCluster, configuration, protections};
@@ -13,12 +13,13 @@ const PROTOCOLS: &str = "listener.security.protocol.map";
 /// Checks PLAIN passwords against the SCRAM credentials. It is in this file, and not in `server.properties`,
 /// so that a node never has the mechanism without it.
 const PLAIN_BY_SCRAM: &str = "ottla.sasl.plain.scram.credentials";
-/// The keys with which a listener admits clients that lack TLS or authentication.
+/// The properties that make a listener accept clients without TLS or authentication.
 const PERMISSIVE_KEYS: [(Lack, &str); 2] =
     [(Lack::Tls, "ottla.plaintext.enable"), (Lack::Authentication, "ottla.anonymous.enable")];
 
-/// In `server.properties` of a cluster with protections. A release that does not follow the security file
-/// would serve everybody. With these lines it does not start, or allows nothing. They restart no node.
+/// Added to the `server.properties` of a secured cluster. An older release that ignores the security file
+/// would accept every client. With these lines it either fails to start or denies everything. Adding them
+/// restarts no node.
 pub const LATCH: [&str; 2] = [
     "ottla.security.config.path=/etc/ottla-admin/security.properties",
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -29,7 +30,8 @@ pub const LATCH: [&str; 2] = [
 pub struct SecurityFile(BTreeMap<String, String>);
 
 impl SecurityFile {
-    /// What follows from the spec alone. What the user sets in `spec.config` is left out, and so holds.
+    /// Renders the settings that depend only on the spec. Properties set in `spec.config` are omitted, so
+    /// that the user's values take effect.
     pub fn of(cluster: &ValidatedCluster, node: &Node) -> Self {
         let mut file = Self::default();
         let own = [cluster.replication_listener(), cluster.controller_listener()]
@@ -47,6 +49,7 @@ impl SecurityFile {
             }
         }
         file.set(PROTOCOLS, &protocols.join(","));
+
         file.add_authorizer(cluster);
         if cluster.has(protections::NODES, Stage::Enforced) {
             file.set(names::PLAINTEXT_BETWEEN_NODES, "false");
@@ -54,12 +57,13 @@ impl SecurityFile {
         if node.container().is_some_and(|it| it.env_from.iter().flatten().next().is_some()) {
             file.pin_defaults(cluster, node);
         }
+
         let asked = configuration::fixed(cluster, node);
         file.0.retain(|key, _| !asked.contains_key(key.as_str()));
         file
     }
 
-    /// Reads a file that was written here.
+    /// Parses a file that the operator wrote.
     pub fn read(text: &str) -> Self {
         Self(
             text.lines()
@@ -74,24 +78,25 @@ impl SecurityFile {
         pairs.filter_map(|pair| Some(pair.split_once(':')?.0.to_lowercase()))
     }
 
-    /// Sets a key of one listener.
+    /// Sets a listener-scoped property.
     pub fn set_on(&mut self, listener: &str, key: &str, value: &str) {
         self.set(&key_of(listener, key), value);
     }
 
-    /// The PEM that a key of a listener holds.
+    /// The PEM value of a listener-scoped property.
     pub fn pem(&self, listener: &str, key: &str) -> Option<String> {
         Some(self.value(&key_of(listener, key))?.replace("\\n", "\n"))
     }
 
-    /// Takes over the keys of a listener that begin with `prefix`, as they were `before`.
+    /// Copies the listener's properties that start with `prefix` from `before`.
     pub fn keep(&mut self, before: &Self, listener: &str, prefix: &str) {
         let prefix = key_of(listener, prefix);
         let kept = before.0.iter().filter(|(key, _)| key.starts_with(&prefix));
         self.0.extend(kept.map(|(key, line)| (key.clone(), line.clone())));
     }
 
-    /// Keeps the listeners that have left the spec as they were `before`, as long as the node `binds` them.
+    /// Keeps the previous settings of listeners that were removed from the spec, as long as the node `binds`
+    /// them.
     pub fn keep_leaving(&mut self, before: &Self, binds: impl Fn(&str) -> bool) {
         let mut protocols = self.value(PROTOCOLS).unwrap_or_default().to_owned();
         let pairs = before.value(PROTOCOLS).unwrap_or_default().split(',');
@@ -105,10 +110,11 @@ impl SecurityFile {
                 }
             }
         }
+
         self.set(PROTOCOLS, &protocols);
     }
 
-    /// Takes over the SASL settings that an adopted node shares with the old nodes, which use no TLS.
+    /// Copies the SASL settings that an adopted node shares with the old nodes, which use no TLS.
     pub fn inherit_sasl(&mut self, old: &Self) {
         let inherited = || old.value(PROTOCOLS).unwrap_or_default().split(',');
         let own = self.value(PROTOCOLS).unwrap_or_default().split(',');
@@ -117,6 +123,7 @@ impl SecurityFile {
         });
         let protocols = Vec::from_iter(pairs).join(",");
         self.set(PROTOCOLS, &protocols);
+
         let prefixes: Vec<_> =
             self.listeners().map(|it| key_of(&it, "")).chain(["sasl.mechanism.".to_owned()]).collect();
         let lines = old
@@ -124,6 +131,7 @@ impl SecurityFile {
             .iter()
             .filter(|(key, _)| key.contains("sasl.") && prefixes.iter().any(|it| key.starts_with(it)));
         self.0.extend(lines.map(|(key, line)| (key.clone(), line.clone())));
+
         if old.0.is_empty() || old.value(names::PLAINTEXT_BETWEEN_NODES).is_some() {
             self.set(names::PLAINTEXT_BETWEEN_NODES, "false");
         }
@@ -146,12 +154,14 @@ impl SecurityFile {
             set("ssl.client.auth", "required");
             set("ssl.truststore.location", &path(names::CLIENTS_AUTHORITIES_FILE));
         }
+
         let mechanisms = listener.mechanisms();
         if !mechanisms.is_empty() {
             set("sasl.enabled.mechanisms", &mechanisms.join(","));
         }
         let oauth = listener.authentication.iter().flat_map(|it| &it.oauth);
         oauth.flat_map(of_provider).for_each(|(key, value)| set(key, value));
+
         for (lack, key) in PERMISSIVE_KEYS {
             if cluster.has(&protections::name(&listener.name, lack), Stage::Trial) {
                 set(key, "true");
@@ -170,14 +180,15 @@ impl SecurityFile {
                 }
             }
         }
+
         if is_enforced(protections::AUTHORIZATION) {
             self.set("ottla.authorizer.trial.enable", "false");
         }
     }
 
-    /// On all nodes, controllers among them: they decide on what is forwarded to them.
+    /// Controllers need the authorizer too, because they authorize forwarded requests.
     fn add_authorizer(&mut self, cluster: &ValidatedCluster) {
-        // An empty class overrides the latch.
+        // An empty class overrides the one in `FAIL_CLOSED_LINES`.
         self.set("authorizer.class.name", cluster.authorization.as_ref().map_or("", |_| AUTHORIZER));
         if let Some(authorization) = &cluster.authorization {
             let users: Vec<_> = authorization.super_users.iter().map(|user| format!("User:{user}")).collect();
@@ -195,7 +206,7 @@ impl fmt::Display for SecurityFile {
     }
 }
 
-/// Where a pod has a file of its node's Secret.
+/// The path in the pod of a file from the node's Secret.
 pub fn path(file: &str) -> String {
     format!("{}/{file}", names::ADMIN_DIRECTORY)
 }

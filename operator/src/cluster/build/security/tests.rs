@@ -15,7 +15,7 @@ fn wanted(change: impl FnOnce(&mut Value)) -> ValidatedCluster {
     validated(&cluster(change), &Observed::default()).unwrap()
 }
 
-/// What a broker makes of both files.
+/// The config that a broker parses from `server.properties` and `security.properties`.
 fn understood(change: impl FnOnce(&mut Value)) -> Config {
     let cluster = wanted(change);
     of_node(&cluster, &cluster.nodes[0]).unwrap()
@@ -35,9 +35,11 @@ fn external() -> ListenerName {
 fn a_broker_asks_for_what_the_spec_says() {
     let open = understood(|_| {});
     assert!(open.tls.is_empty() && open.sasl.listeners.is_empty() && open.authorizer.is_none());
+
     let encrypted = understood(|spec| spec["listeners"][1]["tls"] = json!(true));
     assert_eq!((encrypted.tls[&external()].client_auth, encrypted.authorizer), (ClientAuth::None, None));
     assert_eq!(understood(|spec| close(spec, "tls")).tls[&external()].client_auth, ClientAuth::Required);
+
     for (type_, mechanism) in
         [("scram-sha-256", Mechanism::ScramSha256), ("scram-sha-512", Mechanism::ScramSha512)]
     {
@@ -57,6 +59,7 @@ fn on_trial_a_broker_refuses_nobody() {
         spec["listeners"][1]["authentication"]["oauth"] = provider;
         spec["security"] = json!({"target": "open"});
     });
+
     let sasl = &config.sasl.listeners[&external()];
     assert_eq!(sasl.oauth.as_ref().unwrap().audiences, ["kafka"]);
     assert!(sasl.takes_anonymous && config.tls[&external()].takes_plain_text);
@@ -71,6 +74,7 @@ fn closing_changes_no_pod_and_latches_releases_that_would_stay_open() {
         let is_latched = file.contains(AUTHORIZER) && file.contains(&path(names::SECURITY_FILE));
         (node.stateful_set.annotations()[names::TEMPLATE].clone(), is_latched)
     });
+
     assert_eq!((open.0, open.1, closed.1), (closed.0, false, true));
 }
 
@@ -78,6 +82,7 @@ fn closing_changes_no_pod_and_latches_releases_that_would_stay_open() {
 fn a_listener_that_leaves_stays_closed_as_long_as_it_is_bound() {
     let file = |cluster: ValidatedCluster| SecurityFile::of(&cluster, &cluster.nodes[0]);
     let before = SecurityFile::read(&file(wanted(|spec| close(spec, "tls"))).to_string());
+
     for is_bound in [true, false] {
         let mut after = file(wanted(|spec| spec["listeners"].as_array_mut().unwrap().truncate(1)));
         after.keep_leaving(&before, |_| is_bound);
@@ -93,6 +98,7 @@ fn what_the_user_says_about_a_listener_holds() {
         spec["listeners"][1]["tls"] = json!(true);
         spec["config"]["listener.name.external.ssl.keystore.location"] = json!("/etc/own/both.pem");
     });
+
     assert_eq!(
         config.tls[&external()].keystore,
         Store::File { path: "/etc/own/both.pem".into(), password: None }
@@ -107,9 +113,11 @@ fn variables_from_env_from_cannot_open_a_secured_listener() {
         spec["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}});
     });
     cluster.protections.insert(protections::AUTHORIZATION.to_owned(), Stage::Enforced);
+
     let file = SecurityFile::of(&cluster, &cluster.nodes[0]).to_string();
     assert!(!file.contains("allow.everyone"), "a variable may set it: {file}");
-    // What the kubelet would add.
+
+    // The variables that the kubelet would add.
     let variables = ["ANONYMOUS", "PLAINTEXT"].map(
         |it| json!({"name": format!("KAFKA_LISTENER_NAME_EXTERNAL_OTTLA_{it}_ENABLE"), "value": "true"}),
     );
@@ -130,6 +138,7 @@ fn a_broker_accepts_the_files_of_a_sasl_listener() {
             with_sasl(spec, mechanisms);
             spec["listeners"][1]["tls"] = json!(tls);
         });
+
         let enabled = &config.sasl.listeners[&external()].mechanisms;
         assert_eq!((enabled.len(), config.tls.contains_key(&external())), (mechanisms.len(), tls));
         assert_eq!(enabled.contains_key(&Mechanism::Plain), mechanisms.contains(&"plain"));
@@ -140,6 +149,7 @@ fn a_broker_accepts_the_files_of_a_sasl_listener() {
 fn plain_uses_scram_credentials_as_long_as_a_bound_listener_offers_it() {
     let file = |cluster: ValidatedCluster| SecurityFile::of(&cluster, &cluster.nodes[0]);
     assert_eq!(file(wanted(|spec| with_sasl(spec, &["scram-sha-256"]))).value(PLAIN_BY_SCRAM), None);
+
     let before = file(wanted(|spec| with_sasl(spec, &["plain"])));
     for is_bound in [true, false] {
         let mut after = file(wanted(|spec| spec["listeners"].as_array_mut().unwrap().truncate(1)));

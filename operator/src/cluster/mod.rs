@@ -1,16 +1,16 @@
 //! Reconciles a `KafkaCluster`. `controller::reconcile_cluster` lists the steps. Each folder implements one
 //! step, and uses only the folders above it in this table:
 //!
-//! | | |
+//! | Module | Purpose |
 //! |---|---|
 //! | [`observe`] | reads the objects of the cluster |
 //! | [`spec`] | resolves the spec into a [`spec::ValidatedCluster`], or names the field that is wrong |
-//! | [`build`] | renders the objects that the cluster is to have |
-//! | [`volumes`] | has volumes grow, leave, and begin anew |
-//! | [`check`] | asks whether what was rendered would start, before anything is touched |
-//! | [`plan`] | decides what happens now, and what waits |
-//! | [`act`] | writes objects, and asks brokers and controllers |
-//! | [`status`] | tells users what a pass came to |
+//! | [`build`] | renders the desired objects |
+//! | [`volumes`] | expands, removes and rebuilds volumes |
+//! | [`check`] | verifies that the rendered nodes would start, before anything is changed |
+//! | [`plan`] | decides which changes to apply now and which to defer |
+//! | [`act`] | writes objects, and sends requests to brokers and controllers |
+//! | [`status`] | reports the result of the reconciliation |
 
 pub mod act;
 mod adoption;

@@ -36,8 +36,8 @@ fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Persis
     if volume.directory.formatted {
         annotations.insert(names::FORMATTED.to_owned(), "true".to_owned());
     }
-    if let Some(how_far) = volume.directory.removal.as_str() {
-        annotations.insert(names::LEAVING.to_owned(), how_far.to_owned());
+    if let Some(phase) = volume.directory.removal.as_str() {
+        annotations.insert(names::LEAVING.to_owned(), phase.to_owned());
     }
     if let Some(store) = &cluster.store {
         annotations.insert(names::STORE_LOCATION.to_owned(), store.location(cluster.cluster_id));

@@ -20,44 +20,52 @@ pub fn given(node: &Node) -> Option<ResourceRequirements> {
 /// Ensures that the broker and format containers request both CPU and memory.
 pub fn complete(template: &mut PodTemplateSpec) {
     let Some(spec) = &mut template.spec else { return };
-    let Some(broker) = spec.containers.iter_mut().find(|it| it.name == names::BROKER_CONTAINER) else {
+    let Some(broker) = spec.containers.iter_mut().find(|container| container.name == names::BROKER_CONTAINER)
+    else {
         return;
     };
 
-    let asked = ask_for_the_least(broker);
-    let formats = spec.init_containers.iter_mut().flatten().filter(|it| it.name == names::FORMAT_CONTAINER);
-    formats.for_each(|it| ask_as_well(it, asked));
+    let resources = ask_for_the_least(broker);
+    let formats = spec
+        .init_containers
+        .iter_mut()
+        .flatten()
+        .filter(|container| container.name == names::FORMAT_CONTAINER);
+    formats.for_each(|container| ask_as_well(container, resources));
 }
 
 /// A container without a CPU request is starved under contention, and one without a memory request is evicted
 /// first under memory pressure.
 fn ask_for_the_least(broker: &mut Container) -> &ResourceRequirements {
-    let given = broker.resources.get_or_insert_default();
-    for (name, least) in [("cpu", "100m"), ("memory", "128Mi")] {
+    let resources = broker.resources.get_or_insert_default();
+    for (name, minimum) in [("cpu", "100m"), ("memory", "128Mi")] {
         // Kubernetes defaults a missing request to the limit.
-        if !given.limits.iter().any(|limits| limits.contains_key(name)) {
-            let requests = given.requests.get_or_insert_default();
-            requests.entry(name.to_owned()).or_insert_with(|| Quantity(least.to_owned()));
+        if !resources.limits.iter().any(|limits| limits.contains_key(name)) {
+            let requests = resources.requests.get_or_insert_default();
+            requests.entry(name.to_owned()).or_insert_with(|| Quantity(minimum.to_owned()));
         }
     }
 
-    given
+    resources
 }
 
 /// A ResourceQuota rejects a pod if any container lacks requests. The format container runs before the
 /// broker, so giving it the same requests does not raise the pod's effective requests.
-fn ask_as_well(format: &mut Container, asked: &ResourceRequirements) {
-    let own = format.resources.take().unwrap_or_default();
-    let is_said = |name: &String| {
-        [&own.requests, &own.limits].into_iter().flatten().any(|amounts| amounts.contains_key(name))
+fn ask_as_well(format: &mut Container, broker: &ResourceRequirements) {
+    let overrides = format.resources.take().unwrap_or_default();
+    let is_overridden = |name: &String| {
+        [&overrides.requests, &overrides.limits]
+            .into_iter()
+            .flatten()
+            .any(|amounts| amounts.contains_key(name))
     };
 
-    let mut all = ResourceRequirements { claims: None, ..asked.clone() };
-    for amounts in [&mut all.requests, &mut all.limits] {
-        amounts.iter_mut().for_each(|it| it.retain(|name, _| !is_said(name)));
+    let mut merged = ResourceRequirements { claims: None, ..broker.clone() };
+    for amounts in [&mut merged.requests, &mut merged.limits] {
+        amounts.iter_mut().for_each(|map| map.retain(|name, _| !is_overridden(name)));
         amounts.take_if(|it| it.is_empty());
     }
 
-    all.merge_from(own);
-    format.resources = Some(all);
+    merged.merge_from(overrides);
+    format.resources = Some(merged);
 }

@@ -49,7 +49,7 @@ pub struct RouteStates {
 type Target<'a> = (&'a Listener, Option<&'a Node>);
 
 fn gateway_listeners(cluster: &ValidatedCluster) -> impl Iterator<Item = &Listener> {
-    cluster.listeners.iter().filter(|it| it.type_ == ListenerType::Gateway)
+    cluster.listeners.iter().filter(|listener| listener.type_ == ListenerType::Gateway)
 }
 
 fn targets<'a>(cluster: &'a ValidatedCluster, listener: &'a Listener) -> impl Iterator<Item = Target<'a>> {
@@ -70,10 +70,10 @@ fn previous_name(route: &str) -> String {
 /// The bootstrap name that stays in effect until the Gateway accepts the listener's new one.
 fn previous_bootstrap_host(listener: &Listener, name: &str, routes: &[TlsRoute]) -> Option<String> {
     let current = last_served::named(routes, name);
-    let accepted = current.filter(|it| it.problem().is_none_or(|it| it.is_accepted));
+    let accepted = current.filter(|route| route.problem().is_none_or(|problem| problem.is_accepted));
     let route = accepted.or_else(|| last_served::named(routes, &previous_name(name))).or(current)?;
     let wanted = &listener.hosts.as_ref()?.bootstrap;
-    route.spec.hostnames.first().filter(|it| *it != wanted).cloned()
+    route.spec.hostnames.first().filter(|host| *host != wanted).cloned()
 }
 
 /// The parents of all routes of one listener, with their defaults.
@@ -89,21 +89,23 @@ struct ListenerParents {
 impl ListenerParents {
     fn of(cluster: &ValidatedCluster, listener: &Listener, present: &[TlsRoute]) -> Self {
         let wanted: Vec<_> =
-            listener.parent_refs.iter().map(|it| it.with_defaults(&cluster.namespace)).collect();
-        let names: Vec<_> = targets(cluster, listener).map(|it| name(cluster, it)).collect();
-        let current: Vec<_> = names.iter().filter_map(|it| last_served::named(present, it)).collect();
+            listener.parent_refs.iter().map(|parent| parent.with_defaults(&cluster.namespace)).collect();
+        let names: Vec<_> = targets(cluster, listener).map(|target| name(cluster, target)).collect();
+        let current: Vec<_> = names.iter().filter_map(|name| last_served::named(present, name)).collect();
 
-        let kept = names.iter().filter_map(|it| last_served::named(present, &previous_name(it)));
-        let removed = current.iter().flat_map(|it| it.parents()).filter(|it| !wanted.contains(it));
+        let kept = names.iter().filter_map(|name| last_served::named(present, &previous_name(name)));
+        let removed =
+            current.iter().flat_map(|route| route.parents()).filter(|parent| !wanted.contains(parent));
         let previous = for_one_route(kept.flat_map(TlsRoute::parents).chain(removed));
 
         // Traefik reports even a missing Gateway as accepting while the route also has a working one. So a
         // report counts only after the removed parents have left the route.
         let has_moved = |route: &TlsRoute| {
-            route.parents().all(|it| wanted.contains(&it)) && wanted.iter().all(|it| route.is_accepted_by(it))
+            route.parents().all(|parent| wanted.contains(&parent))
+                && wanted.iter().all(|parent| route.is_accepted_by(parent))
         };
         let is_accepted = !current.is_empty() && current.iter().copied().all(has_moved);
-        let is_moving = !is_accepted && previous.iter().any(|it| !wanted.contains(it));
+        let is_moving = !is_accepted && previous.iter().any(|parent| !wanted.contains(parent));
         Self { wanted, previous, is_moving }
     }
 
@@ -115,9 +117,9 @@ impl ListenerParents {
     /// The previous parents, except those that `current` stays attached to.
     fn not_covered_by(&self, current: Option<&TlsRoute>) -> Vec<ParentRef> {
         let is_covered = |parent: &ParentRef| {
-            self.wanted.contains(parent) && current.is_some_and(|it| it.is_accepted_by(parent))
+            self.wanted.contains(parent) && current.is_some_and(|route| route.is_accepted_by(parent))
         };
-        self.previous.iter().filter(|it| !is_covered(it)).cloned().collect()
+        self.previous.iter().filter(|parent| !is_covered(parent)).cloned().collect()
     }
 }
 
@@ -125,7 +127,7 @@ impl ListenerParents {
 fn for_one_route(parents: impl Iterator<Item = ParentRef>) -> Vec<ParentRef> {
     let mut chosen: Vec<ParentRef> = Vec::new();
     for parent in parents {
-        if chosen.len() < MAX_PARENTS && chosen.iter().all(|it| it.can_share_route_with(&parent)) {
+        if chosen.len() < MAX_PARENTS && chosen.iter().all(|other| other.can_share_route_with(&parent)) {
             chosen.push(parent);
         }
     }
@@ -147,8 +149,8 @@ pub fn build(
             let hosts = Vec::from_iter(wanted_host(target));
 
             let mut in_use = hosts_in_use(target, &name, observed, present, image);
-            if in_use.iter().any(|it| !hosts.contains(it)) {
-                in_use.retain(|it| parents.is_moving || !hosts.contains(it));
+            if in_use.iter().any(|host| !hosts.contains(host)) {
+                in_use.retain(|host| parents.is_moving || !hosts.contains(host));
                 routes.push(route(cluster, target, previous_name(&name), in_use, parents.all()));
             } else if parents.is_moving {
                 let kept = parents.not_covered_by(last_served::named(present, &name));
@@ -164,7 +166,7 @@ pub fn build(
 fn wanted_host((listener, node): Target<'_>) -> Option<String> {
     match node {
         Some(node) => listener.host_of(node.id),
-        None => listener.hosts.as_ref().map(|it| it.bootstrap.clone()),
+        None => listener.hosts.as_ref().map(|hosts| hosts.bootstrap.clone()),
     }
 }
 
@@ -179,15 +181,15 @@ fn hosts_in_use(
     let Some(node) = node else { return Vec::from_iter(previous_bootstrap_host(listener, name, present)) };
 
     let registered =
-        image.and_then(|it| it.broker(node.id.0)?.endpoint(&names::kafka_listener(&listener.name)));
+        image.and_then(|image| image.broker(node.id.0)?.endpoint(&names::kafka_listener(&listener.name)));
     let is_advertised = |host: &&String| {
         image.is_none()
-            || registered.is_some_and(|it| *it.host == ***host)
-            || start_address(node, listener, observed).is_some_and(|it| it.host == **host)
+            || registered.is_some_and(|endpoint| *endpoint.host == ***host)
+            || start_address(node, listener, observed).is_some_and(|address| address.host == **host)
     };
 
     let routes = [last_served::named(present, name), last_served::named(present, &previous_name(name))];
-    let routed = routes.into_iter().flatten().flat_map(|it| &it.spec.hostnames);
+    let routed = routes.into_iter().flatten().flat_map(|route| &route.spec.hostnames);
     let hosts: BTreeSet<_> = routed.filter(is_advertised).cloned().collect();
     Vec::from_iter(hosts)
 }
@@ -222,10 +224,11 @@ impl RouteStates {
         let is_moving = |listener: &&Listener| {
             applied.is_ok_and(|routes| ListenerParents::of(cluster, listener, routes).is_moving)
         };
-        let moving = gateway_listeners(cluster).filter(is_moving).map(|it| it.name.clone()).collect();
+        let moving =
+            gateway_listeners(cluster).filter(is_moving).map(|listener| listener.name.clone()).collect();
 
         let mut states = Self { moving, ..Self::default() };
-        for (listener, node) in gateway_listeners(cluster).flat_map(|it| targets(cluster, it)) {
+        for (listener, node) in gateway_listeners(cluster).flat_map(|listener| targets(cluster, listener)) {
             let name = name(cluster, (listener, node));
             let problem = match applied {
                 Ok(routes) => last_served::named(routes, &name).and_then(TlsRoute::problem),
@@ -237,7 +240,8 @@ impl RouteStates {
                 states.previous_bootstrap.extend(previous.map(|host| (listener.name.clone(), host)));
             }
             let address = |node: &Node| start_address(node, listener, observed);
-            let is_new = |node: &&Node| address(node).map(|it| it.host) != listener.host_of(node.id);
+            let is_new =
+                |node: &&Node| address(node).map(|address| address.host) != listener.host_of(node.id);
             if let Some(node) = node.filter(|node| !problem.is_accepted && is_new(node)) {
                 states.unadvertised.insert(name.clone(), address(node));
                 // While the listener works for no broker, it must not keep the cluster from starting or
@@ -255,7 +259,9 @@ impl RouteStates {
     /// The problems of a listener's routes, with one message for each cause.
     pub fn of_listener(&self, cluster: &ValidatedCluster, listener: &Listener) -> Vec<String> {
         let mut by_cause = BTreeMap::<&str, Vec<&str>>::new();
-        for problem in targets(cluster, listener).filter_map(|it| self.problems.get(&name(cluster, it))) {
+        for problem in
+            targets(cluster, listener).filter_map(|target| self.problems.get(&name(cluster, target)))
+        {
             by_cause.entry(&problem.cause).or_default().extend(problem.route.as_deref());
         }
 
@@ -268,7 +274,7 @@ impl RouteStates {
 
     /// The reason for `ListenersReady`. One that needs attention comes first.
     pub fn reason(&self) -> Option<&'static str> {
-        self.problems.values().map(|it| it.reason).min_by_key(|it| *it == "RoutePending")
+        self.problems.values().map(|problem| problem.reason).min_by_key(|reason| *reason == "RoutePending")
     }
 }
 
@@ -287,7 +293,8 @@ fn start_address(node: &Node, listener: &Listener, observed: &Observed) -> Optio
     let addresses =
         last_served::named(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::ADDRESSES)?;
     let scheme = format!("{}://", names::kafka_listener(&listener.name));
-    let (host, port) = addresses.split(',').find_map(|it| it.strip_prefix(&scheme))?.rsplit_once(':')?;
+    let (host, port) =
+        addresses.split(',').find_map(|entry| entry.strip_prefix(&scheme))?.rsplit_once(':')?;
     // After a change of the listener's type, the host can be a variable of the pod or an IPv6 address.
     Some(Address { host: host.to_owned(), port: port.parse().ok()? }).filter(|_| !host.contains(['$', '[']))
 }

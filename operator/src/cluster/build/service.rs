@@ -25,33 +25,37 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
 
     // With a single broker, filtering by readiness gains nothing and would rewrite the Service at each
     // restart.
-    let leads_to_all = cluster.brokers().count() == 1 || !is_served(&observed.pods);
-    let is_inherited =
-        |it: &Listener| cluster.brokers().any(|node| adoption::has_load_balancer(cluster, it, node));
-    let bootstraps =
-        cluster.listeners.iter().filter(|it| !is_inherited(it)).map(|listener| bootstrap(cluster, listener));
+    let publishes_unready = cluster.brokers().count() == 1 || !is_served(&observed.pods);
+    let is_inherited = |listener: &Listener| {
+        cluster.brokers().any(|node| adoption::has_load_balancer(cluster, listener, node))
+    };
+    let bootstraps = cluster
+        .listeners
+        .iter()
+        .filter(|listener| !is_inherited(listener))
+        .map(|listener| bootstrap(cluster, listener));
     let bootstraps = [replication(cluster)].into_iter().chain(bootstraps).map(|mut service| {
-        service.spec.get_or_insert_default().publish_not_ready_addresses = Some(leads_to_all);
+        service.spec.get_or_insert_default().publish_not_ready_addresses = Some(publishes_unready);
         service
     });
 
-    let has_own = |l: &&Listener| l.type_.has_node_services();
-    let own = cluster.listeners.iter().filter(has_own);
-    let own = own.flat_map(|listener| {
+    let has_node_services = |l: &&Listener| l.type_.has_node_services();
+    let per_broker = cluster.listeners.iter().filter(has_node_services);
+    let per_broker = per_broker.flat_map(|listener| {
         cluster
             .brokers()
             .filter(|node| !adoption::has_load_balancer(cluster, listener, node))
             .map(move |node| node_listener(cluster, node, listener))
     });
 
-    nodes.chain(bootstraps).chain(own).collect()
+    nodes.chain(bootstraps).chain(per_broker).collect()
 }
 
 fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
     let mut ports = Vec::new();
     if node.is_broker() {
-        let inside = cluster.listeners.iter().filter(|l| l.type_ == ListenerType::Internal);
-        ports.extend(inside.map(|l| port(&l.name, l.port, None)));
+        let internal = cluster.listeners.iter().filter(|l| l.type_ == ListenerType::Internal);
+        ports.extend(internal.map(|l| port(&l.name, l.port, None)));
         ports.push(port("replication", names::REPLICATION_PORT, None));
     }
 
@@ -59,8 +63,8 @@ fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
     // removed it.
     ports.push(port("controller", names::CONTROLLER_PORT, None));
     ports.push(port(names::ADMIN, names::ADMIN_PORT, None));
-    if let Some(old) =
-        adoption::old_controller_port(cluster, node).filter(|old| ports.iter().all(|it| it.port != *old))
+    if let Some(old) = adoption::old_controller_port(cluster, node)
+        .filter(|old| ports.iter().all(|existing| existing.port != *old))
     {
         ports.push(ServicePort { port: old, ..port("old-controller", names::CONTROLLER_PORT, None) });
     }
@@ -97,9 +101,9 @@ fn bootstrap(cluster: &ValidatedCluster, listener: &Listener) -> Service {
 fn node_listener(cluster: &ValidatedCluster, node: &Node, listener: &Listener) -> Service {
     let labels = names::node_labels(&cluster.name, &node.pool, node.id);
     let name = names::node_listener(&node.name, &listener.name);
-    let own = listener.advertised_by(node.id);
-    let metadata = told(super::metadata(cluster, name, labels), listener, own);
-    let ports = vec![port(&listener.name, listener.port, own.and_then(|a| a.node_port))];
+    let advertised = listener.advertised_by(node.id);
+    let metadata = told(super::metadata(cluster, name, labels), listener, advertised);
+    let ports = vec![port(&listener.name, listener.port, advertised.and_then(|a| a.node_port))];
     of_listener(listener, metadata, node_selector(cluster, node), ports)
 }
 
@@ -111,7 +115,8 @@ fn of_listener(
 ) -> Service {
     let mut service = service(metadata, selector, service_type(listener), ports);
     if let Some(spec) = &mut service.spec {
-        spec.external_traffic_policy = listener.external_traffic_policy.map(|it| it.as_str().to_owned());
+        spec.external_traffic_policy =
+            listener.external_traffic_policy.map(|policy| policy.as_str().to_owned());
     }
     service
 }
@@ -137,7 +142,7 @@ fn node_selector(cluster: &ValidatedCluster, node: &Node) -> BTreeMap<String, St
 /// Adds the listener's labels and annotations. Per-node annotations take precedence.
 fn told(mut metadata: ObjectMeta, listener: &Listener, node: Option<&Advertised>) -> ObjectMeta {
     let mut annotations = listener.metadata.annotations.clone();
-    annotations.extend(node.map(|given| given.annotations.clone()).unwrap_or_default());
+    annotations.extend(node.map(|advertised| advertised.annotations.clone()).unwrap_or_default());
     metadata.labels.get_or_insert_default().extend(listener.metadata.labels.clone());
     metadata.annotations = Some(annotations).filter(|a| !a.is_empty());
     metadata

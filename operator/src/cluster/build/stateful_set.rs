@@ -38,9 +38,9 @@ pub const PRE_STOP_SECONDS: i64 = 2;
 
 /// How long the node's pod may take to stop.
 fn grace_seconds(node: &Node) -> i64 {
-    let overrides = node.overrides.as_ref().and_then(|it| it.spec.as_ref());
-    let given = overrides.and_then(|spec| spec.termination_grace_period_seconds).or(node.pods.grace);
-    given.unwrap_or(TERMINATION_GRACE_SECONDS)
+    let overrides = node.overrides.as_ref().and_then(|template| template.spec.as_ref());
+    let configured = overrides.and_then(|spec| spec.termination_grace_period_seconds).or(node.pods.grace);
+    configured.unwrap_or(TERMINATION_GRACE_SECONDS)
 }
 
 /// Builds a node's StatefulSet. `deployed` is its existing one.
@@ -49,10 +49,11 @@ pub fn build(
     node: &Node,
     properties: &str,
     ids: PodIds,
-    before: Option<&StatefulSet>,
+    deployed: Option<&StatefulSet>,
 ) -> StatefulSet {
     let mut template = template(cluster, node, ids);
-    let stores = cluster.store.iter().map(|it| (StorePurpose::Tiering, it)).chain(cluster.backup.stores());
+    let stores =
+        cluster.store.iter().map(|store| (StorePurpose::Tiering, store)).chain(cluster.backup.stores());
     for (purpose, store) in stores.filter(|_| node.is_broker()) {
         super::object_store::apply(&mut template, purpose, store, secret_mode(ids));
     }
@@ -74,8 +75,8 @@ pub fn build(
 
     let properties = &without_transaction_defaults(cluster, node, properties);
     let content = rendered(&template, node.newer.as_ref(), &needing_restart(properties));
-    let all = || rendered(&template, node.newer.as_ref(), properties);
-    let digest = before.and_then(|set| unchanged(set, &content, all));
+    let legacy_digest = || rendered(&template, node.newer.as_ref(), properties);
+    let digest = deployed.and_then(|set| unchanged(set, &content, legacy_digest));
     let digest = digest.unwrap_or_else(|| content.clone());
     annotate(&mut template.metadata, names::TEMPLATE, &digest);
     if let Some(ids) = to_format(node) {
@@ -83,8 +84,8 @@ pub fn build(
     }
 
     let mut metadata = super::node_metadata(cluster, node);
-    let marks = [(names::TEMPLATE, &digest), (names::CONTENT, &content), (names::REQUEST, &node.request)];
-    for (key, value) in marks {
+    let digests = [(names::TEMPLATE, &digest), (names::CONTENT, &content), (names::REQUEST, &node.request)];
+    for (key, value) in digests {
         metadata.annotations.get_or_insert_default().insert(key.to_owned(), value.clone());
     }
 
@@ -114,11 +115,11 @@ fn annotate(metadata: &mut Option<ObjectMeta>, key: &str, value: &str) {
 /// The template digest of `set` and its pod, if the newly rendered `content` is equivalent. A StatefulSet
 /// without a content annotation is from an older release, whose `legacy_digest` also covered the controller
 /// addresses.
-fn unchanged(set: &StatefulSet, content: &String, all: impl Fn() -> String) -> Option<String> {
+fn unchanged(set: &StatefulSet, content: &String, legacy_digest: impl Fn() -> String) -> Option<String> {
     let digest = set.annotations().get(names::TEMPLATE)?;
     let is_same = match set.annotations().get(names::CONTENT) {
         Some(before) => before == content,
-        None => *digest == all(),
+        None => *digest == legacy_digest(),
     };
     is_same.then(|| digest.clone())
 }
@@ -127,7 +128,7 @@ fn unchanged(set: &StatefulSet, content: &String, all: impl Fn() -> String) -> O
 /// picks them up with its next image.
 fn without_transaction_defaults(cluster: &ValidatedCluster, node: &Node, properties: &str) -> String {
     let defaults = super::properties::transaction_defaults(cluster, node);
-    let lines = properties.lines().filter(|line| defaults.iter().all(|it| it != line));
+    let lines = properties.lines().filter(|line| defaults.iter().all(|default| default != line));
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
@@ -142,7 +143,11 @@ fn needing_restart(properties: &str) -> String {
 
 /// Digest of everything that defines a running pod. The format container is excluded, because it runs once
 /// and has no later effect.
-pub(super) fn rendered(template: &PodTemplateSpec, newer: Option<&Value>, properties: &str) -> String {
+pub(super) fn rendered(
+    template: &PodTemplateSpec,
+    unknown_fields: Option<&Value>,
+    properties: &str,
+) -> String {
     let mut template = template.clone();
     if let Some(spec) = &mut template.spec {
         spec.init_containers = spec
@@ -152,9 +157,9 @@ pub(super) fn rendered(template: &PodTemplateSpec, newer: Option<&Value>, proper
             .filter(|list| !list.is_empty());
     }
 
-    match newer {
+    match unknown_fields {
         None => digest(&json!([template, properties])),
-        Some(newer) => digest(&json!([template, properties, newer])),
+        Some(unknown_fields) => digest(&json!([template, properties, unknown_fields])),
     }
 }
 
@@ -239,11 +244,11 @@ pub(super) fn alike(cluster: &ValidatedCluster, node: &Node) -> LabelSelector {
 /// The user's spread constraints and affinity replace the defaults instead of merging with them. An empty
 /// list or object disables the default.
 fn replace_spread(template: &mut PodTemplateSpec, overrides: &PodTemplateSpec) {
-    let (Some(spec), Some(given)) = (template.spec.as_mut(), overrides.spec.as_ref()) else { return };
-    if given.topology_spread_constraints.is_some() {
+    let (Some(spec), Some(custom)) = (template.spec.as_mut(), overrides.spec.as_ref()) else { return };
+    if custom.topology_spread_constraints.is_some() {
         spec.topology_spread_constraints = None;
     }
-    if given.affinity.is_some() {
+    if custom.affinity.is_some() {
         spec.affinity = None;
     }
 }
@@ -257,8 +262,8 @@ fn to_format(node: &Node) -> Option<String> {
 /// The quorum option of the format container. It lists all initial voters with their operator-assigned
 /// directory IDs only if this node is one of them and its metadata log is not formatted yet.
 pub fn first_controllers(cluster: &ValidatedCluster, node: &Node) -> String {
-    let begins = node.first_voter && node.volumes.first().is_some_and(|v| !v.directory.formatted);
-    match begins {
+    let bootstraps_quorum = node.first_voter && node.volumes.first().is_some_and(|v| !v.directory.formatted);
+    match bootstraps_quorum {
         true => format!("--initial-controllers={}", cluster.first_voters),
         false => "--no-initial-controllers".to_owned(),
     }
@@ -374,8 +379,9 @@ fn cluster_id(cluster: &ValidatedCluster) -> EnvVar {
 
 fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
     let host_ip = field(names::HOST_IP, "status.hostIP".to_owned());
-    let tells_pods = node.is_broker() && cluster.listeners.iter().any(|l| l.type_ == ListenerType::PodIp);
-    let pod_ip = tells_pods.then(|| field(names::POD_IP, "status.podIP".to_owned()));
+    let advertises_pod_ip =
+        node.is_broker() && cluster.listeners.iter().any(|l| l.type_ == ListenerType::PodIp);
+    let pod_ip = advertises_pod_ip.then(|| field(names::POD_IP, "status.podIP".to_owned()));
     let security = EnvVar {
         name: names::SECURITY_PATH.to_owned(),
         value: Some(security::path(names::SECURITY_FILE)),
@@ -385,8 +391,8 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
 
     // Half of the grace period is for waiting while other nodes still need this broker, and half for closing
     // its logs. It is set through a variable, which releases without this property ignore.
-    let is_told = configuration::all(cluster, node).contains_key("ottla.stop.patience.ms");
-    let patience = (node.is_broker() && !is_told).then(|| EnvVar {
+    let is_configured = configuration::all(cluster, node).contains_key("ottla.stop.patience.ms");
+    let shutdown_delay = (node.is_broker() && !is_configured).then(|| EnvVar {
         name: names::SHUTDOWN_DELAY_TIMEOUT.to_owned(),
         value: Some((grace_seconds(node) * 500).to_string()),
         ..EnvVar::default()
@@ -401,14 +407,14 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
         .into_iter()
         .chain(pod_ip)
         .chain([cluster_id(cluster), advertised, security])
-        .chain(patience)
+        .chain(shutdown_delay)
         .chain(rack)
         .collect()
 }
 
 fn container_ports(cluster: &ValidatedCluster, node: &Node) -> Vec<ContainerPort> {
-    let asked = cluster.listeners.iter().map(|l| (l.name.as_str(), l.port));
-    let broker = asked.chain([("replication", names::REPLICATION_PORT)]).filter(|_| node.is_broker());
+    let listeners = cluster.listeners.iter().map(|l| (l.name.as_str(), l.port));
+    let broker = listeners.chain([("replication", names::REPLICATION_PORT)]).filter(|_| node.is_broker());
     let controller = node.is_controller().then_some(("controller", names::CONTROLLER_PORT));
 
     broker

@@ -67,8 +67,9 @@ fn a_broker_and_a_controller_of_three_each() {
         s["rack"] = json!({});
     });
 
-    let of = |id: &str, labels: &BTreeMap<String, String>| labels.get(names::NODE).is_some_and(|v| v == id);
-    let both = |labels: &BTreeMap<String, String>| of("1", labels) || of("4", labels);
+    let is_node =
+        |id: &str, labels: &BTreeMap<String, String>| labels.get(names::NODE).is_some_and(|v| v == id);
+    let both = |labels: &BTreeMap<String, String>| is_node("1", labels) || is_node("4", labels);
     let claims: Vec<_> = foundation.claims.iter().filter(|c| both(c.labels())).collect();
     let services: Vec<_> = foundation.services.iter().filter(|s| both(s.labels())).collect();
 
@@ -85,7 +86,7 @@ fn a_broker_and_a_controller_of_three_each() {
 }
 
 #[test]
-fn copies_follow_the_number_of_brokers_unless_told_otherwise() {
+fn replication_defaults_follow_the_broker_count_unless_overridden() {
     let keys = ["default.replication.factor", "min.insync.replicas", "offsets.topic.replication.factor"];
     for (brokers, expected) in
         [(1, ["1", "1", "1"]), (2, ["2", "1", "2"]), (3, ["3", "2", "3"]), (5, ["3", "2", "3"])]
@@ -104,7 +105,7 @@ fn copies_follow_the_number_of_brokers_unless_told_otherwise() {
 }
 
 #[test]
-fn fewer_than_three_brokers_can_keep_the_state_of_transactions() {
+fn small_clusters_get_transaction_state_defaults() {
     let keys = ["transaction.state.log.replication.factor", "transaction.state.log.min.isr"];
     for (brokers, expected) in [(1, [Some("1"), Some("1")]), (2, [Some("2"), Some("1")]), (3, [None, None])] {
         let (_, workload) = built(|s| s["nodePools"][0]["replicas"] = json!(brokers));
@@ -114,7 +115,7 @@ fn fewer_than_three_brokers_can_keep_the_state_of_transactions() {
 }
 
 #[test]
-fn the_state_of_share_groups_has_the_copies_of_transactions_unless_it_has_its_own() {
+fn share_state_replication_defaults_to_that_of_transaction_state() {
     let replicas = |config: serde_json::Value| {
         let resource = cluster(|s| {
             s["nodePools"][0]["replicas"] = json!(3);
@@ -132,12 +133,12 @@ fn the_state_of_share_groups_has_the_copies_of_transactions_unless_it_has_its_ow
 }
 
 #[test]
-fn a_node_restarts_for_the_users_copies_of_transactions_and_not_for_ours() {
-    let digest = |config: serde_json::Value, kept: fn(&&str) -> bool| {
+fn only_user_set_transaction_replication_causes_a_restart() {
+    let digest = |config: serde_json::Value, keeps_line: fn(&&str) -> bool| {
         let cluster = validated(&cluster(|s| s["config"] = config.clone()), &Observed::default()).unwrap();
         let node = &cluster.nodes[0];
         let properties: String =
-            properties::build(&cluster, node).split_inclusive('\n').filter(kept).collect();
+            properties::build(&cluster, node).split_inclusive('\n').filter(keeps_line).collect();
         stateful_set::build(&cluster, node, &properties, PodIds::Image, None).annotations()[names::TEMPLATE]
             .clone()
     };
@@ -148,7 +149,7 @@ fn a_node_restarts_for_the_users_copies_of_transactions_and_not_for_ours() {
 }
 
 #[test]
-fn the_users_spread_is_in_place_of_ours() {
+fn user_spread_constraints_replace_the_default() {
     let spread = |overrides: serde_json::Value| {
         let (_, workload) = built(|s| s["nodePools"][0]["podOverrides"] = json!({"spec": overrides}));
         let pod = workload.nodes[0].stateful_set.spec.clone().unwrap().template.spec.unwrap();
@@ -163,11 +164,11 @@ fn the_users_spread_is_in_place_of_ours() {
 }
 
 #[test]
-fn who_comes_later_does_not_begin_a_quorum_of_its_own() {
+fn added_controllers_do_not_bootstrap_a_new_quorum() {
     let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
-    let mut kept = claims(&three);
-    kept[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
-    let observed = Observed { claims: kept, ..Observed::default() };
+    let mut pvcs = claims(&three);
+    pvcs[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
+    let observed = Observed { claims: pvcs, ..Observed::default() };
     let five = cluster(|s| s["nodePools"][0]["replicas"] = json!(5));
     let five = validated(&five, &observed).unwrap();
 
@@ -182,15 +183,15 @@ fn who_comes_later_does_not_begin_a_quorum_of_its_own() {
         })
         .collect();
 
-    let first = |id: i32, directory: u8| {
+    let voter = |id: i32, directory: u8| {
         format!("{id}@demo-main-{id}.shop.svc:9090:{}", ottla_api::ids::Uuid::from_bytes([directory; 16]))
     };
-    let initial = format!("--initial-controllers={},{},{}", first(0, 2), first(1, 3), first(2, 4));
+    let initial = format!("--initial-controllers={},{},{}", voter(0, 2), voter(1, 3), voter(2, 4));
     let later = "--no-initial-controllers".to_owned();
     assert_eq!(
         formats,
         [None, Some(initial.clone()), Some(initial), Some(later.clone()), Some(later)],
-        "the late ones of the first three still write all three"
+        "initial voters that format late still list all three"
     );
 
     let bootstrap = property(&workload, 4, "controller.quorum.bootstrap.servers").unwrap();
@@ -198,7 +199,7 @@ fn who_comes_later_does_not_begin_a_quorum_of_its_own() {
 }
 
 #[test]
-fn claims_belong_to_the_cluster_only_while_they_go_with_it() {
+fn the_cluster_owns_pvcs_only_under_the_delete_policy() {
     let owners = |policy: &str| {
         let (foundation, _) = built(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
         foundation.claims[0].owner_references().len()
@@ -209,10 +210,10 @@ fn claims_belong_to_the_cluster_only_while_they_go_with_it() {
 #[test]
 fn a_formatted_node_is_not_formatted_again_and_that_restarts_nothing() {
     let cluster = cluster(|_| {});
-    let mut kept = claims(&cluster);
-    let new = validated(&cluster, &Observed { claims: kept.clone(), ..Observed::default() }).unwrap();
-    kept[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
-    let old = validated(&cluster, &Observed { claims: kept, ..Observed::default() }).unwrap();
+    let mut pvcs = claims(&cluster);
+    let new = validated(&cluster, &Observed { claims: pvcs.clone(), ..Observed::default() }).unwrap();
+    pvcs[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
+    let old = validated(&cluster, &Observed { claims: pvcs, ..Observed::default() }).unwrap();
 
     let sets = [new, old].map(|c| workload(&c, &Observed::default(), &ports()).nodes.remove(0).stateful_set);
     let inits = sets
@@ -223,13 +224,13 @@ fn a_formatted_node_is_not_formatted_again_and_that_restarts_nothing() {
 }
 
 #[test]
-fn clients_are_told_the_override_or_the_mapped_port() {
+fn advertises_the_override_or_the_assigned_node_port() {
     let (_, workload) = built(|s| {
         s["listeners"][1]["advertised"] = json!([{"node": 0, "host": "127.0.0.1", "nodePort": 32093}]);
     });
     assert!(
         advertised(&workload).contains("EXTERNAL://127.0.0.1:31001"),
-        "the port that Kubernetes says it has"
+        "the port that Kubernetes assigned"
     );
 
     let (_, workload) = built(|s| {
@@ -243,10 +244,11 @@ fn clients_are_told_the_override_or_the_mapped_port() {
 
 /// The advertised listeners of node 0 at startup, in a cluster that prefers external IPs. Its pod is
 /// scheduled on `kube_node`, and its ConfigMap has the addresses `before`.
-fn told_with(node: Option<&str>, before: Option<&str>) -> String {
-    let asked = cluster(|s| s["listeners"][1]["preferredAddressTypes"] = json!(["ExternalIP"]));
-    let cluster = validated(&asked, &Observed::default()).unwrap();
-    let pod = json!({"metadata": {"name": "demo-main-0-0"}, "spec": {"containers": [], "nodeName": node}});
+fn told_with(kube_node: Option<&str>, before: Option<&str>) -> String {
+    let resource = cluster(|s| s["listeners"][1]["preferredAddressTypes"] = json!(["ExternalIP"]));
+    let cluster = validated(&resource, &Observed::default()).unwrap();
+    let pod =
+        json!({"metadata": {"name": "demo-main-0-0"}, "spec": {"containers": [], "nodeName": kube_node}});
     let map =
         json!({"metadata": {"name": "demo-main-0"}, "data": {names::ADDRESSES: before.unwrap_or_default()}});
     let observed = Observed {
@@ -265,7 +267,7 @@ fn told_with(node: Option<&str>, before: Option<&str>) -> String {
 }
 
 #[test]
-fn a_pod_is_started_with_the_address_of_its_likely_machine() {
+fn a_pod_starts_with_the_address_of_its_likely_kubernetes_node() {
     assert!(told_with(Some("m0"), None).contains("EXTERNAL://203.0.113.2:31001"));
     assert!(told_with(None, None).contains("EXTERNAL://[${env:HOST_IP}]:31001"));
     assert_eq!(told_with(None, Some("EXTERNAL://198.51.100.9:31001")), "EXTERNAL://198.51.100.9:31001");
@@ -281,7 +283,7 @@ fn a_change_of_address_changes_no_pod() {
         (advertised(&workload).to_owned(), stateful_sets(&workload).iter().map(template).collect::<Vec<_>>())
     };
 
-    let (told, before) = sets(&|_| {}, ports());
+    let (original, before) = sets(&|_| {}, ports());
     let moved = Addresses::node_ports([("demo-main-0-external", 32_001)]);
     let overridden = json!([{"node": 0, "host": "a", "annotations": {"dns": "a"}}]);
     for (now, after) in [
@@ -289,25 +291,26 @@ fn a_change_of_address_changes_no_pod() {
         sets(&|_| {}, Addresses::default()),
         sets(&|s| s["listeners"][1]["advertised"] = overridden.clone(), ports()),
     ] {
-        assert_ne!(told, now);
+        assert_ne!(original, now);
         assert_eq!(before, after);
     }
 }
 
 #[test]
-fn new_controllers_find_those_whose_place_they_take() {
+fn new_controllers_bootstrap_from_the_controllers_they_replace() {
     let (_, before) = built(|s| s["nodePools"][0]["name"] = json!("old"));
     let after = validated(&cluster(apart), &Observed::default()).unwrap();
     let observed = Observed { stateful_sets: stateful_sets(&before), ..Observed::default() };
-    let [with, without] = [observed, Observed::default()].map(|it| workload(&after, &it, &ports()));
+    let [with, without] =
+        [observed, Observed::default()].map(|observed| workload(&after, &observed, &ports()));
 
     let line = |workload: &Workload| property(workload, 0, "controller.quorum.bootstrap.servers").unwrap();
     assert_eq!(line(&with), format!("{},demo-old-0.shop.svc:9090", line(&without)));
-    assert_eq!(stateful_sets(&with), stateful_sets(&without), "no pod is another one for it");
+    assert_eq!(stateful_sets(&with), stateful_sets(&without), "no pod template changes");
 }
 
 #[test]
-fn services_carry_what_is_asked_for_them() {
+fn services_get_the_configured_metadata_and_traffic_policy() {
     let (foundation, _) = built(|s| {
         s["listeners"][1] = json!({
             "name": "external", "port": 9094, "type": "loadbalancer", "externalTrafficPolicy": "Local",
@@ -322,8 +325,8 @@ fn services_carry_what_is_asked_for_them() {
         assert_eq!((&*service.annotations()["class"], &*service.annotations()["dns"]), ("a", dns));
         assert_eq!(service.labels()["team"], "shop");
         let spec = service.spec.as_ref().unwrap();
-        let has = (spec.type_.as_deref(), spec.external_traffic_policy.as_deref());
-        assert_eq!(has, (Some("LoadBalancer"), Some("Local")));
+        let actual = (spec.type_.as_deref(), spec.external_traffic_policy.as_deref());
+        assert_eq!(actual, (Some("LoadBalancer"), Some("Local")));
     }
 }
 
@@ -337,7 +340,7 @@ fn a_listener_without_an_address_is_bound_and_not_registered() {
 }
 
 #[test]
-fn the_users_node_ports_are_asked_for() {
+fn services_request_the_configured_node_ports() {
     let (foundation, _) = built(|s| {
         s["listeners"][1]["nodePort"] = json!(32092);
         s["listeners"][1]["advertised"] = json!([{"node": 0, "nodePort": 32093}]);
@@ -378,11 +381,11 @@ fn overrides_merge_by_name() {
 }
 
 #[test]
-fn ids_are_left_to_a_platform_that_has_its_own() {
+fn user_ids_are_omitted_if_the_platform_assigns_them() {
     let pod = |pod_ids: PodIds| {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
-        let there = Observed { pod_ids, ..Observed::default() };
-        workload(&cluster, &there, &ports()).nodes[0]
+        let observed = Observed { pod_ids, ..Observed::default() };
+        workload(&cluster, &observed, &ports()).nodes[0]
             .stateful_set
             .spec
             .clone()
@@ -392,60 +395,60 @@ fn ids_are_left_to_a_platform_that_has_its_own() {
             .unwrap()
     };
 
-    for (by, expected) in [(PodIds::Image, Some(65532)), (PodIds::Platform, None)] {
-        let security = pod(by).security_context.unwrap();
+    for (source, expected) in [(PodIds::Image, Some(65532)), (PodIds::Platform, None)] {
+        let security = pod(source).security_context.unwrap();
         assert_eq!([security.run_as_user, security.run_as_group, security.fs_group], [expected; 3]);
-        assert_eq!(security.run_as_non_root, Some(true), "the image's user is none of a name");
+        assert_eq!(security.run_as_non_root, Some(true), "the image's user is numeric");
     }
 
     let containers = |pod: PodSpec| pod.containers.into_iter().chain(pod.init_containers.unwrap_or_default());
     let fixed = containers(pod(PodIds::Platform))
-        .filter(|it| it.security_context.as_ref().unwrap().run_as_user.is_some());
+        .filter(|container| container.security_context.as_ref().unwrap().run_as_user.is_some());
     assert_eq!(fixed.count(), 0);
 }
 
 #[test]
-fn every_container_asks_and_the_pod_for_no_more_than_the_broker() {
-    let asked = |resources: serde_json::Value, overrides: serde_json::Value| {
+fn the_format_container_inherits_the_broker_resources() {
+    let resources_of = |resources: serde_json::Value, overrides: serde_json::Value| {
         let (_, workload) = built(|s| {
             s["resources"] = resources;
             s["nodePools"][0]["podOverrides"] = overrides;
         });
         let pod = workload.nodes[0].stateful_set.spec.clone().unwrap().template.spec.unwrap();
         let all = pod.init_containers.unwrap().into_iter().chain(pod.containers);
-        all.map(|it| json!(it.resources)).collect::<Vec<_>>()
+        all.map(|container| json!(container.resources)).collect::<Vec<_>>()
     };
 
-    let least = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
-    assert_eq!(asked(json!({}), json!({})), [least.clone(), least]);
+    let minimum = json!({"requests": {"cpu": "100m", "memory": "128Mi"}});
+    assert_eq!(resources_of(json!({}), json!({})), [minimum.clone(), minimum]);
 
     let own = json!({"requests": {"cpu": "1"}, "limits": {"memory": "1Gi"}});
     let of_broker = json!({"spec": {"containers": [{"name": "broker", "resources": own}]}});
-    assert_eq!(asked(json!({}), of_broker), [own.clone(), own.clone()]);
+    assert_eq!(resources_of(json!({}), of_broker), [own.clone(), own.clone()]);
 
     let less = json!({"requests": {"cpu": "10m"}});
     let of_format = json!({"spec": {"initContainers": [{"name": "format", "resources": less}]}});
     let both = json!({"requests": {"cpu": "10m"}, "limits": {"memory": "1Gi"}});
-    assert_eq!(asked(own.clone(), of_format), [both, own]);
+    assert_eq!(resources_of(own.clone(), of_format), [both, own]);
 }
 
 #[test]
-fn more_nodes_make_no_difference_to_one_that_runs() {
+fn scaling_up_keeps_the_digests_of_existing_nodes() {
     let sized = |replicas: i32| cluster(|s| s["nodePools"][0]["replicas"] = json!(replicas));
-    let made = |replicas: i32, observed: &Observed| {
+    let render = |replicas: i32, observed: &Observed| {
         let cluster = validated(&sized(replicas), &Observed::default()).unwrap();
         stateful_sets(&workload(&cluster, observed, &ports()))
     };
-    let three = Observed { stateful_sets: made(3, &Observed::default()), ..Observed::default() };
+    let three = Observed { stateful_sets: render(3, &Observed::default()), ..Observed::default() };
 
-    let marks =
-        |sets: &[StatefulSet]| sets.iter().take(3).map(|it| it.annotations().clone()).collect::<Vec<_>>();
-    assert_eq!(marks(&made(4, &three)), marks(&three.stateful_sets));
-    assert_eq!(marks(&made(4, &Observed::default())), marks(&three.stateful_sets));
+    let digests =
+        |sets: &[StatefulSet]| sets.iter().take(3).map(|set| set.annotations().clone()).collect::<Vec<_>>();
+    assert_eq!(digests(&render(4, &three)), digests(&three.stateful_sets));
+    assert_eq!(digests(&render(4, &Observed::default())), digests(&three.stateful_sets));
 }
 
 #[test]
-fn a_pod_of_the_first_releases_is_known_by_the_digest_that_it_has() {
+fn keeps_the_digest_of_a_pod_from_an_early_release() {
     let cluster =
         validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(3)), &Observed::default()).unwrap();
     let node = &cluster.nodes[0];
@@ -471,7 +474,7 @@ fn a_pod_of_the_first_releases_is_known_by_the_digest_that_it_has() {
 }
 
 #[test]
-fn what_changes_a_running_pod_changes_its_digest() {
+fn only_changes_to_the_running_pod_change_its_digest() {
     let digest = |change: &dyn Fn(&mut serde_json::Value)| {
         built(change).1.nodes[0].stateful_set.annotations()[names::TEMPLATE].clone()
     };

@@ -52,7 +52,7 @@ type Watched<K> = BoxStream<'static, watcher::Result<K>>;
 pub fn run(
     context: Arc<Context>,
     namespace: Option<&str>,
-    again: impl Stream<Item = ()> + Send + 'static,
+    resync: impl Stream<Item = ()> + Send + 'static,
     stop: CancellationToken,
 ) -> (Store<Guarded>, impl Future<Output = ()>) {
     let client = context.writer.client().clone();
@@ -72,7 +72,7 @@ pub fn run(
         .watches_stream(watch_children::<PodDisruptionBudget>(&client, namespace), parent)
         .watches_stream(watch_children::<NetworkPolicy>(&client, namespace), parent)
         .watches_stream(watch_children::<Pod>(&client, namespace), parent)
-        .reconcile_all_on(again)
+        .reconcile_all_on(resync)
         .reconcile_on(changed)
         .graceful_shutdown_on(stop.cancelled_owned());
 
@@ -91,8 +91,8 @@ fn watch_children<K>(client: &Client, namespace: Option<&str>) -> Watched<Partia
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Send + 'static,
 {
-    let ours = watcher::Config::default().labels(&names::any_cluster_selector()).page_size(100);
-    retried(watcher(api::<PartialObjectMeta<K>>(client, namespace), ours).touched_objects())
+    let config = watcher::Config::default().labels(&names::any_cluster_selector()).page_size(100);
+    retried(watcher(api::<PartialObjectMeta<K>>(client, namespace), config).touched_objects())
 }
 
 /// Gives a watch its own backoff, and hides its errors from the controller. The controller has one backoff
@@ -107,7 +107,7 @@ where
             "watch of Kubernetes resources failed; will retry"
         );
     };
-    watch.default_backoff().inspect_err(log).filter(|it| future::ready(it.is_ok())).boxed()
+    watch.default_backoff().inspect_err(log).filter(|event| future::ready(event.is_ok())).boxed()
 }
 
 /// Drops the state of a deleted cluster. Each of its garbage-collected children triggers a reconciliation,
@@ -175,8 +175,8 @@ async fn pass_and_report(
 ) -> Result<Action, ReconcileError> {
     let mut observed = Observed::default();
     match pass(&mut cluster, rejected, &mut observed, context).await {
-        Ok(again) => Ok(Action::requeue(again)),
-        Err(why) => reporting::interrupted(&cluster, &observed, why, context).await,
+        Ok(requeue_after) => Ok(Action::requeue(requeue_after)),
+        Err(cause) => reporting::interrupted(&cluster, &observed, cause, context).await,
     }
 }
 
@@ -219,8 +219,10 @@ async fn pass(
     act::kubectl::respond(cluster, context).await;
 
     *observed = observe::observe(cluster, context).await?;
-    if let Some(it) = cluster.spec.adoption.as_ref().filter(|it| it.phase == AdoptionPhase::Migrating) {
-        return Box::pin(super::adoption::reconcile(cluster, it, observed, context)).await;
+    if let Some(adoption) =
+        cluster.spec.adoption.as_ref().filter(|adoption| adoption.phase == AdoptionPhase::Migrating)
+    {
+        return Box::pin(super::adoption::reconcile(cluster, adoption, observed, context)).await;
     }
 
     // A running cluster needs these even if its spec is rejected.
@@ -229,18 +231,18 @@ async fn pass(
     let volumes = volumes::look_after(cluster, observed, context).await;
 
     let (wanted, rejected) = choose_spec(cluster, rejected, observed, context).await?;
-    let (rejection, why) = rejected.unzip();
+    let (rejection, cause) = rejected.unzip();
 
     dynamic_config::note(cluster, &wanted, context).await.map_err(ReconcileError::from)?;
     let done = act::carry_out(&wanted, observed, cluster, context).await?;
 
     let findings = Findings { rejection, ..Findings::new(cluster, &wanted, observed, &done) };
-    let again = status::tell(findings, volumes, context).await.map_err(ReconcileError::from)?;
-    match why {
-        None => Ok(again),
+    let requeue_after = status::tell(findings, volumes, context).await.map_err(ReconcileError::from)?;
+    match cause {
+        None => Ok(requeue_after),
         Some(Interruption::Unchecked(error)) => Err(ReconcileError::from(error).into()),
         // A missing Secret may appear, and no watch reports that.
-        Some(_) => Ok(again.min(reporting::UNDER_WAY)),
+        Some(_) => Ok(requeue_after.min(reporting::UNDER_WAY)),
     }
 }
 
@@ -253,16 +255,16 @@ async fn choose_spec(
 ) -> Result<(ValidatedCluster, Option<(Rejection, Interruption)>), Interruption> {
     let current = match rejected {
         None => current_spec(cluster, observed, context).await,
-        Some(why) => Err(why.into()),
+        Some(cause) => Err(cause.into()),
     };
-    let why = match current {
+    let cause = match current {
         Ok(wanted) => return Ok((wanted, None)),
-        Err(why) => why,
+        Err(cause) => cause,
     };
 
-    match last_valid_spec(cluster, observed, &why, context).await {
-        Some((wanted, rejection)) => Ok((wanted, Some((rejection, why)))),
-        None => Err(why),
+    match last_valid_spec(cluster, observed, &cause, context).await {
+        Some((wanted, rejection)) => Ok((wanted, Some((rejection, cause)))),
+        None => Err(cause),
     }
 }
 
@@ -281,14 +283,14 @@ async fn current_spec(
 async fn last_valid_spec(
     cluster: &KafkaCluster,
     observed: &Observed,
-    why: &Interruption,
+    cause: &Interruption,
     context: &Context,
 ) -> Option<(ValidatedCluster, Rejection)> {
     if Bug::CertificateLoadedLate.is_injected() || Bug::InvalidSpecStopsRenewal.is_injected() {
         return None;
     }
 
-    let (reason, message) = why.rejection()?;
+    let (reason, message) = cause.rejection()?;
     let last = spec_record::read(cluster, observed, context).await.ok()??;
     let wanted = accept_spec(&last, SpecSource::LastValid, observed, context).await.ok()?;
     Some((wanted, Rejection { reason, message, last_valid: last.metadata.generation }))
@@ -335,7 +337,7 @@ async fn accept_spec(
             Ok(keys) => check::configuration::judge_by_kinds(&new_settings, &keys)?,
             // It has passed this check before, and applying it may be what makes the broker reachable again.
             Err(Interruption::Unchecked(_)) if source == SpecSource::LastValid => {}
-            Err(why) => return Err(why),
+            Err(cause) => return Err(cause),
         }
     }
     check_workload(cluster, &mut candidate.wanted, observed, context).await?;
@@ -390,7 +392,7 @@ async fn apply_network_policies(
     // An unchecked spec may yet be rejected. Its policies would then alternate with the last valid ones.
     let validate = |last| spec::validate(&last, observed, &context.default_image, ids::random).ok();
     let last = spec_record::read(cluster, observed, context).await?;
-    let last = last.filter(|it| check_policy(it, context).is_ok()).and_then(validate);
+    let last = last.filter(|last| check_policy(last, context).is_ok()).and_then(validate);
 
     act::apply::network_policies(last.as_ref().unwrap_or(wanted), observed, context).await?;
     Ok(())

@@ -13,7 +13,7 @@ use ottla_api::{
 pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed) -> Result<(), Invalid> {
     let invalid = |reason| Err(Invalid::Spec { field: "spec.adoption".to_owned(), reason });
     let Some(adoption) = &cluster.spec.adoption else {
-        return match observed.claims.iter().find(|it| it.annotations().contains_key(names::ADOPTED_AS)) {
+        return match observed.claims.iter().find(|pvc| pvc.annotations().contains_key(names::ADOPTED_AS)) {
             None => Ok(()),
             Some(claim) => invalid(format!(
                 "is missing, but PVC {} was adopted: create the KafkaCluster from the manifest that you \
@@ -24,11 +24,12 @@ pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed)
     };
 
     let is_inherited = |node: &Node| {
-        let has_data = node.volumes.iter().all(|it| it.directory.formatted && it.sub_path.is_some());
+        let has_data =
+            node.volumes.iter().all(|volume| volume.directory.formatted && volume.sub_path.is_some());
         has_data
             && adoption
                 .node(&node.pool, node.id.0)
-                .is_some_and(|it| it.controller_address.is_some() == node.is_controller())
+                .is_some_and(|adopted| adopted.controller_address.is_some() == node.is_controller())
     };
     let is_same = nodes.len() == adoption.nodes.len() && nodes.iter().all(is_inherited);
     if adoption.phase == AdoptionPhase::Migrating && !(is_same && cluster.spec.mode == Mode::Running) {
@@ -51,7 +52,7 @@ pub(super) fn warning(cluster: &KafkaCluster) -> Option<String> {
 impl ValidatedCluster {
     /// The adoption, until it is committed.
     pub fn pending_adoption(&self) -> Option<&Adoption> {
-        self.adoption.as_ref().filter(|it| it.is_pending())
+        self.adoption.as_ref().filter(|adoption| adoption.is_pending())
     }
 
     /// What a node has inherited.
@@ -61,18 +62,20 @@ impl ValidatedCluster {
 
     /// Kafka's name of the controller listener.
     pub fn controller_listener(&self) -> &str {
-        self.adoption.as_ref().map_or("CONTROLLER", |it| &it.controller_listener)
+        self.adoption.as_ref().map_or("CONTROLLER", |adoption| &adoption.controller_listener)
     }
 
     /// Kafka's name of the inter-broker listener.
     pub fn replication_listener(&self) -> &str {
-        self.adoption.as_ref().map_or("REPLICATION", |it| &it.replication_listener)
+        self.adoption.as_ref().map_or("REPLICATION", |adoption| &adoption.replication_listener)
     }
 
     /// The address under which other nodes know a controller.
     pub fn voter_address(&self, node: &Node) -> String {
-        let old =
-            self.pending_adoption().and(self.adopted(node)).and_then(|it| it.controller_address.clone());
+        let old = self
+            .pending_adoption()
+            .and(self.adopted(node))
+            .and_then(|adopted| adopted.controller_address.clone());
         old.unwrap_or_else(|| names::voter_address(&node.name, &self.namespace))
     }
 }

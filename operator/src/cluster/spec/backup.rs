@@ -64,8 +64,8 @@ pub struct BackupChoice {
 impl AppliedBackup {
     /// The stores that brokers mount.
     pub fn stores(&self) -> impl Iterator<Item = (StorePurpose, &AppliedStore)> {
-        let backup = self.backup.iter().map(|it| (StorePurpose::Backup, &it.store));
-        backup.chain(self.restore.iter().map(|it| (StorePurpose::Restore, &it.store)))
+        let backup = self.backup.iter().map(|backup| (StorePurpose::Backup, &backup.store));
+        backup.chain(self.restore.iter().map(|restore| (StorePurpose::Restore, &restore.store)))
     }
 
     /// The properties of the stores alone.
@@ -79,7 +79,8 @@ impl AppliedBackup {
         let flag = |is_set: bool| is_set.then(|| "true".to_owned());
 
         let backup = self.backup.iter().flat_map(|WithStore { spec, .. }| {
-            let excluded: Vec<_> = spec.exclude_topics.iter().map(|it| format!("(?:{it})")).collect();
+            let excluded: Vec<_> =
+                spec.exclude_topics.iter().map(|pattern| format!("(?:{pattern})")).collect();
             [
                 ("ottla.backup.enable", flag(true)),
                 ("ottla.backup.retention.ms", millis(&spec.retention)),
@@ -116,7 +117,7 @@ pub fn restore_target(restore: &RestoreSpec) -> String {
 /// A value is invalid, or the restore would meet existing data.
 pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observed) -> Result<(), Invalid> {
     let invalid = |field: &str, reason: String| Invalid::Spec { field: field.to_owned(), reason };
-    for pattern in resource.spec.backup.iter().flat_map(|it| &it.exclude_topics) {
+    for pattern in resource.spec.backup.iter().flat_map(|backup| &backup.exclude_topics) {
         let invalid = |reason| invalid("spec.backup.excludeTopics", format!("{pattern:?}: {reason}"));
         if pattern.contains("${") || (pattern.contains(',') && !pattern.contains('{')) {
             return Err(invalid("give each expression its own list item, without variables".to_owned()));
@@ -131,8 +132,8 @@ pub fn check(resource: &KafkaCluster, applied: &AppliedBackup, observed: &Observ
 
     let target = restore_target(restore);
     let is_known = applied.restore.is_some()
-        || observed.claims.iter().any(|it| it.annotations().get(names::RESTORE_TARGET) == Some(&target));
-    match observed.claims.iter().find(|it| !is_known && it.annotations().contains_key(names::FORMATTED)) {
+        || observed.claims.iter().any(|pvc| pvc.annotations().get(names::RESTORE_TARGET) == Some(&target));
+    match observed.claims.iter().find(|pvc| !is_known && pvc.annotations().contains_key(names::FORMATTED)) {
         Some(claim) => Err(Invalid::RestoreOverData(claim.name_any())),
         None => Ok(()),
     }
@@ -152,7 +153,8 @@ pub fn resolve(
     // Otherwise a manifest without the field would turn a pending restore into an empty cluster.
     let needs_restore = reads_other || (!is_restored && resource.spec.restore.is_none());
 
-    let backup = backup.map(|it| it.map(|it| with_shared_store(it, cluster, resource, &applied)));
+    let backup = backup
+        .map(|requested| requested.map(|backup| with_shared_store(backup, cluster, resource, &applied)));
     let mut chosen = AppliedBackup {
         backup: choose(cluster, "spec.backup", backup, applied.backup.as_ref(), needs_backup)?,
         restore: choose(cluster, "spec.restore", restore, applied.restore.as_ref(), needs_restore)?,
@@ -177,14 +179,14 @@ pub fn resolve(
 
     chosen.stores().try_for_each(|(_, store)| tiering::check_service_accounts(cluster, store))?;
     cluster.brokers().try_for_each(|node| tiering::check_config(cluster, resource, node, objection))?;
-    if chosen.restore.as_ref().is_some_and(|it| it.spec.retention_hold.is_some()) {
+    if chosen.restore.as_ref().is_some_and(|restore| restore.spec.retention_hold.is_some()) {
         cluster
             .brokers()
             .try_for_each(|node| tiering::check_config(cluster, resource, node, hold_conflict))?;
     }
 
     let rendered = json!([chosen.properties(), Vec::from_iter(chosen.stores().map(|(_, store)| store))]);
-    for node in cluster.nodes.iter_mut().filter(|it| it.is_broker()) {
+    for node in cluster.nodes.iter_mut().filter(|node| node.is_broker()) {
         node.request = digest(&json!([node.request, rendered]));
     }
 
@@ -216,7 +218,8 @@ fn with_shared_store(
     resource: &KafkaCluster,
     applied: &AppliedBackup,
 ) -> WithStore<BackupSpec> {
-    let is_shared = resource.spec.tiered_storage.as_ref().is_some_and(|it| it.store == backup.spec.store);
+    let is_shared =
+        resource.spec.tiered_storage.as_ref().is_some_and(|tiered| tiered.store == backup.spec.store);
     let is_refused = matches!(cluster.store_problem, Some(StoreProblem::ChangeRefused { .. }));
     if let Some(old) = applied.backup.as_ref().filter(|_| is_shared && is_refused) {
         backup.store.clone_from(&old.store);
@@ -234,7 +237,7 @@ fn choose<T: Clone>(
     let Some(applied) = applied else { return Ok(requested?) };
 
     // A new endpoint or new credentials may be what lets the download finish.
-    let objects = |it: &WithStore<T>| (it.store.bucket(), it.store.base_prefix());
+    let objects = |settings: &WithStore<T>| (settings.store.bucket(), settings.store.base_prefix());
     match requested {
         Ok(new) if !is_needed || new.as_ref().map(objects) == Some(objects(applied)) => return Ok(new),
         Ok(_) => cluster

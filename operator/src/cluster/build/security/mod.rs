@@ -34,9 +34,9 @@ impl SecurityFile {
     /// that the user's values take effect.
     pub fn of(cluster: &ValidatedCluster, node: &Node) -> Self {
         let mut file = Self::default();
-        let own = [cluster.replication_listener(), cluster.controller_listener()]
+        let internal = [cluster.replication_listener(), cluster.controller_listener()]
             .map(|name| format!("{name}:PLAINTEXT"));
-        let mut protocols = Vec::from(own);
+        let mut protocols = Vec::from(internal);
         for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
             protocols.push(format!(
                 "{}:{}",
@@ -54,12 +54,12 @@ impl SecurityFile {
         if cluster.has(protections::NODES, Stage::Enforced) {
             file.set(names::PLAINTEXT_BETWEEN_NODES, "false");
         }
-        if node.container().is_some_and(|it| it.env_from.iter().flatten().next().is_some()) {
+        if node.container().is_some_and(|container| container.env_from.iter().flatten().next().is_some()) {
             file.pin_defaults(cluster, node);
         }
 
-        let asked = configuration::fixed(cluster, node);
-        file.0.retain(|key, _| !asked.contains_key(key.as_str()));
+        let user_config = configuration::fixed(cluster, node);
+        file.0.retain(|key, _| !user_config.contains_key(key.as_str()));
         file
     }
 
@@ -119,17 +119,19 @@ impl SecurityFile {
         let inherited = || old.value(PROTOCOLS).unwrap_or_default().split(',');
         let own = self.value(PROTOCOLS).unwrap_or_default().split(',');
         let pairs = own.map(|pair| {
-            inherited().find(|it| it.split(':').next() == pair.split(':').next()).unwrap_or(pair)
+            inherited().find(|old_pair| old_pair.split(':').next() == pair.split(':').next()).unwrap_or(pair)
         });
         let protocols = Vec::from_iter(pairs).join(",");
         self.set(PROTOCOLS, &protocols);
 
-        let prefixes: Vec<_> =
-            self.listeners().map(|it| key_of(&it, "")).chain(["sasl.mechanism.".to_owned()]).collect();
-        let lines = old
-            .0
-            .iter()
-            .filter(|(key, _)| key.contains("sasl.") && prefixes.iter().any(|it| key.starts_with(it)));
+        let prefixes: Vec<_> = self
+            .listeners()
+            .map(|listener| key_of(&listener, ""))
+            .chain(["sasl.mechanism.".to_owned()])
+            .collect();
+        let lines = old.0.iter().filter(|(key, _)| {
+            key.contains("sasl.") && prefixes.iter().any(|prefix| key.starts_with(prefix))
+        });
         self.0.extend(lines.map(|(key, line)| (key.clone(), line.clone())));
 
         if old.0.is_empty() || old.value(names::PLAINTEXT_BETWEEN_NODES).is_some() {
@@ -159,7 +161,7 @@ impl SecurityFile {
         if !mechanisms.is_empty() {
             set("sasl.enabled.mechanisms", &mechanisms.join(","));
         }
-        let oauth = listener.authentication.iter().flat_map(|it| &it.oauth);
+        let oauth = listener.authentication.iter().flat_map(|authentication| &authentication.oauth);
         oauth.flat_map(of_provider).for_each(|(key, value)| set(key, value));
 
         for (lack, key) in PERMISSIVE_KEYS {

@@ -32,9 +32,11 @@ fn external() -> ListenerName {
 }
 
 #[test]
-fn a_broker_asks_for_what_the_spec_says() {
-    let open = understood(|_| {});
-    assert!(open.tls.is_empty() && open.sasl.listeners.is_empty() && open.authorizer.is_none());
+fn the_broker_config_matches_the_security_spec() {
+    let unsecured = understood(|_| {});
+    assert!(
+        unsecured.tls.is_empty() && unsecured.sasl.listeners.is_empty() && unsecured.authorizer.is_none()
+    );
 
     let encrypted = understood(|spec| spec["listeners"][1]["tls"] = json!(true));
     assert_eq!((encrypted.tls[&external()].client_auth, encrypted.authorizer), (ClientAuth::None, None));
@@ -43,16 +45,16 @@ fn a_broker_asks_for_what_the_spec_says() {
     for (type_, mechanism) in
         [("scram-sha-256", Mechanism::ScramSha256), ("scram-sha-512", Mechanism::ScramSha512)]
     {
-        let closed = understood(|spec| close(spec, type_));
-        let sasl = &closed.sasl.listeners[&external()];
+        let secured = understood(|spec| close(spec, type_));
+        let sasl = &secured.sasl.listeners[&external()];
         assert!(sasl.mechanisms.keys().eq([&mechanism]) && !sasl.takes_anonymous);
-        assert!(!closed.tls[&external()].takes_plain_text && !closed.takes_plain_text_from_nodes);
-        assert_eq!(closed.authorizer.unwrap().super_users, ["User:zoë", "User:CN=ops\nx=y"]);
+        assert!(!secured.tls[&external()].takes_plain_text && !secured.takes_plain_text_from_nodes);
+        assert_eq!(secured.authorizer.unwrap().super_users, ["User:zoë", "User:CN=ops\nx=y"]);
     }
 }
 
 #[test]
-fn on_trial_a_broker_refuses_nobody() {
+fn permissive_mode_rejects_no_client() {
     let config = understood(|spec| {
         close(spec, "oauth");
         let provider = json!({"issuer": "us", "audience": "kafka", "jwksUrl": "file:/keys"});
@@ -67,19 +69,19 @@ fn on_trial_a_broker_refuses_nobody() {
 }
 
 #[test]
-fn closing_changes_no_pod_and_latches_releases_that_would_stay_open() {
-    let [open, closed] = [wanted(|_| {}), wanted(|spec| close(spec, "tls"))].map(|cluster| {
+fn enabling_security_restarts_no_pod_and_makes_old_releases_fail_closed() {
+    let [unsecured, secured] = [wanted(|_| {}), wanted(|spec| close(spec, "tls"))].map(|cluster| {
         let node = workload(&cluster, &Observed::default(), &Addresses::default()).nodes.remove(0);
         let file = &node.config_map.data.unwrap()[names::CONFIG_FILE];
         let is_latched = file.contains(AUTHORIZER) && file.contains(&path(names::SECURITY_FILE));
         (node.stateful_set.annotations()[names::TEMPLATE].clone(), is_latched)
     });
 
-    assert_eq!((open.0, open.1, closed.1), (closed.0, false, true));
+    assert_eq!((unsecured.0, unsecured.1, secured.1), (secured.0, false, true));
 }
 
 #[test]
-fn a_listener_that_leaves_stays_closed_as_long_as_it_is_bound() {
+fn a_removed_listener_stays_secured_while_it_is_bound() {
     let file = |cluster: ValidatedCluster| SecurityFile::of(&cluster, &cluster.nodes[0]);
     let before = SecurityFile::read(&file(wanted(|spec| close(spec, "tls"))).to_string());
 
@@ -93,7 +95,7 @@ fn a_listener_that_leaves_stays_closed_as_long_as_it_is_bound() {
 }
 
 #[test]
-fn what_the_user_says_about_a_listener_holds() {
+fn user_listener_properties_take_precedence() {
     let config = understood(|spec| {
         spec["listeners"][1]["tls"] = json!(true);
         spec["config"]["listener.name.external.ssl.keystore.location"] = json!("/etc/own/both.pem");
@@ -119,7 +121,7 @@ fn variables_from_env_from_cannot_open_a_secured_listener() {
 
     // The variables that the kubelet would add.
     let variables = ["ANONYMOUS", "PLAINTEXT"].map(
-        |it| json!({"name": format!("KAFKA_LISTENER_NAME_EXTERNAL_OTTLA_{it}_ENABLE"), "value": "true"}),
+        |kind| json!({"name": format!("KAFKA_LISTENER_NAME_EXTERNAL_OTTLA_{kind}_ENABLE"), "value": "true"}),
     );
     cluster.nodes[0].pods.env = serde_json::from_value(json!(variables)).unwrap();
     let config = of_node(&cluster, &cluster.nodes[0]).unwrap();

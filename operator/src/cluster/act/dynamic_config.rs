@@ -1,4 +1,5 @@
-//! Asks running brokers what they have, sets what differs, and looks until all of them have it.
+//! Reads the dynamic configuration of running nodes, applies the differences, and waits until they take
+//! effect.
 
 use crate::{
     cluster::{
@@ -29,36 +30,35 @@ use std::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-/// For each question. Who does not answer in time is asked again in the next pass.
+/// A request that times out is retried in the next reconciliation.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// How long a change is followed until all brokers have it.
+/// How long to wait for a change to reach all brokers.
 const SETTLING: Duration = Duration::from_secs(3);
-/// Between two looks.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Why the configuration is not in effect: it will be.
+/// Condition reason: the configuration is not in effect yet.
 pub const PENDING: &str = "ConfigurationPending";
-/// The same: a broker that is ready does not answer.
+/// Condition reason: a ready broker is unreachable.
 pub const UNREACHED: &str = "BrokerUnreached";
 
-/// What came of it.
+/// The result of applying the dynamic configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configured {
-    /// What the spec has set, or may have set, in running brokers.
+    /// The dynamic properties and loggers that the operator has set, or may have set, from the spec.
     pub record: LiveStatus,
-    /// What was changed, for people.
+    /// Human-readable descriptions of the changes.
     pub news: Vec<String>,
-    /// The metadata is not known, so nobody tells when somebody else changes the configuration: it is polled.
+    /// The metadata is unavailable, so external configuration changes must be detected by polling.
     pub is_polled: bool,
-    /// Why not everything is in effect: reason and message.
+    /// The reason and message if part of the configuration is not in effect.
     pub lacks: Option<(&'static str, String)>,
 }
 
-/// Notes in the status what the spec is about to set, before it is set. What is not noted would never be
-/// taken back.
+/// Records in the status which properties are about to be set. This must come first, because an unrecorded
+/// property would never be reset.
 ///
 /// # Errors
-/// When it cannot be written.
+/// The status cannot be written.
 pub async fn note(
     object: &mut KafkaCluster,
     cluster: &ValidatedCluster,
@@ -69,18 +69,19 @@ pub async fn note(
     if record == status.live {
         return Ok(());
     }
+
     status.live = record;
     context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &status).await?;
     object.status = Some(status);
     Ok(())
 }
 
-/// What was noted as set in running brokers.
+/// The dynamic settings that the status records as applied.
 fn live(resource: &KafkaCluster) -> LiveStatus {
     resource.status.as_ref().map(|it| it.live.clone()).unwrap_or_default()
 }
 
-/// Sets what differs. Where nothing was noted nobody is asked.
+/// Applies the differences. Sends no requests if the status records no dynamic settings.
 pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -93,15 +94,17 @@ pub async fn carry_out(
     if record.is_empty() || cluster.mode == Mode::Paused {
         return Configured { record: record.clone(), ..Configured::default() };
     }
+
     let ready = |node: &&Node| {
         let name = names::pod(&node.name);
         observed.pods.iter().any(|p| p.name_any() == name && pod::is_ready(p))
     };
-    // Controllers alone have nothing but levels of loggers.
+    // For dedicated controllers, only log levels are dynamic.
     let concerned: Vec<_> =
         cluster.nodes.iter().filter(|n| n.is_broker() || !record.loggers.is_empty()).collect();
     let all = concerned.len();
     let nodes: Vec<_> = concerned.into_iter().filter(ready).collect();
+
     let wanted = Wanted::of(cluster);
     let mut push = Push { cluster, nodes, all, record, wanted, kafka, failed: Failed::default() };
     let present = push.look(image).await;
@@ -109,11 +112,13 @@ pub async fn carry_out(
     for (resource, back) in dynamic_config::given_back(&push.wanted, record, &present) {
         changes.entry(resource).or_default().extend(back);
     }
+
     let mut news = Vec::new();
     for (resource, changes) in &changes {
         let made = push.change(resource, changes).await;
         news.extend((!made.is_empty()).then(|| dynamic_config::told(resource, &made)));
     }
+
     let late = if news.is_empty() { Changes::new() } else { push.settle().await };
     let is_polled = image.is_none() && !record.config.is_empty();
     Configured { is_polled, ..push.outcome(news, &late) }
@@ -121,9 +126,9 @@ pub async fn carry_out(
 
 struct Push<'a> {
     cluster: &'a ValidatedCluster,
-    /// Those that are ready.
+    /// The affected nodes that are ready.
     nodes: Vec<&'a Node>,
-    /// How many there would be.
+    /// The number of affected nodes, ready or not.
     all: usize,
     record: &'a LiveStatus,
     wanted: Wanted,
@@ -131,19 +136,19 @@ struct Push<'a> {
     failed: Failed,
 }
 
-/// What is not as it should be, and why.
+/// The failures so far, each with its error message.
 #[derive(Default)]
 struct Failed {
-    /// Keys that a broker does not take.
+    /// Properties that a broker rejected.
     refused: BTreeMap<(ConfigResource, String), String>,
-    /// Who did not answer.
     unreached: BTreeMap<NodeId, String>,
 }
 
 impl Push<'_> {
-    /// What each of them has: by the metadata where that is known, else by their own words.
+    /// Reads each node's current configuration from the metadata if available, and otherwise from the node.
     async fn look(&mut self, image: Option<&MetadataImage>) -> BTreeMap<NodeId, Present> {
         let all = join_all(self.nodes.iter().map(|node| self.look_at(node, image))).await;
+
         let mut present = BTreeMap::new();
         for (node, found) in self.nodes.iter().zip(all) {
             match found {
@@ -164,12 +169,14 @@ impl Push<'_> {
         let id = node.id.0;
         let mut present = image.map(|image| Present::in_image(image, node.id)).unwrap_or_default();
         let admin = self.admin(node);
+
         if image.is_none() && node.is_broker() && !self.record.config.is_empty() {
             let both = [ConfigResource::default_broker(), ConfigResource::broker(id)];
             let mut found = in_time(node, admin.configs(&both, Some(&self.record.config))).await?;
             let [all, own] = both.map(|resource| found.remove(&resource).unwrap_or_default());
             (present.all, present.own) = (all, own);
         }
+
         if !self.wanted.loggers.is_empty() {
             let found = in_time(node, admin.configs(&[configs::loggers(id)], None)).await?;
             present.loggers = found.into_values().next().unwrap_or_default();
@@ -177,14 +184,14 @@ impl Push<'_> {
         Ok(present)
     }
 
-    /// Makes changes, all at once or, where one of them is refused, each by itself. Returns those that were
-    /// made.
+    /// Applies the changes in one request, or one by one if that is rejected. Returns those that succeeded.
     async fn change(&mut self, resource: &ConfigResource, changes: &[ConfigChange]) -> Vec<ConfigChange> {
         match self.alter(resource, changes).await {
             Ok(()) => return changes.to_vec(),
             Err(error) if error.is_final() && changes.len() > 1 => {}
             Err(error) => return self.fail(resource, changes, &error),
         }
+
         let mut made = Vec::new();
         for change in changes {
             let one = std::slice::from_ref(change);
@@ -211,7 +218,8 @@ impl Push<'_> {
         self.kafka.admin(&self.cluster.key(), &node.address(&self.cluster.namespace))
     }
 
-    /// A broker knows its own directories and loggers; what all have any of them takes.
+    /// The node to send a request to. Per-broker properties and loggers go to that node, and cluster-wide
+    /// defaults to any reachable broker.
     fn whom(&self, resource: &ConfigResource) -> Option<&Node> {
         let is_it = |node: &&&Node| match resource.name.parse::<i32>() {
             Ok(id) => node.id.0 == id,
@@ -232,9 +240,10 @@ impl Push<'_> {
             "failed to update dynamic configuration; the change may not be in effect. See the \
              KafkaCluster's conditions"
         );
+
         let is_given_back = |key: &String| is_loggers(resource) && !self.wanted.loggers.contains_key(key);
         if error.is_final() {
-            // A logger that never was need not be given back.
+            // A logger that never existed does not need to be reset.
             let changes = changes.iter().filter(|(key, _)| !is_given_back(key));
             let refused = changes.map(|(key, _)| ((resource.clone(), key.clone()), error.to_string()));
             let refused: Vec<_> = refused.collect();
@@ -245,7 +254,7 @@ impl Push<'_> {
         Vec::new()
     }
 
-    /// Looks at the brokers until they have what they were told; what they still lack in the end.
+    /// Polls the nodes until the changes are in effect, and returns those that are still pending at the end.
     async fn settle(&mut self) -> Changes {
         let end = Instant::now() + SETTLING;
         loop {
@@ -256,6 +265,7 @@ impl Push<'_> {
                     .retain(|(key, _)| !self.failed.refused.contains_key(&(resource.clone(), key.clone())));
             }
             late.retain(|_, changes| !changes.is_empty());
+
             if late.is_empty() || Instant::now() >= end || !self.failed.unreached.is_empty() {
                 return late;
             }
@@ -279,6 +289,7 @@ impl Push<'_> {
         if !refused.is_empty() {
             return Some(("ConfigurationRefused", join(refused)));
         }
+
         let unreached = self
             .failed
             .unreached
@@ -287,9 +298,11 @@ impl Push<'_> {
         if !self.failed.unreached.is_empty() {
             return Some((UNREACHED, join(unreached)));
         }
+
         if self.nodes.is_empty() {
             return Some((PENDING, "no node is ready to apply the dynamic configuration yet".to_owned()));
         }
+
         let late = late.iter().map(|(resource, changes)| dynamic_config::told(resource, changes));
         let late = join(late);
         (!late.is_empty()).then(|| (PENDING, format!("configuration not in effect yet: {late}")))

@@ -1,16 +1,16 @@
-//! Takes pods out of their Services before they end, and when they do not answer any more.
+//! Removes pods from their Services before they terminate, and when they stop responding.
 //!
-//! Kubernetes takes a moment to tell every machine that a pod's address has ended. Whoever connects in that
-//! moment is answered by nobody, which costs librdkafka 30 s. So a pod leaves its Services before it stops,
-//! and serves on for [`PRE_STOP_SECONDS`]. A Service without a pod refuses at once, and clients go where the
-//! partitions are by then. A pod that others cannot do without serves on for longer: it is put back until it
-//! hands over.
+//! An endpoint removal takes a moment to reach every Kubernetes node. A client that connects to a terminated
+//! pod in that window gets no response, which stalls librdkafka for 30 s. So a pod leaves its Services before
+//! it stops, and keeps serving for [`PRE_STOP_SECONDS`]. A Service without endpoints refuses connections
+//! immediately, and clients move on to the new leaders. If a broker delays its shutdown because the cluster
+//! still needs it, its pod is added back until it hands over its leaderships.
 //!
-//! A busy machine takes seconds to learn of a change. So before the operator restarts a pod itself, it waits
-//! until the pod's Service refuses connections ([`until_refused`]).
+//! A busy Kubernetes node can take seconds to apply the change. So before the operator restarts a pod itself,
+//! it waits until the pod's Service refuses connections ([`until_refused`]).
 //!
-//! A machine that dies says nothing more of its pods. Kubernetes takes them for ready for a while, and leaves
-//! them in place for minutes. The controllers know within seconds.
+//! A Kubernetes node that crashes stops updating its pods' status. They count as ready for a while and are
+//! not deleted for minutes, whereas the Kafka controllers detect the failure within seconds.
 //!
 //! [`PRE_STOP_SECONDS`]: crate::cluster::build::stateful_set::PRE_STOP_SECONDS
 
@@ -28,21 +28,20 @@ use ottla_quorum::MetadataImage;
 use std::{io::ErrorKind, time::Duration};
 use tokio::time::{sleep, timeout};
 
-/// Who has not answered after so long is not there.
+/// A host that does not respond within this time counts as unreachable.
 const ANSWER: Duration = Duration::from_secs(1);
-/// Between two attempts.
 const AGAIN: Duration = Duration::from_millis(100);
 /// How long to wait for a Service to stop routing to a pod. After that, the pod is deleted anyway.
 const ENDPOINT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A pod that is still there so many seconds after it was told to stop is not about to end.
+/// A pod that is still running this long after its deletion is delaying its shutdown.
 const HELD_BACK_SECONDS: i64 = 10;
 
-/// Takes pods out of their Services that are about to end or do not answer any more, and puts all others
-/// back. `image` is the cluster's metadata, where it is known.
+/// Removes terminating and unresponsive pods from their Services, and adds all others back. `image` is the
+/// cluster's metadata, if available.
 ///
 /// # Errors
-/// When the API server refuses.
+/// The API server rejects a patch.
 pub async fn update(
     observed: &Observed,
     image: Option<&MetadataImage>,
@@ -51,20 +50,22 @@ pub async fn update(
     let update = async |pod: &Pod| {
         let broker = image.zip(pool_and_id(pod)).and_then(|(image, (_, id))| image.broker(id.0));
         let stays = match told_to_stop(pod) {
-            // Held back: it serves until it hands over what it leads.
+            // A broker that delays its shutdown keeps serving until it hands over its leaderships.
             Some(since) => {
                 let is_late = observed.at.duration_since(since).as_secs() >= HELD_BACK_SECONDS;
                 is_late && broker.is_some_and(|it| it.is_active())
             }
-            // By its machine's last word it serves, and the controllers know better. Once it is out nobody is
-            // asked again.
+            // The kubelet last reported it as ready, but the controller has fenced it. Once it is removed, it
+            // is not probed again.
             None if broker.is_some_and(|it| it.fenced) && is_said_ready(pod) => {
                 is_reached(pod) && answers(&address(pod)).await
             }
-            // Its machine is away, and without metadata nobody knows whether it serves: it stays as it is.
+            // Its Kubernetes node is down, and without metadata the broker's state is unknown, so nothing
+            // changes.
             None if image.is_none() && is_said_ready(pod) && !pod::is_ready(pod) => is_reached(pod),
             None => true,
         };
+
         match stays == is_reached(pod) {
             true => Ok(()),
             false => {
@@ -74,6 +75,7 @@ pub async fn update(
             }
         }
     };
+
     try_join_all(observed.pods.iter().map(update)).await.map(drop)
 }
 
@@ -81,7 +83,7 @@ fn is_said_ready(pod: &Pod) -> bool {
     pod::container(pod).is_some_and(|it| it.ready)
 }
 
-/// Where other brokers reach it.
+/// The address of the pod's replication listener.
 fn address(pod: &Pod) -> String {
     let address = pod.status.as_ref().and_then(|status| status.pod_ip.as_deref());
     ottla_client::address(
@@ -90,7 +92,7 @@ fn address(pod: &Pod) -> String {
     )
 }
 
-/// Whether somebody is there: who refuses is.
+/// Whether the host responds. A refused connection counts as a response.
 async fn answers(address: &str) -> bool {
     match timeout(ANSWER, connect(address)).await {
         Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
@@ -99,10 +101,10 @@ async fn answers(address: &str) -> bool {
     }
 }
 
-/// Puts the pod with this very `uid` into its Services, or takes it out.
+/// Adds the pod with this `uid` to its Services, or removes it.
 ///
 /// # Errors
-/// When the API server refuses.
+/// The API server rejects the patch.
 pub async fn set(
     namespace: &str,
     pod: &str,
@@ -114,8 +116,7 @@ pub async fn set(
     writer.label::<Pod>(namespace, pod, uid, names::REACHED, value).await
 }
 
-/// Waits until the Service at `address`, whose pod has left it, refuses connections; for some seconds at the
-/// most.
+/// Waits up to a few seconds until the Service at `address`, whose pod was removed, refuses connections.
 pub async fn until_refused(address: &str) {
     let connects = async || timeout(ANSWER, connect(address)).await.is_ok_and(|it| it.is_ok());
     let refused = async {
@@ -123,6 +124,7 @@ pub async fn until_refused(address: &str) {
             sleep(AGAIN).await;
         }
     };
+
     if timeout(ENDPOINT_REMOVAL_TIMEOUT, refused).await.is_err() {
         tracing::info!(
             address,
@@ -131,7 +133,7 @@ pub async fn until_refused(address: &str) {
     }
 }
 
-/// When it was, if it was: Kubernetes notes when its grace ends.
+/// When the pod's deletion was requested. `deletionTimestamp` is the end of the grace period.
 fn told_to_stop(pod: &Pod) -> Option<Timestamp> {
     let end = pod.metadata.deletion_timestamp.as_ref()?.0;
     let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or_default();
@@ -153,6 +155,7 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let mut refused = std::pin::pin!(until_refused(&address));
         assert!(timeout(AGAIN * 3, &mut refused).await.is_err(), "it is reached");
+
         drop(listener);
         timeout(ENDPOINT_REMOVAL_TIMEOUT / 2, refused).await.expect("nobody listens any more");
     }
@@ -163,12 +166,14 @@ mod tests {
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap();
         assert!(answers(&address.to_string()).await, "a refused connection counts as an answer");
+
         let _listener = socket.listen(1).unwrap();
-        // Nobody takes them: once its queue is full the kernel drops what comes.
+        // Nothing accepts the connections, so the kernel drops new ones once the backlog is full.
         let mut waiting = Vec::new();
         while let Ok(Ok(stream)) = timeout(AGAIN, TcpStream::connect(address)).await {
             waiting.push(stream);
         }
+
         assert!(!answers(&address.to_string()).await, "{} wait", waiting.len());
     }
 }

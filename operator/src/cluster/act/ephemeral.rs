@@ -26,6 +26,7 @@ pub async fn start_pods(
     let voters = described.map(|it| it.voters.iter().map(|voter| voter.id).collect());
     let voters = voters.or_else(|| context.metadata.voters(&cluster.key())).unwrap_or_default();
     let plan = ephemeral::plan(cluster, &observed.pods, waiting, &voters, ids::random);
+
     if plan.starts_empty
         && observed.stateful_sets.iter().any(|it| it.annotations().contains_key(names::SERVED))
     {
@@ -38,6 +39,7 @@ pub async fn start_pods(
         report::event(context, &resource.object_ref(&()), EventType::Warning, "EphemeralDataLost", note)
             .await;
     }
+
     for (name, patch) in &plan.patches {
         match context.writer.amend::<Pod>(&cluster.namespace, name, patch).await {
             // The pod's change triggers another reconciliation, which may decide differently.

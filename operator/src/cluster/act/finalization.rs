@@ -1,4 +1,4 @@
-//! Raises `metadata.version` and the [`finalization::FEATURES`] when their time has come.
+//! Finalizes `metadata.version` and the [`finalization::FEATURES`] when they are due.
 
 use crate::{
     clock,
@@ -12,19 +12,19 @@ use ottla_api::rollout::FinalizationStatus;
 use ottla_quorum::MetadataVersion;
 use std::time::Duration;
 
-/// What is to come, and what was done.
+/// The pending and the completed feature upgrades.
 #[derive(Debug, Default, PartialEq)]
 pub struct Finalization {
-    /// The levels that are yet to be finalised; none where the newest are.
+    /// The levels that are not finalized yet, or `None` if all are up to date.
     pub status: Option<FinalizationStatus>,
-    /// Until their time.
+    /// The time until they are due.
     pub wait: Option<Duration>,
-    /// For each level that was finalised just now, the reason of an event and its note.
+    /// The event reason and message for each level that was just finalized.
     pub news: Vec<(&'static str, String)>,
 }
 
-/// Finalises the levels whose time has come, if `is_settled`: all nodes serve, and none is about to change.
-/// `noted` is what the status had.
+/// Finalizes the levels that are due if `is_settled`, which means that all nodes are ready and none is about
+/// to change. `previous` comes from the status.
 pub async fn carry_out(
     cluster: &ValidatedCluster,
     noted: Option<&FinalizationStatus>,
@@ -35,6 +35,7 @@ pub async fn carry_out(
         return Finalization { status: noted.cloned(), ..Finalization::default() };
     };
     let Some(levels) = finalization::possible(&image) else { return Finalization::default() };
+
     let (status, wait) = finalization::plan(levels, &cluster.rollout, noted, clock::now());
     if wait != Some(Duration::ZERO) || !is_settled {
         return Finalization {
@@ -43,6 +44,7 @@ pub async fn carry_out(
             news: Vec::new(),
         };
     }
+
     let mut news = Vec::new();
     for (feature, level, name, reason) in steps(levels) {
         if let Err(error) = context.kafka.any_broker(&cluster.key()).raise(feature, level).await {
@@ -52,6 +54,7 @@ pub async fn carry_out(
             );
             return Finalization { status: Some(status), wait: None, news };
         }
+
         news.push((
             reason,
             format!(
@@ -60,6 +63,7 @@ pub async fn carry_out(
             ),
         ));
     }
+
     Finalization { news, ..Finalization::default() }
 }
 

@@ -35,6 +35,7 @@ pub async fn reset(
     context: &Context,
 ) {
     let Some(image) = answers.image.as_deref().filter(|_| cluster.has_ephemeral_brokers()) else { return };
+
     let all = async {
         for broker in image.cluster.brokers.values() {
             if let Some(note) = reset_on(broker, image, cluster, context).await? {
@@ -51,6 +52,7 @@ pub async fn reset(
         }
         Ok::<_, KafkaError>(())
     };
+
     let error = match tokio::time::timeout(DEADLINE, all).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
@@ -79,18 +81,21 @@ async fn reset_on(
         };
         exclude_surviving(&mut lost, id, &directories);
     }
+
     lost.truncate(BATCH);
     let controller = context.metadata.active_controller(&key);
     let (Some(first), Some(controller), [directory]) = (lost.first(), controller, broker.log_dirs.as_slice())
     else {
         return Ok(None);
     };
+
     let partitions: Vec<_> = lost.iter().map(|it| (it.topic_id, it.index)).collect();
     context
         .kafka
         .admin(&key, &controller)
         .assign_replicas((broker.id, broker.epoch), *directory, &partitions)
         .await?;
+
     Ok(Some(format!(
         "{} partition(s), such as {}-{}, lost their last replica with the ephemeral volume of node {}, and \
          start empty at offset 0",
@@ -140,6 +145,7 @@ mod tests {
             exclude_surviving(&mut lost, 1, directories);
             lost.iter().map(|it| it.index).collect::<Vec<_>>()
         };
+
         let replica = |partition, size| Replica { topic: "t".to_owned(), partition, size, is_future: false };
         let replicas = vec![replica(1, 70), replica(2, 0)];
         assert_eq!(reset(&[LogDirectory { replicas, ..LogDirectory::default() }]), [0, 2]);

@@ -1,4 +1,5 @@
-//! Does what was planned: writes objects, asks brokers, and takes the one step that each plan allows.
+//! Executes the plans: writes Kubernetes objects, sends requests to brokers, and performs the one step that
+//! each plan allows.
 
 pub mod addresses;
 pub mod apply;
@@ -44,41 +45,41 @@ use ottla_api::{
 };
 use security::Secured;
 
-/// What came of a pass.
+/// The results of a reconciliation's actions.
 pub struct Done {
-    /// What Kubernetes assigned to the applied Services.
+    /// The addresses that Kubernetes assigned to the applied Services.
     pub addresses: Addresses,
-    /// What brokers were told of theirs.
+    /// The updates of the brokers' advertised listeners.
     pub told: Told,
-    /// What was configured while they run.
+    /// The result of applying the dynamic configuration.
     pub configured: Configured,
-    /// How far their security is.
+    /// The progress of the security settings.
     pub secured: Secured,
-    /// Nodes that are to change.
+    /// The rolling restart plan.
     pub restart: plan::restart::Plan,
-    /// Nodes on their way out.
+    /// The nodes that are being removed.
     pub leaving: Vec<LeavingNode>,
-    /// What is done about those.
+    /// The plan for removing them.
     pub scale_down: plan::scale_down::Plan,
-    /// What is done about replicas.
+    /// The partition reassignment plan.
     pub moves: plan::reassignment::Plan,
-    /// What is done about the voters; none where there is nobody to ask.
+    /// The planned voter change, or `None` if the quorum's state is unknown.
     pub quorum: Option<plan::quorum::Plan>,
-    /// Ids of the voters, where they were told.
+    /// The voters' IDs, if known.
     pub voters: Option<Vec<i32>>,
-    /// What happened to the cluster's authorities, if users should know.
+    /// Messages for the user about replaced CAs.
     pub authority: Vec<String>,
 }
 
 impl Done {
-    /// What is to change in running nodes and has not: reason and message.
+    /// The reason and message if a dynamic change is not in effect on the running nodes yet.
     pub fn not_in_effect(&self) -> Option<(&'static str, String)> {
         self.configured.lacks.clone().or_else(|| self.secured.lacks.clone())
     }
 }
 
-/// Does what is due for a cluster that runs, whatever is wrong with its spec: pods leave and join Services,
-/// and Kubernetes tries again to make pods that it was not allowed to make.
+/// Does the maintenance that a running cluster needs even if its spec is invalid: updates Service endpoints,
+/// and retries rejected pod creations.
 ///
 /// # Errors
 /// The first write that fails.
@@ -89,17 +90,18 @@ pub async fn keep_serving(
 ) -> Result<(), WriteError> {
     restart::note_returns(cluster, observed, context);
     context.clusters.update_reading(&ClusterKey::of(cluster), |it| it.nodes = deployed::nodes(observed));
+
     let image = context.metadata.image(&ClusterKey::of(cluster));
     endpoints::update(observed, image.as_deref(), &context.writer).await?;
     bootstrap::update(observed, &context.writer).await?;
     pod_creation::try_again(observed, &context.writer).await
 }
 
-/// Has the cluster become what it is to be, as far as that is possible now. `resource` says what was noted as
-/// set in running brokers.
+/// Moves the cluster toward its desired state, as far as is currently possible. The status of `resource`
+/// records the dynamic settings that were applied earlier.
 ///
 /// # Errors
-/// The first write that fails. What the brokers refuse is part of what was done.
+/// The first write that fails. Errors from the brokers are part of the outcome instead.
 pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,

@@ -30,6 +30,7 @@ pub async fn validate(
         let Some(node) = first_taken(cluster, observed, context).await? else {
             return Ok(with_stranded(resource, cluster, observed, context).map_or(wanted, Ok));
         };
+
         let secret = names::node_secret(&node.name);
         let note = format!(
             "node ID {} is not used, because its Secret {secret} belongs to a KafkaUser; the new \
@@ -37,6 +38,7 @@ pub async fn validate(
             node.id
         );
         report::event(context, &resource.object_ref(&()), EventType::Normal, "NodeIdSkipped", note).await;
+
         let pools = resource.spec.node_pools.iter_mut().filter(|pool| pool.name == node.pool);
         pools.for_each(|pool| pool.leaving.push(node.id.0));
     }
@@ -54,6 +56,7 @@ fn with_stranded(
     if nodes.is_empty() {
         return None;
     }
+
     tracing::info!(
         cluster = cluster.name,
         ?nodes,
@@ -75,6 +78,7 @@ async fn first_taken<'a>(
     let is_new = |node: &Node| {
         !is_restored && !known.contains(&node.id.0) && kept::present(&node.name, observed).is_none()
     };
+
     for node in &cluster.nodes {
         if is_new(node)
             && let Some(secret) = api.get_metadata_opt(&names::node_secret(&node.name)).await?

@@ -53,9 +53,11 @@ pub async fn resolve(
             .await?
             .map(Some),
     };
+
     // The status of `resource` comes from a watch, which may lag.
     let record = resource::status(&key, client).await?.and_then(|it| it.applied_store);
     let applied: Option<AppliedStore> = record.and_then(|it| serde_json::from_str(&it).ok());
+
     let image = context.metadata.image(&key);
     let mut files = observed.config_maps.iter().flat_map(|it| it.data.iter().flatten());
     let choice = StoreChoice {
@@ -127,6 +129,7 @@ async fn read(
     let mut store = AppliedStore { spec, key_prefix, ca_certificates: None };
     store.check().map_err(unusable)?;
     tiering::check_service_accounts(cluster, &store).map_err(|error| unusable(error.to_string()))?;
+
     let secrets = Api::namespaced(client.clone(), &cluster.namespace);
     if let Some(name) = &store.spec.credentials.secret {
         check_keys(name, &read_secret(&secrets, name).await?, store.secret_keys())?;
@@ -137,6 +140,7 @@ async fn read(
     if let Some(name) = store.ca_secret() {
         store.ca_certificates = Some(ca_certificates(name, &read_secret(&secrets, name).await?)?);
     }
+
     Ok(store)
 }
 

@@ -1,8 +1,7 @@
-//! Asks the active controller before anything that runs is stopped. [`whom`] decides who is asked, and
-//! [`ask`] asks.
+//! Requests a shutdown permit from the active controller before a running node is stopped.
 //!
-//! A permit holds for half a minute and for one node of the cluster. The controller keeps to that, whoever
-//! asks, and so does the one that leads after it.
+//! A permit is valid for 30 seconds and for one node. The controller enforces this for all requesters, even
+//! across a controller failover.
 
 use crate::cluster::{
     observe::{KafkaState, Observed, pod},
@@ -16,38 +15,37 @@ use ottla_api::{ids::NodeId, names};
 use ottla_client::admin::{AdminClient, AdminError, CaughtUp, Cost, Identity, Permit};
 use std::time::Duration;
 
-/// For the question with its answer.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// So long a process may take until it answers.
+/// How long a new process may take to start responding.
 const START: SignedDuration = SignedDuration::from_secs(10);
-/// So long a broker may take from when its logs are open until it serves.
+/// How long a broker may take to become ready after it has loaded its logs.
 const CATCH_UP_MS: u64 = 30_000;
 const NO_CERTIFICATE: &str = "the operator has no client certificate for this cluster yet";
 
-/// Who has to be asked before a node stops.
+/// The check that is required before a node stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Whom {
-    /// Nobody: what is known of pods, partitions and voters decides.
+    /// No permit is needed. The observed pods, partitions and voters decide.
     Nobody,
-    /// The active controller: this node, by name.
+    /// Request a permit from the active controller, which is the node with this name.
     Controller(String),
-    /// The node itself, which does not serve, by name: nobody else says whether there is an active
-    /// controller.
+    /// Query the unready node itself, which has this name. No other node reports an active controller.
     Itself(String),
-    /// It cannot stop now, for this reason.
+    /// The node cannot stop now, for this reason.
     Wait(String),
 }
 
-/// Whom to ask about `node`, which runs.
+/// Selects the check for stopping the running `node`.
 ///
-/// A node alone takes nothing from others, nor does one of several where none serves. Without an active
-/// controller a broker may go by what was seen of its partitions, as the plan has judged it already; a voter
-/// that serves never, and one that does not may be what the others wait for.
+/// No permit is needed for a single node, or if no node is ready. Without an active controller, a broker may
+/// stop, because the plan has already checked its partitions. A ready voter may not. An unready voter may be
+/// the reason why there is no quorum.
 pub fn whom(cluster: &ValidatedCluster, observed: &Observed, answers: &KafkaState, node: NodeId) -> Whom {
     let others = observed.stateful_sets.iter().filter(|set| number(set.labels()) != Some(node.0));
     if others.count() == 0 || !observed.pods.iter().any(pod::is_ready) {
         return Whom::Nobody;
     }
+
     let leader = answers.quorum.as_ref().and_then(|quorum| quorum.leader);
     let Some(leader) = leader else {
         let votes = |quorum: &crate::kafka::Quorum| quorum.voters.iter().any(|voter| voter.id == node.0);
@@ -61,6 +59,7 @@ pub fn whom(cluster: &ValidatedCluster, observed: &Observed, answers: &KafkaStat
             ),
         };
     };
+
     let pod = observed.pods.iter().find(|pod| number(pod.labels()) == Some(leader));
     match pod {
         Some(pod) => Whom::Controller(name_of(pod)),
@@ -68,7 +67,6 @@ pub fn whom(cluster: &ValidatedCluster, observed: &Observed, answers: &KafkaStat
     }
 }
 
-/// The node's name.
 fn name_of(pod: &Pod) -> String {
     let name = pod.name_any();
     name.strip_suffix("-0").unwrap_or(&name).to_owned()
@@ -78,21 +76,22 @@ fn number(labels: &std::collections::BTreeMap<String, String>) -> Option<i32> {
     labels.get(names::NODE)?.parse().ok()
 }
 
-/// The permit that a node may stop.
+/// Permission to stop a node.
 #[derive(Debug, Default)]
 pub struct StopPermit {
-    /// Who gave it, and for which node; none where nobody had to be asked.
+    /// The controller that granted the permit, and the node ID. `None` if no permit was needed.
     given: Option<(AdminClient, i32)>,
     cost: Option<String>,
 }
 
 impl StopPermit {
-    /// What cannot go on without the node, however long one waits.
+    /// The loss of availability that stopping the node causes, and that waiting would not avoid.
     pub fn cost(&self) -> Option<String> {
         self.cost.clone()
     }
 
-    /// Says that the node does not stop after all. If that fails, others wait for half a minute.
+    /// Returns the permit because the node will not stop after all. If that fails, other nodes wait up to 30
+    /// s.
     pub async fn give_back(self) {
         let Some((controller, node)) = self.given else { return };
         if let Err(error) = controller.return_permit(node).await {
@@ -105,10 +104,10 @@ impl StopPermit {
     }
 }
 
-/// Asks whether `node` may stop now.
+/// Requests a permit to stop `node` now.
 ///
 /// # Errors
-/// It may not, or nobody said so; for people, and the same as long as the reason is.
+/// The permit was denied or the request failed. The message is for users, and is stable while the cause is.
 pub async fn ask(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -124,6 +123,7 @@ pub async fn ask(
         }
         Whom::Controller(name) => name,
     };
+
     let silent = |error: AdminError| {
         tracing::warn!(
             cluster = cluster.name, controller, %error,
@@ -135,23 +135,25 @@ pub async fn ask(
             error => format!("the request to the active controller failed: {error}"),
         }
     };
+
     let client = client(cluster, own.ok_or(NO_CERTIFICATE)?, &controller).map_err(silent)?;
     let answer = client.ask_permit(node.0, cluster.rollout.at_a_time()).await.map_err(silent)?;
     tracing::info!(
         cluster = cluster.name, node = node.0, controller, response = ?answer,
         "requested a shutdown permit from the active controller"
     );
+
     let cost = judge(&answer)?;
     Ok(StopPermit { given: Some((client, node.0)), cost })
 }
 
-/// Asks a voter that does not serve whether it knows of an active controller. A voter that does not answer
-/// votes for nobody.
+/// Checks that an unready voter knows of no active controller. An unresponsive voter is assumed not to vote.
 async fn is_leaderless(cluster: &ValidatedCluster, own: Option<&Identity>, node: &str) -> Result<(), String> {
     let state = match client(cluster, own.ok_or(NO_CERTIFICATE)?, node) {
         Ok(client) => client.state().await,
         Err(error) => Err(error),
     };
+
     match state.map(|state| state.quorum.leader) {
         Ok(Some(leader)) => Err(format!(
             "the active controller, node {leader}, does not respond to the operator; check its pod, and \
@@ -174,14 +176,13 @@ fn client(cluster: &ValidatedCluster, own: &Identity, node: &str) -> Result<Admi
     AdminClient::new(own, names::admin_address(node, &cluster.namespace), &host, DEADLINE)
 }
 
-/// Whether a node that runs and is not ready has opened its logs. Recovery begins anew when it is
-/// interrupted.
+/// Checks that a running but unready node has loaded its logs, because interrupted log recovery starts over.
 ///
-/// A node that does not answer is taken for stuck, unless it was started only seconds ago. A broker that
-/// serves is ready, whatever its machine fails to say.
+/// An unresponsive node counts as stuck, unless it started only seconds ago. A broker that is serving counts
+/// as ready, even if its kubelet fails to report that.
 ///
 /// # Errors
-/// It is not, for people.
+/// The node should not be restarted yet. The message is for users.
 pub async fn has_its_logs(
     cluster: &ValidatedCluster,
     own: Option<&Identity>,
@@ -189,6 +190,7 @@ pub async fn has_its_logs(
     now: Timestamp,
 ) -> Result<(), String> {
     let Some(node) = cluster.nodes.iter().find(|it| it.id == restart.node) else { return Ok(()) };
+
     let answer = match client(cluster, own.ok_or(NO_CERTIFICATE)?, &node.name) {
         Ok(client) => client.caught_up().await,
         Err(error) => Err(error),
@@ -200,6 +202,7 @@ pub async fn has_its_logs(
              log of its pod"
         );
     }
+
     is_through(restart, answer.ok().as_ref(), now)
 }
 
@@ -224,13 +227,14 @@ fn is_through(restart: &Restart, answer: Option<&CaughtUp>, now: Timestamp) -> R
     }
 }
 
-/// What the stop costs.
+/// Returns the availability cost of a granted permit, or the reason for a denial.
 fn judge(answer: &Permit) -> Result<Option<String>, String> {
     let (blockers, count) = match answer {
         Permit::Refused { blockers, count } => (blockers, count),
         Permit::NotNeeded => return Ok(None),
         Permit::Granted { cost, .. } => return Ok(told(cost)),
     };
+
     let first = blockers
         .first()
         .map_or_else(|| "the active controller denied the shutdown".to_owned(), ToString::to_string);
@@ -262,11 +266,12 @@ mod tests {
     use ottla_client::admin::{Blocker, Logs};
     use serde_json::json;
 
-    /// So many combined nodes that run, of which one leads the quorum.
+    /// A cluster of ready combined nodes with this quorum leader.
     fn world(nodes: i32, leader: Option<i32>) -> (ValidatedCluster, Observed, KafkaState) {
         let cluster =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(nodes)), &Observed::default())
                 .unwrap();
+
         let mut observed = Observed::default();
         for node in workload(&cluster, &observed.clone(), &Addresses::default()).nodes {
             let template = node.stateful_set.spec.as_ref().unwrap().template.clone();
@@ -277,6 +282,7 @@ mod tests {
             observed.pods.push(pod);
             observed.stateful_sets.push(node.stateful_set);
         }
+
         let directory = ottla_api::ids::Uuid::from_bytes([1; 16]);
         let voters = (0..nodes).map(|id| Replica { id, directory, caught_up_ms: 0, fetched_ms: 0 }).collect();
         let quorum = Some(Quorum { leader, voters, observers: Vec::new() });
@@ -310,12 +316,14 @@ mod tests {
         let (cluster, observed, answers) = world(3, None);
         for answers in [answers, KafkaState::default()] {
             assert!(matches!(whom(&cluster, &observed, &answers, NodeId(0)), Whom::Wait(_)));
-            // One that does not serve may be what the others wait for.
+
+            // An unready voter may be the reason why there is no quorum.
             let mut observed = observed.clone();
             observed.pods[0].status = None;
             let itself = Whom::Itself("demo-main-0".to_owned());
             assert_eq!(whom(&cluster, &observed, &answers, NodeId(0)), itself);
-            // It is a broker that is no controller.
+
+            // Node 7 is a broker without the controller role.
             assert_eq!(whom(&cluster, &observed, &answers, NodeId(7)), Whom::Nobody);
         }
     }
@@ -332,13 +340,16 @@ mod tests {
             pod: "demo-main-1-0".to_owned(),
             uid: "1".to_owned(),
         };
+
         let opens = |opened| CaughtUp { logs: Some(Logs { opened, found: 3 }), ..CaughtUp::default() };
         let told = is_through(&restart(Some(300)), Some(&opens(1)), now);
         assert_eq!(told, Err("the node is loading its logs after its previous start: 1 of 3".to_owned()));
         assert_eq!(is_through(&restart(Some(1)), Some(&opens(3)), now), Ok(()));
+
         let open_for = |ms| CaughtUp { open_for_ms: Some(ms), ..opens(3) };
         assert!(is_through(&restart(Some(300)), Some(&open_for(1000)), now).is_err());
         assert_eq!(is_through(&restart(Some(300)), Some(&open_for(60_000)), now), Ok(()));
+
         let knows_none = CaughtUp { logs: Some(Logs::default()), ..CaughtUp::default() };
         for answer in [None, Some(&knows_none)] {
             assert!(is_through(&restart(None), answer, now).is_err());
@@ -351,12 +362,14 @@ mod tests {
     fn a_refusal_names_its_first_reason() {
         assert_eq!(judge(&Permit::NotNeeded), Ok(None));
         assert_eq!(judge(&Permit::Granted { for_ms: 1, cost: Cost::default() }), Ok(None));
+
         let cost = Cost { partitions: vec!["orders-0".to_owned()], majority: false };
         let granted = judge(&Permit::Granted { for_ms: 1, cost }).unwrap();
         assert_eq!(
             granted.as_deref(),
             Some("partition orders-0 would drop below min.insync.replicas without this node")
         );
+
         let blockers = vec![Blocker::Away { node: 2 }, Blocker::Majority { voters: vec![1] }];
         let refused = judge(&Permit::Refused { blockers, count: 2 });
         assert_eq!(refused, Err("node 2 is down or already cleared to stop; 1 more reason(s)".to_owned()));
@@ -366,6 +379,7 @@ mod tests {
     fn an_active_controller_without_a_pod_is_waited_for() {
         let (cluster, mut observed, answers) = world(3, Some(1));
         assert!(matches!(whom(&cluster, &observed, &answers, NodeId(0)), Whom::Controller(_)));
+
         observed.pods.remove(1);
         assert!(matches!(whom(&cluster, &observed, &answers, NodeId(0)), Whom::Wait(_)));
     }

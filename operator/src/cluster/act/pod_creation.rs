@@ -1,4 +1,4 @@
-//! Has Kubernetes try again to make pods that it was not allowed to make.
+//! Retries pod creations that the API server rejected.
 
 use crate::{
     cluster::observe::{Observed, pod_events},
@@ -9,10 +9,10 @@ use kube::ResourceExt;
 use ottla_api::names;
 use serde_json::json;
 
-/// Has Kubernetes try again to make the pods that it was not allowed to make.
+/// Annotates each StatefulSet whose pod was rejected, so that Kubernetes retries creating the pod.
 ///
 /// # Errors
-/// When the API server refuses.
+/// The API server rejects a patch.
 pub async fn try_again(observed: &Observed, writer: &Writer) -> Result<(), WriteError> {
     for set in &observed.stateful_sets {
         let pod = names::pod(&set.name_any());

@@ -1,4 +1,4 @@
-//! Drops what a cluster does not ask for any more.
+//! Deletes the objects that a cluster no longer needs.
 
 use super::{apply::Foundation, certificates};
 use crate::{
@@ -14,7 +14,8 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::{Resource, ResourceExt};
 use ottla_api::names::{self, pool_and_id};
 
-/// StatefulSets are not pruned: a node's end is a decision of its own, not the absence of a line.
+/// StatefulSets are not pruned. Only the scale-down plan removes a node, never its mere absence from the
+/// spec.
 async fn services_and_config(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -25,6 +26,7 @@ async fn services_and_config(
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
     let owner = cluster.owner.uid.as_str();
+
     let mut wanted: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
     wanted.extend(held(&observed.services, scale_down));
     writer.prune(namespace, owner, &observed.services, &wanted).await?;
@@ -34,7 +36,7 @@ async fn services_and_config(
     for map in observed.config_maps.iter().filter(|map| !wanted.contains(&map.name_any())) {
         let (name, Some((pool, id))) = (map.name_any(), pool_and_id(map)) else { continue };
         certificates::forget(cluster, &name, context).await?;
-        // A restored ConfigMap has no owner. If it stayed, its node would be removed again in every pass.
+        // A restored ConfigMap has no owner. If it stayed, every reconciliation would remove its node again.
         if map.owner_references().is_empty() && name == names::node(&cluster.name, &pool, id) {
             writer.delete::<ConfigMap>(namespace, &name, map.uid().unwrap_or_default()).await?;
         }
@@ -42,13 +44,13 @@ async fn services_and_config(
     writer.prune::<ConfigMap>(namespace, owner, &observed.config_maps, &wanted).await
 }
 
-/// Names of the objects of nodes that have not left yet.
+/// The names of the objects that belong to nodes whose removal is still in progress.
 fn held<K: Resource>(objects: &[K], scale_down: &scale_down::Plan) -> Vec<String> {
     let is_held = |object: &&K| pool_and_id(*object).is_some_and(|(_, id)| scale_down.held.contains_key(&id));
     objects.iter().filter(is_held).map(ResourceExt::name_any).collect()
 }
 
-/// Drops the rest of what nobody asks for.
+/// Deletes obsolete Services, ConfigMaps, node Secrets, PVCs and NetworkPolicies.
 ///
 /// # Errors
 /// The first write that fails.
@@ -63,10 +65,12 @@ pub async fn carry_out(
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
     services_and_config(cluster, observed, &applied.services, scale_down, context).await?;
+
     for claim in claims::of_gone_nodes(cluster, observed, scale_down, answers) {
         let uid = claim.uid().unwrap_or_default();
         writer.delete::<PersistentVolumeClaim>(namespace, &claim.name_any(), uid).await?;
     }
+
     let wanted: Vec<_> = applied.policies.iter().map(ResourceExt::name_any).collect();
     writer.prune(namespace, &cluster.owner.uid, &observed.policies, &wanted).await
 }

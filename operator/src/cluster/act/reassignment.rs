@@ -1,4 +1,4 @@
-//! Notes in the status which replicas are to move, then asks the brokers to move them.
+//! Records planned partition reassignments in the status, and then submits them to the brokers.
 
 use super::restart::Asking;
 use crate::{
@@ -21,10 +21,10 @@ use ottla_api::{KafkaCluster, KafkaClusterStatus};
 use ottla_quorum::MetadataImage;
 use ottla_wire::Str;
 
-/// Plans which replicas move in this pass, and begins it.
+/// Plans and starts the reassignments of this reconciliation.
 ///
 /// # Errors
-/// What the API server says. What the brokers refuse is part of the plan, and tried again.
+/// A request to the API server fails. Errors from the brokers are recorded in the plan and retried.
 pub async fn carry_out(
     asking: &Asking<'_>,
     addresses: &Addresses,
@@ -38,19 +38,23 @@ pub async fn carry_out(
     let asked = context.clusters.requested_replication(&cluster.key());
     let are_topics_known = asked.is_some();
     let asked = asked.unwrap_or_default();
+
     let mut situation = Situation::new(cluster, observed, restart, leaving, asked, image.unwrap_or(&unknown));
     situation.unreachable = addresses.unreachable(cluster);
     let staying = situation.staying.clone();
     situation.given.note_added(&staying, situation.image);
+
     let first = plan(&situation);
     if image.is_some() && first == Plan::default() && !settings::has_traces(situation.image) {
         return Ok(first);
     }
-    // The watch may be behind what this operator has written itself, and a lost note would make its moves
-    // somebody else's.
+
+    // The watch may lag behind the operator's own writes. With a stale status, the operator would mistake its
+    // own reassignments for external ones.
     let Some(status) = status(cluster, context).await? else { return Ok(first) };
     situation.given.recall(&status);
     situation.given.note_added(&staying, situation.image);
+
     if image.is_none() {
         return Ok(Plan::waiting(&situation.given, "the operator has not loaded the cluster's metadata yet"));
     }
@@ -59,19 +63,22 @@ pub async fn carry_out(
         return Ok(Plan::waiting(&situation.given, "brokers that are being removed are started first"));
     }
     if !are_topics_known {
-        // An operator that has just started would take back what is under way for them.
+        // Otherwise a newly started operator would cancel the ongoing reassignments for KafkaTopics.
         return Ok(Plan::waiting(&situation.given, "the operator has not reconciled the KafkaTopics yet"));
     }
+
     situation.load = context.clusters.reading(&cluster.key(), |it| it.load.clone()).flatten();
     let mut plan = plan(&situation);
     if !plan.has_requests() {
         return Ok(plan);
     }
+
     if plan.record != status.reassignment || plan.balance != status.balance {
         let noted =
             KafkaClusterStatus { reassignment: plan.record.clone(), balance: plan.balance.clone(), ..status };
         context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &noted).await?;
     }
+
     if let Err(error) = ask(cluster, &plan, context).await {
         tracing::warn!(
             cluster = cluster.name, %error,
@@ -79,7 +86,8 @@ pub async fn carry_out(
         );
         plan.waits = Some(error.to_string());
     }
-    // Without an answer it is known to be later than what was seen.
+
+    // If the request fails, the end offset is at least known to be past the observed image.
     let end = context.kafka.any_broker(&cluster.key()).metadata_end().await;
     plan.record.metadata_offset = end.unwrap_or_else(|_| situation.image.offset().saturating_add(2));
     Ok(plan)
@@ -101,6 +109,7 @@ pub async fn set_min_isr(
     if settings.is_empty() {
         return false;
     }
+
     match context.kafka.any_broker(&cluster.key()).set(&settings).await {
         Ok(()) => tracing::info!(
             cluster = cluster.name, changes = ?settings,
@@ -115,7 +124,7 @@ pub async fn set_min_isr(
     true
 }
 
-/// As it is now; none if the cluster is gone.
+/// Reads the current status from the API server. Returns `None` if the cluster was deleted.
 async fn status(
     cluster: &ValidatedCluster,
     context: &Context,
@@ -127,7 +136,7 @@ async fn status(
     })
 }
 
-/// Throttles and cordons first: nothing moves without them.
+/// Sets throttles and cordons first, because no reassignment may start without them.
 async fn ask(cluster: &ValidatedCluster, plan: &Plan, context: &Context) -> Result<(), KafkaError> {
     let admin = context.kafka.any_broker(&cluster.key());
     tracing::info!(
@@ -138,9 +147,11 @@ async fn ask(cluster: &ValidatedCluster, plan: &Plan, context: &Context) -> Resu
         leader_elections = plan.elect.len(),
         "reassigning partitions"
     );
+
     if !plan.settings.is_empty() {
         admin.set(&plan.settings).await?;
     }
+
     let target = |topic: &Str, partition, replicas| Target { topic: topic.clone(), partition, replicas };
     let begun = |it: &Move| target(&it.topic, it.partition, Some(it.to.clone()));
     let (resized, moved): (Vec<_>, Vec<_>) = plan.begin.iter().partition(|it| it.from.len() != it.to.len());
@@ -152,6 +163,7 @@ async fn ask(cluster: &ValidatedCluster, plan: &Plan, context: &Context) -> Resu
             admin.reassign(&targets, may_resize).await?;
         }
     }
+
     if !plan.elect.is_empty() {
         admin.elect_preferred(&plan.elect).await?;
     }

@@ -24,7 +24,7 @@ use ottla_client::admin::Identity;
 use ottla_wire::Str;
 use serde::de::DeserializeOwned;
 
-/// What it takes to ask whether a node may stop.
+/// The state that the actions of one reconciliation share, for example to request shutdown permits.
 pub struct Asking<'a> {
     pub cluster: &'a ValidatedCluster,
     pub observed: &'a Observed,
@@ -34,10 +34,10 @@ pub struct Asking<'a> {
 }
 
 impl Asking<'_> {
-    /// Whether `node` may stop now.
+    /// Requests a permit to stop `node` now.
     ///
     /// # Errors
-    /// Why not, for people.
+    /// The reason why it cannot stop, as a message for users.
     pub async fn permit(&self, node: NodeId) -> Result<StopPermit, String> {
         let answer = permit::ask(self.cluster, self.observed, self.answers, self.own, node).await;
         self.metrics.asked_to_stop(answer.is_ok());
@@ -45,11 +45,12 @@ impl Asking<'_> {
     }
 }
 
-/// Has preferred leaders elected. A failure is tried again in the next pass, and after a while left to Kafka.
+/// Elects preferred leaders. A failure is retried in the next reconciliation, and eventually left to Kafka.
 pub async fn lead(cluster: &ValidatedCluster, partitions: &[(Str, i32)], context: &Context) {
     if partitions.is_empty() {
         return;
     }
+
     tracing::info!(cluster = cluster.name, partitions = partitions.len(), "electing preferred leaders");
     if let Err(error) = context.kafka.any_broker(&cluster.key()).elect_preferred(partitions).await {
         tracing::warn!(
@@ -60,7 +61,7 @@ pub async fn lead(cluster: &ValidatedCluster, partitions: &[(Str, i32)], context
     }
 }
 
-/// Deletes the planned pods that may go.
+/// Deletes those pods in the plan that get a shutdown permit.
 ///
 /// # Errors
 /// The first write that fails.
@@ -81,21 +82,24 @@ pub async fn carry_out(
         }
         Err(why) => Ok(Some((next.node, why))),
     });
-    // All to the end: a permit that was given is used or given back.
+
+    // Run all to completion, so that every granted permit is either used or released.
     let refused: Result<Vec<_>, WriteError> = futures::future::join_all(taken).await.into_iter().collect();
-    // The first one's reason is what is told of the whole.
+    // In reverse, so that the first node's reason is the one reported for the rollout.
     refused?.into_iter().rev().flatten().for_each(|(node, why)| plan.refuse(node, &why));
     Ok(())
 }
 
-/// Notes which restarted nodes serve again, or have left the cluster.
+/// Records which restarted nodes are ready again or have left the cluster.
 pub fn note_returns(cluster: &KafkaCluster, observed: &Observed, context: &Context) {
     let Some(status) = &cluster.status else { return };
+
     let is_over = |absence: &Absence| {
         let Some(node) = status.nodes.iter().find(|it| it.id == absence.node) else { return true };
         let pod = observed.pods.iter().find(|it| it.name_any() == names::pod(&node.name));
         pod.is_some_and(|it| it.metadata.uid.as_ref() != Some(&absence.uid) && pod::is_ready(it))
     };
+
     context.clusters.update(&ClusterKey::of(cluster), |state| {
         state.rolls.observe(is_over, status.plan.is_some(), observed.at)
     });
@@ -110,6 +114,7 @@ async fn take_restart(
     let cluster = asking.cluster;
     let pod = next.pod.as_str();
     tracing::info!(cluster = cluster.name, pod, "restarting pod to apply its new template");
+
     if let Err(error) = endpoints::set(&cluster.namespace, pod, &next.uid, false, &context.writer).await {
         permit.give_back().await;
         return Err(error);
@@ -117,6 +122,7 @@ async fn take_restart(
     if let Some(node) = cluster.nodes.iter().find(|node| node.id == next.node && next.is_running) {
         endpoints::until_refused(&node.address(&cluster.namespace)).await;
     }
+
     stop::<Pod>(asking, pod, next.uid.clone(), permit, context).await?;
     context.metrics.restarts();
     Ok(())
@@ -129,6 +135,7 @@ async fn may_restart(asking: &Asking<'_>, next: &restart::Restart) -> Result<Sto
     if !next.is_ready {
         permit::has_its_logs(asking.cluster, asking.own, next, asking.observed.at).await?;
     }
+
     let permit = asking.permit(next.node).await?;
     match permit.cost().filter(|_| asking.cluster.rollout.unprotected == Unprotected::Wait) {
         None => Ok(permit),
@@ -139,10 +146,10 @@ async fn may_restart(asking: &Asking<'_>, next: &restart::Restart) -> Result<Sto
     }
 }
 
-/// Deletes what was permitted to stop.
+/// Deletes the object, and releases the permit if that fails.
 ///
 /// # Errors
-/// When the API server refuses.
+/// The API server rejects the deletion.
 pub async fn stop<K>(
     asking: &Asking<'_>,
     name: &str,

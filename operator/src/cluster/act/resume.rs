@@ -36,6 +36,7 @@ pub async fn carry_out(
     if Bug::CertificateLoadedLate.is_injected() {
         return Ok(());
     }
+
     let key = ClusterKey::of(cluster);
     let exists = !observed.claims.is_empty() || observed.pods.iter().any(pod::is_ephemeral);
     if context.kafka.identities.of(&key).is_none() && exists {
@@ -49,6 +50,7 @@ pub async fn carry_out(
                  to the nodes may fail; retrying at the next reconciliation"
             );
         }
+
         // An earlier release may have left owner references, and an invalid spec must not keep them there.
         if retention::has_retained_claim(observed, cluster.metadata.uid.as_deref().unwrap_or_default())
             && let Err(error) = retention::update(&key, None, &secrets, &context.writer).await
@@ -61,6 +63,7 @@ pub async fn carry_out(
             );
         }
     }
+
     follow_metadata(cluster, observed, context);
     Ok(())
 }
@@ -71,6 +74,7 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
     if Bug::CertificateLoadedLate.is_injected() || Bug::InvalidSpecStopsRenewal.is_injected() {
         return;
     }
+
     let key = ClusterKey::of(cluster);
     let error = match stored::renew(&key, observed, context).await {
         Ok(identity) => {
@@ -79,6 +83,7 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
         }
         Err(error) => Some(error.to_string()),
     };
+
     if let Some(error) = error {
         tracing::warn!(
             cluster = key.name,
@@ -126,8 +131,10 @@ mod tests {
         let cluster = with_status(json!({"clusterId": "id"}));
         let context = store.context(Vec::new());
         let observed = fixtures::volumes_there(&cluster);
+
         carry_out(&cluster, &observed, &context).await.unwrap();
         assert!(!context.metadata.is_followed(&ClusterKey::of(&cluster)), "there is no CA");
+
         let wanted = fixtures::validated(&fixtures::cluster(|_| {}), &Observed::default()).unwrap();
         apply::foundation(&wanted, &Observed::default(), None, &context).await.unwrap();
         // Nothing yields from here on, so the observer's task never connects.
@@ -141,6 +148,7 @@ mod tests {
         let status = |stage: &str| json!({"security": {"protections": {"nodes": stage}}});
         assert!(requires_tls(&with_status(status("Enforced"))));
         assert!(!requires_tls(&with_status(status("Absent"))));
+
         let mut refused = status("Enforced");
         refused["conditions"] = json!([{
             "type": "ConfigurationApplied", "status": "False", "reason": NOT_IN_FORCE, "message": "",

@@ -1,13 +1,13 @@
-//! Stops and forgets nodes that the spec does not ask for any more.
+//! Stops and unregisters nodes that were removed from the spec.
 
 use super::restart::{Asking, stop};
 use crate::{cluster::plan::scale_down, context::Context, write::WriteError};
 use k8s_openapi::api::apps::v1::StatefulSet;
 
-/// Takes the step that was planned: one node stops, or is forgotten.
+/// Executes the planned step, which stops or unregisters one node.
 ///
 /// # Errors
-/// When the API server refuses.
+/// The API server rejects the deletion.
 pub async fn carry_out(
     asking: &Asking<'_>,
     scale_down: &mut scale_down::Plan,
@@ -47,5 +47,6 @@ pub async fn carry_out(
             }
         }
     }
+
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a pass has done about a cluster's security, and what is left.
+//! Summarizes which of a cluster's security settings are in effect after a reconciliation.
 
 use super::{certificates::Certificates, dynamic_config::PENDING};
 use crate::{
@@ -8,29 +8,29 @@ use crate::{
 use ottla_api::cluster::SecurityStatus;
 use std::time::Duration;
 
-/// A node does not protect what the spec says.
+/// Condition reason: a node does not enforce the security settings in the spec.
 pub const NOT_IN_FORCE: &str = "SecurityNotInForce";
 
-/// Nodes read their files so often, in seconds.
+/// The interval at which nodes reload their files.
 const SOON: i64 = 2;
-/// Trials and the user's Secrets are looked at so often, in seconds.
+/// The interval for checking permissive mode and user-provided Secrets.
 const POLLED: i64 = 30;
 
-/// How far the cluster's security is.
+/// The progress of the cluster's security settings.
 #[derive(Debug, Default)]
 pub struct Secured {
     /// For the status.
     pub status: SecurityStatus,
-    /// What is not in effect: reason and message.
+    /// The reason and message if a setting is not in effect.
     pub lacks: Option<(&'static str, String)>,
     /// For `status.warnings`.
     pub warnings: Vec<String>,
-    /// When to look again, for what no watch tells.
+    /// When to reconcile again, to detect changes that no watch reports.
     pub again: Option<Duration>,
 }
 
 impl Secured {
-    /// From what was written and what the nodes report.
+    /// Derives the outcome from the written Secrets and the nodes' reports.
     pub(super) fn of(
         cluster: &ValidatedCluster,
         before: Option<&SecurityStatus>,
@@ -38,6 +38,7 @@ impl Secured {
     ) -> Self {
         let planned = security_enforcement::plan(cluster, before, &done.reports, clock::now());
         let status = SecurityStatus { authorities: done.authorities.clone(), ..planned };
+
         let is_polled = done.is_polled || status.authorities.iter().any(|it| it.next_signs_at.is_some());
         let waits = [
             (!status.pending_nodes.is_empty() || done.is_revoking).then_some(SOON),
@@ -46,6 +47,7 @@ impl Secured {
             is_polled.then_some(POLLED),
         ];
         let again = waits.into_iter().flatten().min().map(|it| Duration::from_secs(it.unsigned_abs()));
+
         Self { lacks: lacks(&status, done), status, warnings: done.warnings.iter().cloned().collect(), again }
     }
 }
@@ -58,6 +60,7 @@ fn lacks(status: &SecurityStatus, done: &Certificates) -> Option<(&'static str, 
         let all = Vec::from_iter(done.unusable.iter().cloned()).join("; ");
         return Some(("SecretUnusable", format!("{all}; nodes keep their previous certificates")));
     }
+
     let id = status.pending_nodes.first()?;
     Some((PENDING, format!("node {id} has not loaded its latest certificates and security settings yet")))
 }

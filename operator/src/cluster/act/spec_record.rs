@@ -32,12 +32,14 @@ pub async fn write(
     let set_digests = async |digests: &[&str]| {
         context.writer.amend_status(resource, &json!({"lastValidSpecDigests": digests})).await
     };
+
     let is_replaced = present != Some(&data);
     if is_replaced {
         // Whichever of the two records a crash leaves behind is then usable.
         if let Some(previous) = present.map(last_valid::digest).filter(|it| known.contains(it)) {
             set_digests(&[&previous, &digest]).await?;
         }
+
         let metadata =
             build::metadata(cluster, names::last_valid_spec(&cluster.name), names::labels(&cluster.name));
         let record = ConfigMap { metadata, data: Some(data), ..ConfigMap::default() };
@@ -54,6 +56,7 @@ pub async fn write(
             result => drop(result?),
         }
     }
+
     if is_replaced || known != [digest.as_str()] {
         set_digests(&[&digest]).await?;
     }
@@ -73,6 +76,7 @@ pub async fn read(
     if let Some(last) = last_valid::of(cluster, record, last_valid::digests(cluster)) {
         return Ok(Some(last));
     }
+
     // The status comes from a watch, which may lag.
     let status = resource::status(&ClusterKey::of(cluster), context.writer.client()).await?;
     let last = last_valid::of(cluster, record, &status.unwrap_or_default().last_valid_spec_digests);

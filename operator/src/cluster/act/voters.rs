@@ -21,12 +21,14 @@ pub async fn carry_out(
 ) -> Option<quorum::Plan> {
     let wanted = cluster.controllers().map(|n| n.id.0);
     let state = answers.quorum.as_ref()?;
-    // Who cannot leave keeps its vote: a node stays as a whole or goes as a whole.
+    // A node that cannot be removed yet stays a voter, so that it is never half removed.
     let is_voter = |id: &i32| state.voters.iter().any(|v| v.id == *id);
     let wanted =
         wanted.chain(scale_down.blocked.union(&scale_down.full).map(|id| id.0).filter(is_voter)).collect();
+
     let plan = quorum::plan(&wanted, &roles::of_controllers(state, observed));
     let quorum::Plan::Step(step) = plan else { return Some(plan) };
+
     tracing::info!(
         cluster = cluster.name, change = ?step,
         "changing the controller quorum's voters"

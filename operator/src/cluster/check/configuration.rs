@@ -1,9 +1,9 @@
-//! Checks whether a broker would start with the configuration that the spec asks for. A broker that finds a
-//! fault in it does not start. Found here, before anything is touched, the running one goes on.
+//! Checks whether a broker would start with the configuration in the spec. Detecting an invalid configuration
+//! here, before anything is changed, keeps the current brokers running.
 //!
-//! First the operator asks the broker's own tables, as of its own release. They know names, types, ranges and
-//! contradictions. Then it asks a running broker about keys that are new to it, because its image may be of
-//! another release.
+//! The operator first validates against the broker's property tables from its own release, which cover names,
+//! types, ranges and conflicts. Then it checks new properties against a running broker, whose image may be
+//! from another release.
 
 use crate::{
     cluster::{
@@ -20,26 +20,27 @@ use ottla_api::names;
 use ottla_config::{Config, ConfigError, ConfigErrors, Nothing, Origin, Sources, keys, passes_through};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Judges what every node would be started with, as its broker would.
+/// Validates every node's startup configuration, as the broker would.
 ///
 /// # Errors
-/// The first thing that it would refuse.
+/// The first error that the broker would report.
 pub fn judge(cluster: &ValidatedCluster) -> Result<(), Invalid> {
     let is_valid = |node: &Node| {
         let (sources, security) = files(cluster, node);
         let input = (&sources.text, &sources.environment, &sources.host_name, &security);
         memo::of(input, || load(&sources, &security).is_ok())
     };
+
     cluster.nodes.iter().filter(|node| !is_valid(node)).try_for_each(|node| {
         let errors = of_node(cluster, node).err().map(|errors| errors.0).unwrap_or_default();
         errors.into_iter().next().map_or(Ok(()), |error| Err(told(error, node)))
     })
 }
 
-/// What a node would make of its configuration and its security file.
+/// Loads a node's configuration and security file, as the broker would.
 ///
 /// # Errors
-/// All that it would refuse.
+/// All errors that the broker would report.
 pub fn of_node(cluster: &ValidatedCluster, node: &Node) -> Result<Config, ConfigErrors> {
     let (sources, security) = files(cluster, node);
     load(&sources, &security)
@@ -60,8 +61,8 @@ fn files(cluster: &ValidatedCluster, node: &Node) -> (Sources, String) {
     (sources, SecurityFile::of(cluster, node).to_string())
 }
 
-/// The node's file, and after it what is set once it runs, as if it were started with that: so all is judged
-/// together. Without the keys that only another release may know, where the image may be of one.
+/// The node's properties file followed by its dynamic properties, so that both are validated together. With a
+/// custom image, omits unknown properties, because another release may support them.
 fn text(cluster: &ValidatedCluster, node: &Node) -> String {
     let mut known = cluster.clone();
     let mut node = node.clone();
@@ -71,6 +72,7 @@ fn text(cluster: &ValidatedCluster, node: &Node) -> String {
         known.config.retain(|key, _| is_known(key));
         node.config.retain(|key, _| is_known(key));
     }
+
     let all = configuration::all(&known, &node);
     let live = all.iter().filter(|(key, value)| configuration::is_live(key, value));
     let live = live.map(|(key, value)| build::properties::line(key, value) + "\n");
@@ -80,7 +82,7 @@ fn text(cluster: &ValidatedCluster, node: &Node) -> String {
 /// The pod's environment, as far as it is known before there is a pod.
 fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<(String, String)> {
     let advertised = build::properties::advertised_listeners(cluster, node, &Addresses::default(), None);
-    // An address, as good as any.
+    // A placeholder address.
     let known = [names::HOST_IP, names::POD_IP].map(|name| (name.to_owned(), "2001:db8::1".to_owned()));
     let own = (names::ADVERTISED_LISTENERS.to_owned(), advertised);
     let asked = node.container().and_then(|c| c.env.as_ref()).into_iter().flatten().chain(&node.pods.env);
@@ -97,6 +99,7 @@ fn told(error: ConfigError, node: &Node) -> Invalid {
         Origin::Environment(name) => format!("spec.nodePools[{}].podOverrides, variable {name}", node.pool),
         _ => configuration::field(node, key),
     };
+
     let (field, reason) = match &error {
         ConfigError::Unknown { key, origin, suggestion } => {
             let nearest = suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"));
@@ -113,7 +116,7 @@ fn told(error: ConfigError, node: &Node) -> Invalid {
     Invalid::Spec { field, reason }
 }
 
-/// What a node is to be started with.
+/// A static property that no node has yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct News {
     field: String,
@@ -121,12 +124,13 @@ pub struct News {
     value: String,
 }
 
-/// The entries of the spec that nodes are started with and no running pod has yet. Empty before the first
-/// start: then there is nobody to ask, and nothing to lose.
+/// The static properties in the spec that no running pod has yet. Empty before the first start, when there is
+/// no broker to query and no availability to lose.
 pub fn news(cluster: &ValidatedCluster, observed: &Observed) -> BTreeSet<News> {
     if !observed.pods.iter().any(pod::is_ready) {
         return BTreeSet::new();
     }
+
     let known: Vec<_> = observed
         .config_maps
         .iter()
@@ -137,6 +141,7 @@ pub fn news(cluster: &ValidatedCluster, observed: &Observed) -> BTreeSet<News> {
         let line = crate::cluster::build::properties::line(key, value);
         known.contains(&line.as_str())
     };
+
     let entries =
         |node| configuration::fixed(cluster, node).into_iter().map(move |(key, value)| (node, key, value));
     let news = cluster.nodes.iter().flat_map(entries).filter(|(_, key, value)| !is_known(key, value));
@@ -148,27 +153,29 @@ pub fn news(cluster: &ValidatedCluster, observed: &Observed) -> BTreeSet<News> {
     news.collect()
 }
 
-/// Asks the broker with the lowest id that is ready; each knows its own keys alone.
+/// Fetches the supported properties and their types from the ready broker with the lowest ID. A broker can
+/// describe only its own properties.
 ///
 /// # Errors
-/// When it does not answer.
+/// The request fails.
 pub async fn ask(
     cluster: &ValidatedCluster,
     observed: &Observed,
     kafka: &Pool,
 ) -> Result<BTreeMap<String, ConfigKind>, KafkaError> {
-    // By its pod: its pool may have the role only from now on.
+    // Check the pod's label, because the pool may only just have been given the broker role.
     let is_broker = |p: &Pod| pod::is_ready(p) && p.labels().contains_key(names::BROKER);
     let ready = |name: &str| observed.pods.iter().any(|p| p.name_any() == names::pod(name) && is_broker(p));
     let Some(node) = cluster.brokers().find(|n| ready(&n.name)) else { return Ok(BTreeMap::new()) };
+
     let address = names::replication_address(&node.name, &cluster.namespace);
     kafka.admin(&cluster.key(), &address).broker_keys(node.id.0).await
 }
 
-/// Judges `news` by the keys that the broker has.
+/// Validates new properties against those that the broker supports.
 ///
 /// # Errors
-/// The first key that it does not know, or whose value is of another kind.
+/// The first property that is unknown or has a value of the wrong type.
 pub fn judge_by_kinds(news: &BTreeSet<News>, keys: &BTreeMap<String, ConfigKind>) -> Result<(), Invalid> {
     for News { field, key, value } in news.iter().filter(|news| !passes_through(&news.key)) {
         let refuse = |reason: String| Invalid::Spec { field: field.clone(), reason };
@@ -208,10 +215,12 @@ mod tests {
             with(json!({"listener.name.internal.max.connections": 5, "log.message.format.version": "3.0"})),
             Ok(())
         );
+
         let hosts = |s: &mut Value| {
             s["listeners"][1]["advertised"] = json!([{"node": 0, "host": "[fd00::1]", "port": 1}]);
         };
         assert_eq!(verdict(hosts), Ok(()));
+
         for type_ in ["internal", "cluster-ip", "nodeport", "pod-ip"] {
             let listener = json!([{"name": "clients", "port": 9092, "type": type_}]);
             assert_eq!(verdict(|s| s["listeners"] = listener), Ok(()), "{type_}");
@@ -232,6 +241,7 @@ mod tests {
                 serde_yaml::from_str(documents.next().unwrap()).unwrap();
             let users = documents.map(serde_yaml::from_str::<ottla_api::KafkaUser>);
             assert!(users.map(Result::unwrap).all(|user| user.spec.cluster == example.name_any()));
+
             example.metadata.uid = Some("uid".to_owned());
             let example = validated(&example, &Observed::default()).unwrap();
             assert_eq!(judge(&example).map_err(|e| e.to_string()), Ok(()));
@@ -270,6 +280,7 @@ mod tests {
             let container = json!({"name": "broker", "env": [{"name": name, "value": value}]});
             verdict(|s| s["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}}))
         };
+
         let error = variable("KAFKA_NUM_PARTITIONS", "0").unwrap_err();
         assert!(
             error.starts_with("spec.nodePools[main].podOverrides, variable KAFKA_NUM_PARTITIONS: "),

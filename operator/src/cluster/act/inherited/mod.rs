@@ -36,6 +36,7 @@ pub(super) async fn carry_out(
     context: &Context,
 ) -> Result<Vec<String>, WriteError> {
     let Some(adoption) = &cluster.adoption else { return Ok(Vec::new()) };
+
     let mut warnings = Vec::new();
     if !adoption.is_pending() {
         warnings.extend(
@@ -68,6 +69,7 @@ async fn apply_aliases(
 ) -> Result<Vec<String>, WriteError> {
     let client = context.writer.client();
     let namespace = &cluster.namespace;
+
     let mut missing = BTreeSet::new();
     for name in
         BTreeSet::from_iter(cluster.nodes.iter().filter_map(|it| Some(&cluster.adopted(it)?.subdomain)))
@@ -76,6 +78,7 @@ async fn apply_aliases(
         {
             continue;
         }
+
         let service = Api::<Service>::namespaced(client.clone(), namespace).get_metadata_opt(name).await;
         if !service
             .map_err(|error| failed::<Service>(name, error))?
@@ -84,6 +87,7 @@ async fn apply_aliases(
             missing.insert(name);
         }
     }
+
     let adopted = |node| {
         cluster
             .adopted(node)
@@ -94,12 +98,14 @@ async fn apply_aliases(
             (node, adopted(node).filter(|it| !missing.contains(&it.subdomain))?);
         Some(dns_alias(cluster, node, adopted, addresses.cluster_ip(&node.name)?.parse().ok()?))
     };
+
     let present = observe::list::<EndpointSlice>(client, namespace, &cluster.name).await;
     let present = present.map_err(|error| failed::<EndpointSlice>(&cluster.name, error))?;
     context
         .writer
         .apply(namespace, &Vec::from_iter(cluster.nodes.iter().filter_map(alias)), &present)
         .await?;
+
     // A node that is being removed keeps its name for as long as it has its Service.
     let mut kept = Vec::new();
     for slice in
@@ -117,6 +123,7 @@ async fn apply_aliases(
         kept.extend(is_used.then_some(name));
     }
     context.writer.prune(namespace, &cluster.owner.uid, &present, &kept).await?;
+
     let key = names::ADOPTED_BY;
     let name = &cluster.name;
     let warning = |it| {

@@ -58,9 +58,11 @@ async fn a_recreated_cluster_adopts_its_cas_and_other_owners_stay() {
     let owners = [owner("KafkaCluster"), owner("SealedSecret")];
     store.patch(CA, &json!({"metadata": {"ownerReferences": owners, "annotations": null}}));
     let before = [CA, CLIENTS_CA, TRUST].map(|name| store.get(name).data);
+
     [NODE, OPERATORS].into_iter().for_each(|name| store.remove(name));
     cluster.owner.uid = "second".to_owned();
     pass(&store, &cluster, &Observed::default()).await.unwrap();
+
     assert_eq!([CA, CLIENTS_CA, TRUST].map(|name| store.get(name).data), before);
     let ca = store.get(CA);
     assert_eq!(json!(ca.owner_references()), json!([owner("SealedSecret")]));
@@ -76,6 +78,7 @@ async fn a_ca_secret_with_a_changed_label_is_never_overwritten() {
     {
         let store = created(&cluster).await;
         store.patch(name, &json!({"metadata": {"labels": {&label: "restored"}}}));
+
         let result = pass(&store, &cluster, &Observed::default()).await;
         if [names::CLUSTER, "app.kubernetes.io/managed-by"].contains(&label.as_str()) {
             assert!(result.unwrap_err().refusal().unwrap().contains(&format!("kubectl label secret {name}")));
@@ -101,6 +104,7 @@ async fn a_ca_secret_that_is_restored_during_a_pass_is_not_overwritten() {
         nodes_follow: false,
         now: clock::now(),
     };
+
     let result = write(&situation, &store.context(Vec::new())).await;
     assert!(matches!(result, Err(WriteError::Appeared { .. })));
     assert!(store.take_writes().is_empty());
@@ -125,11 +129,13 @@ async fn the_operator_has_a_valid_certificate_even_if_its_secret_is_lost_or_expi
     let mut secrets = stored::read(store.context(Vec::new()).writer.client(), &key).await.unwrap();
     let now = clock::now();
     assert!(stored::identity(&secrets, "demo", now) == identity(&store.get(OPERATORS)));
+
     let check = |secrets: &[Secret], at: Timestamp| {
         let time = UnixTime::since_unix_epoch(at.as_duration().unsigned_abs());
         stored::identity(secrets, "demo", at).unwrap().check(Purpose::Client, time).unwrap();
     };
     check(&secrets, later(now, 100 * DAY));
+
     secrets.retain(|it| it.name_any() != OPERATORS);
     check(&secrets, now);
 }

@@ -38,6 +38,7 @@ fn subjects(store: &SecretStore, secret: &str) -> Vec<String> {
 async fn running() -> (SecretStore, Observed) {
     let store = SecretStore::default();
     pass(&store, 2, &Observed::default()).await;
+
     let named = |name| json!({"metadata": {"name": name, "uid": "uid"}});
     let observed = Observed {
         stateful_sets: serde_json::from_value(json!([named("demo-main-0"), named("demo-main-1")])).unwrap(),
@@ -83,11 +84,13 @@ async fn an_older_ca_secret_ends_no_revocation_and_expired_entries_are_dropped()
     let (store, observed) = running().await;
     revoke(&store, "CN=ada", 30);
     pass(&store, 2, &observed).await;
+
     for (subject, days) in [("CN=bob", 30), ("CN=expired", -2)] {
         revoke(&store, subject, days);
         pass(&store, 2, &observed).await;
         assert_eq!([CLIENTS_CA, NODE].map(|it| subjects(&store, it)), [["CN=ada", "CN=bob"]; 2]);
     }
+
     // The cluster is deleted and applied again.
     [NODE, OTHER_NODE, OPERATORS].iter().for_each(|name| store.remove(name));
     pass(&store, 2, &Observed::default()).await;
@@ -116,15 +119,19 @@ async fn a_broker_that_does_not_enforce_the_list_is_named() {
         let again = done.report(&cluster, &[(cluster.nodes[1].id, Ok(answer))].into(), &mut warnings);
         (String::from_iter(warnings), again)
     };
+
     assert_eq!(report(None).await, (String::new(), false), "nothing is revoked");
+
     revoke(&store, "CN=ada", 30);
     pass(&store, 2, &observed).await;
     let (warning, again) = report(None).await;
     assert!(
         warning.starts_with("node 1 still accepts") && warning.ends_with("upgrade the brokers") && !again
     );
+
     let (warning, again) = report(Some(String::new())).await;
     assert!(warning.contains("has not loaded") && again);
+
     let loaded = fingerprint(text(&store.get(NODE), REVOCATION_FILE).unwrap().as_bytes());
     assert_eq!(report(Some(loaded)).await, (String::new(), false));
 }

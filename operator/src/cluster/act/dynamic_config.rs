@@ -78,7 +78,7 @@ pub async fn note(
 
 /// The dynamic settings that the status records as applied.
 fn live(resource: &KafkaCluster) -> LiveStatus {
-    resource.status.as_ref().map(|it| it.live.clone()).unwrap_or_default()
+    resource.status.as_ref().map(|status| status.live.clone()).unwrap_or_default()
 }
 
 /// Applies the differences. Sends no requests if the status records no dynamic settings.
@@ -86,11 +86,11 @@ pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,
     resource: &KafkaCluster,
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
     kafka: &Pool,
 ) -> Configured {
     let record = &live(resource);
-    let image = answers.image.as_deref();
+    let image = kafka_state.image.as_deref();
     if record.is_empty() || cluster.mode == Mode::Paused {
         return Configured { record: record.clone(), ..Configured::default() };
     }
@@ -100,28 +100,29 @@ pub async fn carry_out(
         observed.pods.iter().any(|p| p.name_any() == name && pod::is_ready(p))
     };
     // For dedicated controllers, only log levels are dynamic.
-    let concerned: Vec<_> =
+    let affected: Vec<_> =
         cluster.nodes.iter().filter(|n| n.is_broker() || !record.loggers.is_empty()).collect();
-    let all = concerned.len();
-    let nodes: Vec<_> = concerned.into_iter().filter(ready).collect();
+    let node_count = affected.len();
+    let nodes: Vec<_> = affected.into_iter().filter(ready).collect();
 
     let wanted = Wanted::of(cluster);
-    let mut push = Push { cluster, nodes, all, record, wanted, kafka, failed: Failed::default() };
-    let present = push.look(image).await;
-    let mut changes = dynamic_config::plan(&push.wanted, record, &present);
-    for (resource, back) in dynamic_config::given_back(&push.wanted, record, &present) {
-        changes.entry(resource).or_default().extend(back);
+    let mut updater =
+        Push { cluster, nodes, all: node_count, record, wanted, kafka, failed: Failed::default() };
+    let present = updater.look(image).await;
+    let mut changes = dynamic_config::plan(&updater.wanted, record, &present);
+    for (resource, resets) in dynamic_config::given_back(&updater.wanted, record, &present) {
+        changes.entry(resource).or_default().extend(resets);
     }
 
-    let mut news = Vec::new();
+    let mut descriptions = Vec::new();
     for (resource, changes) in &changes {
-        let made = push.change(resource, changes).await;
-        news.extend((!made.is_empty()).then(|| dynamic_config::told(resource, &made)));
+        let applied = updater.change(resource, changes).await;
+        descriptions.extend((!applied.is_empty()).then(|| dynamic_config::told(resource, &applied)));
     }
 
-    let late = if news.is_empty() { Changes::new() } else { push.settle().await };
+    let pending = if descriptions.is_empty() { Changes::new() } else { updater.settle().await };
     let is_polled = image.is_none() && !record.config.is_empty();
-    Configured { is_polled, ..push.outcome(news, &late) }
+    Configured { is_polled, ..updater.outcome(descriptions, &pending) }
 }
 
 struct Push<'a> {
@@ -192,15 +193,15 @@ impl Push<'_> {
             Err(error) => return self.fail(resource, changes, &error),
         }
 
-        let mut made = Vec::new();
+        let mut applied = Vec::new();
         for change in changes {
             let one = std::slice::from_ref(change);
             match self.alter(resource, one).await {
-                Ok(()) => made.push(change.clone()),
+                Ok(()) => applied.push(change.clone()),
                 Err(error) => drop(self.fail(resource, one, &error)),
             }
         }
-        made
+        applied
     }
 
     async fn alter(&self, resource: &ConfigResource, changes: &[ConfigChange]) -> Result<(), KafkaError> {
@@ -221,11 +222,11 @@ impl Push<'_> {
     /// The node to send a request to. Per-broker properties and loggers go to that node, and cluster-wide
     /// defaults to any reachable broker.
     fn whom(&self, resource: &ConfigResource) -> Option<&Node> {
-        let is_it = |node: &&&Node| match resource.name.parse::<i32>() {
+        let is_target = |node: &&&Node| match resource.name.parse::<i32>() {
             Ok(id) => node.id.0 == id,
             Err(_) => node.is_broker() && !self.failed.unreached.contains_key(&node.id),
         };
-        self.nodes.iter().find(is_it).copied()
+        self.nodes.iter().find(is_target).copied()
     }
 
     fn fail(
@@ -234,20 +235,20 @@ impl Push<'_> {
         changes: &[ConfigChange],
         error: &KafkaError,
     ) -> Vec<ConfigChange> {
-        let told = dynamic_config::told(resource, changes);
+        let description = dynamic_config::told(resource, changes);
         tracing::warn!(
-            cluster = self.cluster.name, changes = told, %error,
+            cluster = self.cluster.name, changes = description, %error,
             "failed to update dynamic configuration; the change may not be in effect. See the \
              KafkaCluster's conditions"
         );
 
-        let is_given_back = |key: &String| is_loggers(resource) && !self.wanted.loggers.contains_key(key);
+        let is_reset = |key: &String| is_loggers(resource) && !self.wanted.loggers.contains_key(key);
         if error.is_final() {
             // A logger that never existed does not need to be reset.
-            let changes = changes.iter().filter(|(key, _)| !is_given_back(key));
-            let refused = changes.map(|(key, _)| ((resource.clone(), key.clone()), error.to_string()));
-            let refused: Vec<_> = refused.collect();
-            self.failed.refused.extend(refused);
+            let changes = changes.iter().filter(|(key, _)| !is_reset(key));
+            let rejected = changes.map(|(key, _)| ((resource.clone(), key.clone()), error.to_string()));
+            let rejected: Vec<_> = rejected.collect();
+            self.failed.refused.extend(rejected);
         } else if let Some(id) = self.whom(resource).map(|node| node.id) {
             self.failed.unreached.insert(id, error.to_string());
         }
@@ -256,56 +257,56 @@ impl Push<'_> {
 
     /// Polls the nodes until the changes are in effect, and returns those that are still pending at the end.
     async fn settle(&mut self) -> Changes {
-        let end = Instant::now() + SETTLING;
+        let deadline = Instant::now() + SETTLING;
         loop {
             let present = self.look(None).await;
-            let mut late = dynamic_config::plan(&self.wanted, self.record, &present);
-            for (resource, changes) in &mut late {
+            let mut pending = dynamic_config::plan(&self.wanted, self.record, &present);
+            for (resource, changes) in &mut pending {
                 changes
                     .retain(|(key, _)| !self.failed.refused.contains_key(&(resource.clone(), key.clone())));
             }
-            late.retain(|_, changes| !changes.is_empty());
+            pending.retain(|_, changes| !changes.is_empty());
 
-            if late.is_empty() || Instant::now() >= end || !self.failed.unreached.is_empty() {
-                return late;
+            if pending.is_empty() || Instant::now() >= deadline || !self.failed.unreached.is_empty() {
+                return pending;
             }
             sleep(PAUSE).await;
         }
     }
 
-    fn outcome(self, news: Vec<String>, late: &Changes) -> Configured {
-        let lacks = self.lacks(late);
-        let is_whole = lacks.is_none() && self.nodes.len() == self.all;
+    fn outcome(self, changes: Vec<String>, pending: &Changes) -> Configured {
+        let not_in_effect = self.lacks(pending);
+        let is_complete = not_in_effect.is_none() && self.nodes.len() == self.all;
         let wanted = self.wanted.record();
-        let record = if is_whole { wanted } else { dynamic_config::both(self.record, &wanted) };
-        Configured { record, news, lacks, is_polled: false }
+        let record = if is_complete { wanted } else { dynamic_config::both(self.record, &wanted) };
+        Configured { record, news: changes, lacks: not_in_effect, is_polled: false }
     }
 
-    fn lacks(&self, late: &Changes) -> Option<(&'static str, String)> {
-        let refused = self.failed.refused.iter().map(|((resource, key), why)| {
+    fn lacks(&self, pending: &Changes) -> Option<(&'static str, String)> {
+        let rejected = self.failed.refused.iter().map(|((resource, key), why)| {
             format!("{}: rejected for {}: {why}", self.field(resource, key), configs::words(resource))
         });
-        let refused: BTreeSet<_> = refused.collect();
-        if !refused.is_empty() {
-            return Some(("ConfigurationRefused", join(refused)));
+        let rejected: BTreeSet<_> = rejected.collect();
+        if !rejected.is_empty() {
+            return Some(("ConfigurationRefused", join(rejected)));
         }
 
-        let unreached = self
+        let unreachable = self
             .failed
             .unreached
             .iter()
             .map(|(id, why)| format!("failed to configure node {id}: {why}; will retry"));
         if !self.failed.unreached.is_empty() {
-            return Some((UNREACHED, join(unreached)));
+            return Some((UNREACHED, join(unreachable)));
         }
 
         if self.nodes.is_empty() {
             return Some((PENDING, "no node is ready to apply the dynamic configuration yet".to_owned()));
         }
 
-        let late = late.iter().map(|(resource, changes)| dynamic_config::told(resource, changes));
-        let late = join(late);
-        (!late.is_empty()).then(|| (PENDING, format!("configuration not in effect yet: {late}")))
+        let pending = pending.iter().map(|(resource, changes)| dynamic_config::told(resource, changes));
+        let pending = join(pending);
+        (!pending.is_empty()).then(|| (PENDING, format!("configuration not in effect yet: {pending}")))
     }
 
     fn field(&self, resource: &ConfigResource, key: &str) -> String {
@@ -328,8 +329,8 @@ fn join(parts: impl IntoIterator<Item = String>) -> String {
 
 async fn in_time<T>(
     node: &Node,
-    answer: impl Future<Output = Result<T, KafkaError>>,
+    request: impl Future<Output = Result<T, KafkaError>>,
 ) -> Result<T, KafkaError> {
-    let late = |_| CallError::Deadline(node.name.clone());
-    timeout(DEADLINE, answer).await.map_err(late)?
+    let timed_out = |_| CallError::Deadline(node.name.clone());
+    timeout(DEADLINE, request).await.map_err(timed_out)?
 }

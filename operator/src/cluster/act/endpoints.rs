@@ -53,11 +53,11 @@ pub async fn update(
             // A broker that delays its shutdown keeps serving until it hands over its leaderships.
             Some(since) => {
                 let is_late = observed.at.duration_since(since).as_secs() >= HELD_BACK_SECONDS;
-                is_late && broker.is_some_and(|it| it.is_active())
+                is_late && broker.is_some_and(|broker| broker.is_active())
             }
             // The kubelet last reported it as ready, but the controller has fenced it. Once it is removed, it
             // is not probed again.
-            None if broker.is_some_and(|it| it.fenced) && is_said_ready(pod) => {
+            None if broker.is_some_and(|broker| broker.fenced) && is_said_ready(pod) => {
                 is_reached(pod) && answers(&address(pod)).await
             }
             // Its Kubernetes node is down, and without metadata the broker's state is unknown, so nothing
@@ -80,7 +80,7 @@ pub async fn update(
 }
 
 fn is_said_ready(pod: &Pod) -> bool {
-    pod::container(pod).is_some_and(|it| it.ready)
+    pod::container(pod).is_some_and(|container| container.ready)
 }
 
 /// The address of the pod's replication listener.
@@ -109,16 +109,16 @@ pub async fn set(
     namespace: &str,
     pod: &str,
     uid: &str,
-    is_reached: bool,
+    in_service: bool,
     writer: &Writer,
 ) -> Result<(), WriteError> {
-    let value = is_reached.then_some("true");
+    let value = in_service.then_some("true");
     writer.label::<Pod>(namespace, pod, uid, names::REACHED, value).await
 }
 
 /// Waits up to a few seconds until the Service at `address`, whose pod was removed, refuses connections.
 pub async fn until_refused(address: &str) {
-    let connects = async || timeout(ANSWER, connect(address)).await.is_ok_and(|it| it.is_ok());
+    let connects = async || timeout(ANSWER, connect(address)).await.is_ok_and(|result| result.is_ok());
     let refused = async {
         while connects().await {
             sleep(AGAIN).await;
@@ -150,18 +150,18 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
     #[tokio::test]
-    async fn a_pod_that_has_left_its_services_is_waited_for_while_it_is_reached() {
+    async fn waits_until_the_service_refuses_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let mut refused = std::pin::pin!(until_refused(&address));
-        assert!(timeout(AGAIN * 3, &mut refused).await.is_err(), "it is reached");
+        assert!(timeout(AGAIN * 3, &mut refused).await.is_err(), "connections still succeed");
 
         drop(listener);
-        timeout(ENDPOINT_REMOVAL_TIMEOUT / 2, refused).await.expect("nobody listens any more");
+        timeout(ENDPOINT_REMOVAL_TIMEOUT / 2, refused).await.expect("the listener is closed");
     }
 
     #[tokio::test]
-    async fn who_refuses_is_there_and_who_says_nothing_is_not() {
+    async fn a_refused_connection_is_a_response_but_a_timeout_is_not() {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap();
@@ -174,6 +174,6 @@ mod tests {
             waiting.push(stream);
         }
 
-        assert!(!answers(&address.to_string()).await, "{} wait", waiting.len());
+        assert!(!answers(&address.to_string()).await, "{} connections are queued", waiting.len());
     }
 }

@@ -16,19 +16,19 @@ use ottla_api::{KafkaCluster, names};
 /// # Errors
 /// The first write that fails.
 pub async fn start_pods(
-    asking: &Asking<'_>,
+    scope: &Asking<'_>,
     waiting: &[&Pod],
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let Asking { cluster, observed, answers, .. } = asking;
-    let described = answers.quorum.as_ref().filter(|it| it.leader.is_some());
-    let voters = described.map(|it| it.voters.iter().map(|voter| voter.id).collect());
+    let Asking { cluster, observed, answers: kafka_state, .. } = scope;
+    let described = kafka_state.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
+    let voters = described.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect());
     let voters = voters.or_else(|| context.metadata.voters(&cluster.key())).unwrap_or_default();
     let plan = ephemeral::plan(cluster, &observed.pods, waiting, &voters, ids::random);
 
     if plan.starts_empty
-        && observed.stateful_sets.iter().any(|it| it.annotations().contains_key(names::SERVED))
+        && observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED))
     {
         let note = format!(
             "all ephemeral volumes of cluster ID {} are lost, with all records and consumer offsets. The \

@@ -27,35 +27,35 @@ pub struct Finalization {
 /// to change. `previous` comes from the status.
 pub async fn carry_out(
     cluster: &ValidatedCluster,
-    noted: Option<&FinalizationStatus>,
+    previous: Option<&FinalizationStatus>,
     is_settled: bool,
     context: &Context,
 ) -> Finalization {
     let Some(image) = context.metadata.image(&cluster.key()) else {
-        return Finalization { status: noted.cloned(), ..Finalization::default() };
+        return Finalization { status: previous.cloned(), ..Finalization::default() };
     };
     let Some(levels) = finalization::possible(&image) else { return Finalization::default() };
 
-    let (status, wait) = finalization::plan(levels, &cluster.rollout, noted, clock::now());
+    let (status, wait) = finalization::plan(levels, &cluster.rollout, previous, clock::now());
     if wait != Some(Duration::ZERO) || !is_settled {
         return Finalization {
             status: Some(status),
-            wait: wait.filter(|it| !it.is_zero()),
+            wait: wait.filter(|wait| !wait.is_zero()),
             news: Vec::new(),
         };
     }
 
-    let mut news = Vec::new();
+    let mut events = Vec::new();
     for (feature, level, name, reason) in steps(levels) {
         if let Err(error) = context.kafka.any_broker(&cluster.key()).raise(feature, level).await {
             tracing::warn!(
                 cluster = cluster.name, feature, level, %error,
                 "failed to finalize a feature version; retrying at the next reconciliation"
             );
-            return Finalization { status: Some(status), wait: None, news };
+            return Finalization { status: Some(status), wait: None, news: events };
         }
 
-        news.push((
+        events.push((
             reason,
             format!(
                 "finalized {feature} at {name}; rollback to a release that does not support this version \
@@ -64,15 +64,16 @@ pub async fn carry_out(
         ));
     }
 
-    Finalization { news, ..Finalization::default() }
+    Finalization { news: events, ..Finalization::default() }
 }
 
 /// Feature, level, the level's name and the event's reason. The metadata comes first: other features may
 /// depend on it.
 fn steps(levels: Levels) -> Vec<(&'static str, i16, String, &'static str)> {
     let metadata = levels.is_metadata_newer.then_some(levels.metadata);
-    let metadata =
-        metadata.map(|it| (MetadataVersion::FEATURE, it.level(), it.to_string(), "MetadataVersionRaised"));
+    let metadata = metadata.map(|version| {
+        (MetadataVersion::FEATURE, version.level(), version.to_string(), "MetadataVersionRaised")
+    });
     let others =
         levels.raised().map(|(feature, level)| (feature.name, level, level.to_string(), feature.reason));
     metadata.into_iter().chain(others).collect()

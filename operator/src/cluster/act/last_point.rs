@@ -45,20 +45,20 @@ pub async fn delays_hibernation(
 ) -> bool {
     let key = cluster.key();
     if cluster.mode == Mode::Running || cluster.backup.backup.is_none() {
-        context.clusters.update_reading(&key, |it| it.last_point = None);
+        context.clusters.update_reading(&key, |reading| reading.last_point = None);
         return false;
     }
     if observed.stateful_sets.is_empty() || pause::has_begun(observed) {
         return false;
     }
 
-    let running = context.clusters.reading(&key, |it| it.last_point.clone()).flatten();
+    let running = context.clusters.reading(&key, |reading| reading.last_point.clone()).flatten();
     let mut progress = running.unwrap_or_else(|| start(ready_brokers(cluster, observed, context)));
-    context.clusters.update_reading(&key, |it| it.last_point = Some(progress.clone()));
+    context.clusters.update_reading(&key, |reading| reading.last_point = Some(progress.clone()));
     // This returns at once if the task has ended.
     let _ = timeout(WAIT, progress.changed()).await;
 
-    let reported = resource.status.as_ref().map(|it| it.conditions.as_slice()).unwrap_or_default();
+    let reported = resource.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     match &*progress.borrow() {
         LastPoint::Pending => true,
         LastPoint::Taken(_) => false,
@@ -72,8 +72,8 @@ fn ready_brokers(cluster: &ValidatedCluster, observed: &Observed, context: &Cont
         let node = pod.metadata.name.as_deref()?.strip_suffix("-0")?;
         Some(context.kafka.admin(&cluster.key(), &names::replication_address(node, &cluster.namespace)))
     };
-    let brokers = observed.pods.iter().filter(|it| it.labels().contains_key(names::BROKER));
-    brokers.filter(|it| pod::is_ready(it)).filter_map(connect).collect()
+    let brokers = observed.pods.iter().filter(|pod| pod.labels().contains_key(names::BROKER));
+    brokers.filter(|broker| pod::is_ready(broker)).filter_map(connect).collect()
 }
 
 /// The task ends early if all receivers are dropped.
@@ -111,7 +111,7 @@ async fn attempt(brokers: &[Admin], regular: &mut RegularPoints) -> Result<Strin
     let (coordinator, report) = brokers
         .iter()
         .zip(reports)
-        .find_map(|(broker, report)| Some((broker, report.filter(|it| it.is_coordinator)?)))
+        .find_map(|(broker, report)| Some((broker, report.filter(|report| report.is_coordinator)?)))
         .ok_or_else(|| BackupError::unavailable("no broker coordinates the backup"))?;
     if report.details.is_enabled {
         return coordinator.take_point().await;

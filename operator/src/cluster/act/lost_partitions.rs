@@ -30,13 +30,15 @@ struct Lost<'a> {
 /// Does nothing for persistent brokers, whose volumes can be restored.
 pub async fn reset(
     cluster: &ValidatedCluster,
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
     resource: &KafkaCluster,
     context: &Context,
 ) {
-    let Some(image) = answers.image.as_deref().filter(|_| cluster.has_ephemeral_brokers()) else { return };
+    let Some(image) = kafka_state.image.as_deref().filter(|_| cluster.has_ephemeral_brokers()) else {
+        return;
+    };
 
-    let all = async {
+    let reset_all = async {
         for broker in image.cluster.brokers.values() {
             if let Some(note) = reset_on(broker, image, cluster, context).await? {
                 tracing::warn!(cluster = cluster.name, "{note}");
@@ -53,7 +55,7 @@ pub async fn reset(
         Ok::<_, KafkaError>(())
     };
 
-    let error = match tokio::time::timeout(DEADLINE, all).await {
+    let error = match tokio::time::timeout(DEADLINE, reset_all).await {
         Ok(Ok(())) => return,
         Ok(Err(error)) => error.to_string(),
         Err(elapsed) => elapsed.to_string(),
@@ -70,12 +72,12 @@ async fn reset_on(
 ) -> Result<Option<String>, KafkaError> {
     let key = cluster.key();
     let mut lost = lost_on(broker, image);
-    let replicas = lost.iter().flat_map(|it| it.replicas).copied();
+    let replicas = lost.iter().flat_map(|partition| partition.replicas).copied();
     let others: BTreeSet<_> = replicas.filter(|id| *id != broker.id).collect();
     for id in others {
-        let mut endpoints = image.active_broker(id).into_iter().flat_map(|it| &it.endpoints);
-        let endpoint = endpoints.find(|it| *it.name == *cluster.replication_listener());
-        let directories = match endpoint.map(|it| format!("{}:{}", it.host, it.port)) {
+        let mut endpoints = image.active_broker(id).into_iter().flat_map(|broker| &broker.endpoints);
+        let endpoint = endpoints.find(|endpoint| *endpoint.name == *cluster.replication_listener());
+        let directories = match endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)) {
             Some(address) => context.kafka.admin(&key, &address).log_directories(true).await?,
             None => Vec::new(),
         };
@@ -89,7 +91,7 @@ async fn reset_on(
         return Ok(None);
     };
 
-    let partitions: Vec<_> = lost.iter().map(|it| (it.topic_id, it.index)).collect();
+    let partitions: Vec<_> = lost.iter().map(|partition| (partition.topic_id, partition.index)).collect();
     context
         .kafka
         .admin(&key, &controller)
@@ -126,10 +128,14 @@ fn lost_on<'a>(broker: &BrokerImage, image: &'a MetadataImage) -> Vec<Lost<'a>> 
 
 /// Drops the partitions of which `broker` may have records. No `directories` means that this is unknown.
 fn exclude_surviving(lost: &mut Vec<Lost<'_>>, broker: i32, directories: &[LogDirectory]) {
-    let replicas = directories.iter().flat_map(|it| &it.replicas).filter(|it| it.size > 0);
-    let surviving: BTreeSet<_> = replicas.map(|it| (it.topic.as_str(), it.partition)).collect();
-    let is_empty = |it: &Lost<'_>| !directories.is_empty() && !surviving.contains(&(it.topic, it.index));
-    lost.retain(|it| !it.replicas.contains(&broker) || is_empty(it));
+    let replicas =
+        directories.iter().flat_map(|directory| &directory.replicas).filter(|replica| replica.size > 0);
+    let surviving: BTreeSet<_> =
+        replicas.map(|replica| (replica.topic.as_str(), replica.partition)).collect();
+    let is_empty = |partition: &Lost<'_>| {
+        !directories.is_empty() && !surviving.contains(&(partition.topic, partition.index))
+    };
+    lost.retain(|partition| !partition.replicas.contains(&broker) || is_empty(partition));
 }
 
 #[cfg(test)]

@@ -89,7 +89,9 @@ pub async fn keep_serving(
     context: &Context,
 ) -> Result<(), WriteError> {
     restart::note_returns(cluster, observed, context);
-    context.clusters.update_reading(&ClusterKey::of(cluster), |it| it.nodes = deployed::nodes(observed));
+    context
+        .clusters
+        .update_reading(&ClusterKey::of(cluster), |reading| reading.nodes = deployed::nodes(observed));
 
     let image = context.metadata.image(&ClusterKey::of(cluster));
     endpoints::update(observed, image.as_deref(), &context.writer).await?;
@@ -109,11 +111,11 @@ pub async fn carry_out(
     context: &Context,
 ) -> Result<Done, WriteError> {
     // This comes first: rendering needs the Services' addresses, and requests to brokers need certificates.
-    let security = resource.status.as_ref().and_then(|it| it.security.as_ref());
+    let security = resource.status.as_ref().and_then(|status| status.security.as_ref());
     let applied = apply::foundation(cluster, observed, resource.status.as_ref(), context).await?;
-    let secured = Secured::of(cluster, security, &applied.certificates);
+    let security_outcome = Secured::of(cluster, security, &applied.certificates);
     let addresses = &applied.addresses;
-    let own = applied.certificates.operator.as_ref();
+    let identity = applied.certificates.operator.as_ref();
     load_identity(cluster, &applied, context);
 
     // Observe Kafka, and update what needs no restart.
@@ -121,42 +123,49 @@ pub async fn carry_out(
     let leaving = leaving_nodes(cluster, observed, context);
     let is_due = plan::restart::is_due(cluster, &workload, observed);
     let wanted = addresses::wanted(cluster, observed, addresses);
-    let (told, answers) = futures::join!(
-        addresses::tell(cluster, &wanted, own),
+    let (address_updates, kafka_state) = futures::join!(
+        addresses::tell(cluster, &wanted, identity),
         brokers::ask(cluster, observed, &leaving, is_due, context),
     );
-    let configured = dynamic_config::carry_out(cluster, observed, resource, &answers, &context.kafka).await;
+    let config_outcome =
+        dynamic_config::carry_out(cluster, observed, resource, &kafka_state, &context.kafka).await;
 
     // Plan which nodes change now.
-    let mut restart = plan::restart::plan(cluster, &workload, observed, &answers);
-    if let Some(it) = &restart.running_image {
-        workload.start_new_nodes_with((&it.image, it.is_requested), cluster, observed, addresses);
+    let mut restart = plan::restart::plan(cluster, &workload, observed, &kafka_state);
+    if let Some(running) = &restart.running_image {
+        workload.start_new_nodes_with((&running.image, running.is_requested), cluster, observed, addresses);
     }
 
     // Act on the plan. Brokers that are about to stop get no more requests.
     apply_workload(cluster, observed, &workload, &restart, resource, context).await?;
-    let answers = if cluster.mode == Mode::Running { answers } else { KafkaState::default() };
-    let asking = restart::Asking { cluster, observed, answers: &answers, own, metrics: &context.metrics };
-    restart_nodes(&asking, &workload, &mut restart, resource, context).await?;
-    let moves = update_partitions(&asking, addresses, &mut restart, &leaving, resource, context).await?;
+    let kafka_state = if cluster.mode == Mode::Running { kafka_state } else { KafkaState::default() };
+    let scope = restart::Asking {
+        cluster,
+        observed,
+        answers: &kafka_state,
+        own: identity,
+        metrics: &context.metrics,
+    };
+    restart_nodes(&scope, &workload, &mut restart, resource, context).await?;
+    let moves = update_partitions(&scope, addresses, &mut restart, &leaving, resource, context).await?;
 
     // Which nodes can leave depends on the reassignments, so this is planned last.
-    let mut scale_down = plan::scale_down::plan(&leaving, &answers, &moves);
-    let quorum = voters::carry_out(cluster, observed, &scale_down, &answers, context).await;
-    scale_down::carry_out(&asking, &mut scale_down, context).await?;
-    prune::carry_out(cluster, observed, &applied, &scale_down, &answers, context).await?;
+    let mut scale_down = plan::scale_down::plan(&leaving, &kafka_state, &moves);
+    let quorum = voters::carry_out(cluster, observed, &scale_down, &kafka_state, context).await;
+    scale_down::carry_out(&scope, &mut scale_down, context).await?;
+    prune::carry_out(cluster, observed, &applied, &scale_down, &kafka_state, context).await?;
 
     Ok(Done {
         addresses: applied.addresses,
-        told,
-        configured,
-        secured,
+        told: address_updates,
+        configured: config_outcome,
+        secured: security_outcome,
         restart,
         leaving,
         scale_down,
         moves,
         quorum,
-        voters: answers.quorum.map(|it| it.voters.iter().map(|voter| voter.id).collect()),
+        voters: kafka_state.quorum.map(|running| running.voters.iter().map(|voter| voter.id).collect()),
         authority: applied.certificates.news,
     })
 }
@@ -165,10 +174,12 @@ pub async fn carry_out(
 fn load_identity(cluster: &ValidatedCluster, applied: &apply::Foundation, context: &Context) {
     context.kafka.identities.expect_id(&cluster.key(), &cluster.cluster_id.to_string());
 
-    let own = applied.certificates.operator.as_ref();
-    let is_closed =
+    let identity = applied.certificates.operator.as_ref();
+    let requires_tls =
         cluster.has(protections::NODES, Stage::Enforced) && applied.certificates.reports.refusals.is_empty();
-    if let Some(Err(error)) = own.map(|own| context.kafka.identities.know(&cluster.key(), own, is_closed)) {
+    if let Some(Err(error)) =
+        identity.map(|identity| context.kafka.identities.know(&cluster.key(), identity, requires_tls))
+    {
         tracing::warn!(
             cluster = cluster.name, %error,
             "failed to load the operator's client certificate for this cluster, so its TLS connections to \
@@ -199,8 +210,8 @@ async fn apply_workload(
     apply::budgets(cluster, observed, &restart.evictable, context).await?;
 
     if !last_point::delays_hibernation(cluster, observed, resource, context).await {
-        for it in plan::pause::plan(cluster, observed, &restart.write) {
-            context.writer.scale(&cluster.namespace, &it.name, &it.uid, it.replicas).await?;
+        for set in plan::pause::plan(cluster, observed, &restart.write) {
+            context.writer.scale(&cluster.namespace, &set.name, &set.uid, set.replicas).await?;
         }
     }
     Ok(())
@@ -208,37 +219,37 @@ async fn apply_workload(
 
 /// Takes the next step of a rolling restart, and starts the waiting pods of an ephemeral quorum.
 async fn restart_nodes(
-    asking: &restart::Asking<'_>,
+    scope: &restart::Asking<'_>,
     workload: &Workload,
     restart: &mut plan::restart::Plan,
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
-    restart::lead(asking.cluster, &restart.lead, context).await;
-    restart::carry_out(asking, restart, context).await?;
+    restart::lead(scope.cluster, &restart.lead, context).await;
+    restart::carry_out(scope, restart, context).await?;
 
-    if asking.cluster.has_ephemeral_quorum() {
-        let waiting = plan::ephemeral::waiting(asking.observed, workload, restart);
-        Box::pin(ephemeral::start_pods(asking, &waiting, resource, context)).await?;
+    if scope.cluster.has_ephemeral_quorum() {
+        let waiting = plan::ephemeral::waiting(scope.observed, workload, restart);
+        Box::pin(ephemeral::start_pods(scope, &waiting, resource, context)).await?;
     }
     Ok(())
 }
 
 /// Resets lost partitions, reassigns replicas, and adjusts `min.insync.replicas`.
 async fn update_partitions(
-    asking: &restart::Asking<'_>,
+    scope: &restart::Asking<'_>,
     addresses: &Addresses,
     restart: &mut plan::restart::Plan,
     leaving: &[LeavingNode],
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<plan::reassignment::Plan, WriteError> {
-    let restart::Asking { cluster, observed, answers, .. } = *asking;
-    Box::pin(lost_partitions::reset(cluster, answers, resource, context)).await;
+    let restart::Asking { cluster, observed, answers: kafka_state, .. } = *scope;
+    Box::pin(lost_partitions::reset(cluster, kafka_state, resource, context)).await;
 
-    let moves = reassignment::carry_out(asking, addresses, restart, leaving, context).await?;
+    let moves = reassignment::carry_out(scope, addresses, restart, leaving, context).await?;
     if moves.refused.is_none() {
-        restart.awaits_scaling |= reassignment::set_min_isr(cluster, observed, answers, context).await;
+        restart.awaits_scaling |= reassignment::set_min_isr(cluster, observed, kafka_state, context).await;
     }
     Ok(moves)
 }

@@ -45,7 +45,7 @@ pub async fn resolve(
     let key = cluster.key();
     let client = context.writer.client();
     let on_claims = tiering::locations_on_claims(cluster, observed);
-    let has_record = resource.status.as_ref().is_some_and(|it| it.applied_store.is_some());
+    let has_record = resource.status.as_ref().is_some_and(|status| status.applied_store.is_some());
     let requested = match &resource.spec.tiered_storage {
         None if !has_record && on_claims.is_empty() => return Ok(Ok(false)),
         None => Ok(None),
@@ -55,19 +55,19 @@ pub async fn resolve(
     };
 
     // The status of `resource` comes from a watch, which may lag.
-    let record = resource::status(&key, client).await?.and_then(|it| it.applied_store);
-    let applied: Option<AppliedStore> = record.and_then(|it| serde_json::from_str(&it).ok());
+    let record = resource::status(&key, client).await?.and_then(|status| status.applied_store);
+    let applied: Option<AppliedStore> = record.and_then(|json| serde_json::from_str(&json).ok());
 
     let image = context.metadata.image(&key);
-    let mut files = observed.config_maps.iter().flat_map(|it| it.data.iter().flatten());
+    let mut files = observed.config_maps.iter().flat_map(|map| map.data.iter().flatten());
     let choice = StoreChoice {
         requested,
         applied: applied.clone(),
         on_claims,
-        is_in_use: image.iter().any(|it| metadata::tiered_topics(it).next().is_some())
+        is_in_use: image.iter().any(|image| metadata::tiered_topics(image).next().is_some())
             || files.any(|(_, text)| text.contains("rsm.config.storage.backend.class")),
         metadata_partitions: image
-            .and_then(|it| Some(it.topics.by_name(tiering::INTERNAL_TOPICS[0])?.partitions.len())),
+            .and_then(|image| Some(image.topics.by_name(tiering::INTERNAL_TOPICS[0])?.partitions.len())),
         obstacle: obstacle(&key, applied.is_some(), context),
     };
     Ok(tiering::resolve(cluster, resource, choice).map(|()| cluster.store != applied))
@@ -82,7 +82,7 @@ pub async fn record(
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let record = cluster.store.as_ref().map(|it| json!(it).to_string());
+    let record = cluster.store.as_ref().map(|store| json!(store).to_string());
     context.writer.amend_status(resource, &json!({"appliedStore": record})).await
 }
 
@@ -94,7 +94,7 @@ fn obstacle(key: &ClusterKey, has_store: bool, context: &Context) -> Option<Stri
     if let Some(topic) = metadata::tiered_topics(&image).next() {
         return Some(format!("topic {topic} is tiered"));
     }
-    match context.clusters.reading(key, |it| it.store_usage).flatten() {
+    match context.clusters.reading(key, |reading| reading.store_usage).flatten() {
         Some(usage) => {
             (usage.remote_bytes > 0).then(|| "brokers are still deleting remote segments".to_owned())
         }
@@ -161,7 +161,7 @@ async fn read_secret(secrets: &Api<Secret>, name: &str) -> Result<Secret, ReadEr
 }
 
 fn check_keys(name: &str, secret: &Secret, keys: &[(&str, &str)]) -> Result<(), ReadError> {
-    let is_missing = |key: &&str| certificates::text(secret, key).is_none_or(|it| it.trim().is_empty());
+    let is_missing = |key: &&str| certificates::text(secret, key).is_none_or(|value| value.trim().is_empty());
     match keys.iter().map(|(_, key)| *key).find(is_missing) {
         Some(key) => Err(unusable(format!("Secret {name} has no value for the key {key}; add it"))),
         None => Ok(()),

@@ -40,19 +40,19 @@ pub enum Whom {
 /// No permit is needed for a single node, or if no node is ready. Without an active controller, a broker may
 /// stop, because the plan has already checked its partitions. A ready voter may not. An unready voter may be
 /// the reason why there is no quorum.
-pub fn whom(cluster: &ValidatedCluster, observed: &Observed, answers: &KafkaState, node: NodeId) -> Whom {
+pub fn whom(cluster: &ValidatedCluster, observed: &Observed, kafka_state: &KafkaState, node: NodeId) -> Whom {
     let others = observed.stateful_sets.iter().filter(|set| number(set.labels()) != Some(node.0));
     if others.count() == 0 || !observed.pods.iter().any(pod::is_ready) {
         return Whom::Nobody;
     }
 
-    let leader = answers.quorum.as_ref().and_then(|quorum| quorum.leader);
+    let leader = kafka_state.quorum.as_ref().and_then(|quorum| quorum.leader);
     let Some(leader) = leader else {
         let votes = |quorum: &crate::kafka::Quorum| quorum.voters.iter().any(|voter| voter.id == node.0);
-        let is_controller = cluster.controllers().any(|it| it.id == node);
+        let is_controller = cluster.controllers().any(|controller| controller.id == node);
         let pod = observed.pods.iter().find(|pod| number(pod.labels()) == Some(node.0));
         return match pod {
-            _ if !is_controller && !answers.quorum.as_ref().is_some_and(votes) => Whom::Nobody,
+            _ if !is_controller && !kafka_state.quorum.as_ref().is_some_and(votes) => Whom::Nobody,
             Some(pod) if !pod::is_ready(pod) => Whom::Itself(name_of(pod)),
             _ => Whom::Wait(
                 "there is no active controller, and no voter is stopped until one is elected".to_owned(),
@@ -111,20 +111,20 @@ impl StopPermit {
 pub async fn ask(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    answers: &KafkaState,
-    own: Option<&Identity>,
+    kafka_state: &KafkaState,
+    identity: Option<&Identity>,
     node: NodeId,
 ) -> Result<StopPermit, String> {
-    let controller = match whom(cluster, observed, answers, node) {
+    let controller = match whom(cluster, observed, kafka_state, node) {
         Whom::Nobody => return Ok(StopPermit::default()),
         Whom::Wait(why) => return Err(why),
         Whom::Itself(name) => {
-            return is_leaderless(cluster, own, &name).await.map(|()| StopPermit::default());
+            return is_leaderless(cluster, identity, &name).await.map(|()| StopPermit::default());
         }
         Whom::Controller(name) => name,
     };
 
-    let silent = |error: AdminError| {
+    let request_failed = |error: AdminError| {
         tracing::warn!(
             cluster = cluster.name, controller, %error,
             "failed to ask the active controller whether a node can be stopped safely (shutdown permit); \
@@ -136,20 +136,24 @@ pub async fn ask(
         }
     };
 
-    let client = client(cluster, own.ok_or(NO_CERTIFICATE)?, &controller).map_err(silent)?;
-    let answer = client.ask_permit(node.0, cluster.rollout.at_a_time()).await.map_err(silent)?;
+    let client = client(cluster, identity.ok_or(NO_CERTIFICATE)?, &controller).map_err(request_failed)?;
+    let response = client.ask_permit(node.0, cluster.rollout.at_a_time()).await.map_err(request_failed)?;
     tracing::info!(
-        cluster = cluster.name, node = node.0, controller, response = ?answer,
+        cluster = cluster.name, node = node.0, controller, response = ?response,
         "requested a shutdown permit from the active controller"
     );
 
-    let cost = judge(&answer)?;
+    let cost = judge(&response)?;
     Ok(StopPermit { given: Some((client, node.0)), cost })
 }
 
 /// Checks that an unready voter knows of no active controller. An unresponsive voter is assumed not to vote.
-async fn is_leaderless(cluster: &ValidatedCluster, own: Option<&Identity>, node: &str) -> Result<(), String> {
-    let state = match client(cluster, own.ok_or(NO_CERTIFICATE)?, node) {
+async fn is_leaderless(
+    cluster: &ValidatedCluster,
+    identity: Option<&Identity>,
+    node: &str,
+) -> Result<(), String> {
+    let state = match client(cluster, identity.ok_or(NO_CERTIFICATE)?, node) {
         Ok(client) => client.state().await,
         Err(error) => Err(error),
     };
@@ -171,9 +175,9 @@ async fn is_leaderless(cluster: &ValidatedCluster, own: Option<&Identity>, node:
     }
 }
 
-fn client(cluster: &ValidatedCluster, own: &Identity, node: &str) -> Result<AdminClient, AdminError> {
+fn client(cluster: &ValidatedCluster, identity: &Identity, node: &str) -> Result<AdminClient, AdminError> {
     let host = names::service_host(node, &cluster.namespace);
-    AdminClient::new(own, names::admin_address(node, &cluster.namespace), &host, DEADLINE)
+    AdminClient::new(identity, names::admin_address(node, &cluster.namespace), &host, DEADLINE)
 }
 
 /// Checks that a running but unready node has loaded its logs, because interrupted log recovery starts over.
@@ -185,17 +189,17 @@ fn client(cluster: &ValidatedCluster, own: &Identity, node: &str) -> Result<Admi
 /// The node should not be restarted yet. The message is for users.
 pub async fn has_its_logs(
     cluster: &ValidatedCluster,
-    own: Option<&Identity>,
+    identity: Option<&Identity>,
     restart: &Restart,
     now: Timestamp,
 ) -> Result<(), String> {
-    let Some(node) = cluster.nodes.iter().find(|it| it.id == restart.node) else { return Ok(()) };
+    let Some(node) = cluster.nodes.iter().find(|node| node.id == restart.node) else { return Ok(()) };
 
-    let answer = match client(cluster, own.ok_or(NO_CERTIFICATE)?, &node.name) {
+    let response = match client(cluster, identity.ok_or(NO_CERTIFICATE)?, &node.name) {
         Ok(client) => client.caught_up().await,
         Err(error) => Err(error),
     };
-    if let Err(error) = &answer {
+    if let Err(error) = &response {
         tracing::warn!(
             cluster = cluster.name, node = node.name, %error,
             "failed to get the startup progress of a node that is not ready; if it stays unready, check the \
@@ -203,14 +207,14 @@ pub async fn has_its_logs(
         );
     }
 
-    is_through(restart, answer.ok().as_ref(), now)
+    is_through(restart, response.ok().as_ref(), now)
 }
 
-fn is_through(restart: &Restart, answer: Option<&CaughtUp>, now: Timestamp) -> Result<(), String> {
+fn is_through(restart: &Restart, response: Option<&CaughtUp>, now: Timestamp) -> Result<(), String> {
     let is_new = restart.started.is_none_or(|since| now.duration_since(since).abs() < START);
-    let knows_its_logs = answer.is_some_and(|it| it.logs.is_none_or(|logs| logs.found > 0));
-    match answer {
-        _ if is_new && !knows_its_logs => {
+    let has_found_logs = response.is_some_and(|progress| progress.logs.is_none_or(|logs| logs.found > 0));
+    match response {
+        _ if is_new && !has_found_logs => {
             Err("the node has only just started, and gets time to become ready first".to_owned())
         }
         Some(CaughtUp { caught_up: true, .. }) if restart.is_silent => {
@@ -228,8 +232,8 @@ fn is_through(restart: &Restart, answer: Option<&CaughtUp>, now: Timestamp) -> R
 }
 
 /// Returns the availability cost of a granted permit, or the reason for a denial.
-fn judge(answer: &Permit) -> Result<Option<String>, String> {
-    let (blockers, count) = match answer {
+fn judge(response: &Permit) -> Result<Option<String>, String> {
+    let (blockers, count) = match response {
         Permit::Refused { blockers, count } => (blockers, count),
         Permit::NotNeeded => return Ok(None),
         Permit::Granted { cost, .. } => return Ok(told(cost)),
@@ -290,46 +294,46 @@ mod tests {
     }
 
     #[test]
-    fn the_active_controller_is_asked_about_any_node_itself_among_them() {
-        let (cluster, observed, answers) = world(3, Some(1));
+    fn every_node_including_the_active_controller_needs_a_permit() {
+        let (cluster, observed, kafka_state) = world(3, Some(1));
         for id in 0..3 {
-            let whom = whom(&cluster, &observed, &answers, NodeId(id));
-            assert_eq!(whom, Whom::Controller("demo-main-1".to_owned()));
+            let check = whom(&cluster, &observed, &kafka_state, NodeId(id));
+            assert_eq!(check, Whom::Controller("demo-main-1".to_owned()));
         }
     }
 
     #[test]
-    fn a_node_alone_asks_nobody() {
+    fn a_single_node_needs_no_permit() {
         let (cluster, observed, _) = world(1, Some(0));
         assert_eq!(whom(&cluster, &observed, &KafkaState::default(), NodeId(0)), Whom::Nobody);
     }
 
     #[test]
-    fn where_none_serves_nobody_is_asked() {
-        let (cluster, mut observed, answers) = world(3, None);
+    fn no_permit_is_needed_if_no_node_is_ready() {
+        let (cluster, mut observed, kafka_state) = world(3, None);
         observed.pods.iter_mut().for_each(|pod| pod.status = None);
-        assert_eq!(whom(&cluster, &observed, &answers, NodeId(0)), Whom::Nobody);
+        assert_eq!(whom(&cluster, &observed, &kafka_state, NodeId(0)), Whom::Nobody);
     }
 
     #[test]
     fn without_an_active_controller_no_voter_stops() {
-        let (cluster, observed, answers) = world(3, None);
-        for answers in [answers, KafkaState::default()] {
-            assert!(matches!(whom(&cluster, &observed, &answers, NodeId(0)), Whom::Wait(_)));
+        let (cluster, observed, kafka_state) = world(3, None);
+        for kafka_state in [kafka_state, KafkaState::default()] {
+            assert!(matches!(whom(&cluster, &observed, &kafka_state, NodeId(0)), Whom::Wait(_)));
 
             // An unready voter may be the reason why there is no quorum.
             let mut observed = observed.clone();
             observed.pods[0].status = None;
             let itself = Whom::Itself("demo-main-0".to_owned());
-            assert_eq!(whom(&cluster, &observed, &answers, NodeId(0)), itself);
+            assert_eq!(whom(&cluster, &observed, &kafka_state, NodeId(0)), itself);
 
             // Node 7 is a broker without the controller role.
-            assert_eq!(whom(&cluster, &observed, &answers, NodeId(7)), Whom::Nobody);
+            assert_eq!(whom(&cluster, &observed, &kafka_state, NodeId(7)), Whom::Nobody);
         }
     }
 
     #[test]
-    fn who_opens_its_logs_is_let_through_with_it_and_who_has_just_been_started_may_do_that() {
+    fn does_not_restart_a_node_that_is_starting_or_loading_its_logs() {
         let now = crate::clock::now();
         let restart = |seconds: Option<i64>| Restart {
             node: NodeId(1),
@@ -341,25 +345,25 @@ mod tests {
             uid: "1".to_owned(),
         };
 
-        let opens = |opened| CaughtUp { logs: Some(Logs { opened, found: 3 }), ..CaughtUp::default() };
-        let told = is_through(&restart(Some(300)), Some(&opens(1)), now);
-        assert_eq!(told, Err("the node is loading its logs after its previous start: 1 of 3".to_owned()));
-        assert_eq!(is_through(&restart(Some(1)), Some(&opens(3)), now), Ok(()));
+        let loading = |opened| CaughtUp { logs: Some(Logs { opened, found: 3 }), ..CaughtUp::default() };
+        let result = is_through(&restart(Some(300)), Some(&loading(1)), now);
+        assert_eq!(result, Err("the node is loading its logs after its previous start: 1 of 3".to_owned()));
+        assert_eq!(is_through(&restart(Some(1)), Some(&loading(3)), now), Ok(()));
 
-        let open_for = |ms| CaughtUp { open_for_ms: Some(ms), ..opens(3) };
+        let open_for = |ms| CaughtUp { open_for_ms: Some(ms), ..loading(3) };
         assert!(is_through(&restart(Some(300)), Some(&open_for(1000)), now).is_err());
         assert_eq!(is_through(&restart(Some(300)), Some(&open_for(60_000)), now), Ok(()));
 
-        let knows_none = CaughtUp { logs: Some(Logs::default()), ..CaughtUp::default() };
-        for answer in [None, Some(&knows_none)] {
-            assert!(is_through(&restart(None), answer, now).is_err());
-            assert!(is_through(&restart(Some(1)), answer, now).is_err());
-            assert_eq!(is_through(&restart(Some(300)), answer, now), Ok(()), "it is stuck");
+        let no_logs_found = CaughtUp { logs: Some(Logs::default()), ..CaughtUp::default() };
+        for response in [None, Some(&no_logs_found)] {
+            assert!(is_through(&restart(None), response, now).is_err());
+            assert!(is_through(&restart(Some(1)), response, now).is_err());
+            assert_eq!(is_through(&restart(Some(300)), response, now), Ok(()), "it is stuck");
         }
     }
 
     #[test]
-    fn a_refusal_names_its_first_reason() {
+    fn a_denial_reports_its_first_reason() {
         assert_eq!(judge(&Permit::NotNeeded), Ok(None));
         assert_eq!(judge(&Permit::Granted { for_ms: 1, cost: Cost::default() }), Ok(None));
 
@@ -371,16 +375,16 @@ mod tests {
         );
 
         let blockers = vec![Blocker::Away { node: 2 }, Blocker::Majority { voters: vec![1] }];
-        let refused = judge(&Permit::Refused { blockers, count: 2 });
-        assert_eq!(refused, Err("node 2 is down or already cleared to stop; 1 more reason(s)".to_owned()));
+        let denied = judge(&Permit::Refused { blockers, count: 2 });
+        assert_eq!(denied, Err("node 2 is down or already cleared to stop; 1 more reason(s)".to_owned()));
     }
 
     #[test]
-    fn an_active_controller_without_a_pod_is_waited_for() {
-        let (cluster, mut observed, answers) = world(3, Some(1));
-        assert!(matches!(whom(&cluster, &observed, &answers, NodeId(0)), Whom::Controller(_)));
+    fn waits_if_the_active_controller_has_no_pod() {
+        let (cluster, mut observed, kafka_state) = world(3, Some(1));
+        assert!(matches!(whom(&cluster, &observed, &kafka_state, NodeId(0)), Whom::Controller(_)));
 
         observed.pods.remove(1);
-        assert!(matches!(whom(&cluster, &observed, &answers, NodeId(0)), Whom::Wait(_)));
+        assert!(matches!(whom(&cluster, &observed, &kafka_state, NodeId(0)), Whom::Wait(_)));
     }
 }

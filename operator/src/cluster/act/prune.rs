@@ -46,8 +46,9 @@ async fn services_and_config(
 
 /// The names of the objects that belong to nodes whose removal is still in progress.
 fn held<K: Resource>(objects: &[K], scale_down: &scale_down::Plan) -> Vec<String> {
-    let is_held = |object: &&K| pool_and_id(*object).is_some_and(|(_, id)| scale_down.held.contains_key(&id));
-    objects.iter().filter(is_held).map(ResourceExt::name_any).collect()
+    let is_in_use =
+        |object: &&K| pool_and_id(*object).is_some_and(|(_, id)| scale_down.held.contains_key(&id));
+    objects.iter().filter(is_in_use).map(ResourceExt::name_any).collect()
 }
 
 /// Deletes obsolete Services, ConfigMaps, node Secrets, PVCs and NetworkPolicies.
@@ -59,16 +60,16 @@ pub async fn carry_out(
     observed: &Observed,
     applied: &Foundation,
     scale_down: &scale_down::Plan,
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
     context: &Context,
 ) -> Result<(), WriteError> {
     let writer = &context.writer;
     let namespace = cluster.namespace.as_str();
     services_and_config(cluster, observed, &applied.services, scale_down, context).await?;
 
-    for claim in claims::of_gone_nodes(cluster, observed, scale_down, answers) {
-        let uid = claim.uid().unwrap_or_default();
-        writer.delete::<PersistentVolumeClaim>(namespace, &claim.name_any(), uid).await?;
+    for pvc in claims::of_gone_nodes(cluster, observed, scale_down, kafka_state) {
+        let uid = pvc.uid().unwrap_or_default();
+        writer.delete::<PersistentVolumeClaim>(namespace, &pvc.name_any(), uid).await?;
     }
 
     let wanted: Vec<_> = applied.policies.iter().map(ResourceExt::name_any).collect();

@@ -26,57 +26,58 @@ use ottla_wire::Str;
 /// # Errors
 /// A request to the API server fails. Errors from the brokers are recorded in the plan and retried.
 pub async fn carry_out(
-    asking: &Asking<'_>,
+    scope: &Asking<'_>,
     addresses: &Addresses,
     restart: &restart::Plan,
     leaving: &[LeavingNode],
     context: &Context,
 ) -> Result<Plan, WriteError> {
-    let Asking { cluster, observed, answers, .. } = *asking;
-    let unknown = MetadataImage::default();
-    let image = answers.image.as_deref();
-    let asked = context.clusters.requested_replication(&cluster.key());
-    let are_topics_known = asked.is_some();
-    let asked = asked.unwrap_or_default();
+    let Asking { cluster, observed, answers: kafka_state, .. } = *scope;
+    let empty_image = MetadataImage::default();
+    let image = kafka_state.image.as_deref();
+    let requested = context.clusters.requested_replication(&cluster.key());
+    let are_topics_known = requested.is_some();
+    let requested = requested.unwrap_or_default();
 
-    let mut situation = Situation::new(cluster, observed, restart, leaving, asked, image.unwrap_or(&unknown));
-    situation.unreachable = addresses.unreachable(cluster);
-    let staying = situation.staying.clone();
-    situation.given.note_added(&staying, situation.image);
+    let mut inputs =
+        Situation::new(cluster, observed, restart, leaving, requested, image.unwrap_or(&empty_image));
+    inputs.unreachable = addresses.unreachable(cluster);
+    let staying = inputs.staying.clone();
+    inputs.given.note_added(&staying, inputs.image);
 
-    let first = plan(&situation);
-    if image.is_some() && first == Plan::default() && !settings::has_traces(situation.image) {
-        return Ok(first);
+    let preliminary = plan(&inputs);
+    if image.is_some() && preliminary == Plan::default() && !settings::has_traces(inputs.image) {
+        return Ok(preliminary);
     }
 
     // The watch may lag behind the operator's own writes. With a stale status, the operator would mistake its
     // own reassignments for external ones.
-    let Some(status) = status(cluster, context).await? else { return Ok(first) };
-    situation.given.recall(&status);
-    situation.given.note_added(&staying, situation.image);
+    let Some(status) = status(cluster, context).await? else { return Ok(preliminary) };
+    inputs.given.recall(&status);
+    inputs.given.note_added(&staying, inputs.image);
 
     if image.is_none() {
-        return Ok(Plan::waiting(&situation.given, "the operator has not loaded the cluster's metadata yet"));
+        return Ok(Plan::waiting(&inputs.given, "the operator has not loaded the cluster's metadata yet"));
     }
     if !cluster.stranded.is_empty() {
         // They would count as staying, which would cancel the moves away from them.
-        return Ok(Plan::waiting(&situation.given, "brokers that are being removed are started first"));
+        return Ok(Plan::waiting(&inputs.given, "brokers that are being removed are started first"));
     }
     if !are_topics_known {
         // Otherwise a newly started operator would cancel the ongoing reassignments for KafkaTopics.
-        return Ok(Plan::waiting(&situation.given, "the operator has not reconciled the KafkaTopics yet"));
+        return Ok(Plan::waiting(&inputs.given, "the operator has not reconciled the KafkaTopics yet"));
     }
 
-    situation.load = context.clusters.reading(&cluster.key(), |it| it.load.clone()).flatten();
-    let mut plan = plan(&situation);
+    inputs.load = context.clusters.reading(&cluster.key(), |reading| reading.load.clone()).flatten();
+    let mut plan = plan(&inputs);
     if !plan.has_requests() {
         return Ok(plan);
     }
 
     if plan.record != status.reassignment || plan.balance != status.balance {
-        let noted =
+        let updated =
             KafkaClusterStatus { reassignment: plan.record.clone(), balance: plan.balance.clone(), ..status };
-        context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &noted).await?;
+        context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &updated).await?;
     }
 
     if let Err(error) = ask(cluster, &plan, context).await {
@@ -89,7 +90,7 @@ pub async fn carry_out(
 
     // If the request fails, the end offset is at least known to be past the observed image.
     let end = context.kafka.any_broker(&cluster.key()).metadata_end().await;
-    plan.record.metadata_offset = end.unwrap_or_else(|_| situation.image.offset().saturating_add(2));
+    plan.record.metadata_offset = end.unwrap_or_else(|_| inputs.image.offset().saturating_add(2));
     Ok(plan)
 }
 
@@ -97,14 +98,14 @@ pub async fn carry_out(
 pub async fn set_min_isr(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
     context: &Context,
 ) -> bool {
-    let Some(image) = &answers.image else { return false };
+    let Some(image) = &kafka_state.image else { return false };
     let settings = size_defaults::min_isr(
         cluster,
         image,
-        size_defaults::is_scaling_complete(cluster, observed, answers),
+        size_defaults::is_scaling_complete(cluster, observed, kafka_state),
     );
     if settings.is_empty() {
         return false;
@@ -153,11 +154,12 @@ async fn ask(cluster: &ValidatedCluster, plan: &Plan, context: &Context) -> Resu
     }
 
     let target = |topic: &Str, partition, replicas| Target { topic: topic.clone(), partition, replicas };
-    let begun = |it: &Move| target(&it.topic, it.partition, Some(it.to.clone()));
-    let (resized, moved): (Vec<_>, Vec<_>) = plan.begin.iter().partition(|it| it.from.len() != it.to.len());
-    let cancelled = plan.cancel.iter().map(|(topic, partition)| target(topic, *partition, None));
-    let moved: Vec<_> = cancelled.chain(moved.into_iter().map(begun)).collect();
-    let resized: Vec<_> = resized.into_iter().map(begun).collect();
+    let to_target = |planned: &Move| target(&planned.topic, planned.partition, Some(planned.to.clone()));
+    let (resized, moved): (Vec<_>, Vec<_>) =
+        plan.begin.iter().partition(|planned| planned.from.len() != planned.to.len());
+    let canceled = plan.cancel.iter().map(|(topic, partition)| target(topic, *partition, None));
+    let moved: Vec<_> = canceled.chain(moved.into_iter().map(to_target)).collect();
+    let resized: Vec<_> = resized.into_iter().map(to_target).collect();
     for (targets, may_resize) in [(moved, false), (resized, true)] {
         if !targets.is_empty() {
             admin.reassign(&targets, may_resize).await?;

@@ -39,9 +39,9 @@ impl Asking<'_> {
     /// # Errors
     /// The reason why it cannot stop, as a message for users.
     pub async fn permit(&self, node: NodeId) -> Result<StopPermit, String> {
-        let answer = permit::ask(self.cluster, self.observed, self.answers, self.own, node).await;
-        self.metrics.asked_to_stop(answer.is_ok());
-        answer
+        let result = permit::ask(self.cluster, self.observed, self.answers, self.own, node).await;
+        self.metrics.asked_to_stop(result.is_ok());
+        result
     }
 }
 
@@ -66,16 +66,20 @@ pub async fn lead(cluster: &ValidatedCluster, partitions: &[(Str, i32)], context
 /// # Errors
 /// The first write that fails.
 pub async fn carry_out(
-    asking: &Asking<'_>,
+    scope: &Asking<'_>,
     plan: &mut restart::Plan,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let taken = plan.restarts.iter().map(async |next| match may_restart(asking, next).await {
+    let attempts = plan.restarts.iter().map(async |next| match may_restart(scope, next).await {
         Ok(permit) => {
-            take_restart(asking, next, permit, context).await?;
-            let planned = plan.to_come.iter().flat_map(|it| &it.nodes).find(|it| it.node == next.node.0);
-            let changes = planned.map(|it| it.changes.as_slice()).unwrap_or_default();
-            context.clusters.update(&asking.cluster.key(), |state| {
+            take_restart(scope, next, permit, context).await?;
+            let planned = plan
+                .to_come
+                .iter()
+                .flat_map(|pending| &pending.nodes)
+                .find(|entry| entry.node == next.node.0);
+            let changes = planned.map(|entry| entry.changes.as_slice()).unwrap_or_default();
+            context.clusters.update(&scope.cluster.key(), |state| {
                 state.rolls.began(next.node.0, &next.uid, changes, clock::now())
             });
             Ok(None)
@@ -84,9 +88,9 @@ pub async fn carry_out(
     });
 
     // Run all to completion, so that every granted permit is either used or released.
-    let refused: Result<Vec<_>, WriteError> = futures::future::join_all(taken).await.into_iter().collect();
+    let denied: Result<Vec<_>, WriteError> = futures::future::join_all(attempts).await.into_iter().collect();
     // In reverse, so that the first node's reason is the one reported for the rollout.
-    refused?.into_iter().rev().flatten().for_each(|(node, why)| plan.refuse(node, &why));
+    denied?.into_iter().rev().flatten().for_each(|(node, why)| plan.refuse(node, &why));
     Ok(())
 }
 
@@ -95,9 +99,9 @@ pub fn note_returns(cluster: &KafkaCluster, observed: &Observed, context: &Conte
     let Some(status) = &cluster.status else { return };
 
     let is_over = |absence: &Absence| {
-        let Some(node) = status.nodes.iter().find(|it| it.id == absence.node) else { return true };
-        let pod = observed.pods.iter().find(|it| it.name_any() == names::pod(&node.name));
-        pod.is_some_and(|it| it.metadata.uid.as_ref() != Some(&absence.uid) && pod::is_ready(it))
+        let Some(node) = status.nodes.iter().find(|node| node.id == absence.node) else { return true };
+        let pod = observed.pods.iter().find(|pod| pod.name_any() == names::pod(&node.name));
+        pod.is_some_and(|pod| pod.metadata.uid.as_ref() != Some(&absence.uid) && pod::is_ready(pod))
     };
 
     context.clusters.update(&ClusterKey::of(cluster), |state| {
@@ -106,12 +110,12 @@ pub fn note_returns(cluster: &KafkaCluster, observed: &Observed, context: &Conte
 }
 
 async fn take_restart(
-    asking: &Asking<'_>,
+    scope: &Asking<'_>,
     next: &restart::Restart,
     permit: StopPermit,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let cluster = asking.cluster;
+    let cluster = scope.cluster;
     let pod = next.pod.as_str();
     tracing::info!(cluster = cluster.name, pod, "restarting pod to apply its new template");
 
@@ -123,21 +127,21 @@ async fn take_restart(
         endpoints::until_refused(&node.address(&cluster.namespace)).await;
     }
 
-    stop::<Pod>(asking, pod, next.uid.clone(), permit, context).await?;
+    stop::<Pod>(scope, pod, next.uid.clone(), permit, context).await?;
     context.metrics.restarts();
     Ok(())
 }
 
-async fn may_restart(asking: &Asking<'_>, next: &restart::Restart) -> Result<StopPermit, String> {
+async fn may_restart(scope: &Asking<'_>, next: &restart::Restart) -> Result<StopPermit, String> {
     if !next.is_running || Bug::UncheckedRestart.is_injected() {
         return Ok(StopPermit::default());
     }
     if !next.is_ready {
-        permit::has_its_logs(asking.cluster, asking.own, next, asking.observed.at).await?;
+        permit::has_its_logs(scope.cluster, scope.own, next, scope.observed.at).await?;
     }
 
-    let permit = asking.permit(next.node).await?;
-    match permit.cost().filter(|_| asking.cluster.rollout.unprotected == Unprotected::Wait) {
+    let permit = scope.permit(next.node).await?;
+    match permit.cost().filter(|_| scope.cluster.rollout.unprotected == Unprotected::Wait) {
         None => Ok(permit),
         Some(cost) => {
             permit.give_back().await;
@@ -151,7 +155,7 @@ async fn may_restart(asking: &Asking<'_>, next: &restart::Restart) -> Result<Sto
 /// # Errors
 /// The API server rejects the deletion.
 pub async fn stop<K>(
-    asking: &Asking<'_>,
+    scope: &Asking<'_>,
     name: &str,
     uid: String,
     permit: StopPermit,
@@ -163,7 +167,7 @@ where
         + std::fmt::Debug
         + DeserializeOwned,
 {
-    let result = context.writer.delete::<K>(&asking.cluster.namespace, name, uid).await;
+    let result = context.writer.delete::<K>(&scope.cluster.namespace, name, uid).await;
     if result.is_err() {
         permit.give_back().await;
     }

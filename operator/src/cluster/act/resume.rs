@@ -78,8 +78,9 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
     let key = ClusterKey::of(cluster);
     let error = match stored::renew(&key, observed, context).await {
         Ok(identity) => {
-            let known = identity.map(|it| context.kafka.identities.know(&key, &it, requires_tls(cluster)));
-            known.and_then(Result::err).map(|it| it.to_string())
+            let loaded = identity
+                .map(|identity| context.kafka.identities.know(&key, &identity, requires_tls(cluster)));
+            loaded.and_then(Result::err).map(|error| error.to_string())
         }
         Err(error) => Some(error.to_string()),
     };
@@ -96,7 +97,7 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
 
 /// Whether the last complete pass found that all nodes refuse plaintext on their internal listeners.
 fn requires_tls(cluster: &KafkaCluster) -> bool {
-    let conditions = cluster.status.as_ref().map(|it| it.conditions.as_slice()).unwrap_or_default();
+    let conditions = cluster.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
     protections::before(cluster).get(protections::NODES) == Some(&Stage::Enforced)
         && !conditions::lacks(ConditionType::ConfigurationApplied, NOT_IN_FORCE, conditions)
 }
@@ -149,11 +150,11 @@ mod tests {
         assert!(requires_tls(&with_status(status("Enforced"))));
         assert!(!requires_tls(&with_status(status("Absent"))));
 
-        let mut refused = status("Enforced");
-        refused["conditions"] = json!([{
+        let mut rejected = status("Enforced");
+        rejected["conditions"] = json!([{
             "type": "ConfigurationApplied", "status": "False", "reason": NOT_IN_FORCE, "message": "",
             "lastTransitionTime": "2026-03-01T12:00:00Z",
         }]);
-        assert!(!requires_tls(&with_status(refused)));
+        assert!(!requires_tls(&with_status(rejected)));
     }
 }

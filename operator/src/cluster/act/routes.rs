@@ -27,8 +27,14 @@ pub async fn carry_out(
     status: Option<&KafkaClusterStatus>,
     context: &Context,
 ) -> Result<RouteStates, WriteError> {
-    let reported = status.iter().flat_map(|it| &it.listeners).map(|it| it.type_);
-    if !cluster.listeners.iter().map(|it| it.type_).chain(reported).any(|it| it == ListenerType::Gateway) {
+    let reported = status.iter().flat_map(|status| &status.listeners).map(|listener| listener.type_);
+    if !cluster
+        .listeners
+        .iter()
+        .map(|listener| listener.type_)
+        .chain(reported)
+        .any(|type_| type_ == ListenerType::Gateway)
+    {
         return Ok(RouteStates::default());
     }
     let applied = match apply(cluster, observed, context).await {
@@ -52,17 +58,17 @@ async fn apply(
 
     // The previous routes must exist before the others give up a host name or a parent.
     let (previous, current): (Vec<_>, Vec<_>) =
-        wanted.into_iter().partition(|it| it.name_any().ends_with(routes::PREVIOUS));
+        wanted.into_iter().partition(|route| route.name_any().ends_with(routes::PREVIOUS));
     let mut applied = writer.apply(namespace, &previous, &present).await?;
     applied.extend(writer.apply(namespace, &current, &present).await?);
 
     // A broker that is being removed keeps its routes for as long as its Service.
     let is_leaving = |route: &&TlsRoute| {
-        names::pool_and_id(*route).is_some_and(|(_, id)| cluster.nodes.iter().all(|it| it.id != id))
+        names::pool_and_id(*route).is_some_and(|(_, id)| cluster.nodes.iter().all(|node| node.id != id))
             && observed
                 .services
                 .iter()
-                .any(|it| it.name_any() == route.name_any().trim_end_matches(routes::PREVIOUS))
+                .any(|service| service.name_any() == route.name_any().trim_end_matches(routes::PREVIOUS))
     };
     let kept: Vec<_> =
         applied.iter().chain(present.iter().filter(is_leaving)).map(ResourceExt::name_any).collect();

@@ -9,32 +9,32 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 /// # Errors
 /// The API server rejects the deletion.
 pub async fn carry_out(
-    asking: &Asking<'_>,
+    scope: &Asking<'_>,
     scale_down: &mut scale_down::Plan,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let cluster = asking.cluster;
+    let cluster = scope.cluster;
     match scale_down.step.clone() {
         None => {}
-        Some(scale_down::Step::Stop { name, uid, id }) => match asking.permit(id).await {
+        Some(scale_down::Step::Stop { name, uid, id }) => match scope.permit(id).await {
             Ok(permit) => {
                 tracing::info!(
                     cluster = cluster.name,
                     node = name,
                     "stopping a node that was removed from the spec"
                 );
-                stop::<StatefulSet>(asking, &name, uid, permit, context).await?;
+                stop::<StatefulSet>(scope, &name, uid, permit, context).await?;
             }
             Err(why) => {
                 scale_down.held.insert(id, format!("is being removed; waiting: {why}"));
             }
         },
         Some(scale_down::Step::Forget { id, is_broker }) => {
-            let forgotten = match is_broker {
+            let unregistered = match is_broker {
                 true => context.kafka.any_broker(&cluster.key()).unregister(id.0).await,
                 false => Ok(()),
             };
-            match forgotten {
+            match unregistered {
                 Ok(()) => drop(scale_down.held.remove(&id)),
                 Err(error) => {
                     tracing::warn!(

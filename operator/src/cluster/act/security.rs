@@ -34,30 +34,37 @@ impl Secured {
     pub(super) fn of(
         cluster: &ValidatedCluster,
         before: Option<&SecurityStatus>,
-        done: &Certificates,
+        certificates: &Certificates,
     ) -> Self {
-        let planned = security_enforcement::plan(cluster, before, &done.reports, clock::now());
-        let status = SecurityStatus { authorities: done.authorities.clone(), ..planned };
+        let planned = security_enforcement::plan(cluster, before, &certificates.reports, clock::now());
+        let status = SecurityStatus { authorities: certificates.authorities.clone(), ..planned };
 
-        let is_polled = done.is_polled || status.authorities.iter().any(|it| it.next_signs_at.is_some());
+        let is_polled =
+            certificates.is_polled || status.authorities.iter().any(|ca| ca.next_signs_at.is_some());
         let waits = [
-            (!status.pending_nodes.is_empty() || done.is_revoking).then_some(SOON),
+            (!status.pending_nodes.is_empty() || certificates.is_revoking).then_some(SOON),
             (!status.waiting.is_empty())
                 .then(|| (security_enforcement::quiet_seconds(cluster) / 4).clamp(SOON, POLLED)),
             is_polled.then_some(POLLED),
         ];
-        let again = waits.into_iter().flatten().min().map(|it| Duration::from_secs(it.unsigned_abs()));
+        let requeue_after =
+            waits.into_iter().flatten().min().map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
 
-        Self { lacks: lacks(&status, done), status, warnings: done.warnings.iter().cloned().collect(), again }
+        Self {
+            lacks: lacks(&status, certificates),
+            status,
+            warnings: certificates.warnings.iter().cloned().collect(),
+            again: requeue_after,
+        }
     }
 }
 
-fn lacks(status: &SecurityStatus, done: &Certificates) -> Option<(&'static str, String)> {
-    if !done.reports.refusals.is_empty() {
-        return Some((NOT_IN_FORCE, done.reports.refusals.join("; ")));
+fn lacks(status: &SecurityStatus, certificates: &Certificates) -> Option<(&'static str, String)> {
+    if !certificates.reports.refusals.is_empty() {
+        return Some((NOT_IN_FORCE, certificates.reports.refusals.join("; ")));
     }
-    if !done.unusable.is_empty() {
-        let all = Vec::from_iter(done.unusable.iter().cloned()).join("; ");
+    if !certificates.unusable.is_empty() {
+        let all = Vec::from_iter(certificates.unusable.iter().cloned()).join("; ");
         return Some(("SecretUnusable", format!("{all}; nodes keep their previous certificates")));
     }
 

@@ -36,7 +36,7 @@ pub async fn write(
     let is_replaced = present != Some(&data);
     if is_replaced {
         // Whichever of the two records a crash leaves behind is then usable.
-        if let Some(previous) = present.map(last_valid::digest).filter(|it| known.contains(it)) {
+        if let Some(previous) = present.map(last_valid::digest).filter(|previous| known.contains(previous)) {
             set_digests(&[&previous, &digest]).await?;
         }
 

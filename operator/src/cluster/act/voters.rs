@@ -16,11 +16,11 @@ pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,
     scale_down: &scale_down::Plan,
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
     context: &Context,
 ) -> Option<quorum::Plan> {
     let wanted = cluster.controllers().map(|n| n.id.0);
-    let state = answers.quorum.as_ref()?;
+    let state = kafka_state.quorum.as_ref()?;
     // A node that cannot be removed yet stays a voter, so that it is never half removed.
     let is_voter = |id: &i32| state.voters.iter().any(|v| v.id == *id);
     let wanted =

@@ -74,9 +74,9 @@ fn text(cluster: &ValidatedCluster, node: &Node) -> String {
     }
 
     let all = configuration::all(&known, &node);
-    let live = all.iter().filter(|(key, value)| configuration::is_live(key, value));
-    let live = live.map(|(key, value)| build::properties::line(key, value) + "\n");
-    build::properties::build(&known, &node) + &live.collect::<String>()
+    let dynamic = all.iter().filter(|(key, value)| configuration::is_live(key, value));
+    let dynamic = dynamic.map(|(key, value)| build::properties::line(key, value) + "\n");
+    build::properties::build(&known, &node) + &dynamic.collect::<String>()
 }
 
 /// The pod's environment, as far as it is known before there is a pod.
@@ -85,9 +85,10 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<(String, String)>
     // A placeholder address.
     let known = [names::HOST_IP, names::POD_IP].map(|name| (name.to_owned(), "2001:db8::1".to_owned()));
     let own = (names::ADVERTISED_LISTENERS.to_owned(), advertised);
-    let asked = node.container().and_then(|c| c.env.as_ref()).into_iter().flatten().chain(&node.pods.env);
-    let asked = asked.filter_map(|e| Some((e.name.clone(), e.value.clone().filter(|v| !v.contains("$("))?)));
-    [own].into_iter().chain(known).chain(asked).collect()
+    let from_spec = node.container().and_then(|c| c.env.as_ref()).into_iter().flatten().chain(&node.pods.env);
+    let from_spec =
+        from_spec.filter_map(|e| Some((e.name.clone(), e.value.clone().filter(|v| !v.contains("$("))?)));
+    [own].into_iter().chain(known).chain(from_spec).collect()
 }
 
 fn told(error: ConfigError, node: &Node) -> Invalid {
@@ -144,13 +145,13 @@ pub fn news(cluster: &ValidatedCluster, observed: &Observed) -> BTreeSet<News> {
 
     let entries =
         |node| configuration::fixed(cluster, node).into_iter().map(move |(key, value)| (node, key, value));
-    let news = cluster.nodes.iter().flat_map(entries).filter(|(_, key, value)| !is_known(key, value));
-    let news = news.map(|(node, key, value)| News {
+    let added = cluster.nodes.iter().flat_map(entries).filter(|(_, key, value)| !is_known(key, value));
+    let added = added.map(|(node, key, value)| News {
         field: configuration::field(node, key),
         key: key.to_owned(),
         value: value.to_owned(),
     });
-    news.collect()
+    added.collect()
 }
 
 /// Fetches the supported properties and their types from the ready broker with the lowest ID. A broker can
@@ -176,13 +177,16 @@ pub async fn ask(
 ///
 /// # Errors
 /// The first property that is unknown or has a value of the wrong type.
-pub fn judge_by_kinds(news: &BTreeSet<News>, keys: &BTreeMap<String, ConfigKind>) -> Result<(), Invalid> {
-    for News { field, key, value } in news.iter().filter(|news| !passes_through(&news.key)) {
-        let refuse = |reason: String| Invalid::Spec { field: field.clone(), reason };
+pub fn judge_by_kinds(
+    properties: &BTreeSet<News>,
+    keys: &BTreeMap<String, ConfigKind>,
+) -> Result<(), Invalid> {
+    for News { field, key, value } in properties.iter().filter(|property| !passes_through(&property.key)) {
+        let invalid = |reason: String| Invalid::Spec { field: field.clone(), reason };
         match keys.get(key) {
-            None => return Err(refuse("unknown broker property".to_owned())),
+            None => return Err(invalid("unknown broker property".to_owned())),
             Some(kind) if !kind.accepts(value) => {
-                return Err(refuse(format!("{value:?} is not {}", kind.describe())));
+                return Err(invalid(format!("{value:?} is not {}", kind.describe())));
             }
             Some(_) => {}
         }
@@ -205,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_starts_with_passes() {
+    fn accepts_valid_configurations() {
         assert_eq!(verdict(|_| {}), Ok(()));
         assert_eq!(
             with(json!({"num.partitions": 3, "log.retention.ms": -1, "compression.type": "zstd"})),
@@ -249,8 +253,8 @@ mod tests {
     }
 
     #[test]
-    fn what_a_broker_would_refuse_is_told_by_its_field() {
-        for (entries, told) in [
+    fn errors_name_the_invalid_field() {
+        for (entries, expected) in [
             (
                 json!({"num.partitions": 0}),
                 "spec.config[num.partitions]: \"0\" is not valid: must be at least 1",
@@ -270,12 +274,12 @@ mod tests {
             ),
         ] {
             let error = with(entries).unwrap_err();
-            assert!(error.contains(told), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
-    fn a_variable_of_the_pod_is_judged_unless_it_is_made_of_others() {
+    fn validates_environment_variables_unless_they_reference_others() {
         let variable = |name: &str, value: &str| {
             let container = json!({"name": "broker", "env": [{"name": name, "value": value}]});
             verdict(|s| s["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}}))
@@ -291,15 +295,15 @@ mod tests {
     }
 
     #[test]
-    fn another_release_may_know_other_keys_but_not_other_ranges() {
-        let chosen = |entries: Value| {
+    fn a_custom_image_allows_unknown_properties_but_not_invalid_values() {
+        let with_custom_image = |entries: Value| {
             verdict(|s| {
                 s["image"] = json!("registry.example/ottla-broker:9");
                 s["config"] = entries;
             })
         };
-        assert_eq!(chosen(json!({"key.of.the.future": 1})), Ok(()));
-        assert!(chosen(json!({"num.partitions": 0})).is_err());
+        assert_eq!(with_custom_image(json!({"key.of.the.future": 1})), Ok(()));
+        assert!(with_custom_image(json!({"num.partitions": 0})).is_err());
     }
 
     fn judged(key: &str, value: &str) -> Result<(), String> {
@@ -322,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn values_of_the_right_kind_pass() {
+    fn accepts_values_of_the_right_type() {
         for (key, value) in [
             ("num.partitions", "3"),
             ("log.retention.ms", "-1"),
@@ -336,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_keep_a_broker_from_starting_is_named() {
+    fn rejects_unknown_properties_and_values_of_the_wrong_type() {
         for (key, value, expected) in [
             ("no.such.key", "1", "spec.config[no.such.key]: unknown broker property"),
             ("num.partitions", "many", "spec.config[num.partitions]: \"many\" is not a 32-bit integer"),

@@ -72,9 +72,13 @@ async fn apply_aliases(
 
     let mut missing = BTreeSet::new();
     for name in
-        BTreeSet::from_iter(cluster.nodes.iter().filter_map(|it| Some(&cluster.adopted(it)?.subdomain)))
+        BTreeSet::from_iter(cluster.nodes.iter().filter_map(|node| Some(&cluster.adopted(node)?.subdomain)))
     {
-        if observed.inherited.services.iter().any(|it| it.name_any() == *name && is_handed_over(it, cluster))
+        if observed
+            .inherited
+            .services
+            .iter()
+            .any(|service| service.name_any() == *name && is_handed_over(service, cluster))
         {
             continue;
         }
@@ -82,20 +86,20 @@ async fn apply_aliases(
         let service = Api::<Service>::namespaced(client.clone(), namespace).get_metadata_opt(name).await;
         if !service
             .map_err(|error| failed::<Service>(name, error))?
-            .is_some_and(|it| is_handed_over(&it, cluster))
+            .is_some_and(|service| is_handed_over(&service, cluster))
         {
             missing.insert(name);
         }
     }
 
     let adopted = |node| {
-        cluster
-            .adopted(node)
-            .filter(|it| !matches!(it.state, AdoptedNodeState::Source | AdoptedNodeState::Returning))
+        cluster.adopted(node).filter(|adopted| {
+            !matches!(adopted.state, AdoptedNodeState::Source | AdoptedNodeState::Returning)
+        })
     };
     let alias = |node| {
         let (node, adopted): (&Node, _) =
-            (node, adopted(node).filter(|it| !missing.contains(&it.subdomain))?);
+            (node, adopted(node).filter(|adopted| !missing.contains(&adopted.subdomain))?);
         Some(dns_alias(cluster, node, adopted, addresses.cluster_ip(&node.name)?.parse().ok()?))
     };
 
@@ -112,7 +116,7 @@ async fn apply_aliases(
         present.iter().filter(|it| it.owner_references().iter().any(|it| it.uid == cluster.owner.uid))
     {
         let name = slice.name_any();
-        let is_used = match cluster.nodes.iter().find(|it| it.name == name) {
+        let is_used = match cluster.nodes.iter().find(|node| node.name == name) {
             Some(node) => adopted(node).is_some(),
             None => {
                 let service =
@@ -126,9 +130,9 @@ async fn apply_aliases(
 
     let key = names::ADOPTED_BY;
     let name = &cluster.name;
-    let warning = |it| {
+    let warning = |service_name| {
         format!(
-            "spec.adoption: the old broker names need the headless Service {it} with the annotation {key}={name}; restore it"
+            "spec.adoption: the old broker names need the headless Service {service_name} with the annotation {key}={name}; restore it"
         )
     };
     Ok(missing.into_iter().map(warning).collect())

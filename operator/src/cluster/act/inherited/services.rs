@@ -38,7 +38,7 @@ pub(super) async fn maintain(
     for (name, service) in &live {
         if is_handed_over(service, cluster) {
             let copy = updated_copy(&cluster.name, service, copies.get(name));
-            patches.extend(repair(service, &copy).map(|it| (name, it)));
+            patches.extend(repair(service, &copy).map(|patch| (name, patch)));
             copies.insert(name.clone(), copy);
         } else if service.labels().get(names::CLUSTER) == Some(&cluster.name)
             && service.owner_references().is_empty()
@@ -72,12 +72,12 @@ pub(super) async fn maintain(
 
 /// An unreadable copy is made again from its Service.
 fn read_record(observed: &InheritedServices) -> ServicesByName {
-    let texts = observed.record.iter().flat_map(|it| &it.data).flat_map(BTreeMap::values);
-    by_name(texts.filter_map(|it| serde_json::from_str(it).ok()))
+    let texts = observed.record.iter().flat_map(|map| &map.data).flat_map(BTreeMap::values);
+    by_name(texts.filter_map(|text| serde_json::from_str(text).ok()))
 }
 
 fn by_name(services: impl IntoIterator<Item = Service>) -> ServicesByName {
-    services.into_iter().map(|it| (it.name_any(), it)).collect()
+    services.into_iter().map(|service| (service.name_any(), service)).collect()
 }
 
 async fn write_record(
@@ -93,7 +93,7 @@ async fn write_record(
     let name = InheritedServices::record_name(&cluster.name);
     let record = ConfigMap {
         metadata: build::metadata(cluster, name, names::labels(&cluster.name)),
-        data: Some(copies.iter().map(|(name, it)| (name.clone(), json!(it).to_string())).collect()),
+        data: Some(copies.iter().map(|(name, service)| (name.clone(), json!(service).to_string())).collect()),
         ..ConfigMap::default()
     };
     writer.apply(&cluster.namespace, &[record], observed.record.as_slice()).await.map(drop)
@@ -108,7 +108,7 @@ async fn read_live(
     writer: &Writer,
 ) -> Result<ServicesByName, WriteError> {
     let mut live = by_name(observed.services.clone());
-    if !copies.is_empty() && copies.keys().all(|it| live.contains_key(it)) {
+    if !copies.is_empty() && copies.keys().all(|name| live.contains_key(name)) {
         return Ok(live);
     }
 
@@ -118,11 +118,13 @@ async fn read_live(
     let mut all = by_name(all.items);
 
     // The adoption also marks the user's own Services. Their manifests still manage those.
-    let origin = |it: &Service| [names::INSTANCE, MANAGED_BY].map(|key| it.labels().get(key).cloned());
+    let origin =
+        |service: &Service| [names::INSTANCE, MANAGED_BY].map(|key| service.labels().get(key).cloned());
     let of_source: Vec<_> =
-        adoption.nodes.iter().filter_map(|it| all.get(&it.subdomain)).map(origin).collect();
-    all.retain(|name, it| {
-        copies.contains_key(name) || (is_handed_over(&*it, cluster) && of_source.contains(&origin(it)))
+        adoption.nodes.iter().filter_map(|node| all.get(&node.subdomain)).map(origin).collect();
+    all.retain(|name, service| {
+        copies.contains_key(name)
+            || (is_handed_over(&*service, cluster) && of_source.contains(&origin(service)))
     });
     live.extend(all);
     Ok(live)
@@ -135,16 +137,16 @@ fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
 /// A manifest of `live`. It follows the user's edits, unless they change which pods it selects.
 fn updated_copy(cluster: &str, live: &Service, previous: Option<&Service>) -> Service {
     let mut spec = live.spec.clone().unwrap_or_default();
-    if let Some(previous) = previous.and_then(|it| it.spec.as_ref())
+    if let Some(previous) = previous.and_then(|service| service.spec.as_ref())
         && previous.selector != spec.selector
-        && previous.selector.as_ref().is_some_and(|it| it.contains_key(names::CLUSTER))
+        && previous.selector.as_ref().is_some_and(|selector| selector.contains_key(names::CLUSTER))
     {
         // The old manifests also name the old pods' ports.
         spec.selector.clone_from(&previous.selector);
         spec.ports.clone_from(&previous.ports);
     }
     // Kubernetes may have assigned these again. Node ports stay, because brokers advertise them.
-    spec.cluster_ip = spec.cluster_ip.filter(|it| it == "None");
+    spec.cluster_ip = spec.cluster_ip.filter(|ip| ip == "None");
     spec.cluster_ips = None;
     spec.health_check_node_port = None;
 
@@ -152,7 +154,7 @@ fn updated_copy(cluster: &str, live: &Service, previous: Option<&Service>) -> Se
     labels.insert(names::CLUSTER.to_owned(), cluster.to_owned());
     labels.insert(MANAGED_BY.to_owned(), names::FIELD_MANAGER.to_owned());
     let mut annotations = live.annotations().clone();
-    annotations.retain(|key, _| !NOT_COPIED.iter().any(|it| key.starts_with(it)));
+    annotations.retain(|key, _| !NOT_COPIED.iter().any(|prefix| key.starts_with(prefix)));
 
     let metadata = ObjectMeta {
         name: live.metadata.name.clone(),

@@ -41,7 +41,7 @@ async fn ca_secrets_have_an_owner_only_if_every_pvc_has() {
     assert_eq!(owners(&store), [1; 3]);
     let writes = pass(&store, &retain, &none).await.unwrap();
     assert_eq!((owners(&store), writes.len()), ([0; 3], 3));
-    assert!(writes.iter().all(|it| it.get("data").is_none()), "no key or certificate changes");
+    assert!(writes.iter().all(|write| write.get("data").is_none()), "no key or certificate changes");
     assert!(pass(&store, &retain, &none).await.unwrap().is_empty());
 
     let leftover = Observed { claims: fixtures::claims(&cluster(|_| {})), ..Observed::default() };
@@ -74,7 +74,7 @@ async fn a_ca_secret_with_a_changed_label_is_never_overwritten() {
     let cluster = with_policy("Retain");
     for (name, label) in [CA, CLIENTS_CA]
         .into_iter()
-        .flat_map(|it| names::labels("demo").into_keys().map(move |key| (it, key)))
+        .flat_map(|secret| names::labels("demo").into_keys().map(move |key| (secret, key)))
     {
         let store = created(&cluster).await;
         store.patch(name, &json!({"metadata": {"labels": {&label: "restored"}}}));
@@ -90,12 +90,12 @@ async fn a_ca_secret_with_a_changed_label_is_never_overwritten() {
 }
 
 #[tokio::test]
-async fn a_ca_secret_that_is_restored_during_a_pass_is_not_overwritten() {
+async fn a_ca_secret_that_is_restored_during_a_reconciliation_is_not_overwritten() {
     let cluster = with_policy("Retain");
     let addresses = Addresses::default();
     let observed = Observed::default();
     let store = created(&cluster).await;
-    let situation = Situation {
+    let inputs = Situation {
         cluster: &cluster,
         addresses: &addresses,
         observed: &observed,
@@ -105,7 +105,7 @@ async fn a_ca_secret_that_is_restored_during_a_pass_is_not_overwritten() {
         now: clock::now(),
     };
 
-    let result = write(&situation, &store.context(Vec::new())).await;
+    let result = write(&inputs, &store.context(Vec::new())).await;
     assert!(matches!(result, Err(WriteError::Appeared { .. })));
     assert!(store.take_writes().is_empty());
 }
@@ -136,6 +136,6 @@ async fn the_operator_has_a_valid_certificate_even_if_its_secret_is_lost_or_expi
     };
     check(&secrets, later(now, 100 * DAY));
 
-    secrets.retain(|it| it.name_any() != OPERATORS);
+    secrets.retain(|secret| secret.name_any() != OPERATORS);
     check(&secrets, now);
 }

@@ -88,7 +88,7 @@ async fn an_older_ca_secret_ends_no_revocation_and_expired_entries_are_dropped()
     for (subject, days) in [("CN=bob", 30), ("CN=expired", -2)] {
         revoke(&store, subject, days);
         pass(&store, 2, &observed).await;
-        assert_eq!([CLIENTS_CA, NODE].map(|it| subjects(&store, it)), [["CN=ada", "CN=bob"]; 2]);
+        assert_eq!([CLIENTS_CA, NODE].map(|secret| subjects(&store, secret)), [["CN=ada", "CN=bob"]; 2]);
     }
 
     // The cluster is deleted and applied again.
@@ -113,24 +113,27 @@ async fn a_broker_that_does_not_enforce_the_list_is_named() {
         let present = [CLIENTS_CA, NODE, OTHER_NODE].map(|name| store.get(name));
         let key = cluster.key();
         let context = store.context(Vec::new());
-        let done = revocation::distribute(&key, (&present, &[]), &observed, &context).await.unwrap();
-        let answer = AccessReport { revocations: loaded, ..AccessReport::default() };
+        let distributed = revocation::distribute(&key, (&present, &[]), &observed, &context).await.unwrap();
+        let response = AccessReport { revocations: loaded, ..AccessReport::default() };
         let mut warnings = BTreeSet::new();
-        let again = done.report(&cluster, &[(cluster.nodes[1].id, Ok(answer))].into(), &mut warnings);
-        (String::from_iter(warnings), again)
+        let is_pending =
+            distributed.report(&cluster, &[(cluster.nodes[1].id, Ok(response))].into(), &mut warnings);
+        (String::from_iter(warnings), is_pending)
     };
 
     assert_eq!(report(None).await, (String::new(), false), "nothing is revoked");
 
     revoke(&store, "CN=ada", 30);
     pass(&store, 2, &observed).await;
-    let (warning, again) = report(None).await;
+    let (warning, is_pending) = report(None).await;
     assert!(
-        warning.starts_with("node 1 still accepts") && warning.ends_with("upgrade the brokers") && !again
+        warning.starts_with("node 1 still accepts")
+            && warning.ends_with("upgrade the brokers")
+            && !is_pending
     );
 
-    let (warning, again) = report(Some(String::new())).await;
-    assert!(warning.contains("has not loaded") && again);
+    let (warning, is_pending) = report(Some(String::new())).await;
+    assert!(warning.contains("has not loaded") && is_pending);
 
     let loaded = fingerprint(text(&store.get(NODE), REVOCATION_FILE).unwrap().as_bytes());
     assert_eq!(report(Some(loaded)).await, (String::new(), false));

@@ -1,7 +1,7 @@
-//! The assignor of share groups. The same input gives the same result.
+//! The deterministic assignor for share groups.
 //!
-//! Every partition gets the same number of members, just enough that every member has a partition. Members
-//! keep what they had where the balance allows it.
+//! Every partition is assigned to the same number of members: the smallest number that gives every member a
+//! partition. Members keep their previous partitions as far as balance allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use crate::group::Str;
 use crate::group::modern::{Partitions, TopicPartition};
 
-/// A member's topics and its last target.
+/// A member's subscribed topics and previous target assignment.
 type Candidate<'a> = (&'a BTreeSet<Str>, Arc<Partitions>);
 
-/// The target of each member. `partitions_of` gives the partitions of some topics.
+/// Computes each member's target assignment. `partitions_of` returns the partitions of the given topics.
 pub(super) fn assign(
     members: &[Candidate<'_>],
     partitions_of: impl Fn(&[&Str]) -> Partitions,
@@ -21,9 +21,11 @@ pub(super) fn assign(
     for (place, (topics, _)) in members.iter().enumerate() {
         topics.iter().for_each(|name| subscribers.entry(name).or_default().push(place));
     }
-    // Topics with the same subscribers are shared out as one.
+
+    // Topics with the same subscribers are assigned as one pool.
     let mut pools = BTreeMap::<Vec<usize>, Vec<&Str>>::new();
     subscribers.into_iter().for_each(|(name, places)| pools.entry(places).or_default().push(name));
+
     let mut targets = vec![Partitions::new(); members.len()];
     for (places, names) in pools {
         let previous: Vec<_> = places.iter().filter_map(|place| Some(&*members.get(*place)?.1)).collect();
@@ -42,6 +44,7 @@ fn share_out(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partition
     let mut seats: BTreeMap<TopicPartition, usize> = partitions.iter().map(|it| (*it, sharing)).collect();
     let least = seats.len() * sharing / members;
     let mut spare = seats.len() * sharing % members;
+
     let mut parts = vec![Partitions::new(); previous.len()];
     for (part, had) in parts.iter_mut().zip(previous) {
         for partition in *had {
@@ -53,6 +56,7 @@ fn share_out(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partition
             }
         }
     }
+
     let mut loads: BTreeSet<_> = parts.iter().map(Partitions::len).zip(0_usize..).collect();
     for partition in seats.into_iter().flat_map(|(partition, free)| std::iter::repeat_n(partition, free)) {
         let lacks = |place: usize| parts.get(place).is_some_and(|part| !part.contains(&partition));

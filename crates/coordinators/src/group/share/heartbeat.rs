@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat: a member joins, learns which partitions it may fetch from, or leaves.
+//! ShareGroupHeartbeat: a member joins, receives its assignment, or leaves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,25 +9,25 @@ use crate::group::Str;
 use crate::group::classic::Identity;
 use crate::group::modern::{Beat, JOIN_EPOCH, Limits, MemberState, Partitions, Refusal, TopicPartition};
 
-/// A heartbeat, without the group's id. `None` stands for what has not changed since the last one.
+/// A ShareGroupHeartbeat request, without the group ID. `None` means unchanged since the last heartbeat.
 #[derive(Debug, Clone, Default)]
 pub struct Heartbeat {
     /// The member's id.
     pub member_id: Str,
-    /// Its epoch, or that with which it joins or leaves.
+    /// The member epoch, or a special epoch to join or leave.
     pub epoch: i32,
-    /// Its client's rack.
+    /// The client's rack.
     pub rack_id: Option<Str>,
-    /// Its client's id.
+    /// The client ID.
     pub client_id: Str,
-    /// Its client's address.
+    /// The client's address.
     pub client_host: Str,
-    /// The topics that it names.
+    /// The subscribed topic names.
     pub topics: Option<BTreeSet<Str>>,
 }
 
 impl ShareGroup {
-    /// Whether the group takes a heartbeat. Nothing changes.
+    /// Validates a heartbeat without changing the group.
     ///
     /// # Errors
     /// The member is unknown or fenced, or the group is full.
@@ -36,8 +36,8 @@ impl ShareGroup {
         self.check_member(from, request.epoch, Some(&Partitions::new()), limits)
     }
 
-    /// Handles a heartbeat that the group has admitted. Returns the answer, and the partitions whose state is
-    /// to be initialised once that is replicated.
+    /// Handles a heartbeat that the group has admitted. Returns the response, and the partitions whose share
+    /// state must be initialized once the group's records are replicated.
     pub fn heartbeat(
         &mut self,
         request: Heartbeat,
@@ -47,9 +47,11 @@ impl ShareGroup {
         if request.epoch < JOIN_EPOCH {
             return (self.leave(&id, request.epoch, step), None);
         }
+
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
         }
+
         let before = self.current(&id);
         let asks = request.topics.is_some();
         let has_resubscribed = self.subscribe(request, step);
@@ -58,12 +60,14 @@ impl ShareGroup {
         if has_other_topics || (!is_complete && self.is_target_short(step)) {
             self.raise_epoch(step);
         }
+
         let initialisation = if is_complete { None } else { self.initialise_new(step) };
         self.assign_if_due(step);
-        // The member loses a deleted topic at once, even if the assignor has not run yet.
+        // Unassign a deleted topic immediately, even if the assignor has not run yet.
         if has_other_topics || before.epoch != self.target_epoch() {
             self.reconcile(&id, step);
         }
+
         let mut beat = self.answer(&id, &before, asks, step);
         if initialisation.is_some() {
             beat.interval_ms = self.interval_ms(true, step);
@@ -71,7 +75,7 @@ impl ShareGroup {
         (beat, initialisation)
     }
 
-    /// Stores the member if it has changed. Returns whether it subscribes to something else.
+    /// Stores the member if it has changed. Returns whether its subscription changed.
     fn subscribe(&mut self, request: Heartbeat, step: &mut Step<'_>) -> bool {
         let old = self.members.get(&request.member_id).cloned().unwrap_or_default();
         let new = Member {
@@ -80,6 +84,7 @@ impl ShareGroup {
             client_host: request.client_host,
             topics: request.topics.unwrap_or_else(|| old.topics.clone()),
         };
+
         let has_resubscribed = new.topics != old.topics;
         if new != *old {
             self.write(Entry::Member(request.member_id, Some(Arc::new(new))), step);
@@ -87,11 +92,12 @@ impl ShareGroup {
         has_resubscribed
     }
 
-    /// Whether partitions were initialised after the assignor has run for this epoch.
+    /// Whether partitions were initialized after the assignor ran for this epoch.
     fn is_target_short(&self, step: &Step<'_>) -> bool {
         if self.target_epoch() < self.epoch() {
             return false;
         }
+
         let mut lacking = self.assignable(self.own.named_topics.keys(), step.image);
         for target in self.members.keys().map(|id| self.target(id)) {
             lacking.retain(|partition| !target.contains(partition));
@@ -113,7 +119,8 @@ impl ShareGroup {
         let is_wanted = |(topic, _): &&TopicPartition| {
             step.image.topics.by_id(topic).is_some_and(|it| member.topics.contains(&it.name))
         };
-        // Members commit no offsets, so the epochs of partitions are not written.
+
+        // Share consumers do not commit offsets, so per-partition assignment epochs are not stored.
         let assigned = target.iter().filter(is_wanted).map(|partition| (*partition, 0)).collect();
         self.hold(id, self.current(id).at(self.target_epoch(), MemberState::Stable, assigned), step);
     }

@@ -21,7 +21,7 @@ use super::modern::{self, Counts, Group, GroupState, Kind, Terms, TopicPartition
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "simple";
 
-/// The kind.
+/// Marker type for share groups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Share;
 
@@ -30,28 +30,29 @@ pub type ShareGroup = Group<Share>;
 type Entry = modern::Entry<Share>;
 type Step<'a> = modern::Step<'a, Share>;
 
-/// Who a member is, and what it subscribes to.
+/// A member's metadata and subscription.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Member {
-    /// Its client's rack.
+    /// The client's rack.
     pub rack_id: Option<Str>,
-    /// Its client's id.
+    /// The client ID.
     pub client_id: Str,
-    /// Its client's address, as Kafka prints it.
+    /// The client's address, in Kafka's format.
     pub client_host: Str,
-    /// The topics that it names.
+    /// The subscribed topic names.
     pub topics: BTreeSet<Str>,
 }
 
-/// What only share groups keep.
+/// State specific to share groups.
 #[derive(Debug, Clone, Default)]
 pub struct State {
     states: Option<Arc<States>>,
-    // The rest is not written.
+    // The remaining fields are not persisted.
     named_topics: Counts<Str>,
-    /// No partition is initialised before this time, on the monotonic clock: a request is under way.
+    /// No initialization starts before this monotonic time, because a request is in flight or has just
+    /// failed.
     quiet_until: Option<i64>,
-    /// The target has all initialised partitions of the subscribed topics, and these have no others.
+    /// The topic metadata for which all subscribed partitions are initialized and in the target assignment.
     complete_for: modern::Seen,
     /// The latest start offsets that were sent with the latest state epoch; `None` after a load.
     announced: Option<Initialisation>,

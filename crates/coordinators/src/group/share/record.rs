@@ -28,7 +28,7 @@ use crate::group::modern::{Current, GroupEpoch, Partitions, TargetEpoch, TopicPa
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key};
 
-/// The key and the value of a group's entry.
+/// Encodes an entry as a record key and value.
 ///
 /// # Errors
 /// A string or an array is too long for the format.
@@ -50,10 +50,11 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     }
 }
 
-/// Reads the group's id and its entry; `None` if the key is of another `kind`. The entry keeps `value` alive.
+/// Decodes a record into the group ID and entry. Returns `None` if `kind` is not a share group record type.
+/// The entry keeps the `value` buffer alive.
 ///
 /// # Errors
-/// Key or value cannot be read.
+/// The key or value is malformed.
 pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
     let (group, entry) = match kind {
         EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
@@ -157,6 +158,7 @@ fn states_value(states: &States) -> StatesValue {
         topics.clone().into_iter().map(topic).collect()
     };
     let deleting = |(topic_id, topic_name)| TopicInfo { topic_id, topic_name, ..Default::default() };
+
     StatesValue {
         initializing_topics: topics(&states.initialising),
         initialized_topics: topics(&states.initialised),

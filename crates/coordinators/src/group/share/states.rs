@@ -11,17 +11,17 @@ use super::{Entry, ShareGroup, Step};
 use crate::group::Str;
 use crate::group::modern::{Partitions, TopicPartition};
 
-/// The start offset that leaves the choice to `share.auto.offset.reset`.
+/// An unset start offset, which `share.auto.offset.reset` resolves later.
 const UNCHOSEN: i64 = -1;
 /// An initialization request is considered lost after this time.
 const INITIALIZE_TIMEOUT_MS: i64 = 30_000;
-/// The pause after one that has failed, in milliseconds.
+/// The backoff after a failed initialization.
 const PAUSE_MS: i64 = 1_000;
 
 /// Topics by id, with their names and some of their partitions.
 pub(super) type Topics = BTreeMap<Uuid, (Str, BTreeSet<i32>)>;
 
-/// The partitions that have a state, or may have one.
+/// The partitions that have, or may have, state in the share coordinator.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct States {
     pub(super) initialising: Topics,
@@ -29,17 +29,17 @@ pub struct States {
     pub(super) deleting: BTreeMap<Uuid, Str>,
 }
 
-/// States that the share coordinator is to begin anew.
+/// A request to the share coordinator to initialize or reset the state of partitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Initialisation {
-    /// The group's epoch. It fences whoever has read an earlier state.
+    /// The group epoch. It fences partition leaders that have read an earlier state.
     pub state_epoch: i32,
     /// The start offset of each partition.
     pub starts: BTreeMap<TopicPartition, i64>,
 }
 
 impl ShareGroup {
-    /// The partitions that have a state.
+    /// The partitions whose share state is initialized.
     pub fn initialised(&self) -> Partitions {
         let topics = self.own.states.iter().flat_map(|it| &it.initialised);
         topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|it| (*id, *it))).collect()
@@ -54,21 +54,23 @@ impl ShareGroup {
         if !latest.is_empty() {
             self.own.quiet_until = (!has_worked).then_some(step.now.monotonic_ms + PAUSE_MS);
         }
+
         let mut states = self.states();
         for (id, partition) in latest.iter().filter(|_| has_worked) {
-            // What is no longer awaited was deleted meanwhile.
+            // A partition that is no longer initializing was deleted in the meantime.
             if let Some((name, awaited)) = states.initialising.get_mut(id)
                 && awaited.remove(partition)
             {
                 add(&mut states.initialised, (*id, *partition), name);
             }
         }
+
         states.initialising.retain(|_, (_, partitions)| !partitions.is_empty());
         self.store(states, step);
         latest.len() == done.starts.len()
     }
 
-    /// Begins AlterShareGroupOffsets, for partitions that exist.
+    /// Starts AlterShareGroupOffsets. The partitions must exist.
     ///
     /// # Errors
     /// The group has members.
@@ -84,7 +86,8 @@ impl ShareGroup {
         Ok(self.announce(starts, step))
     }
 
-    /// Begins to delete the states of these topics, or of all. Returns the partitions of those that have any.
+    /// Starts deleting the share state of the topics in `only`, or of all topics. Returns the partitions of
+    /// the topics that have state.
     ///
     /// # Errors
     /// The group has members.
@@ -94,6 +97,7 @@ impl ShareGroup {
         step: &mut Step<'_>,
     ) -> Result<Partitions, ErrorCode> {
         self.check_empty()?;
+
         let mut states = self.states();
         let is_meant = |id: &Uuid| only.is_none_or(|it| it.contains(id));
         for topics in [&mut states.initialising, &mut states.initialised] {
@@ -101,14 +105,16 @@ impl ShareGroup {
                 .deleting
                 .extend(topics.extract_if(.., |id, _| is_meant(id)).map(|(id, (name, _))| (id, name)));
         }
+
         let topics =
             states.deleting.keys().filter(|id| is_meant(id)).filter_map(|id| step.image.topics.by_id(id));
         let partitions = topics.flat_map(|topic| topic.partitions.keys().map(|it| (topic.id, *it))).collect();
+
         self.store(states, step);
         Ok(partitions)
     }
 
-    /// Notes that the states of these topics are deleted.
+    /// Records that the share state of these topics has been deleted.
     pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, step: &mut Step<'_>) {
         let mut states = self.states();
         states.deleting.retain(|id, _| !topics.contains(id));
@@ -118,7 +124,7 @@ impl ShareGroup {
         self.store(states, step);
     }
 
-    /// Forgets topics that no longer exist. Share coordinators delete their states by themselves.
+    /// Removes topics that no longer exist. The share coordinators delete their state independently.
     pub fn forget_deleted_topics(&mut self, step: &mut Step<'_>) {
         let mut states = self.states();
         let exists = |id: &Uuid| step.image.topics.by_id(id).is_some();
@@ -128,12 +134,12 @@ impl ShareGroup {
         self.store(states, step);
     }
 
-    /// Whether a partition has a state that the group may still use.
+    /// Whether any partition is initializing or initialized.
     pub fn has_states(&self) -> bool {
         self.own.states.as_ref().is_some_and(|it| !(it.initialising.is_empty() && it.initialised.is_empty()))
     }
 
-    /// The initialised partitions of these topics.
+    /// The initialized partitions of these topics.
     pub(super) fn assignable<'a>(
         &self,
         names: impl Iterator<Item = &'a Str>,
@@ -144,17 +150,19 @@ impl ShareGroup {
         known.flat_map(|(id, (_, partitions))| partitions.iter().map(|it| (*id, *it))).collect()
     }
 
-    /// Announces the partitions of subscribed topics that have no state yet.
+    /// Starts initializing the subscribed partitions that have no share state yet.
     pub(super) fn initialise_new(&mut self, step: &mut Step<'_>) -> Option<Initialisation> {
         let states = self.own.states.clone().unwrap_or_default();
         let mut starts = BTreeMap::new();
         for topic in self.own.named_topics.keys().filter_map(|name| step.image.topics.by_name(name)) {
             let known = states.initialised.get(&topic.id).map(|(_, partitions)| partitions);
-            // A partition that is added to a topic in use has nothing that the group may skip.
+            // A partition added to a topic that is already in use starts at 0, so that the group skips no
+            // records.
             let start = if known.is_some() { 0 } else { UNCHOSEN };
             let new = topic.partitions.keys().filter(|it| known.is_none_or(|known| !known.contains(it)));
             starts.extend(new.map(|partition| ((topic.id, *partition), start)));
         }
+
         if starts.is_empty() {
             self.own.complete_for = step.image.into();
             return None;
@@ -162,10 +170,13 @@ impl ShareGroup {
         if self.own.quiet_until.is_some_and(|until| step.now.monotonic_ms < until) {
             return None;
         }
-        // An earlier request may still arrive, when the partition is in use. A later epoch fences it.
+
+        // A delayed earlier request could arrive when the partition is already in use. Bump the epoch to
+        // fence it.
         if starts.keys().any(|(id, _)| states.initialising.contains_key(id)) {
             self.raise_epoch(step);
         }
+
         self.own.quiet_until = Some(step.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
         Some(self.announce(starts, step))
     }
@@ -175,13 +186,15 @@ impl ShareGroup {
     fn needs_new_epoch(&self, starts: &BTreeMap<TopicPartition, i64>) -> bool {
         let Some(states) = &self.own.states else { return false };
         let Some(announced) = &self.own.announced else { return **states != States::default() };
+
         let is_pending = |(id, partition): &TopicPartition| {
             states.initialising.get(id).is_some_and(|(_, partitions)| partitions.contains(partition))
         };
         let conflicts = |(at, start): (&TopicPartition, &i64)| {
             announced.starts.get(at).is_some_and(|earlier| earlier == start || is_pending(at))
         };
-        // The announced epoch is ahead if the write that raised it was undone.
+
+        // The last initialization's epoch is ahead if the epoch bump was rolled back.
         announced.state_epoch > self.epoch()
             || (announced.state_epoch == self.epoch() && starts.iter().any(conflicts))
     }
@@ -195,8 +208,10 @@ impl ShareGroup {
             }
         }
         self.store(states, step);
+
         let state_epoch = self.epoch();
         self.own.awaited_epochs.extend(starts.keys().map(|at| (*at, state_epoch)));
+
         let earlier = self.own.announced.take().filter(|it| it.state_epoch == state_epoch);
         let mut all = earlier.map(|it| it.starts).unwrap_or_default();
         all.extend(&starts);

@@ -1,8 +1,8 @@
-//! The sticky assignor. The same input gives the same result.
+//! The deterministic sticky task assignor.
 //!
-//! Each task is active on one member, and no member has two active tasks more than another. Within that, a
-//! task stays where it is, or else goes where its state is. Standbys go to other processes, with other rack
-//! tags where there are any.
+//! Each task is active on one member, and the members' active task counts differ by at most one. Within that
+//! constraint, a task stays on its member, or else moves to a member that has its state. Standbys are placed
+//! in other processes, with different rack tags if possible.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,25 +11,27 @@ use std::sync::Arc;
 use super::{Progress, Role, Task, TaskId, Tasks};
 use crate::group::Str;
 
-/// A member as the assignor sees it.
+/// The assignor's input for one member.
 #[derive(Debug, Clone)]
 pub(super) struct Candidate {
     pub(super) process: Str,
-    /// Its values of the tags that tell racks apart.
+    /// The member's values of the rack-aware assignment tags.
     pub(super) rack: Vec<Option<Str>>,
-    /// Its last target. That may name tasks that are gone.
+    /// The previous target assignment, which may contain tasks that no longer exist.
     pub(super) previous: Arc<Tasks>,
     pub(super) progress: Arc<Progress>,
 }
 
-/// The target of each candidate. `tasks` has the number of standbys for each task.
+/// Computes each member's target assignment. `tasks` has the number of standbys for each task.
 pub(super) fn assign(members: &[Candidate], tasks: &[(TaskId, usize)]) -> Vec<Tasks> {
     let mut placement = Placement::new(members);
     let claims = claims(members);
-    // By partition first, so that a member that must give tasks up keeps some of each subtopology.
+
+    // Sort by partition first, so that a member that loses tasks keeps some of each subtopology.
     let mut tasks: Vec<_> = tasks.iter().collect();
     tasks.sort_by_key(|((subtopology, partition), _)| (*partition, subtopology));
     placement.place_active(tasks.iter().map(|(id, _)| id).collect(), &claims);
+
     let standbys = tasks.iter().map(|(_, wanted)| (*wanted).min(placement.processes.len().saturating_sub(1)));
     let most = (tasks.len() + standbys.sum::<usize>()).div_ceil(members.len().max(1));
     for (id, wanted) in &tasks {
@@ -41,8 +43,8 @@ pub(super) fn assign(members: &[Candidate], tasks: &[(TaskId, usize)]) -> Vec<Ta
     placement.targets
 }
 
-/// Why a member would do well with a task: its last role, the state that it has, and who it is. The best
-/// comes first.
+/// A member's affinity for a task: its previous role, its local state's offset, and the member's index. The
+/// best candidate sorts first.
 type Claim = (Role, Reverse<i64>, usize);
 
 fn claims(members: &[Candidate]) -> BTreeMap<&TaskId, Vec<Claim>> {
@@ -54,11 +56,12 @@ fn claims(members: &[Candidate]) -> BTreeMap<&TaskId, Vec<Claim>> {
             claims.entry(id).or_default().push((role, Reverse(offsets.get(id).copied().unwrap_or(0)), place));
         }
     }
+
     claims.values_mut().for_each(|it| it.sort_unstable());
     claims
 }
 
-/// A member's load, that of its process for each member in thousandths, and its place.
+/// A member's task count, its process's average task count per member in thousandths, and the member's index.
 type Load = (usize, usize, usize);
 
 struct Placement<'a> {
@@ -77,6 +80,7 @@ impl<'a> Placement<'a> {
         for (place, member) in members.iter().enumerate() {
             processes.entry(&member.process).or_default().push(place);
         }
+
         let next = processes.values().filter_map(|places| Some((0, 0, *places.first()?))).collect();
         Self {
             members,
@@ -91,6 +95,7 @@ impl<'a> Placement<'a> {
         let members = self.members.len().max(1);
         let least = tasks.len() / members;
         let mut spare = tasks.len() % members;
+
         for role in [Role::Active, Role::Warmup] {
             tasks.retain(|id| {
                 let has_room = |place| self.load(place) < least || (self.load(place) == least && spare > 0);
@@ -103,7 +108,8 @@ impl<'a> Placement<'a> {
                 false
             });
         }
-        // By subtopology now, so that each is spread over the members.
+
+        // Sort the remaining tasks by subtopology, so that each subtopology is spread over the members.
         tasks.sort_unstable();
         for id in tasks {
             if let Some((.., place)) = self.next.first().copied() {
@@ -132,7 +138,8 @@ impl<'a> Placement<'a> {
         self.holders.get(id).map_or(0, Vec::len) <= standbys
     }
 
-    /// Whether a member shares no process with the task's holders, and `by_rack` no value of a tag either.
+    /// Whether a member is in a different process than all of the task's owners. With `by_rack`, it must not
+    /// share a tag value with them either.
     fn is_apart(&self, place: usize, id: &TaskId, by_rack: bool) -> bool {
         let Some(member) = self.members.get(place) else { return false };
         let shares_rack =
@@ -156,6 +163,7 @@ impl<'a> Placement<'a> {
         if let Some(before) = self.least_loaded(&member.process) {
             self.next.remove(&before);
         }
+
         if let Some(target) = self.targets.get_mut(place) {
             target.insert(Task { id: id.clone(), role });
         }
@@ -205,6 +213,7 @@ mod tests {
             for (before, after) in first.iter().zip(&second) {
                 prop_assert!(active(after).is_subset(&active(before)));
             }
+
             let all: BTreeSet<_> = members.iter().map(|it| &it.process).collect();
             for (id, _) in &tasks {
                 let held = || members.iter().zip(&second).flat_map(|(it, target)| {
@@ -225,6 +234,7 @@ mod tests {
         let mut members: Vec<_> = (0..3).map(|process| member(process, Tasks::new())).collect();
         (members[1].progress, members[2].progress) = (has(5), has(9));
         assert_eq!(active(&assign(&members, &tasks(&[1], 0))[2]).len(), 1);
+
         members[1].previous = Arc::new([Task { id, role: Role::Standby }].into());
         assert_eq!(active(&assign(&members, &tasks(&[1], 0))[1]).len(), 1);
     }

@@ -1,4 +1,4 @@
-//! Scenarios of a whole partition: what clients see before and after records are committed, expiry, replay.
+//! Scenario tests of a shard: visibility before and after replication, expiry and replay.
 
 mod admin;
 pub(crate) mod consumers;
@@ -39,7 +39,7 @@ pub(super) fn world() -> World {
     Rig::new(config(), SETTINGS)
 }
 
-/// A shard of a broker with these settings.
+/// Creates a shard with these broker settings.
 fn configured(settings: &[(&str, &str)]) -> World {
     let config = ShardConfig::of(&Config::from_overrides(settings).unwrap());
     Rig::new(config.clone(), config.runtime)
@@ -137,11 +137,12 @@ impl World {
         self.read(|shard, turn| shard.leave(&"g".into(), &leaving, turn))
     }
 
-    /// The only member of a stable group.
+    /// Creates a stable group with one member. Returns the member ID and the generation.
     pub(super) fn member(&mut self) -> (Str, i32) {
         let mut joining = self.joins(join("m1", Some("first")));
         self.pass(1);
         let joined = joining.answer().unwrap().unwrap().unwrap();
+
         self.syncs(&joined.member_id, joined.generation);
         self.settle();
         (joined.member_id, joined.generation)
@@ -167,7 +168,7 @@ fn fetched(asked: &mut Asked<Vec<FetchedTopic>>) -> Vec<Option<i64>> {
     partitions.map(offset).collect()
 }
 
-/// The outcome of a request about one partition; `None` while it waits.
+/// The error code of a single-partition request, or `None` while it is pending.
 fn fate(asked: &mut Asked<Vec<ErrorCode>>) -> Option<ErrorCode> {
     Some(asked.answer()?.map_or_else(|error| error, |fates| fates[0]))
 }
@@ -184,13 +185,16 @@ fn a_commit_is_seen_when_the_high_watermark_has_passed_it() {
     let mut world = world();
     world.commit(1, 7);
     world.settle();
+
     let mut commit = world.commit(0, 42);
     world.commit(1, 8);
     world.commit(1, 9);
     assert_eq!((fate(&mut commit), world.offset(0), world.offset(1)), (None, None, Some(7)));
     assert_eq!(fetched(&mut world.fetch(None, false)), [Some(7)]);
+
     let mut patient = world.fetch(None, true);
     assert_eq!(patient.answer(), None, "a stable read waits for the commits before it");
+
     world.settle();
     assert_eq!((fate(&mut commit), world.offset(0)), (Some(ErrorCode::None), Some(42)));
     assert_eq!(fetched(&mut patient), [Some(42), Some(9)]);
@@ -201,6 +205,7 @@ fn a_commit_that_is_not_written_leaves_no_trace() {
     let mut world = world();
     world.commit(0, 1);
     world.settle();
+
     world.refuse(Some(ErrorCode::NotCoordinator));
     assert_eq!((fate(&mut world.commit(0, 2)), world.offset(0)), (Some(ErrorCode::NotCoordinator), Some(1)));
 }
@@ -212,8 +217,10 @@ fn a_commit_waits_for_replicas_as_long_as_configured() {
         let mut commit = world.commit(0, 7);
         world.pass(4_500);
         assert_eq!(fate(&mut commit).is_none(), waits, "{settings:?}");
+
         world.pass(500);
         assert_eq!((fate(&mut commit), world.offset(0)), (Some(ErrorCode::CoordinatorNotAvailable), None));
+
         world.settle();
         assert_eq!(world.offset(0), Some(7));
     }
@@ -252,9 +259,11 @@ fn offsets_expire_when_and_as_often_as_configured() {
 fn commits_of_members_are_checked_and_metadata_is_bounded() {
     let mut world = world();
     assert_eq!(fate(&mut world.commits(commit("m", 1, 0, 1))), Some(ErrorCode::GroupIdNotFound));
+
     let (member, generation) = world.member();
     let stale = commit(&member, generation - 1, 0, 1);
     assert_eq!(fate(&mut world.commits(stale)), Some(ErrorCode::IllegalGeneration));
+
     for (metadata, expected) in
         [("123456789", ErrorCode::OffsetMetadataTooLarge), ("12345678", ErrorCode::None)]
     {
@@ -264,6 +273,7 @@ fn commits_of_members_are_checked_and_metadata_is_bounded() {
         world.settle();
         assert_eq!(fate(&mut asked), Some(expected));
     }
+
     assert_eq!(fate(&mut world.commit(0, 5)), Some(ErrorCode::UnknownMemberId));
 }
 
@@ -274,8 +284,10 @@ fn what_is_in_the_log_comes_back() {
     world.commits(commit(&member, generation, 0, 10));
     world.commits(commit(&member, generation, 1, 11));
     world.settle();
+
     let mut world = world.successor();
     assert_eq!((world.offset(0), world.offset(1)), (Some(10), Some(11)));
+
     let mut more = world.commits(commit(&member, generation, 0, 12));
     world.settle();
     assert_eq!((fate(&mut more), world.offset(0)), (Some(ErrorCode::None), Some(12)));
@@ -286,8 +298,10 @@ fn an_assignment_is_given_out_when_it_is_replicated() {
     let mut world = world();
     world.joins(join("m1", None));
     world.pass(1);
+
     let mut syncs = [world.syncs(&"m1".into(), 1), world.syncs(&"m1".into(), 1)];
     assert_eq!(syncs.each_mut().map(Asked::answer), [None, None]);
+
     world.settle();
     assert_eq!(syncs.each_mut().map(|it| it.answer().unwrap().unwrap().assignment), ["a", "a"]);
 }
@@ -297,6 +311,7 @@ fn an_assignment_that_is_not_written_leads_to_another_round() {
     let mut world = world();
     world.joins(join("m1", None));
     world.pass(1);
+
     world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
     assert_eq!(world.syncs(&"m1".into(), 1).answer(), Some(Err(ErrorCode::CoordinatorNotAvailable)));
     assert_eq!(world.syncs(&"m1".into(), 1).answer(), Some(Err(ErrorCode::RebalanceInProgress)));
@@ -306,6 +321,7 @@ fn an_assignment_that_is_not_written_leads_to_another_round() {
 fn a_static_member_gets_its_new_id_when_that_is_replicated_and_keeps_the_old_if_it_is_refused() {
     let mut world = world();
     let (member, generation) = world.member();
+
     world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
     let refused = world.joins(join("m2", Some("first"))).answer();
     assert_eq!(refused, Some(Err(ErrorCode::CoordinatorNotAvailable)));
@@ -313,9 +329,11 @@ fn a_static_member_gets_its_new_id_when_that_is_replicated_and_keeps_the_old_if_
         (world.heartbeat(&member, generation), world.states()),
         (Ok(()), vec![ClassicGroupState::Stable])
     );
+
     world.refuse(None);
     let mut returning = world.joins(join("m3", Some("first")));
     assert_eq!(returning.answer(), None);
+
     world.settle();
     assert_eq!(returning.answer().unwrap().unwrap().unwrap().generation, generation);
     assert_eq!(world.successor().heartbeat(&"m3".into(), generation), Ok(()));
@@ -328,9 +346,11 @@ fn offsets_expire_when_their_group_has_been_empty_for_the_retention() {
     world.commits(commit(&member, generation, 0, 10));
     world.pass(59_000);
     world.leave(&member);
+
     world.pass(99_000);
     world.settle();
     assert_eq!(world.offset(0), Some(10), "99 s after the group became empty");
+
     world.pass(11_000);
     world.settle();
     assert_eq!((world.offset(0), world.states(), world.successor().states()), (None, vec![], vec![]));
@@ -341,9 +361,11 @@ fn offsets_of_a_group_without_members_expire_by_their_own_age_or_wish() {
     let mut world = world();
     world.commit(0, 1);
     world.commits(Commit { retention_ms: Some(30_000), ..commit("", -1, 1, 2) });
+
     world.pass(60_000);
     world.settle();
     assert_eq!((world.offset(0), world.offset(1)), (Some(1), None));
+
     world.commit(0, 3);
     world.pass(60_000);
     world.settle();
@@ -355,9 +377,11 @@ fn a_failed_expiry_is_tried_again() {
     let mut world = world();
     world.commit(0, 1);
     world.settle();
+
     world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
     world.pass(120_000);
     assert_eq!((world.offset(0), world.states().len()), (Some(1), 1));
+
     world.refuse(None);
     world.pass(10_000);
     world.settle();
@@ -370,6 +394,7 @@ fn the_offsets_of_a_deleted_topic_go_with_it_also_those_on_their_way() {
     world.commit(0, 1);
     world.delete_topic(2);
     assert_eq!(world.offset(0), Some(1), "another topic of that name");
+
     world.commit(1, 2);
     world.delete_topic(1);
     assert_eq!((world.offset(0), world.offset(1)), (None, None));
@@ -381,6 +406,7 @@ fn everybody_who_waits_is_answered_when_the_partition_goes() {
     let (member, generation) = world.member();
     let mut commit = world.commits(commit(&member, generation, 0, 1));
     let mut late = world.joins(join("late", None));
+
     drop(world);
     assert_eq!(fate(&mut commit), Some(ErrorCode::NotCoordinator));
     assert_eq!(late.answer(), Some(Err(ErrorCode::NotCoordinator)));

@@ -1,4 +1,4 @@
-//! Compares the state of a shard with a replay of its log, whatever happens.
+//! Checks that a shard's state matches a replay of its log after any sequence of events.
 
 use ottla_wire::{ErrorCode, Uuid};
 use proptest::prelude::*;
@@ -56,7 +56,8 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Requests queue until time passes or the log moves, so that a refusal hits several decisions at once.
+/// Requests are queued until the clock or the high watermark advances, so that one failed append affects
+/// several requests.
 struct Model {
     world: World,
     joins: Vec<(usize, Joining)>,
@@ -68,7 +69,7 @@ impl Model {
         self.world.machine().groups().find(|found| &**found.id() == GROUPS[group])
     }
 
-    /// One of the ids that were given out last, with its instance id.
+    /// A recently issued member ID, with its instance ID.
     fn member(&mut self, group: usize, nth: usize) -> (Str, Option<Str>) {
         let joins = self.joins.iter_mut().rev().filter(|(of, _)| *of == group);
         let id =
@@ -88,6 +89,7 @@ impl Model {
             rebalance_timeout_ms: 50,
             ..join(&format!("m{}", self.joins.len()), None)
         };
+
         let asked =
             self.world.queue(|shard, turn, reply| shard.join(&GROUPS[group].into(), join, reply, turn));
         self.joins.push((group, asked));
@@ -145,7 +147,7 @@ impl Model {
     }
 }
 
-/// The offsets that clients are shown.
+/// The offsets that are visible to clients.
 fn offsets(world: &mut World) -> Vec<Vec<Option<(i64, i64)>>> {
     let of_group = |group: &str| {
         let topic = WantedTopic { name: "t".into(), topic_id: Uuid::ZERO, partitions: vec![0, 1, 2] };
@@ -157,6 +159,7 @@ fn offsets(world: &mut World) -> Vec<Vec<Option<(i64, i64)>>> {
             require_stable: false,
         };
         let topics = world.queue(|shard, turn, reply| shard.fetch(&fetch, reply, turn)).answer();
+
         let seen = |(_, offset): &(i32, FetchedOffset)| match offset {
             FetchedOffset::Committed(offset) => Some((offset.offset, offset.commit_timestamp_ms)),
             FetchedOffset::Absent | FetchedOffset::Unstable => None,
@@ -176,7 +179,8 @@ proptest! {
             model.step(event);
             prop_assert_eq!(offsets(&mut model.world.successor()), offsets(&mut model.world));
         }
-        // Once all is replicated, the next coordinator would find a stable group as it is.
+
+        // Once everything is replicated, a new coordinator loads each stable group unchanged.
         model.world.turn();
         model.world.settle();
         let next = model.world.successor();
@@ -184,13 +188,15 @@ proptest! {
             let loaded = next.machine().groups().find(|loaded| loaded.id() == group.id());
             prop_assert_eq!(Some(group.snapshot()), loaded.map(ClassicGroup::snapshot));
         }
-        // All clients go silent. All requests are answered, and unused groups are removed here and from the
-        // log.
+
+        // The clients stop sending. Every request gets a response, and unused groups are removed from memory
+        // and from the log.
         model.world.refuse(None);
         for _ in 0..60 {
             model.world.pass(50);
             model.world.settle();
         }
+
         prop_assert!(model.joins.iter_mut().all(|(_, asked)| asked.answer().is_some()));
         prop_assert!(model.syncs.iter_mut().all(|asked| asked.answer().is_some()));
         prop_assert_eq!(model.world.machine().groups().count(), 0);

@@ -1,4 +1,4 @@
-//! Share groups in a partition. `tests/differential` compares their error codes with Apache Kafka's.
+//! Tests of share groups in a shard. `tests/differential` compares their error codes with Apache Kafka's.
 
 use super::consumers::topic_id;
 use super::*;
@@ -23,6 +23,7 @@ impl World {
             topics: Some(["t".into()].into()),
             ..Heartbeat::default()
         };
+
         let mut asked =
             self.decide(|shard, turn| shard.share_heartbeat(&"g".into(), request, turn).map_err(|it| it.0));
         self.settle();
@@ -34,7 +35,7 @@ impl World {
         self.settle();
     }
 
-    /// `a` has both partitions at epoch 3.
+    /// Adds member `a`, which has both partitions at epoch 3.
     fn has_sharer(&mut self) {
         let asked = self.shares("a", 0).unwrap().1.unwrap();
         self.reports(&asked, true);
@@ -55,6 +56,7 @@ fn starts(asked: &Initialisation) -> Vec<(i32, i64)> {
 fn a_partition_that_is_added_later_is_read_from_its_start() {
     let mut world = shard();
     world.has_sharer();
+
     world.has_topics(&[("t", 3)]);
     let (beat, asked) = world.shares("a", 3).unwrap();
     assert_eq!((beat.assignment.unwrap().len(), starts(&asked.unwrap())), (2, vec![(2, 0)]));
@@ -66,9 +68,11 @@ fn a_deleted_topic_is_unassigned_before_the_assignor_runs() {
     world.has_topics(&[("t", 2)]);
     let asked = world.shares("a", 0).unwrap().1.unwrap();
     world.reports(&asked, true);
+
     world.pass(1_000);
     let beat = world.shares("a", world.share_group().unwrap().target_epoch()).unwrap().0;
     assert_eq!(beat.assignment.unwrap().len(), 2);
+
     world.has_topics(&[]);
     let next = world.shares("a", beat.epoch).unwrap().0;
     assert_eq!((next.epoch, next.assignment.unwrap().len()), (beat.epoch, 0));
@@ -79,6 +83,7 @@ fn an_initialisation_is_repeated_under_a_later_epoch_and_with_the_same_start() {
     let mut world = shard();
     let first = world.shares("a", 0).unwrap().1.unwrap();
     assert_eq!((starts(&first), world.shares("a", 2).unwrap().1), (vec![(0, -1), (1, -1)], None));
+
     let by_successor = world.successor().shares("a", 2).unwrap().1;
     world.reports(&first, false);
     world.pass(1_000);
@@ -97,11 +102,14 @@ fn a_partition_is_not_assigned_while_a_later_initialization_is_in_flight() {
         } else {
             world.pass(30_000);
         }
+
         let (beat, second) = world.shares("a", 2).unwrap();
         let late = world.read(|shard, turn| shard.on_initialised(&"g".into(), &first, true, turn));
         assert_eq!(late, Err(ErrorCode::CoordinatorNotAvailable));
+
         let (beat, third) = world.shares("a", beat.epoch).unwrap();
         assert_eq!((beat.assignment.unwrap_or_default().len(), third), (0, None));
+
         world.reports(&second.unwrap(), true);
         assert_eq!(world.shares("a", beat.epoch).unwrap().0.assignment.unwrap().len(), 2);
     }
@@ -116,13 +124,16 @@ fn a_group_goes_only_after_its_states() {
         world.read(|shard, turn| shard.delete_share_offsets(&id, None, turn)),
         Err(ErrorCode::NonEmptyGroup)
     );
+
     world.shares("a", -1).unwrap();
     world.pass(8 * 24 * 3_600_000);
     assert_eq!(world.read(|shard, turn| shard.delete(&id, turn)), Err(ErrorCode::NonEmptyGroup));
+
     for _ in 0..2 {
         let states = world.read(|shard, turn| shard.delete_share_offsets(&id, None, turn));
         assert_eq!(states, Ok([(topic_id("t"), 0), (topic_id("t"), 1)].into()));
     }
+
     world.read(|shard, turn| shard.delete(&id, turn)).unwrap();
     world.settle();
     assert_eq!(world.tombstones(), [14, 13, 10, 12, 15, 11]);
@@ -133,6 +144,7 @@ fn a_group_goes_only_after_its_states() {
 fn the_next_coordinator_has_the_same_group_and_begins_no_rebalance() {
     let mut world = shard();
     world.has_sharer();
+
     let mut next = world.successor();
     assert_eq!(next.share_group().unwrap().entries(), world.share_group().unwrap().entries());
     let (beat, asked) = next.shares("a", 3).unwrap();

@@ -1,4 +1,4 @@
-//! Consumer groups in a partition. `tests/differential` compares their error codes with Apache Kafka's.
+//! Tests of consumer groups in a shard. `tests/differential` compares their error codes with Apache Kafka's.
 
 mod keys;
 mod members;
@@ -18,7 +18,7 @@ pub(crate) fn topic_id(name: &str) -> Uuid {
     Uuid::from_bytes([name.as_bytes()[0]; 16])
 }
 
-/// Metadata with topics of these sizes. Their names begin with different letters.
+/// Builds metadata with these topics and partition counts. The names must start with different letters.
 pub(crate) fn image(topics: &[(&str, i32)]) -> MetadataImage {
     let mut image = MetadataImage::default();
     for (name, size) in topics {
@@ -41,7 +41,7 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> MetadataImage {
     image
 }
 
-/// The metadata with a config of a group, or with an empty `group` of all brokers.
+/// Adds a group config to the metadata, or a cluster-wide broker config if `group` is empty.
 pub(crate) fn with_config(mut image: MetadataImage, group: &str, key: &str, value: &str) -> MetadataImage {
     let resource_type = if group.is_empty() { 4 } else { 32 };
     let value = Some(value.into());
@@ -56,7 +56,7 @@ pub(crate) fn with_config(mut image: MetadataImage, group: &str, key: &str, valu
     image
 }
 
-/// A shard of a broker with these settings, and the topic `t` with four partitions. Assignors need not rest.
+/// Creates a shard with these broker settings, no assignment interval, and a topic `t` with four partitions.
 fn shard(settings: &[(&str, &str)]) -> World {
     let usual = [("group.consumer.assignment.interval.ms", "0"), ("group.initial.rebalance.delay.ms", "0")];
     let world = configured(&[&usual, settings].concat());
@@ -73,19 +73,19 @@ fn beat(member: &str, epoch: i32) -> Heartbeat {
     Heartbeat { member_id: member.into(), epoch, ..Heartbeat::default() }
 }
 
-/// A heartbeat that says what the member reads of `t`.
+/// A heartbeat that reports the partitions of `t` that the member owns.
 fn reading(member: &str, epoch: i32, partitions: &[i32]) -> Heartbeat {
     Heartbeat { owned: Some(of_t(partitions)), ..beat(member, epoch) }
 }
 
-/// The first heartbeat of a member that subscribes to `t`, and prefers runs.
+/// The first heartbeat of a member that subscribes to `t` and prefers the range assignor.
 fn joining(member: &str) -> Heartbeat {
     let topics = Some(["t".into()].into());
     let assignor = Some("range".into());
     Heartbeat { rebalance_timeout_ms: Some(20_000), topics, assignor, ..reading(member, 0, &[]) }
 }
 
-/// The epoch and the partitions that an answer has.
+/// Extracts the epoch and the assigned partitions from a response.
 fn told(beat: Result<Beat<(Uuid, i32)>, ErrorCode>) -> (i32, Option<Vec<i32>>) {
     let Beat { epoch, assignment, .. } = beat.unwrap();
     (epoch, assignment.map(|all| all.into_iter().map(|(_, partition)| partition).collect()))
@@ -110,18 +110,19 @@ impl World {
         asked.answer().unwrap()
     }
 
-    /// Does the work that waits beside the coordinator. Returns how much that was.
+    /// Runs the queued background work. Returns the number of jobs.
     fn works(&mut self) -> usize {
         let outcomes: Vec<_> = self.commands.drain(..).map(|(id, work)| (id, work.run())).collect();
         let count = outcomes.len();
         for (id, outcome) in outcomes {
             self.read(|shard, turn| shard.on_outcome(&id, outcome, turn));
         }
+
         self.settle();
         count
     }
 
-    /// `a` has partitions 0 and 1, and `b` the others, both at epoch 3.
+    /// Adds member `a` with partitions 0 and 1, and `b` with the others, both at epoch 3.
     fn has_two_members(&mut self) {
         self.beats(joining("a")).unwrap();
         self.beats(joining("b")).unwrap();
@@ -141,6 +142,7 @@ impl World {
     fn commits_for(&mut self, member: &str, epoch: i32, partition: i32) -> Result<(), ErrorCode> {
         let mut commit = commit(member, epoch, partition, 1);
         commit.partitions[0].topic_id = topic_id("t");
+
         let mut asked = self.commits(commit);
         self.settle();
         asked.answer().unwrap().map(drop)

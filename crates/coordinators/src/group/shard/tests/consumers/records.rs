@@ -1,4 +1,4 @@
-//! What a consumer group writes, and what a replay, a compaction and a refusal make of it.
+//! Tests of consumer group records under replay, compaction and failed appends.
 
 use ottla_wire::records::split_prefix;
 
@@ -28,9 +28,11 @@ fn a_new_coordinator_writes_nothing_and_gives_everybody_a_whole_session() {
     let mut world = shard(&[]);
     world.has_two_members();
     world.pass(44_000);
+
     let mut next = world.successor();
     next.pass(44_999);
     assert_eq!((told(next.beats(beat("a", 3))), next.records()), ((3, None), world.records()));
+
     next.pass(1);
     assert_eq!(next.member_ids(), ["a"]);
 }
@@ -43,6 +45,7 @@ fn a_compacted_log_gives_the_same_group_however_far_it_is_cleaned() {
     world.beats(Heartbeat { expression: Some("t".into()), ..joining("c") }).unwrap();
     world.works();
     world.beats(beat("b", 3)).unwrap();
+
     let records = world.records();
     for cleaned in 0..=records.len() {
         let is_kept =
@@ -64,12 +67,14 @@ fn what_the_log_refuses_has_not_happened() {
     let mut world = shard(&[]);
     world.has_two_members();
     let before = world.group().entries();
+
     world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
     for request in [joining("c"), beat("a", -1)] {
         assert_eq!(world.beats(request), Err(ErrorCode::CoordinatorNotAvailable));
     }
     world.pass(45_000);
     assert_eq!(world.group().entries(), before);
+
     world.refuse(None);
     world.pass(45_000);
     assert_eq!(world.group().state(), GroupState::Empty, "sessions go on");
@@ -83,9 +88,11 @@ fn nobody_sees_a_member_before_its_records_are_replicated() {
             shard.describe_modern::<Consumer>(&"g".into(), turn).ok().map(|it| it.members().len())
         })
     };
+
     let mut first = world.begins_beat(joining("a"));
     assert_eq!((first.answer(), members(&mut world)), (None, None));
     assert_eq!(world.read(|shard, turn| shard.list(&ListFilter::default(), turn)), []);
+
     world.settle();
     world.begins_beat(joining("b"));
     assert_eq!((first.answer().is_some(), members(&mut world)), (true, Some(1)));

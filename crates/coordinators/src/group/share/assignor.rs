@@ -18,20 +18,20 @@ pub(super) fn assign(
     partitions_of: impl Fn(&[&Str]) -> Partitions,
 ) -> Vec<Partitions> {
     let mut subscribers = BTreeMap::<&Str, Vec<usize>>::new();
-    for (place, (topics, _)) in members.iter().enumerate() {
-        topics.iter().for_each(|name| subscribers.entry(name).or_default().push(place));
+    for (index, (topics, _)) in members.iter().enumerate() {
+        topics.iter().for_each(|name| subscribers.entry(name).or_default().push(index));
     }
 
     // Topics with the same subscribers are assigned as one pool.
     let mut pools = BTreeMap::<Vec<usize>, Vec<&Str>>::new();
-    subscribers.into_iter().for_each(|(name, places)| pools.entry(places).or_default().push(name));
+    subscribers.into_iter().for_each(|(name, indexes)| pools.entry(indexes).or_default().push(name));
 
     let mut targets = vec![Partitions::new(); members.len()];
-    for (places, names) in pools {
-        let previous: Vec<_> = places.iter().filter_map(|place| Some(&*members.get(*place)?.1)).collect();
-        for (place, part) in places.iter().zip(share_out(&partitions_of(&names), &previous)) {
-            if let Some(target) = targets.get_mut(*place) {
-                target.extend(part);
+    for (indexes, names) in pools {
+        let previous: Vec<_> = indexes.iter().filter_map(|index| Some(&*members.get(*index)?.1)).collect();
+        for (index, assignment) in indexes.iter().zip(share_out(&partitions_of(&names), &previous)) {
+            if let Some(target) = targets.get_mut(*index) {
+                target.extend(assignment);
             }
         }
     }
@@ -40,34 +40,37 @@ pub(super) fn assign(
 
 fn share_out(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partitions> {
     let members = previous.len().max(1);
-    let sharing = members.div_ceil(partitions.len().max(1));
-    let mut seats: BTreeMap<TopicPartition, usize> = partitions.iter().map(|it| (*it, sharing)).collect();
-    let least = seats.len() * sharing / members;
-    let mut spare = seats.len() * sharing % members;
+    let members_per_partition = members.div_ceil(partitions.len().max(1));
+    let mut free_slots: BTreeMap<TopicPartition, usize> =
+        partitions.iter().map(|partition| (*partition, members_per_partition)).collect();
+    let quota = free_slots.len() * members_per_partition / members;
+    let mut spare = free_slots.len() * members_per_partition % members;
 
-    let mut parts = vec![Partitions::new(); previous.len()];
-    for (part, had) in parts.iter_mut().zip(previous) {
-        for partition in *had {
-            let has_room = part.len() < least || (part.len() == least && spare > 0);
-            if let Some(free) = seats.get_mut(partition).filter(|free| has_room && **free > 0) {
-                spare -= usize::from(part.len() == least);
+    let mut assignments = vec![Partitions::new(); previous.len()];
+    for (assignment, previous_target) in assignments.iter_mut().zip(previous) {
+        for partition in *previous_target {
+            let has_room = assignment.len() < quota || (assignment.len() == quota && spare > 0);
+            if let Some(free) = free_slots.get_mut(partition).filter(|free| has_room && **free > 0) {
+                spare -= usize::from(assignment.len() == quota);
                 *free -= 1;
-                part.insert(*partition);
+                assignment.insert(*partition);
             }
         }
     }
 
-    let mut loads: BTreeSet<_> = parts.iter().map(Partitions::len).zip(0_usize..).collect();
-    for partition in seats.into_iter().flat_map(|(partition, free)| std::iter::repeat_n(partition, free)) {
-        let lacks = |place: usize| parts.get(place).is_some_and(|part| !part.contains(&partition));
-        let Some((load, place)) = loads.iter().copied().find(|(_, place)| lacks(*place)) else { continue };
+    let mut loads: BTreeSet<_> = assignments.iter().map(Partitions::len).zip(0_usize..).collect();
+    for partition in free_slots.into_iter().flat_map(|(partition, free)| std::iter::repeat_n(partition, free))
+    {
+        let lacks =
+            |place: usize| assignments.get(place).is_some_and(|assignment| !assignment.contains(&partition));
+        let Some((load, place)) = loads.iter().copied().find(|(_, index)| lacks(*index)) else { continue };
         loads.remove(&(load, place));
         loads.insert((load + 1, place));
-        if let Some(part) = parts.get_mut(place) {
-            part.insert(partition);
+        if let Some(assignment) = assignments.get_mut(place) {
+            assignment.insert(partition);
         }
     }
-    parts
+    assignments
 }
 
 #[cfg(test)]
@@ -79,8 +82,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_members_and_partitions_are_busy_and_stay_so(size in 1..20_i32, before in 1..30_usize, after in 1..30_usize) {
-            let partitions: Partitions = (0..size).map(|it| (Uuid::ZERO, it)).collect();
+        fn the_assignment_is_complete_balanced_and_stable(size in 1..20_i32, before in 1..30_usize, after in 1..30_usize) {
+            let partitions: Partitions = (0..size).map(|index| (Uuid::ZERO, index)).collect();
             let mut parts = share_out(&partitions, &vec![&Partitions::new(); before]);
             parts.resize(after, Partitions::new());
             let parts = share_out(&partitions, &Vec::from_iter(&parts));

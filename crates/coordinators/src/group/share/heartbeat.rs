@@ -41,11 +41,11 @@ impl ShareGroup {
     pub fn heartbeat(
         &mut self,
         request: Heartbeat,
-        step: &mut Step<'_>,
+        context: &mut Step<'_>,
     ) -> (Beat<TopicPartition>, Option<Initialisation>) {
         let id = request.member_id.clone();
         if request.epoch < JOIN_EPOCH {
-            return (self.leave(&id, request.epoch, step), None);
+            return (self.leave(&id, request.epoch, context), None);
         }
 
         if request.epoch == JOIN_EPOCH {
@@ -53,30 +53,30 @@ impl ShareGroup {
         }
 
         let before = self.current(&id);
-        let asks = request.topics.is_some();
-        let has_resubscribed = self.subscribe(request, step);
-        let is_complete = self.own.complete_for.is(step.image) && self.hashed.is(step.image);
-        let has_other_topics = has_resubscribed || self.has_other_topics(step.image);
-        if has_other_topics || (!is_complete && self.is_target_short(step)) {
-            self.raise_epoch(step);
+        let is_full = request.topics.is_some();
+        let has_resubscribed = self.subscribe(request, context);
+        let is_complete = self.own.complete_for.is(context.image) && self.hashed.is(context.image);
+        let topics_changed = has_resubscribed || self.has_other_topics(context.image);
+        if topics_changed || (!is_complete && self.is_target_short(context)) {
+            self.raise_epoch(context);
         }
 
-        let initialisation = if is_complete { None } else { self.initialise_new(step) };
-        self.assign_if_due(step);
+        let initialization = if is_complete { None } else { self.initialise_new(context) };
+        self.assign_if_due(context);
         // Unassign a deleted topic immediately, even if the assignor has not run yet.
-        if has_other_topics || before.epoch != self.target_epoch() {
-            self.reconcile(&id, step);
+        if topics_changed || before.epoch != self.target_epoch() {
+            self.reconcile(&id, context);
         }
 
-        let mut beat = self.answer(&id, &before, asks, step);
-        if initialisation.is_some() {
-            beat.interval_ms = self.interval_ms(true, step);
+        let mut response = self.answer(&id, &before, is_full, context);
+        if initialization.is_some() {
+            response.interval_ms = self.interval_ms(true, context);
         }
-        (beat, initialisation)
+        (response, initialization)
     }
 
     /// Stores the member if it has changed. Returns whether its subscription changed.
-    fn subscribe(&mut self, request: Heartbeat, step: &mut Step<'_>) -> bool {
+    fn subscribe(&mut self, request: Heartbeat, context: &mut Step<'_>) -> bool {
         let old = self.members.get(&request.member_id).cloned().unwrap_or_default();
         let new = Member {
             rack_id: request.rack_id.or_else(|| old.rack_id.clone()),
@@ -87,41 +87,42 @@ impl ShareGroup {
 
         let has_resubscribed = new.topics != old.topics;
         if new != *old {
-            self.write(Entry::Member(request.member_id, Some(Arc::new(new))), step);
+            self.write(Entry::Member(request.member_id, Some(Arc::new(new))), context);
         }
         has_resubscribed
     }
 
     /// Whether partitions were initialized after the assignor ran for this epoch.
-    fn is_target_short(&self, step: &Step<'_>) -> bool {
+    fn is_target_short(&self, context: &Step<'_>) -> bool {
         if self.target_epoch() < self.epoch() {
             return false;
         }
 
-        let mut lacking = self.assignable(self.own.named_topics.keys(), step.image);
+        let mut unassigned = self.assignable(self.own.named_topics.keys(), context.image);
         for target in self.members.keys().map(|id| self.target(id)) {
-            lacking.retain(|partition| !target.contains(partition));
+            unassigned.retain(|partition| !target.contains(partition));
         }
-        !lacking.is_empty()
+        !unassigned.is_empty()
     }
 
-    fn assign_if_due(&mut self, step: &mut Step<'_>) {
-        if self.is_assignor_due(step) {
-            let members: Vec<_> = self.members.iter().map(|(id, it)| (&it.topics, self.target(id))).collect();
-            let targets = assign(&members, |names| self.assignable(names.iter().copied(), step.image));
-            self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), step);
+    fn assign_if_due(&mut self, context: &mut Step<'_>) {
+        if self.is_assignor_due(context) {
+            let members: Vec<_> =
+                self.members.iter().map(|(id, member)| (&member.topics, self.target(id))).collect();
+            let targets = assign(&members, |names| self.assignable(names.iter().copied(), context.image));
+            self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), context);
         }
     }
 
-    fn reconcile(&mut self, id: &Str, step: &mut Step<'_>) {
+    fn reconcile(&mut self, id: &Str, context: &mut Step<'_>) {
         let member = self.members.get(id).cloned().unwrap_or_default();
         let target = self.target(id);
-        let is_wanted = |(topic, _): &&TopicPartition| {
-            step.image.topics.by_id(topic).is_some_and(|it| member.topics.contains(&it.name))
+        let is_subscribed = |(topic, _): &&TopicPartition| {
+            context.image.topics.by_id(topic).is_some_and(|metadata| member.topics.contains(&metadata.name))
         };
 
         // Share consumers do not commit offsets, so per-partition assignment epochs are not stored.
-        let assigned = target.iter().filter(is_wanted).map(|partition| (*partition, 0)).collect();
-        self.hold(id, self.current(id).at(self.target_epoch(), MemberState::Stable, assigned), step);
+        let assigned = target.iter().filter(is_subscribed).map(|partition| (*partition, 0)).collect();
+        self.hold(id, self.current(id).at(self.target_epoch(), MemberState::Stable, assigned), context);
     }
 }

@@ -97,9 +97,10 @@ impl Kind for Share {
 
     fn note_member(state: &mut State, _: &Str, old: Option<&Member>, new: Option<&Member>) {
         state.complete_for = modern::Seen::default();
-        state
-            .named_topics
-            .replace(old.iter().flat_map(|it| &it.topics), new.iter().flat_map(|it| &it.topics));
+        state.named_topics.replace(
+            old.iter().flat_map(|member| &member.topics),
+            new.iter().flat_map(|member| &member.topics),
+        );
     }
 
     fn state(_: &ShareGroup) -> Option<GroupState> {

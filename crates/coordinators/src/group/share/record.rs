@@ -35,18 +35,18 @@ use crate::record::{KeyValue, RecordError, decode_key};
 pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     let group_id = group.clone();
     match entry {
-        Entry::Epoch(it) => pair(&EpochKey { group_id }, it.as_ref().map(epoch_value)),
-        Entry::Member(id, it) => {
-            pair(&MemberKey { group_id, member_id: id.clone() }, it.as_deref().map(member_value))
+        Entry::Epoch(value) => pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
+        Entry::Member(id, value) => {
+            pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
         }
-        Entry::TargetEpoch(it) => pair(&TargetEpochKey { group_id }, it.map(target_epoch_value)),
-        Entry::Target(id, it) => {
-            pair(&TargetKey { group_id, member_id: id.clone() }, it.as_deref().map(target_value))
+        Entry::TargetEpoch(value) => pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
+        Entry::Target(id, value) => {
+            pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
-        Entry::Current(id, it) => {
-            pair(&CurrentKey { group_id, member_id: id.clone() }, it.as_deref().map(current_value))
+        Entry::Current(id, value) => {
+            pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Own(it) => pair(&StatesKey { group_id }, it.as_deref().map(states_value)),
+        Entry::Own(value) => pair(&StatesKey { group_id }, value.as_deref().map(states_value)),
     }
 }
 
@@ -81,18 +81,18 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
     Ok(Some((owned(&group), entry)))
 }
 
-fn epoch_value(it: &GroupEpoch<()>) -> EpochValue {
-    EpochValue { epoch: it.epoch, metadata_hash: it.metadata_hash, ..Default::default() }
+fn epoch_value(group: &GroupEpoch<()>) -> EpochValue {
+    EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash, ..Default::default() }
 }
 
 fn epoch(value: &EpochValue) -> GroupEpoch<()> {
     GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: () }
 }
 
-fn target_epoch_value(it: TargetEpoch) -> TargetEpochValue {
+fn target_epoch_value(target: TargetEpoch) -> TargetEpochValue {
     TargetEpochValue {
-        assignment_epoch: it.epoch,
-        assignment_timestamp: it.timestamp_ms,
+        assignment_epoch: target.epoch,
+        assignment_timestamp: target.timestamp_ms,
         ..Default::default()
     }
 }
@@ -121,7 +121,7 @@ fn target(value: &TargetValue) -> Partitions {
     value
         .topic_partitions
         .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it)))
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
         .collect()
 }
 
@@ -141,7 +141,7 @@ fn current(value: &CurrentValue) -> Current<TopicPartition> {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
         assigned: topics
-            .flat_map(|topic| topic.partitions.iter().map(|it| ((topic.topic_id, *it), 0)))
+            .flat_map(|topic| topic.partitions.iter().map(|index| ((topic.topic_id, *index), 0)))
             .collect(),
         ..Current::default()
     }
@@ -168,12 +168,12 @@ fn states_value(states: &States) -> StatesValue {
 }
 
 fn states(value: &StatesValue) -> States {
-    let topic = |it: &TopicPartitionsInfo| {
-        (it.topic_id, (it.topic_name.clone(), it.partitions.iter().copied().collect()))
+    let topic = |info: &TopicPartitionsInfo| {
+        (info.topic_id, (info.topic_name.clone(), info.partitions.iter().copied().collect()))
     };
     States {
         initialising: value.initializing_topics.iter().map(topic).collect(),
         initialised: value.initialized_topics.iter().map(topic).collect(),
-        deleting: value.deleting_topics.iter().map(|it| (it.topic_id, it.topic_name.clone())).collect(),
+        deleting: value.deleting_topics.iter().map(|info| (info.topic_id, info.topic_name.clone())).collect(),
     }
 }

@@ -41,22 +41,29 @@ pub struct Initialisation {
 impl ShareGroup {
     /// The partitions whose share state is initialized.
     pub fn initialised(&self) -> Partitions {
-        let topics = self.own.states.iter().flat_map(|it| &it.initialised);
-        topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|it| (*id, *it))).collect()
+        let topics = self.own.states.iter().flat_map(|states| &states.initialised);
+        topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index))).collect()
     }
 
     /// Records the result of an initialization. Returns false if a later one may be in flight for one of its
     /// partitions. That partition stays unassigned, because the later request would erase its progress.
-    pub fn on_initialised(&mut self, done: &Initialisation, has_worked: bool, step: &mut Step<'_>) -> bool {
-        let is_answered =
-            |at: &TopicPartition, epoch: &mut i32| *epoch == done.state_epoch && done.starts.contains_key(at);
-        let latest: Vec<_> = self.own.awaited_epochs.extract_if(.., is_answered).map(|(at, _)| at).collect();
+    pub fn on_initialised(
+        &mut self,
+        request: &Initialisation,
+        succeeded: bool,
+        context: &mut Step<'_>,
+    ) -> bool {
+        let is_completed = |key: &TopicPartition, epoch: &mut i32| {
+            *epoch == request.state_epoch && request.starts.contains_key(key)
+        };
+        let latest: Vec<_> =
+            self.own.awaited_epochs.extract_if(.., is_completed).map(|(key, _)| key).collect();
         if !latest.is_empty() {
-            self.own.quiet_until = (!has_worked).then_some(step.now.monotonic_ms + PAUSE_MS);
+            self.own.quiet_until = (!succeeded).then_some(context.now.monotonic_ms + PAUSE_MS);
         }
 
         let mut states = self.states();
-        for (id, partition) in latest.iter().filter(|_| has_worked) {
+        for (id, partition) in latest.iter().filter(|_| succeeded) {
             // A partition that is no longer initializing was deleted in the meantime.
             if let Some((name, awaited)) = states.initialising.get_mut(id)
                 && awaited.remove(partition)
@@ -66,8 +73,8 @@ impl ShareGroup {
         }
 
         states.initialising.retain(|_, (_, partitions)| !partitions.is_empty());
-        self.store(states, step);
-        latest.len() == done.starts.len()
+        self.store(states, context);
+        latest.len() == request.starts.len()
     }
 
     /// Starts AlterShareGroupOffsets. The partitions must exist.
@@ -76,14 +83,14 @@ impl ShareGroup {
     /// The group has members.
     pub fn reset(
         &mut self,
-        starts: BTreeMap<TopicPartition, i64>,
-        step: &mut Step<'_>,
+        start_offsets: BTreeMap<TopicPartition, i64>,
+        context: &mut Step<'_>,
     ) -> Result<Initialisation, ErrorCode> {
         self.check_empty()?;
-        if self.needs_new_epoch(&starts) {
-            self.raise_epoch(step);
+        if self.needs_new_epoch(&start_offsets) {
+            self.raise_epoch(context);
         }
-        Ok(self.announce(starts, step))
+        Ok(self.announce(start_offsets, context))
     }
 
     /// Starts deleting the share state of the topics in `only`, or of all topics. Returns the partitions of
@@ -94,49 +101,56 @@ impl ShareGroup {
     pub fn begin_deletion(
         &mut self,
         only: Option<&BTreeSet<Uuid>>,
-        step: &mut Step<'_>,
+        context: &mut Step<'_>,
     ) -> Result<Partitions, ErrorCode> {
         self.check_empty()?;
 
         let mut states = self.states();
-        let is_meant = |id: &Uuid| only.is_none_or(|it| it.contains(id));
+        let is_selected = |id: &Uuid| only.is_none_or(|ids| ids.contains(id));
         for topics in [&mut states.initialising, &mut states.initialised] {
             states
                 .deleting
-                .extend(topics.extract_if(.., |id, _| is_meant(id)).map(|(id, (name, _))| (id, name)));
+                .extend(topics.extract_if(.., |id, _| is_selected(id)).map(|(id, (name, _))| (id, name)));
         }
 
-        let topics =
-            states.deleting.keys().filter(|id| is_meant(id)).filter_map(|id| step.image.topics.by_id(id));
-        let partitions = topics.flat_map(|topic| topic.partitions.keys().map(|it| (topic.id, *it))).collect();
+        let topics = states
+            .deleting
+            .keys()
+            .filter(|id| is_selected(id))
+            .filter_map(|id| context.image.topics.by_id(id));
+        let partitions =
+            topics.flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index))).collect();
 
-        self.store(states, step);
+        self.store(states, context);
         Ok(partitions)
     }
 
     /// Records that the share state of these topics has been deleted.
-    pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, step: &mut Step<'_>) {
+    pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, context: &mut Step<'_>) {
         let mut states = self.states();
         states.deleting.retain(|id, _| !topics.contains(id));
-        if let Some(announced) = &mut self.own.announced {
-            announced.starts.retain(|(id, _), _| !topics.contains(id));
+        if let Some(last_init) = &mut self.own.announced {
+            last_init.starts.retain(|(id, _), _| !topics.contains(id));
         }
-        self.store(states, step);
+        self.store(states, context);
     }
 
     /// Removes topics that no longer exist. The share coordinators delete their state independently.
-    pub fn forget_deleted_topics(&mut self, step: &mut Step<'_>) {
+    pub fn forget_deleted_topics(&mut self, context: &mut Step<'_>) {
         let mut states = self.states();
-        let exists = |id: &Uuid| step.image.topics.by_id(id).is_some();
+        let exists = |id: &Uuid| context.image.topics.by_id(id).is_some();
         states.initialising.retain(|id, _| exists(id));
         states.initialised.retain(|id, _| exists(id));
         states.deleting.retain(|id, _| exists(id));
-        self.store(states, step);
+        self.store(states, context);
     }
 
     /// Whether any partition is initializing or initialized.
     pub fn has_states(&self) -> bool {
-        self.own.states.as_ref().is_some_and(|it| !(it.initialising.is_empty() && it.initialised.is_empty()))
+        self.own
+            .states
+            .as_ref()
+            .is_some_and(|states| !(states.initialising.is_empty() && states.initialised.is_empty()))
     }
 
     /// The initialized partitions of these topics.
@@ -147,76 +161,81 @@ impl ShareGroup {
     ) -> Partitions {
         let topics = names.filter_map(|name| image.topics.by_name(name));
         let known = topics.filter_map(|topic| self.own.states.as_ref()?.initialised.get_key_value(&topic.id));
-        known.flat_map(|(id, (_, partitions))| partitions.iter().map(|it| (*id, *it))).collect()
+        known.flat_map(|(id, (_, partitions))| partitions.iter().map(|index| (*id, *index))).collect()
     }
 
     /// Starts initializing the subscribed partitions that have no share state yet.
-    pub(super) fn initialise_new(&mut self, step: &mut Step<'_>) -> Option<Initialisation> {
+    pub(super) fn initialise_new(&mut self, context: &mut Step<'_>) -> Option<Initialisation> {
         let states = self.own.states.clone().unwrap_or_default();
-        let mut starts = BTreeMap::new();
-        for topic in self.own.named_topics.keys().filter_map(|name| step.image.topics.by_name(name)) {
+        let mut start_offsets = BTreeMap::new();
+        for topic in self.own.named_topics.keys().filter_map(|name| context.image.topics.by_name(name)) {
             let known = states.initialised.get(&topic.id).map(|(_, partitions)| partitions);
             // A partition added to a topic that is already in use starts at 0, so that the group skips no
             // records.
             let start = if known.is_some() { 0 } else { UNCHOSEN };
-            let new = topic.partitions.keys().filter(|it| known.is_none_or(|known| !known.contains(it)));
-            starts.extend(new.map(|partition| ((topic.id, *partition), start)));
+            let new =
+                topic.partitions.keys().filter(|index| known.is_none_or(|known| !known.contains(index)));
+            start_offsets.extend(new.map(|partition| ((topic.id, *partition), start)));
         }
 
-        if starts.is_empty() {
-            self.own.complete_for = step.image.into();
+        if start_offsets.is_empty() {
+            self.own.complete_for = context.image.into();
             return None;
         }
-        if self.own.quiet_until.is_some_and(|until| step.now.monotonic_ms < until) {
+        if self.own.quiet_until.is_some_and(|until| context.now.monotonic_ms < until) {
             return None;
         }
 
         // A delayed earlier request could arrive when the partition is already in use. Bump the epoch to
         // fence it.
-        if starts.keys().any(|(id, _)| states.initialising.contains_key(id)) {
-            self.raise_epoch(step);
+        if start_offsets.keys().any(|(id, _)| states.initialising.contains_key(id)) {
+            self.raise_epoch(context);
         }
 
-        self.own.quiet_until = Some(step.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
-        Some(self.announce(starts, step))
+        self.own.quiet_until = Some(context.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
+        Some(self.announce(start_offsets, context))
     }
 
     /// Whether the share coordinator could confuse a reset at the current epoch with an earlier request: one
     /// with the same start offset, or one that may still arrive. Otherwise the epoch stays, as in Kafka.
-    fn needs_new_epoch(&self, starts: &BTreeMap<TopicPartition, i64>) -> bool {
+    fn needs_new_epoch(&self, start_offsets: &BTreeMap<TopicPartition, i64>) -> bool {
         let Some(states) = &self.own.states else { return false };
-        let Some(announced) = &self.own.announced else { return **states != States::default() };
+        let Some(last_init) = &self.own.announced else { return **states != States::default() };
 
         let is_pending = |(id, partition): &TopicPartition| {
             states.initialising.get(id).is_some_and(|(_, partitions)| partitions.contains(partition))
         };
-        let conflicts = |(at, start): (&TopicPartition, &i64)| {
-            announced.starts.get(at).is_some_and(|earlier| earlier == start || is_pending(at))
+        let conflicts = |(key, start): (&TopicPartition, &i64)| {
+            last_init.starts.get(key).is_some_and(|earlier| earlier == start || is_pending(key))
         };
 
         // The last initialization's epoch is ahead if the epoch bump was rolled back.
-        announced.state_epoch > self.epoch()
-            || (announced.state_epoch == self.epoch() && starts.iter().any(conflicts))
+        last_init.state_epoch > self.epoch()
+            || (last_init.state_epoch == self.epoch() && start_offsets.iter().any(conflicts))
     }
 
-    fn announce(&mut self, starts: BTreeMap<TopicPartition, i64>, step: &mut Step<'_>) -> Initialisation {
+    fn announce(
+        &mut self,
+        start_offsets: BTreeMap<TopicPartition, i64>,
+        context: &mut Step<'_>,
+    ) -> Initialisation {
         let mut states = self.states();
-        for partition in starts.keys() {
-            if let Some(topic) = step.image.topics.by_id(&partition.0) {
+        for partition in start_offsets.keys() {
+            if let Some(topic) = context.image.topics.by_id(&partition.0) {
                 add(&mut states.initialising, *partition, &topic.name);
                 states.deleting.remove(&topic.id);
             }
         }
-        self.store(states, step);
+        self.store(states, context);
 
         let state_epoch = self.epoch();
-        self.own.awaited_epochs.extend(starts.keys().map(|at| (*at, state_epoch)));
+        self.own.awaited_epochs.extend(start_offsets.keys().map(|key| (*key, state_epoch)));
 
-        let earlier = self.own.announced.take().filter(|it| it.state_epoch == state_epoch);
-        let mut all = earlier.map(|it| it.starts).unwrap_or_default();
-        all.extend(&starts);
+        let earlier = self.own.announced.take().filter(|init| init.state_epoch == state_epoch);
+        let mut all = earlier.map(|init| init.starts).unwrap_or_default();
+        all.extend(&start_offsets);
         self.own.announced = Some(Initialisation { state_epoch, starts: all });
-        Initialisation { state_epoch, starts }
+        Initialisation { state_epoch, starts: start_offsets }
     }
 
     fn check_empty(&self) -> Result<(), ErrorCode> {
@@ -227,9 +246,9 @@ impl ShareGroup {
         self.own.states.as_deref().cloned().unwrap_or_default()
     }
 
-    fn store(&mut self, states: States, step: &mut Step<'_>) {
+    fn store(&mut self, states: States, context: &mut Step<'_>) {
         if states != *self.own.states.clone().unwrap_or_default() {
-            self.write(Entry::Own(Some(Arc::new(states))), step);
+            self.write(Entry::Own(Some(Arc::new(states))), context);
         }
     }
 }

@@ -25,20 +25,20 @@ pub(super) struct Candidate {
 /// Computes each member's target assignment. `tasks` has the number of standbys for each task.
 pub(super) fn assign(members: &[Candidate], tasks: &[(TaskId, usize)]) -> Vec<Tasks> {
     let mut placement = Placement::new(members);
-    let claims = claims(members);
+    let affinities = claims(members);
 
     // Sort by partition first, so that a member that loses tasks keeps some of each subtopology.
     let mut tasks: Vec<_> = tasks.iter().collect();
     tasks.sort_by_key(|((subtopology, partition), _)| (*partition, subtopology));
-    placement.place_active(tasks.iter().map(|(id, _)| id).collect(), &claims);
+    placement.place_active(tasks.iter().map(|(id, _)| id).collect(), &affinities);
 
-    let standbys = tasks.iter().map(|(_, wanted)| (*wanted).min(placement.processes.len().saturating_sub(1)));
-    let most = (tasks.len() + standbys.sum::<usize>()).div_ceil(members.len().max(1));
-    for (id, wanted) in &tasks {
-        placement.keep_standbys(id, *wanted, claims.get(id).map_or(&[], Vec::as_slice), most);
+    let standbys = tasks.iter().map(|(_, count)| (*count).min(placement.processes.len().saturating_sub(1)));
+    let max_load = (tasks.len() + standbys.sum::<usize>()).div_ceil(members.len().max(1));
+    for (id, count) in &tasks {
+        placement.keep_standbys(id, *count, affinities.get(id).map_or(&[], Vec::as_slice), max_load);
     }
-    for (id, wanted) in &tasks {
-        placement.add_standbys(id, *wanted);
+    for (id, count) in &tasks {
+        placement.add_standbys(id, *count);
     }
     placement.targets
 }
@@ -48,17 +48,21 @@ pub(super) fn assign(members: &[Candidate], tasks: &[(TaskId, usize)]) -> Vec<Ta
 type Claim = (Role, Reverse<i64>, usize);
 
 fn claims(members: &[Candidate]) -> BTreeMap<&TaskId, Vec<Claim>> {
-    let mut claims = BTreeMap::<_, Vec<Claim>>::new();
-    for (place, member) in members.iter().enumerate() {
+    let mut affinities = BTreeMap::<_, Vec<Claim>>::new();
+    for (index, member) in members.iter().enumerate() {
         let offsets = &member.progress.offsets;
-        let held = member.previous.iter().map(|task| (&task.id, task.role));
-        for (id, role) in held.chain(offsets.keys().map(|id| (id, Role::Warmup))) {
-            claims.entry(id).or_default().push((role, Reverse(offsets.get(id).copied().unwrap_or(0)), place));
+        let previous = member.previous.iter().map(|task| (&task.id, task.role));
+        for (id, role) in previous.chain(offsets.keys().map(|id| (id, Role::Warmup))) {
+            affinities.entry(id).or_default().push((
+                role,
+                Reverse(offsets.get(id).copied().unwrap_or(0)),
+                index,
+            ));
         }
     }
 
-    claims.values_mut().for_each(|it| it.sort_unstable());
-    claims
+    affinities.values_mut().for_each(|list| list.sort_unstable());
+    affinities
 }
 
 /// A member's task count, its process's average task count per member in thousandths, and the member's index.
@@ -77,11 +81,11 @@ struct Placement<'a> {
 impl<'a> Placement<'a> {
     fn new(members: &'a [Candidate]) -> Self {
         let mut processes = BTreeMap::<_, Vec<usize>>::new();
-        for (place, member) in members.iter().enumerate() {
-            processes.entry(&member.process).or_default().push(place);
+        for (index, member) in members.iter().enumerate() {
+            processes.entry(&member.process).or_default().push(index);
         }
 
-        let next = processes.values().filter_map(|places| Some((0, 0, *places.first()?))).collect();
+        let next = processes.values().filter_map(|indexes| Some((0, 0, *indexes.first()?))).collect();
         Self {
             members,
             targets: vec![Tasks::new(); members.len()],
@@ -91,20 +95,25 @@ impl<'a> Placement<'a> {
         }
     }
 
-    fn place_active(&mut self, mut tasks: Vec<&'a TaskId>, claims: &BTreeMap<&TaskId, Vec<Claim>>) {
+    fn place_active(&mut self, mut tasks: Vec<&'a TaskId>, affinities: &BTreeMap<&TaskId, Vec<Claim>>) {
         let members = self.members.len().max(1);
-        let least = tasks.len() / members;
+        let quota = tasks.len() / members;
         let mut spare = tasks.len() % members;
 
         for role in [Role::Active, Role::Warmup] {
             tasks.retain(|id| {
-                let has_room = |place| self.load(place) < least || (self.load(place) == least && spare > 0);
-                let claims = claims.get(id).into_iter().flatten().filter(|(held, ..)| *held <= role);
-                let Some(place) = claims.map(|(.., place)| *place).find(|it| has_room(*it)) else {
+                let has_room = |index| self.load(index) < quota || (self.load(index) == quota && spare > 0);
+                let affinities = affinities
+                    .get(id)
+                    .into_iter()
+                    .flatten()
+                    .filter(|(previous_role, ..)| *previous_role <= role);
+                let Some(index) = affinities.map(|(.., index)| *index).find(|candidate| has_room(*candidate))
+                else {
                     return true;
                 };
-                spare -= usize::from(self.load(place) == least);
-                self.give(place, id, Role::Active);
+                spare -= usize::from(self.load(index) == quota);
+                self.give(index, id, Role::Active);
                 false
             });
         }
@@ -112,25 +121,25 @@ impl<'a> Placement<'a> {
         // Sort the remaining tasks by subtopology, so that each subtopology is spread over the members.
         tasks.sort_unstable();
         for id in tasks {
-            if let Some((.., place)) = self.next.first().copied() {
-                self.give(place, id, Role::Active);
+            if let Some((.., index)) = self.next.first().copied() {
+                self.give(index, id, Role::Active);
             }
         }
     }
 
-    fn keep_standbys(&mut self, id: &'a TaskId, wanted: usize, claims: &[Claim], most: usize) {
-        for (.., place) in claims {
-            if self.lacks(id, wanted) && self.load(*place) < most && self.is_apart(*place, id, true) {
-                self.give(*place, id, Role::Standby);
+    fn keep_standbys(&mut self, id: &'a TaskId, standbys: usize, affinities: &[Claim], max_load: usize) {
+        for (.., index) in affinities {
+            if self.lacks(id, standbys) && self.load(*index) < max_load && self.is_apart(*index, id, true) {
+                self.give(*index, id, Role::Standby);
             }
         }
     }
 
-    fn add_standbys(&mut self, id: &'a TaskId, wanted: usize) {
-        while self.lacks(id, wanted) {
-            let find = |by_rack| self.next.iter().find(|(.., place)| self.is_apart(*place, id, by_rack));
-            let Some((.., place)) = find(true).or_else(|| find(false)).copied() else { return };
-            self.give(place, id, Role::Standby);
+    fn add_standbys(&mut self, id: &'a TaskId, standbys: usize) {
+        while self.lacks(id, standbys) {
+            let find = |by_rack| self.next.iter().find(|(.., index)| self.is_apart(*index, id, by_rack));
+            let Some((.., index)) = find(true).or_else(|| find(false)).copied() else { return };
+            self.give(index, id, Role::Standby);
         }
     }
 
@@ -140,31 +149,31 @@ impl<'a> Placement<'a> {
 
     /// Whether a member is in a different process than all of the task's owners. With `by_rack`, it must not
     /// share a tag value with them either.
-    fn is_apart(&self, place: usize, id: &TaskId, by_rack: bool) -> bool {
-        let Some(member) = self.members.get(place) else { return false };
+    fn is_apart(&self, index: usize, id: &TaskId, by_rack: bool) -> bool {
+        let Some(member) = self.members.get(index) else { return false };
         let shares_rack =
             |other: &Candidate| member.rack.iter().zip(&other.rack).any(|(a, b)| a.is_some() && a == b);
-        let mut holders = self.holders.get(id).into_iter().flatten();
-        holders.all(|other| other.process != member.process && !(by_rack && shares_rack(other)))
+        let mut owners = self.holders.get(id).into_iter().flatten();
+        owners.all(|other| other.process != member.process && !(by_rack && shares_rack(other)))
     }
 
-    fn load(&self, place: usize) -> usize {
-        self.targets.get(place).map_or(0, Tasks::len)
+    fn load(&self, index: usize) -> usize {
+        self.targets.get(index).map_or(0, Tasks::len)
     }
 
     fn least_loaded(&self, process: &Str) -> Option<Load> {
-        let places = self.processes.get(process)?;
-        let each = places.iter().map(|place| self.load(*place)).sum::<usize>() * 1_000 / places.len();
-        places.iter().map(|place| (self.load(*place), each, *place)).min()
+        let indexes = self.processes.get(process)?;
+        let average = indexes.iter().map(|index| self.load(*index)).sum::<usize>() * 1_000 / indexes.len();
+        indexes.iter().map(|index| (self.load(*index), average, *index)).min()
     }
 
-    fn give(&mut self, place: usize, id: &'a TaskId, role: Role) {
-        let Some(member) = self.members.get(place) else { return };
+    fn give(&mut self, index: usize, id: &'a TaskId, role: Role) {
+        let Some(member) = self.members.get(index) else { return };
         if let Some(before) = self.least_loaded(&member.process) {
             self.next.remove(&before);
         }
 
-        if let Some(target) = self.targets.get_mut(place) {
+        if let Some(target) = self.targets.get_mut(index) {
             target.insert(Task { id: id.clone(), role });
         }
         self.holders.entry(id).or_default().push(member);
@@ -185,9 +194,10 @@ mod tests {
     }
 
     fn tasks(sizes: &[i32], standbys: usize) -> Vec<(TaskId, usize)> {
-        let of =
-            |(id, size): (usize, &i32)| (0..*size).map(move |at| ((id.to_string().into(), at), standbys));
-        sizes.iter().enumerate().flat_map(of).collect()
+        let subtopology_tasks = |(id, size): (usize, &i32)| {
+            (0..*size).map(move |partition| ((id.to_string().into(), partition), standbys))
+        };
+        sizes.iter().enumerate().flat_map(subtopology_tasks).collect()
     }
 
     fn active(target: &Tasks) -> BTreeSet<&TaskId> {
@@ -196,15 +206,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn tasks_are_spread_evenly_and_move_only_to_a_newcomer(
+        fn tasks_are_balanced_and_move_only_to_a_new_member(
             processes in prop::collection::vec(0..5_usize, 1..9),
             sizes in prop::collection::vec(1..9_i32, 1..4),
             standbys in 0..3_usize,
         ) {
             let tasks = tasks(&sizes, standbys);
-            let mut members: Vec<_> = processes.iter().map(|it| member(*it, Tasks::new())).collect();
+            let mut members: Vec<_> = processes.iter().map(|process| member(*process, Tasks::new())).collect();
             let first = assign(&members, &tasks);
-            members = processes.iter().zip(&first).map(|(it, had)| member(*it, had.clone())).collect();
+            members = processes.iter().zip(&first).map(|(process, target)| member(*process, target.clone())).collect();
             members.push(member(9, Tasks::new()));
             let second = assign(&members, &tasks);
 
@@ -214,10 +224,10 @@ mod tests {
                 prop_assert!(active(after).is_subset(&active(before)));
             }
 
-            let all: BTreeSet<_> = members.iter().map(|it| &it.process).collect();
+            let all: BTreeSet<_> = members.iter().map(|member| &member.process).collect();
             for (id, _) in &tasks {
-                let held = || members.iter().zip(&second).flat_map(|(it, target)| {
-                    target.iter().filter(|task| task.id == *id).map(move |task| (&it.process, task.role))
+                let held = || members.iter().zip(&second).flat_map(|(member, target)| {
+                    target.iter().filter(|task| task.id == *id).map(move |task| (&member.process, task.role))
                 });
                 let apart: BTreeSet<_> = held().map(|(process, _)| process).collect();
                 prop_assert_eq!(held().filter(|(_, role)| *role == Role::Active).count(), 1);
@@ -227,12 +237,12 @@ mod tests {
     }
 
     #[test]
-    fn a_task_without_a_holder_goes_where_its_state_is() {
+    fn an_unowned_task_is_assigned_to_the_member_with_its_state() {
         let id: TaskId = ("0".into(), 0);
-        let has =
+        let progress_at =
             |offset| Arc::new(Progress { offsets: [(id.clone(), offset)].into(), ..Progress::default() });
         let mut members: Vec<_> = (0..3).map(|process| member(process, Tasks::new())).collect();
-        (members[1].progress, members[2].progress) = (has(5), has(9));
+        (members[1].progress, members[2].progress) = (progress_at(5), progress_at(9));
         assert_eq!(active(&assign(&members, &tasks(&[1], 0))[2]).len(), 1);
 
         members[1].previous = Arc::new([Task { id, role: Role::Standby }].into());
@@ -240,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standby_goes_to_another_rack() {
+    fn a_standby_is_placed_in_another_rack() {
         let in_zone = |process, zone: &str| Candidate {
             rack: vec![Some(zone.into())],
             ..member(process, Tasks::new())

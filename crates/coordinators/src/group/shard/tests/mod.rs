@@ -100,11 +100,12 @@ impl World {
     }
 
     pub(super) fn commits(&mut self, commit: Commit) -> Asked<Vec<ErrorCode>> {
-        self.decide(|shard, turn| shard.commit(commit, turn))
+        self.decide(|shard, context| shard.commit(commit, context))
     }
 
     fn fetch(&mut self, partition: Option<i32>, require_stable: bool) -> Asked<Vec<FetchedTopic>> {
-        let topic = |at| vec![WantedTopic { name: "t".into(), topic_id: Uuid::ZERO, partitions: vec![at] }];
+        let topic =
+            |index| vec![WantedTopic { name: "t".into(), topic_id: Uuid::ZERO, partitions: vec![index] }];
         let fetch = Fetch {
             group: "g".into(),
             member_id: None,
@@ -112,7 +113,7 @@ impl World {
             topics: partition.map(topic),
             require_stable,
         };
-        self.ask(|shard, turn, reply| shard.fetch(&fetch, reply, turn))
+        self.ask(|shard, context, reply| shard.fetch(&fetch, reply, context))
     }
 
     fn offset(&mut self, partition: i32) -> Option<i64> {
@@ -120,28 +121,28 @@ impl World {
     }
 
     fn joins(&mut self, join: Join) -> Joining {
-        self.ask(|shard, turn, reply| shard.join(&"g".into(), join, reply, turn))
+        self.ask(|shard, context, reply| shard.join(&"g".into(), join, reply, context))
     }
 
     fn syncs(&mut self, member: &Str, generation: i32) -> Asked<Synced> {
-        self.ask(|shard, turn, reply| shard.sync(&"g".into(), sync(member, generation), reply, turn))
+        self.ask(|shard, context, reply| shard.sync(&"g".into(), sync(member, generation), reply, context))
     }
 
     fn heartbeat(&mut self, member_id: &Str, generation: i32) -> Result<(), ErrorCode> {
         let from = Identity { member_id, instance_id: None };
-        self.read(|shard, turn| shard.heartbeat(&"g".into(), from, generation, turn))
+        self.read(|shard, context| shard.heartbeat(&"g".into(), from, generation, context))
     }
 
     fn leave(&mut self, member: &Str) -> Vec<ErrorCode> {
         let leaving = [Leaving { member_id: member.clone(), instance_id: None }];
-        self.read(|shard, turn| shard.leave(&"g".into(), &leaving, turn))
+        self.read(|shard, context| shard.leave(&"g".into(), &leaving, context))
     }
 
     /// Creates a stable group with one member. Returns the member ID and the generation.
     pub(super) fn member(&mut self) -> (Str, i32) {
-        let mut joining = self.joins(join("m1", Some("first")));
+        let mut join_response = self.joins(join("m1", Some("first")));
         self.pass(1);
-        let joined = joining.answer().unwrap().unwrap().unwrap();
+        let joined = join_response.answer().unwrap().unwrap().unwrap();
 
         self.syncs(&joined.member_id, joined.generation);
         self.settle();
@@ -153,13 +154,15 @@ impl World {
     }
 
     fn delete_topic(&mut self, id: u8) {
-        self.read(|shard, turn| shard.on_topics_deleted(&[("t".into(), Uuid::from_bytes([id; 16]))], turn));
+        self.read(|shard, context| {
+            shard.on_topics_deleted(&[("t".into(), Uuid::from_bytes([id; 16]))], context)
+        });
         self.settle();
     }
 }
 
-fn fetched(asked: &mut Asked<Vec<FetchedTopic>>) -> Vec<Option<i64>> {
-    let partitions = asked.answer().unwrap().unwrap().into_iter().flat_map(|topic| topic.partitions);
+fn fetched(pending: &mut Asked<Vec<FetchedTopic>>) -> Vec<Option<i64>> {
+    let partitions = pending.answer().unwrap().unwrap().into_iter().flat_map(|topic| topic.partitions);
     let offset = |(_, offset)| match offset {
         FetchedOffset::Committed(offset) => Some(offset.offset),
         FetchedOffset::Absent => None,
@@ -169,8 +172,8 @@ fn fetched(asked: &mut Asked<Vec<FetchedTopic>>) -> Vec<Option<i64>> {
 }
 
 /// The error code of a single-partition request, or `None` while it is pending.
-fn fate(asked: &mut Asked<Vec<ErrorCode>>) -> Option<ErrorCode> {
-    Some(asked.answer()?.map_or_else(|error| error, |fates| fates[0]))
+fn fate(pending: &mut Asked<Vec<ErrorCode>>) -> Option<ErrorCode> {
+    Some(pending.answer()?.map_or_else(|error| error, |codes| codes[0]))
 }
 
 fn subscription(topic: &str) -> Bytes {
@@ -181,243 +184,247 @@ fn subscription(topic: &str) -> Bytes {
 }
 
 #[test]
-fn a_commit_is_seen_when_the_high_watermark_has_passed_it() {
-    let mut world = world();
-    world.commit(1, 7);
-    world.settle();
+fn a_commit_is_visible_once_the_high_watermark_passes_it() {
+    let mut harness = world();
+    harness.commit(1, 7);
+    harness.settle();
 
-    let mut commit = world.commit(0, 42);
-    world.commit(1, 8);
-    world.commit(1, 9);
-    assert_eq!((fate(&mut commit), world.offset(0), world.offset(1)), (None, None, Some(7)));
-    assert_eq!(fetched(&mut world.fetch(None, false)), [Some(7)]);
+    let mut commit = harness.commit(0, 42);
+    harness.commit(1, 8);
+    harness.commit(1, 9);
+    assert_eq!((fate(&mut commit), harness.offset(0), harness.offset(1)), (None, None, Some(7)));
+    assert_eq!(fetched(&mut harness.fetch(None, false)), [Some(7)]);
 
-    let mut patient = world.fetch(None, true);
-    assert_eq!(patient.answer(), None, "a stable read waits for the commits before it");
+    let mut stable_fetch = harness.fetch(None, true);
+    assert_eq!(stable_fetch.answer(), None, "a stable read waits for the commits before it");
 
-    world.settle();
-    assert_eq!((fate(&mut commit), world.offset(0)), (Some(ErrorCode::None), Some(42)));
-    assert_eq!(fetched(&mut patient), [Some(42), Some(9)]);
+    harness.settle();
+    assert_eq!((fate(&mut commit), harness.offset(0)), (Some(ErrorCode::None), Some(42)));
+    assert_eq!(fetched(&mut stable_fetch), [Some(42), Some(9)]);
 }
 
 #[test]
-fn a_commit_that_is_not_written_leaves_no_trace() {
-    let mut world = world();
-    world.commit(0, 1);
-    world.settle();
+fn a_failed_commit_is_rolled_back() {
+    let mut harness = world();
+    harness.commit(0, 1);
+    harness.settle();
 
-    world.refuse(Some(ErrorCode::NotCoordinator));
-    assert_eq!((fate(&mut world.commit(0, 2)), world.offset(0)), (Some(ErrorCode::NotCoordinator), Some(1)));
+    harness.refuse(Some(ErrorCode::NotCoordinator));
+    assert_eq!(
+        (fate(&mut harness.commit(0, 2)), harness.offset(0)),
+        (Some(ErrorCode::NotCoordinator), Some(1))
+    );
 }
 
 #[test]
-fn a_commit_waits_for_replicas_as_long_as_configured() {
+fn a_commit_times_out_after_the_configured_time() {
     for (settings, waits) in [(&[][..], true), (&[("offsets.commit.timeout.ms", "4000")], false)] {
-        let mut world = configured(settings);
-        let mut commit = world.commit(0, 7);
-        world.pass(4_500);
+        let mut harness = configured(settings);
+        let mut commit = harness.commit(0, 7);
+        harness.pass(4_500);
         assert_eq!(fate(&mut commit).is_none(), waits, "{settings:?}");
 
-        world.pass(500);
-        assert_eq!((fate(&mut commit), world.offset(0)), (Some(ErrorCode::CoordinatorNotAvailable), None));
+        harness.pass(500);
+        assert_eq!((fate(&mut commit), harness.offset(0)), (Some(ErrorCode::CoordinatorNotAvailable), None));
 
-        world.settle();
-        assert_eq!(world.offset(0), Some(7));
+        harness.settle();
+        assert_eq!(harness.offset(0), Some(7));
     }
 }
 
 #[test]
-fn a_log_is_loaded_in_pieces_of_the_configured_size() {
+fn loading_uses_the_configured_buffer_size() {
     for (settings, expected) in [(&[][..], 5 << 20), (&[("offsets.load.buffer.size", "12345")], 12_345)] {
-        let mut world = configured(settings);
-        world.commit(0, 1);
-        world.settle();
-        assert_eq!(world.successor().log.lock().reads, [expected]);
+        let mut harness = configured(settings);
+        harness.commit(0, 1);
+        harness.settle();
+        assert_eq!(harness.successor().log.lock().reads, [expected]);
     }
 }
 
 #[test]
-fn offsets_expire_when_and_as_often_as_configured() {
+fn offset_expiry_follows_the_retention_and_check_interval() {
     const MINUTE: i64 = 60_000;
-    let often = [("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "2000")];
-    for (settings, kept, gone) in [
+    let frequent_checks =
+        [("offsets.retention.minutes", "1"), ("offsets.retention.check.interval.ms", "2000")];
+    for (settings, retained_at, expired_at) in [
         (&[][..], (7 * 24 * 60 - 1) * MINUTE, (7 * 24 * 60 + 10) * MINUTE),
-        (&often[..1], 9 * MINUTE, 10 * MINUTE),
-        (&often, 59_000, 62_000),
+        (&frequent_checks[..1], 9 * MINUTE, 10 * MINUTE),
+        (&frequent_checks, 59_000, 62_000),
     ] {
-        let mut world = configured(settings);
-        world.commit(0, 1);
-        for (pause, expected) in [(kept, Some(1)), (gone - kept, None)] {
-            world.pass(pause);
-            world.settle();
-            assert_eq!(world.offset(0), expected, "{settings:?}");
+        let mut harness = configured(settings);
+        harness.commit(0, 1);
+        for (pause, expected) in [(retained_at, Some(1)), (expired_at - retained_at, None)] {
+            harness.pass(pause);
+            harness.settle();
+            assert_eq!(harness.offset(0), expected, "{settings:?}");
         }
     }
 }
 
 #[test]
 fn commits_of_members_are_checked_and_metadata_is_bounded() {
-    let mut world = world();
-    assert_eq!(fate(&mut world.commits(commit("m", 1, 0, 1))), Some(ErrorCode::GroupIdNotFound));
+    let mut harness = world();
+    assert_eq!(fate(&mut harness.commits(commit("m", 1, 0, 1))), Some(ErrorCode::GroupIdNotFound));
 
-    let (member, generation) = world.member();
+    let (member, generation) = harness.member();
     let stale = commit(&member, generation - 1, 0, 1);
-    assert_eq!(fate(&mut world.commits(stale)), Some(ErrorCode::IllegalGeneration));
+    assert_eq!(fate(&mut harness.commits(stale)), Some(ErrorCode::IllegalGeneration));
 
     for (metadata, expected) in
         [("123456789", ErrorCode::OffsetMetadataTooLarge), ("12345678", ErrorCode::None)]
     {
         let mut commit = commit(&member, generation, 0, 1);
         commit.partitions[0].metadata = metadata.into();
-        let mut asked = world.commits(commit);
-        world.settle();
-        assert_eq!(fate(&mut asked), Some(expected));
+        let mut pending = harness.commits(commit);
+        harness.settle();
+        assert_eq!(fate(&mut pending), Some(expected));
     }
 
-    assert_eq!(fate(&mut world.commit(0, 5)), Some(ErrorCode::UnknownMemberId));
+    assert_eq!(fate(&mut harness.commit(0, 5)), Some(ErrorCode::UnknownMemberId));
 }
 
 #[test]
-fn what_is_in_the_log_comes_back() {
-    let mut world = world();
-    let (member, generation) = world.member();
-    world.commits(commit(&member, generation, 0, 10));
-    world.commits(commit(&member, generation, 1, 11));
-    world.settle();
+fn a_new_coordinator_loads_members_and_offsets() {
+    let mut harness = world();
+    let (member, generation) = harness.member();
+    harness.commits(commit(&member, generation, 0, 10));
+    harness.commits(commit(&member, generation, 1, 11));
+    harness.settle();
 
-    let mut world = world.successor();
-    assert_eq!((world.offset(0), world.offset(1)), (Some(10), Some(11)));
+    let mut harness = harness.successor();
+    assert_eq!((harness.offset(0), harness.offset(1)), (Some(10), Some(11)));
 
-    let mut more = world.commits(commit(&member, generation, 0, 12));
-    world.settle();
-    assert_eq!((fate(&mut more), world.offset(0)), (Some(ErrorCode::None), Some(12)));
+    let mut more = harness.commits(commit(&member, generation, 0, 12));
+    harness.settle();
+    assert_eq!((fate(&mut more), harness.offset(0)), (Some(ErrorCode::None), Some(12)));
 }
 
 #[test]
-fn an_assignment_is_given_out_when_it_is_replicated() {
-    let mut world = world();
-    world.joins(join("m1", None));
-    world.pass(1);
+fn an_assignment_is_sent_once_it_is_replicated() {
+    let mut harness = world();
+    harness.joins(join("m1", None));
+    harness.pass(1);
 
-    let mut syncs = [world.syncs(&"m1".into(), 1), world.syncs(&"m1".into(), 1)];
+    let mut syncs = [harness.syncs(&"m1".into(), 1), harness.syncs(&"m1".into(), 1)];
     assert_eq!(syncs.each_mut().map(Asked::answer), [None, None]);
 
-    world.settle();
-    assert_eq!(syncs.each_mut().map(|it| it.answer().unwrap().unwrap().assignment), ["a", "a"]);
+    harness.settle();
+    assert_eq!(syncs.each_mut().map(|pending| pending.answer().unwrap().unwrap().assignment), ["a", "a"]);
 }
 
 #[test]
-fn an_assignment_that_is_not_written_leads_to_another_round() {
-    let mut world = world();
-    world.joins(join("m1", None));
-    world.pass(1);
+fn a_failed_assignment_write_triggers_a_rebalance() {
+    let mut harness = world();
+    harness.joins(join("m1", None));
+    harness.pass(1);
 
-    world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
-    assert_eq!(world.syncs(&"m1".into(), 1).answer(), Some(Err(ErrorCode::CoordinatorNotAvailable)));
-    assert_eq!(world.syncs(&"m1".into(), 1).answer(), Some(Err(ErrorCode::RebalanceInProgress)));
+    harness.refuse(Some(ErrorCode::CoordinatorNotAvailable));
+    assert_eq!(harness.syncs(&"m1".into(), 1).answer(), Some(Err(ErrorCode::CoordinatorNotAvailable)));
+    assert_eq!(harness.syncs(&"m1".into(), 1).answer(), Some(Err(ErrorCode::RebalanceInProgress)));
 }
 
 #[test]
-fn a_static_member_gets_its_new_id_when_that_is_replicated_and_keeps_the_old_if_it_is_refused() {
-    let mut world = world();
-    let (member, generation) = world.member();
+fn a_static_member_gets_its_new_id_after_replication_and_keeps_the_old_id_on_failure() {
+    let mut harness = world();
+    let (member, generation) = harness.member();
 
-    world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
-    let refused = world.joins(join("m2", Some("first"))).answer();
-    assert_eq!(refused, Some(Err(ErrorCode::CoordinatorNotAvailable)));
+    harness.refuse(Some(ErrorCode::CoordinatorNotAvailable));
+    let response = harness.joins(join("m2", Some("first"))).answer();
+    assert_eq!(response, Some(Err(ErrorCode::CoordinatorNotAvailable)));
     assert_eq!(
-        (world.heartbeat(&member, generation), world.states()),
+        (harness.heartbeat(&member, generation), harness.states()),
         (Ok(()), vec![ClassicGroupState::Stable])
     );
 
-    world.refuse(None);
-    let mut returning = world.joins(join("m3", Some("first")));
+    harness.refuse(None);
+    let mut returning = harness.joins(join("m3", Some("first")));
     assert_eq!(returning.answer(), None);
 
-    world.settle();
+    harness.settle();
     assert_eq!(returning.answer().unwrap().unwrap().unwrap().generation, generation);
-    assert_eq!(world.successor().heartbeat(&"m3".into(), generation), Ok(()));
+    assert_eq!(harness.successor().heartbeat(&"m3".into(), generation), Ok(()));
 }
 
 #[test]
 fn offsets_expire_when_their_group_has_been_empty_for_the_retention() {
-    let mut world = world();
-    let (member, generation) = world.member();
-    world.commits(commit(&member, generation, 0, 10));
-    world.pass(59_000);
-    world.leave(&member);
+    let mut harness = world();
+    let (member, generation) = harness.member();
+    harness.commits(commit(&member, generation, 0, 10));
+    harness.pass(59_000);
+    harness.leave(&member);
 
-    world.pass(99_000);
-    world.settle();
-    assert_eq!(world.offset(0), Some(10), "99 s after the group became empty");
+    harness.pass(99_000);
+    harness.settle();
+    assert_eq!(harness.offset(0), Some(10), "99 s after the group became empty");
 
-    world.pass(11_000);
-    world.settle();
-    assert_eq!((world.offset(0), world.states(), world.successor().states()), (None, vec![], vec![]));
+    harness.pass(11_000);
+    harness.settle();
+    assert_eq!((harness.offset(0), harness.states(), harness.successor().states()), (None, vec![], vec![]));
 }
 
 #[test]
-fn offsets_of_a_group_without_members_expire_by_their_own_age_or_wish() {
-    let mut world = world();
-    world.commit(0, 1);
-    world.commits(Commit { retention_ms: Some(30_000), ..commit("", -1, 1, 2) });
+fn standalone_offsets_expire_by_commit_time_or_requested_retention() {
+    let mut harness = world();
+    harness.commit(0, 1);
+    harness.commits(Commit { retention_ms: Some(30_000), ..commit("", -1, 1, 2) });
 
-    world.pass(60_000);
-    world.settle();
-    assert_eq!((world.offset(0), world.offset(1)), (Some(1), None));
+    harness.pass(60_000);
+    harness.settle();
+    assert_eq!((harness.offset(0), harness.offset(1)), (Some(1), None));
 
-    world.commit(0, 3);
-    world.pass(60_000);
-    world.settle();
-    assert_eq!(world.offset(0), Some(3), "committed again");
+    harness.commit(0, 3);
+    harness.pass(60_000);
+    harness.settle();
+    assert_eq!(harness.offset(0), Some(3), "committed again");
 }
 
 #[test]
-fn a_failed_expiry_is_tried_again() {
-    let mut world = world();
-    world.commit(0, 1);
-    world.settle();
+fn a_failed_expiry_is_retried() {
+    let mut harness = world();
+    harness.commit(0, 1);
+    harness.settle();
 
-    world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
-    world.pass(120_000);
-    assert_eq!((world.offset(0), world.states().len()), (Some(1), 1));
+    harness.refuse(Some(ErrorCode::CoordinatorNotAvailable));
+    harness.pass(120_000);
+    assert_eq!((harness.offset(0), harness.states().len()), (Some(1), 1));
 
-    world.refuse(None);
-    world.pass(10_000);
-    world.settle();
-    assert_eq!(world.offset(0), None);
+    harness.refuse(None);
+    harness.pass(10_000);
+    harness.settle();
+    assert_eq!(harness.offset(0), None);
 }
 
 #[test]
-fn the_offsets_of_a_deleted_topic_go_with_it_also_those_on_their_way() {
-    let mut world = world();
-    world.commit(0, 1);
-    world.delete_topic(2);
-    assert_eq!(world.offset(0), Some(1), "another topic of that name");
+fn deleting_a_topic_removes_its_offsets_including_unreplicated_ones() {
+    let mut harness = world();
+    harness.commit(0, 1);
+    harness.delete_topic(2);
+    assert_eq!(harness.offset(0), Some(1), "the deleted topic had the same name but another ID");
 
-    world.commit(1, 2);
-    world.delete_topic(1);
-    assert_eq!((world.offset(0), world.offset(1)), (None, None));
+    harness.commit(1, 2);
+    harness.delete_topic(1);
+    assert_eq!((harness.offset(0), harness.offset(1)), (None, None));
 }
 
 #[test]
-fn everybody_who_waits_is_answered_when_the_partition_goes() {
-    let mut world = world();
-    let (member, generation) = world.member();
-    let mut commit = world.commits(commit(&member, generation, 0, 1));
-    let mut late = world.joins(join("late", None));
+fn pending_requests_fail_when_the_shard_is_unloaded() {
+    let mut harness = world();
+    let (member, generation) = harness.member();
+    let mut commit = harness.commits(commit(&member, generation, 0, 1));
+    let mut late = harness.joins(join("late", None));
 
-    drop(world);
+    drop(harness);
     assert_eq!(fate(&mut commit), Some(ErrorCode::NotCoordinator));
     assert_eq!(late.answer(), Some(Err(ErrorCode::NotCoordinator)));
 }
 
 #[test]
-fn requests_about_unknown_groups_are_refused() {
-    let mut world = world();
+fn rejects_requests_for_unknown_groups() {
+    let mut harness = world();
     let member = Str::from("m");
-    assert_eq!(world.heartbeat(&member, 1), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(world.leave(&member), [ErrorCode::UnknownMemberId]);
-    assert_eq!(world.syncs(&member, 1).answer(), Some(Err(ErrorCode::UnknownMemberId)));
-    assert_eq!((world.offset(0), world.states()), (None, vec![]));
+    assert_eq!(harness.heartbeat(&member, 1), Err(ErrorCode::UnknownMemberId));
+    assert_eq!(harness.leave(&member), [ErrorCode::UnknownMemberId]);
+    assert_eq!(harness.syncs(&member, 1).answer(), Some(Err(ErrorCode::UnknownMemberId)));
+    assert_eq!((harness.offset(0), harness.states()), (None, vec![]));
 }

@@ -71,28 +71,30 @@ impl Model {
 
     /// A recently issued member ID, with its instance ID.
     fn member(&mut self, group: usize, nth: usize) -> (Str, Option<Str>) {
-        let joins = self.joins.iter_mut().rev().filter(|(of, _)| *of == group);
-        let id =
-            joins.filter_map(|(_, it)| Some(it.answer()?.ok()?.ok()?.member_id)).nth(nth).unwrap_or_default();
+        let joins = self.joins.iter_mut().rev().filter(|(index, _)| *index == group);
+        let id = joins
+            .filter_map(|(_, pending)| Some(pending.answer()?.ok()?.ok()?.member_id))
+            .nth(nth)
+            .unwrap_or_default();
         let instance_id = self.group(group).and_then(|group| group.roster().get(&id)?.instance_id.clone());
         (id, instance_id)
     }
 
     fn join(&mut self, group: usize, member: usize, instance: bool) {
-        let (member_id, held) = self.member(group, member);
+        let (member_id, known_instance_id) = self.member(group, member);
         let fresh =
             (instance && (member_id.is_empty() || member == 3)).then(|| Str::from(format!("i{member}")));
         let join = Join {
             member_id: if fresh.is_some() { Str::default() } else { member_id },
-            instance_id: fresh.or(held),
+            instance_id: fresh.or(known_instance_id),
             session_timeout_ms: 100,
             rebalance_timeout_ms: 50,
             ..join(&format!("m{}", self.joins.len()), None)
         };
 
-        let asked =
-            self.world.queue(|shard, turn, reply| shard.join(&GROUPS[group].into(), join, reply, turn));
-        self.joins.push((group, asked));
+        let pending =
+            self.world.queue(|shard, context, reply| shard.join(&GROUPS[group].into(), join, reply, context));
+        self.joins.push((group, pending));
     }
 
     fn sync(&mut self, group: usize, member: usize) {
@@ -100,16 +102,16 @@ impl Model {
         let sync =
             Sync { instance_id, ..sync(&member_id, self.group(group).map_or(0, ClassicGroup::generation)) };
         self.syncs.push(
-            self.world.queue(|shard, turn, reply| shard.sync(&GROUPS[group].into(), sync, reply, turn)),
+            self.world.queue(|shard, context, reply| shard.sync(&GROUPS[group].into(), sync, reply, context)),
         );
     }
 
     fn queue<T>(
         &mut self,
         group: usize,
-        decision: impl FnOnce(&mut Shard, &Str, &mut WriteContext<Shard>) -> T,
+        operation: impl FnOnce(&mut Shard, &Str, &mut WriteContext<Shard>) -> T,
     ) {
-        self.world.queue::<()>(|shard, turn, _| drop(decision(shard, &GROUPS[group].into(), turn)));
+        self.world.queue::<()>(|shard, context, _| drop(operation(shard, &GROUPS[group].into(), context)));
     }
 
     fn step(&mut self, event: &Event) {
@@ -118,8 +120,8 @@ impl Model {
             Event::Sync { group, member } => self.sync(group, member),
             Event::Leave { group, member } => {
                 let (member_id, instance_id) = self.member(group, member);
-                self.queue(group, |shard, id, turn| {
-                    shard.leave(id, &[Leaving { member_id, instance_id }], turn)
+                self.queue(group, |shard, id, context| {
+                    shard.leave(id, &[Leaving { member_id, instance_id }], context)
                 });
             }
             Event::Commit { group, member, partition, offset } => {
@@ -130,12 +132,12 @@ impl Model {
                     instance_id,
                     ..commit(&id, generation, partition, offset)
                 };
-                self.queue(group, |shard, _, turn| shard.commit(commit, turn));
+                self.queue(group, |shard, _, context| shard.commit(commit, context));
             }
             Event::Delete { group } => self.queue(group, Shard::delete),
             Event::Forget { group, partition } => {
-                self.queue(group, |shard, id, turn| {
-                    shard.delete_offsets(id, &[("t".into(), partition)], turn)
+                self.queue(group, |shard, id, context| {
+                    shard.delete_offsets(id, &[("t".into(), partition)], context)
                 });
             }
             Event::Pass { ms } => self.world.pass(ms),
@@ -148,7 +150,7 @@ impl Model {
 }
 
 /// The offsets that are visible to clients.
-fn offsets(world: &mut World) -> Vec<Vec<Option<(i64, i64)>>> {
+fn offsets(harness: &mut World) -> Vec<Vec<Option<(i64, i64)>>> {
     let of_group = |group: &str| {
         let topic = WantedTopic { name: "t".into(), topic_id: Uuid::ZERO, partitions: vec![0, 1, 2] };
         let fetch = Fetch {
@@ -158,13 +160,13 @@ fn offsets(world: &mut World) -> Vec<Vec<Option<(i64, i64)>>> {
             topics: Some(vec![topic]),
             require_stable: false,
         };
-        let topics = world.queue(|shard, turn, reply| shard.fetch(&fetch, reply, turn)).answer();
+        let topics = harness.queue(|shard, context, reply| shard.fetch(&fetch, reply, context)).answer();
 
-        let seen = |(_, offset): &(i32, FetchedOffset)| match offset {
+        let committed = |(_, offset): &(i32, FetchedOffset)| match offset {
             FetchedOffset::Committed(offset) => Some((offset.offset, offset.commit_timestamp_ms)),
             FetchedOffset::Absent | FetchedOffset::Unstable => None,
         };
-        topics.unwrap().unwrap()[0].partitions.iter().map(seen).collect()
+        topics.unwrap().unwrap()[0].partitions.iter().map(committed).collect()
     };
     GROUPS.map(of_group).into()
 }
@@ -173,7 +175,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_seen_is_what_would_be_loaded(events in prop::collection::vec(event(), 1..150)) {
+    fn visible_state_matches_a_replay_of_the_log(events in prop::collection::vec(event(), 1..150)) {
         let mut model = Model { world: World::new(hasty(), SETTINGS), joins: Vec::new(), syncs: Vec::new() };
         for event in &events {
             model.step(event);
@@ -197,8 +199,8 @@ proptest! {
             model.world.settle();
         }
 
-        prop_assert!(model.joins.iter_mut().all(|(_, asked)| asked.answer().is_some()));
-        prop_assert!(model.syncs.iter_mut().all(|asked| asked.answer().is_some()));
+        prop_assert!(model.joins.iter_mut().all(|(_, pending)| pending.answer().is_some()));
+        prop_assert!(model.syncs.iter_mut().all(|pending| pending.answer().is_some()));
         prop_assert_eq!(model.world.machine().groups().count(), 0);
         prop_assert_eq!(model.world.successor().machine().groups().count(), 0);
     }

@@ -58,10 +58,11 @@ pub(crate) fn with_config(mut image: MetadataImage, group: &str, key: &str, valu
 
 /// Creates a shard with these broker settings, no assignment interval, and a topic `t` with four partitions.
 fn shard(settings: &[(&str, &str)]) -> World {
-    let usual = [("group.consumer.assignment.interval.ms", "0"), ("group.initial.rebalance.delay.ms", "0")];
-    let world = configured(&[&usual, settings].concat());
-    world.has_topics(&[("t", 4)]);
-    world
+    let defaults =
+        [("group.consumer.assignment.interval.ms", "0"), ("group.initial.rebalance.delay.ms", "0")];
+    let harness = configured(&[&defaults, settings].concat());
+    harness.has_topics(&[("t", 4)]);
+    harness
 }
 
 fn of_t(partitions: &[i32]) -> Partitions {
@@ -86,8 +87,8 @@ fn joining(member: &str) -> Heartbeat {
 }
 
 /// Extracts the epoch and the assigned partitions from a response.
-fn told(beat: Result<Beat<(Uuid, i32)>, ErrorCode>) -> (i32, Option<Vec<i32>>) {
-    let Beat { epoch, assignment, .. } = beat.unwrap();
+fn told(response: Result<Beat<(Uuid, i32)>, ErrorCode>) -> (i32, Option<Vec<i32>>) {
+    let Beat { epoch, assignment, .. } = response.unwrap();
     (epoch, assignment.map(|all| all.into_iter().map(|(_, partition)| partition).collect()))
 }
 
@@ -101,13 +102,15 @@ impl World {
     }
 
     fn begins_beat(&mut self, request: Heartbeat) -> Asked<Beat<(Uuid, i32)>> {
-        self.decide(|shard, turn| shard.consumer_heartbeat(&"g".into(), request, turn).map_err(|it| it.0))
+        self.decide(|shard, context| {
+            shard.consumer_heartbeat(&"g".into(), request, context).map_err(|error| error.0)
+        })
     }
 
     fn beats(&mut self, request: Heartbeat) -> Result<Beat<(Uuid, i32)>, ErrorCode> {
-        let mut asked = self.begins_beat(request);
+        let mut pending = self.begins_beat(request);
         self.settle();
-        asked.answer().unwrap()
+        pending.answer().unwrap()
     }
 
     /// Runs the queued background work. Returns the number of jobs.
@@ -115,7 +118,7 @@ impl World {
         let outcomes: Vec<_> = self.commands.drain(..).map(|(id, work)| (id, work.run())).collect();
         let count = outcomes.len();
         for (id, outcome) in outcomes {
-            self.read(|shard, turn| shard.on_outcome(&id, outcome, turn));
+            self.read(|shard, context| shard.on_outcome(&id, outcome, context));
         }
 
         self.settle();
@@ -143,8 +146,8 @@ impl World {
         let mut commit = commit(member, epoch, partition, 1);
         commit.partitions[0].topic_id = topic_id("t");
 
-        let mut asked = self.commits(commit);
+        let mut pending = self.commits(commit);
         self.settle();
-        asked.answer().unwrap().map(drop)
+        pending.answer().unwrap().map(drop)
     }
 }

@@ -24,85 +24,86 @@ impl World {
 }
 
 #[test]
-fn a_new_coordinator_writes_nothing_and_gives_everybody_a_whole_session() {
-    let mut world = shard(&[]);
-    world.has_two_members();
-    world.pass(44_000);
+fn a_new_coordinator_writes_nothing_and_restarts_all_sessions() {
+    let mut harness = shard(&[]);
+    harness.has_two_members();
+    harness.pass(44_000);
 
-    let mut next = world.successor();
+    let mut next = harness.successor();
     next.pass(44_999);
-    assert_eq!((told(next.beats(beat("a", 3))), next.records()), ((3, None), world.records()));
+    assert_eq!((told(next.beats(beat("a", 3))), next.records()), ((3, None), harness.records()));
 
     next.pass(1);
     assert_eq!(next.member_ids(), ["a"]);
 }
 
 #[test]
-fn a_compacted_log_gives_the_same_group_however_far_it_is_cleaned() {
-    let mut world = shard(&[]);
-    world.has_two_members();
-    world.beats(beat("a", -1)).unwrap();
-    world.beats(Heartbeat { expression: Some("t".into()), ..joining("c") }).unwrap();
-    world.works();
-    world.beats(beat("b", 3)).unwrap();
+fn replay_yields_the_same_group_at_every_compaction_point() {
+    let mut harness = shard(&[]);
+    harness.has_two_members();
+    harness.beats(beat("a", -1)).unwrap();
+    harness.beats(Heartbeat { expression: Some("t".into()), ..joining("c") }).unwrap();
+    harness.works();
+    harness.beats(beat("b", 3)).unwrap();
 
-    let records = world.records();
+    let records = harness.records();
     for cleaned in 0..=records.len() {
-        let is_kept =
-            |at: &usize| records[..cleaned].iter().skip(at + 1).all(|(key, _)| *key != records[*at].0);
-        let mut loaded = Shard::new(world.machine().config.clone(), world.now());
-        for (key, value) in (0..records.len()).filter(is_kept).map(|at| records[at].clone()) {
-            loaded.apply(Shard::decode(key, value).unwrap().unwrap(), None, world.now());
+        let is_kept = |index: &usize| {
+            records[..cleaned].iter().skip(index + 1).all(|(key, _)| *key != records[*index].0)
+        };
+        let mut loaded = Shard::new(harness.machine().config.clone(), harness.now());
+        for (key, value) in (0..records.len()).filter(is_kept).map(|index| records[index].clone()) {
+            loaded.apply(Shard::decode(key, value).unwrap().unwrap(), None, harness.now());
         }
         assert_eq!(
             loaded.groups_of::<Consumer>().next().unwrap().entries(),
-            world.group().entries(),
+            harness.group().entries(),
             "{cleaned}"
         );
     }
 }
 
 #[test]
-fn what_the_log_refuses_has_not_happened() {
-    let mut world = shard(&[]);
-    world.has_two_members();
-    let before = world.group().entries();
+fn a_failed_append_is_rolled_back() {
+    let mut harness = shard(&[]);
+    harness.has_two_members();
+    let before = harness.group().entries();
 
-    world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
+    harness.refuse(Some(ErrorCode::CoordinatorNotAvailable));
     for request in [joining("c"), beat("a", -1)] {
-        assert_eq!(world.beats(request), Err(ErrorCode::CoordinatorNotAvailable));
+        assert_eq!(harness.beats(request), Err(ErrorCode::CoordinatorNotAvailable));
     }
-    world.pass(45_000);
-    assert_eq!(world.group().entries(), before);
+    harness.pass(45_000);
+    assert_eq!(harness.group().entries(), before);
 
-    world.refuse(None);
-    world.pass(45_000);
-    assert_eq!(world.group().state(), GroupState::Empty, "sessions go on");
+    harness.refuse(None);
+    harness.pass(45_000);
+    assert_eq!(harness.group().state(), GroupState::Empty, "sessions still expire");
 }
 
 #[test]
-fn nobody_sees_a_member_before_its_records_are_replicated() {
-    let mut world = shard(&[]);
-    let members = |world: &mut World| {
-        world.read(|shard, turn| {
-            shard.describe_modern::<Consumer>(&"g".into(), turn).ok().map(|it| it.members().len())
+fn a_member_is_not_visible_until_its_records_are_replicated() {
+    let mut harness = shard(&[]);
+    let members = |harness: &mut World| {
+        harness.read(|shard, context| {
+            shard.describe_modern::<Consumer>(&"g".into(), context).ok().map(|group| group.members().len())
         })
     };
 
-    let mut first = world.begins_beat(joining("a"));
-    assert_eq!((first.answer(), members(&mut world)), (None, None));
-    assert_eq!(world.read(|shard, turn| shard.list(&ListFilter::default(), turn)), []);
+    let mut first = harness.begins_beat(joining("a"));
+    assert_eq!((first.answer(), members(&mut harness)), (None, None));
+    assert_eq!(harness.read(|shard, turn| shard.list(&ListFilter::default(), turn)), []);
 
-    world.settle();
-    world.begins_beat(joining("b"));
-    assert_eq!((first.answer().is_some(), members(&mut world)), (true, Some(1)));
+    harness.settle();
+    harness.begins_beat(joining("b"));
+    assert_eq!((first.answer().is_some(), members(&mut harness)), (true, Some(1)));
 }
 
 #[test]
 pub(crate) fn tombstones_are_in_the_order_that_apache_kafka_loads() {
-    let mut world = shard(&[]);
-    world.beats(joining("a")).unwrap();
-    world.beats(beat("a", -1)).unwrap();
-    world.decide(|shard, turn| shard.delete(&"g".into(), turn));
-    assert_eq!(world.tombstones(), [8, 7, 5, 6, 4, 3]);
+    let mut harness = shard(&[]);
+    harness.beats(joining("a")).unwrap();
+    harness.beats(beat("a", -1)).unwrap();
+    harness.decide(|shard, context| shard.delete(&"g".into(), context));
+    assert_eq!(harness.tombstones(), [8, 7, 5, 6, 4, 3]);
 }

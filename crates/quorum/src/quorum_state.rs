@@ -1,7 +1,7 @@
-//! `quorum-state`: the epoch, and for whom this node voted or who leads in it.
+//! The `quorum-state` file: the current epoch, this node's vote in it, and its leader.
 //!
-//! Kafka's JSON, `data_version` 0 for static voters and 1 for `kraft.version` 1. A vote counts only once the
-//! file is on disk: it is written aside, synced and renamed.
+//! The format is Kafka's JSON, with `data_version` 0 for static voters and 1 for `kraft.version` 1. A vote is
+//! valid only once it is durable, so it is written to a temporary file, synced and renamed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,21 +13,21 @@ use serde_json::Value;
 use crate::features::KRaftVersion;
 use crate::file;
 
-/// Its name in the metadata log's directory.
+/// File name within the metadata log directory.
 pub(crate) const FILE: &str = "quorum-state";
 
 /// Why the file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum QuorumStateError {
-    /// The file is there and cannot be read.
+    /// The file exists but cannot be read.
     #[error("cannot read {path}: {cause}")]
     Read {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         cause: io::Error,
     },
-    /// The file is not what Kafka writes.
+    /// The file is not in Kafka's format.
     #[error(
         "{path} is damaged: {reason}. If a majority of the controllers is healthy, rebuild this node \
          (see docs/operations/servers.md#replace-a-lost-disk)"
@@ -35,19 +35,19 @@ pub enum QuorumStateError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The parse error.
         reason: String,
     },
 }
 
-/// What a node knows of an epoch's election.
+/// A node's persistent election state for an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Election {
     /// The epoch.
     pub epoch: i32,
-    /// Who leads, if known.
+    /// The leader, if known.
     pub leader: Option<i32>,
-    /// Whom this node voted for, and the directory if voters are dynamic.
+    /// The node ID that this node voted for, with its directory ID in a dynamic quorum.
     pub voted: Option<(i32, Uuid)>,
 }
 
@@ -59,7 +59,7 @@ impl Election {
 /// Reads the file in the metadata log's directory; `None` if there is none.
 ///
 /// # Errors
-/// The file cannot be read or understood. An empty file counts as damaged: a vote may have been lost.
+/// The file cannot be read or parsed. An empty file is treated as corrupt, because a vote may have been lost.
 pub fn read(disk: &dyn Disk, dir: &Path) -> Result<Option<Election>, QuorumStateError> {
     let path = dir.join(FILE);
     match file::read_if_exists(disk, &path) {
@@ -92,6 +92,7 @@ fn parse(text: &[u8]) -> Result<Election, String> {
     if !(0..=1).contains(&version) {
         return Err(format!("unknown data_version {version}"));
     }
+
     let id = |name: &str| -> Result<i32, String> {
         let value = json.get(name).and_then(Value::as_i64).ok_or_else(|| format!("no {name}"))?;
         i32::try_from(value).map_err(|_| format!("{name} {value} is out of range"))
@@ -100,6 +101,7 @@ fn parse(text: &[u8]) -> Result<Election, String> {
         Some(text) => text.parse().map_err(|_| "votedDirectoryId is not a valid ID".to_owned())?,
         None => Uuid::ZERO,
     };
+
     let some = |id: i32| (id >= 0).then_some(id);
     Ok(Election {
         epoch: id("leaderEpoch")?,
@@ -112,6 +114,7 @@ fn render(election: &Election, version: KRaftVersion, voters: &[i32]) -> String 
     let leader = election.leader.unwrap_or(-1);
     let epoch = election.epoch;
     let (voted, directory) = election.voted.unwrap_or((-1, Uuid::ZERO));
+
     match version {
         KRaftVersion::Static => {
             let voters: Vec<_> = voters.iter().map(|id| format!("{{\"voterId\":{id}}}")).collect();
@@ -152,6 +155,7 @@ mod tests {
     fn a_vote_survives_the_file() {
         let dir = tempfile::tempdir().expect("temporary directory");
         assert_eq!(read(&StdDisk, dir.path()).expect("no file"), None);
+
         let directory = Uuid::from_bytes([9; 16]);
         let election = Election { epoch: 7, leader: None, voted: Some((3, directory)) };
         write(&StdDisk, dir.path(), &election, KRaftVersion::Dynamic, &[3]).expect("written");

@@ -1,5 +1,5 @@
-//! Changes of the voters (KIP-853), one at a time. A change is in force once it is in the log, and is
-//! answered once it is committed.
+//! Voter set changes (KIP-853), one at a time. A change takes effect once it is appended, and is acknowledged
+//! once it is committed.
 
 use ottla_wire::ErrorCode;
 
@@ -10,10 +10,10 @@ use super::{Command, LogView, Raft};
 use crate::features::KRaftVersion;
 use crate::voters::{ReplicaKey, Voter, VoterSet};
 
-/// A new voter must have caught up with the log before, and have fetched within this time.
+/// A new voter must have caught up at least once, and must have fetched within this time.
 const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;
 
-/// Why a change is refused, for the answer.
+/// The error code and message for a rejected change.
 type Refusal = (ErrorCode, String);
 
 impl Raft {
@@ -29,9 +29,11 @@ impl Raft {
         if let Err((error, message)) = checked {
             return self.answer_change(token, ChangeKind::Add, error, &message);
         }
+
         let voters = self.voters.clone().with(voter);
         let deadline = now.saturating_add(i64::from(timeout_ms.max(0)));
         self.begin_change(ChangeKind::Add, token, deadline, voters);
+
         if !ack_when_committed {
             self.take_waiting();
             self.answer_change(token, ChangeKind::Add, ErrorCode::None, "");
@@ -46,12 +48,14 @@ impl Raft {
                 "a voter needs a valid node ID and directory ID".to_owned(),
             ));
         }
+
         if self.voters.get(voter.id).is_some() {
             return Err((
                 ErrorCode::DuplicateVoter,
                 format!("a voter with ID {} already exists; to replace it, remove it first", voter.id),
             ));
         }
+
         if !voter.endpoints.iter().any(|endpoint| endpoint.name == self.config.listener) {
             let reason = format!(
                 "the voter has no address for the listener {}, which the quorum uses; check its \
@@ -60,6 +64,7 @@ impl Raft {
             );
             return Err((ErrorCode::InvalidRequest, reason));
         }
+
         let Role::Leader(leading) = &self.role else { return Ok(()) };
         let is_caught_up = progress_of(leading, key).is_some_and(|progress| {
             progress.last_caught_up >= 0 && now.saturating_sub(progress.last_fetch) < CAUGHT_UP_WITHIN_MS
@@ -97,22 +102,25 @@ impl Raft {
         if let Err((error, message)) = checked {
             return self.answer_change(token, ChangeKind::Remove, error, &message);
         }
+
         let deadline = now.saturating_add(self.config.timeouts.request_ms);
         let voters = self.voters.clone().without(voter.id);
         self.begin_change(ChangeKind::Remove, token, deadline, voters);
     }
 
-    /// What a static voter reports of itself is only remembered: see [`upgrade`](super::upgrade).
+    /// In a static quorum, the update is only kept in memory. See [`upgrade`](super::upgrade).
     pub(super) fn update_voter(&mut self, token: Token, epoch: i32, voter: Voter, now: i64) {
         let is_static = self.version == KRaftVersion::Static;
         let checked = if is_static { self.check_leads(epoch) } else { self.check_change(epoch) };
         if let Err((error, message)) = checked.and_then(|()| self.check_update(&voter)) {
             return self.answer_change(token, ChangeKind::Update, error, &message);
         }
+
         if is_static {
             let error = self.note_reported_voter(voter).err().unwrap_or_default();
             return self.answer_change(token, ChangeKind::Update, error, "");
         }
+
         match self.voters.get(voter.id).filter(|known| known.directory_id == voter.directory_id) {
             None => {
                 let message = format!(
@@ -144,6 +152,7 @@ impl Raft {
             );
             return Err((ErrorCode::InvalidRequest, reason));
         }
+
         if !(min..=max).contains(&level) {
             let reason = format!("the voter does not support kraft.version {level}, which the quorum uses");
             return Err((ErrorCode::InvalidRequest, reason));
@@ -153,11 +162,13 @@ impl Raft {
 
     fn check_change(&self, epoch: i32) -> Result<(), Refusal> {
         self.check_leads(epoch)?;
+
         if self.version == KRaftVersion::Static {
             let reason =
                 "the quorum is static (kraft.version 0): upgrade the feature kraft.version to 1 first";
             return Err((ErrorCode::UnsupportedVersion, reason.to_owned()));
         }
+
         if matches!(&self.role, Role::Leader(leading) if leading.change.is_some()) {
             return Err((
                 ErrorCode::RequestTimedOut,
@@ -174,6 +185,7 @@ impl Raft {
                 "the contacted controller is not the quorum leader of the request's epoch; retry".to_owned(),
             )
         })?;
+
         if self.is_active_leader() {
             return Ok(());
         }
@@ -196,6 +208,7 @@ impl Raft {
             change.offset = Some(offset);
             return self.update_high_watermark(log);
         }
+
         if let Some((token, kind)) = leading.change.take().and_then(|change| change.waits) {
             self.answer_change(
                 token,
@@ -206,12 +219,13 @@ impl Raft {
         }
     }
 
-    /// Answers a change that is committed or takes too long; true if the leader is no voter any more and has
-    /// resigned.
+    /// Replies to the pending change once it is committed or has timed out. Returns true if the leader has
+    /// resigned because it is no longer a voter.
     pub(super) fn finish_change(&mut self, now: i64) -> bool {
         let committed = self.high_watermark.unwrap_or(-1);
         let Role::Leader(leading) = &mut self.role else { return false };
         let Some(change) = leading.change.clone() else { return self.resign_if_removed(now) };
+
         if change.offset.is_some_and(|offset| committed > offset) {
             leading.change = None;
             if let Some((token, kind)) = change.waits {
@@ -219,6 +233,7 @@ impl Raft {
             }
             return self.resign_if_removed(now);
         }
+
         if now >= change.deadline
             && let Some((token, kind)) = self.take_waiting()
         {
@@ -238,6 +253,7 @@ impl Raft {
         if self.is_voter() || !is_active {
             return false;
         }
+
         self.resign(now);
         true
     }

@@ -1,4 +1,4 @@
-//! Elections: pre-votes, votes, and the roles of those who have no leader.
+//! Elections: pre-votes, votes, and the unattached, prospective, candidate and resigned roles.
 
 use ottla_wire::ErrorCode;
 
@@ -9,11 +9,11 @@ use crate::quorum_state::Election;
 use crate::testing::{Rule, keeps};
 use crate::voters::ReplicaKey;
 
-/// Time between two nodes being asked who leads.
+/// Interval between leader discovery requests.
 const DISCOVERY_MS: i64 = 100;
-/// Head start of a successor before the next one.
+/// After a resignation, each preferred successor starts its election this much later than the previous one.
 const SUCCESSOR_MS: i64 = 150;
-/// How many bytes to fetch only to learn who leads. The records are not used.
+/// Fetch size for leader discovery, which ignores the returned records.
 const DISCOVERY_BYTES: i32 = 1;
 
 impl Raft {
@@ -27,10 +27,12 @@ impl Raft {
         if let Err(error) = checked {
             return self.reply(token, error, ReplyBody::Vote { granted: false });
         }
+
         self.learn(vote.epoch, None, now);
         if !self.is_meant(vote.voter) {
             return self.reply(token, ErrorCode::InvalidVoterKey, ReplyBody::Vote { granted: false });
         }
+
         let is_up_to_date = (vote.last_epoch, vote.end_offset) >= (log.last_epoch(), log.end_offset());
         let granted = self.would_grant(vote, is_up_to_date);
         if granted && !vote.pre_vote {
@@ -42,7 +44,7 @@ impl Raft {
     fn would_grant(&self, vote: &Vote, is_up_to_date: bool) -> bool {
         match &self.role {
             Role::Leader(_) => false,
-            // A follower that hears from its leader does not help to depose it.
+            // A follower that has fetched from its leader rejects pre-votes, to keep the leader stable.
             Role::Follower(state) => vote.pre_vote && is_up_to_date && !state.has_fetched,
             Role::Candidate(_) | Role::Resigned(_) => vote.pre_vote && is_up_to_date,
             Role::Unattached(_) | Role::Prospective(_) if vote.pre_vote => is_up_to_date,
@@ -53,12 +55,13 @@ impl Raft {
         }
     }
 
-    /// Remembers the vote, and gives the candidate time to win before this node stands for election itself.
+    /// Persists the vote, and postpones this node's own election to give the candidate time to win.
     fn grant(&mut self, replica: ReplicaKey, now: i64) {
         if self.voted.is_none() {
             self.voted = Some(replica);
             self.persist();
         }
+
         let deadline = now.saturating_add(self.patience());
         match &mut self.role {
             Role::Unattached(state) => state.election_deadline = deadline,
@@ -80,15 +83,18 @@ impl Raft {
             | (Role::Candidate(ballot), RequestKind::Vote) => ballot,
             _ => return,
         };
+
         if granted {
             ballot.granted.insert(from);
         } else if !error.is_error() {
             ballot.rejected.insert(from);
         }
+
         let is_lost = self.is_lost();
         if kind == RequestKind::Vote && !granted && !error.is_error() {
             self.hurry(now);
         }
+
         let timeouts = self.config.timeouts;
         let pause = self.random.below(timeouts.election_backoff_max_ms.min(timeouts.election_ms)) + 1;
         if let Role::Prospective(ballot) | Role::Candidate(ballot) = &mut self.role
@@ -98,8 +104,8 @@ impl Raft {
         }
     }
 
-    /// A voter has voted for somebody else, so the outcome may depend on one that is gone. This node waits
-    /// for it no longer than an election timeout, even after lost ballots.
+    /// After a rejected vote, the result may depend on a voter that is down. Limits the remaining wait to one
+    /// election timeout, regardless of the backoff from lost ballots.
     fn hurry(&mut self, now: i64) {
         let deadline = now.saturating_add(self.election_timeout());
         if let Role::Candidate(ballot) = &mut self.role {
@@ -133,10 +139,12 @@ impl Raft {
         let Role::Unattached(state) = &self.role else { return false };
         let election_deadline = state.election_deadline;
         let next_discovery = state.next_discovery;
+
         if self.may_stand() && (now >= election_deadline || self.voters.len() == 1) {
             self.stand(now);
             return true;
         }
+
         if now >= next_discovery {
             if let Role::Unattached(state) = &mut self.role {
                 state.next_discovery = now.saturating_add(DISCOVERY_MS);
@@ -146,7 +154,7 @@ impl Raft {
         false
     }
 
-    /// Asks somebody who leads, by a fetch.
+    /// Sends a fetch to a random voter or bootstrap server to discover the leader.
     fn discover(&mut self, now: i64, log: &dyn LogView) {
         let mut known: Vec<Destination> = self.ready_voters(now).into_iter().map(|(_, to)| to).collect();
         for (index, (host, port)) in (0_i32..).zip(&self.config.bootstrap_servers) {
@@ -155,10 +163,12 @@ impl Raft {
                 known.push(Destination { id, host: host.clone(), port: *port });
             }
         }
+
         let chosen = usize::try_from(self.random.below(i64::try_from(known.len()).unwrap_or(1))).unwrap_or(0);
         if known.is_empty() {
             return;
         }
+
         let to = known.swap_remove(chosen);
         let fetch = self.fetch_from(log, DISCOVERY_BYTES, 0);
         self.send(to, RequestKind::Fetch, Request::Fetch(fetch), now);
@@ -168,7 +178,7 @@ impl Raft {
         Fetch {
             epoch: self.epoch,
             replica: self.key(),
-            // Who does not lead has flushed all of it.
+            // Only a leader has unflushed records, so this offset is durable.
             offset: log.end_offset(),
             last_epoch: log.last_epoch(),
             high_watermark: self.high_watermark.unwrap_or(-1),
@@ -177,14 +187,15 @@ impl Raft {
         }
     }
 
-    /// Begins an election by asking for pre-votes. A lone voter needs none and leads at once: one write notes
-    /// its vote and its leadership.
+    /// Starts an election with a pre-vote. A sole voter becomes leader immediately, with a single write for
+    /// both its vote and its leadership.
     pub(super) fn stand(&mut self, now: i64) {
         if self.voters.len() > 1 {
             let deadline = now.saturating_add(self.patience());
             self.role = Role::Prospective(Ballot::of(self.config.local.id, deadline));
             return;
         }
+
         self.epoch = self.epoch.saturating_add(1);
         self.voted = None;
         self.become_leader(vec![self.config.local.id], now);
@@ -195,10 +206,11 @@ impl Raft {
             self.become_candidate(now);
             return true;
         }
+
         let Role::Prospective(ballot) = &self.role else { return false };
         if now >= ballot.deadline {
             self.lost_ballots = self.lost_ballots.saturating_add(1);
-            // The others may still hear from the leader, so this node tries it again.
+            // The other voters may still reach the leader, so try to follow it again.
             match self.leader.clone() {
                 Some(leader) if self.endpoint_of(&leader).is_some() => {
                     self.role = Role::Follower(self.following(now));
@@ -207,6 +219,7 @@ impl Raft {
             }
             return true;
         }
+
         self.ask_for_votes(true, now, log);
         false
     }
@@ -217,6 +230,7 @@ impl Raft {
         }
         self.voted = Some(self.key());
         self.leader = None;
+
         let deadline = now.saturating_add(self.patience());
         self.role = Role::Candidate(Ballot::of(self.config.local.id, deadline));
         self.persist();
@@ -229,6 +243,7 @@ impl Raft {
             self.become_leader(granting, now);
             return true;
         }
+
         let Role::Candidate(ballot) = &self.role else { return false };
         if now >= ballot.deadline {
             self.lost_ballots = self.lost_ballots.saturating_add(1);
@@ -240,6 +255,7 @@ impl Raft {
             };
             return true;
         }
+
         self.ask_for_votes(false, now, log);
         false
     }
@@ -249,6 +265,7 @@ impl Raft {
         let kind = if pre_vote { RequestKind::PreVote } else { RequestKind::Vote };
         let mut ready = self.ready_voters(now);
         ready.retain(|(key, _)| !ballot.granted.contains(&key.id) && !ballot.rejected.contains(&key.id));
+
         for (voter, to) in ready {
             let vote = Vote {
                 epoch: self.epoch,
@@ -274,22 +291,25 @@ impl Raft {
         if let Err(error) = checked {
             return self.reply(token, error, ReplyBody::BeginEpoch);
         }
+
         let is_meant = self.is_meant(begin.voter);
         self.hear_of(begin.epoch, begin.leader, now);
         let fetch_deadline = now.saturating_add(self.config.timeouts.fetch_ms);
         if let Role::Follower(state) = &mut self.role {
             state.fetch_deadline = state.fetch_deadline.max(fetch_deadline);
         }
+
         let error = if is_meant { ErrorCode::None } else { ErrorCode::InvalidVoterKey };
         self.reply(token, error, ReplyBody::BeginEpoch);
     }
 
-    /// A leader reports itself, so its addresses are newer than those that are known.
+    /// The request came from the leader itself, so its endpoints replace the known ones.
     fn hear_of(&mut self, epoch: i32, leader: Leader, now: i64) {
         self.learn(epoch, Some(leader.clone()), now);
         if leader.endpoints.is_empty() || self.leader.as_ref().is_none_or(|known| known.id != leader.id) {
             return;
         }
+
         self.leader = Some(leader);
         if matches!(self.role, Role::Unattached(_) | Role::Prospective(_)) {
             self.role = Role::Follower(self.following(now));
@@ -306,16 +326,19 @@ impl Raft {
         if let Err(error) = checked {
             return self.reply(token, error, ReplyBody::EndEpoch);
         }
+
         self.learn(end.epoch, Some(end.leader), now);
         let key = self.key();
         let place = end.candidates.iter().position(|candidate| candidate.fits(key));
         let place = i64::try_from(place.unwrap_or(end.candidates.len())).unwrap_or(i64::MAX);
         let pause = place.saturating_mul(SUCCESSOR_MS).min(self.config.timeouts.election_backoff_max_ms);
+
         if let Role::Follower(state) = &mut self.role {
             state.fetch_deadline = state.fetch_deadline.min(now.saturating_add(pause));
-            // The leader has said that it gives up, so this node grants pre-votes at once.
+            // The leader has resigned, so grant pre-votes immediately.
             state.has_fetched = false;
         }
+
         self.reply(token, ErrorCode::None, ReplyBody::EndEpoch);
     }
 
@@ -331,12 +354,14 @@ impl Raft {
         let candidates = state.successors.clone();
         let mut ready = self.ready_voters(now);
         ready.retain(|(key, _)| !state.informed.contains(&key.id));
+
         if now >= deadline {
-            // This node led the epoch, so it has voted for itself in it, and nobody else can lead it.
+            // This node led the epoch, so it voted for itself, and no other node can lead the same epoch.
             (self.voted, self.leader) = (Some(self.key()), None);
             self.role = self.unattached(now);
             return true;
         }
+
         let Some(leader) = self.leader_with_endpoints() else { return false };
         for (_, to) in ready {
             let end = EndEpoch { epoch: self.epoch, leader: leader.clone(), candidates: candidates.clone() };
@@ -345,8 +370,8 @@ impl Raft {
         false
     }
 
-    /// The node is about to stop. A leader resigns and tells the others; any other node does not stand for
-    /// election again.
+    /// Prepares for shutdown: the node starts no more elections, and a leader resigns and notifies the
+    /// voters.
     pub(super) fn stop(&mut self, now: i64) {
         self.is_stopping = true;
         match self.role {
@@ -356,7 +381,7 @@ impl Raft {
         }
     }
 
-    /// Writes down that this node leads; the rest is [`Command::AppendLeaderChange`].
+    /// Persists this node as the leader. [`Command::AppendLeaderChange`] completes the transition.
     pub(super) fn persist_leading(&mut self) {
         let election = Election { epoch: self.epoch, leader: Some(self.config.local.id), voted: None };
         self.out.push(Command::Persist(election));

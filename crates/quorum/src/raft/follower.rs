@@ -1,4 +1,4 @@
-//! Following: fetching the leader's log or its snapshot, truncating where the logs differ.
+//! The follower role: fetches the leader's log or snapshot, and truncates where the logs diverge.
 
 use bytes::Bytes;
 use ottla_wire::ErrorCode;
@@ -9,7 +9,6 @@ use super::{Command, LogView, Raft, Role};
 use crate::snapshot::SnapshotId;
 use crate::voters::{ReplicaKey, Voter};
 
-/// How much is fetched at once.
 const MAX_FETCH_BYTES: i32 = 8 << 20;
 
 impl Raft {
@@ -20,16 +19,18 @@ impl Raft {
             if self.may_stand() {
                 self.stand(now);
             } else {
-                // There may be another leader by now. This node asks the others who it is.
+                // The leader may have changed, so go back to discovery.
                 self.leader = None;
                 self.role = self.unattached(now);
             }
             return true;
         }
+
         let Some(to) = self.leader.as_ref().and_then(|leader| self.endpoint_of(leader)) else { return false };
         if state.busy || !self.peers.is_ready(to.id, now) {
             return false;
         }
+
         if now >= state.next_update
             && let Some(voter) = self.unreported()
         {
@@ -40,6 +41,7 @@ impl Raft {
             self.send(to, RequestKind::UpdateVoter, Request::UpdateVoter { epoch: self.epoch, voter }, now);
             return false;
         }
+
         match state.snapshot {
             Some((id, position)) => {
                 let epoch = self.epoch;
@@ -56,7 +58,8 @@ impl Raft {
         false
     }
 
-    /// This node, which the voters know as `known`, with its own directory, addresses and versions.
+    /// Returns `known`, this node's entry in the voter set, updated with the local directory ID, endpoints
+    /// and supported versions.
     pub(crate) fn renewed(&self, known: &Voter) -> Voter {
         let local = &self.config.local;
         let endpoints = if local.endpoints.is_empty() { &known.endpoints } else { &local.endpoints };
@@ -77,9 +80,11 @@ impl Raft {
         if error.is_error() || !is_leader {
             return;
         }
+
         self.lost_ballots = 0;
         state.fetch_deadline = fetch_deadline;
         state.has_fetched = true;
+
         match fetched {
             Fetched::Records { records, high_watermark } if records.is_empty() => {
                 self.follow_high_watermark(high_watermark, log);
@@ -97,10 +102,11 @@ impl Raft {
         }
     }
 
-    /// Truncates the log to where both are the same, or further back (KIP-595).
+    /// Truncates the log to the point of divergence, or earlier (KIP-595).
     fn truncate(&mut self, epoch: i32, end_offset: i64, log: &dyn LogView) {
         let (own_epoch, own_end) = log.end_offset_for_epoch(epoch);
         let offset = if own_epoch == epoch { own_end.min(end_offset) } else { own_end };
+
         let snapshot = log.latest_snapshot().map_or(0, |id| id.end_offset);
         let committed = self.high_watermark.unwrap_or(0).max(snapshot);
         if offset < committed {
@@ -112,6 +118,7 @@ impl Raft {
             )));
             return;
         }
+
         if let Role::Follower(state) = &mut self.role
             && offset < log.end_offset()
         {
@@ -156,12 +163,14 @@ impl Raft {
         if !is_leader {
             return;
         }
+
         let gone =
             [ErrorCode::SnapshotNotFound, ErrorCode::PositionOutOfRange, ErrorCode::UnknownTopicOrPartition];
         if gone.contains(&error) {
             state.snapshot = None;
             return;
         }
+
         let length = i64::try_from(bytes.len()).unwrap_or(i64::MAX);
         let end = position.saturating_add(length);
         let fits = state.snapshot == Some((id, position)) && length > 0 && end <= size;
@@ -169,6 +178,7 @@ impl Raft {
             self.peers.back_off(from, now);
             return;
         }
+
         state.fetch_deadline = fetch_deadline;
         state.has_fetched = true;
         state.busy = true;
@@ -199,13 +209,14 @@ impl Raft {
         }
     }
 
-    /// The connection to the leader broke, so its process may be gone. It gets a moment to answer again. If
-    /// it is still there, the pre-vote keeps this node from deposing it.
+    /// A broken connection suggests that the leader's process has died, so shortens the fetch timeout. If the
+    /// leader is still alive, the pre-vote prevents a needless election.
     pub(super) fn leader_disconnected(&mut self, from: i32, now: i64) {
         let patience = self.config.timeouts.disconnected_ms;
         if patience <= 0 || self.leader.as_ref().is_none_or(|leader| leader.id != from) {
             return;
         }
+
         let deadline = now.saturating_add(patience + self.random.below(patience));
         if let Role::Follower(state) = &mut self.role {
             state.fetch_deadline = state.fetch_deadline.min(deadline);

@@ -1,4 +1,5 @@
-//! Leading: who has what, what is committed, whether a majority is still there.
+//! The leader role: tracks replica progress, advances the high watermark, and checks that a majority is
+//! alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +13,11 @@ use crate::snapshot::SnapshotId;
 use crate::testing::{Rule, keeps};
 use crate::voters::ReplicaKey;
 
-/// An observer that has not fetched for so long is forgotten.
+/// An observer's progress is dropped after this long without a fetch.
 const OBSERVER_SESSION_MS: i64 = 300_000;
-/// How many observers are remembered, which is more than any cluster has. Others are served all the same.
+/// Limit on tracked observers, above any real cluster's size. Untracked observers can still fetch.
 const MAX_OBSERVERS: usize = 10_000;
-/// Longest wait that a fetch may ask for.
+/// Upper bound for a fetch's `max_wait_ms`.
 const MAX_WAIT_MS: i64 = 60_000;
 
 /// How the position of a fetch compares with the leader's log.
@@ -40,6 +41,7 @@ impl Raft {
             change: None,
             reported_voters: BTreeMap::new(),
         }));
+
         self.persist_leading();
         self.out.push(Command::AppendLeaderChange { epoch: self.epoch, granting });
     }
@@ -51,11 +53,13 @@ impl Raft {
         self.update_high_watermark(log);
     }
 
-    /// What a majority of the voters has flushed is committed, once that includes a record of this epoch.
+    /// Advances the high watermark to the offset that a majority of voters has flushed, provided that it
+    /// covers a record of this epoch.
     pub(super) fn update_high_watermark(&mut self, log: &dyn LogView) {
         let key = self.key();
         let Role::Leader(leading) = &mut self.role else { return };
         let Some(start) = leading.epoch_start else { return };
+
         let mut ends: Vec<i64> = self
             .voters
             .iter()
@@ -69,6 +73,7 @@ impl Raft {
             })
             .collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
+
         let decisive = if keeps(Rule::AskMajority) { self.voters.majority() - 1 } else { 0 };
         let Some(end) = ends.get(decisive).copied().map(|end| end.min(log.end_offset())) else {
             return;
@@ -89,6 +94,7 @@ impl Raft {
         if let Err(error) = self.check_leader_request(fetch.epoch) {
             return self.refuse_fetch(token, error);
         }
+
         match position(&fetch, log) {
             Position::Diverging { epoch, end_offset } => {
                 let body = FetchReply::Diverging { epoch, end_offset };
@@ -100,7 +106,8 @@ impl Raft {
             }
             Position::Valid => self.fetched(&fetch, now, log),
         }
-        // This fetch may have committed a change of the voters that ends the leadership.
+
+        // This fetch may have committed a voter change that ends this node's leadership.
         let wait = i64::from(fetch.max_wait_ms).min(MAX_WAIT_MS);
         let parked = ParkedFetch { token, fetch, deadline: now.saturating_add(wait) };
         match &mut self.role {
@@ -122,7 +129,6 @@ impl Raft {
         }
     }
 
-    /// Notes how far a replica is.
     fn fetched(&mut self, fetch: &Fetch, now: i64, log: &dyn LogView) {
         let is_voter = self.voters.contains(fetch.replica);
         let leader_end = log.end_offset();
@@ -135,6 +141,7 @@ impl Raft {
         {
             return;
         }
+
         let progress = leading.progress.entry(fetch.replica).or_insert(ReplicaProgress::NONE);
         if fetch.offset >= leader_end {
             progress.last_caught_up = now;
@@ -144,12 +151,13 @@ impl Raft {
         progress.end_offset = fetch.offset;
         progress.last_fetch = now;
         progress.leader_end_at_last_fetch = leader_end;
+
         if is_voter {
             self.update_high_watermark(log);
         }
     }
 
-    /// Notes that a voter is alive, wherever its log ends.
+    /// Records that a voter is alive, without updating its log end offset.
     fn contacted(&mut self, replica: ReplicaKey, now: i64) {
         if !self.voters.contains(replica) {
             return;
@@ -171,6 +179,7 @@ impl Raft {
         if self.finish_change(now) {
             return true;
         }
+
         if now >= self.check_quorum_deadline() {
             tracing::warn!(
                 epoch = self.epoch,
@@ -180,6 +189,7 @@ impl Raft {
             self.resign(now);
             return true;
         }
+
         self.answer_parked(now, log);
         self.forget_observers(now);
         self.tell_voters(now);
@@ -193,6 +203,7 @@ impl Raft {
             .into_iter()
             .partition(|parked| is_answerable(parked, high_watermark, now, log));
         leading.parked = waiting;
+
         let ready: Vec<ParkedFetch> = ready;
         for parked in ready {
             self.answer(&parked);
@@ -208,10 +219,11 @@ impl Raft {
         }
     }
 
-    /// Sends BeginQuorumEpoch to voters that do not fetch: they may follow nobody, or somebody else.
+    /// Sends BeginQuorumEpoch to voters that are not fetching, because they may not know about this leader.
     fn tell_voters(&mut self, now: i64) {
         let ready = self.ready_voters(now);
         let Role::Leader(leading) = &self.role else { return };
+
         let quiet = self.config.timeouts.fetch_ms / 2;
         let needs_it: Vec<_> = ready
             .into_iter()
@@ -221,6 +233,7 @@ impl Raft {
                 fetched.max(begun).is_none_or(|heard| now.saturating_sub(heard) >= quiet)
             })
             .collect();
+
         let Some(leader) = self.leader_with_endpoints() else { return };
         for (voter, to) in needs_it {
             let begin = BeginEpoch { epoch: self.epoch, leader: leader.clone(), voter: Some(voter) };
@@ -234,7 +247,7 @@ impl Raft {
         }
     }
 
-    /// When this leader has to resign, because it will not have heard from a majority for too long.
+    /// The time at which this leader must resign, unless a majority fetches before then.
     fn check_quorum_deadline(&self) -> i64 {
         let Role::Leader(leading) = &self.role else { return i64::MAX };
         let key = self.key();
@@ -250,6 +263,7 @@ impl Raft {
                     .map_or(leading.since, |progress| progress.last_fetch.max(leading.since))
             })
             .collect();
+
         heard.sort_unstable_by(|a, b| b.cmp(a));
         let decisive = heard.get(self.voters.majority() - 1).copied().unwrap_or(i64::MAX);
         decisive.saturating_add(self.config.timeouts.fetch_ms.saturating_mul(3) / 2)
@@ -268,10 +282,11 @@ impl Raft {
         let parked = leading.parked.iter().map(|parked| parked.deadline);
         let change =
             leading.change.iter().filter(|change| change.waits.is_some()).map(|change| change.deadline);
+
         begin.chain(parked).chain(change).chain([self.check_quorum_deadline()]).min().unwrap_or(i64::MAX)
     }
 
-    /// Gives the leadership up, and says who should have it.
+    /// Resigns leadership, and ranks the other voters as successors by their log end offsets.
     pub(super) fn resign(&mut self, now: i64) {
         let Role::Leader(leading) = &self.role else { return };
         let mut successors: Vec<(i64, ReplicaKey)> = self
@@ -280,6 +295,7 @@ impl Raft {
             .map(|voter| (progress_of(leading, voter).map_or(-1, |progress| progress.end_offset), voter))
             .collect();
         successors.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
+
         self.stop_leading();
         self.role = Role::Resigned(Resigned {
             deadline: now.saturating_add(self.election_timeout()),
@@ -288,11 +304,12 @@ impl Raft {
         });
     }
 
-    /// Drops what was decided and is not committed, and refuses the requests that wait.
+    /// Discards the uncommitted images and fails the pending requests.
     pub(super) fn stop_leading(&mut self) {
         let Role::Leader(leading) = &mut self.role else { return };
         let parked = std::mem::take(&mut leading.parked);
         let change = leading.change.take();
+
         self.out.push(Command::StopLeading);
         self.out.push(Command::Flush);
         for parked in parked {
@@ -309,7 +326,7 @@ impl Raft {
         }
     }
 
-    /// How far every replica is, voters first in the order of their ids; this node is not among them.
+    /// The progress of the other replicas, ordered by replica key. Empty unless this node is the leader.
     pub fn progress(&self) -> Vec<(ReplicaKey, ReplicaProgress)> {
         match &self.role {
             Role::Leader(leading) => {
@@ -325,7 +342,8 @@ impl ReplicaProgress {
         Self { end_offset: -1, last_fetch: -1, last_caught_up: -1, leader_end_at_last_fetch: -1 };
 }
 
-/// How far a voter is. If its directory is not known, this is the replica of that id that fetched last.
+/// A voter's progress. If its directory ID is unknown, uses the replica with the same node ID that fetched
+/// most recently.
 pub(super) fn progress_of(leading: &Leading, voter: ReplicaKey) -> Option<ReplicaProgress> {
     let fitting =
         leading.progress.iter().filter(|(key, _)| voter.covers(**key)).map(|(_, progress)| *progress);
@@ -338,7 +356,7 @@ fn is_answerable(parked: &ParkedFetch, high_watermark: Option<i64>, now: i64, lo
         || high_watermark.is_some_and(|known| known > parked.fetch.high_watermark)
 }
 
-/// Compares the offset, and the epoch of the record before it, with the leader's log.
+/// Validates the fetch offset and last fetched epoch against the leader's log.
 fn position(fetch: &Fetch, log: &dyn LogView) -> Position {
     let offset = fetch.offset;
     let epoch = fetch.last_epoch;
@@ -346,6 +364,7 @@ fn position(fetch: &Fetch, log: &dyn LogView) -> Position {
     if (start, offset, epoch) == (0, 0, 0) {
         return Position::Valid;
     }
+
     if let (Some(earliest), Some(latest)) = (log.earliest_snapshot(), log.latest_snapshot()) {
         let is_other_epoch = offset == start && start != 0 && epoch != earliest.epoch;
         if offset < start || is_other_epoch || epoch < earliest.epoch {
@@ -355,6 +374,7 @@ fn position(fetch: &Fetch, log: &dyn LogView) -> Position {
             return Position::Valid;
         }
     }
+
     let (own_epoch, end_offset) = log.end_offset_for_epoch(epoch);
     if own_epoch == epoch && offset <= end_offset {
         Position::Valid

@@ -1,5 +1,5 @@
-//! What the nodes of a quorum say to each other, as the state machine sees it; `crate::messages` has Kafka's
-//! form of it.
+//! The state machine's representation of quorum messages. `crate::messages` converts them to and from Kafka's
+//! wire format.
 
 use bytes::Bytes;
 use ottla_wire::{ErrorCode, Str};
@@ -7,15 +7,15 @@ use ottla_wire::{ErrorCode, Str};
 use crate::snapshot::SnapshotId;
 use crate::voters::{ReplicaKey, Voter, VoterEndpoint};
 
-/// Identifies a request that waits for its reply; chosen by whoever passes it in.
+/// Matches a reply to its inbound request. Chosen by the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// Identifies a request that was sent; its answer comes back with it.
+/// Matches a response to its outbound request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Correlation(pub u64);
 
-/// Where a request goes.
+/// The recipient of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
     /// Node id; negative for a bootstrap server, of which only the address is known.
@@ -26,51 +26,51 @@ pub struct Destination {
     pub port: u16,
 }
 
-/// Who leads, and where it is reached.
+/// A leader's ID and endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leader {
     /// Node id.
     pub id: i32,
-    /// What is known of its listeners; may be empty.
+    /// The leader's known listeners. May be empty.
     pub endpoints: Vec<VoterEndpoint>,
 }
 
-/// Vote: asks for a vote, or whether it would be granted (KIP-996).
+/// Vote: requests a vote or a pre-vote (KIP-996).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// Epoch of the replica that asks.
+    /// The candidate's epoch.
     pub epoch: i32,
-    /// Who asks.
+    /// The candidate.
     pub replica: ReplicaKey,
-    /// Who is asked, if the request says so.
+    /// The intended recipient, if specified.
     pub voter: Option<ReplicaKey>,
-    /// Epoch of the last record in the log of who asks.
+    /// Epoch of the last record in the candidate's log.
     pub last_epoch: i32,
-    /// End of that log.
+    /// The candidate's log end offset.
     pub end_offset: i64,
-    /// Whether this is a pre-vote, which promises nothing.
+    /// Whether this is a pre-vote, which is not binding.
     pub pre_vote: bool,
 }
 
-/// BeginQuorumEpoch: a leader tells of itself.
+/// BeginQuorumEpoch: announces a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BeginEpoch {
     /// The epoch.
     pub epoch: i32,
-    /// Who leads.
+    /// The leader of the epoch.
     pub leader: Leader,
-    /// Who is told, if the request says so.
+    /// The intended recipient, if specified.
     pub voter: Option<ReplicaKey>,
 }
 
-/// EndQuorumEpoch: a leader gives up.
+/// EndQuorumEpoch: announces a leader's resignation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndEpoch {
     /// The epoch.
     pub epoch: i32,
-    /// Who led.
+    /// The resigning leader.
     pub leader: Leader,
-    /// Who should stand for election, best first.
+    /// The preferred successors, best first.
     pub candidates: Vec<ReplicaKey>,
 }
 
@@ -79,36 +79,36 @@ pub struct EndEpoch {
 pub struct Fetch {
     /// Epoch of the replica.
     pub epoch: i32,
-    /// Who fetches; a negative id for one that is no replica.
+    /// The fetching replica. A negative ID means that the fetcher is not a replica.
     pub replica: ReplicaKey,
-    /// Its flushed log end: where it wants to read on.
+    /// The fetch offset, which is the replica's flushed log end offset.
     pub offset: i64,
-    /// Epoch of the last record before.
+    /// Epoch of the record before `offset`.
     pub last_epoch: i32,
-    /// The high watermark that it knows; `i64::MAX` if it does not say.
+    /// The replica's high watermark, or `i64::MAX` if unspecified.
     pub high_watermark: i64,
-    /// How long to wait for something to read, in ms.
+    /// Maximum time to wait for new data, in ms.
     pub max_wait_ms: i32,
-    /// How much to read.
+    /// Maximum number of bytes to return.
     pub max_bytes: i32,
 }
 
-/// FetchSnapshot: a piece of a snapshot.
+/// FetchSnapshot: requests a chunk of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchSnapshot {
     /// Epoch of the replica.
     pub epoch: i32,
-    /// Who fetches.
+    /// The fetching replica.
     pub replica: ReplicaKey,
-    /// Which snapshot.
+    /// The snapshot to read.
     pub id: SnapshotId,
-    /// From which byte on.
+    /// Byte position of the chunk.
     pub position: i64,
-    /// How much to read.
+    /// Maximum number of bytes to return.
     pub max_bytes: i32,
 }
 
-/// A request between nodes, or from an administrator about voters.
+/// A request between quorum nodes, or a voter change from an admin client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// See [`Vote`].
@@ -123,11 +123,11 @@ pub enum Request {
     FetchSnapshot(FetchSnapshot),
     /// AddRaftVoter.
     AddVoter {
-        /// The voter to be.
+        /// The voter to add.
         voter: Voter,
-        /// How long it may take, in ms.
+        /// Request timeout, in ms.
         timeout_ms: i32,
-        /// Whether the answer waits for the commit.
+        /// Whether the reply waits until the change is committed.
         ack_when_committed: bool,
     },
     /// RemoveRaftVoter.
@@ -135,151 +135,151 @@ pub enum Request {
         /// The voter.
         voter: ReplicaKey,
     },
-    /// UpdateRaftVoter: a voter tells of its new addresses.
+    /// UpdateRaftVoter: a voter reports its current endpoints.
     UpdateVoter {
         /// Epoch of the voter.
         epoch: i32,
-        /// The voter as it is now.
+        /// The voter's updated entry.
         voter: Voter,
     },
 }
 
-/// What this node answers.
+/// This node's reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// What is wrong, if anything.
+    /// The error code.
     pub error: ErrorCode,
     /// This node's epoch.
     pub epoch: i32,
-    /// Who leads in it, if known.
+    /// The leader of that epoch, if known.
     pub leader: Option<Leader>,
-    /// The rest, by the kind of the request.
+    /// The fields specific to the request type.
     pub body: ReplyBody,
 }
 
-/// The part of a reply that differs from request to request.
+/// The part of a reply that depends on the request type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplyBody {
-    /// To [`Vote`].
+    /// Reply to [`Vote`].
     Vote {
         /// Whether the vote is granted.
         granted: bool,
     },
-    /// To [`BeginEpoch`].
+    /// Reply to [`BeginEpoch`].
     BeginEpoch,
-    /// To [`EndEpoch`].
+    /// Reply to [`EndEpoch`].
     EndEpoch,
-    /// To [`Fetch`].
+    /// Reply to [`Fetch`].
     Fetch(FetchReply),
-    /// To [`FetchSnapshot`]: the piece to be read, `None` with an error.
+    /// Reply to [`FetchSnapshot`]. Identifies the chunk to read, unless the reply has an error.
     FetchSnapshot(FetchSnapshot),
-    /// To `AddVoter`.
+    /// Reply to `AddVoter`.
     AddVoter {
-        /// What is wrong, in words.
+        /// The error message.
         message: Option<String>,
     },
-    /// To `RemoveVoter`.
+    /// Reply to `RemoveVoter`.
     RemoveVoter {
-        /// What is wrong, in words.
+        /// The error message.
         message: Option<String>,
     },
-    /// To `UpdateVoter`.
+    /// Reply to `UpdateVoter`.
     UpdateVoter,
 }
 
-/// What a fetch is answered with.
+/// The content of a fetch reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FetchReply {
-    /// An error alone.
+    /// No data, only an error code.
     Nothing,
     /// Records from the offset on, if there are any.
     Read {
-        /// From where.
+        /// First offset to read.
         offset: i64,
-        /// How much.
+        /// Maximum number of bytes to read.
         max_bytes: i32,
     },
-    /// The logs differ from here on, or before (KIP-595).
+    /// The logs diverge at or before this point (KIP-595).
     Diverging {
-        /// Largest epoch of this log that is not above the one asked with.
+        /// The largest epoch in this log that does not exceed the request's last fetched epoch.
         epoch: i32,
-        /// Where it ends here.
+        /// End offset of that epoch in this log.
         end_offset: i64,
     },
-    /// The log here begins too late (KIP-630).
+    /// The fetch position is before the log start, so the replica must fetch this snapshot (KIP-630).
     Snapshot(SnapshotId),
 }
 
-/// What another node answered.
+/// A response from another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
-    /// Error of the whole response, or of its one partition.
+    /// The top-level error code, or else the partition's.
     pub error: ErrorCode,
-    /// The other's epoch, -1 if it does not say.
+    /// The responder's epoch, or -1 if unspecified.
     pub epoch: i32,
-    /// Who leads in it, if it says so.
+    /// The leader of that epoch, if specified.
     pub leader: Option<Leader>,
-    /// The rest, by the kind of the request.
+    /// The fields specific to the request type.
     pub body: ResponseBody,
 }
 
-/// The part of a response that differs from request to request.
+/// The part of a response that depends on the request type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ResponseBody {
-    /// To [`Vote`].
+    /// Response to [`Vote`].
     Vote {
         /// Whether the vote is granted.
         granted: bool,
     },
-    /// To [`BeginEpoch`].
+    /// Response to [`BeginEpoch`].
     BeginEpoch,
-    /// To [`EndEpoch`].
+    /// Response to [`EndEpoch`].
     EndEpoch,
-    /// To [`Fetch`].
+    /// Response to [`Fetch`].
     Fetch(Fetched),
-    /// To [`FetchSnapshot`].
+    /// Response to [`FetchSnapshot`].
     FetchSnapshot {
         /// The snapshot.
         id: SnapshotId,
         /// Its size in bytes.
         size: i64,
-        /// Position of the piece.
+        /// Byte position of the chunk.
         position: i64,
-        /// The piece.
+        /// The chunk.
         bytes: Bytes,
     },
-    /// To `UpdateVoter`.
+    /// Response to `UpdateVoter`.
     UpdateVoter,
 }
 
-/// What a fetch brought.
+/// The content of a fetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fetched {
-    /// Batches that follow the offset asked for; may be none.
+    /// Batches starting at the fetch offset. May be empty.
     Records {
         /// The batches.
         records: Bytes,
-        /// The leader's high watermark, -1 if it does not know.
+        /// The leader's high watermark, or -1 if unknown.
         high_watermark: i64,
     },
     /// See [`FetchReply::Diverging`].
     Diverging {
         /// The epoch.
         epoch: i32,
-        /// Its end in the leader's log.
+        /// The epoch's end offset in the leader's log.
         end_offset: i64,
     },
     /// See [`FetchReply::Snapshot`].
     Snapshot(SnapshotId),
 }
 
-/// Why there is no response.
+/// The reason that a request received no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The connection was refused or broke: the process is gone, or about to be.
+    /// The connection was refused or broke, which suggests that the process has exited or is exiting.
     Disconnected,
-    /// No answer in time, or the address cannot be reached.
+    /// The request timed out, or the address is unreachable.
     TimedOut,
-    /// The other node does not know the request in this version.
+    /// The other node does not support this version of the request.
     UnsupportedVersion,
 }

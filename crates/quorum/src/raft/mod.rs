@@ -1,17 +1,17 @@
-//! KRaft as a pure state machine: who leads, who follows, what is committed. Events in, commands out.
+//! KRaft leader election and replication as a pure state machine. Events in, commands out.
 //!
-//! It has no clock, no disk and no network. Its owner carries commands out *in their order* and stops for
-//! good when one fails; so a [`Command::Persist`] is durable before any reply or request behind it is seen by
-//! anyone.
+//! It has no clock, disk or network. The caller executes the commands *in order*, and stops permanently if
+//! one fails. A [`Command::Persist`] is therefore durable before any later reply or request is sent.
 //!
-//! What holds (KIP-595, KIP-630, KIP-853, KIP-996):
-//! - a node votes once in an epoch and remembers it; only a log at least as new as its own gets the vote;
-//! - a leader never takes a record back. For a majority only flushed records count, its own and those of the
-//!   others, which fetch from their flushed end. Nothing is committed before a record of the leader's own
-//!   epoch is;
-//! - a follower never truncates what it knows to be committed;
-//! - a voter set is in force from the moment it is in the log, committed or not; there is one change at a
-//!   time.
+//! Invariants (KIP-595, KIP-630, KIP-853, KIP-996):
+//! - A node votes at most once per epoch, and persists the vote. It only votes for a candidate whose log is
+//!   at least as up to date as its own.
+//! - A leader never truncates its log. Only flushed records count toward a majority, both on the leader and
+//!   on the followers, which fetch from their flushed end offset. A leader commits nothing until it commits a
+//!   record of its own epoch.
+//! - A follower never truncates records that it knows to be committed.
+//! - A voter set takes effect as soon as it is appended, even if uncommitted. Only one change is in progress
+//!   at a time.
 
 mod change;
 mod election;
@@ -39,26 +39,27 @@ use role::Unattached;
 pub use role::{Ballot, Following, Leading, ReplicaProgress, Resigned, Role};
 pub use upgrade::UpgradeError;
 
-/// Times in ms; the defaults are Kafka's.
+/// Timeouts in ms. The defaults are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timeouts {
-    /// `controller.quorum.election.timeout.ms`: an election takes this long at most, and up to twice as long
-    /// passes before the next.
+    /// `controller.quorum.election.timeout.ms`. Each actual timeout is randomized between one and two times
+    /// this value.
     pub election_ms: i64,
-    /// `controller.quorum.fetch.timeout.ms`: a leader that was not heard of for so long is taken for gone. A
-    /// leader resigns when a majority has not fetched for one and a half times as long.
+    /// `controller.quorum.fetch.timeout.ms`: a follower considers the leader dead after this long without a
+    /// successful fetch. A leader resigns if a majority has not fetched for 1.5 times as long.
     pub fetch_ms: i64,
-    /// `controller.quorum.election.backoff.max.ms`: longest pause after a lost election.
+    /// `controller.quorum.election.backoff.max.ms`: maximum backoff after a lost election.
     pub election_backoff_max_ms: i64,
-    /// `controller.quorum.request.timeout.ms`: how long an answer is waited for.
+    /// `controller.quorum.request.timeout.ms`: maximum wait for a response.
     pub request_ms: i64,
-    /// `controller.quorum.retry.backoff.ms`: pause after a failed request; doubles with each, up to 16 times.
+    /// `controller.quorum.retry.backoff.ms`: backoff after a failed request. It doubles with each failure, up
+    /// to a factor of 16.
     pub retry_backoff_ms: i64,
-    /// How long a leader's fetches may wait for records.
+    /// The `max_wait_ms` of a follower's fetch requests.
     pub fetch_wait_ms: i32,
-    /// A leader whose connection broke is taken for gone if it does not answer again within this time. Kafka
-    /// has no such timeout, only that of fetches. It is safe because the pre-vote asks the others before
-    /// anything changes.
+    /// After a disconnect, a follower considers the leader dead unless it responds within this time. Kafka
+    /// only has the fetch timeout. The shorter one is safe because an election requires a successful
+    /// pre-vote.
     pub disconnected_ms: i64,
 }
 
@@ -76,36 +77,36 @@ impl Default for Timeouts {
     }
 }
 
-/// Who a node is, and whom it knows from its configuration.
+/// A node's identity and Raft settings.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
     /// This node as a voter.
     pub local: Voter,
-    /// Name of the listener by which nodes reach each other.
+    /// Name of the controller listener.
     pub listener: Str,
-    /// Nodes to ask who leads, by host and port.
+    /// Hosts and ports for leader discovery.
     pub bootstrap_servers: Vec<(Str, u16)>,
-    /// Times.
+    /// Election and request timeouts.
     pub timeouts: Timeouts,
-    /// Randomised times follow from it; no two nodes should have the same.
+    /// Seed for randomized timeouts. It should differ between nodes.
     pub seed: u64,
 }
 
-/// How often the time to wait for votes doubles at most: once with each lost ballot.
+/// The ballot timeout doubles with each lost ballot, at most this many times.
 const MAX_GROWTH_SHIFT: u32 = 3;
 
-/// What the state machine has to know of the log.
+/// The state machine's read-only view of the log.
 pub trait LogView {
-    /// First offset that is there.
+    /// The log start offset.
     fn start_offset(&self) -> i64;
     /// Offset of the next record.
     fn end_offset(&self) -> i64;
-    /// Everything below is durable.
+    /// All records below this offset are durable.
     fn flushed_end(&self) -> i64;
-    /// Epoch of the last record, of the newest snapshot if there is none, else 0.
+    /// Epoch of the last record. For an empty log, the latest snapshot's epoch, or else 0.
     fn last_epoch(&self) -> i32;
-    /// The largest epoch at or below `epoch`, and where it ends. For a newer epoch this is the last one of
-    /// the log.
+    /// The largest epoch at or below `epoch`, with its end offset. If `epoch` is newer than the log, this is
+    /// the log's last epoch.
     fn end_offset_for_epoch(&self, epoch: i32) -> (i32, i64);
     /// Oldest snapshot.
     fn earliest_snapshot(&self) -> Option<SnapshotId>;
@@ -113,34 +114,34 @@ pub trait LogView {
     fn latest_snapshot(&self) -> Option<SnapshotId>;
 }
 
-/// Something that happened.
+/// An input to the state machine.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// Time has passed.
     Tick,
-    /// Somebody asks.
+    /// A request has arrived.
     Request {
-        /// Comes back with the reply.
+        /// Returned with the reply.
         token: Token,
-        /// What is asked.
+        /// The request.
         request: Request,
     },
-    /// An answer to [`Command::Send`].
+    /// The response to a [`Command::Send`].
     Response {
-        /// Node id as it was in the destination.
+        /// Node ID of the request's destination.
         from: i32,
-        /// Number of the request.
+        /// The request's correlation ID.
         correlation: Correlation,
-        /// The answer.
+        /// The response.
         response: Response,
     },
-    /// There will be no answer.
+    /// A request failed without a response.
     Failed {
-        /// Node id as it was in the destination.
+        /// Node ID of the request's destination.
         from: i32,
-        /// Number of the request.
+        /// The request's correlation ID.
         correlation: Correlation,
-        /// Why.
+        /// The cause of the failure.
         failure: Failure,
     },
     /// [`Command::AppendLeaderChange`] is done.
@@ -148,20 +149,20 @@ pub enum Event {
         /// Offset of the record.
         offset: i64,
     },
-    /// The leader's flushed end has moved.
+    /// The leader has flushed its log.
     Flushed,
-    /// [`Command::AppendFetched`] or [`Command::TruncateTo`] is done, the log is flushed.
+    /// [`Command::AppendFetched`] or [`Command::TruncateTo`] is done, and the log is flushed.
     LogChanged {
-        /// The leader's high watermark, -1 if it said nothing.
+        /// The leader's high watermark, or -1 if unknown.
         high_watermark: i64,
     },
-    /// [`Command::WriteSnapshot`] is done, and it was not the last piece.
+    /// [`Command::WriteSnapshot`] is done, and more chunks remain.
     SnapshotGrown,
-    /// The snapshot is whole, the log begins at its end.
+    /// The snapshot is complete, and the log now starts at its end offset.
     SnapshotInstalled(SnapshotId),
-    /// What the leader sent cannot be used, or not be stored.
+    /// The fetched data is invalid or could not be stored.
     Refused,
-    /// Another voter set is the newest in the log, by an append or by a truncation.
+    /// An append or a truncation has changed the latest voter set.
     VotersChanged {
         /// The voters.
         voters: VoterSet,
@@ -173,56 +174,58 @@ pub enum Event {
         /// Offset of the record; `None` if it could not be appended.
         offset: Option<i64>,
     },
-    /// [`Raft::voters_for_log`] and `kraft.version` 1 are appended and flushed, and [`Event::VotersChanged`]
-    /// has told so.
+    /// [`Raft::voters_for_log`] and `kraft.version` 1 are appended and flushed. Follows the corresponding
+    /// [`Event::VotersChanged`].
     Upgraded {
         /// Offset of the first of the records.
         offset: i64,
     },
-    /// The node is to stop: it leads no more and does not stand for election.
+    /// The node is shutting down. It resigns leadership and starts no more elections.
     Resign,
 }
 
-/// Something to be done, in order.
+/// An action for the caller to execute, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Write `quorum-state` durably.
     Persist(Election),
-    /// The node leads no more: what it has decided and not committed does not count.
+    /// The node has lost leadership: discard the uncommitted images.
     StopLeading,
     /// Make the log durable.
     Flush,
-    /// The node leads: append the epoch's first record and flush, then report [`Event::EpochStarted`].
+    /// The node has become leader: append the epoch's first record and flush, then report
+    /// [`Event::EpochStarted`].
     AppendLeaderChange {
         /// The new epoch.
         epoch: i32,
-        /// Who granted a vote.
+        /// The voters that granted their vote.
         granting: Vec<i32>,
     },
     /// Append the voters and flush, then report [`Event::VotersAppended`].
     AppendVoters(VoterSet),
-    /// Remove the offset and what is behind, then report [`Event::LogChanged`].
+    /// Remove the records at and after `offset`, then report [`Event::LogChanged`].
     TruncateTo {
         /// New end of the log.
         offset: i64,
     },
-    /// Append what a leader sent and flush, then report [`Event::LogChanged`].
+    /// Append the fetched records and flush, then report [`Event::LogChanged`].
     AppendFetched {
-        /// Whole batches, not checked yet.
+        /// Record batches, not yet validated.
         records: Bytes,
-        /// Goes back with the event.
+        /// Passed back in the event.
         high_watermark: i64,
     },
-    /// Write a piece of a snapshot. If it is the last: check the whole, put it in place, begin the log at its
-    /// end. Then report one of [`Event::SnapshotGrown`], [`Event::SnapshotInstalled`], [`Event::Refused`].
+    /// Write a snapshot chunk. After the last chunk, validate and install the snapshot, and reset the log to
+    /// its end offset. Then report [`Event::SnapshotChunkWritten`], [`Event::SnapshotInstalled`] or
+    /// [`Event::ApplyFailed`].
     WriteSnapshot {
-        /// Which snapshot.
+        /// The snapshot.
         id: SnapshotId,
-        /// Where the piece belongs.
+        /// Byte position of the chunk.
         position: i64,
-        /// The piece.
+        /// The chunk.
         bytes: Bytes,
-        /// Whether it is the last.
+        /// Whether this is the last chunk.
         is_last: bool,
     },
     /// Everything below the offset is committed.
@@ -232,21 +235,21 @@ pub enum Command {
     },
     /// Send a request.
     Send {
-        /// To whom.
+        /// The recipient.
         to: Destination,
-        /// Comes back with the answer.
+        /// Must be passed back with the response.
         correlation: Correlation,
         /// The request.
         request: Request,
     },
-    /// Answer a request.
+    /// Reply to a request.
     Reply {
-        /// Which one.
+        /// The request's token.
         token: Token,
-        /// The answer.
+        /// The reply.
         reply: Reply,
     },
-    /// Stop for good: what must not happen has happened.
+    /// Stop permanently, because an invariant was violated.
     Halt(String),
 }
 
@@ -266,8 +269,8 @@ pub struct Raft {
     peers: Peers,
     random: Random,
     is_stopping: bool,
-    /// How many ballots, pre-votes included, ended without an outcome since this node last heard from a
-    /// leader, or was an active one.
+    /// The number of ballots, including pre-votes, that timed out since this node last fetched from a leader
+    /// or was the active leader.
     lost_ballots: u32,
     /// The time of the last event.
     now: i64,
@@ -275,8 +278,8 @@ pub struct Raft {
 }
 
 impl Raft {
-    /// A node that starts, with the last election that it wrote down. If it led that epoch, it has voted for
-    /// itself in it.
+    /// Restores a node from its persisted election state. If it was the leader of that epoch, it counts as
+    /// having voted for itself.
     pub fn new(
         config: RaftConfig,
         voters: VoterSet,
@@ -294,6 +297,7 @@ impl Raft {
         let random = Random(config.seed);
         let leader =
             election.leader.filter(|id| *id != own.id).map(|id| Leader { id, endpoints: Vec::new() });
+
         let mut raft = Self {
             config,
             voters,
@@ -311,6 +315,7 @@ impl Raft {
             now,
             out: Vec::new(),
         };
+
         raft.role = raft.unattached(now);
         if let Some(leader) = leader {
             raft.follow(leader, now);
@@ -324,22 +329,22 @@ impl Raft {
         self.epoch
     }
 
-    /// What the node is.
+    /// The node's current role.
     pub fn role(&self) -> &Role {
         &self.role
     }
 
-    /// Who leads in the node's epoch, if it knows; it may be itself.
+    /// The leader of the current epoch, if known. It may be this node.
     pub fn leader(&self) -> Option<&Leader> {
         self.leader.as_ref()
     }
 
-    /// Whom the node has voted for in its epoch.
+    /// The candidate that this node voted for in the current epoch.
     pub fn voted(&self) -> Option<ReplicaKey> {
         self.voted
     }
 
-    /// The newest voters of the log.
+    /// The latest voter set.
     pub fn voters(&self) -> &VoterSet {
         &self.voters
     }
@@ -354,7 +359,7 @@ impl Raft {
         self.version
     }
 
-    /// End of what is known to be committed.
+    /// The high watermark, if known.
     pub fn high_watermark(&self) -> Option<i64> {
         self.high_watermark
     }
@@ -374,7 +379,7 @@ impl Raft {
         self.voters.contains(self.key())
     }
 
-    /// When something is to be done by time alone.
+    /// The time at which the next timer fires.
     pub fn next_deadline(&self) -> i64 {
         let now = self.now;
         let by_role = match &self.role {
@@ -390,11 +395,12 @@ impl Raft {
         by_role.min(self.peers.deadline(now))
     }
 
-    /// What to do about the event. `now` is ms of a clock that never goes back.
+    /// Handles an event and returns the commands to execute. `now` is monotonic time in ms.
     pub fn handle(&mut self, event: Event, now: i64, log: &dyn LogView) -> Vec<Command> {
         self.now = now.max(self.now);
         let now = self.now;
         self.peers.expire(now);
+
         match event {
             Event::Tick => {}
             Event::Request { token, request } => self.request(token, request, now, log),
@@ -413,6 +419,7 @@ impl Raft {
             Event::Upgraded { offset } => self.upgraded(offset, log),
             Event::Resign => self.stop(now),
         }
+
         self.poll(now, log);
         std::mem::take(&mut self.out)
     }
@@ -432,8 +439,7 @@ impl Raft {
         }
     }
 
-    /// An answer counts once, and only for the request that it belongs to. First the node learns from it
-    /// about newer epochs.
+    /// Ignores duplicate and stale responses. Adopts a newer epoch or leader before it handles the body.
     fn response(
         &mut self,
         from: i32,
@@ -446,10 +452,12 @@ impl Raft {
         if response.error.is_error() {
             self.peers.back_off(from, now);
         }
+
         let is_discovery = sent.kind == RequestKind::Fetch && !matches!(self.role, Role::Follower(_));
         if response.epoch > self.epoch || (response.epoch == self.epoch && self.cannot_reach_leader()) {
             self.learn(response.epoch, response.leader.clone(), now);
         }
+
         let is_of_this_epoch = sent.epoch == self.epoch && response.epoch <= self.epoch;
         if !is_of_this_epoch || is_discovery {
             return;
@@ -493,6 +501,7 @@ impl Raft {
         if sent.epoch != self.epoch {
             return;
         }
+
         match (sent.kind, failure) {
             (RequestKind::PreVote, Failure::UnsupportedVersion) => {
                 self.vote_response(from, RequestKind::PreVote, true, ErrorCode::None, now);
@@ -507,7 +516,7 @@ impl Raft {
         }
     }
 
-    /// Does what the role asks for by now, until that changes nothing more.
+    /// Runs the current role's timers and requests, and repeats while the role changes.
     fn poll(&mut self, now: i64, log: &dyn LogView) {
         // Enough for the longest chain of roles: unattached, prospective, candidate, leader.
         for _ in 0..6 {
@@ -525,7 +534,7 @@ impl Raft {
         }
     }
 
-    /// Takes another's word for epoch and leader, if it is newer than what is known.
+    /// Adopts an epoch and leader reported by another node, if they are newer than the local state.
     fn learn(&mut self, epoch: i32, leader: Option<Leader>, now: i64) {
         let leader = leader.filter(|leader| leader.id != self.config.local.id);
         if epoch > self.epoch {
@@ -548,8 +557,8 @@ impl Raft {
         }
     }
 
-    /// Whether this node does not know who leads its epoch, or at which address. After a restart it has only
-    /// the leader's id, and if its log is empty it does not know the voters.
+    /// Whether the current leader or its address is unknown. After a restart, a node has only the leader's
+    /// ID, and with an empty log it has no voter set to resolve it.
     fn cannot_reach_leader(&self) -> bool {
         let reachable = |leader: &Leader| self.endpoint_of(leader).is_some();
         !self.is_leader() && !self.leader.as_ref().is_some_and(reachable)
@@ -579,7 +588,7 @@ impl Raft {
         Role::Unattached(Unattached { election_deadline, next_discovery: now })
     }
 
-    /// Ends the old role: a leader refuses the requests that wait.
+    /// If this node is the leader, steps down and fails the pending requests.
     fn leave_role(&mut self) {
         if self.is_leader() {
             self.stop_leading();
@@ -605,6 +614,7 @@ impl Raft {
     fn voters_changed(&mut self, voters: VoterSet, version: KRaftVersion, now: i64, log: &dyn LogView) {
         self.voters = voters;
         self.version = version;
+
         match self.role {
             Role::Prospective(_) | Role::Candidate(_) if !self.is_voter() => self.role = self.unattached(now),
             Role::Leader(_) => self.update_high_watermark(log),
@@ -638,7 +648,7 @@ impl Raft {
         self.out.push(Command::Send { to, correlation, request });
     }
 
-    /// The other voters that can be asked something now.
+    /// The other voters that have no request in flight and no backoff.
     fn ready_voters(&self, now: i64) -> Vec<(ReplicaKey, Destination)> {
         self.voters
             .iter()
@@ -651,13 +661,13 @@ impl Raft {
             .collect()
     }
 
-    /// The address of the epoch's leader, if it is known. Messages may tell it without the listener's name.
+    /// The current leader's address, if known. Responses may report it without a listener name.
     pub(crate) fn leader_destination(&self) -> Option<Destination> {
         self.endpoint_of(&self.leader_with_endpoints()?)
     }
 
-    /// Another static voter is reached at its configured address: its certificate has that name, whatever it
-    /// advertises.
+    /// For another static voter, prefers the configured address to the advertised one, because the voter's
+    /// certificate is issued for the configured name.
     fn endpoint_of(&self, leader: &Leader) -> Option<Destination> {
         let advertised = self.choose(&leader.endpoints);
         let listed = self.voters.get(leader.id).and_then(|voter| self.choose(&voter.endpoints));
@@ -683,19 +693,19 @@ impl Raft {
         base + self.random.below(base)
     }
 
-    /// How long this node waits for votes, or lets a candidate that has its vote try to win. After lost
-    /// ballots it is up to eight times the election timeout, since the others' machines may not let them run
-    /// sooner. The time between ballots does not grow, so that a node that is back takes part at once.
+    /// How long this node waits for votes, or for the candidate that it voted for to win. After lost ballots
+    /// it grows to eight times the election timeout, because the other voters may be starved of CPU. The
+    /// interval between ballots does not grow, so a restarted node can take part immediately.
     fn patience(&mut self) -> i64 {
         self.election_timeout() << self.lost_ballots.min(MAX_GROWTH_SHIFT)
     }
 
-    /// Whether a request was meant for this replica; one that does not say so is.
+    /// Whether a request is addressed to this replica. A request without a voter key always is.
     fn is_meant(&self, voter: Option<ReplicaKey>) -> bool {
         voter.is_none_or(|voter| voter.fits(self.key()))
     }
 
-    /// What Kafka checks of a request that only voters send.
+    /// Validates a request from a voter, as Kafka does.
     fn check_voter_request(&self, id: i32, epoch: i32) -> Result<(), ErrorCode> {
         if epoch < self.epoch {
             Err(ErrorCode::FencedLeaderEpoch)
@@ -706,7 +716,7 @@ impl Raft {
         }
     }
 
-    /// What Kafka checks of a request to the leader.
+    /// Validates a request to the leader, as Kafka does.
     fn check_leader_request(&self, epoch: i32) -> Result<(), ErrorCode> {
         if epoch < self.epoch {
             Err(ErrorCode::FencedLeaderEpoch)
@@ -720,12 +730,12 @@ impl Raft {
     }
 }
 
-/// Numbers from a seed (splitmix64).
+/// A seeded random number generator (splitmix64).
 #[derive(Clone, Debug)]
 struct Random(u64);
 
 impl Random {
-    /// A number from 0 on, below the bound.
+    /// A random number in `0..bound`.
     fn below(&mut self, bound: i64) -> i64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;

@@ -1,4 +1,4 @@
-//! Power cuts at any time: what was committed is there, in order, and no epoch is led twice.
+//! Power loss and disk failures: committed records survive in order, and no leader epoch is reused.
 
 use std::path::Path;
 
@@ -10,11 +10,11 @@ use crate::bootstrap::Bootstrap;
 use crate::features::KRaftVersion;
 use crate::quorum::*;
 
-/// Scenarios; `OTTLA_CRASH_SEEDS` asks for more.
+/// Default number of scenarios. `OTTLA_CRASH_SEEDS` overrides it.
 const SEEDS: u64 = 80;
 const LIVES: usize = 4;
 
-/// What must be true of the next life.
+/// The expected state after the next restart.
 #[derive(Default)]
 struct Model {
     committed: u8,
@@ -26,6 +26,7 @@ impl Model {
     fn check(&self, quorum: &Quorum, seed: u64) {
         let epoch = quorum.status().leader_epoch;
         assert!(epoch > self.epoch, "seed {seed}: epoch {epoch} after {}", self.epoch);
+
         let there: Vec<&str> = quorum.image().topics.iter().map(|topic| &*topic.name).collect();
         let count = there.len();
         assert!(
@@ -34,6 +35,7 @@ impl Model {
             self.committed,
             self.appended
         );
+
         for n in 1..=count {
             let name = format!("topic-{n}");
             let topic = quorum.image().topics.by_name(&name).expect("a prefix");
@@ -63,7 +65,7 @@ fn live(quorum: &mut Quorum, model: &mut Model, rng: &mut Rng) {
                 model.committed = model.appended;
             }
             6 => {
-                // As the controller does, which takes no snapshot of what is not committed.
+                // Commit first, like the controller, which never snapshots uncommitted records.
                 quorum.commit(NOW).expect("committed");
                 model.committed = model.appended;
                 quorum.maybe_snapshot(NOW).expect("written");
@@ -84,15 +86,18 @@ fn power_cuts_lose_nothing_that_was_committed() {
         format(dir.path(), kind, &Bootstrap::default());
         let mut rng = Rng::new(seed);
         let mut model = Model::default();
+
         for _ in 0..LIVES {
             let disk = FaultyDisk::new(dir.path()).expect("readable");
             let mut quorum = open_on(&disk, dir.path(), kind)
                 .unwrap_or_else(|error| panic!("seed {seed}: does not open: {error}"));
             model.check(&quorum, seed);
+
             let count = quorum.image().topics.len();
             model.appended = u8::try_from(count).expect("few topics");
             model.committed = model.appended;
             model.epoch = quorum.status().leader_epoch;
+
             live(&mut quorum, &mut model, &mut rng);
             drop(quorum);
             disk.cut_power(rng.next_u64()).expect("cut");
@@ -107,8 +112,10 @@ fn a_failed_sync_ends_it_for_good() {
     let disk = FaultyDisk::new(dir.path()).expect("readable");
     let mut quorum = open_on(&disk, dir.path(), KRaftVersion::Dynamic).expect("opened");
     quorum.append(&topic(1), NOW).expect("appended");
+
     disk.set_sync_fails(true);
     assert!(quorum.commit(NOW).is_err());
+
     disk.set_sync_fails(false);
     assert!(matches!(quorum.append(&topic(2), NOW), Err(QuorumError::Failed(_))));
     assert!(matches!(quorum.commit(NOW), Err(QuorumError::Failed(_))), "a sync is never retried");
@@ -120,12 +127,15 @@ fn a_full_disk_refuses_and_recovers() {
     format(dir.path(), KRaftVersion::Dynamic, &Bootstrap::default());
     let disk = FaultyDisk::new(dir.path()).expect("readable");
     let mut quorum = open_on(&disk, dir.path(), KRaftVersion::Dynamic).expect("opened");
+
     disk.set_space_left(Some(40));
     assert!(quorum.append(&topic(1), NOW).is_err());
     assert!(quorum.image().topics.is_empty(), "nothing of it is in the image");
+
     disk.set_space_left(None);
     quorum.append(&topic(1), NOW).expect("there is space again");
     quorum.commit(NOW).expect("committed");
+
     drop(quorum);
     let quorum = open_on(&disk, dir.path(), KRaftVersion::Dynamic).expect("opened again");
     assert_eq!(quorum.image().topics.len(), 1);
@@ -138,10 +148,12 @@ fn a_leader_without_space_for_other_voters_goes_on_deciding() {
     let disk = FaultyDisk::new(dir.path()).expect("readable");
     let mut quorum = open_on(&disk, dir.path(), KRaftVersion::Dynamic).expect("opened");
     quorum.append(&topic(1), NOW).expect("appended");
+
     disk.set_space_left(Some(10));
     let voters = quorum.raft.voters().clone();
     assert!(quorum.append_voters(voters.clone(), NOW).expect_err("the disk is full").is_no_space());
     assert_eq!(quorum.image().topics.len(), 1, "what was decided before");
+
     disk.set_space_left(None);
     quorum.append(&topic(2), NOW).expect("it leads, and there is space again");
     quorum.append_voters(voters, NOW).expect("there is space again");
@@ -149,7 +161,7 @@ fn a_leader_without_space_for_other_voters_goes_on_deciding() {
     assert_eq!(quorum.committed_image().topics.len(), 2);
 }
 
-/// A follower of three, on a disk that is full until its owner lets go of something.
+/// One of three voters, on a full disk, with or without a disk reserve.
 fn follower_on_full_disk(dir: &Path, lets_go: bool) -> (FaultyDisk, Quorum) {
     format(dir, KRaftVersion::Static, &Bootstrap::default());
     let disk = FaultyDisk::new(dir).expect("readable");
@@ -160,12 +172,13 @@ fn follower_on_full_disk(dir: &Path, lets_go: bool) -> (FaultyDisk, Quorum) {
         let disk = disk.clone();
         config.disk_reserve = DiskReserve::new(move || disk.set_space_left(Some(4096)));
     }
+
     let quorum = Quorum::open(config, Arc::new(disk.clone()), Now::at(NOW)).expect("opened");
     disk.set_space_left(Some(0));
     (disk, quorum)
 }
 
-/// Node 2 asks for a vote in an epoch; whether it gets it.
+/// Sends a Vote request from node 2, and returns whether the vote is granted.
 fn votes(quorum: &mut Quorum, epoch: i32) -> Result<bool, QuorumError> {
     let partition = vote_request::PartitionData { replica_epoch: epoch, replica_id: 2, ..Default::default() };
     let topic = vote_request::TopicData {
@@ -176,6 +189,7 @@ fn votes(quorum: &mut Quorum, epoch: i32) -> Result<bool, QuorumError> {
     let request = VoteRequest { voter_id: 1, topics: vec![topic], ..Default::default() };
     let request = QuorumRequest::Vote(request);
     quorum.receive(Inbound::Request { token: Token(1), request }, Now::at(NOW))?;
+
     let granted = |outbound: &Outbound| match outbound {
         Outbound::Response { response: QuorumResponse::Vote(response), .. } => {
             response.topics[0].partitions[0].vote_granted
@@ -206,9 +220,11 @@ fn who_is_elected_on_a_full_disk_gets_the_room_that_is_kept_back() {
     format(dir.path(), KRaftVersion::Dynamic, &Bootstrap::default());
     let disk = FaultyDisk::new(dir.path()).expect("readable");
     drop(open_on(&disk, dir.path(), KRaftVersion::Dynamic).expect("opened"));
+
     let room = disk.clone();
     let mut config = config(dir.path(), KRaftVersion::Dynamic);
     config.disk_reserve = DiskReserve::new(move || room.set_space_left(Some(4096)));
+
     for left in [0, 200] {
         disk.set_space_left(Some(left));
         let quorum = Quorum::open_alone(config.clone(), Arc::new(disk.clone()), Now::at(NOW));

@@ -102,11 +102,11 @@ fn parse(text: &[u8]) -> Result<Election, String> {
         None => Uuid::ZERO,
     };
 
-    let some = |id: i32| (id >= 0).then_some(id);
+    let non_negative = |id: i32| (id >= 0).then_some(id);
     Ok(Election {
         epoch: id("leaderEpoch")?,
-        leader: some(id("leaderId")?),
-        voted: some(id("votedId")?).map(|id| (id, directory)),
+        leader: non_negative(id("leaderId")?),
+        voted: non_negative(id("votedId")?).map(|id| (id, directory)),
     })
 }
 
@@ -143,7 +143,7 @@ mod tests {
                            \"votedDirectoryId\":\"AAAAAAAAAAAAAAAAAAAAAA\",\"data_version\":1}";
 
     #[test]
-    fn kafkas_bytes_are_read_and_written() {
+    fn reads_and_writes_kafkas_format() {
         let election = Election { epoch: 2, leader: Some(1), voted: None };
         assert_eq!(parse(STATIC.as_bytes()), Ok(election));
         assert_eq!(parse(DYNAMIC.as_bytes()), Ok(election));
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_survives_the_file() {
+    fn a_vote_round_trips_through_the_file() {
         let dir = tempfile::tempdir().expect("temporary directory");
         assert_eq!(read(&StdDisk, dir.path()).expect("no file"), None);
 
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_an_error_not_a_fresh_start() {
+    fn a_corrupt_file_is_an_error() {
         let dir = tempfile::tempdir().expect("temporary directory");
         for text in [
             "",

@@ -96,11 +96,11 @@ impl Raft {
         }
 
         let timeouts = self.config.timeouts;
-        let pause = self.random.below(timeouts.election_backoff_max_ms.min(timeouts.election_ms)) + 1;
+        let backoff = self.random.below(timeouts.election_backoff_max_ms.min(timeouts.election_ms)) + 1;
         if let Role::Prospective(ballot) | Role::Candidate(ballot) = &mut self.role
             && is_lost
         {
-            ballot.deadline = ballot.deadline.min(now.saturating_add(pause));
+            ballot.deadline = ballot.deadline.min(now.saturating_add(backoff));
         }
     }
 
@@ -156,20 +156,22 @@ impl Raft {
 
     /// Sends a fetch to a random voter or bootstrap server to discover the leader.
     fn discover(&mut self, now: i64, log: &dyn LogView) {
-        let mut known: Vec<Destination> = self.ready_voters(now).into_iter().map(|(_, to)| to).collect();
+        let mut destinations: Vec<Destination> =
+            self.ready_voters(now).into_iter().map(|(_, to)| to).collect();
         for (index, (host, port)) in (0_i32..).zip(&self.config.bootstrap_servers) {
             let id = -2 - index;
             if self.peers.is_ready(id, now) {
-                known.push(Destination { id, host: host.clone(), port: *port });
+                destinations.push(Destination { id, host: host.clone(), port: *port });
             }
         }
 
-        let chosen = usize::try_from(self.random.below(i64::try_from(known.len()).unwrap_or(1))).unwrap_or(0);
-        if known.is_empty() {
+        let chosen =
+            usize::try_from(self.random.below(i64::try_from(destinations.len()).unwrap_or(1))).unwrap_or(0);
+        if destinations.is_empty() {
             return;
         }
 
-        let to = known.swap_remove(chosen);
+        let to = destinations.swap_remove(chosen);
         let fetch = self.fetch_from(log, DISCOVERY_BYTES, 0);
         self.send(to, RequestKind::Fetch, Request::Fetch(fetch), now);
     }
@@ -292,14 +294,14 @@ impl Raft {
             return self.reply(token, error, ReplyBody::BeginEpoch);
         }
 
-        let is_meant = self.is_meant(begin.voter);
+        let is_recipient = self.is_meant(begin.voter);
         self.hear_of(begin.epoch, begin.leader, now);
         let fetch_deadline = now.saturating_add(self.config.timeouts.fetch_ms);
         if let Role::Follower(state) = &mut self.role {
             state.fetch_deadline = state.fetch_deadline.max(fetch_deadline);
         }
 
-        let error = if is_meant { ErrorCode::None } else { ErrorCode::InvalidVoterKey };
+        let error = if is_recipient { ErrorCode::None } else { ErrorCode::InvalidVoterKey };
         self.reply(token, error, ReplyBody::BeginEpoch);
     }
 
@@ -329,12 +331,12 @@ impl Raft {
 
         self.learn(end.epoch, Some(end.leader), now);
         let key = self.key();
-        let place = end.candidates.iter().position(|candidate| candidate.fits(key));
-        let place = i64::try_from(place.unwrap_or(end.candidates.len())).unwrap_or(i64::MAX);
-        let pause = place.saturating_mul(SUCCESSOR_MS).min(self.config.timeouts.election_backoff_max_ms);
+        let rank = end.candidates.iter().position(|candidate| candidate.fits(key));
+        let rank = i64::try_from(rank.unwrap_or(end.candidates.len())).unwrap_or(i64::MAX);
+        let delay = rank.saturating_mul(SUCCESSOR_MS).min(self.config.timeouts.election_backoff_max_ms);
 
         if let Role::Follower(state) = &mut self.role {
-            state.fetch_deadline = state.fetch_deadline.min(now.saturating_add(pause));
+            state.fetch_deadline = state.fetch_deadline.min(now.saturating_add(delay));
             // The leader has resigned, so grant pre-votes immediately.
             state.has_fetched = false;
         }

@@ -164,17 +164,17 @@ impl Raft {
             return;
         }
 
-        let gone =
+        let unavailable =
             [ErrorCode::SnapshotNotFound, ErrorCode::PositionOutOfRange, ErrorCode::UnknownTopicOrPartition];
-        if gone.contains(&error) {
+        if unavailable.contains(&error) {
             state.snapshot = None;
             return;
         }
 
         let length = i64::try_from(bytes.len()).unwrap_or(i64::MAX);
         let end = position.saturating_add(length);
-        let fits = state.snapshot == Some((id, position)) && length > 0 && end <= size;
-        if error.is_error() || !fits {
+        let is_next_chunk = state.snapshot == Some((id, position)) && length > 0 && end <= size;
+        if error.is_error() || !is_next_chunk {
             self.peers.back_off(from, now);
             return;
         }
@@ -212,12 +212,12 @@ impl Raft {
     /// A broken connection suggests that the leader's process has died, so shortens the fetch timeout. If the
     /// leader is still alive, the pre-vote prevents a needless election.
     pub(super) fn leader_disconnected(&mut self, from: i32, now: i64) {
-        let patience = self.config.timeouts.disconnected_ms;
-        if patience <= 0 || self.leader.as_ref().is_none_or(|leader| leader.id != from) {
+        let timeout = self.config.timeouts.disconnected_ms;
+        if timeout <= 0 || self.leader.as_ref().is_none_or(|leader| leader.id != from) {
             return;
         }
 
-        let deadline = now.saturating_add(patience + self.random.below(patience));
+        let deadline = now.saturating_add(timeout + self.random.below(timeout));
         if let Role::Follower(state) = &mut self.role {
             state.fetch_deadline = state.fetch_deadline.min(deadline);
         }

@@ -74,8 +74,8 @@ impl Raft {
             .collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
 
-        let decisive = if keeps(Rule::AskMajority) { self.voters.majority() - 1 } else { 0 };
-        let Some(end) = ends.get(decisive).copied().map(|end| end.min(log.end_offset())) else {
+        let majority_index = if keeps(Rule::AskMajority) { self.voters.majority() - 1 } else { 0 };
+        let Some(end) = ends.get(majority_index).copied().map(|end| end.min(log.end_offset())) else {
             return;
         };
         if end > start {
@@ -224,18 +224,20 @@ impl Raft {
         let ready = self.ready_voters(now);
         let Role::Leader(leading) = &self.role else { return };
 
-        let quiet = self.config.timeouts.fetch_ms / 2;
-        let needs_it: Vec<_> = ready
+        let interval = self.config.timeouts.fetch_ms / 2;
+        let idle_voters: Vec<_> = ready
             .into_iter()
             .filter(|(key, _)| {
-                let fetched = progress_of(leading, *key).map(|progress| progress.last_fetch);
-                let begun = leading.begin_epoch_acks.get(&key.id).copied();
-                fetched.max(begun).is_none_or(|heard| now.saturating_sub(heard) >= quiet)
+                let last_fetch = progress_of(leading, *key).map(|progress| progress.last_fetch);
+                let last_ack = leading.begin_epoch_acks.get(&key.id).copied();
+                last_fetch
+                    .max(last_ack)
+                    .is_none_or(|last_contact| now.saturating_sub(last_contact) >= interval)
             })
             .collect();
 
         let Some(leader) = self.leader_with_endpoints() else { return };
-        for (voter, to) in needs_it {
+        for (voter, to) in idle_voters {
             let begin = BeginEpoch { epoch: self.epoch, leader: leader.clone(), voter: Some(voter) };
             self.send(to, RequestKind::BeginEpoch, Request::BeginEpoch(begin), now);
         }
@@ -251,7 +253,7 @@ impl Raft {
     fn check_quorum_deadline(&self) -> i64 {
         let Role::Leader(leading) = &self.role else { return i64::MAX };
         let key = self.key();
-        let mut heard: Vec<i64> = self
+        let mut fetch_times: Vec<i64> = self
             .voters
             .iter()
             .map(|voter| {
@@ -264,20 +266,20 @@ impl Raft {
             })
             .collect();
 
-        heard.sort_unstable_by(|a, b| b.cmp(a));
-        let decisive = heard.get(self.voters.majority() - 1).copied().unwrap_or(i64::MAX);
-        decisive.saturating_add(self.config.timeouts.fetch_ms.saturating_mul(3) / 2)
+        fetch_times.sort_unstable_by(|a, b| b.cmp(a));
+        let majority_time = fetch_times.get(self.voters.majority() - 1).copied().unwrap_or(i64::MAX);
+        majority_time.saturating_add(self.config.timeouts.fetch_ms.saturating_mul(3) / 2)
     }
 
     pub(super) fn leader_deadline(&self, leading: &Leading) -> i64 {
-        let quiet = self.config.timeouts.fetch_ms / 2;
+        let interval = self.config.timeouts.fetch_ms / 2;
         let others = self.voter_keys().filter(|voter| !voter.covers(self.key()));
         let begin = others
             .filter_map(|voter| {
-                let fetched = progress_of(leading, voter).map(|progress| progress.last_fetch);
-                fetched.max(leading.begin_epoch_acks.get(&voter.id).copied())
+                let last_fetch = progress_of(leading, voter).map(|progress| progress.last_fetch);
+                last_fetch.max(leading.begin_epoch_acks.get(&voter.id).copied())
             })
-            .map(|heard| heard.saturating_add(quiet))
+            .map(|last_contact| last_contact.saturating_add(interval))
             .filter(|deadline| *deadline > self.now);
         let parked = leading.parked.iter().map(|parked| parked.deadline);
         let change =
@@ -345,9 +347,9 @@ impl ReplicaProgress {
 /// A voter's progress. If its directory ID is unknown, uses the replica with the same node ID that fetched
 /// most recently.
 pub(super) fn progress_of(leading: &Leading, voter: ReplicaKey) -> Option<ReplicaProgress> {
-    let fitting =
+    let matching =
         leading.progress.iter().filter(|(key, _)| voter.covers(**key)).map(|(_, progress)| *progress);
-    fitting.max_by_key(|progress| progress.last_fetch)
+    matching.max_by_key(|progress| progress.last_fetch)
 }
 
 fn is_answerable(parked: &ParkedFetch, high_watermark: Option<i64>, now: i64, log: &dyn LogView) -> bool {

@@ -291,7 +291,7 @@ impl Raft {
         let election =
             if last.epoch < last_epoch { Election { epoch: last_epoch, ..Election::NONE } } else { last };
         let own = ReplicaKey::new(config.local.id, config.local.directory_id);
-        let led = election.leader == Some(own.id);
+        let was_leader = election.leader == Some(own.id);
         let voted = election.voted.map(|(id, directory)| ReplicaKey::new(id, directory));
         let peers = Peers::new(config.timeouts.request_ms, config.timeouts.retry_backoff_ms);
         let random = Random(config.seed);
@@ -303,7 +303,7 @@ impl Raft {
             voters,
             version,
             epoch: election.epoch,
-            voted: if led { Some(own) } else { voted },
+            voted: if was_leader { Some(own) } else { voted },
             leader: None,
             role: Role::Unattached(Unattached { election_deadline: now, next_discovery: now }),
             high_watermark: None,
@@ -458,8 +458,8 @@ impl Raft {
             self.learn(response.epoch, response.leader.clone(), now);
         }
 
-        let is_of_this_epoch = sent.epoch == self.epoch && response.epoch <= self.epoch;
-        if !is_of_this_epoch || is_discovery {
+        let is_current_epoch = sent.epoch == self.epoch && response.epoch <= self.epoch;
+        if !is_current_epoch || is_discovery {
             return;
         }
         self.response_of_epoch(from, sent.kind, response, now, log);

@@ -27,8 +27,8 @@ impl Model {
         let epoch = quorum.status().leader_epoch;
         assert!(epoch > self.epoch, "seed {seed}: epoch {epoch} after {}", self.epoch);
 
-        let there: Vec<&str> = quorum.image().topics.iter().map(|topic| &*topic.name).collect();
-        let count = there.len();
+        let names: Vec<&str> = quorum.image().topics.iter().map(|topic| &*topic.name).collect();
+        let count = names.len();
         assert!(
             (usize::from(self.committed)..=usize::from(self.appended)).contains(&count),
             "seed {seed}: {count} topics, {} committed, {} appended",
@@ -39,8 +39,8 @@ impl Model {
         for n in 1..=count {
             let name = format!("topic-{n}");
             let topic = quorum.image().topics.by_name(&name).expect("a prefix");
-            assert_eq!(topic.partitions.len(), 1, "seed {seed}: {name} is whole");
-            assert_eq!(quorum.image().configs.topic(&name).len(), 1, "seed {seed}: {name} is whole");
+            assert_eq!(topic.partitions.len(), 1, "seed {seed}: {name} is complete");
+            assert_eq!(quorum.image().configs.topic(&name).len(), 1, "seed {seed}: {name} is complete");
         }
     }
 }
@@ -79,8 +79,8 @@ fn live(quorum: &mut Quorum, model: &mut Model, rng: &mut Rng) {
 
 #[test]
 fn power_cuts_lose_nothing_that_was_committed() {
-    let asked = std::env::var("OTTLA_CRASH_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
-    for seed in 0..asked.unwrap_or(SEEDS) {
+    let seed_count = std::env::var("OTTLA_CRASH_SEEDS").ok().and_then(|seeds| seeds.parse().ok());
+    for seed in 0..seed_count.unwrap_or(SEEDS) {
         let kind = if seed % 2 == 0 { KRaftVersion::Dynamic } else { KRaftVersion::Static };
         let dir = tempfile::tempdir().expect("temporary directory");
         format(dir.path(), kind, &Bootstrap::default());
@@ -106,7 +106,7 @@ fn power_cuts_lose_nothing_that_was_committed() {
 }
 
 #[test]
-fn a_failed_sync_ends_it_for_good() {
+fn a_failed_sync_is_fatal() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path(), KRaftVersion::Dynamic, &Bootstrap::default());
     let disk = FaultyDisk::new(dir.path()).expect("readable");
@@ -122,7 +122,7 @@ fn a_failed_sync_ends_it_for_good() {
 }
 
 #[test]
-fn a_full_disk_refuses_and_recovers() {
+fn appends_fail_on_a_full_disk_and_resume_afterward() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path(), KRaftVersion::Dynamic, &Bootstrap::default());
     let disk = FaultyDisk::new(dir.path()).expect("readable");
@@ -130,7 +130,7 @@ fn a_full_disk_refuses_and_recovers() {
 
     disk.set_space_left(Some(40));
     assert!(quorum.append(&topic(1), NOW).is_err());
-    assert!(quorum.image().topics.is_empty(), "nothing of it is in the image");
+    assert!(quorum.image().topics.is_empty(), "the image is unchanged");
 
     disk.set_space_left(None);
     quorum.append(&topic(1), NOW).expect("there is space again");
@@ -142,7 +142,7 @@ fn a_full_disk_refuses_and_recovers() {
 }
 
 #[test]
-fn a_leader_without_space_for_other_voters_goes_on_deciding() {
+fn a_leader_stays_active_when_a_voter_change_hits_a_full_disk() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path(), KRaftVersion::Dynamic, &Bootstrap::default());
     let disk = FaultyDisk::new(dir.path()).expect("readable");
@@ -152,23 +152,23 @@ fn a_leader_without_space_for_other_voters_goes_on_deciding() {
     disk.set_space_left(Some(10));
     let voters = quorum.raft.voters().clone();
     assert!(quorum.append_voters(voters.clone(), NOW).expect_err("the disk is full").is_no_space());
-    assert_eq!(quorum.image().topics.len(), 1, "what was decided before");
+    assert_eq!(quorum.image().topics.len(), 1, "earlier appends are kept");
 
     disk.set_space_left(None);
-    quorum.append(&topic(2), NOW).expect("it leads, and there is space again");
+    quorum.append(&topic(2), NOW).expect("still the leader");
     quorum.append_voters(voters, NOW).expect("there is space again");
     quorum.commit(NOW).expect("committed");
     assert_eq!(quorum.committed_image().topics.len(), 2);
 }
 
 /// One of three voters, on a full disk, with or without a disk reserve.
-fn follower_on_full_disk(dir: &Path, lets_go: bool) -> (FaultyDisk, Quorum) {
+fn follower_on_full_disk(dir: &Path, has_reserve: bool) -> (FaultyDisk, Quorum) {
     format(dir, KRaftVersion::Static, &Bootstrap::default());
     let disk = FaultyDisk::new(dir).expect("readable");
     let voters = "1@127.0.0.1:21033,2@127.0.0.1:21034,3@127.0.0.1:21035";
     let mut config = config(dir, KRaftVersion::Static);
     config.static_voters = Some(VoterSet::parse_static(voters, "CONTROLLER").expect("valid"));
-    if lets_go {
+    if has_reserve {
         let disk = disk.clone();
         config.disk_reserve = DiskReserve::new(move || disk.set_space_left(Some(4096)));
     }
@@ -200,30 +200,33 @@ fn votes(quorum: &mut Quorum, epoch: i32) -> Result<bool, QuorumError> {
 }
 
 #[test]
-fn a_vote_on_a_full_disk_gets_the_room_that_is_kept_back() {
+fn a_vote_on_a_full_disk_uses_the_reserve() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (_disk, mut quorum) = follower_on_full_disk(dir.path(), true);
-    assert!(votes(&mut quorum, 5).expect("it goes on"));
-    let noted = crate::quorum_state::read(&ottla_log::disk::StdDisk, &quorum.dir).expect("readable");
-    assert_eq!(noted.map(|election| (election.epoch, election.voted.map(|(id, _)| id))), Some((5, Some(2))));
+    assert!(votes(&mut quorum, 5).expect("the reserve is released"));
+    let persisted = crate::quorum_state::read(&ottla_log::disk::StdDisk, &quorum.dir).expect("readable");
+    assert_eq!(
+        persisted.map(|election| (election.epoch, election.voted.map(|(id, _)| id))),
+        Some((5, Some(2)))
+    );
 
     let dir = tempfile::tempdir().expect("temporary directory");
     let (disk, mut quorum) = follower_on_full_disk(dir.path(), false);
-    assert!(votes(&mut quorum, 5).expect_err("nothing is kept back").is_no_space());
+    assert!(votes(&mut quorum, 5).expect_err("there is no reserve").is_no_space());
     disk.set_space_left(None);
-    assert!(matches!(votes(&mut quorum, 6), Err(QuorumError::Failed(_))), "a vote that may be lost");
+    assert!(matches!(votes(&mut quorum, 6), Err(QuorumError::Failed(_))), "a failed vote write is fatal");
 }
 
 #[test]
-fn who_is_elected_on_a_full_disk_gets_the_room_that_is_kept_back() {
+fn a_new_leader_on_a_full_disk_uses_the_reserve() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path(), KRaftVersion::Dynamic, &Bootstrap::default());
     let disk = FaultyDisk::new(dir.path()).expect("readable");
     drop(open_on(&disk, dir.path(), KRaftVersion::Dynamic).expect("opened"));
 
-    let room = disk.clone();
+    let reserve_disk = disk.clone();
     let mut config = config(dir.path(), KRaftVersion::Dynamic);
-    config.disk_reserve = DiskReserve::new(move || room.set_space_left(Some(4096)));
+    config.disk_reserve = DiskReserve::new(move || reserve_disk.set_space_left(Some(4096)));
 
     for left in [0, 200] {
         disk.set_space_left(Some(left));

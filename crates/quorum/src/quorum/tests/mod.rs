@@ -116,7 +116,7 @@ fn a_new_node_elects_itself_and_begins_with_the_bootstrap_records() {
 }
 
 #[test]
-fn with_eligible_leader_replicas_a_cluster_begins_with_one_min_isr_for_all() {
+fn bootstrapping_with_elr_sets_a_cluster_wide_min_isr() {
     for level in [0, 1] {
         let dir = tempfile::tempdir().expect("temporary directory");
         let mut bootstrap = Bootstrap::default();
@@ -125,13 +125,13 @@ fn with_eligible_leader_replicas_a_cluster_begins_with_one_min_isr_for_all() {
         let config = QuorumConfig { min_insync_replicas: 2, ..config(dir.path(), KRaftVersion::Dynamic) };
 
         let quorum = open(&config).expect("a fresh directory");
-        let told = quorum.image().configs.default_broker().get("min.insync.replicas").cloned();
-        assert_eq!(told.as_deref(), (level == 1).then_some("2"));
+        let min_isr = quorum.image().configs.default_broker().get("min.insync.replicas").cloned();
+        assert_eq!(min_isr.as_deref(), (level == 1).then_some("2"));
     }
 }
 
 #[test]
-fn every_start_is_a_new_epoch_and_nothing_is_lost() {
+fn every_restart_bumps_the_epoch_and_keeps_the_metadata() {
     for kind in [KRaftVersion::Static, KRaftVersion::Dynamic] {
         let (_dir, config) = formatted(kind);
         for start in 1..5_u8 {
@@ -148,7 +148,7 @@ fn every_start_is_a_new_epoch_and_nothing_is_lost() {
 }
 
 #[test]
-fn the_epoch_is_kept_by_vote_or_log_whichever_is_higher() {
+fn the_epoch_resumes_from_the_higher_of_quorum_state_and_log() {
     let (dir, config) = formatted(KRaftVersion::Dynamic);
     drop(open(&config).expect("opened"));
 
@@ -158,11 +158,11 @@ fn the_epoch_is_kept_by_vote_or_log_whichever_is_higher() {
     assert_eq!(open(&config).expect("opened").status().leader_epoch, 42);
 
     fs::remove_file(metadata.join("quorum-state")).expect("removed");
-    assert_eq!(open(&config).expect("opened").status().leader_epoch, 43, "the log knows of 42");
+    assert_eq!(open(&config).expect("opened").status().leader_epoch, 43, "the log contains epoch 42");
 }
 
 #[test]
-fn records_are_all_there_or_none() {
+fn an_append_is_atomic() {
     let (_dir, config) = formatted(KRaftVersion::Dynamic);
     let mut quorum = open(&config).expect("opened");
     let end = quorum.next_offset();
@@ -177,7 +177,7 @@ fn records_are_all_there_or_none() {
 }
 
 #[test]
-fn too_much_for_a_batch_is_refused_and_many_batches_are_not() {
+fn append_rejects_an_oversized_batch_and_append_all_splits_it() {
     let (_dir, config) = formatted(KRaftVersion::Static);
     let mut quorum = open(&config).expect("opened");
     let change = |n: usize| {
@@ -201,29 +201,29 @@ fn too_much_for_a_batch_is_refused_and_many_batches_are_not() {
 }
 
 #[test]
-fn a_transaction_without_end_is_aborted_by_the_next_controller() {
+fn the_next_controller_aborts_an_open_transaction() {
     let (_dir, config) = formatted(KRaftVersion::Dynamic);
     let mut quorum = open(&config).expect("opened");
 
-    let mut half = vec![at_latest(BeginTransactionRecord::default())];
-    half.extend(topic(1));
-    quorum.append(&half, NOW).expect("appended");
+    let mut unfinished = vec![at_latest(BeginTransactionRecord::default())];
+    unfinished.extend(topic(1));
+    quorum.append(&unfinished, NOW).expect("appended");
     quorum.commit(NOW).expect("committed");
-    assert_eq!(quorum.image().topics.len(), 0, "it does not count yet");
+    assert_eq!(quorum.image().topics.len(), 0, "the transaction is still open");
     assert!(quorum.open_transaction().is_some());
 
     let before = quorum.image().offset();
     quorum.snapshot(NOW).expect("written");
-    assert_eq!(quorum.snapshots.last().map(|id| id.end_offset), Some(before + 1), "nothing of it");
+    assert_eq!(quorum.snapshots.last().map(|id| id.end_offset), Some(before + 1), "excludes the transaction");
 
     drop(quorum);
     let mut quorum = open(&config).expect("opened again");
     assert_eq!((quorum.open_transaction(), quorum.image().topics.len()), (None, 0));
 
-    let mut whole = vec![at_latest(BeginTransactionRecord::default())];
-    whole.extend(topic(1));
-    whole.push(at_latest(EndTransactionRecord::default()));
-    quorum.append(&whole, NOW).expect("appended");
+    let mut complete = vec![at_latest(BeginTransactionRecord::default())];
+    complete.extend(topic(1));
+    complete.push(at_latest(EndTransactionRecord::default()));
+    quorum.append(&complete, NOW).expect("appended");
     assert_eq!(quorum.image().topics.len(), 1);
 }
 
@@ -237,12 +237,12 @@ fn a_crash_leaves_a_prefix() {
     drop(quorum);
 
     let log = dir.path().join(crate::METADATA_DIR).join("00000000000000000000.log");
-    let whole = fs::read(&log).expect("there");
-    for cut in [1, 50, 200, 500] {
-        fs::write(&log, &whole[..whole.len() - cut]).expect("cut");
-        let mut quorum = open(&config).expect("the rest is whole");
+    let original = fs::read(&log).expect("exists");
+    for lost in [1, 50, 200, 500] {
+        fs::write(&log, &original[..original.len() - lost]).expect("truncated");
+        let mut quorum = open(&config).expect("the prefix is intact");
         let left: Vec<String> = quorum.image().topics.iter().map(|t| t.name.to_string()).collect();
-        assert!(left.len() < 5, "{cut} bytes are a part of the last topic");
+        assert!(left.len() < 5, "{lost} bytes are a part of the last topic");
         assert!(left.iter().enumerate().all(|(index, name)| *name == format!("topic-{}", index + 1)));
 
         write(&mut quorum, 100);
@@ -252,7 +252,7 @@ fn a_crash_leaves_a_prefix() {
 }
 
 #[test]
-fn snapshots_come_with_growth_or_time_and_are_read_back() {
+fn snapshots_are_triggered_by_size_or_time_and_can_be_loaded() {
     for kind in [KRaftVersion::Static, KRaftVersion::Dynamic] {
         let (dir, config) = formatted(kind);
         let mut config = config;
@@ -263,19 +263,19 @@ fn snapshots_come_with_growth_or_time_and_are_read_back() {
         for n in 1..10 {
             write(&mut quorum, n);
         }
-        let id = quorum.maybe_snapshot(NOW).expect("written").expect("it has grown");
+        let id = quorum.maybe_snapshot(NOW).expect("written").expect("the size limit is reached");
         assert_eq!(id.end_offset, quorum.next_offset());
         assert_eq!(quorum.maybe_snapshot(NOW).expect("nothing to do"), None);
 
         write(&mut quorum, 10);
-        assert_eq!(quorum.maybe_snapshot(NOW).expect("too little"), None);
+        assert_eq!(quorum.maybe_snapshot(NOW).expect("below the size limit"), None);
         assert!(quorum.maybe_snapshot(NOW + 3_600_000).expect("written").is_some(), "an hour later");
 
         let image = quorum.image().clone();
         drop(quorum);
         let loaded = load(&StdDisk, &dir.path().join(crate::METADATA_DIR), &config.cluster_id).expect("read");
         assert_eq!(loaded.replay.image(), &image);
-        assert_eq!(loaded.bytes_after_snapshot, 0, "the snapshot has it all");
+        assert_eq!(loaded.bytes_after_snapshot, 0, "the snapshot covers the whole log");
         assert_eq!(open(&config).expect("opened").image().topics.len(), 10);
     }
 }
@@ -306,7 +306,7 @@ fn a_snapshot_beyond_the_log_begins_a_new_log() {
 }
 
 #[test]
-fn old_snapshots_and_the_log_below_go_when_they_are_too_large() {
+fn size_retention_deletes_old_snapshots_and_segments() {
     let (dir, mut config) = formatted(KRaftVersion::Dynamic);
     config.retention_bytes = 3000;
     let mut quorum = open(&config).expect("opened");
@@ -347,7 +347,7 @@ fn contents(dir: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[test]
-fn features_that_are_not_served_are_refused_before_any_write() {
+fn unsupported_features_are_rejected_before_any_write() {
     for (name, level) in [
         ("transaction.version", 3),
         ("group.version", 2),
@@ -364,7 +364,7 @@ fn features_that_are_not_served_are_refused_before_any_write() {
 
         let before = contents(dir.path());
         let config = config(dir.path(), KRaftVersion::Dynamic);
-        let error = open(&config).expect_err("not served").to_string();
+        let error = open(&config).expect_err("unsupported").to_string();
         assert!(error.contains(name) && error.contains(&format!("level {level}")), "{error}");
         assert_eq!(contents(dir.path()), before);
 
@@ -372,24 +372,24 @@ fn features_that_are_not_served_are_refused_before_any_write() {
         let dir = tempfile::tempdir().expect("temporary directory");
         format(dir.path(), KRaftVersion::Dynamic, &Bootstrap::default());
         let config = self::config(dir.path(), KRaftVersion::Dynamic);
-        let mut quorum = open(&config).expect("served so far");
-        quorum.append(&[feature_level(name, level)], NOW).expect("the log takes it");
+        let mut quorum = open(&config).expect("still supported");
+        quorum.append(&[feature_level(name, level)], NOW).expect("appended");
         quorum.commit(NOW).expect("committed");
         drop(quorum);
 
         let before = contents(dir.path());
-        let error = open(&config).expect_err("not served any more").to_string();
+        let error = open(&config).expect_err("unsupported").to_string();
         assert!(error.contains(name) && error.contains(&format!("level {level}")), "{error}");
         assert_eq!(contents(dir.path()), before);
     }
 }
 
 #[test]
-fn voters_that_leave_this_node_no_majority_are_refused_before_any_write() {
+fn invalid_standalone_voter_sets_are_rejected_before_any_write() {
     let (dir, good) = formatted(KRaftVersion::Dynamic);
     let before = contents(dir.path());
     let other_node = QuorumConfig { node_id: 2, ..good.clone() };
-    let error = open(&other_node).expect_err("node 2 is no voter").to_string();
+    let error = open(&other_node).expect_err("node 2 is not a voter").to_string();
     assert!(error.contains("are [1]") && error.contains("node 2"), "{error}");
 
     let other_directory = QuorumConfig { directory_id: uuid(6), ..good };
@@ -422,9 +422,9 @@ fn a_new_address_of_the_controller_is_written_to_the_voters() {
 }
 
 #[test]
-fn levels_before_transactions_begin_without_one() {
+fn old_metadata_versions_bootstrap_without_a_transaction() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let level = MetadataVersion::from_level(12).expect("served");
+    let level = MetadataVersion::from_level(12).expect("supported");
     format(dir.path(), KRaftVersion::Static, &Bootstrap::at(level));
 
     let quorum = open(&config(dir.path(), KRaftVersion::Static)).expect("opened");
@@ -434,12 +434,12 @@ fn levels_before_transactions_begin_without_one() {
 
 /// The voter's host name is too long for a batch, so the request is rejected.
 #[test]
-fn voters_that_cannot_be_written_fail_their_request_and_never_the_node() {
+fn an_unwritable_voter_update_fails_the_request_but_not_the_node() {
     use ottla_wire::messages::{UpdateRaftVoterRequest, update_raft_voter_request as update};
     let (_dir, config) = formatted(KRaftVersion::Dynamic);
     let mut quorum = open(&config).expect("opened");
     let host = |length: usize| Str::from("h".repeat(length));
-    let ask = |quorum: &mut Quorum, length| {
+    let update_voter = |quorum: &mut Quorum, length| {
         let listener =
             update::Listener { name: "CONTROLLER".into(), host: host(length), port: 1, ..Default::default() };
         let request = QuorumRequest::UpdateRaftVoter(UpdateRaftVoterRequest {
@@ -454,7 +454,7 @@ fn voters_that_cannot_be_written_fail_their_request_and_never_the_node() {
             },
             ..Default::default()
         });
-        quorum.receive(Inbound::Request { token: Token(1), request }, Now::at(NOW)).expect("it goes on");
+        quorum.receive(Inbound::Request { token: Token(1), request }, Now::at(NOW)).expect("not fatal");
         match quorum.take_outbound().pop() {
             Some(Outbound::Response { response: QuorumResponse::UpdateRaftVoter(response), .. }) => {
                 response.error_code
@@ -463,19 +463,19 @@ fn voters_that_cannot_be_written_fail_their_request_and_never_the_node() {
         }
     };
 
-    assert_ne!(ask(&mut quorum, MAX_BATCH_BYTES), 0);
-    assert_eq!(ask(&mut quorum, 10), 0);
+    assert_ne!(update_voter(&mut quorum, MAX_BATCH_BYTES), 0);
+    assert_eq!(update_voter(&mut quorum, 10), 0);
     write(&mut quorum, 1);
     assert!(quorum.is_active());
 }
 
 #[test]
-fn a_cluster_does_not_begin_with_records_that_do_not_fit() {
+fn rejects_inconsistent_bootstrap_records() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut bootstrap = Bootstrap::default();
     bootstrap.records.push(topic(1).pop().expect("a partition without its topic"));
     format(dir.path(), KRaftVersion::Dynamic, &bootstrap);
 
-    let refused = open(&config(dir.path(), KRaftVersion::Dynamic)).expect_err("it could never be written");
-    assert!(refused.to_string().contains("bootstrap.checkpoint"), "{refused}");
+    let error = open(&config(dir.path(), KRaftVersion::Dynamic)).expect_err("inconsistent records");
+    assert!(error.to_string().contains("bootstrap.checkpoint"), "{error}");
 }

@@ -12,11 +12,11 @@ pub(crate) const TIME_INDEX: &str = "timeindex";
 pub(crate) const TXN_INDEX: &str = "txnindex";
 /// Producer state below an offset.
 pub(crate) const SNAPSHOT: &str = "snapshot";
-/// Suffix of files that wait for their removal.
+/// Suffix of files that are scheduled for removal.
 pub(crate) const DELETED: &str = ".deleted";
-/// Suffix of files that a cleaner was still writing.
+/// Suffix of files that the cleaner is still writing.
 pub(crate) const CLEANED: &str = ".cleaned";
-/// Suffix of files that a cleaner had finished and was putting in place.
+/// Suffix of complete cleaned files that are being swapped in.
 pub(crate) const SWAP: &str = ".swap";
 
 /// `<20 digits>.<extension>`.

@@ -1,10 +1,12 @@
-//! Java's `.properties` format, as `server.properties` and `meta.properties` are written in it.
+//! A parser for Java's `.properties` format, which `server.properties` and `meta.properties` use.
 //!
-//! Lines end with LF, CR or CRLF. `#` and `!` start a comment line, a trailing odd backslash continues a line
-//! (leading blanks of the next are dropped), the key ends at the first unescaped `=`, `:` or blank, and `\t
-//! \n \r \f \uXXXX` are escapes. Text is read as UTF-8. A line that is not valid UTF-8 is read as Latin-1, as
-//! Java reads all lines, so that a comment in any encoding does no harm. Input and output are bounded:
-//! nothing grows beyond twice the file, which is at most [`MAX_FILE_BYTES`] long.
+//! Lines end with LF, CR or CRLF. `#` and `!` start a comment line. An odd number of trailing backslashes
+//! continues a line, dropping the next line's leading whitespace. The key ends at the first unescaped `=`,
+//! `:` or whitespace. `\t`, `
+//! `, `\r`, `\f` and `\uXXXX` are escapes.
+//!
+//! Text is read as UTF-8. A line that is not valid UTF-8 is read as Latin-1, as in Java, so that comments in
+//! any encoding are harmless. The file is limited to [`MAX_FILE_BYTES`], and the output to twice its size.
 
 use std::borrow::Cow;
 
@@ -24,7 +26,7 @@ pub struct Property {
     pub line: usize,
 }
 
-/// Why a file is not a properties file.
+/// A parse error in a properties file.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum PropertiesError {
     /// The file is longer than [`MAX_FILE_BYTES`].
@@ -41,11 +43,12 @@ pub enum PropertiesError {
 /// All properties in the order of the file, duplicates included: the last one wins.
 ///
 /// # Errors
-/// Text that is too long, or has a malformed `\u` escape, with its line.
+/// When the input is too long, or a line has a malformed `\u` escape or no key.
 pub fn parse(input: &[u8]) -> Result<Vec<Property>, PropertiesError> {
     if input.len() > MAX_FILE_BYTES {
         return Err(PropertiesError::TooLong(input.len()));
     }
+
     let text = decoded(input);
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     logical_lines(text).into_iter().map(|(line, text)| property(line, &text)).collect()
@@ -56,6 +59,7 @@ pub fn decoded(input: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(input) {
         return Cow::Borrowed(text);
     }
+
     let mut text = String::with_capacity(input.len());
     for line in input.split_inclusive(|byte| matches!(byte, b'\n' | b'\r')) {
         match std::str::from_utf8(line) {
@@ -66,7 +70,7 @@ pub fn decoded(input: &[u8]) -> Cow<'_, str> {
     Cow::Owned(text)
 }
 
-/// Lines with continuations joined; blank and comment lines left out.
+/// Joins continued lines, and skips blank and comment lines.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
     let mut open: Option<(usize, String)> = None;
@@ -75,6 +79,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
         if open.is_none() && (line.is_empty() || line.starts_with(['#', '!'])) {
             continue;
         }
+
         let (start, mut whole) = open.take().unwrap_or((number, String::new()));
         let continued = ends_with_odd_backslash(line);
         whole.push_str(if continued { line.get(..line.len() - 1).unwrap_or_default() } else { line });
@@ -84,6 +89,7 @@ fn logical_lines(text: &str) -> Vec<(usize, String)> {
             lines.push((start, whole));
         }
     }
+
     lines.extend(open.filter(|(_, whole)| !whole.is_empty()));
     lines
 }
@@ -111,12 +117,13 @@ fn property(line: usize, text: &str) -> Result<Property, PropertiesError> {
     if raw_key.is_empty() {
         return Err(PropertiesError::NoKey(line));
     }
+
     let rest = rest.trim_start_matches(is_blank);
     let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(is_blank);
     Ok(Property { key: unescape(line, raw_key)?, value: unescape(line, rest)?, line })
 }
 
-/// Where the first unescaped separator is.
+/// The index of the first unescaped separator.
 fn key_end(text: &str) -> usize {
     let mut escaped = false;
     for (index, c) in text.char_indices() {
@@ -156,6 +163,7 @@ fn unicode(line: usize, chars: &mut std::str::Chars<'_>) -> Result<char, Propert
     if let Some(c) = char::from_u32(first) {
         return Ok(c);
     }
+
     if !(0xd800..0xdc00).contains(&first) || chars.next() != Some('\\') || chars.next() != Some('u') {
         return Err(bad);
     }

@@ -1,9 +1,9 @@
-//! Reads the records of a batch one after the other, with only a small window of the body in memory.
+//! Streams the records of a batch, with only a small window of the body in memory.
 
 use ottla_wire::batch::{BatchError, RecordMeta, write_varint, write_varlong};
 use std::io::{self, ErrorKind, Read, Write};
 
-/// Walks over the records of a body, holding only a window of it.
+/// A streaming record parser over a decompressed batch body.
 pub(crate) struct RecordStream<R> {
     input: R,
     window: Box<[u8]>,
@@ -18,7 +18,7 @@ impl<R: Read> RecordStream<R> {
         Self { input, window: vec![0; WINDOW].into_boxed_slice(), from: 0, to: 0 }
     }
 
-    /// Whether nothing follows.
+    /// Whether the input is exhausted.
     pub(crate) fn at_end(&mut self) -> io::Result<bool> {
         Ok(self.from == self.to && !self.refill()?)
     }
@@ -43,6 +43,7 @@ impl<R: Read> RecordStream<R> {
         if self.from == self.to && !self.refill()? {
             return Err(cut());
         }
+
         let byte = self.window.get(self.from).copied();
         self.from += 1;
         byte.ok_or_else(cut)
@@ -58,6 +59,7 @@ impl<R: Read> RecordStream<R> {
             if self.from == self.to && !self.refill()? {
                 return Err(cut());
             }
+
             let ready = self.window.get(self.from..self.to).unwrap_or_default();
             let step = usize::try_from(count).map_or(ready.len(), |count| count.min(ready.len()));
             to.write_all(ready.get(..step).unwrap_or_default())?;
@@ -67,7 +69,7 @@ impl<R: Read> RecordStream<R> {
         Ok(())
     }
 
-    /// A zigzag varlong, and the bytes it took.
+    /// Reads a zigzag varlong. Returns its value and encoded length.
     fn varlong(&mut self) -> io::Result<(i64, u64)> {
         let mut raw = 0u64;
         for i in 0..10u32 {
@@ -95,8 +97,8 @@ impl<R: Read> RecordStream<R> {
         u64::try_from(length).map_err(|_| invalid(BatchError::Record("negative length")))
     }
 
-    /// Reads what follows a record's length: attributes, which are not used, then the deltas of timestamp and
-    /// offset.
+    /// Reads the fields after a record's length: the unused attributes, the timestamp delta and the offset
+    /// delta.
     fn deltas(&mut self, left: &mut u64) -> io::Result<(i64, i32)> {
         self.byte()?;
         spend(left, 1)?;
@@ -107,8 +109,8 @@ impl<R: Read> RecordStream<R> {
         Ok((timestamp, offset))
     }
 
-    /// Copies the next record with another offset delta, and with the timestamp delta that `timestamp_delta`
-    /// makes from the old one. The record must have been checked before.
+    /// Copies the next record with a new offset delta, mapping its timestamp delta through `timestamp_delta`.
+    /// The record must already be validated.
     pub(crate) fn copy(
         &mut self,
         offset_delta: i32,
@@ -117,6 +119,7 @@ impl<R: Read> RecordStream<R> {
     ) -> io::Result<()> {
         let mut left = self.length()?;
         let (timestamp, _) = self.deltas(&mut left)?;
+
         let mut front = Vec::with_capacity(32);
         let mut meta = Vec::with_capacity(16);
         meta.push(0);
@@ -125,11 +128,13 @@ impl<R: Read> RecordStream<R> {
         let length = left.saturating_add(u64::try_from(meta.len()).unwrap_or_default());
         write_varlong(&mut front, i64::try_from(length).unwrap_or(i64::MAX));
         front.extend_from_slice(&meta);
+
         to.write_all(&front)?;
         self.pass(left, to)
     }
 
-    /// The next record, if its length is no more than `max`; the same checks as [`skim_record`]'s.
+    /// Validates the next record like [`skim_record`], and returns its metadata. Its length must not exceed
+    /// `max`.
     ///
     /// [`skim_record`]: ottla_wire::batch::skim_record
     pub(crate) fn skim(&mut self, max: u64) -> io::Result<RecordMeta> {
@@ -137,9 +142,11 @@ impl<R: Read> RecordStream<R> {
         if left > max {
             return Err(invalid(BatchError::Record("record is larger than max.decompressed.message.bytes")));
         }
+
         let (timestamp_delta, offset_delta) = self.deltas(&mut left)?;
         let has_key = self.nullable(&mut left)?;
         self.nullable(&mut left)?;
+
         let (headers, len) = self.varint()?;
         spend(&mut left, len)?;
         let headers =
@@ -153,13 +160,14 @@ impl<R: Read> RecordStream<R> {
             }
             self.nullable(&mut left)?;
         }
+
         if left > 0 {
             return Err(invalid(BatchError::Record("unexpected bytes after the last header")));
         }
         Ok(RecordMeta { offset_delta, timestamp_delta, has_key })
     }
 
-    /// Skips a length-prefixed field; whether it is not null.
+    /// Skips a length-prefixed field. Returns whether it is non-null.
     fn nullable(&mut self, left: &mut u64) -> io::Result<bool> {
         let (length, len) = self.varint()?;
         spend(left, len)?;

@@ -1,12 +1,12 @@
-//! What is kept of one producer.
+//! The state of one producer (Kafka's `ProducerStateEntry`).
 
 use super::Marker;
 use ottla_wire::batch::{BatchHeader, NO_SEQUENCE, NO_TIMESTAMP};
 
-/// How many batches are remembered to recognise a repeated one. Clients have at most this many in flight.
+/// The number of batches retained for duplicate detection. Clients have at most this many in flight.
 const BATCHES: usize = 5;
 
-/// A batch as remembered for recognising it again.
+/// The batch metadata that duplicate detection needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchMeta {
     pub last_sequence: i32,
@@ -19,7 +19,7 @@ impl BatchMeta {
     const NONE: Self =
         Self { last_sequence: NO_SEQUENCE, last_offset: -1, offset_delta: 0, timestamp: NO_TIMESTAMP };
 
-    /// Sequence of its first record; before 0 comes `i32::MAX`.
+    /// Sequence of the first record. Sequences wrap from `i32::MAX` to 0.
     fn first_sequence(&self) -> i32 {
         let first = i64::from(self.last_sequence) - i64::from(self.offset_delta);
         i32::try_from(first.rem_euclid(i64::from(i32::MAX) + 1)).unwrap_or_default()
@@ -57,7 +57,7 @@ impl ProducerEntry {
         }
     }
 
-    /// Sequence of its last record, -1 if no batch is remembered.
+    /// Sequence of the producer's last record, or -1 if no batch is retained.
     pub(crate) fn last_sequence(&self) -> i32 {
         self.batches().last().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
@@ -71,18 +71,19 @@ impl ProducerEntry {
         self.batches().last()
     }
 
-    /// The remembered batch that has the same epoch and sequences.
+    /// The retained batch with the same epoch and sequences.
     pub(crate) fn find_duplicate(&self, batch: &BatchHeader) -> Option<BatchMeta> {
         if batch.producer_epoch != self.epoch {
             return None;
         }
+
         let same = |known: &&BatchMeta| {
             known.first_sequence() == batch.base_sequence && known.last_sequence == batch.last_sequence()
         };
         self.batches().iter().find(same).copied()
     }
 
-    /// Takes in a data batch that was appended.
+    /// Applies an appended data batch.
     pub(crate) fn add_batch(&mut self, batch: &BatchHeader) {
         self.set_epoch(batch.producer_epoch);
         self.push(BatchMeta {
@@ -94,20 +95,20 @@ impl ProducerEntry {
         self.last_timestamp = batch.max_timestamp;
     }
 
-    /// Remembers a batch, forgetting the oldest if need be.
+    /// Adds a batch, evicting the oldest if necessary.
     pub(crate) fn push(&mut self, batch: BatchMeta) {
         if self.count == BATCHES {
             self.batches.rotate_left(1);
             self.count -= 1;
         }
+
         if let Some(slot) = self.batches.get_mut(self.count) {
             *slot = batch;
             self.count += 1;
         }
     }
 
-    /// Takes over the batches that were `found` in the log, if they end with the same batch and there are
-    /// more.
+    /// Copies the batches `found` in the log, if there are more of them and they end with the same batch.
     pub(crate) fn complete(&mut self, found: &Self) {
         let end = |entry: &Self| (entry.epoch, entry.last_batch().map(|last| last.last_offset));
         if end(self) == end(found) && found.count > self.count {
@@ -115,7 +116,7 @@ impl ProducerEntry {
         }
     }
 
-    /// Takes in a marker; returns where the transaction began, if one was open.
+    /// Applies a marker. Returns the first offset of the open transaction, if there was one.
     pub(crate) fn end_transaction(&mut self, epoch: i16, marker: Marker) -> Option<i64> {
         self.set_epoch(epoch);
         self.coordinator_epoch = marker.coordinator_epoch;
@@ -128,7 +129,7 @@ impl ProducerEntry {
         self.current_txn_first_offset.is_some() && self.epoch == epoch
     }
 
-    /// Whether it may be forgotten: silent for too long, no transaction open.
+    /// Whether the producer has no open transaction and has been inactive for `expiration_ms`.
     pub(crate) fn is_expired(&self, now: i64, expiration_ms: i64) -> bool {
         self.current_txn_first_offset.is_none() && now.saturating_sub(self.last_timestamp) >= expiration_ms
     }

@@ -14,6 +14,7 @@ impl ProducerStates {
             encode_entry(&entry, out);
             out.put_u8(self.is_abridged(entry.producer_id).into());
         }
+
         out.put_u64(self.unreplicated.iter().len() as u64);
         for (first, marker) in self.unreplicated.iter() {
             out.put_i64(first.0);
@@ -34,6 +35,7 @@ impl ProducerStates {
             }
             states.producers.insert(entry.producer_id, entry);
         }
+
         for _ in 0..raw.try_get_u64().ok()? {
             states.unreplicated.push(Offset(raw.try_get_i64().ok()?), Offset(raw.try_get_i64().ok()?));
         }
@@ -47,6 +49,7 @@ fn encode_entry(entry: &ProducerEntry, out: &mut Vec<u8>) {
     out.put_i32(entry.coordinator_epoch);
     out.put_i64(entry.last_timestamp);
     out.put_i64(entry.current_txn_first_offset.unwrap_or(-1));
+
     out.put_u64(entry.batches().len() as u64);
     for batch in entry.batches() {
         out.put_i32(batch.last_sequence);
@@ -61,6 +64,7 @@ fn decode_entry(raw: &mut &[u8]) -> Result<ProducerEntry, TryGetError> {
     entry.coordinator_epoch = raw.try_get_i32()?;
     entry.last_timestamp = raw.try_get_i64()?;
     entry.current_txn_first_offset = Some(raw.try_get_i64()?).filter(|first| *first >= 0);
+
     for _ in 0..raw.try_get_u64()? {
         entry.push(BatchMeta {
             last_sequence: raw.try_get_i32()?,

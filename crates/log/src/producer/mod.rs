@@ -1,6 +1,6 @@
-//! What a log knows about its producers (KIP-98): the last five batches of each, and open transactions.
+//! Producer state (KIP-98): the last five batches of each producer, and the open transactions.
 //!
-//! The state is a function of the log below [`ProducerStates::end`]. Snapshots only save reading it again.
+//! The state is derived from the log below [`ProducerStates::end`]. Snapshots only avoid replaying it.
 
 mod entry;
 mod lossless;
@@ -42,6 +42,7 @@ impl Marker {
             1 => true,
             _ => return None,
         };
+
         let (_version, epoch) = record.value.as_deref()?.split_first_chunk::<2>()?;
         let coordinator_epoch = i32::from_be_bytes(*epoch.first_chunk()?);
         Some(Self { commit, coordinator_epoch, timestamp: record.timestamp })
@@ -57,21 +58,21 @@ pub(crate) struct CompletedTxn {
     pub aborted: bool,
 }
 
-/// From where a replay learns a producer's epoch.
+/// The batch from which a replay recovers a producer's epoch. Compaction must retain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trace {
-    /// From the last batch of that epoch, which ends at this offset.
+    /// The last data batch of the current epoch, identified by its last offset.
     Batch(Offset),
-    /// It has written nothing under that epoch: a marker has brought it.
+    /// The marker that set the epoch, if the producer has written no data in it.
     Marker { epoch: i16 },
 }
 
-/// What a check of a batch against the state says.
+/// The result of validating a batch against the producer state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Checked {
-    /// It may be appended.
+    /// The batch may be appended.
     New,
-    /// It is there already.
+    /// The batch is already in the log.
     Duplicate(BatchMeta),
 }
 
@@ -88,12 +89,12 @@ pub(crate) struct ProducerStates {
 }
 
 impl ProducerStates {
-    /// Nothing known, up to `end`.
+    /// An empty state that covers the log up to `end`.
     pub(crate) fn empty(end: Offset) -> Self {
         Self { end, ..Self::default() }
     }
 
-    /// From a snapshot's entries; those silent for too long are left out.
+    /// Builds the state from a snapshot's entries, skipping expired producers.
     pub(crate) fn from_entries(
         entries: Vec<ProducerEntry>,
         end: Offset,
@@ -111,13 +112,13 @@ impl ProducerStates {
         states
     }
 
-    /// Whether the log may have older batches of the producer that would count as repeated, but are not known
-    /// here because it comes from a snapshot.
+    /// Whether the producer was loaded from a snapshot, so that duplicate detection may lack its earlier
+    /// batches.
     pub(crate) fn is_abridged(&self, producer_id: i64) -> bool {
         self.abridged.contains(&producer_id)
     }
 
-    /// Adds the batches that the log has of an abridged producer.
+    /// Completes a snapshot-loaded producer with the batches found in the log.
     pub(crate) fn complete(&mut self, found: &ProducerEntry) {
         self.abridged.remove(&found.producer_id);
         if let Some(known) = self.producers.get_mut(&found.producer_id) {
@@ -130,7 +131,7 @@ impl ProducerStates {
         self.end
     }
 
-    /// Notes that the log was read or appended up to `end`.
+    /// Records that the log was replayed or appended up to `end`.
     pub(crate) fn set_end(&mut self, end: Offset) {
         self.end = end;
     }
@@ -142,7 +143,7 @@ impl ProducerStates {
         entries
     }
 
-    /// Judges a batch that a leader is about to append.
+    /// Validates a batch that the leader is about to append.
     pub(crate) fn check(
         &self,
         batch: &BatchHeader,
@@ -163,16 +164,19 @@ impl ProducerStates {
         Ok(entry.is_in_transaction(epoch))
     }
 
-    /// Updates the state after a batch was appended. Nothing is refused here: the leader has decided.
+    /// Updates the state after an append. It rejects nothing, because the leader has already validated the
+    /// batch.
     pub(crate) fn apply(&mut self, batch: &BatchHeader, marker: Option<Marker>) -> Option<CompletedTxn> {
         self.end = self.end.max(Offset(batch.next_offset()));
         if !batch.has_producer_id() || (batch.is_control() && marker.is_none()) {
             return None;
         }
+
         let entry = self
             .producers
             .entry(batch.producer_id)
             .or_insert_with(|| ProducerEntry::new(batch.producer_id, batch.producer_epoch));
+
         if let Some(marker) = marker {
             let first = entry.end_transaction(batch.producer_epoch, marker)?;
             let last_offset = Offset(batch.base_offset);
@@ -185,6 +189,7 @@ impl ProducerStates {
                 aborted: !marker.commit,
             });
         }
+
         entry.add_batch(batch);
         if batch.is_transactional() && entry.current_txn_first_offset.is_none() {
             entry.current_txn_first_offset = Some(batch.base_offset);
@@ -193,7 +198,7 @@ impl ProducerStates {
         None
     }
 
-    /// The index entry of an aborted transaction; to be asked for right after [`ProducerStates::apply`].
+    /// The index entry for an aborted transaction. Call it right after [`ProducerStates::apply`].
     pub(crate) fn aborted(&self, txn: &CompletedTxn) -> AbortedTxn {
         let stable = self.ongoing.first_key_value().map_or(txn.last_offset.plus(1), |(first, _)| *first);
         AbortedTxn {
@@ -216,29 +221,29 @@ impl ProducerStates {
         }
     }
 
-    /// Offset of the last marker that ended a transaction, until that is forgotten.
+    /// Offset of the last marker that ended a transaction, until `forget_replicated` drops it.
     pub(crate) fn last_marker(&self) -> Option<Offset> {
         self.unreplicated.last_marker()
     }
 
-    /// When the producer of the oldest open transaction last wrote.
+    /// The last write time of the producer with the oldest open transaction.
     pub(crate) fn oldest_transaction_time(&self) -> Option<TimestampMs> {
         let oldest = self.producers.get(self.ongoing.values().next()?)?;
         Some(TimestampMs(oldest.last_timestamp))
     }
 
-    /// Forgets transactions whose marker is replicated.
+    /// Drops the transactions whose marker is replicated.
     pub(crate) fn forget_replicated(&mut self, high_watermark: Offset) {
         self.unreplicated.forget(high_watermark);
     }
 
-    /// Forgets producers without an open transaction that have been silent for too long.
+    /// Removes producers that have no open transaction and have been inactive for `expiration_ms`.
     pub(crate) fn expire(&mut self, now: TimestampMs, expiration_ms: i64) {
         self.producers.retain(|_, entry| !entry.is_expired(now.0, expiration_ms));
         self.abridged.retain(|id| self.producers.contains_key(id));
     }
 
-    /// What a cleaner must leave of each producer.
+    /// The batch or marker that compaction must retain for each producer.
     pub(crate) fn traces(&self) -> HashMap<i64, Trace> {
         let trace = |entry: &ProducerEntry| match entry.last_batch() {
             Some(last) => Trace::Batch(Offset(last.last_offset)),

@@ -1,30 +1,30 @@
-//! What a leader asks of a producer's batch before it appends it: epochs, sequences, and the rules of
-//! transactions (KIP-98, KIP-890).
+//! The leader's checks of producer epochs, sequence numbers and transaction state before an append (KIP-98,
+//! KIP-890).
 
 use super::{Checked, Marker, ProducerEntry};
 use crate::error::AppendError;
 use crate::types::Origin;
 use ottla_wire::batch::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 
-/// What the leader knows about the transaction of a batch, beyond what is in the log.
+/// The transaction verification state of a batch (KIP-890), which the leader supplies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// Nothing is verified: a batch may begin a transaction, and a marker may have the epoch of its data.
+    /// No verification: a batch may start a transaction, and a marker may have the same epoch as its data.
     Trusted,
-    /// The batch may only continue a transaction that is open here under its epoch.
+    /// The batch may only continue a transaction that is open on this partition with the same epoch.
     Unverified,
-    /// The coordinator has the partition in the transaction, so the batch may begin it here.
+    /// The coordinator confirmed that the partition is in the transaction, so the batch may start it here.
     Verified {
-        /// The least first sequence of the batches that have waited for the coordinator.
+        /// The lowest base sequence among the batches that waited for verification.
         lowest_sequence: i32,
-        /// Each transaction has an epoch of its own (version 2), so its sequences begin at 0.
+        /// Whether each transaction has its own epoch (transaction version 2), so that sequences start at 0.
         bumps_epoch: bool,
     },
-    /// A marker of version 2: its epoch is above that of its transaction's data.
+    /// A marker of transaction version 2, whose epoch must exceed the epoch of the transaction's data.
     BumpingMarker,
 }
 
-/// Judges a batch that has a producer id. `entry` is what the log knows of that producer.
+/// Validates a batch that has a producer ID. `entry` is that producer's current state.
 pub(super) fn check(
     entry: Option<&ProducerEntry>,
     batch: &BatchHeader,
@@ -37,9 +37,10 @@ pub(super) fn check(
         if has_sequences && let Some(duplicate) = entry.find_duplicate(batch) {
             return Ok(Checked::Duplicate(duplicate));
         }
-        // Before the rest: of these errors it is the only one from which clients recover.
+        // Checked first, because this is the only one of these errors that clients recover from.
         check_epoch(entry, batch.producer_epoch)?;
     }
+
     if batch.is_control() {
         if let (Some(entry), Some(marker)) = (entry, marker) {
             check_bump(entry, batch, standing)?;
@@ -47,6 +48,7 @@ pub(super) fn check(
         }
         return Ok(Checked::New);
     }
+
     if batch.is_transactional() {
         check_standing(entry, batch, has_sequences, standing)?;
     }
@@ -59,13 +61,15 @@ pub(super) fn check(
     Ok(Checked::New)
 }
 
-/// A marker with the epoch of an open transaction is a late copy of the one that ended the transaction
-/// before. Without an open transaction it does no harm, and after the last epoch there is no higher one.
+/// Rejects a marker with the open transaction's epoch, which is a delayed retry of the previous transaction's
+/// marker. It is harmless if no transaction is open, and allowed at the maximum epoch, which cannot be
+/// bumped.
 fn check_bump(entry: &ProducerEntry, marker: &BatchHeader, standing: Standing) -> Result<(), AppendError> {
     let epoch = marker.producer_epoch;
     if standing != Standing::BumpingMarker || !entry.is_in_transaction(epoch) || epoch == i16::MAX {
         return Ok(());
     }
+
     Err(AppendError::InvalidProducerEpoch(format!(
         "a transaction marker for producer {} needs an epoch above {epoch}, the epoch of its open transaction",
         marker.producer_id
@@ -117,18 +121,20 @@ fn check_sequence(entry: &ProducerEntry, batch: &BatchHeader) -> Result<(), Appe
     if entry.epoch == NO_PRODUCER_EPOCH {
         return Ok(());
     }
+
     let last = entry.last_batch().map_or(NO_SEQUENCE, |last| last.last_sequence);
     let in_order = if batch.producer_epoch == entry.epoch { follows(last, first) } else { first == 0 };
     if in_order {
         return Ok(());
     }
+
     Err(AppendError::OutOfOrderSequence(format!(
         "out of order sequence number for producer {}: {first} (incoming), {last} (current end), epoch {} (incoming), {} (current)",
         batch.producer_id, batch.producer_epoch, entry.epoch
     )))
 }
 
-/// Whether a sequence follows another; after `i32::MAX` comes 0.
+/// Whether `next` directly follows `last`. Sequences wrap from `i32::MAX` to 0.
 fn follows(last: i32, next: i32) -> bool {
     last.checked_add(1).map_or(next == 0, |expected| next == expected)
 }

@@ -35,6 +35,7 @@ pub(crate) fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
         let open = entry.current_txn_first_offset.filter(|_| keeps(Rule::SnapshotTransactions));
         body.extend_from_slice(&open.unwrap_or(-1).to_be_bytes());
     }
+
     let mut out = Vec::with_capacity(HEAD_LEN + body.len());
     out.extend_from_slice(&VERSION.to_be_bytes());
     out.extend_from_slice(&crc32c(&body).to_be_bytes());
@@ -48,10 +49,12 @@ pub(crate) fn decode(raw: &[u8]) -> Result<Vec<ProducerEntry>, SnapshotError> {
     if version != VERSION {
         return Err(SnapshotError::Version(version));
     }
+
     let crc = u32::from_be_bytes(fields.take()?);
     if crc != crc32c(fields.0) {
         return Err(SnapshotError::Crc);
     }
+
     let count = usize::try_from(i32::from_be_bytes(fields.take()?)).map_err(|_| SnapshotError::Size)?;
     if fields.0.len() != count.saturating_mul(ENTRY_LEN) {
         return Err(SnapshotError::Size);
@@ -69,6 +72,7 @@ fn entry(fields: &mut Fields<'_>) -> Result<ProducerEntry, SnapshotError> {
     entry.coordinator_epoch = i32::from_be_bytes(fields.take()?);
     let first = i64::from_be_bytes(fields.take()?);
     entry.current_txn_first_offset = (first >= 0).then_some(first);
+
     if last_offset >= 0 {
         entry.push(BatchMeta { last_sequence, last_offset, offset_delta, timestamp: entry.last_timestamp });
     }

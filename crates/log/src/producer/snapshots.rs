@@ -1,4 +1,4 @@
-//! The snapshot files of a log: `<20 digits>.snapshot`, the state below that offset.
+//! A log's producer snapshot files. Each `<20 digits>.snapshot` holds the state below that offset.
 
 use super::{ProducerStates, snapshot};
 use crate::disk::{Disk, OpenMode};
@@ -10,7 +10,7 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Which snapshots there are. Those in `unsynced` are not durable yet.
+/// The set of snapshot files. The ones in `unsynced` are not durable yet.
 #[derive(Debug)]
 pub(crate) struct Snapshots {
     dir: PathBuf,
@@ -48,17 +48,19 @@ impl Snapshots {
         if self.offsets.contains(&offset) || offset == Offset::ZERO {
             return Ok(());
         }
+
         let path = self.path(offset);
         let raw = snapshot::encode(&states.entries());
         let file = self.disk.open(&path, OpenMode::Truncate).map_err(|e| LogError::io("create", &path, e))?;
         file.write_at(&[IoSlice::new(&raw)], 0).map_err(|e| LogError::io("write", &path, e))?;
+
         self.offsets.insert(offset);
         self.unsynced.insert(offset);
         Ok(())
     }
 
-    /// The newest usable snapshot at or below `offset`; damaged ones are deleted. Empty at `start` if there
-    /// is none.
+    /// Loads the latest valid snapshot at or below `offset`, deleting corrupt ones. Returns an empty state at
+    /// `start` if there is none.
     pub(crate) fn load(
         &mut self,
         start: Offset,
@@ -70,6 +72,7 @@ impl Snapshots {
             if newest < start {
                 break;
             }
+
             let path = self.path(newest);
             let raw = self.disk.read(&path).map_err(|e| LogError::io("read", &path, e))?;
             match snapshot::decode(&raw) {
@@ -81,6 +84,7 @@ impl Snapshots {
                 }
             }
         }
+
         Ok(ProducerStates::empty(start))
     }
 
@@ -98,7 +102,7 @@ impl Snapshots {
         stray.into_iter().try_for_each(|offset| self.remove(offset))
     }
 
-    /// Deletes one if it is there.
+    /// Deletes the snapshot at `offset`, if it exists.
     pub(crate) fn remove(&mut self, offset: Offset) -> Result<(), LogError> {
         self.unsynced.remove(&offset);
         if self.offsets.remove(&offset) {
@@ -108,13 +112,13 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Takes one out, to be renamed by the caller; its path if it was there.
+    /// Stops tracking a snapshot and returns its path, for the caller to rename.
     pub(crate) fn forget(&mut self, offset: Offset) -> Option<PathBuf> {
         self.unsynced.remove(&offset);
         self.offsets.remove(&offset).then(|| self.path(offset))
     }
 
-    /// Paths of the snapshots that are not durable yet; they count as durable from now on.
+    /// Returns the paths that the caller must sync, and marks them as synced.
     pub(crate) fn take_unsynced(&mut self) -> Vec<PathBuf> {
         std::mem::take(&mut self.unsynced).into_iter().map(|offset| self.path(offset)).collect()
     }

@@ -24,12 +24,14 @@ fn the_last_five_batches_are_recognised_and_older_ones_refused() {
         assert_eq!(check(&states, &header), Ok(Checked::New));
         states.apply(&header, None);
     }
+
     for i in 1..6 {
         let Ok(Checked::Duplicate(meta)) = check(&states, &batch(0, 0, i * 3, 3)) else {
             panic!("not recognised")
         };
         assert_eq!(meta.first_offset(), i64::from(i) * 3);
     }
+
     assert_eq!(check(&states, &batch(0, 0, 0, 3)), Err(45));
     assert_eq!(check(&states, &batch(0, 0, 19, 1)), Err(45), "gap");
     assert_eq!(check(&states, &batch(0, 0, 18, 1)), Ok(Checked::New));
@@ -40,12 +42,14 @@ fn sequences_wrap_and_new_epochs_begin_at_zero() {
     let mut states = ProducerStates::default();
     states.apply(&batch(0, 3, i32::MAX - 1, 2), None);
     assert_eq!(check(&states, &batch(2, 3, 0, 1)), Ok(Checked::New));
+
     states.apply(&batch(2, 3, i32::MAX, 3), None);
     assert_eq!(check(&states, &batch(5, 3, 2, 1)), Ok(Checked::New), "wrapped inside the batch");
     let Ok(Checked::Duplicate(meta)) = check(&states, &batch(9, 3, i32::MAX, 3)) else {
         panic!("not recognised")
     };
     assert_eq!(meta.first_offset(), 2);
+
     assert_eq!(check(&states, &batch(5, 4, 1, 1)), Err(45));
     assert_eq!(check(&states, &batch(5, 4, 0, 1)), Ok(Checked::New));
     assert_eq!(check(&states, &batch(5, 2, 3, 1)), Err(47));
@@ -56,6 +60,7 @@ fn unknown_producers_may_begin_anywhere_and_silent_ones_are_forgotten() {
     let mut states = ProducerStates::default();
     assert_eq!(check(&states, &batch(0, 0, 55, 1)), Ok(Checked::New));
     states.apply(&batch(0, 0, 55, 1), None);
+
     states.expire(TimestampMs(1999), 1000);
     assert_eq!(states.len(), 1);
     states.expire(TimestampMs(2000), 1000);
@@ -82,8 +87,10 @@ fn transactions_hold_back_the_stable_offset_until_their_marker_is_replicated() {
     assert_eq!(states.aborted(&done).last_stable_offset, Offset(3));
     assert_eq!(states.first_unstable_offset(Offset(2)), Some(Offset(1)));
     assert_eq!(states.first_unstable_offset(Offset(3)), None);
+
     states.forget_replicated(Offset(3));
     assert_eq!(states.first_unstable_offset(Offset(0)), None);
+
     let zombie = Marker { coordinator_epoch: 4, ..marker };
     assert_eq!(
         states.check(&control, Some(zombie), Origin::Coordinator, Standing::Trusted).unwrap_err().code(),
@@ -98,11 +105,13 @@ fn snapshots_round_trip_and_damage_is_noticed() {
     let mut states = ProducerStates::default();
     states.apply(&batch(0, 3, 5, 4), None);
     states.apply(&build(BatchBuilder::new(4).producer(9, 1, 0).transactional(true), 2), None);
+
     let raw = snapshot::encode(&states.entries());
     assert_eq!(snapshot::decode(&raw).unwrap(), states.entries());
     let again =
         ProducerStates::from_entries(snapshot::decode(&raw).unwrap(), Offset(6), TimestampMs(0), i64::MAX);
     assert_eq!(again.first_unstable_offset(Offset(6)), Some(Offset(4)));
+
     for at in 0..raw.len() {
         let mut bad = raw.clone();
         bad[at] ^= 0x55;
@@ -126,13 +135,16 @@ fn a_marker_of_version_2_ends_only_a_transaction_of_a_lower_epoch() {
     let refusal = |states: &ProducerStates, epoch, standing| {
         states.check(&control(9, epoch), COMMIT, Origin::Coordinator, standing).err().map(|e| e.code())
     };
+
     let mut states = ProducerStates::default();
     states.apply(&data(0, 3, 0), None);
     assert_eq!([2, 3, 4].map(|epoch| refusal(&states, epoch, Standing::Trusted)), [Some(47), None, None]);
     let bumping = Standing::BumpingMarker;
     assert_eq!([2, 3, 4].map(|epoch| refusal(&states, epoch, bumping)), [Some(47), Some(47), None]);
+
     states.apply(&control(1, 4), COMMIT);
     assert_eq!([3, 4].map(|epoch| refusal(&states, epoch, bumping)), [Some(47), None], "it may be repeated");
+
     states.apply(&data(2, i16::MAX, 0), None);
     assert_eq!(refusal(&states, i16::MAX, bumping), None, "there is no higher epoch");
 }
@@ -143,15 +155,18 @@ fn only_a_verified_batch_begins_a_transaction() {
         states.check(&data(9, epoch, sequence), None, Origin::Client, standing).err().map(|e| e.code())
     };
     let verified = |lowest_sequence, bumps_epoch| Standing::Verified { lowest_sequence, bumps_epoch };
+
     let mut states = ProducerStates::default();
     assert_eq!(refusal(&states, 3, 0, Standing::Unverified), Some(48));
     assert_eq!(refusal(&states, 3, 5, verified(5, false)), None);
     assert_eq!(refusal(&states, 3, 6, verified(5, false)), Some(45), "an earlier batch has to come first");
     assert_eq!(refusal(&states, 3, 5, verified(5, true)), Some(45));
     assert_eq!(refusal(&states, 3, 0, verified(0, true)), None);
+
     states.apply(&data(0, 3, 0), None);
     assert_eq!(refusal(&states, 3, 1, Standing::Unverified), None);
     assert_eq!(refusal(&states, 4, 0, Standing::Unverified), Some(48), "another epoch, another transaction");
+
     states.apply(&control(1, 3), COMMIT);
     assert_eq!(refusal(&states, 3, 1, Standing::Unverified), Some(48));
     assert_eq!(refusal(&states, 3, 0, Standing::Unverified), None, "a repeated batch writes nothing");

@@ -18,8 +18,9 @@ impl UnstableOffsets {
     }
 }
 
-/// First offset and marker of each; both rise from front to back. A transaction is left out once another
-/// began before it and ended after it: that one holds back more, and for longer.
+/// The first offset and marker offset of each completed transaction, both in increasing order. A transaction
+/// is dropped when another one encloses it, because the enclosing one holds the last stable offset lower, and
+/// for longer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unreplicated(Arc<VecDeque<(Offset, Offset)>>);
 
@@ -31,7 +32,7 @@ impl Unreplicated {
         kept.push_back((first, marker));
     }
 
-    /// The least first offset of those whose marker is not below the high watermark.
+    /// The lowest first offset among the transactions whose marker is at or above the high watermark.
     pub(super) fn first_offset(&self, high_watermark: Offset) -> Option<Offset> {
         self.0.get(self.replicated(high_watermark)).map(|(first, _)| *first)
     }
@@ -44,7 +45,7 @@ impl Unreplicated {
         self.0.back().map(|(_, marker)| *marker)
     }
 
-    /// Forgets those whose marker is below the high watermark.
+    /// Drops the transactions whose marker is below the high watermark.
     pub(super) fn forget(&mut self, high_watermark: Offset) {
         let replicated = self.replicated(high_watermark);
         if replicated > 0 {
@@ -69,6 +70,7 @@ mod tests {
         for (first, marker) in all {
             kept.push(Offset(first), Offset(marker));
         }
+
         for at in 0..25 {
             let expected = all.iter().filter(|(_, marker)| *marker >= at).map(|(first, _)| *first).min();
             assert_eq!(kept.first_offset(Offset(at)), expected.map(Offset), "{at}");

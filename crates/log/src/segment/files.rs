@@ -1,4 +1,4 @@
-//! The files of a segment as files: syncing, renaming, removing, closing.
+//! File operations on a segment: sync, rename and remove.
 
 use super::Segment;
 use crate::disk::{Disk, DiskFile};
@@ -9,21 +9,22 @@ use crate::types::TimestampMs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A file that is to be synced, with its path for errors.
+/// A file that needs a sync, with its path for error messages.
 pub(crate) type DirtyFile = (PathBuf, Arc<dyn DiskFile>);
 
 impl Segment {
-    /// The log file if it holds something that is not durable; it counts as durable from now on.
+    /// Returns the log file if the caller must sync it, and marks it as synced.
     pub(crate) fn take_dirty_log(&self) -> Result<Option<DirtyFile>, LogError> {
         if !self.file.is_unsynced() {
             return Ok(None);
         }
+
         let file = self.file()?;
         self.file.take_unsynced();
         Ok(Some((self.path().to_owned(), file)))
     }
 
-    /// Files that hold something that is not durable; they count as durable from now on.
+    /// Returns all files that the caller must sync, and marks them as synced.
     pub(crate) fn take_dirty(&mut self) -> Result<Vec<DirtyFile>, LogError> {
         let mut files: Vec<_> = self.take_dirty_log()?.into_iter().collect();
         if let Some(file) = self.offset_index.dirty_file()? {
@@ -46,29 +47,30 @@ impl Segment {
         Ok(())
     }
 
-    /// Has the next flush sync the log file again.
+    /// Forces the next flush to sync the log file again.
     pub(crate) fn set_dirty(&self) {
         self.file.set_unsynced();
     }
 
-    /// Whether the log file holds something that is not durable.
+    /// Whether the log file has unsynced writes.
     pub(crate) fn is_dirty(&self) -> bool {
         self.file.is_unsynced()
     }
 
-    /// Whether index entries wait in memory for room on the disk.
+    /// Whether index entries are still buffered, as happens on a full disk.
     pub(crate) fn has_unwritten_indexes(&self) -> bool {
         self.offset_index.is_waiting() || self.time_index.is_waiting() || self.txn_index.is_waiting()
     }
 
-    /// Writes index entries that wait in memory, without making them durable.
+    /// Writes the buffered index entries without syncing.
     pub(crate) fn write_out_indexes(&mut self) -> Result<(), LogError> {
         self.offset_index.write_out()?;
         self.time_index.write_out()?;
         self.txn_index.write_out()
     }
 
-    /// Whether both index files exist and have no half entry, so that they can be trusted after a clean stop.
+    /// Whether both index files exist and have no partial entry, so that they can be trusted after a clean
+    /// shutdown.
     pub(crate) fn indexes_look_sane(&self) -> Result<bool, LogError> {
         let fits = |path: &Path, entry: u64| -> Result<bool, LogError> {
             let len = self.disk.len(path).map_err(|e| LogError::io("stat", path, e))?;
@@ -78,7 +80,7 @@ impl Segment {
             && fits(self.time_index.path(), TimeEntry::SIZE as u64)?)
     }
 
-    /// Gives all files the suffix `.deleted`; returns their new paths. Open files stay readable.
+    /// Renames all files to `.deleted`, and returns their new paths. Open files stay readable.
     pub(crate) fn rename_to_deleted(&mut self) -> Result<Vec<PathBuf>, LogError> {
         self.outdate_snapshots();
         let mut renamed = Vec::new();
@@ -90,13 +92,13 @@ impl Segment {
         Ok(renamed)
     }
 
-    /// Removes all files at once.
+    /// Removes all files immediately.
     pub(crate) fn remove(&mut self) -> Result<(), LogError> {
         self.outdate_snapshots();
         self.paths().iter().try_for_each(|path| remove(&*self.disk, path))
     }
 
-    /// The log file, its indexes and its aborted transactions, whether they are there or not.
+    /// The paths of the log file and the offset, time and transaction indexes. The files need not exist.
     pub(crate) fn paths(&self) -> [PathBuf; 4] {
         [
             self.path().to_owned(),
@@ -106,7 +108,7 @@ impl Segment {
         ]
     }
 
-    /// When the log file was last changed.
+    /// The log file's modification time.
     pub(crate) fn modified(&self) -> Result<TimestampMs, LogError> {
         self.disk.modified_ms(&self.path).map(TimestampMs).map_err(|e| LogError::io("stat", self.path(), e))
     }
@@ -118,7 +120,7 @@ impl Segment {
         Ok(u64::try_from(offsets.max(times)).unwrap_or(u64::MAX))
     }
 
-    /// After the directory was renamed.
+    /// Updates the paths after the directory was renamed.
     pub(crate) fn set_dir(&mut self, dir: &Path) {
         let moved = |extension| dir.join(names::file_name(self.base, extension));
         self.path = moved(names::LOG).into();
@@ -128,12 +130,13 @@ impl Segment {
     }
 }
 
-/// Gives a file the suffix `.deleted`; returns its new path. If the disk is too full for the longer name, the
-/// file is removed at once, and there is no path.
+/// Renames a file to `.deleted`, and returns its new path. If the disk is too full for the longer name,
+/// removes the file immediately and returns `None`.
 pub(crate) fn rename_to_deleted(disk: &dyn Disk, path: &Path) -> Result<Option<PathBuf>, LogError> {
     let mut name = path.as_os_str().to_owned();
     name.push(names::DELETED);
     let to = PathBuf::from(name);
+
     match disk.rename(path, &to).map_err(|e| LogError::io("rename", path, e)) {
         Ok(()) => Ok(Some(to)),
         Err(error) if error.is_no_space() => remove(disk, path).map(|()| None),

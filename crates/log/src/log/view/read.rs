@@ -1,4 +1,4 @@
-//! Reading whole batches as regions of segment files, and the aborted transactions among them.
+//! Reads complete batches as segment file regions, and lists the aborted transactions among them.
 
 use super::{LogView, unless_outdated};
 use crate::error::{LogError, ReadError};
@@ -12,25 +12,26 @@ use ottla_wire::batch::HEADER_LEN;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
-/// Whether a read may open and read files, and thus wait for the disk.
+/// Whether a read may open and read files, and thus block on disk I/O.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileAccess {
-    /// It may.
+    /// The read may block.
     Allowed,
-    /// It fails with [`ReadError::NeedsDisk`] instead. The newest batches are found without files.
+    /// The read fails with [`ReadError::NeedsDisk`] instead of blocking. The newest batches need no file
+    /// access.
     Denied,
 }
 
-/// How far a read goes.
+/// The limits of one read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLimits {
-    /// The most bytes.
+    /// The maximum size of the result.
     pub max_bytes: usize,
-    /// All batches are below this offset.
+    /// The exclusive upper offset bound.
     pub up_to: Offset,
-    /// Whether the first batch is returned however large it is.
+    /// Whether the first batch is returned even if it exceeds `max_bytes`.
     pub min_one: bool,
-    /// Whether it may wait for the disk.
+    /// Whether the read may block on disk I/O.
     pub files: FileAccess,
 }
 
@@ -41,8 +42,8 @@ impl FileAccess {
 }
 
 impl LogView {
-    /// Whole batches from the one that contains `offset`. A slice never spans segments. Nothing to read is an
-    /// empty slice, not an error; that includes `offset` = log end.
+    /// Reads complete batches, starting with the one that contains `offset`. A slice never spans segments. If
+    /// there is nothing to read, as at the log end offset, the slice is empty.
     ///
     /// # Errors
     /// See [`ReadError`]. The range of offsets starts at the local start offset.
@@ -53,8 +54,8 @@ impl LogView {
         self.read_retained(offset, limits)
     }
 
-    /// As [`Self::read`], but also below the log start offset, while those segments exist. A backup needs
-    /// the records that were deleted between its sample and its upload.
+    /// Like [`Self::read`], but also reads below the log start offset while those segments exist. A backup
+    /// needs the records that were deleted between sampling the offsets and uploading.
     ///
     /// # Errors
     /// See [`ReadError`]. The range of offsets starts at the first segment.
@@ -77,8 +78,9 @@ impl LogView {
         unless_outdated(segment, self.slice(segment, &first, offset, limits))
     }
 
-    /// Where a consumer's read from `offset` should begin: after any segments that have only an empty batch.
-    /// Earlier releases left long runs of them, and librdkafka fails after about ten such responses.
+    /// The offset at which a consumer's read from `offset` should start, skipping segments that contain only
+    /// an empty batch. Earlier releases left long runs of them, and librdkafka fails after about ten such
+    /// responses.
     ///
     /// The last batch below `up_to` is not skipped, so that the consumer reaches the end. Does no I/O.
     #[must_use]
@@ -95,7 +97,7 @@ impl LogView {
         pairs.take_while(is_skipped).last().map_or(offset, |(_, next)| next.base())
     }
 
-    /// The file and the position at which a read from `offset` on begins. Waits for the disk.
+    /// The file and position at which a read from `offset` starts. Blocks on disk I/O.
     #[must_use]
     pub fn position_of(&self, offset: Offset) -> Option<(PathBuf, u64)> {
         let (segment, first) = self.locate(offset, FileAccess::Allowed).ok()??;
@@ -120,7 +122,7 @@ impl LogView {
             if txn.last_stable_offset >= up_to { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
 
-        // A transaction is listed where its marker is, which may be in a later segment.
+        // A transaction is indexed in its marker's segment, which may be a later one.
         for segment in self.segments_from(from) {
             if segment.txn_index().needs_file(from) {
                 files.check()?;
@@ -161,6 +163,7 @@ impl LogView {
             Some(place) => Some(place),
             None => segment.find(offset)?.as_ref().map(Place::from),
         };
+
         found.iter().try_for_each(|place| self.check_within(segment, place))?;
         Ok(found)
     }
@@ -180,7 +183,7 @@ impl LogView {
         Err(LogError::Corrupt { path: segment.path().to_owned(), reason })
     }
 
-    /// The batches from `first` on, up to any known damage.
+    /// The batches from `first` on, stopping before any known corruption.
     fn slice(
         &self,
         segment: &Segment,
@@ -199,7 +202,8 @@ impl LogView {
             Some(damage) => (damage.position, damage.offset),
             None => (end, next_offset),
         };
-        // It can be smaller if the file has changed under an outdated view.
+
+        // `end` can be smaller if the file changed under an outdated view.
         if end <= first.position {
             return Ok(nothing(offset));
         }
@@ -208,6 +212,7 @@ impl LogView {
             FileAccess::Allowed => segment.file()?,
             FileAccess::Denied => segment.file_if_open().ok_or(ReadError::NeedsDisk)?,
         };
+
         let len = usize::try_from(end - first.position).unwrap_or(usize::MAX);
         let records =
             file.records(first.position, len).map_err(|e| LogError::io("read", segment.path(), e))?;
@@ -233,13 +238,13 @@ impl LogView {
         }
 
         match self.last_whole(segment, limit, limits.files) {
-            // Damage further on must not hide the intact batches before it.
+            // Corruption further on must not hide the intact batches before it.
             Err(ReadError::Log(LogError::Corrupt { .. })) => Ok((first.end, first.last_offset.plus(1))),
             found => found,
         }
     }
 
-    /// Where the batches below `up_to` end in this segment.
+    /// The position and offset after this segment's last batch below `up_to`.
     fn bound(&self, segment: &Segment, limits: ReadLimits) -> Result<(u64, Offset), ReadError> {
         if limits.up_to >= self.end_of(segment) {
             return Ok(self.end_before(segment, None));

@@ -1,4 +1,4 @@
-//! Finding records by their timestamps. These searches wait for the disk.
+//! Offset lookups by timestamp. They block on disk I/O.
 
 use super::{LogView, unless_outdated};
 use crate::error::{LogError, ReadError};

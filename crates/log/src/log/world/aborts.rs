@@ -1,4 +1,4 @@
-//! Transactions that are aborted. A log that forgets one shows its records as committed.
+//! Aborted transactions in the model. A log that loses one exposes its records as committed.
 
 use super::{NOW, World};
 use crate::log::Log;
@@ -6,7 +6,7 @@ use crate::types::{LeaderEpoch, Offset, Origin};
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader};
 
-/// Each transaction has a producer of its own, from this id on.
+/// Each transaction uses a new producer ID, starting at this one.
 pub(super) const FIRST_PRODUCER: i64 = 100;
 
 impl World {
@@ -14,6 +14,7 @@ impl World {
         let producer = FIRST_PRODUCER + self.transactions;
         let epoch = LeaderEpoch(self.epoch);
         self.transactions += 1;
+
         let of_producer = |sequence| BatchBuilder::new(0).producer(producer, 0, sequence).transactional(true);
         let mut data = of_producer(0);
         let mut marker = of_producer(-1).control(true);
@@ -26,21 +27,23 @@ impl World {
 
         append(self.log_mut(), &data, Origin::Client).unwrap();
         self.note_appended(&data);
+
         let room = if is_tight { u16::try_from(marker.len()).unwrap() } else { u16::MAX };
-        // A roll needs more room than that.
+        // The append fails if it rolls, which needs more space.
         if self.while_full(room, |log| append(log, &marker, Origin::Coordinator)).is_err() {
             append(self.log_mut(), &marker, Origin::Coordinator).unwrap();
         }
         self.note_appended(&marker);
     }
 
-    /// The log lists exactly the transactions whose markers it has.
+    /// Checks that the log lists exactly the aborted transactions whose markers it contains.
     pub(super) fn check_aborted(&self) {
         let start = self.log().start_offset();
         let end = self.log().end_offset();
         let headers = self.history.iter().map(|raw| BatchHeader::parse(raw).unwrap());
         let markers = headers.filter(BatchHeader::is_control).map(|marker| Offset(marker.base_offset));
         let expected: Vec<_> = markers.filter(|marker| *marker > start).collect();
+
         let listed = self.log().aborted_transactions(start, end.plus(1)).unwrap();
         let listed: Vec<_> =
             listed.iter().map(|txn| txn.last_offset).filter(|marker| *marker > start).collect();

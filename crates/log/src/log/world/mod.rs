@@ -1,4 +1,5 @@
-//! A log and a simple model of it, a list of batches, which must agree. For the property and the crash tests.
+//! A harness for the property and crash tests: applies operations to a log and to a model, which is a list of
+//! batches, and compares the two.
 
 mod aborts;
 mod resume;
@@ -15,7 +16,7 @@ use std::os::unix::fs::FileExt;
 
 pub(super) const NOW: TimestampMs = TimestampMs(10_000_000);
 
-/// Something done to a log.
+/// An operation on the log.
 #[derive(Clone, Debug)]
 pub(super) enum Op {
     Append {
@@ -27,17 +28,18 @@ pub(super) enum Op {
     Repeat {
         producer: u8,
     },
-    /// While the disk has room for a part of the batch.
+    /// Appends while the disk has space for only part of the batch.
     AppendWhileFull {
         room: u16,
     },
-    /// A transaction of a new producer. The disk may have room for its marker, and none for the index.
+    /// Aborts a new producer's transaction, optionally with disk space for the marker but not its index
+    /// entry.
     Abort {
         is_tight: bool,
     },
     NextEpoch,
     Flush,
-    /// While the disk has so little room.
+    /// Flushes with only `free_bytes` left on the disk.
     FlushWhileFull {
         room: u16,
     },
@@ -47,7 +49,7 @@ pub(super) enum Op {
     KillAndOpenWhileFull {
         room: u16,
     },
-    /// Without the log's lock: something is appended and a segment finished meanwhile.
+    /// Flushes without the log's lock, with concurrent appends and optionally a roll.
     FlushBeside {
         count: u8,
         roll: bool,
@@ -106,7 +108,7 @@ impl Op {
     }
 }
 
-/// What the caller of a log keeps in its checkpoints; written with everything that demands it.
+/// The checkpoints that the log's owner keeps, updated after each operation that requires it.
 #[derive(Clone, Copy, Debug, Default)]
 struct Checkpoints {
     recovery_point: Offset,
@@ -120,17 +122,17 @@ pub(super) struct World {
     log: Option<Log>,
     config: LogConfig,
     epoch: i32,
-    /// Every batch that was ever appended and not truncated, as it must lie in the files.
+    /// Every batch that was appended and not truncated, in its expected on-disk form.
     history: Vec<Bytes>,
-    /// Appended last by each producer: sequence after it, and the batch as it was sent.
+    /// Each producer's next sequence number, and its last batch as it was sent.
     producers: [(i32, Option<Bytes>); 3],
     checkpoints: Checkpoints,
     flushed: Offset,
-    /// Where the log began anew because it had lost everything from its start offset on.
+    /// The offset at which the log was reset after losing all records above its start offset.
     begin: Offset,
-    /// How many transactions were begun.
+    /// The number of transactions started.
     transactions: i64,
-    /// How many recoveries started at a resume point.
+    /// The number of recoveries that started at a resume point.
     pub resumed: usize,
 }
 
@@ -152,6 +154,7 @@ impl World {
             transactions: 0,
             resumed: 0,
         };
+
         world.open(false);
         world
     }
@@ -196,7 +199,7 @@ impl World {
     }
 
     fn try_open(&self, clean: bool) -> Result<Log, LogError> {
-        // Some worlds close files whenever they can.
+        // Half of the runs allow only one open file, to exercise eviction.
         let files = if self.config.segment_bytes.is_multiple_of(2) { 1 } else { usize::MAX };
         let disk = Arc::new(BoundedDisk::new(Arc::new(self.disk.clone()), files));
         Log::open(self.path(), self.config.clone(), disk, self.opening(clean), NOW)
@@ -275,10 +278,11 @@ impl World {
         }
     }
 
-    /// So many steps of closing as it is done when there are many logs.
+    /// Runs the first `steps` steps of the staged close that a broker uses for many logs.
     fn close_with_others(&mut self, steps: usize) {
         let mut log = self.log.take().unwrap();
         let sync = || self.disk.tree(self.dir.path()).unwrap().sync().unwrap();
+
         if steps > 0 {
             log.stage_close().unwrap();
         }
@@ -309,10 +313,12 @@ impl World {
             builder.push(Record { timestamp, key: self.key(), value: Some(value), ..Record::default() });
         }
         let raw = builder.build();
+
         let epoch = LeaderEpoch(self.epoch);
         let end = self.end();
         let appended = self.log_mut().append_as_leader(raw.clone(), epoch, Origin::Client, NOW).unwrap();
         assert_eq!((appended.base_offset, appended.duplicate), (end, false));
+
         if let Some(producer) = producer {
             self.producers[usize::from(producer)].0 += i32::from(count);
             self.producers[usize::from(producer)].1 = Some(raw.clone());
@@ -337,11 +343,13 @@ impl World {
         let mut builder = BatchBuilder::new(0);
         let value = Some(vec![7; 3_000].into());
         builder.push(Record { timestamp: NOW.0 - 1, key: self.key(), value, ..Record::default() });
+
         self.disk.set_space_left(Some(room));
         let epoch = LeaderEpoch(self.epoch);
         let end = self.end();
         let refused = self.log_mut().append_as_leader(builder.build(), epoch, Origin::Client, NOW);
         self.disk.set_space_left(None);
+
         let Err(AppendError::Log(error)) = refused else { panic!("there was room: {refused:?}") };
         assert!(error.is_no_space(), "{error}");
         assert_eq!(self.log().end_offset(), end);
@@ -351,10 +359,12 @@ impl World {
     fn flush_beside(&mut self, count: u8, roll: bool) {
         let flush = self.log_mut().prepare_flush().unwrap();
         let result = flush.run();
+
         (0..count).for_each(|_| self.append(None, 1, 50, 0));
         if roll {
             self.log_mut().roll(NOW).unwrap();
         }
+
         self.log_mut().complete_flush(&flush, result, NOW).unwrap();
         self.note_flushed();
     }
@@ -365,14 +375,16 @@ impl World {
         let first = self.history.iter().rfind(|stored| body(stored) == body(&raw)).unwrap();
         let first = BatchHeader::parse(first).unwrap();
         if first.last_offset() < self.log().start_offset().0 {
-            // Its producer may be forgotten.
+            // The producer's state may have been dropped with its segment.
             return;
         }
+
         let end = self.end();
         let epoch = LeaderEpoch(self.epoch);
         let Ok(again) = self.log_mut().append_as_leader(raw.clone(), epoch, Origin::Client, NOW) else {
             panic!("a repeated batch was refused")
         };
+
         assert!(again.duplicate, "a repeated batch was written again");
         assert_eq!(again.base_offset.0, first.base_offset);
         assert_eq!(self.log().end_offset(), end);
@@ -381,10 +393,12 @@ impl World {
     fn truncate(&mut self, back: u16) {
         let to = self.end().plus(-i64::from(back)).max(self.log().start_offset());
         self.log_mut().truncate_to(to, NOW).unwrap();
+
         self.history.retain(|raw| next_offset(raw) <= to);
-        // What was truncated is not known any more; the producers' next batches begin new sequences.
+        // Producers continue from their last batch that survived the truncation.
         self.forget_producers();
         self.flushed = self.flushed.min(self.end());
+
         let log = self.log();
         let recovery_point = log.recovery_point();
         let start = log.start_offset();
@@ -392,7 +406,7 @@ impl World {
         self.checkpoints.start = self.checkpoints.start.min(start);
     }
 
-    /// Takes the producers' positions from the history.
+    /// Rebuilds the producers' sequence numbers from the history.
     fn forget_producers(&mut self) {
         self.producers = [(0, None), (0, None), (0, None)];
         for raw in &self.history {
@@ -412,6 +426,7 @@ impl World {
         let offset = Offset(start + i64::from(at) % (end - start + 1));
         let up_to = Offset(end - i64::from(max) % 7);
         let slice = log.read(offset, usize::from(max), up_to, min_one).unwrap();
+
         let mut expected = Vec::new();
         for raw in self.history.iter().filter(|raw| next_offset(raw) > offset) {
             let fits = expected.len() + raw.len() <= usize::from(max) || (expected.is_empty() && min_one);
@@ -425,11 +440,11 @@ impl World {
             }
             expected.extend_from_slice(raw);
         }
+
         assert_eq!(bytes_of(&slice), expected, "read at {offset}, {max} bytes, up to {up_to}, {min_one}");
     }
 
-    /// The power is lost, perhaps while the log is closed; what is left is opened again and takes the model's
-    /// place.
+    /// Simulates a power loss, possibly during a staged close, and reopens the log.
     pub(super) fn lose_power(&mut self, seed: u64) {
         self.close_with_others(usize::try_from(seed % 4).unwrap());
         self.disk.cut_power(seed).unwrap();
@@ -437,33 +452,38 @@ impl World {
         self.open(false);
     }
 
-    /// After a crash: a prefix of what was there, with everything that was flushed.
+    /// Checks that the recovered log is a prefix of the history that includes all flushed records. Truncates
+    /// the model to match.
     pub(super) fn check_after_crash(&mut self) {
         let end = self.log().end_offset();
         assert!(end >= self.flushed, "end {end}, flushed up to {}", self.flushed);
         assert!(end <= self.end(), "end {end} is beyond what was appended");
+
         self.history.retain(|raw| next_offset(raw) <= end);
         if self.end() < self.checkpoints.start {
             self.begin = self.checkpoints.start;
             self.history.clear();
         }
         assert_eq!(self.end(), end, "the log ends inside a batch");
+
         self.forget_producers();
         self.check();
     }
 
-    /// The log equals the model: batches, indexes, producers, epochs.
+    /// Checks that the log's batches, indexes, producers and epochs match the model.
     pub(super) fn check(&self) {
         let log = self.log();
         assert_eq!(log.end_offset(), self.end().max(log.start_offset()));
         let expected: Vec<_> =
             self.history.iter().filter(|raw| next_offset(raw) > log.start_offset()).cloned().collect();
         assert_eq!(self.read_all(), expected.concat(), "the log's bytes differ from what was appended");
+
         for segment in log.segments.values() {
             segment.check_indexes(&self.config);
         }
         self.check_producers();
         self.check_aborted();
+
         for raw in self.history.iter().filter(|raw| next_offset(raw) > log.start_offset()) {
             let header = BatchHeader::parse(raw).unwrap();
             let epoch = log.epoch_at(Offset(header.last_offset())).map(|epoch| epoch.0);
@@ -492,12 +512,14 @@ impl World {
         all
     }
 
-    /// The same as from the whole history, but for what only deleted batches could tell.
+    /// Checks the producer state against a replay of the history. Producers whose batches were all deleted
+    /// may be missing.
     fn check_producers(&self) {
         let mut model = ProducerStates::default();
         for raw in &self.history {
             model.apply(&BatchHeader::parse(raw).unwrap(), None);
         }
+
         let entries = self.log().producers.entries();
         for expected in model.entries().into_iter().filter(|entry| entry.producer_id < aborts::FIRST_PRODUCER)
         {
@@ -519,7 +541,7 @@ fn next_offset(raw: &Bytes) -> Offset {
     Offset(BatchHeader::parse(raw).unwrap().next_offset())
 }
 
-/// What was read, wherever it lies.
+/// The bytes of a slice, read from the file if necessary.
 pub(super) fn bytes_of(slice: &Slice) -> Bytes {
     match &slice.records {
         Records::Bytes(bytes) => bytes.clone(),

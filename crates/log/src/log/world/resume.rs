@@ -50,8 +50,10 @@ impl World {
         let flush = log.prepare_resume_point().ok().flatten();
         drop(flush.map(|flush| log.complete_flush(&flush, flush.run(), NOW)));
         drop(log);
+
         self.disk.set_changes_left(Some(rng.below(12)));
         drop(self.try_open(false));
+
         self.disk.cut_power(rng.next_u64()).unwrap();
         self.disk = FaultyDisk::new(self.dir.path()).unwrap();
         self.open(false);
@@ -82,11 +84,13 @@ impl World {
         let dir = self.path();
         let copy = FaultyDisk::in_memory();
         self.disk.len(&dir.join(RESUME_POINT)).unwrap()?;
+
         copy.create_dir_all(&dir).unwrap();
         for name in self.disk.list(&dir).unwrap().iter().filter(|name| *name != RESUME_POINT) {
             let path = dir.join(name);
             checkpoint::replace(&copy, &path, &self.disk.read(&path).unwrap()).unwrap();
         }
+
         Some(Log::open(dir, self.config.clone(), Arc::new(copy), self.opening(false), NOW).unwrap())
     }
 
@@ -95,9 +99,11 @@ impl World {
         let bounds = |log: &Log| (log.start, log.end, log.recovery_point, log.size());
         assert_eq!((bounds(log), log.epochs.entries()), (bounds(full), full.epochs.entries()));
         if lacks_state_of_deleted_segments(full) {
-            // The resume point knows more than the full recovery then, so only the model can judge it.
+            // The resume point then has more state than a full recovery, so it can only be checked against
+            // the model.
             return;
         }
+
         let aborted = |log: &Log| log.active().unwrap().txn_index().read().unwrap();
         assert_eq!((aborted(log), log.first_open_offset()), (aborted(full), full.first_open_offset()));
         assert_eq!(log.active_producers(), full.active_producers());
@@ -107,6 +113,7 @@ impl World {
             assert_eq!(ours.last_batch(), theirs.last_batch());
             assert!(is_abridged || ours == theirs, "{ours:?} differs from {theirs:?}");
         }
+
         self.resumed += usize::from(log.resume.offset.is_some());
     }
 }

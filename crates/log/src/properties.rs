@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_blank_lines_and_line_ends_count() {
+    fn line_numbers_account_for_comments_blank_lines_and_all_line_endings() {
         let found = parse(b"# c\r\n! d\n\n  # e\ra=1\r\nb=2 # not a comment\n").unwrap();
         let lines: Vec<_> = found.iter().map(|p| (p.key.as_str(), p.value.as_str(), p.line)).collect();
         assert_eq!(lines, [("a", "1", 5), ("b", "2 # not a comment", 6)]);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_are_read_and_bad_ones_named_with_their_line() {
+    fn decodes_escapes_and_reports_the_line_of_invalid_ones() {
         assert_eq!(one(r"a=\u00e4\t\n\q\\"), pair("a", "ä\t\nq\\"));
         assert_eq!(one(r"a=\ud83d\ude00"), pair("a", "😀"));
         for bad in [r"\u12", r"\u12x4", r"\ud83d", r"\ud83d\u0041", r"\udc00"] {
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_giant_file_is_refused() {
+    fn rejects_an_oversized_file() {
         assert_eq!(parse(&vec![b'#'; MAX_FILE_BYTES + 1]), Err(PropertiesError::TooLong(MAX_FILE_BYTES + 1)));
     }
 
@@ -276,13 +276,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_escaped_reads_back(key in "\\PC{1,12}|[ =:\\\\#!\n\r]{1,8}", value in "\\PC{0,20}|[ =:\\\\#!\n\r]{0,8}") {
+        fn escaped_text_round_trips(key in "\\PC{1,12}|[ =:\\\\#!\n\r]{1,8}", value in "\\PC{0,20}|[ =:\\\\#!\n\r]{0,8}") {
             let text = format!("{} = {}\n", escape(&key, true), escape(&value, false));
             prop_assert_eq!(one(&text), (key, value));
         }
 
         #[test]
-        fn any_bytes_give_an_answer_of_at_most_twice_their_size(input in proptest::collection::vec(
+        fn output_is_at_most_twice_the_input_size(input in proptest::collection::vec(
             prop_oneof![Just(b'\\'), Just(b'\n'), Just(b'\r'), Just(b'u'), Just(b'='), any::<u8>()], 0..400)) {
             if let Ok(found) = parse(&input) {
                 let size: usize = found.iter().map(|p| p.key.len() + p.value.len()).sum();

@@ -99,13 +99,13 @@ impl<R: Read> RecordStream<R> {
 
     /// Reads the fields after a record's length: the unused attributes, the timestamp delta and the offset
     /// delta.
-    fn deltas(&mut self, left: &mut u64) -> io::Result<(i64, i32)> {
+    fn deltas(&mut self, remaining: &mut u64) -> io::Result<(i64, i32)> {
         self.byte()?;
-        spend(left, 1)?;
+        spend(remaining, 1)?;
         let (timestamp, len) = self.varlong()?;
-        spend(left, len)?;
+        spend(remaining, len)?;
         let (offset, len) = self.varint()?;
-        spend(left, len)?;
+        spend(remaining, len)?;
         Ok((timestamp, offset))
     }
 
@@ -117,20 +117,20 @@ impl<R: Read> RecordStream<R> {
         timestamp_delta: impl FnOnce(i64) -> i64,
         to: &mut impl Write,
     ) -> io::Result<()> {
-        let mut left = self.length()?;
-        let (timestamp, _) = self.deltas(&mut left)?;
+        let mut remaining = self.length()?;
+        let (timestamp, _) = self.deltas(&mut remaining)?;
 
         let mut front = Vec::with_capacity(32);
         let mut meta = Vec::with_capacity(16);
         meta.push(0);
         write_varlong(&mut meta, timestamp_delta(timestamp));
         write_varint(&mut meta, offset_delta);
-        let length = left.saturating_add(u64::try_from(meta.len()).unwrap_or_default());
+        let length = remaining.saturating_add(u64::try_from(meta.len()).unwrap_or_default());
         write_varlong(&mut front, i64::try_from(length).unwrap_or(i64::MAX));
         front.extend_from_slice(&meta);
 
         to.write_all(&front)?;
-        self.pass(left, to)
+        self.pass(remaining, to)
     }
 
     /// Validates the next record like [`skim_record`], and returns its metadata. Its length must not exceed
@@ -138,48 +138,48 @@ impl<R: Read> RecordStream<R> {
     ///
     /// [`skim_record`]: ottla_wire::batch::skim_record
     pub(crate) fn skim(&mut self, max: u64) -> io::Result<RecordMeta> {
-        let mut left = self.length()?;
-        if left > max {
+        let mut remaining = self.length()?;
+        if remaining > max {
             return Err(invalid(BatchError::Record("record is larger than max.decompressed.message.bytes")));
         }
 
-        let (timestamp_delta, offset_delta) = self.deltas(&mut left)?;
-        let has_key = self.nullable(&mut left)?;
-        self.nullable(&mut left)?;
+        let (timestamp_delta, offset_delta) = self.deltas(&mut remaining)?;
+        let has_key = self.nullable(&mut remaining)?;
+        self.nullable(&mut remaining)?;
 
         let (headers, len) = self.varint()?;
-        spend(&mut left, len)?;
+        spend(&mut remaining, len)?;
         let headers =
             u64::try_from(headers).map_err(|_| invalid(BatchError::Record("negative header count")))?;
-        if headers > left / 2 {
+        if headers > remaining / 2 {
             return Err(invalid(BatchError::Record("it declares more headers than fit in its size")));
         }
         for _ in 0..headers {
-            if !self.nullable(&mut left)? {
+            if !self.nullable(&mut remaining)? {
                 return Err(invalid(BatchError::Record("a header key is null, which is not allowed")));
             }
-            self.nullable(&mut left)?;
+            self.nullable(&mut remaining)?;
         }
 
-        if left > 0 {
+        if remaining > 0 {
             return Err(invalid(BatchError::Record("unexpected bytes after the last header")));
         }
         Ok(RecordMeta { offset_delta, timestamp_delta, has_key })
     }
 
     /// Skips a length-prefixed field. Returns whether it is non-null.
-    fn nullable(&mut self, left: &mut u64) -> io::Result<bool> {
+    fn nullable(&mut self, remaining: &mut u64) -> io::Result<bool> {
         let (length, len) = self.varint()?;
-        spend(left, len)?;
+        spend(remaining, len)?;
         let Ok(length) = u64::try_from(length) else { return Ok(false) };
-        spend(left, length)?;
+        spend(remaining, length)?;
         self.skip(length)?;
         Ok(true)
     }
 }
 
-fn spend(left: &mut u64, bytes: u64) -> io::Result<()> {
-    *left = left
+fn spend(remaining: &mut u64, bytes: u64) -> io::Result<()> {
+    *remaining = remaining
         .checked_sub(bytes)
         .ok_or_else(|| invalid(BatchError::Record("field length exceeds the record")))?;
     Ok(())

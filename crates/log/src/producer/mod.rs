@@ -121,8 +121,8 @@ impl ProducerStates {
     /// Completes a snapshot-loaded producer with the batches found in the log.
     pub(crate) fn complete(&mut self, found: &ProducerEntry) {
         self.abridged.remove(&found.producer_id);
-        if let Some(known) = self.producers.get_mut(&found.producer_id) {
-            known.complete(found);
+        if let Some(entry) = self.producers.get_mut(&found.producer_id) {
+            entry.complete(found);
         }
     }
 
@@ -149,12 +149,12 @@ impl ProducerStates {
         batch: &BatchHeader,
         marker: Option<Marker>,
         origin: Origin,
-        standing: Standing,
+        verification: Standing,
     ) -> Result<Checked, AppendError> {
         if !batch.has_producer_id() {
             return Ok(Checked::New);
         }
-        rules::check(self.producers.get(&batch.producer_id), batch, marker, origin, standing)
+        rules::check(self.producers.get(&batch.producer_id), batch, marker, origin, verification)
     }
 
     /// Whether the producer has an open transaction under this epoch.
@@ -245,11 +245,11 @@ impl ProducerStates {
 
     /// The batch or marker that compaction must retain for each producer.
     pub(crate) fn traces(&self) -> HashMap<i64, Trace> {
-        let trace = |entry: &ProducerEntry| match entry.last_batch() {
+        let last_batch = |entry: &ProducerEntry| match entry.last_batch() {
             Some(last) => Trace::Batch(Offset(last.last_offset)),
             None => Trace::Marker { epoch: entry.epoch },
         };
-        self.producers.iter().map(|(id, entry)| (*id, trace(entry))).collect()
+        self.producers.iter().map(|(id, entry)| (*id, last_batch(entry))).collect()
     }
 
     /// Number of producers known.

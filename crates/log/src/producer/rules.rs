@@ -30,7 +30,7 @@ pub(super) fn check(
     batch: &BatchHeader,
     marker: Option<Marker>,
     origin: Origin,
-    standing: Standing,
+    verification: Standing,
 ) -> Result<Checked, AppendError> {
     let has_sequences = origin == Origin::Client;
     if let Some(entry) = entry {
@@ -43,14 +43,14 @@ pub(super) fn check(
 
     if batch.is_control() {
         if let (Some(entry), Some(marker)) = (entry, marker) {
-            check_bump(entry, batch, standing)?;
+            check_bump(entry, batch, verification)?;
             check_coordinator(entry, marker)?;
         }
         return Ok(Checked::New);
     }
 
     if batch.is_transactional() {
-        check_standing(entry, batch, has_sequences, standing)?;
+        check_standing(entry, batch, has_sequences, verification)?;
     }
     if let Some(entry) = entry {
         if has_sequences {
@@ -64,9 +64,13 @@ pub(super) fn check(
 /// Rejects a marker with the open transaction's epoch, which is a delayed retry of the previous transaction's
 /// marker. It is harmless if no transaction is open, and allowed at the maximum epoch, which cannot be
 /// bumped.
-fn check_bump(entry: &ProducerEntry, marker: &BatchHeader, standing: Standing) -> Result<(), AppendError> {
+fn check_bump(
+    entry: &ProducerEntry,
+    marker: &BatchHeader,
+    verification: Standing,
+) -> Result<(), AppendError> {
     let epoch = marker.producer_epoch;
-    if standing != Standing::BumpingMarker || !entry.is_in_transaction(epoch) || epoch == i16::MAX {
+    if verification != Standing::BumpingMarker || !entry.is_in_transaction(epoch) || epoch == i16::MAX {
         return Ok(());
     }
 
@@ -80,11 +84,11 @@ fn check_standing(
     entry: Option<&ProducerEntry>,
     batch: &BatchHeader,
     has_sequences: bool,
-    standing: Standing,
+    verification: Standing,
 ) -> Result<(), AppendError> {
     let producer = batch.producer_id;
     let first = batch.base_sequence;
-    match standing {
+    match verification {
         Standing::Unverified if !entry.is_some_and(|entry| entry.is_in_transaction(batch.producer_epoch)) => {
             Err(AppendError::InvalidTxnState(format!(
                 "producer {producer} has no open transaction on this partition, so its transactional \

@@ -17,7 +17,7 @@ fn check(states: &ProducerStates, header: &BatchHeader) -> Result<Checked, i16> 
 }
 
 #[test]
-fn the_last_five_batches_are_recognised_and_older_ones_refused() {
+fn detects_duplicates_of_the_last_five_batches_and_rejects_older_ones() {
     let mut states = ProducerStates::default();
     for i in 0..6 {
         let header = batch(i64::from(i) * 3, 0, i * 3, 3);
@@ -27,7 +27,7 @@ fn the_last_five_batches_are_recognised_and_older_ones_refused() {
 
     for i in 1..6 {
         let Ok(Checked::Duplicate(meta)) = check(&states, &batch(0, 0, i * 3, 3)) else {
-            panic!("not recognised")
+            panic!("duplicate not detected")
         };
         assert_eq!(meta.first_offset(), i64::from(i) * 3);
     }
@@ -46,7 +46,7 @@ fn sequences_wrap_and_new_epochs_begin_at_zero() {
     states.apply(&batch(2, 3, i32::MAX, 3), None);
     assert_eq!(check(&states, &batch(5, 3, 2, 1)), Ok(Checked::New), "wrapped inside the batch");
     let Ok(Checked::Duplicate(meta)) = check(&states, &batch(9, 3, i32::MAX, 3)) else {
-        panic!("not recognised")
+        panic!("duplicate not detected")
     };
     assert_eq!(meta.first_offset(), 2);
 
@@ -56,7 +56,7 @@ fn sequences_wrap_and_new_epochs_begin_at_zero() {
 }
 
 #[test]
-fn unknown_producers_may_begin_anywhere_and_silent_ones_are_forgotten() {
+fn unknown_producers_may_start_at_any_sequence_and_idle_ones_expire() {
     let mut states = ProducerStates::default();
     assert_eq!(check(&states, &batch(0, 0, 55, 1)), Ok(Checked::New));
     states.apply(&batch(0, 0, 55, 1), None);
@@ -101,16 +101,16 @@ fn transactions_hold_back_the_stable_offset_until_their_marker_is_replicated() {
 }
 
 #[test]
-fn snapshots_round_trip_and_damage_is_noticed() {
+fn snapshots_round_trip_and_corruption_is_detected() {
     let mut states = ProducerStates::default();
     states.apply(&batch(0, 3, 5, 4), None);
     states.apply(&build(BatchBuilder::new(4).producer(9, 1, 0).transactional(true), 2), None);
 
     let raw = snapshot::encode(&states.entries());
     assert_eq!(snapshot::decode(&raw).unwrap(), states.entries());
-    let again =
+    let restored =
         ProducerStates::from_entries(snapshot::decode(&raw).unwrap(), Offset(6), TimestampMs(0), i64::MAX);
-    assert_eq!(again.first_unstable_offset(Offset(6)), Some(Offset(4)));
+    assert_eq!(restored.first_unstable_offset(Offset(6)), Some(Offset(4)));
 
     for at in 0..raw.len() {
         let mut bad = raw.clone();
@@ -132,43 +132,51 @@ const COMMIT: Option<Marker> = Some(Marker { commit: true, coordinator_epoch: 0,
 
 #[test]
 fn a_marker_of_version_2_ends_only_a_transaction_of_a_lower_epoch() {
-    let refusal = |states: &ProducerStates, epoch, standing| {
-        states.check(&control(9, epoch), COMMIT, Origin::Coordinator, standing).err().map(|e| e.code())
+    let error_code = |states: &ProducerStates, epoch, verification| {
+        states.check(&control(9, epoch), COMMIT, Origin::Coordinator, verification).err().map(|e| e.code())
     };
 
     let mut states = ProducerStates::default();
     states.apply(&data(0, 3, 0), None);
-    assert_eq!([2, 3, 4].map(|epoch| refusal(&states, epoch, Standing::Trusted)), [Some(47), None, None]);
+    assert_eq!([2, 3, 4].map(|epoch| error_code(&states, epoch, Standing::Trusted)), [Some(47), None, None]);
     let bumping = Standing::BumpingMarker;
-    assert_eq!([2, 3, 4].map(|epoch| refusal(&states, epoch, bumping)), [Some(47), Some(47), None]);
+    assert_eq!([2, 3, 4].map(|epoch| error_code(&states, epoch, bumping)), [Some(47), Some(47), None]);
 
     states.apply(&control(1, 4), COMMIT);
-    assert_eq!([3, 4].map(|epoch| refusal(&states, epoch, bumping)), [Some(47), None], "it may be repeated");
+    assert_eq!(
+        [3, 4].map(|epoch| error_code(&states, epoch, bumping)),
+        [Some(47), None],
+        "a retry is allowed"
+    );
 
     states.apply(&data(2, i16::MAX, 0), None);
-    assert_eq!(refusal(&states, i16::MAX, bumping), None, "there is no higher epoch");
+    assert_eq!(error_code(&states, i16::MAX, bumping), None, "there is no higher epoch");
 }
 
 #[test]
 fn only_a_verified_batch_begins_a_transaction() {
-    let refusal = |states: &ProducerStates, epoch, sequence, standing| {
-        states.check(&data(9, epoch, sequence), None, Origin::Client, standing).err().map(|e| e.code())
+    let error_code = |states: &ProducerStates, epoch, sequence, verification| {
+        states.check(&data(9, epoch, sequence), None, Origin::Client, verification).err().map(|e| e.code())
     };
     let verified = |lowest_sequence, bumps_epoch| Standing::Verified { lowest_sequence, bumps_epoch };
 
     let mut states = ProducerStates::default();
-    assert_eq!(refusal(&states, 3, 0, Standing::Unverified), Some(48));
-    assert_eq!(refusal(&states, 3, 5, verified(5, false)), None);
-    assert_eq!(refusal(&states, 3, 6, verified(5, false)), Some(45), "an earlier batch has to come first");
-    assert_eq!(refusal(&states, 3, 5, verified(5, true)), Some(45));
-    assert_eq!(refusal(&states, 3, 0, verified(0, true)), None);
+    assert_eq!(error_code(&states, 3, 0, Standing::Unverified), Some(48));
+    assert_eq!(error_code(&states, 3, 5, verified(5, false)), None);
+    assert_eq!(error_code(&states, 3, 6, verified(5, false)), Some(45), "an earlier batch has to come first");
+    assert_eq!(error_code(&states, 3, 5, verified(5, true)), Some(45));
+    assert_eq!(error_code(&states, 3, 0, verified(0, true)), None);
 
     states.apply(&data(0, 3, 0), None);
-    assert_eq!(refusal(&states, 3, 1, Standing::Unverified), None);
-    assert_eq!(refusal(&states, 4, 0, Standing::Unverified), Some(48), "another epoch, another transaction");
+    assert_eq!(error_code(&states, 3, 1, Standing::Unverified), None);
+    assert_eq!(
+        error_code(&states, 4, 0, Standing::Unverified),
+        Some(48),
+        "another epoch, another transaction"
+    );
 
     states.apply(&control(1, 3), COMMIT);
-    assert_eq!(refusal(&states, 3, 1, Standing::Unverified), Some(48));
-    assert_eq!(refusal(&states, 3, 0, Standing::Unverified), None, "a repeated batch writes nothing");
-    assert_eq!(refusal(&states, 2, 1, Standing::Unverified), Some(47), "the epoch is looked at first");
+    assert_eq!(error_code(&states, 3, 1, Standing::Unverified), Some(48));
+    assert_eq!(error_code(&states, 3, 0, Standing::Unverified), None, "a duplicate writes nothing");
+    assert_eq!(error_code(&states, 2, 1, Standing::Unverified), Some(47), "the epoch is checked first");
 }

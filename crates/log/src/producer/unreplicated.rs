@@ -27,9 +27,9 @@ pub(super) struct Unreplicated(Arc<VecDeque<(Offset, Offset)>>);
 impl Unreplicated {
     /// Adds a transaction whose marker is the newest.
     pub(super) fn push(&mut self, first: Offset, marker: Offset) {
-        let kept = Arc::make_mut(&mut self.0);
-        kept.truncate(kept.partition_point(|(earlier, _)| *earlier < first));
-        kept.push_back((first, marker));
+        let txns = Arc::make_mut(&mut self.0);
+        txns.truncate(txns.partition_point(|(earlier, _)| *earlier < first));
+        txns.push_back((first, marker));
     }
 
     /// The lowest first offset among the transactions whose marker is at or above the high watermark.
@@ -64,18 +64,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_earliest_begin_counts_among_those_whose_marker_is_not_replicated() {
+    fn first_offset_is_the_minimum_over_unreplicated_transactions() {
         let all = [(5, 8), (7, 10), (2, 12), (11, 14), (13, 20), (15, 21), (12, 22)];
-        let mut kept = Unreplicated::default();
+        let mut txns = Unreplicated::default();
         for (first, marker) in all {
-            kept.push(Offset(first), Offset(marker));
+            txns.push(Offset(first), Offset(marker));
         }
 
         for at in 0..25 {
             let expected = all.iter().filter(|(_, marker)| *marker >= at).map(|(first, _)| *first).min();
-            assert_eq!(kept.first_offset(Offset(at)), expected.map(Offset), "{at}");
-            kept.forget(Offset(at));
-            assert_eq!(kept.first_offset(Offset::ZERO), expected.map(Offset), "{at}");
+            assert_eq!(txns.first_offset(Offset(at)), expected.map(Offset), "{at}");
+            txns.forget(Offset(at));
+            assert_eq!(txns.first_offset(Offset::ZERO), expected.map(Offset), "{at}");
         }
     }
 }

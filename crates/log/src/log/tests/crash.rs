@@ -27,18 +27,18 @@ fn power_cut(seed: u64) {
 fn power_cut_with(seed: u64, compact: bool) {
     let mut rng = Rng::new(seed);
     let segment_bytes = 5_000 + u32::try_from(rng.below(5_000)).unwrap();
-    let mut world = World::new(small(compact, segment_bytes));
+    let mut harness = World::new(small(compact, segment_bytes));
 
     for _ in 0..2 {
         for _ in 0..10 + rng.below(50) {
-            world.apply(&Op::random(&mut rng));
+            harness.apply(&Op::random(&mut rng));
         }
-        world.lose_power(rng.next_u64());
-        world.check_after_crash();
+        harness.lose_power(rng.next_u64());
+        harness.check_after_crash();
     }
 
-    world.apply(&Op::CloseAndOpen);
-    world.check();
+    harness.apply(&Op::CloseAndOpen);
+    harness.check();
 }
 
 #[test]
@@ -90,16 +90,16 @@ fn power_cut_test_fails_if_recovery_does_not_truncate() {
 fn power_cuts_with_resume_points(seed: u64) -> usize {
     let mut rng = Rng::new(seed);
     let segment_bytes = 10_000 + u32::try_from(rng.below(40_000)).unwrap();
-    let mut world = World::new(LogConfig { flush_bytes: 1, ..small(false, segment_bytes) });
+    let mut harness = World::new(LogConfig { flush_bytes: 1, ..small(false, segment_bytes) });
 
     for _ in 0..2 {
         for _ in 0..10 + rng.below(50) {
-            world.step_with_resume_points(&mut rng);
+            harness.step_with_resume_points(&mut rng);
         }
-        world.lose_power(rng.next_u64());
-        world.check_after_crash();
+        harness.lose_power(rng.next_u64());
+        harness.check_after_crash();
     }
-    world.resumed
+    harness.resumed
 }
 
 #[test]
@@ -127,15 +127,15 @@ proptest! {
 
     #[test]
     fn any_operations_leave_the_log_equal_to_the_model(ops in prop::collection::vec(op(), 1..80), size in 5_000u32..9_000) {
-        let mut world = World::new(small(false, size));
+        let mut harness = World::new(small(false, size));
         for op in &ops {
-            world.apply(op);
+            harness.apply(op);
         }
-        world.check();
+        harness.check();
 
-        world.apply(&Op::KillAndOpen);
-        world.check();
-        world.apply(&Op::CloseAndOpen);
-        world.check();
+        harness.apply(&Op::KillAndOpen);
+        harness.check();
+        harness.apply(&Op::CloseAndOpen);
+        harness.check();
     }
 }

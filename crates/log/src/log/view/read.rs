@@ -66,8 +66,8 @@ impl LogView {
         }
 
         let limits = ReadLimits { up_to: limits.up_to.min(self.end), ..limits };
-        let has_room = limits.min_one || limits.max_bytes >= HEADER_LEN;
-        if offset >= limits.up_to || !has_room {
+        let can_fit_batch = limits.min_one || limits.max_bytes >= HEADER_LEN;
+        if offset >= limits.up_to || !can_fit_batch {
             return Ok(nothing(offset));
         }
 
@@ -115,7 +115,7 @@ impl LogView {
         files: FileAccess,
     ) -> Result<Vec<AbortedTxn>, ReadError> {
         let mut found = Vec::new();
-        let mut take = |txn: AbortedTxn| {
+        let mut collect = |txn: AbortedTxn| {
             if txn.first_offset < up_to {
                 found.push(txn);
             }
@@ -127,7 +127,7 @@ impl LogView {
             if segment.txn_index().needs_file(from) {
                 files.check()?;
             }
-            if unless_outdated(segment, segment.txn_index().walk(from, &mut take))?.is_break() {
+            if unless_outdated(segment, segment.txn_index().walk(from, &mut collect))?.is_break() {
                 break;
             }
         }
@@ -140,7 +140,7 @@ impl LogView {
 
     /// The batch that holds `offset` or the first one above it, and its segment.
     fn locate(&self, offset: Offset, files: FileAccess) -> Result<Option<(&Segment, Place)>, ReadError> {
-        if let Some(place) = self.tail.find(offset).filter(|place| place.base_offset < self.end) {
+        if let Some(place) = self.tail.find(offset).filter(|location| location.base_offset < self.end) {
             return Ok(self.active.as_ref().map(|active| (active, place)));
         }
 
@@ -160,11 +160,11 @@ impl LogView {
         }
 
         let found = match self.places.holding(base, offset) {
-            Some(place) => Some(place),
+            Some(location) => Some(location),
             None => segment.find(offset)?.as_ref().map(Place::from),
         };
 
-        found.iter().try_for_each(|place| self.check_within(segment, place))?;
+        found.iter().try_for_each(|location| self.check_within(segment, location))?;
         Ok(found)
     }
 

@@ -30,7 +30,7 @@ impl LogView {
         let mut best: Option<(TimestampMs, &Segment)> = None;
         for segment in self.segments_from(Offset::ZERO) {
             let max = unless_outdated(segment, segment.max_timestamp())?.timestamp;
-            if segment.size() > 0 && best.is_none_or(|(so_far, _)| max > so_far) {
+            if segment.size() > 0 && best.is_none_or(|(best_max, _)| max > best_max) {
                 best = Some((max, segment));
             }
         }
@@ -62,9 +62,9 @@ impl LogView {
         at: TimestampMs,
     ) -> Result<Option<TimestampOffset>, LogError> {
         let corrupt = |reason: String| LogError::Corrupt { path: segment.path().to_owned(), reason };
-        let whole =
+        let parsed =
             Batch::parse(&segment.read_batch(batch)?).map_err(|reason| corrupt(reason.to_string()))?;
-        find_record(&whole, self.start, self.config.max_decompressed_bytes, |timestamp| timestamp >= at)
+        find_record(&parsed, self.start, self.config.max_decompressed_bytes, |timestamp| timestamp >= at)
             .map_err(corrupt)
     }
 }

@@ -10,14 +10,14 @@ use ottla_wire::batch::{BatchBuilder, BatchHeader};
 pub(super) const FIRST_PRODUCER: i64 = 100;
 
 impl World {
-    pub(super) fn abort(&mut self, is_tight: bool) {
+    pub(super) fn abort(&mut self, only_marker_fits: bool) {
         let producer = FIRST_PRODUCER + self.transactions;
         let epoch = LeaderEpoch(self.epoch);
         self.transactions += 1;
 
-        let of_producer = |sequence| BatchBuilder::new(0).producer(producer, 0, sequence).transactional(true);
-        let mut data = of_producer(0);
-        let mut marker = of_producer(-1).control(true);
+        let txn_batch = |sequence| BatchBuilder::new(0).producer(producer, 0, sequence).transactional(true);
+        let mut data = txn_batch(0);
+        let mut marker = txn_batch(-1).control(true);
         data.push_at(0, NOW.0, self.key().as_deref(), Some(b"aborted"), &[]);
         marker.push_at(0, NOW.0, Some(&[0; 4]), Some(&[0; 6]), &[]);
         let data = data.build();
@@ -28,9 +28,9 @@ impl World {
         append(self.log_mut(), &data, Origin::Client).unwrap();
         self.note_appended(&data);
 
-        let room = if is_tight { u16::try_from(marker.len()).unwrap() } else { u16::MAX };
+        let free_bytes = if only_marker_fits { u16::try_from(marker.len()).unwrap() } else { u16::MAX };
         // The append fails if it rolls, which needs more space.
-        if self.while_full(room, |log| append(log, &marker, Origin::Coordinator)).is_err() {
+        if self.while_full(free_bytes, |log| append(log, &marker, Origin::Coordinator)).is_err() {
             append(self.log_mut(), &marker, Origin::Coordinator).unwrap();
         }
         self.note_appended(&marker);

@@ -140,7 +140,7 @@ impl World {
     pub(super) fn new(config: LogConfig) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(dir.path()).unwrap();
-        let mut world = Self {
+        let mut harness = Self {
             dir,
             disk,
             log: None,
@@ -155,8 +155,8 @@ impl World {
             resumed: 0,
         };
 
-        world.open(false);
-        world
+        harness.open(false);
+        harness
     }
 
     pub(super) fn log(&self) -> &Log {
@@ -171,11 +171,11 @@ impl World {
         self.dir.path().join("topic-0")
     }
 
-    fn while_full<R>(&mut self, room: u16, act: impl FnOnce(&mut Log) -> R) -> R {
-        self.disk.set_space_left(Some(usize::from(room)));
-        let done = act(self.log_mut());
+    fn while_full<R>(&mut self, free_bytes: u16, action: impl FnOnce(&mut Log) -> R) -> R {
+        self.disk.set_space_left(Some(usize::from(free_bytes)));
+        let result = action(self.log_mut());
         self.disk.set_space_left(None);
-        done
+        result
     }
 
     fn open(&mut self, clean: bool) {
@@ -213,20 +213,20 @@ impl World {
         match *op {
             Op::Append { producer, count, size, timestamp } => self.append(producer, count, size, timestamp),
             Op::Repeat { producer } => self.repeat(producer),
-            Op::AppendWhileFull { room } => self.append_while_full(usize::from(room)),
+            Op::AppendWhileFull { room: free_bytes } => self.append_while_full(usize::from(free_bytes)),
             Op::FlushBeside { count, roll } => self.flush_beside(count, roll),
-            Op::FlushWhileFull { room } => {
-                self.while_full(room, |log| log.flush(NOW)).unwrap();
+            Op::FlushWhileFull { room: free_bytes } => {
+                self.while_full(free_bytes, |log| log.flush(NOW)).unwrap();
                 self.note_flushed();
             }
-            Op::RollWhileFull { room } => {
-                let rolled = self.while_full(room, |log| log.roll(NOW));
+            Op::RollWhileFull { room: free_bytes } => {
+                let rolled = self.while_full(free_bytes, |log| log.roll(NOW));
                 assert!(rolled.is_ok() || rolled.is_err_and(|error| error.is_no_space()));
                 self.note_flushed();
             }
-            Op::KillAndOpenWhileFull { room } => {
+            Op::KillAndOpenWhileFull { room: free_bytes } => {
                 self.log = None;
-                self.disk.set_space_left(Some(usize::from(room)));
+                self.disk.set_space_left(Some(usize::from(free_bytes)));
                 let opened = self.try_open(false);
                 self.disk.set_space_left(None);
                 match opened {
@@ -235,7 +235,7 @@ impl World {
                     Err(error) => panic!("{error}"),
                 }
             }
-            Op::Abort { is_tight } => self.abort(is_tight),
+            Op::Abort { is_tight: only_marker_fits } => self.abort(only_marker_fits),
             Op::NextEpoch => self.epoch += 1,
             Op::Flush => {
                 self.log_mut().flush(NOW).unwrap();
@@ -339,18 +339,18 @@ impl World {
         self.note_flushed();
     }
 
-    fn append_while_full(&mut self, room: usize) {
+    fn append_while_full(&mut self, free_bytes: usize) {
         let mut builder = BatchBuilder::new(0);
         let value = Some(vec![7; 3_000].into());
         builder.push(Record { timestamp: NOW.0 - 1, key: self.key(), value, ..Record::default() });
 
-        self.disk.set_space_left(Some(room));
+        self.disk.set_space_left(Some(free_bytes));
         let epoch = LeaderEpoch(self.epoch);
         let end = self.end();
-        let refused = self.log_mut().append_as_leader(builder.build(), epoch, Origin::Client, NOW);
+        let result = self.log_mut().append_as_leader(builder.build(), epoch, Origin::Client, NOW);
         self.disk.set_space_left(None);
 
-        let Err(AppendError::Log(error)) = refused else { panic!("there was room: {refused:?}") };
+        let Err(AppendError::Log(error)) = result else { panic!("expected a full disk: {result:?}") };
         assert!(error.is_no_space(), "{error}");
         assert_eq!(self.log().end_offset(), end);
         self.note_flushed();
@@ -381,12 +381,12 @@ impl World {
 
         let end = self.end();
         let epoch = LeaderEpoch(self.epoch);
-        let Ok(again) = self.log_mut().append_as_leader(raw.clone(), epoch, Origin::Client, NOW) else {
-            panic!("a repeated batch was refused")
+        let Ok(retry) = self.log_mut().append_as_leader(raw.clone(), epoch, Origin::Client, NOW) else {
+            panic!("a duplicate batch was rejected")
         };
 
-        assert!(again.duplicate, "a repeated batch was written again");
-        assert_eq!(again.base_offset.0, first.base_offset);
+        assert!(retry.duplicate, "a duplicate batch was written again");
+        assert_eq!(retry.base_offset.0, first.base_offset);
         assert_eq!(self.log().end_offset(), end);
     }
 
@@ -530,7 +530,7 @@ impl World {
                     assert_eq!((actual.last_batch(), actual.epoch), (Some(last), expected.epoch));
                     assert_eq!(actual.last_timestamp, expected.last_timestamp);
                 }
-                None => assert!(last.last_offset < self.log().start_offset().0, "{expected:?} is forgotten"),
+                None => assert!(last.last_offset < self.log().start_offset().0, "{expected:?} is missing"),
             }
         }
         assert!(entries.len() <= model.len());

@@ -14,19 +14,19 @@ impl World {
         let back = u16::try_from(rng.below(12)).unwrap();
         match rng.below(30) {
             0..=3 => self.write_resume_point(|_| ()),
-            4 => self.write_resume_point(|world| world.append(Some(0), 2, 400, back)),
-            5 if rng.one_in(3) => self.write_resume_point(|world| world.apply(&Op::Roll)),
-            5 => self.write_resume_point(|world| world.truncate(back)),
+            4 => self.write_resume_point(|harness| harness.append(Some(0), 2, 400, back)),
+            5 if rng.one_in(3) => self.write_resume_point(|harness| harness.apply(&Op::Roll)),
+            5 => self.write_resume_point(|harness| harness.truncate(back)),
             6 => {
                 self.disk.set_space_left(Some(rng.below(300)));
                 self.write_resume_point(|_| ());
                 self.disk.set_space_left(None);
             }
             7 => self.lose_power_during_resume_point(rng),
-            8 => self.as_older_release(|world| world.truncate_and_fetch_again(back)),
-            9 => self.as_older_release(|world| {
-                world.truncate(back);
-                (0..6).for_each(|_| world.apply(&Op::random(rng)));
+            8 => self.as_older_release(|harness| harness.truncate_and_fetch_again(back)),
+            9 => self.as_older_release(|harness| {
+                harness.truncate(back);
+                (0..6).for_each(|_| harness.apply(&Op::random(rng)));
             }),
             10 => self.apply(&Op::KillAndOpen),
             _ => self.apply(&Op::random(rng)),
@@ -109,9 +109,9 @@ impl World {
         assert_eq!(log.active_producers(), full.active_producers());
         for (ours, theirs) in log.producers.entries().into_iter().zip(full.producers.entries()) {
             // The earlier batches of a producer from a snapshot are looked up on demand.
-            let is_abridged = [log, full].iter().any(|log| log.producers.is_abridged(ours.producer_id));
+            let is_partial = [log, full].iter().any(|log| log.producers.is_abridged(ours.producer_id));
             assert_eq!(ours.last_batch(), theirs.last_batch());
-            assert!(is_abridged || ours == theirs, "{ours:?} differs from {theirs:?}");
+            assert!(is_partial || ours == theirs, "{ours:?} differs from {theirs:?}");
         }
 
         self.resumed += usize::from(log.resume.offset.is_some());

@@ -1,5 +1,5 @@
-//! InitProducerId (22): gives a producer its id and epoch. One with a transactional id fences its
-//! predecessor.
+//! InitProducerId (22): assigns a producer ID and epoch. A transactional producer also fences its previous
+//! instance.
 
 use std::sync::Arc;
 
@@ -11,10 +11,10 @@ use ottla_wire::{ErrorCode, Str};
 use super::{RequestContext, transactions};
 use crate::broker::Broker;
 
-/// From this version on, clients know PRODUCER_FENCED.
+/// The first version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
 
-/// Answers with the producer's id and epoch.
+/// Responds with the producer's ID and epoch.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -38,6 +38,7 @@ async fn init(
     request: &InitProducerIdRequest,
 ) -> Result<Producer, ErrorCode> {
     authorise(broker, context, request.transactional_id.as_ref())?;
+
     let known = match (request.producer_id, request.producer_epoch) {
         (-1, -1) => None,
         (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
@@ -46,10 +47,12 @@ async fn init(
     let Some(id) = &request.transactional_id else {
         return Ok(Producer { id: transactions::fresh_producer_id(broker).await?, epoch: 0 });
     };
+
     let timeout_ms = request.transaction_timeout_ms;
     if !id.is_empty() && !(1..=broker.config.transaction_coordinator.max_timeout_ms).contains(&timeout_ms) {
         return Err(ErrorCode::InvalidTransactionTimeout);
     }
+
     transactions::decide_with_producer_id(broker, id, move |transactions, id, fresh, turn| {
         transactions.init(id, timeout_ms, known, fresh, turn)
     })
@@ -60,7 +63,8 @@ fn authorise(broker: &Broker, context: &RequestContext, id: Option<&Str>) -> Res
     if let Some(id) = id {
         return transactions::authorise(broker, context, id);
     }
-    // Who may write to any topic may do so idempotently (KIP-679).
+
+    // `Write` on any topic implies permission to write idempotently (KIP-679).
     let allowed = broker.allows_everywhere(context, Operation::IdempotentWrite)
         || broker.allows_some(context, Operation::Write, ResourceType::Topic);
     if allowed { Ok(()) } else { Err(ErrorCode::ClusterAuthorizationFailed) }

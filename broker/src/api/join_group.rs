@@ -21,7 +21,7 @@ const NULLABLE_PROTOCOL: i16 = 7;
 /// From this version on, a leader can be told to skip the assignment.
 const SKIP_ASSIGNMENT: i16 = 9;
 
-/// Adds a member to a group. The answer waits until the other members have joined, too.
+/// Adds a member to a group. The response is delayed until the other members have joined, too.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -38,6 +38,7 @@ pub async fn handle(
     let Ok(unique) = random_uuid() else {
         return refusal(context, member_id, ErrorCode::UnknownServerError);
     };
+
     context.lifetime.note_join(&group);
     let id = group.clone();
     let join = join(context, &request, unique);
@@ -53,6 +54,7 @@ fn join(context: &RequestContext, request: &JoinGroupRequest, unique: Uuid) -> J
     let instance_id = request.group_instance_id.as_ref().map(owned);
     let named_after = instance_id.as_ref().unwrap_or(&client_id);
     let has_rebalance_timeout = context.api_version > 0;
+
     Join {
         member_id: owned(&request.member_id),
         fresh_member_id: format!("{named_after}-{}", hyphenated(unique)).into(),
@@ -73,7 +75,7 @@ fn join(context: &RequestContext, request: &JoinGroupRequest, unique: Uuid) -> J
     }
 }
 
-/// The id as UUIDs are usually written.
+/// Formats a UUID in the standard hyphenated form.
 fn hyphenated(id: Uuid) -> String {
     let mut text = String::with_capacity(36);
     for (index, byte) in id.as_bytes().iter().enumerate() {
@@ -85,8 +87,8 @@ fn hyphenated(id: Uuid) -> String {
     text
 }
 
-/// Copies the protocols, so that they outlive the request's frame. If a name is repeated, its first entry
-/// counts.
+/// Copies the protocols, so that they outlive the request's frame. For a duplicate name, the first entry
+/// wins.
 fn protocols(offered: &[JoinGroupRequestProtocol]) -> Vec<Protocol> {
     let mut protocols: Vec<Protocol> = Vec::new();
     for protocol in offered {
@@ -105,6 +107,7 @@ fn response(context: &RequestContext, joined: Joined) -> JoinGroupResponse {
         metadata: member.metadata,
         ..Default::default()
     };
+
     JoinGroupResponse {
         generation_id: joined.generation,
         protocol_type: joined.protocol_type,

@@ -50,6 +50,7 @@ async fn leave(
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
+
     let leaving = members.iter().map(|member| Leaving {
         member_id: owned(&member.member_id),
         instance_id: member.group_instance_id.as_ref().map(owned),

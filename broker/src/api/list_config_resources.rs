@@ -1,5 +1,5 @@
-//! ListConfigResources (74): the resources that have configs, by type (KIP-1142). Version 0 lists client
-//! metrics alone.
+//! ListConfigResources (74): the resources that have configs, by type (KIP-1142). Version 0 lists only client
+//! metrics subscriptions.
 
 use std::sync::Arc;
 
@@ -24,11 +24,13 @@ pub async fn handle(
     if !broker.allows(context, Operation::DescribeConfigs, Resource::Cluster) {
         return refused(ErrorCode::ClusterAuthorizationFailed);
     }
+
     let known: &[i8] = if context.api_version == 0 { &[CLIENT_METRICS] } else { &KINDS };
     let asked = &request.resource_types;
     if asked.iter().any(|kind| !known.contains(kind)) {
         return refused(ErrorCode::UnsupportedVersion);
     }
+
     let wanted = known.iter().filter(|kind| asked.is_empty() || asked.contains(kind));
     let config_resources = wanted.flat_map(|kind| of_kind(broker, context, *kind)).collect();
     ListConfigResourcesResponse { config_resources, ..Default::default() }
@@ -50,6 +52,7 @@ fn of_kind(broker: &Broker, context: &RequestContext, kind: i8) -> Vec<ConfigRes
             of_kind.map(|(resource, _)| resource.name.clone()).collect()
         }
     };
+
     let row = |resource_name| ConfigResource { resource_name, resource_type: kind, ..Default::default() };
     names.into_iter().map(row).collect()
 }

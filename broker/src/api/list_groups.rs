@@ -20,6 +20,7 @@ pub async fn handle(
     let visible = |group: &shard::ListedGroup| {
         sees_all || broker.would_allow(context, Operation::Describe, Resource::Group(&group.id))
     };
+
     let filter = Arc::new(filter(&request));
     match broker.groups.list(move |shard, turn| shard.list(&filter, turn)).await {
         Ok(groups) => ListGroupsResponse {

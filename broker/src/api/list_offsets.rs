@@ -1,4 +1,4 @@
-//! ListOffsets (2): finds offsets by timestamp, and special ones such as the first and the last.
+//! ListOffsets (2): looks up offsets by timestamp, and special offsets such as the earliest and the latest.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::partition::{Isolation, Partition, PartitionError};
 
-/// The negative timestamps that have a meaning, and the versions that know them.
+/// The special negative timestamps, and the versions that support them.
 mod special {
     pub(super) const LATEST: i64 = -1;
     pub(super) const EARLIEST: i64 = -2;
@@ -37,16 +37,16 @@ mod special {
     }
 }
 
-/// How many partitions of a request are searched at once.
+/// The number of a request's partitions that are searched concurrently.
 const AT_ONCE: usize = 8;
 /// The replica id of consumers.
 const CONSUMER: i32 = -1;
 /// The replica id of tools that read any replica, up to its log end.
 const DEBUGGING_CONSUMER: i32 = -2;
-/// From this version on, clients know OFFSET_NOT_AVAILABLE.
+/// The first version that supports OFFSET_NOT_AVAILABLE.
 const NOT_AVAILABLE_FROM: i16 = 5;
 
-/// The leader epoch in a request whose client knows none.
+/// The leader epoch that a client sends if it has none.
 const NO_EPOCH: i32 = -1;
 
 /// Timestamp, offset and leader epoch; -1 where there is none.
@@ -69,6 +69,7 @@ pub async fn handle(
     let repeated = repeated(&request);
     let is_known = matches!(request.isolation_level, 0 | 1);
     let deadline = remote_deadline(broker, &request);
+
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
     for topic in distinct(request.topics) {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -79,6 +80,7 @@ pub async fn handle(
                 } else {
                     look_up(broker, context, &topic.name, asked, (isolation, from_any), deadline).await
                 };
+
                 // Older clients have no field for the epoch.
                 let known =
                     |(at, offset, epoch)| (at, offset, if context.api_version >= 4 { epoch } else { -1 });
@@ -88,17 +90,18 @@ pub async fn handle(
         }
         topics.push(ListOffsetsTopicResponse { name: topic.name, partitions, ..Default::default() });
     }
+
     ListOffsetsResponse { topics, ..Default::default() }
 }
 
-/// When searches in tiered storage time out (KIP-1075).
+/// The deadline for searches in tiered storage (KIP-1075).
 fn remote_deadline(broker: &Broker, request: &ListOffsetsRequest) -> Option<Instant> {
     let default = broker.tiering.as_ref()?.config().list_offsets_timeout;
     let own = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
     Instant::now().checked_add(own.map_or(default, Duration::from_millis))
 }
 
-/// Each topic and each of its partitions once. Topics without partitions are left out.
+/// Merges duplicate topics and partitions, and drops topics without partitions.
 fn distinct(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
     let mut places: HashMap<Str, usize> = HashMap::with_capacity(topics.len());
     let mut distinct: Vec<ListOffsetsTopic> = Vec::with_capacity(topics.len());
@@ -109,6 +112,7 @@ fn distinct(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
         if topic.partitions.is_empty() {
             continue;
         }
+
         let place = *places.entry(name).or_insert(distinct.len());
         match distinct.get_mut(place) {
             Some(first) => first.partitions.extend(topic.partitions),
@@ -137,6 +141,7 @@ async fn look_up(
     if !broker.allows(context, Operation::Describe, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
+
     let index = asked.partition_index;
     let partition = broker.find_partition(topic, index)?;
     if !special::is_known(asked.timestamp, context.api_version) {
@@ -145,9 +150,11 @@ async fn look_up(
     if asked.current_leader_epoch < NO_EPOCH {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
+
     let known = asked.current_leader_epoch;
     let checked = if from_any { partition.check_replica(known) } else { partition.check_leader(known) };
     checked.and_then(|()| partition.reader().map(drop)).map_err(|error| error.code())?;
+
     let timestamp = asked.timestamp;
     let unsettled = unsettled(&partition, context, isolation);
     match timestamp {
@@ -168,7 +175,7 @@ async fn look_up(
                 }
                 None => search.await?,
             };
-            // The offset may lie between this leader's high watermark and the former leader's.
+            // The offset may be between this leader's high watermark and the previous leader's.
             if found == NOTHING {
                 unsettled?;
             }
@@ -177,12 +184,13 @@ async fn look_up(
     }
 }
 
-/// An error while this new leader's high watermark may be behind the one that clients saw from the former
-/// leader (KIP-207).
+/// Fails while a new leader's high watermark may be behind the one that clients saw from the previous leader
+/// (KIP-207).
 fn unsettled(partition: &Partition, context: &RequestContext, isolation: Isolation) -> Result<(), ErrorCode> {
     if isolation == Isolation::LogEnd || partition.is_settled() {
         return Ok(());
     }
+
     let is_known = context.api_version >= NOT_AVAILABLE_FROM;
     Err(if is_known { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable })
 }
@@ -196,6 +204,7 @@ fn tiered(partition: &Partition, timestamp: i64, isolation: Isolation) -> Result
     if partition.is_tiered() != Some(true) {
         return Ok(NOTHING);
     }
+
     let highest = match partition.highest_remote_offset() {
         Err(PartitionError::RemoteNotReady) => None,
         highest => highest?,
@@ -204,6 +213,7 @@ fn tiered(partition: &Partition, timestamp: i64, isolation: Isolation) -> Result
     let pending =
         highest.map(|it| it.plus(1).max(start)).or(Some(start).filter(|it| !partition.is_remote(*it)));
     let offset = if timestamp == special::LATEST_TIERED { highest } else { pending };
+
     Ok(offset
         .filter(|it| it.0 < end_for(partition, isolation))
         .map_or(NOTHING, |offset| at(partition, offset)))

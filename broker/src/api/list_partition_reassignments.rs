@@ -8,7 +8,7 @@ use ottla_wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReass
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// Answers those who may describe the cluster.
+/// Requires `Describe` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -24,7 +24,6 @@ pub(crate) async fn decide(
     refused(&request, &TopicError::from(code))
 }
 
-/// The response if the request is refused.
 pub(crate) fn refused(
     _: &ListPartitionReassignmentsRequest,
     error: &TopicError,

@@ -13,7 +13,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::config::re2::Pattern;
 
-/// States that Kafka knows by name, and in which no id is ever listed here.
+/// Kafka states that are valid in a filter, but that Ottla never reports.
 const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
 /// Lists the ids that pass all filters of the request.
@@ -28,6 +28,7 @@ pub async fn handle(
     let visible = |it: &Listed| {
         broker.would_allow(context, Operation::Describe, Resource::TransactionalId(&it.transactional_id))
     };
+
     match list(broker, &request).await {
         Ok(listed) => ListTransactionsResponse {
             unknown_state_filters: unknown.into_iter().collect(),
@@ -47,6 +48,7 @@ async fn list(broker: &Broker, request: &ListTransactionsRequest) -> Result<Vec<
         .map(|state| (request.state_filters.is_empty() || is_asked(state)).then_some(state));
     let producers: Arc<BTreeSet<i64>> = Arc::new(request.producer_id_filters.iter().copied().collect());
     let longer_than = request.duration_filter;
+
     let listed = broker.transactions.list(move |transactions, turn| {
         let passes = |(_, it): &(&Str, &Transaction)| {
             states.contains(&Some(it.state))
@@ -55,6 +57,7 @@ async fn list(broker: &Broker, request: &ListTransactionsRequest) -> Result<Vec<
         };
         transactions.list(turn).filter(passes).map(row).collect()
     });
+
     let mut listed = listed.await?;
     listed.retain(|it| pattern.as_ref().is_none_or(|pattern| pattern.matches(&it.transactional_id)));
     Ok(listed)

@@ -18,10 +18,9 @@ use super::{RequestContext, auto_create, operations};
 use crate::broker::Broker;
 use crate::partition;
 
-/// From this version on, clients may ask for topics by id. The field exists from version 10 on.
+/// From this version on, clients may request topics by ID. The field exists from version 10 on.
 const IDS_FROM: i16 = 12;
 
-/// The topics that a request asks for.
 enum RequestedTopics {
     All,
     Names(BTreeSet<Str>),
@@ -35,6 +34,7 @@ impl RequestedTopics {
         if topics.is_empty() && version == 0 {
             return Ok(Self::All);
         }
+
         let ids: BTreeSet<_> = topics.iter().map(|t| t.topic_id).filter(|id| *id != Uuid::ZERO).collect();
         if !ids.is_empty() && version >= IDS_FROM {
             return Ok(Self::Ids(ids));
@@ -46,7 +46,7 @@ impl RequestedTopics {
     }
 }
 
-/// Answers from the metadata image. Creates missing topics first.
+/// Auto-creates missing topics, and responds from the metadata image.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -56,6 +56,7 @@ pub async fn handle(
         Ok(asked) => asked,
         Err(error) => return refused(&request, error),
     };
+
     broker.departed.until_probed().await;
     let mut image = broker.image();
     let mut refused = Vec::new();
@@ -67,6 +68,7 @@ pub async fn handle(
             image = broker.image();
         }
     }
+
     let view =
         View { broker, context, image: &image, with_operations: request.include_topic_authorized_operations };
     MetadataResponse {
@@ -83,7 +85,7 @@ pub async fn handle(
     }
 }
 
-/// Refuses a request as Kafka does: each topic has the error, and there are no brokers.
+/// Fails the request as Kafka does: each topic has the error, and there are no brokers.
 fn refused(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
     let row = |topic: &MetadataRequestTopic| MetadataResponseTopic {
         error_code: error.code(),
@@ -112,7 +114,7 @@ fn missing(
     names.iter().filter(is_missing).cloned().collect()
 }
 
-/// What one request gets to see of the cluster.
+/// The cluster metadata as seen by one request's principal and listener.
 struct View<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
@@ -121,7 +123,7 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    /// The brokers with an address on the client's listener that serve, or were fenced a moment ago.
+    /// The brokers on the client's listener that are unfenced, or were fenced very recently.
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
         let now = Instant::now();
         let all = self.image.cluster.brokers.values();
@@ -157,6 +159,7 @@ impl View<'_> {
         if !self.may_describe(name) {
             return failed(Some(name.clone()), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed);
         }
+
         match self.image.topics.by_name(name) {
             Some(topic) => self.topic(topic),
             None => {
@@ -192,7 +195,7 @@ impl View<'_> {
         }
     }
 
-    /// The authorised operations of a topic, which need not exist.
+    /// The authorized operations on a topic, which need not exist.
     fn operations(&self, topic: &str) -> i32 {
         if self.with_operations {
             operations::of_topic(self.broker, self.context, topic)
@@ -210,6 +213,7 @@ impl View<'_> {
             (true, false) if self.context.api_version >= 6 => ErrorCode::ListenerNotFound,
             _ => ErrorCode::LeaderNotAvailable,
         };
+
         let mut row = MetadataResponsePartition {
             error_code: error.code(),
             partition_index: index,
@@ -237,7 +241,7 @@ fn omit_offline_replicas(row: &mut MetadataResponsePartition) {
     }
 }
 
-/// The replicas whose brokers do not serve on the client's listener.
+/// The replicas whose brokers are fenced, unregistered, or without the client's listener.
 pub(super) fn offline(image: &MetadataImage, context: &RequestContext, state: &PartitionImage) -> Vec<i32> {
     let serves = |id: &i32| {
         let broker = image.broker(*id).filter(|broker| !broker.fenced);

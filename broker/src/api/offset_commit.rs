@@ -20,8 +20,8 @@ const TOPIC_IDS: i16 = 10;
 /// From this version on, there is an error for an unknown group.
 const GROUP_ID_NOT_FOUND: i16 = 9;
 
-/// A partition in the request: the index of its topic there, and its outcome. The coordinator decides about
-/// those that have none yet.
+/// A partition of the request, with the index of its topic in the request. The outcome is `None` until the
+/// coordinator has responded.
 struct Entry {
     topic: usize,
     partition: i32,
@@ -59,7 +59,8 @@ async fn write_offsets(
     result
 }
 
-/// Has the offsets written whose partitions exist and are allowed. `write` gives their outcomes, in order.
+/// Commits the offsets of the partitions that exist and are authorized. `write` returns their outcomes in
+/// order.
 pub(super) async fn examine_and_write<W: Future<Output = Result<Vec<ErrorCode>, ErrorCode>>>(
     broker: &Broker,
     context: &RequestContext,
@@ -70,11 +71,13 @@ pub(super) async fn examine_and_write<W: Future<Output = Result<Vec<ErrorCode>, 
     if !broker.allows(context, Operation::Read, Resource::Group(&request.group_id)) {
         return refused(&request, ErrorCode::GroupAuthorizationFailed);
     }
+
     let image = broker.image();
     let find = |topic: &OffsetCommitRequestTopic| find_topic(broker, context, &image, topic, by_id);
     // A topic that exists but has no partitions in the request is not in the response.
     request.topics.retain(|topic| !topic.partitions.is_empty() || find(topic).is_err());
     let (mut entries, accepted) = examine(&image, &request, find);
+
     let count = accepted.len();
     if count > 0 {
         let fates =
@@ -83,10 +86,11 @@ pub(super) async fn examine_and_write<W: Future<Output = Result<Vec<ErrorCode>, 
             entry.fate = Some(fate);
         }
     }
+
     respond(&request, &entries)
 }
 
-/// Checks which partitions exist and are allowed. Returns those for the coordinator separately.
+/// Checks that each partition exists and is authorized. Also returns the valid ones, for the coordinator.
 fn examine(
     image: &MetadataImage,
     request: &OffsetCommitRequest,
@@ -115,6 +119,7 @@ fn examine(
             entries.push(Entry { topic: index, partition: partition.partition_index, fate });
         }
     }
+
     (entries, accepted)
 }
 
@@ -134,6 +139,7 @@ fn find_topic(
     if !broker.allows(context, Operation::Read, Resource::Topic(name)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
+
     let found = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     Ok((found.name.clone(), found.id))
 }
@@ -179,6 +185,7 @@ fn respond(request: &OffsetCommitRequest, entries: &[Entry]) -> OffsetCommitResp
             ..Default::default()
         }
     };
+
     let topics = request.topics.iter().enumerate().map(topic).collect();
     OffsetCommitResponse { topics, ..Default::default() }
 }

@@ -38,10 +38,12 @@ async fn delete(
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
+
     let (mut topics, partitions) = examine(broker, context, request);
     let id = group.clone();
     let fates =
         broker.groups.decide(&group, move |shard, turn| shard.delete_offsets(&id, &partitions, turn)).await?;
+
     let undecided = topics
         .iter_mut()
         .flat_map(|topic| &mut topic.partitions)
@@ -52,7 +54,7 @@ async fn delete(
     Ok(topics)
 }
 
-/// The response so far, and the partitions without an error, about which the coordinator decides.
+/// Returns the preliminary response, and the valid partitions to pass to the coordinator.
 fn examine(
     broker: &Broker,
     context: &RequestContext,
@@ -76,6 +78,7 @@ fn examine(
         };
         topics.push(response(topic, judge));
     }
+
     (topics, accepted)
 }
 

@@ -41,6 +41,7 @@ pub async fn handle(
         let groups = request.groups.iter().map(|group| fetch_group(broker, context, group, stable));
         return OffsetFetchResponse { groups: join_all(groups).await, ..Default::default() };
     }
+
     let group = only_group(request);
     let fetched = fetch_group(broker, context, &group, stable).await;
     single_response(context, &group, fetched)
@@ -74,6 +75,7 @@ async fn fetch_topics(
     let found: Vec<_> = topics.iter().map(|topic| find_topic(broker, context, &image, topic)).collect();
     let wanted = found.iter().flatten().cloned().collect();
     let mut fetched = ask(broker, context, request, Some(wanted), require_stable).await?.into_iter();
+
     let mut responses = Vec::with_capacity(topics.len());
     let mut refused = Vec::new();
     for (topic, found) in topics.iter().zip(found) {
@@ -82,6 +84,7 @@ async fn fetch_topics(
             Err(error) => refused.push(refused_topic(topic, error)),
         }
     }
+
     // As in Kafka, topics with an error come last.
     responses.append(&mut refused);
     Ok(responses)
@@ -94,12 +97,13 @@ async fn fetch_all(
     require_stable: bool,
 ) -> Result<Vec<OffsetFetchResponseTopics>, ErrorCode> {
     let fetched = ask(broker, context, request, None, require_stable).await?;
+
     let image = broker.image();
     let visible =
         |topic: &FetchedTopic| broker.allows(context, Operation::Describe, Resource::Topic(&topic.name));
     let identified = |topic: FetchedTopic| {
         let topic_id = image.topics.by_name(&topic.name).map_or(Uuid::ZERO, |topic| topic.id);
-        // A client of these versions knows topics only by id.
+        // These versions identify topics only by ID, so a deleted topic cannot be returned.
         let named = context.api_version < TOPIC_IDS || topic_id != Uuid::ZERO;
         named.then(|| answer(context, topic_id, topic))
     };
@@ -116,15 +120,17 @@ async fn ask(
     if !broker.allows(context, Operation::Describe, Resource::Group(&request.group_id)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
+
     let group = owned(&request.group_id);
     let member_id = request.member_id.as_ref().map(owned);
     let member_epoch = request.member_epoch;
     let fetch = Fetch { group: group.clone(), member_id, member_epoch, topics, require_stable };
+
     let log = require_stable.then(|| broker.groups.log_of(&group));
     let fetched = broker.groups.ask(&group, move |shard, turn, reply| shard.fetch(&fetch, reply, turn));
     let fetched = broker.groups.until_handover(&group, fetched).await?;
     if let Some(log) = log {
-        // With an old offset, an application would process again what it has committed.
+        // A stale offset from a deposed coordinator would make the application reprocess committed records.
         broker.leadership_check.confirm(log).await?;
     }
     Ok(fetched)
@@ -146,6 +152,7 @@ fn find_topic(
     if !broker.allows(context, Operation::Describe, Resource::Topic(name)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
+
     let topic_id = found.map_or(Uuid::ZERO, |found| found.id);
     Ok(WantedTopic { name: name.clone(), topic_id, partitions: topic.partition_indexes.clone() })
 }
@@ -218,6 +225,7 @@ fn single_response(
         let error = ErrorCode::try_from(fetched.error_code).unwrap_or(ErrorCode::UnknownServerError);
         fetched.topics = request.topics.iter().flatten().map(|topic| refused_topic(topic, error)).collect();
     }
+
     let partition = |partition: OffsetFetchResponsePartitions| OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
         committed_offset: partition.committed_offset,
@@ -231,6 +239,7 @@ fn single_response(
         partitions: topic.partitions.into_iter().map(partition).collect(),
         ..Default::default()
     };
+
     OffsetFetchResponse {
         topics: fetched.topics.into_iter().map(topic).collect(),
         error_code: fetched.error_code,

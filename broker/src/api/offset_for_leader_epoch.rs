@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch (23): where leader epochs end. It shows consumers and replicas where their data
-//! diverges from the leader's log (KIP-101, KIP-320).
+//! OffsetForLeaderEpoch (23): the end offsets of leader epochs. Consumers and followers use them to find
+//! where their data diverges from the leader's log (KIP-101, KIP-320).
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::partition::Partition;
 
-/// The answer for an unknown epoch.
+/// The result for an unknown epoch.
 const UNDEFINED: (i32, i64) = (-1, -1);
 
 /// Looks up each partition.
@@ -29,7 +29,7 @@ pub async fn handle(
     answer(request, allows, |topic, index| broker.find_partition(topic, index))
 }
 
-/// Answers from the partitions that `find` returns.
+/// Builds the response from the partitions that `find` returns.
 pub(crate) fn answer(
     request: OffsetForLeaderEpochRequest,
     allows: impl Fn(&Str) -> bool,
@@ -49,6 +49,7 @@ pub(crate) fn answer(
         let partitions = topic.partitions.iter().map(look_up).collect();
         topics.push(OffsetForLeaderTopicResult { topic: topic.topic, partitions, ..Default::default() });
     }
+
     OffsetForLeaderEpochResponse { topics, ..Default::default() }
 }
 
@@ -57,6 +58,7 @@ fn look_up(partition: &Partition, asked: &OffsetForLeaderPartition) -> Result<(i
         return Err(ErrorCode::KafkaStorageError);
     }
     partition.check_leader(asked.current_leader_epoch).map_err(|error| error.code())?;
+
     let known = Some(asked.leader_epoch).filter(|epoch| *epoch != UNDEFINED.0);
     let reader = partition.reader().map_err(|error| error.code())?;
     let end = known.and_then(|epoch| reader.end_offset_for_epoch(LeaderEpoch(epoch)));

@@ -1,4 +1,4 @@
-//! PushTelemetry (72): a client's own metrics, which `/metrics` then shows (KIP-714).
+//! PushTelemetry (72): receives a client's metrics, which `/metrics` then exposes (KIP-714).
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use crate::broker::Broker;
 use crate::client_metrics::otlp::{self, OtlpError, Sample};
 use crate::client_metrics::{Demand, Report};
 
-/// Keeps the metrics that a subscription asks for. Without one, nothing is even decompressed.
+/// Stores the metrics that match a subscription. Without a subscription, the payload is not even
+/// decompressed.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -37,6 +38,7 @@ async fn take(
     if u128::from_be_bytes(*instance.as_bytes()) <= 1 {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let demand = demand(broker, context, instance);
     let codec = admit(broker, context, &demand, &request)?;
     let most = usize::try_from(broker.config.network.max_telemetry_bytes).unwrap_or_default();
@@ -46,14 +48,16 @@ async fn take(
     if metrics.is_empty() || demand.prefixes.is_empty() {
         return Ok(());
     }
+
     let read = blocking::pushed_metrics(move || Ok((read(codec, &metrics, most, &demand)?, demand))).await;
     let (samples, demand) = read.unwrap_or(Err(ErrorCode::UnknownServerError))?;
+
     let report = Report { instance, client_id: context.client().into(), samples };
     broker.client_metrics.instances.lock().keep(&context.lifetime, &demand, report, clock::monotonic());
     Ok(())
 }
 
-/// Checks that the push is in time and follows the subscription. Returns its codec.
+/// Checks the push interval and the subscription ID, and returns the compression codec.
 fn admit(
     broker: &Broker,
     context: &RequestContext,
@@ -63,6 +67,7 @@ fn admit(
     let mut instances = broker.client_metrics.instances.lock();
     let now = clock::monotonic();
     instances.push(&context.lifetime, demand, request.terminating, now)?;
+
     let codec = Compression::try_from(request.compression_type.cast_unsigned()).ok();
     let codec = match request.subscription_id == demand.id() {
         true => codec.ok_or(ErrorCode::UnsupportedCompressionType),

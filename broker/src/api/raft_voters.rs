@@ -11,7 +11,7 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// Adds a voter for those who may alter the cluster.
+/// Adds a voter. Requires `Alter` on the cluster.
 pub(crate) async fn add(
     node: &NodeContext,
     context: &RequestContext,
@@ -20,6 +20,7 @@ pub(crate) async fn add(
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
         return not_added(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
+
     match node.controller.quorum_request(QuorumRequest::AddRaftVoter(request.clone())).await {
         Ok(QuorumResponse::AddRaftVoter(response)) => {
             let error_message = reason(response.error_code, response.error_message);
@@ -29,7 +30,7 @@ pub(crate) async fn add(
     }
 }
 
-/// Removes a voter for those who may alter the cluster.
+/// Removes a voter. Requires `Alter` on the cluster.
 pub(crate) async fn remove(
     node: &NodeContext,
     context: &RequestContext,
@@ -38,6 +39,7 @@ pub(crate) async fn remove(
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
         return not_removed(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
+
     match node.controller.quorum_request(QuorumRequest::RemoveRaftVoter(request.clone())).await {
         Ok(QuorumResponse::RemoveRaftVoter(response)) => {
             let error_message = reason(response.error_code, response.error_message);
@@ -47,7 +49,6 @@ pub(crate) async fn remove(
     }
 }
 
-/// The response if no voter is added.
 pub(crate) fn not_added(_: &AddRaftVoterRequest, error: &TopicError) -> AddRaftVoterResponse {
     AddRaftVoterResponse {
         error_code: error.code.code(),
@@ -56,7 +57,6 @@ pub(crate) fn not_added(_: &AddRaftVoterRequest, error: &TopicError) -> AddRaftV
     }
 }
 
-/// The response if no voter is removed.
 pub(crate) fn not_removed(_: &RemoveRaftVoterRequest, error: &TopicError) -> RemoveRaftVoterResponse {
     RemoveRaftVoterResponse {
         error_code: error.code.code(),
@@ -65,14 +65,14 @@ pub(crate) fn not_removed(_: &RemoveRaftVoterRequest, error: &TopicError) -> Rem
     }
 }
 
-/// The error message of a response: the given one, or what the code means. `None` without an error.
+/// Returns `message`, or the error code's default message if that is empty. `None` if there is no error.
 fn reason(code: i16, given: Option<Str>) -> Option<Str> {
     let code = ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError);
     let meaning = || Str::from(code.to_string());
     (code != ErrorCode::None).then(|| given.filter(|given| !given.is_empty()).unwrap_or_else(meaning))
 }
 
-/// The error for a request to which the quorum gave no response of its kind.
+/// The error for a quorum call that failed or returned the wrong response type.
 fn unanswered(reason: Option<ControllerError>) -> TopicError {
     TopicError::from(reason.map_or(ErrorCode::UnknownServerError, |reason| reason.code()))
 }

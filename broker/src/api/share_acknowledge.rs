@@ -1,4 +1,4 @@
-//! ShareAcknowledge (79): a member of a share group says what came of the records that it holds.
+//! ShareAcknowledge (79): a member of a share group acknowledges the records that it has acquired.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use super::share_sessions::{Topics, acknowledge, hint, identify, message, rows_b
 use crate::broker::Broker;
 use crate::share_leader::{CLOSING_EPOCH, OPENING_EPOCH};
 
-/// From this version on, the answer says how long a renewed lock lasts (KIP-1222).
+/// From this version on, the response includes the acquisition lock timeout, for renewals (KIP-1222).
 const RENEWALS_FROM: i16 = 2;
 
-/// Answers when the acknowledgements are stored.
+/// Responds once the acknowledgements are stored.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     serve(broker, context, request)
         .await
@@ -36,12 +36,14 @@ async fn serve(
     if epoch == OPENING_EPOCH {
         return Err(ErrorCode::InvalidShareSessionEpoch);
     }
+
     let session = broker.sharing.sessions.resume(group, member, epoch)?;
     let limits = broker.sharing.limits(group);
     let stored = acknowledge(Topics::new(broker, context), &session, sent, (&limits, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
         broker.sharing.close(&session);
     }
+
     let acquisition_lock_timeout_ms = if context.api_version >= RENEWALS_FROM { limits.lock_ms } else { 0 };
     Ok(Response { acquisition_lock_timeout_ms, ..response(broker, context, stored.await) })
 }
@@ -69,9 +71,11 @@ fn response(
             },
         )
     };
+
     let topic =
         |(topic_id, partitions)| ShareAcknowledgeTopicResponse { topic_id, partitions, ..Default::default() };
     let responses = rows_by_topic(outcomes.into_iter().map(row)).into_iter().map(topic).collect();
+
     let node = |(node_id, HintedNode { host, port, rack })| NodeEndpoint {
         node_id,
         host,

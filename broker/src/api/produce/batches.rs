@@ -1,4 +1,4 @@
-//! The batches of a produce request: each with its partition, or with the reason why it is not appended.
+//! The batches of a produce request, each resolved to its partition or to an error.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ const ZSTD_FROM: i16 = 7;
 /// The client id of tools, which may write to internal topics.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// What a produce request wants appended.
+/// The batches to append for one produce request.
 pub(super) struct Batches {
     acks: Option<RequiredAcks>,
     timeout: Duration,
@@ -51,7 +51,7 @@ pub(super) struct Batch {
     pub(super) due: Result<Due, Failure>,
 }
 
-/// Records that nothing has refused so far.
+/// A batch that has passed all checks so far.
 #[derive(Clone)]
 pub(super) struct Due {
     pub(super) partition: Arc<Partition>,
@@ -70,7 +70,8 @@ enum AppendProgress {
 }
 
 impl Batches {
-    /// Finds the partitions, and checks what needs no log. `refused` is an error for all of them.
+    /// Resolves the partitions, and runs the checks that need no log access. `request_error` fails all
+    /// batches.
     pub(super) fn of(
         broker: &Broker,
         context: &RequestContext,
@@ -84,6 +85,7 @@ impl Batches {
             _ => None,
         };
         let of_all = refused.map_or(acks.ok_or(ErrorCode::InvalidRequiredAcks), Err);
+
         let image = broker.image();
         let sorted = |topic: TopicProduceData| {
             let name = topic_name(&image, context, topic.name, topic.topic_id);
@@ -97,6 +99,7 @@ impl Batches {
             let batches = topic.partition_data.into_iter().map(batch).collect();
             TopicBatches { name, id: topic.topic_id, batches }
         };
+
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         // No client retries with acks=0. Kafka appends whatever the timeout, so a tiny one must not fail.
         let can_time_out = acks != Some(RequiredAcks::None) && timeout > STALL_TICK;
@@ -108,7 +111,7 @@ impl Batches {
         }
     }
 
-    /// All batches, of whatever topic.
+    /// Iterates over the batches of all topics.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Batch> {
         self.topics.iter_mut().flat_map(|topic| &mut topic.batches)
     }
@@ -192,6 +195,7 @@ impl Batch {
                 (Err(failure), None)
             }
         };
+
         broker.metrics.topics.produced(topic, outcome.as_ref().map_err(|failure| failure.code));
         PartitionProduction { index: self.index, awaited, outcome }
     }
@@ -213,6 +217,7 @@ impl Due {
         {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
+
         Ok(Self {
             partition,
             records,
@@ -237,6 +242,7 @@ impl Due {
         let Self { partition, acks, progress: AppendProgress::Done(appended), .. } = self else {
             return Err(ErrorCode::UnknownServerError.into());
         };
+
         partition.count_bytes_in(if appended.duplicate { 0 } else { appended.size });
         let waits = match acks {
             RequiredAcks::All => !partition.is_committed_alone(&appended),
@@ -246,13 +252,14 @@ impl Due {
     }
 }
 
-/// If a partition is repeated, its last entry counts. Topics without partitions are left out.
+/// Keeps the last entry of each duplicate partition, and drops topics without partitions.
 fn without_repeats(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     if let [topic] = topics.as_slice()
         && topic.partition_data.len() == 1
     {
         return topics;
     }
+
     let mut seen = HashSet::new();
     for topic in topics.iter_mut().rev() {
         let name = topic.name.clone();
@@ -263,11 +270,12 @@ fn without_repeats(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
         kept.reverse();
         topic.partition_data = kept;
     }
+
     topics.retain(|topic| !topic.partition_data.is_empty());
     merged(topics)
 }
 
-/// Joins the entries of each topic.
+/// Merges duplicate entries of a topic.
 fn merged(topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     let mut places: HashMap<(Str, Uuid), usize> = HashMap::with_capacity(topics.len());
     let mut merged: Vec<TopicProduceData> = Vec::with_capacity(topics.len());
@@ -289,7 +297,7 @@ fn topic_name(image: &MetadataImage, context: &RequestContext, name: Str, id: Uu
     image.topics.by_id(&id).map(|topic| topic.name.clone())
 }
 
-/// Why the client may not produce to the topic, if so.
+/// Returns the error if the client may not produce to the topic.
 fn refusal(
     broker: &Broker,
     context: &RequestContext,

@@ -1,4 +1,4 @@
-//! Why a batch was not appended, as its producer is told.
+//! The error that a producer gets for a batch that was not appended.
 
 use ottla_log::AppendError;
 use ottla_wire::messages::produce_response::BatchIndexAndErrorMessage;
@@ -15,12 +15,11 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    /// An error with a message.
     pub(super) fn saying(code: ErrorCode, message: impl Into<Str>) -> Self {
         Self { message: Some(message.into()), ..code.into() }
     }
 
-    /// The partition has refused the append.
+    /// Converts the error of a failed append.
     pub(super) fn of_append(partition: &Partition, error: ProduceError) -> Self {
         let log_start_offset = if tells_log_start(&error) { partition.log_start_offset().0 } else { -1 };
         Self { log_start_offset, ..error.into() }
@@ -41,6 +40,7 @@ impl From<ProduceError> for Failure {
             ..Default::default()
         };
         let records = error.record_errors().iter().map(row).collect();
+
         let told = matches!(
             error,
             ProduceError::Append(_)

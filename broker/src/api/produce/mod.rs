@@ -1,8 +1,9 @@
-//! Produce (0): appends one batch to each partition, in the order of arrival. With acks=all, the answer waits
-//! for the high watermark.
+//! Produce (0): appends one batch to each partition, in arrival order. With acks=all, the response waits for
+//! the high watermark.
 //!
-//! A request is sorted into `batches`, its `transaction` is verified if it has one, its batches are appended,
-//! and the `pending` is answered. The connection reads its next request only after the appends.
+//! The steps are: resolve the partitions (`batches`), verify the transaction, if any (`transaction`), append
+//! (`appending`), and wait for replication (`pending`). The connection reads its next request only after the
+//! appends.
 
 mod appending;
 mod batches;
@@ -27,25 +28,26 @@ use crate::quota::QuotaKind;
 
 /// From this version on, requests name topics by id (KIP-516).
 const IDS_FROM: i16 = 13;
-/// Requests of at least this size are appended on the blocking pool, in bytes.
+/// Requests of at least this many bytes are appended on the blocking pool.
 const LARGE: usize = 2 * 1024 * 1024;
-/// A large request with this many topics and partitions is sorted there, too.
+/// A large request with this many topics and partitions is also resolved on the blocking pool.
 const MANY_ENTRIES: usize = 1000;
 
 /// Decodes the request. The returned future appends when it is first polled, unless it must wait for a
-/// coordinator or a disk. Its answer waits for replication, if that is required.
+/// coordinator or a disk. The response waits for replication, if that is required.
 pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Result<Handling, Refusal> {
     let request = call.decode::<ProduceRequest>(body)?;
     Ok(Box::pin(async move {
         let context = &call.context;
         let size = call.size();
         let (batches, sorting) = if transaction::is_in(&request) {
-            // Boxed, so that requests without a transaction do not carry its state.
+            // Boxed, to keep the future small for non-transactional requests.
             Box::pin(verified_batches(&broker, context, size, request)).await?
         } else {
             sort(&broker, context, size, request, None).await?
         };
         let (batches, appending) = appending::append(&broker, batches, size).await?;
+
         let mut pending = batches.into_pending(&broker);
         pending.throttle_time_ms = throttle(&broker, &call.context, call.size());
         if pending.acks == Some(RequiredAcks::None) {
@@ -57,12 +59,14 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
             }
             return pending.unacknowledged();
         }
+
         let pause = call.context.throttle_time(&broker.quotas, sorting + appending);
         pending.throttle_time_ms = pending.throttle_time_ms.max(pause);
         if !pending.is_waiting() {
             let response = pending.response(&broker, &call.context);
             return call.encode(&response).map(Answer::Now);
         }
+
         pending.release();
         call.release();
         let memory = pending.memory();
@@ -90,7 +94,7 @@ async fn verified_batches(
     Ok((batches, sorting))
 }
 
-/// Finds the partitions of a request of `size` bytes, on the blocking pool if it names very many.
+/// Resolves the partitions of a request of `size` bytes, on the blocking pool if there are very many.
 async fn sort(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -102,6 +106,7 @@ async fn sort(
     if size < LARGE || entries() < MANY_ENTRIES {
         return Ok(timed(|| Batches::of(broker, context, request, refused)));
     }
+
     let broker = Arc::clone(broker);
     let context = context.clone();
     let sorted = blocking::large_request(move || timed(|| Batches::of(&broker, &context, request, refused)));
@@ -113,7 +118,7 @@ fn timed<T>(job: impl FnOnce() -> T) -> (T, Duration) {
     (job(), began.elapsed())
 }
 
-/// Counts the request's bytes. Returns how long a client above its quota is throttled, in ms.
+/// Charges the request's bytes to the client's quota. Returns the throttle time in milliseconds.
 fn throttle(broker: &Broker, context: &RequestContext, bytes: usize) -> i32 {
     let client = context.client_id.as_deref().unwrap_or_default();
     let user = &context.principal.name;

@@ -19,7 +19,7 @@ use crate::net::Answer;
 use crate::partition::{Partition, RequiredAcks};
 use crate::request::{Refusal, RequestContext};
 
-/// From this version on, the response names the leader of a partition that is led elsewhere.
+/// From this version on, NOT_LEADER_OR_FOLLOWER comes with the partition's current leader.
 const HINTS_FROM: i16 = 10;
 
 /// A produce request whose batches are appended and may still wait for replication.
@@ -64,13 +64,14 @@ impl PendingProduce {
         size_of::<Call>() + size_of_val(self) + self.topics.iter().map(of_topic).sum::<usize>()
     }
 
-    /// Waits until every batch may be acknowledged, or until the request's timeout. What was appended stays
-    /// in either case.
+    /// Waits until every batch can be acknowledged, or until the request times out. A timeout does not undo
+    /// the appends.
     pub(super) async fn wait(&mut self) {
         for partition in self.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             let (Some(target), Ok(appended)) = (&partition.awaited, &partition.outcome) else {
                 continue;
             };
+
             let end = Offset(appended.last_offset.0 + 1);
             let decided = async {
                 match self.acks {
@@ -88,7 +89,7 @@ impl PendingProduce {
         }
     }
 
-    /// With acks=0 there is no response. After an error the connection ends.
+    /// Completes an acks=0 request, which has no response. An error closes the connection.
     pub(super) fn unacknowledged(self) -> Result<Answer, Refusal> {
         let mut outcomes = self.topics.into_iter().flat_map(|topic| topic.partitions).map(|p| p.outcome);
         match outcomes.find_map(Result::err) {
@@ -102,6 +103,7 @@ impl PendingProduce {
         let image = broker.committed_image();
         let mut hints =
             (context.api_version >= HINTS_FROM).then(|| LeaderHints::new(&image, &context.listener));
+
         let mut responses = Vec::with_capacity(self.topics.len());
         for topic in self.topics {
             let row = |partition| partition_response(&topic.name, partition, hints.as_mut());
@@ -112,6 +114,7 @@ impl PendingProduce {
                 ..Default::default()
             });
         }
+
         let node = |(node_id, node): (i32, HintedNode)| NodeEndpoint {
             node_id,
             host: node.host,
@@ -182,6 +185,7 @@ mod tests {
         let mut pending =
             PendingProduce { acks: None, deadline: Instant::now(), throttle_time_ms: 0, topics: vec![topic] };
         assert!(!frame.is_unique());
+
         call.release();
         pending.release();
         assert!(frame.is_unique());

@@ -1,5 +1,6 @@
-//! Batches of a transaction. Before the first one that a partition takes, the coordinator must confirm that
-//! the partition belongs to the transaction, or add it (KIP-890). The version of the request says which.
+//! Verifies transactional batches. Before a partition appends the first batch of a transaction, the
+//! coordinator must confirm that the partition is in the transaction or, in newer request versions, add it
+//! (KIP-890).
 
 use ottla_common::clock;
 use ottla_security::{Operation, Resource};
@@ -14,12 +15,12 @@ use crate::broker::Broker;
 use crate::partition::Verification;
 use crate::request::RequestContext;
 
-/// From this version on, clients know TRANSACTION_ABORTABLE.
+/// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;
 /// From this version on, the leader adds the partition, and each transaction has an epoch of its own.
 const ADDS_FROM: i16 = 12;
 
-/// Whether a batch belongs to a transaction. A transactional id in the request does not mean that.
+/// Whether any batch is transactional. A transactional ID in the request does not imply that.
 pub(super) fn is_in(request: &ProduceRequest) -> bool {
     let mut data = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     data.any(|data| match &data.records {
@@ -30,15 +31,15 @@ pub(super) fn is_in(request: &ProduceRequest) -> bool {
     })
 }
 
-/// Why the client may not write in transactions, if so.
+/// Returns the error if the client lacks `Write` permission on the transactional ID.
 pub(super) fn refusal(broker: &Broker, context: &RequestContext, id: Option<&str>) -> Option<ErrorCode> {
     let is_allowed =
         id.is_some_and(|id| broker.allows(context, Operation::Write, Resource::TransactionalId(id)));
     (!is_allowed).then_some(ErrorCode::TransactionalIdAuthorizationFailed)
 }
 
-/// Asks the coordinator about the partitions in which the transaction is not open yet. Their batches get a
-/// guard, or fail. The other batches of the request are appended all the same.
+/// Verifies with the coordinator the partitions in which the transaction is not open yet. Their batches get a
+/// verification guard, or fail. A failure does not affect the request's other batches.
 pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mut Batches) {
     let producers: Vec<_> =
         batches.iter_mut().filter_map(|batch| header(batch).as_ref().map(producer)).collect();
@@ -50,6 +51,7 @@ pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mu
             .for_each(|batch| batch.due = Err(Failure::saying(ErrorCode::InvalidProducerIdMapping, message)));
         return;
     }
+
     let adds = version >= ADDS_FROM;
     if !broker.verifier.asks(!adds) {
         return;
@@ -71,7 +73,7 @@ pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mu
     }
 }
 
-/// The header of a batch that is due and belongs to a producer's transaction.
+/// The batch's header, if the batch is transactional and has not failed.
 fn header(batch: &Batch) -> Option<BatchHeader> {
     let header = BatchHeader::parse(&batch.due.as_ref().ok()?.records).ok()?;
     (header.is_transactional() && header.has_producer_id()).then_some(header)
@@ -81,7 +83,7 @@ fn producer(header: &BatchHeader) -> (i64, i16) {
     (header.producer_id, header.producer_epoch)
 }
 
-/// Takes a guard for the batch if it needs one. Returns its partition then, which is to be asked about.
+/// Starts verification if the batch needs it, and then returns the partition to send to the coordinator.
 async fn guard(batch: &mut Batch, adds: bool, limit: WaitLimit<'_>) -> Option<(Str, i32)> {
     let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = header(batch)?;
     let due = batch.due.as_mut().ok()?;
@@ -110,10 +112,9 @@ fn refuse(batch: &mut Batch, failure: Failure) {
     batch.due = Err(failure);
 }
 
-/// What a producer is told of the coordinator's error. Older clients take codes that they do not expect from
-/// Produce for fatal.
+/// Maps the coordinator's error to the producer's. Older clients treat unexpected Produce errors as fatal.
 fn failure(code: ErrorCode, version: i16) -> Failure {
-    // Every client tries again after NOT_ENOUGH_REPLICAS, and none asks for metadata.
+    // Every client retries after NOT_ENOUGH_REPLICAS, without refreshing its metadata.
     let passing = || {
         Failure::saying(
             ErrorCode::NotEnoughReplicas,
@@ -127,6 +128,7 @@ fn failure(code: ErrorCode, version: i16) -> Failure {
              and start a new one",
         )
     };
+
     match code {
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress

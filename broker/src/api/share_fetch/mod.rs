@@ -23,10 +23,10 @@ use crate::quota::QuotaKind;
 use crate::share_leader::{CLOSING_EPOCH, Fetched, OPENING_EPOCH, Session};
 use poll::Poll;
 
-/// A session keeps at most so many partitions that do not exist. This broker's metadata may be behind.
+/// The limit on unknown partitions in a session. Some are allowed, because this broker's metadata may lag.
 const MOST_UNKNOWN: usize = 1_000;
 
-/// What the answer says of a partition.
+/// The result for one partition.
 #[derive(Debug, Default)]
 struct Row {
     fetched: Fetched,
@@ -36,7 +36,7 @@ struct Row {
 
 type Rows = BTreeMap<TopicPartition, Row>;
 
-/// Answers when the acknowledgements are stored, and there are records or the time is over.
+/// Responds once the acknowledgements are stored, and records are available or `max_wait_ms` has passed.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     let wait = max_wait(&request);
     match serve(broker, context, request).await {
@@ -63,6 +63,7 @@ async fn serve(
     let session = session(broker, context, (group, member), &request, &sent)?;
     let named = Vec::from_iter(sent.keys().copied());
     let limits = broker.sharing.limits(group);
+
     if sent.values().all(Vec::is_empty) {
         sent.clear();
     }
@@ -72,12 +73,14 @@ async fn serve(
     } else {
         change(broker, &session, &named, &request)?;
     }
+
     let poll = Poll::new(broker, context, &session, &limits, &request);
     let fetched = async { if request.is_renew_ack { Rows::new() } else { poll.run().await } };
     let (outcomes, mut rows) = tokio::join!(stored, fetched);
     for (at, outcome) in outcomes {
         rows.entry(at).or_default().acknowledged = outcome;
     }
+
     let throttle_time_ms = throttle(broker, context, &rows);
     Ok(Response {
         throttle_time_ms,
@@ -115,6 +118,7 @@ fn change(
     let exists = |(id, index): &TopicPartition| {
         image.topics.by_id(id).is_some_and(|it| it.partitions.contains_key(index))
     };
+
     let unknown =
         session.partitions.lock().change(&session.member, named, &Vec::from_iter(forgotten), exists);
     if unknown > MOST_UNKNOWN {
@@ -124,8 +128,8 @@ fn change(
     Ok(())
 }
 
-/// Counts the answer's bytes. Returns how long a client above its quota must wait, in ms. The records go out
-/// all the same: they are locked for this member.
+/// Charges the response's bytes to the client's quota, and returns the throttle time in milliseconds. The
+/// records are sent even if the client is throttled, because they are already locked for this member.
 fn throttle(broker: &Broker, context: &RequestContext, rows: &Rows) -> i32 {
     let bytes = rows.values().map(|row| row.fetched.records.len()).sum();
     let pause = broker.quotas.record(
@@ -162,9 +166,11 @@ fn response(broker: &Broker, context: &RequestContext, rows: Rows) -> Response {
         };
         (at.0, data)
     };
+
     let topic =
         |(topic_id, partitions)| ShareFetchableTopicResponse { topic_id, partitions, ..Default::default() };
     let responses = rows_by_topic(rows.into_iter().map(row)).into_iter().map(topic).collect();
+
     let node = |(node_id, HintedNode { host, port, rack })| NodeEndpoint {
         node_id,
         host,

@@ -36,18 +36,18 @@ fn answer(
         instance = random_uuid().map_err(|_| ErrorCode::UnknownServerError)?;
     }
 
-    let demand = demand(broker, context, instance);
-    broker.client_metrics.instances.lock().ask(&context.lifetime, &demand, clock::monotonic())?;
+    let subscription = demand(broker, context, instance);
+    broker.client_metrics.instances.lock().ask(&context.lifetime, &subscription, clock::monotonic())?;
 
     Ok(GetTelemetrySubscriptionsResponse {
         client_instance_id: instance,
-        subscription_id: demand.id(),
+        subscription_id: subscription.id(),
         accepted_compression_types: CODECS.map(|codec| codec as i8).into(),
-        push_interval_ms: demand.interval_ms,
+        push_interval_ms: subscription.interval_ms,
         telemetry_max_bytes: broker.config.network.max_telemetry_bytes,
         // Prometheus expects cumulative values, which also make a lost push harmless.
         delta_temporality: false,
-        requested_metrics: demand.prefixes.into_iter().map(Str::from).collect(),
+        requested_metrics: subscription.prefixes.into_iter().map(Str::from).collect(),
         ..Default::default()
     })
 }

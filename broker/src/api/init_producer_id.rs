@@ -39,7 +39,7 @@ async fn init(
 ) -> Result<Producer, ErrorCode> {
     authorise(broker, context, request.transactional_id.as_ref())?;
 
-    let known = match (request.producer_id, request.producer_epoch) {
+    let current = match (request.producer_id, request.producer_epoch) {
         (-1, -1) => None,
         (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
         (id, epoch) => Some(Producer { id, epoch }),
@@ -53,8 +53,8 @@ async fn init(
         return Err(ErrorCode::InvalidTransactionTimeout);
     }
 
-    transactions::decide_with_producer_id(broker, id, move |transactions, id, fresh, turn| {
-        transactions.init(id, timeout_ms, known, fresh, turn)
+    transactions::decide_with_producer_id(broker, id, move |transactions, id, new_id, write_context| {
+        transactions.init(id, timeout_ms, current, new_id, write_context)
     })
     .await
 }

@@ -35,29 +35,33 @@ pub async fn handle(
     if group.is_empty() {
         return refusal(context, member_id, ErrorCode::InvalidGroupId);
     }
-    let Ok(unique) = random_uuid() else {
+    let Ok(suffix) = random_uuid() else {
         return refusal(context, member_id, ErrorCode::UnknownServerError);
     };
 
     context.lifetime.note_join(&group);
     let id = group.clone();
-    let join = join(context, &request, unique);
-    match broker.groups.ask(&group, move |shard, turn, reply| shard.join(&id, join, reply, turn)).await {
+    let join = join(context, &request, suffix);
+    match broker
+        .groups
+        .ask(&group, move |shard, write_context, reply| shard.join(&id, join, reply, write_context))
+        .await
+    {
         Ok(Ok(joined)) => response(context, joined),
-        Ok(Err(refused)) => refusal(context, refused.member_id, refused.error),
+        Ok(Err(rejection)) => refusal(context, rejection.member_id, rejection.error),
         Err(error) => refusal(context, member_id, error),
     }
 }
 
-fn join(context: &RequestContext, request: &JoinGroupRequest, unique: Uuid) -> Join {
+fn join(context: &RequestContext, request: &JoinGroupRequest, suffix: Uuid) -> Join {
     let client_id = context.client_id.as_ref().map(owned).unwrap_or_default();
     let instance_id = request.group_instance_id.as_ref().map(owned);
-    let named_after = instance_id.as_ref().unwrap_or(&client_id);
+    let prefix = instance_id.as_ref().unwrap_or(&client_id);
     let has_rebalance_timeout = context.api_version > 0;
 
     Join {
         member_id: owned(&request.member_id),
-        fresh_member_id: format!("{named_after}-{}", hyphenated(unique)).into(),
+        fresh_member_id: format!("{prefix}-{}", hyphenated(suffix)).into(),
         instance_id,
         client_host: owned(&context.client_host),
         protocol_type: owned(&request.protocol_type),
@@ -134,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_written_as_usual() {
+    fn formats_a_uuid_with_hyphens() {
         let id = Uuid::from_bytes([
             0x5a, 0x92, 0x7d, 3, 0x7d, 0xc0, 0x44, 0x86, 0xe4, 0x5f, 0xa5, 0x31, 0xf0, 8, 0xee, 9,
         ]);

@@ -23,8 +23,8 @@ pub async fn handle(
 ) -> LeaveGroupResponse {
     let members = members(context, &request);
     match leave(broker, context, &request, &members).await {
-        Ok(fates) if context.api_version >= MANY_MEMBERS => {
-            let members = members.into_iter().zip(fates).map(|(member, error)| MemberResponse {
+        Ok(errors) if context.api_version >= MANY_MEMBERS => {
+            let members = members.into_iter().zip(errors).map(|(member, error)| MemberResponse {
                 member_id: member.member_id,
                 group_instance_id: member.group_instance_id,
                 error_code: error.code(),
@@ -32,7 +32,7 @@ pub async fn handle(
             });
             LeaveGroupResponse { members: members.collect(), ..Default::default() }
         }
-        Ok(fates) => refusal(fates.first().copied().unwrap_or(ErrorCode::None)),
+        Ok(errors) => refusal(errors.first().copied().unwrap_or(ErrorCode::None)),
         Err(error) => refusal(error),
     }
 }
@@ -58,7 +58,9 @@ async fn leave(
     let leaving: Vec<_> = leaving.collect();
     let groups = &broker.groups;
     groups
-        .ask(&request.group_id, move |shard, turn, reply| reply.send(Ok(shard.leave(&group, &leaving, turn))))
+        .ask(&request.group_id, move |shard, write_context, reply| {
+            reply.send(Ok(shard.leave(&group, &leaving, write_context)))
+        })
         .await
 }
 

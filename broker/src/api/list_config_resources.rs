@@ -25,14 +25,14 @@ pub async fn handle(
         return refused(ErrorCode::ClusterAuthorizationFailed);
     }
 
-    let known: &[i8] = if context.api_version == 0 { &[CLIENT_METRICS] } else { &KINDS };
-    let asked = &request.resource_types;
-    if asked.iter().any(|kind| !known.contains(kind)) {
+    let supported: &[i8] = if context.api_version == 0 { &[CLIENT_METRICS] } else { &KINDS };
+    let requested = &request.resource_types;
+    if requested.iter().any(|kind| !supported.contains(kind)) {
         return refused(ErrorCode::UnsupportedVersion);
     }
 
-    let wanted = known.iter().filter(|kind| asked.is_empty() || asked.contains(kind));
-    let config_resources = wanted.flat_map(|kind| of_kind(broker, context, *kind)).collect();
+    let selected = supported.iter().filter(|kind| requested.is_empty() || requested.contains(kind));
+    let config_resources = selected.flat_map(|kind| of_kind(broker, context, *kind)).collect();
     ListConfigResourcesResponse { config_resources, ..Default::default() }
 }
 

@@ -16,13 +16,13 @@ pub async fn handle(
     context: &RequestContext,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
-    let sees_all = broker.would_allow(context, Operation::Describe, Resource::Cluster);
+    let can_describe_cluster = broker.would_allow(context, Operation::Describe, Resource::Cluster);
     let visible = |group: &shard::ListedGroup| {
-        sees_all || broker.would_allow(context, Operation::Describe, Resource::Group(&group.id))
+        can_describe_cluster || broker.would_allow(context, Operation::Describe, Resource::Group(&group.id))
     };
 
     let filter = Arc::new(filter(&request));
-    match broker.groups.list(move |shard, turn| shard.list(&filter, turn)).await {
+    match broker.groups.list(move |shard, write_context| shard.list(&filter, write_context)).await {
         Ok(groups) => ListGroupsResponse {
             groups: groups.into_iter().filter(visible).map(listed).collect(),
             ..Default::default()

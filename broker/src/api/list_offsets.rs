@@ -65,26 +65,30 @@ pub async fn handle(
         (CONSUMER, _) => Isolation::ReadUncommitted,
         _ => Isolation::LogEnd,
     };
-    let from_any = request.replica_id == DEBUGGING_CONSUMER;
+    let allow_follower = request.replica_id == DEBUGGING_CONSUMER;
     let repeated = repeated(&request);
-    let is_known = matches!(request.isolation_level, 0 | 1);
+    let is_valid_isolation = matches!(request.isolation_level, 0 | 1);
     let deadline = remote_deadline(broker, &request);
 
     let mut topics: Vec<ListOffsetsTopicResponse> = Vec::with_capacity(request.topics.len());
     for topic in distinct(request.topics) {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for chunk in topic.partitions.chunks(AT_ONCE) {
-            let rows = chunk.iter().map(|asked| async {
-                let found = if !is_known || repeated.contains(&(topic.name.clone(), asked.partition_index)) {
+            let rows = chunk.iter().map(|requested| async {
+                let found = if !is_valid_isolation
+                    || repeated.contains(&(topic.name.clone(), requested.partition_index))
+                {
                     Err(ErrorCode::InvalidRequest)
                 } else {
-                    look_up(broker, context, &topic.name, asked, (isolation, from_any), deadline).await
+                    look_up(broker, context, &topic.name, requested, (isolation, allow_follower), deadline)
+                        .await
                 };
 
                 // Older clients have no field for the epoch.
-                let known =
-                    |(at, offset, epoch)| (at, offset, if context.api_version >= 4 { epoch } else { -1 });
-                row(asked.partition_index, found.map(known))
+                let for_version = |(timestamp, offset, epoch)| {
+                    (timestamp, offset, if context.api_version >= 4 { epoch } else { -1 })
+                };
+                row(requested.partition_index, found.map(for_version))
             });
             partitions.extend(join_all(rows).await);
         }
@@ -97,13 +101,13 @@ pub async fn handle(
 /// The deadline for searches in tiered storage (KIP-1075).
 fn remote_deadline(broker: &Broker, request: &ListOffsetsRequest) -> Option<Instant> {
     let default = broker.tiering.as_ref()?.config().list_offsets_timeout;
-    let own = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
-    Instant::now().checked_add(own.map_or(default, Duration::from_millis))
+    let requested = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
+    Instant::now().checked_add(requested.map_or(default, Duration::from_millis))
 }
 
 /// Merges duplicate topics and partitions, and drops topics without partitions.
 fn distinct(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
-    let mut places: HashMap<Str, usize> = HashMap::with_capacity(topics.len());
+    let mut positions: HashMap<Str, usize> = HashMap::with_capacity(topics.len());
     let mut distinct: Vec<ListOffsetsTopic> = Vec::with_capacity(topics.len());
     let mut seen = HashSet::new();
     for mut topic in topics {
@@ -113,8 +117,8 @@ fn distinct(topics: Vec<ListOffsetsTopic>) -> Vec<ListOffsetsTopic> {
             continue;
         }
 
-        let place = *places.entry(name).or_insert(distinct.len());
-        match distinct.get_mut(place) {
+        let position = *positions.entry(name).or_insert(distinct.len());
+        match distinct.get_mut(position) {
             Some(first) => first.partitions.extend(topic.partitions),
             None => distinct.push(topic),
         }
@@ -134,32 +138,36 @@ async fn look_up(
     broker: &Arc<Broker>,
     context: &RequestContext,
     topic: &Str,
-    asked: &ListOffsetsPartition,
-    (isolation, from_any): (Isolation, bool),
+    requested: &ListOffsetsPartition,
+    (isolation, allow_follower): (Isolation, bool),
     deadline: Option<Instant>,
 ) -> Result<Found, ErrorCode> {
     if !broker.allows(context, Operation::Describe, Resource::Topic(topic)) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
 
-    let index = asked.partition_index;
+    let index = requested.partition_index;
     let partition = broker.find_partition(topic, index)?;
-    if !special::is_known(asked.timestamp, context.api_version) {
+    if !special::is_known(requested.timestamp, context.api_version) {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    if asked.current_leader_epoch < NO_EPOCH {
+    if requested.current_leader_epoch < NO_EPOCH {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
 
-    let known = asked.current_leader_epoch;
-    let checked = if from_any { partition.check_replica(known) } else { partition.check_leader(known) };
+    let current_epoch = requested.current_leader_epoch;
+    let checked = if allow_follower {
+        partition.check_replica(current_epoch)
+    } else {
+        partition.check_leader(current_epoch)
+    };
     checked.and_then(|()| partition.reader().map(drop)).map_err(|error| error.code())?;
 
-    let timestamp = asked.timestamp;
-    let unsettled = unsettled(&partition, context, isolation);
+    let timestamp = requested.timestamp;
+    let high_watermark_check = unsettled(&partition, context, isolation);
     match timestamp {
         special::LATEST => {
-            unsettled?;
+            high_watermark_check?;
             Ok((-1, end_for(&partition, isolation), epoch(partition.last_epoch())))
         }
         special::EARLIEST => Ok(at(&partition, partition.log_start_offset())),
@@ -177,7 +185,7 @@ async fn look_up(
             };
             // The offset may be between this leader's high watermark and the previous leader's.
             if found == NOTHING {
-                unsettled?;
+                high_watermark_check?;
             }
             Ok(found)
         }
@@ -191,8 +199,8 @@ fn unsettled(partition: &Partition, context: &RequestContext, isolation: Isolati
         return Ok(());
     }
 
-    let is_known = context.api_version >= NOT_AVAILABLE_FROM;
-    Err(if is_known { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable })
+    let is_supported = context.api_version >= NOT_AVAILABLE_FROM;
+    Err(if is_supported { ErrorCode::OffsetNotAvailable } else { ErrorCode::LeaderNotAvailable })
 }
 
 fn at(partition: &Partition, offset: Offset) -> Found {
@@ -210,12 +218,13 @@ fn tiered(partition: &Partition, timestamp: i64, isolation: Isolation) -> Result
         highest => highest?,
     };
     let start = partition.log_start_offset();
-    let pending =
-        highest.map(|it| it.plus(1).max(start)).or(Some(start).filter(|it| !partition.is_remote(*it)));
+    let pending = highest
+        .map(|offset| offset.plus(1).max(start))
+        .or(Some(start).filter(|offset| !partition.is_remote(*offset)));
     let offset = if timestamp == special::LATEST_TIERED { highest } else { pending };
 
     Ok(offset
-        .filter(|it| it.0 < end_for(partition, isolation))
+        .filter(|offset| offset.0 < end_for(partition, isolation))
         .map_or(NOTHING, |offset| at(partition, offset)))
 }
 
@@ -264,7 +273,7 @@ mod tests {
     use super::special;
 
     #[test]
-    fn special_timestamps_came_one_by_one() {
+    fn each_special_timestamp_requires_its_api_version() {
         assert!(special::is_known(-2, 1));
         assert!(!special::is_known(-3, 6) && special::is_known(-3, 7));
         assert!(!special::is_known(-4, 7) && special::is_known(-4, 8));

@@ -25,8 +25,12 @@ pub async fn handle(
     let names = TransactionState::ALL.map(TransactionState::name);
     let is_unknown = |state: &&Str| !names.contains(&&***state) && !PASSING_STATES.contains(&&***state);
     let unknown: BTreeSet<Str> = request.state_filters.iter().filter(is_unknown).cloned().collect();
-    let visible = |it: &Listed| {
-        broker.would_allow(context, Operation::Describe, Resource::TransactionalId(&it.transactional_id))
+    let visible = |transaction: &Listed| {
+        broker.would_allow(
+            context,
+            Operation::Describe,
+            Resource::TransactionalId(&transaction.transactional_id),
+        )
     };
 
     match list(broker, &request).await {
@@ -41,25 +45,31 @@ pub async fn handle(
 
 async fn list(broker: &Broker, request: &ListTransactionsRequest) -> Result<Vec<Listed>, ErrorCode> {
     let pattern = request.transactional_id_pattern.as_ref().filter(|pattern| !pattern.is_empty());
-    let pattern =
-        pattern.map(|it| Pattern::new(it)).transpose().map_err(|_| ErrorCode::InvalidRegularExpression)?;
-    let is_asked = |state: TransactionState| request.state_filters.iter().any(|name| **name == *state.name());
+    let pattern = pattern
+        .map(|text| Pattern::new(text))
+        .transpose()
+        .map_err(|_| ErrorCode::InvalidRegularExpression)?;
+    let is_requested =
+        |state: TransactionState| request.state_filters.iter().any(|name| **name == *state.name());
     let states = TransactionState::ALL
-        .map(|state| (request.state_filters.is_empty() || is_asked(state)).then_some(state));
+        .map(|state| (request.state_filters.is_empty() || is_requested(state)).then_some(state));
     let producers: Arc<BTreeSet<i64>> = Arc::new(request.producer_id_filters.iter().copied().collect());
     let longer_than = request.duration_filter;
 
-    let listed = broker.transactions.list(move |transactions, turn| {
-        let passes = |(_, it): &(&Str, &Transaction)| {
-            states.contains(&Some(it.state))
-                && (producers.is_empty() || producers.contains(&it.producer.id))
-                && (longer_than < 0 || turn.now.wall_ms.saturating_sub(it.started_ms) > longer_than)
+    let listed = broker.transactions.list(move |transactions, context| {
+        let passes = |(_, transaction): &(&Str, &Transaction)| {
+            states.contains(&Some(transaction.state))
+                && (producers.is_empty() || producers.contains(&transaction.producer.id))
+                && (longer_than < 0
+                    || context.now.wall_ms.saturating_sub(transaction.started_ms) > longer_than)
         };
-        transactions.list(turn).filter(passes).map(row).collect()
+        transactions.list(context).filter(passes).map(row).collect()
     });
 
     let mut listed = listed.await?;
-    listed.retain(|it| pattern.as_ref().is_none_or(|pattern| pattern.matches(&it.transactional_id)));
+    listed.retain(|transaction| {
+        pattern.as_ref().is_none_or(|pattern| pattern.matches(&transaction.transactional_id))
+    });
     Ok(listed)
 }
 

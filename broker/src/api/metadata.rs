@@ -52,19 +52,19 @@ pub async fn handle(
     context: &RequestContext,
     request: MetadataRequest,
 ) -> MetadataResponse {
-    let asked = match RequestedTopics::of(&request, context.api_version) {
-        Ok(asked) => asked,
+    let requested = match RequestedTopics::of(&request, context.api_version) {
+        Ok(requested) => requested,
         Err(error) => return refused(&request, error),
     };
 
     broker.departed.until_probed().await;
     let mut image = broker.image();
-    let mut refused = Vec::new();
-    if let RequestedTopics::Names(names) = &asked {
+    let mut creation_errors = Vec::new();
+    if let RequestedTopics::Names(names) = &requested {
         let missing = missing(broker, context, &image, names);
         let may_create = request.allow_auto_topic_creation || context.api_version < 4;
         if !missing.is_empty() && may_create && broker.config.topics.auto_create {
-            refused = auto_create::create(broker, context, missing).await;
+            creation_errors = auto_create::create(broker, context, missing).await;
             image = broker.image();
         }
     }
@@ -75,7 +75,7 @@ pub async fn handle(
         brokers: view.brokers(),
         cluster_id: Some(broker.cluster_id.clone()),
         controller_id: broker.some_broker_id(&image),
-        topics: view.topics(&asked, &refused),
+        topics: view.topics(&requested, &creation_errors),
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             operations::of_cluster(broker, context)
         } else {
@@ -127,7 +127,7 @@ impl View<'_> {
     fn brokers(&self) -> Vec<MetadataResponseBroker> {
         let now = Instant::now();
         let all = self.image.cluster.brokers.values();
-        let named = all.filter(|broker| !broker.fenced || self.broker.departed.is_named(broker.id, now));
+        let listed = all.filter(|broker| !broker.fenced || self.broker.departed.is_named(broker.id, now));
         let row = |broker: &Arc<ottla_quorum::image::BrokerImage>| {
             let endpoint = broker.endpoint(self.context.listener.as_str())?;
             Some(MetadataResponseBroker {
@@ -138,11 +138,15 @@ impl View<'_> {
                 ..Default::default()
             })
         };
-        named.filter_map(row).collect()
+        listed.filter_map(row).collect()
     }
 
-    fn topics(&self, asked: &RequestedTopics, refused: &[(Str, ErrorCode)]) -> Vec<MetadataResponseTopic> {
-        match asked {
+    fn topics(
+        &self,
+        requested: &RequestedTopics,
+        creation_errors: &[(Str, ErrorCode)],
+    ) -> Vec<MetadataResponseTopic> {
+        match requested {
             RequestedTopics::All => {
                 let all = self.image.topics.iter();
                 let is_shown = |topic: &&Arc<TopicImage>| {
@@ -150,12 +154,14 @@ impl View<'_> {
                 };
                 all.filter(is_shown).map(|topic| self.topic(topic)).collect()
             }
-            RequestedTopics::Names(names) => names.iter().map(|name| self.by_name(name, refused)).collect(),
+            RequestedTopics::Names(names) => {
+                names.iter().map(|name| self.by_name(name, creation_errors)).collect()
+            }
             RequestedTopics::Ids(ids) => ids.iter().map(|id| self.by_id(id)).collect(),
         }
     }
 
-    fn by_name(&self, name: &Str, refused: &[(Str, ErrorCode)]) -> MetadataResponseTopic {
+    fn by_name(&self, name: &Str, creation_errors: &[(Str, ErrorCode)]) -> MetadataResponseTopic {
         if !self.may_describe(name) {
             return failed(Some(name.clone()), Uuid::ZERO, ErrorCode::TopicAuthorizationFailed);
         }
@@ -163,7 +169,7 @@ impl View<'_> {
         match self.image.topics.by_name(name) {
             Some(topic) => self.topic(topic),
             None => {
-                let reason = refused.iter().find(|(topic, _)| topic == name).map(|(_, error)| *error);
+                let reason = creation_errors.iter().find(|(topic, _)| topic == name).map(|(_, error)| *error);
                 let error = reason.unwrap_or_else(|| unknown(name));
                 let row = failed(Some(name.clone()), Uuid::ZERO, error);
                 MetadataResponseTopic { topic_authorized_operations: self.operations(name), ..row }
@@ -243,11 +249,11 @@ fn omit_offline_replicas(row: &mut MetadataResponsePartition) {
 
 /// The replicas whose brokers are fenced, unregistered, or without the client's listener.
 pub(super) fn offline(image: &MetadataImage, context: &RequestContext, state: &PartitionImage) -> Vec<i32> {
-    let serves = |id: &i32| {
+    let is_online = |id: &i32| {
         let broker = image.broker(*id).filter(|broker| !broker.fenced);
         broker.is_some_and(|broker| broker.endpoint(context.listener.as_str()).is_some())
     };
-    state.replicas.iter().copied().filter(|id| !serves(id)).collect()
+    state.replicas.iter().copied().filter(|id| !is_online(id)).collect()
 }
 
 /// The error for a topic that does not exist: its name may be invalid, too.

@@ -51,7 +51,7 @@ async fn write_offsets(
         return Err(ErrorCode::UnknownMemberId);
     }
 
-    let committed = broker.groups.decide(&group, |shard, turn| shard.commit(commit, turn));
+    let committed = broker.groups.decide(&group, |shard, write_context| shard.commit(commit, write_context));
     let result = broker.groups.until_handover(&group, committed).await;
     if is_from_member && result == Err(ErrorCode::UnknownMemberId) && broker.image().configs.is_restored() {
         context.lifetime.note_lost_membership(&group);
@@ -80,10 +80,10 @@ pub(super) async fn examine_and_write<W: Future<Output = Result<Vec<ErrorCode>, 
 
     let count = accepted.len();
     if count > 0 {
-        let fates =
+        let outcomes =
             write(commit(context, &request, accepted)).await.unwrap_or_else(|error| vec![error; count]);
-        for (entry, fate) in entries.iter_mut().filter(|entry| entry.fate.is_none()).zip(fates) {
-            entry.fate = Some(fate);
+        for (entry, outcome) in entries.iter_mut().filter(|entry| entry.fate.is_none()).zip(outcomes) {
+            entry.fate = Some(outcome);
         }
     }
 
@@ -101,7 +101,7 @@ fn examine(
     for (index, topic) in request.topics.iter().enumerate() {
         let found = find(topic);
         for partition in &topic.partitions {
-            let fate = match &found {
+            let outcome = match &found {
                 Err(error) => Some(*error),
                 Ok((name, topic_id)) if image.partition(name, partition.partition_index).is_some() => {
                     accepted.push(CommitPartition {
@@ -116,7 +116,7 @@ fn examine(
                 }
                 Ok(_) => Some(ErrorCode::UnknownTopicOrPartition),
             };
-            entries.push(Entry { topic: index, partition: partition.partition_index, fate });
+            entries.push(Entry { topic: index, partition: partition.partition_index, fate: outcome });
         }
     }
 
@@ -177,11 +177,11 @@ fn respond(request: &OffsetCommitRequest, entries: &[Entry]) -> OffsetCommitResp
     // Entries are in the order of the topics.
     let mut entries = entries.iter().peekable();
     let topic = |(index, topic): (usize, &OffsetCommitRequestTopic)| {
-        let own = std::iter::from_fn(|| entries.next_if(|entry| entry.topic == index));
+        let topic_entries = std::iter::from_fn(|| entries.next_if(|entry| entry.topic == index));
         OffsetCommitResponseTopic {
             name: topic.name.clone(),
             topic_id: topic.topic_id,
-            partitions: own.map(partition).collect(),
+            partitions: topic_entries.map(partition).collect(),
             ..Default::default()
         }
     };

@@ -41,15 +41,17 @@ async fn delete(
 
     let (mut topics, partitions) = examine(broker, context, request);
     let id = group.clone();
-    let fates =
-        broker.groups.decide(&group, move |shard, turn| shard.delete_offsets(&id, &partitions, turn)).await?;
+    let outcomes = broker
+        .groups
+        .decide(&group, move |shard, write_context| shard.delete_offsets(&id, &partitions, write_context))
+        .await?;
 
-    let undecided = topics
+    let pending = topics
         .iter_mut()
         .flat_map(|topic| &mut topic.partitions)
         .filter(|partition| partition.error_code == 0);
-    for (partition, fate) in undecided.zip(fates) {
-        partition.error_code = fate.code();
+    for (partition, outcome) in pending.zip(outcomes) {
+        partition.error_code = outcome.code();
     }
     Ok(topics)
 }
@@ -66,7 +68,7 @@ fn examine(
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         let allowed = broker.allows(context, Operation::Read, Resource::Topic(&topic.name));
         let name = owned(&topic.name);
-        let judge = |index: i32| {
+        let validate = |index: i32| {
             if !allowed {
                 ErrorCode::TopicAuthorizationFailed
             } else if image.partition(&name, index).is_none() {
@@ -76,7 +78,7 @@ fn examine(
                 ErrorCode::None
             }
         };
-        topics.push(response(topic, judge));
+        topics.push(response(topic, validate));
     }
 
     (topics, accepted)
@@ -84,11 +86,11 @@ fn examine(
 
 fn response(
     topic: &OffsetDeleteRequestTopic,
-    mut judge: impl FnMut(i32) -> ErrorCode,
+    mut validate: impl FnMut(i32) -> ErrorCode,
 ) -> OffsetDeleteResponseTopic {
     let partition = |index: i32| OffsetDeleteResponsePartition {
         partition_index: index,
-        error_code: judge(index).code(),
+        error_code: validate(index).code(),
     };
     let partitions =
         topic.partitions.iter().map(|partition| partition.partition_index).map(partition).collect();

@@ -73,20 +73,20 @@ async fn fetch_topics(
 ) -> Result<Vec<OffsetFetchResponseTopics>, ErrorCode> {
     let image = broker.image();
     let found: Vec<_> = topics.iter().map(|topic| find_topic(broker, context, &image, topic)).collect();
-    let wanted = found.iter().flatten().cloned().collect();
-    let mut fetched = ask(broker, context, request, Some(wanted), require_stable).await?.into_iter();
+    let requested = found.iter().flatten().cloned().collect();
+    let mut fetched = ask(broker, context, request, Some(requested), require_stable).await?.into_iter();
 
     let mut responses = Vec::with_capacity(topics.len());
-    let mut refused = Vec::new();
+    let mut failed = Vec::new();
     for (topic, found) in topics.iter().zip(found) {
         match found {
             Ok(_) => responses.extend(fetched.next().map(|fetched| answer(context, topic.topic_id, fetched))),
-            Err(error) => refused.push(refused_topic(topic, error)),
+            Err(error) => failed.push(refused_topic(topic, error)),
         }
     }
 
     // As in Kafka, topics with an error come last.
-    responses.append(&mut refused);
+    responses.append(&mut failed);
     Ok(responses)
 }
 
@@ -104,8 +104,8 @@ async fn fetch_all(
     let identified = |topic: FetchedTopic| {
         let topic_id = image.topics.by_name(&topic.name).map_or(Uuid::ZERO, |topic| topic.id);
         // These versions identify topics only by ID, so a deleted topic cannot be returned.
-        let named = context.api_version < TOPIC_IDS || topic_id != Uuid::ZERO;
-        named.then(|| answer(context, topic_id, topic))
+        let is_identifiable = context.api_version < TOPIC_IDS || topic_id != Uuid::ZERO;
+        is_identifiable.then(|| answer(context, topic_id, topic))
     };
     Ok(fetched.into_iter().filter(visible).filter_map(identified).collect())
 }
@@ -127,7 +127,9 @@ async fn ask(
     let fetch = Fetch { group: group.clone(), member_id, member_epoch, topics, require_stable };
 
     let log = require_stable.then(|| broker.groups.log_of(&group));
-    let fetched = broker.groups.ask(&group, move |shard, turn, reply| shard.fetch(&fetch, reply, turn));
+    let fetched = broker
+        .groups
+        .ask(&group, move |shard, write_context, reply| shard.fetch(&fetch, reply, write_context));
     let fetched = broker.groups.until_handover(&group, fetched).await?;
     if let Some(log) = log {
         // A stale offset from a deposed coordinator would make the application reprocess committed records.

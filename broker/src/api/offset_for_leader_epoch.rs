@@ -38,13 +38,13 @@ pub(crate) fn answer(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let allowed = allows(&topic.topic);
-        let look_up = |asked: &OffsetForLeaderPartition| {
+        let look_up = |requested: &OffsetForLeaderPartition| {
             let found = if allowed {
-                find(&topic.topic, asked.partition).and_then(|partition| look_up(&partition, asked))
+                find(&topic.topic, requested.partition).and_then(|partition| look_up(&partition, requested))
             } else {
                 Err(ErrorCode::TopicAuthorizationFailed)
             };
-            row(asked.partition, found)
+            row(requested.partition, found)
         };
         let partitions = topic.partitions.iter().map(look_up).collect();
         topics.push(OffsetForLeaderTopicResult { topic: topic.topic, partitions, ..Default::default() });
@@ -53,15 +53,15 @@ pub(crate) fn answer(
     OffsetForLeaderEpochResponse { topics, ..Default::default() }
 }
 
-fn look_up(partition: &Partition, asked: &OffsetForLeaderPartition) -> Result<(i32, i64), ErrorCode> {
+fn look_up(partition: &Partition, requested: &OffsetForLeaderPartition) -> Result<(i32, i64), ErrorCode> {
     if partition.directory().is_offline() {
         return Err(ErrorCode::KafkaStorageError);
     }
-    partition.check_leader(asked.current_leader_epoch).map_err(|error| error.code())?;
+    partition.check_leader(requested.current_leader_epoch).map_err(|error| error.code())?;
 
-    let known = Some(asked.leader_epoch).filter(|epoch| *epoch != UNDEFINED.0);
+    let requested_epoch = Some(requested.leader_epoch).filter(|epoch| *epoch != UNDEFINED.0);
     let reader = partition.reader().map_err(|error| error.code())?;
-    let end = known.and_then(|epoch| reader.end_offset_for_epoch(LeaderEpoch(epoch)));
+    let end = requested_epoch.and_then(|epoch| reader.end_offset_for_epoch(LeaderEpoch(epoch)));
     Ok(end.map_or(UNDEFINED, |(epoch, offset)| (epoch.0, offset.0)))
 }
 

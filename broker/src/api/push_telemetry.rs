@@ -39,21 +39,24 @@ async fn take(
         return Err(ErrorCode::InvalidRequest);
     }
 
-    let demand = demand(broker, context, instance);
-    let codec = admit(broker, context, &demand, &request)?;
-    let most = usize::try_from(broker.config.network.max_telemetry_bytes).unwrap_or_default();
-    if metrics.len() > most {
+    let subscription = demand(broker, context, instance);
+    let codec = admit(broker, context, &subscription, &request)?;
+    let max_bytes = usize::try_from(broker.config.network.max_telemetry_bytes).unwrap_or_default();
+    if metrics.len() > max_bytes {
         return Err(ErrorCode::TelemetryTooLarge);
     }
-    if metrics.is_empty() || demand.prefixes.is_empty() {
+    if metrics.is_empty() || subscription.prefixes.is_empty() {
         return Ok(());
     }
 
-    let read = blocking::pushed_metrics(move || Ok((read(codec, &metrics, most, &demand)?, demand))).await;
-    let (samples, demand) = read.unwrap_or(Err(ErrorCode::UnknownServerError))?;
+    let read = blocking::pushed_metrics(move || {
+        Ok((read(codec, &metrics, max_bytes, &subscription)?, subscription))
+    })
+    .await;
+    let (samples, subscription) = read.unwrap_or(Err(ErrorCode::UnknownServerError))?;
 
     let report = Report { instance, client_id: context.client().into(), samples };
-    broker.client_metrics.instances.lock().keep(&context.lifetime, &demand, report, clock::monotonic());
+    broker.client_metrics.instances.lock().keep(&context.lifetime, &subscription, report, clock::monotonic());
     Ok(())
 }
 
@@ -61,27 +64,32 @@ async fn take(
 fn admit(
     broker: &Broker,
     context: &RequestContext,
-    demand: &Demand,
+    subscription: &Demand,
     request: &PushTelemetryRequest,
 ) -> Result<Compression, ErrorCode> {
     let mut instances = broker.client_metrics.instances.lock();
     let now = clock::monotonic();
-    instances.push(&context.lifetime, demand, request.terminating, now)?;
+    instances.push(&context.lifetime, subscription, request.terminating, now)?;
 
     let codec = Compression::try_from(request.compression_type.cast_unsigned()).ok();
-    let codec = match request.subscription_id == demand.id() {
+    let codec = match request.subscription_id == subscription.id() {
         true => codec.ok_or(ErrorCode::UnsupportedCompressionType),
         false => Err(ErrorCode::UnknownSubscriptionId),
     };
-    codec.inspect_err(|_| instances.let_ask(&context.lifetime, demand, now))
+    codec.inspect_err(|_| instances.let_ask(&context.lifetime, subscription, now))
 }
 
-fn read(codec: Compression, metrics: &Bytes, most: usize, demand: &Demand) -> Result<Vec<Sample>, ErrorCode> {
-    let data = decompress_bounded(codec, metrics, most).map_err(|error| match error {
+fn read(
+    codec: Compression,
+    metrics: &Bytes,
+    max_bytes: usize,
+    subscription: &Demand,
+) -> Result<Vec<Sample>, ErrorCode> {
+    let data = decompress_bounded(codec, metrics, max_bytes).map_err(|error| match error {
         CompressionError::TooLarge(_) => ErrorCode::TelemetryTooLarge,
         _ => ErrorCode::InvalidRecord,
     })?;
-    otlp::samples(&data, |name| demand.wants(name)).map_err(|error| match error {
+    otlp::samples(&data, |name| subscription.wants(name)).map_err(|error| match error {
         OtlpError::TooLarge => ErrorCode::TelemetryTooLarge,
         OtlpError::Malformed => ErrorCode::InvalidRecord,
     })

@@ -66,10 +66,11 @@ pub(crate) fn not_removed(_: &RemoveRaftVoterRequest, error: &TopicError) -> Rem
 }
 
 /// Returns `message`, or the error code's default message if that is empty. `None` if there is no error.
-fn reason(code: i16, given: Option<Str>) -> Option<Str> {
+fn reason(code: i16, message: Option<Str>) -> Option<Str> {
     let code = ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError);
-    let meaning = || Str::from(code.to_string());
-    (code != ErrorCode::None).then(|| given.filter(|given| !given.is_empty()).unwrap_or_else(meaning))
+    let default_message = || Str::from(code.to_string());
+    (code != ErrorCode::None)
+        .then(|| message.filter(|message| !message.is_empty()).unwrap_or_else(default_message))
 }
 
 /// The error for a quorum call that failed or returned the wrong response type.

@@ -30,7 +30,7 @@ async fn serve(
     context: &RequestContext,
     mut request: Request,
 ) -> Result<Response, ErrorCode> {
-    let sent = sent!(request);
+    let acks = sent!(request);
     let epoch = request.share_session_epoch;
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
     if epoch == OPENING_EPOCH {
@@ -39,7 +39,7 @@ async fn serve(
 
     let session = broker.sharing.sessions.resume(group, member, epoch)?;
     let limits = broker.sharing.limits(group);
-    let stored = acknowledge(Topics::new(broker, context), &session, sent, (&limits, request.is_renew_ack));
+    let stored = acknowledge(Topics::new(broker, context), &session, acks, (&limits, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
         broker.sharing.close(&session);
     }
@@ -55,15 +55,15 @@ fn response(
 ) -> Response {
     let image = broker.committed_image();
     let mut hints = LeaderHints::new(&image, &context.listener);
-    let row = |(at, error): (TopicPartition, ErrorCode)| {
-        let (leader_id, leader_epoch) = hint(&mut hints, &image, at, &[error]);
+    let row = |(partition, error): (TopicPartition, ErrorCode)| {
+        let (leader_id, leader_epoch) = hint(&mut hints, &image, partition, &[error]);
         let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
         let error_code = error.code();
         let error_message = message(error);
         (
-            at.0,
+            partition.0,
             PartitionData {
-                partition_index: at.1,
+                partition_index: partition.1,
                 error_code,
                 error_message,
                 current_leader,

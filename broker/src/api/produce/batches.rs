@@ -76,7 +76,7 @@ impl Batches {
         broker: &Broker,
         context: &RequestContext,
         request: ProduceRequest,
-        refused: Option<ErrorCode>,
+        request_error: Option<ErrorCode>,
     ) -> Self {
         let acks = match request.acks {
             0 => Some(RequiredAcks::None),
@@ -84,13 +84,13 @@ impl Batches {
             -1 => Some(RequiredAcks::All),
             _ => None,
         };
-        let of_all = refused.map_or(acks.ok_or(ErrorCode::InvalidRequiredAcks), Err);
+        let request_acks = request_error.map_or(acks.ok_or(ErrorCode::InvalidRequiredAcks), Err);
 
         let image = broker.image();
-        let sorted = |topic: TopicProduceData| {
+        let resolve_topic = |topic: TopicProduceData| {
             let name = topic_name(&image, context, topic.name, topic.topic_id);
-            let acks =
-                of_all.and_then(|acks| refusal(broker, context, &image, name.as_ref()).map_or(Ok(acks), Err));
+            let acks = request_acks
+                .and_then(|acks| refusal(broker, context, &image, name.as_ref()).map_or(Ok(acks), Err));
             let name = name.unwrap_or_default();
             let batch = |data: PartitionProduceData| Batch {
                 index: data.index,
@@ -107,7 +107,7 @@ impl Batches {
             acks,
             timeout,
             deadline: can_time_out.then(|| Instant::now() + timeout),
-            topics: without_repeats(request.topic_data).into_iter().map(sorted).collect(),
+            topics: without_repeats(request.topic_data).into_iter().map(resolve_topic).collect(),
         }
     }
 
@@ -123,23 +123,24 @@ impl Batches {
 
     /// A log directory with untried batches. Paused directories come last.
     pub(super) fn next_directory(&self) -> Option<Arc<LogDirectory>> {
-        let next = self.untried().find(|due| !due.partition.is_paused()).or_else(|| self.untried().next());
-        next.map(|due| due.partition.directory())
+        let next =
+            self.untried().find(|batch| !batch.partition.is_paused()).or_else(|| self.untried().next());
+        next.map(|batch| batch.partition.directory())
     }
 
     /// The compressed bytes, weighted by how slow their codec is.
     pub(super) fn decompression_cost(&self) -> usize {
-        let cost = |due: &Due| match BatchHeader::parse(&due.records).map(|header| header.compression()) {
-            Ok(Ok(Compression::Gzip)) => 8 * due.records.len(),
+        let cost = |batch: &Due| match BatchHeader::parse(&batch.records).map(|header| header.compression()) {
+            Ok(Ok(Compression::Gzip)) => 8 * batch.records.len(),
             Ok(Ok(Compression::None)) | Err(_) => 0,
-            Ok(_) => due.records.len(),
+            Ok(_) => batch.records.len(),
         };
         self.untried().map(cost).sum()
     }
 
     /// Appends or postpones the batches whose partitions are in `directory`.
     pub(super) fn append_in(mut self, directory: &LogDirectory) -> Self {
-        self.try_each(|due| due.partition.lies_in(directory).then(|| due.append(AppendMode::Quick)));
+        self.try_each(|batch| batch.partition.lies_in(directory).then(|| batch.append(AppendMode::Quick)));
         self
     }
 
@@ -170,20 +171,20 @@ impl Batches {
 
 impl Batch {
     fn untried(&self) -> Option<&Due> {
-        self.due.as_ref().ok().filter(|due| due.progress == AppendProgress::Untried)
+        self.due.as_ref().ok().filter(|batch| batch.progress == AppendProgress::Untried)
     }
 
     pub(super) fn is_postponed(&self) -> bool {
-        self.due.as_ref().is_ok_and(|due| due.progress == AppendProgress::Postponed)
+        self.due.as_ref().is_ok_and(|batch| batch.progress == AppendProgress::Postponed)
     }
 
     /// Records the outcome of an attempt to append it.
     pub(super) fn complete(&mut self, outcome: Result<Appended, ProduceError>) {
-        let Ok(due) = &mut self.due else { return };
+        let Ok(batch) = &mut self.due else { return };
         match outcome {
-            Ok(appended) => due.progress = AppendProgress::Done(appended),
-            Err(ProduceError::WouldBlock) => due.progress = AppendProgress::Postponed,
-            Err(error) => self.due = Err(Failure::of_append(&due.partition, error)),
+            Ok(appended) => batch.progress = AppendProgress::Done(appended),
+            Err(ProduceError::WouldBlock) => batch.progress = AppendProgress::Postponed,
+            Err(error) => self.due = Err(Failure::of_append(&batch.partition, error)),
         }
     }
 
@@ -277,11 +278,11 @@ fn without_repeats(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
 
 /// Merges duplicate entries of a topic.
 fn merged(topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
-    let mut places: HashMap<(Str, Uuid), usize> = HashMap::with_capacity(topics.len());
+    let mut positions: HashMap<(Str, Uuid), usize> = HashMap::with_capacity(topics.len());
     let mut merged: Vec<TopicProduceData> = Vec::with_capacity(topics.len());
     for topic in topics {
-        let place = *places.entry((topic.name.clone(), topic.topic_id)).or_insert(merged.len());
-        match merged.get_mut(place) {
+        let position = *positions.entry((topic.name.clone(), topic.topic_id)).or_insert(merged.len());
+        match merged.get_mut(position) {
             Some(first) => first.partition_data.extend(topic.partition_data),
             None => merged.push(topic),
         }

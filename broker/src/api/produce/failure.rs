@@ -41,14 +41,14 @@ impl From<ProduceError> for Failure {
         };
         let records = error.record_errors().iter().map(row).collect();
 
-        let told = matches!(
+        let has_message = matches!(
             error,
             ProduceError::Append(_)
                 | ProduceError::NoSpace { .. }
                 | ProduceError::Stalled
                 | ProduceError::TimedOut
         );
-        let message = told.then(|| Str::from(error.to_string()));
+        let message = has_message.then(|| Str::from(error.to_string()));
         Self { code: error.code(), log_start_offset: -1, message, records }
     }
 }
@@ -56,12 +56,13 @@ impl From<ProduceError> for Failure {
 /// Whether the response has the log start offset. In Kafka it does only after errors from checking the batch
 /// against the log.
 fn tells_log_start(error: &ProduceError) -> bool {
-    let before = [
+    let early_errors = [
         ErrorCode::CorruptMessage,
         ErrorCode::MessageTooLarge,
         ErrorCode::RecordListTooLarge,
         ErrorCode::NotLeaderOrFollower,
         ErrorCode::KafkaStorageError,
     ];
-    !before.contains(&error.code()) && !matches!(error, ProduceError::Append(AppendError::NotOneBatch(_)))
+    !early_errors.contains(&error.code())
+        && !matches!(error, ProduceError::Append(AppendError::NotOneBatch(_)))
 }

@@ -40,13 +40,13 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
     Ok(Box::pin(async move {
         let context = &call.context;
         let size = call.size();
-        let (batches, sorting) = if transaction::is_in(&request) {
+        let (batches, resolve_time) = if transaction::is_in(&request) {
             // Boxed, to keep the future small for non-transactional requests.
             Box::pin(verified_batches(&broker, context, size, request)).await?
         } else {
             sort(&broker, context, size, request, None).await?
         };
-        let (batches, appending) = appending::append(&broker, batches, size).await?;
+        let (batches, append_time) = appending::append(&broker, batches, size).await?;
 
         let mut pending = batches.into_pending(&broker);
         pending.throttle_time_ms = throttle(&broker, &call.context, call.size());
@@ -60,8 +60,8 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
             return pending.unacknowledged();
         }
 
-        let pause = call.context.throttle_time(&broker.quotas, sorting + appending);
-        pending.throttle_time_ms = pending.throttle_time_ms.max(pause);
+        let request_throttle_ms = call.context.throttle_time(&broker.quotas, resolve_time + append_time);
+        pending.throttle_time_ms = pending.throttle_time_ms.max(request_throttle_ms);
         if !pending.is_waiting() {
             let response = pending.response(&broker, &call.context);
             return call.encode(&response).map(Answer::Now);
@@ -86,12 +86,12 @@ async fn verified_batches(
     request: ProduceRequest,
 ) -> Result<(Batches, Duration), Refusal> {
     let id = request.transactional_id.clone();
-    let refused = transaction::refusal(broker, context, id.as_deref());
-    let (mut batches, sorting) = sort(broker, context, size, request, refused).await?;
+    let request_error = transaction::refusal(broker, context, id.as_deref());
+    let (mut batches, resolve_time) = sort(broker, context, size, request, request_error).await?;
     if let Some(id) = id {
         transaction::verify(broker, &id, context.api_version, &mut batches).await;
     }
-    Ok((batches, sorting))
+    Ok((batches, resolve_time))
 }
 
 /// Resolves the partitions of a request of `size` bytes, on the blocking pool if there are very many.
@@ -100,17 +100,18 @@ async fn sort(
     context: &RequestContext,
     size: usize,
     request: ProduceRequest,
-    refused: Option<ErrorCode>,
+    request_error: Option<ErrorCode>,
 ) -> Result<(Batches, Duration), Refusal> {
     let entries = || request.topic_data.iter().map(|topic| 1 + topic.partition_data.len()).sum::<usize>();
     if size < LARGE || entries() < MANY_ENTRIES {
-        return Ok(timed(|| Batches::of(broker, context, request, refused)));
+        return Ok(timed(|| Batches::of(broker, context, request, request_error)));
     }
 
     let broker = Arc::clone(broker);
     let context = context.clone();
-    let sorted = blocking::large_request(move || timed(|| Batches::of(&broker, &context, request, refused)));
-    sorted.await.map_err(|_| Refusal::Stopping)
+    let resolved =
+        blocking::large_request(move || timed(|| Batches::of(&broker, &context, request, request_error)));
+    resolved.await.map_err(|_| Refusal::Stopping)
 }
 
 fn timed<T>(job: impl FnOnce() -> T) -> (T, Duration) {

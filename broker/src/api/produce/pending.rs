@@ -73,13 +73,13 @@ impl PendingProduce {
             };
 
             let end = Offset(appended.last_offset.0 + 1);
-            let decided = async {
+            let completed = async {
                 match self.acks {
                     Some(RequiredAcks::All) => target.wait_committed_under(appended.leader_epoch, end).await,
                     _ => target.wait_acknowledgeable(appended).await,
                 }
             };
-            match tokio::time::timeout_at(self.deadline, decided).await {
+            match tokio::time::timeout_at(self.deadline, completed).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => partition.outcome = Err(error.into()),
                 // An error would close the connection, and drop the requests behind this one.
@@ -170,7 +170,7 @@ mod tests {
     use crate::telemetry::Timing;
 
     #[test]
-    fn an_answer_that_waits_keeps_nothing_of_its_request() {
+    fn a_pending_response_does_not_retain_the_request_frame() {
         let frame = Bytes::from(b"client and topic".to_vec());
         let text = |range| Str::try_from(frame.slice(range)).unwrap();
         let timing = Timing {

@@ -86,16 +86,18 @@ fn producer(header: &BatchHeader) -> (i64, i16) {
 /// Starts verification if the batch needs it, and then returns the partition to send to the coordinator.
 async fn guard(batch: &mut Batch, adds: bool, limit: WaitLimit<'_>) -> Option<(Str, i32)> {
     let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = header(batch)?;
-    let due = batch.due.as_mut().ok()?;
+    let accepted = batch.due.as_mut().ok()?;
 
-    let begun = due.partition.run_when_unlocked(
-        || limit.is_reached(&due.partition),
-        move |it| it.begin_verification(producer_id, producer_epoch, base_sequence, adds, clock::now()),
+    let started = accepted.partition.run_when_unlocked(
+        || limit.is_reached(&accepted.partition),
+        move |partition| {
+            partition.begin_verification(producer_id, producer_epoch, base_sequence, adds, clock::now())
+        },
     );
-    match begun.await.unwrap_or_else(|| Err(limit.reject(due))) {
+    match started.await.unwrap_or_else(|| Err(limit.reject(accepted))) {
         Ok(guard) => {
-            due.verification = Verification::Passed(guard);
-            let name = due.partition.name();
+            accepted.verification = Verification::Passed(guard);
+            let name = accepted.partition.name();
             guard.map(|_| (name.topic.clone(), name.partition))
         }
         Err(error) => {
@@ -106,8 +108,10 @@ async fn guard(batch: &mut Batch, adds: bool, limit: WaitLimit<'_>) -> Option<(S
 }
 
 fn refuse(batch: &mut Batch, failure: Failure) {
-    if let (ErrorCode::NotEnoughReplicas, Ok(due), Some(header)) = (failure.code, &batch.due, header(batch)) {
-        due.partition.note_unverified(&header, clock::now());
+    if let (ErrorCode::NotEnoughReplicas, Ok(accepted), Some(header)) =
+        (failure.code, &batch.due, header(batch))
+    {
+        accepted.partition.note_unverified(&header, clock::now());
     }
     batch.due = Err(failure);
 }
@@ -115,13 +119,13 @@ fn refuse(batch: &mut Batch, failure: Failure) {
 /// Maps the coordinator's error to the producer's. Older clients treat unexpected Produce errors as fatal.
 fn failure(code: ErrorCode, version: i16) -> Failure {
     // Every client retries after NOT_ENOUGH_REPLICAS, without refreshing its metadata.
-    let passing = || {
+    let retriable = || {
         Failure::saying(
             ErrorCode::NotEnoughReplicas,
             format!("failed to verify that the partition is in the transaction: {code}"),
         )
     };
-    let foreign = || {
+    let not_in_transaction = || {
         Failure::saying(
             ErrorCode::InvalidTxnState,
             "the partition was not added to the transaction, or the transaction has already ended; abort it \
@@ -133,11 +137,11 @@ fn failure(code: ErrorCode, version: i16) -> Failure {
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
-        | ErrorCode::NotCoordinator => passing(),
-        ErrorCode::ConcurrentTransactions if version < ADDS_FROM => passing(),
+        | ErrorCode::NotCoordinator => retriable(),
+        ErrorCode::ConcurrentTransactions if version < ADDS_FROM => retriable(),
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch.into(),
-        ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => foreign(),
-        ErrorCode::InvalidTxnState => foreign(),
+        ErrorCode::TransactionAbortable if version < ABORTABLE_FROM => not_in_transaction(),
+        ErrorCode::InvalidTxnState => not_in_transaction(),
         ErrorCode::ClusterAuthorizationFailed => Failure::saying(
             ErrorCode::InvalidTxnState,
             "this broker is not authorized to verify the transaction with its coordinator: grant the \
@@ -154,8 +158,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_told_what_its_version_knows() {
-        for (said, told) in [
+    fn maps_coordinator_errors_to_codes_that_the_client_version_supports() {
+        for (coordinator_error, expected) in [
             (E::NotCoordinator, [E::NotEnoughReplicas; 3]),
             (E::NetworkException, [E::NotEnoughReplicas; 3]),
             (
@@ -167,7 +171,11 @@ mod tests {
             (E::ClusterAuthorizationFailed, [E::InvalidTxnState; 3]),
             (E::InvalidProducerIdMapping, [E::InvalidProducerIdMapping; 3]),
         ] {
-            assert_eq!([10, 11, 12].map(|version| failure(said, version).code), told, "{said}");
+            assert_eq!(
+                [10, 11, 12].map(|version| failure(coordinator_error, version).code),
+                expected,
+                "{coordinator_error}"
+            );
         }
     }
 }

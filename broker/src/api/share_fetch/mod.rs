@@ -57,28 +57,28 @@ async fn serve(
     context: &RequestContext,
     mut request: Request,
 ) -> Result<Response, ErrorCode> {
-    let mut sent = sent!(request);
+    let mut acks = sent!(request);
     let epoch = request.share_session_epoch;
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
-    let session = session(broker, context, (group, member), &request, &sent)?;
-    let named = Vec::from_iter(sent.keys().copied());
+    let session = session(broker, context, (group, member), &request, &acks)?;
+    let requested = Vec::from_iter(acks.keys().copied());
     let limits = broker.sharing.limits(group);
 
-    if sent.values().all(Vec::is_empty) {
-        sent.clear();
+    if acks.values().all(Vec::is_empty) {
+        acks.clear();
     }
-    let stored = acknowledge(Topics::new(broker, context), &session, sent, (&limits, request.is_renew_ack));
+    let stored = acknowledge(Topics::new(broker, context), &session, acks, (&limits, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
         broker.sharing.close(&session);
     } else {
-        change(broker, &session, &named, &request)?;
+        change(broker, &session, &requested, &request)?;
     }
 
     let poll = Poll::new(broker, context, &session, &limits, &request);
     let fetched = async { if request.is_renew_ack { Rows::new() } else { poll.run().await } };
     let (outcomes, mut rows) = tokio::join!(stored, fetched);
-    for (at, outcome) in outcomes {
-        rows.entry(at).or_default().acknowledged = outcome;
+    for (partition, outcome) in outcomes {
+        rows.entry(partition).or_default().acknowledged = outcome;
     }
 
     let throttle_time_ms = throttle(broker, context, &rows);
@@ -94,13 +94,13 @@ fn session(
     context: &RequestContext,
     (group, member): (&Str, &Str),
     request: &Request,
-    sent: &Sent,
+    acks: &Sent,
 ) -> Result<Arc<Session>, ErrorCode> {
     let fetches = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4];
     let is_known_mode = matches!(request.share_acquire_mode, poll::WHOLE_BATCHES | poll::EXACTLY);
     match request.share_session_epoch {
         _ if (request.is_renew_ack && fetches) || !is_known_mode => Err(ErrorCode::InvalidRequest),
-        OPENING_EPOCH if sent.values().any(|ranges| !ranges.is_empty()) => Err(ErrorCode::InvalidRequest),
+        OPENING_EPOCH if acks.values().any(|ranges| !ranges.is_empty()) => Err(ErrorCode::InvalidRequest),
         OPENING_EPOCH => broker.sharing.open(owned(group), owned(member), Arc::clone(&context.lifetime)),
         epoch => broker.sharing.sessions.resume(group, member, epoch),
     }
@@ -109,18 +109,20 @@ fn session(
 fn change(
     broker: &Broker,
     session: &Arc<Session>,
-    named: &[TopicPartition],
+    requested: &[TopicPartition],
     request: &Request,
 ) -> Result<(), ErrorCode> {
-    let forgotten =
-        request.forgotten_topics_data.iter().flat_map(|it| it.partitions.iter().map(|at| (it.topic_id, *at)));
+    let forgotten = request
+        .forgotten_topics_data
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
     let image = broker.image();
     let exists = |(id, index): &TopicPartition| {
-        image.topics.by_id(id).is_some_and(|it| it.partitions.contains_key(index))
+        image.topics.by_id(id).is_some_and(|topic| topic.partitions.contains_key(index))
     };
 
     let unknown =
-        session.partitions.lock().change(&session.member, named, &Vec::from_iter(forgotten), exists);
+        session.partitions.lock().change(&session.member, requested, &Vec::from_iter(forgotten), exists);
     if unknown > MOST_UNKNOWN {
         broker.sharing.close(session);
         return Err(ErrorCode::ShareSessionNotFound);
@@ -151,10 +153,10 @@ fn response(broker: &Broker, context: &RequestContext, rows: Rows) -> Response {
         delivery_count: value,
         ..Default::default()
     };
-    let row = |(at, row): (TopicPartition, Row)| {
-        let (leader_id, leader_epoch) = hint(&mut hints, &image, at, &[row.error, row.acknowledged]);
+    let row = |(partition, row): (TopicPartition, Row)| {
+        let (leader_id, leader_epoch) = hint(&mut hints, &image, partition, &[row.error, row.acknowledged]);
         let data = PartitionData {
-            partition_index: at.1,
+            partition_index: partition.1,
             error_code: row.error.code(),
             error_message: message(row.error),
             acknowledge_error_code: row.acknowledged.code(),
@@ -164,7 +166,7 @@ fn response(broker: &Broker, context: &RequestContext, rows: Rows) -> Response {
             acquired_records: row.fetched.acquired.into_iter().map(range).collect(),
             ..Default::default()
         };
-        (at.0, data)
+        (partition.0, data)
     };
 
     let topic =

@@ -1,9 +1,9 @@
-//! Making a partition's log durable, one flush at a time.
+//! Flushes a partition's log, one flush at a time.
 //!
-//! Whoever appends asks for a flush, unless somebody is about to flush and takes the records along. Whoever
-//! flushes holds a [`FlushTurn`] from the first look at the log until the log knows what came of it. Two
-//! things follow: nobody takes records for durable that another flush has only begun with, and the log stays
-//! in its directory meanwhile.
+//! An append requests a flush unless one is already pending, which will cover its records. The flushing
+//! thread holds a [`FlushGuard`] from preparing the flush until the log has recorded the result. So records
+//! are never considered durable while another flush of them is still running, and the log cannot move to
+//! another directory during a flush.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,24 +20,24 @@ pub(super) struct Flushing {
     turn: Mutex<()>,
 }
 
-/// The right to flush a partition's log.
+/// Exclusive permission to flush a partition's log.
 #[derive(Debug)]
 pub(in crate::partition) struct FlushTurn<'a> {
     _held: MutexGuard<'a, ()>,
 }
 
 impl Flushing {
-    /// Asks for a flush; `false` if somebody has asked already.
+    /// Requests a flush. Returns `false` if one is already pending.
     fn ask(&self) -> bool {
         !self.is_asked_for.swap(true, Ordering::AcqRel)
     }
 
-    /// The flush that was asked for is taken up: whoever appends from now on asks for the next.
+    /// Clears the pending flag, so that the next append requests a new flush.
     fn take_up(&self) {
         self.is_asked_for.store(false, Ordering::Release);
     }
 
-    /// Waits until nobody else flushes.
+    /// Blocks until no other thread is flushing.
     pub(super) fn turn(&self) -> FlushTurn<'_> {
         FlushTurn { _held: self.turn.lock() }
     }
@@ -52,12 +52,13 @@ impl Flushing {
 }
 
 impl Partition {
-    /// Has the log flushed in the background, together with others where somebody waits for it. What is
-    /// appended during a flush goes with the next.
+    /// Schedules a background flush, as part of a group commit if acknowledgments wait for it. Records
+    /// appended during a flush are covered by the next one.
     pub(in crate::partition) fn flush_soon(self: &Arc<Self>) {
         if !self.flushing.ask() {
             return;
         }
+
         let directory = self.directory();
         match self.leadership_state.leadership().flushed {
             true => directory.flush_soon(Arc::clone(self)),
@@ -65,14 +66,14 @@ impl Partition {
         }
     }
 
-    /// The flush that [`Self::flush_soon`] asked for is taken up: whoever appends from now on asks for the
-    /// next.
+    /// Clears the request made by [`Self::flush_soon`], so that the next append requests a new flush.
     pub(in crate::partition) fn take_up_flush(&self) {
         self.flushing.take_up();
     }
 
-    /// Makes everything appended durable; appends go on meanwhile. Waits for the disk: never on a task of the
-    /// runtime. Any failure fences the directory: the kernel may have dropped what it had not written.
+    /// Makes all appended records durable without blocking appends. It blocks on the disk, so never call it
+    /// from an async task. Any failure takes the directory offline, because the kernel may have dropped the
+    /// dirty pages.
     pub(in crate::partition) fn flush(&self, now: TimestampMs) -> Result<(), LogError> {
         let turn = self.flushing.turn();
         let Some(flush) = self.prepare_flush(&turn)? else { return Ok(()) };
@@ -88,23 +89,23 @@ impl Partition {
         self.complete_flush(&turn, &flush, flush.run(), now)
     }
 
-    /// The right to flush, unless somebody else flushes now.
+    /// Returns `None` if another thread is flushing.
     pub(in crate::partition) fn try_flush_turn(&self) -> Option<FlushTurn<'_>> {
         self.flushing.try_turn()
     }
 
-    /// The same for whoever waits as long as `patience`.
+    /// Returns `None` if another thread is still flushing after `timeout`.
     pub(in crate::partition) fn flush_turn_within(&self, patience: Duration) -> Option<FlushTurn<'_>> {
         self.flushing.turn_within(patience)
     }
 
-    /// What a flush has to make durable, if the log is open.
+    /// Collects the files to sync. Returns `None` if the log is closed.
     pub(in crate::partition) fn prepare_flush(&self, _: &FlushTurn<'_>) -> Result<Option<Flush>, LogError> {
         let prepared = self.with_log(Log::prepare_flush).transpose();
         prepared.inspect_err(|error| self.judge(error))
     }
 
-    /// Tells the log what came of a flush, in the turn in which it was prepared.
+    /// Records a flush's result in the log. The guard must be the one under which the flush was prepared.
     pub(in crate::partition) fn complete_flush(
         &self,
         _: &FlushTurn<'_>,
@@ -117,7 +118,7 @@ impl Partition {
             .inspect_err(|error| self.directory().fence(&format!("{}: failed to flush: {error}", self.name)))
     }
 
-    /// Whether only what is on disk counts, and the log has more.
+    /// Whether the partition acknowledges only flushed records and has unflushed ones.
     pub(in crate::partition) fn has_to_flush(&self) -> bool {
         self.leadership_state.leadership().flushed
             && self.inspect(|log| log.recovery_point() < log.end_offset()).unwrap_or(false)
@@ -132,6 +133,7 @@ mod tests {
     fn one_flush_is_asked_for_until_it_is_taken_up() {
         let flushing = Flushing::default();
         assert!(flushing.ask() && !flushing.ask());
+
         flushing.take_up();
         assert!(flushing.ask(), "what was appended since goes with the next");
     }
@@ -141,6 +143,7 @@ mod tests {
         let flushing = Flushing::default();
         let turn = flushing.turn();
         assert!(flushing.try_turn().is_none() && flushing.turn_within(Duration::from_millis(1)).is_none());
+
         drop(turn);
         assert!(flushing.try_turn().is_some());
     }

@@ -1,4 +1,4 @@
-//! How far a follower is, as its leader knows from its fetches.
+//! The leader's view of a follower's replication progress, derived from its fetches.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,37 +19,36 @@ impl LastFetchTime {
     }
 }
 
-/// How far a follower is.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Follower {
     /// `None` until it has fetched from this leader.
     pub(super) end: Option<Offset>,
     pub(super) start: Option<Offset>,
     pub(super) broker_epoch: i64,
-    /// The leader's end at its last fetch, and when that was.
+    /// The leader's log end offset and the time at the follower's last fetch.
     last: Option<(Offset, Millis)>,
-    /// When it last had all that the leader had; `None` is never.
+    /// When it was last fully caught up, or `None` if it never was.
     pub(super) caught_up: Option<Millis>,
     pub(super) asks_again: Option<AsksAgain>,
     /// The high watermark in its last response. Tracked only if consumers read from followers.
     pub(super) sent_high_watermark: Option<Offset>,
-    /// It has the whole log, and this session skips the partition.
+    /// The fetch session that skips this partition because the follower has the whole log.
     pub(super) idle_in: Option<LastFetchTime>,
 }
 
-/// A follower fetches from the same offset again, although there was something for it the last time.
+/// A follower keeps fetching from the same offset, although records were available at its previous fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct AsksAgain {
     since: Millis,
-    /// How often it was sent records since.
+    /// Number of times that the records were resent.
     pub(super) sent: u32,
 }
 
-/// A follower that was sent the same records so often, for so many ms, cannot take them.
+/// The number of resends and the milliseconds after which a follower is considered unable to append.
 const SENT_IN_VAIN: (u32, i64) = (2, 1_000);
 
 impl Follower {
-    /// A follower in the ISR is not judged by its lag until it has had time to fetch once.
+    /// A follower in the ISR starts as caught up, so that it has time for its first fetch.
     pub(super) fn new(in_sync: bool, now: Millis) -> Self {
         Self { broker_epoch: NO_BROKER_EPOCH, caught_up: in_sync.then_some(now), ..Self::default() }
     }
@@ -58,14 +57,16 @@ impl Follower {
         self.end == Some(leader_end) || self.last_caught_up().is_some_and(|at| now.since(at) <= max_lag)
     }
 
-    /// Takes in a fetch. A follower that fetches from where the leader's log ends has everything now; one
-    /// that fetches from where the log ended at its last fetch had everything then.
+    /// Records a fetch. A follower that fetches from the leader's log end is caught up now. One that fetches
+    /// from the log end as of its previous fetch was caught up at that time.
     pub(super) fn fetched(&mut self, fetch: &FollowerFetch, leader_end: Offset) {
         self.end_idleness();
+
         let asks_again =
             self.end == Some(fetch.offset) && self.last.is_some_and(|(end, _)| end > fetch.offset);
         let begun = AsksAgain { since: fetch.at, sent: 0 };
         self.asks_again = asks_again.then(|| self.asks_again.unwrap_or(begun));
+
         if fetch.offset >= leader_end {
             self.caught_up = self.caught_up.max(Some(fetch.at));
         } else if let Some((end, at)) = self.last
@@ -73,6 +74,7 @@ impl Follower {
         {
             self.caught_up = self.caught_up.max(Some(at));
         }
+
         self.end = Some(fetch.offset);
         self.start = Some(fetch.log_start);
         self.broker_epoch = fetch.broker_epoch;
@@ -93,8 +95,8 @@ impl Follower {
         (self.caught_up, self.idle_in) = (self.last_caught_up(), None);
     }
 
-    /// The follower left the ISR: nobody waits for it until it has had everything once more. It is remembered
-    /// that it cannot take what it is sent: otherwise it would join and leave again and again, and hold up
+    /// Resets a follower that left the ISR, so that the high watermark ignores it until it catches up again.
+    /// A repeated fetch is remembered. Otherwise a stuck follower would flap in and out of the ISR and delay
     /// producers each time.
     pub(super) fn is_left_behind(&mut self) {
         (self.caught_up, self.idle_in) = (None, None);
@@ -103,8 +105,8 @@ impl Follower {
         }
     }
 
-    /// Whether the follower cannot take what it is sent: its disk is full, or it finds the records damaged.
-    /// To wait until it has lagged for `replica.lag.time.max.ms` would hold up all producers.
+    /// Whether the follower fails to append the records it receives, because its disk is full or it finds
+    /// them corrupt. Waiting for `replica.lag.time.max.ms` instead would block all producers.
     pub(super) fn is_refusing(&self, now: Millis) -> bool {
         let (sent, ms) = SENT_IN_VAIN;
         self.asks_again.is_some_and(|again| again.sent >= sent && now.since(again.since) >= ms)

@@ -1,9 +1,9 @@
-//! A partition that another broker leads: taking over its log as it is.
+//! The follower side of a partition: appending the leader's batches and truncating after divergence.
 //!
-//! A follower fetches from where its log ends, or with durable acknowledgements from where the part on disk
-//! ends. It says under which epoch its last record was written. If the leader's history differs, the leader
-//! says so, and the follower cuts its log back to what both have (KIP-101, KIP-279), as often as it takes.
-//! The cut is noted on disk before anything is appended again.
+//! A follower fetches from its log end offset or, with durable acknowledgments, from its flushed offset. It
+//! sends the leader epoch of its last record. If the leader reports a diverging epoch, the follower truncates
+//! toward their common prefix (KIP-101, KIP-279), repeatedly if necessary. A truncation is checkpointed
+//! before the next append.
 
 use std::sync::Arc;
 
@@ -16,54 +16,54 @@ use super::{Leadership, Partition};
 use crate::partition::{AppendMode, PartitionError, has_tiering_state, is_internal};
 use crate::storage::Writer;
 
-/// Where a follower's log goes on.
+/// The position from which a follower fetches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerPosition {
     /// The next offset that it needs.
     pub offset: Offset,
-    /// The epoch of the record before; -1 if there is none.
+    /// The leader epoch of the preceding record, or -1 if there is none.
     pub last_epoch: LeaderEpoch,
-    /// Where its log starts.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
-/// What a leader says about its log beside the records.
+/// The leader's offsets in a fetch response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderBounds {
     /// Its high watermark.
     pub high_watermark: Offset,
-    /// Where its log starts.
+    /// Its log start offset.
     pub log_start: Offset,
 }
 
-/// Why a follower did not take what the leader sent.
+/// An error from applying a leader's response on a follower.
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
-    /// The partition is led by this broker, or under another epoch, or gone.
+    /// This broker is now the leader, the leader epoch has changed, or the partition is closed.
     #[error("this broker is no longer a follower of the partition in leader epoch {0}")]
     NotFollower(i32),
-    /// The log does not end any more where the records begin that were asked for.
+    /// The log no longer ends at the fetch offset.
     #[error("fetched from offset {asked}, but the local log now ends at {end}")]
     Moved {
-        /// Where they begin.
+        /// The offset in the fetch request.
         asked: Offset,
-        /// Where the log ends.
+        /// The current log end offset.
         end: Offset,
     },
-    /// The leader's first batch begins before this log ends, because the leader's log start lies within that
-    /// batch. Whether the two logs are the same below, the leader cannot tell any more.
+    /// The leader's first batch starts before this log's end, because the leader's log start offset is inside
+    /// that batch. The leader can no longer verify that the two logs match below it.
     #[error("the batch fetched from the leader starts at offset {0}, so it overlaps this follower's log")]
     BeginsBefore(Offset),
-    /// An earlier truncation is not noted on disk.
+    /// An earlier truncation has not been checkpointed.
     #[error("an earlier log truncation has not been written to the checkpoint files yet")]
     NotNoted,
     /// A quick append found the log locked, or would have to roll it, truncate it or write checkpoints.
     #[error("the append would have to wait for the disk")]
     WouldBlock,
-    /// The disk is full up to what is kept back.
+    /// Only the reserved disk space is left.
     #[error("disk is full")]
     NoSpace,
-    /// The batches are damaged or do not fit.
+    /// The batches are corrupt or do not continue the log.
     #[error(transparent)]
     Append(AppendError),
     /// The log failed.
@@ -72,8 +72,8 @@ pub enum FollowError {
 }
 
 impl Partition {
-    /// Where to fetch from. If only what is on disk counts, the log is flushed before, which waits for the
-    /// disk.
+    /// The position to fetch from. With durable acknowledgments, this first flushes the log and so blocks on
+    /// the disk.
     ///
     /// # Errors
     /// The directory failed, or the partition is closed.
@@ -81,16 +81,18 @@ impl Partition {
         if self.has_to_flush() {
             self.flush(now)?;
         }
+
         let log = self.log.view()?;
         let is_durable = self.leadership_state.leadership().flushed;
         Ok(position(&log, if is_durable { log.recovery_point() } else { log.end_offset() }))
     }
 
-    /// Appends what the leader sent for a fetch from `from` on, and takes over its bounds.
+    /// Appends the records fetched from offset `from`, and applies the leader's high watermark and log start
+    /// offset.
     ///
     /// # Errors
-    /// Nothing was written then, except for whole batches before one that does not fit. After
-    /// [`FollowError::Moved`] the caller fetches from where the log ends now.
+    /// Nothing was written, except for whole batches before an invalid one. After [`FollowError::Moved`], the
+    /// caller fetches from the new log end offset.
     pub fn append_as_follower(
         self: &Arc<Self>,
         leader_epoch: i32,
@@ -129,11 +131,13 @@ impl Partition {
             if let Some(base) = begins_before(log, &records) {
                 return Err(if is_quick { FollowError::WouldBlock } else { FollowError::BeginsBefore(base) });
             }
+
             let doubted = self.followed.lock().doubts(log, leader_epoch, &records);
             let truncates = doubted.is_some() || self.pending_truncation.unnoted().is_some();
             if is_quick && (truncates || log.rolls_for_replicated(&records, now)) {
                 return Err(FollowError::WouldBlock);
             }
+
             if let Some(first) = doubted {
                 drop(guard);
                 let end = self.give_up_transaction(leader_epoch, first, now)?;
@@ -146,11 +150,13 @@ impl Partition {
 
         self.follow_high_watermark(leader.high_watermark, log);
         log.forget_replicated(self.high_watermark());
+
         let start = leader.log_start.min(self.high_watermark());
         if start > log.start_offset() {
             log.advance_start_offset(start).inspect_err(|error| self.judge(error))?;
             self.advance(log, 0);
         }
+
         drop(guard);
         if due {
             self.flush_soon();
@@ -182,8 +188,8 @@ impl Partition {
         work();
     }
 
-    /// Runs `truncate` if the log still ends at the offset and epoch about which the leader was asked.
-    /// Otherwise another fetcher has taken over meanwhile, and the leader may count the records it appended.
+    /// Runs `truncate` if the log still ends at the offset and epoch that were sent to the leader. Otherwise
+    /// another fetcher has taken over, and the leader may already count the records it appended.
     ///
     /// # Errors
     /// [`FollowError::Moved`] in that case, or the error of `truncate`.
@@ -192,7 +198,7 @@ impl Partition {
         (asked, last_epoch): (Offset, LeaderEpoch),
         truncate: impl FnOnce() -> Result<Offset, FollowError>,
     ) -> Result<(), FollowError> {
-        // The other fetcher cannot append to a diverged log before it has come through here.
+        // The other fetcher must also take this lock before it can append to a diverged log.
         let _exclusive = self.truncating.lock();
 
         match self.inspect(|log| position(log, log.end_offset())) {
@@ -203,12 +209,12 @@ impl Partition {
         }
     }
 
-    /// Cuts the log back to what the leader can have, too. `epoch` is the largest epoch that the leader knows
-    /// up to the follower's last one, and `end` is where the leader's records of it end. The next fetch tells
-    /// whether that was far enough.
+    /// Truncates the log after the leader reported a diverging epoch. `epoch` is the leader's largest epoch
+    /// at or below the follower's last one, and `end` is its end offset on the leader. The next fetch shows
+    /// whether more truncation is needed.
     ///
     /// # Errors
-    /// Another leader epoch, or the storage failed.
+    /// The leader epoch has changed, or the storage failed.
     pub fn truncate_to_leader(
         &self,
         leader_epoch: i32,
@@ -218,10 +224,11 @@ impl Partition {
         self.cut(leader_epoch, |log| {
             let to = match log.end_offset_for_epoch(epoch) {
                 Some((known, ours)) if known == epoch => ours.min(end),
-                // The leader's epoch is not known here: back to before it, and ask again.
+                // This log lacks that epoch. Truncate to the end of the preceding one and fetch again.
                 Some((_, ours)) => ours,
                 None => end,
             };
+
             let old_end_offset = log.end_offset();
             log.truncate_to(to.min(old_end_offset), now)?;
             info!(
@@ -232,11 +239,12 @@ impl Partition {
         })
     }
 
-    /// Fits a log that ends outside of the leader's, which goes from `start` to `end`. After an unclean
-    /// election the follower's log may go beyond: it is cut. One that ends before `start` begins anew there.
+    /// Handles a log end offset outside the leader's range from `start` to `end`. A log that extends past
+    /// `end`, as after an unclean election, is truncated. A log that ends before `start` is emptied and
+    /// restarts there.
     ///
     /// # Errors
-    /// Another leader epoch, or the storage failed.
+    /// The leader epoch has changed, or the storage failed.
     pub fn fit_into_leader(
         &self,
         leader_epoch: i32,
@@ -257,11 +265,11 @@ impl Partition {
         })
     }
 
-    /// Goes back to `base`, where the batch begins that holds the leader's log start; an empty log begins
-    /// there anew.
+    /// Truncates to `base`, the base offset of the batch that contains the leader's log start offset. An
+    /// empty log restarts there.
     ///
     /// # Errors
-    /// Another leader epoch, or the storage failed.
+    /// The leader epoch has changed, or the storage failed.
     pub fn begin_at(&self, leader_epoch: i32, base: Offset, now: TimestampMs) -> Result<Offset, FollowError> {
         self.cut(leader_epoch, |log| {
             let is_empty = log.start_offset() >= log.end_offset();
@@ -272,7 +280,7 @@ impl Partition {
     /// Replaces a tiered log that ends within `prefix` by one that continues after it.
     ///
     /// # Errors
-    /// Another leader epoch, or the storage failed.
+    /// The leader epoch has changed, or the storage failed.
     pub fn restart_after(
         &self,
         leader_epoch: i32,
@@ -283,12 +291,14 @@ impl Partition {
             if log.config().tiering.is_none() || log.end_offset() >= prefix.offsets.end {
                 return Ok(());
             }
+
             self.followed.lock().trust(leader_epoch);
             log.restart_after(prefix, now)
         })
     }
 
-    /// Goes back to `first`, where a transaction begins whose marker the leader may not have any more.
+    /// Truncates to `first`, the start of an open transaction whose marker the leader may have compacted
+    /// away.
     fn give_up_transaction(
         &self,
         leader_epoch: i32,
@@ -297,7 +307,7 @@ impl Partition {
     ) -> Result<Offset, FollowError> {
         self.cut(leader_epoch, |log| {
             info!(partition = %self.name(), from = %log.end_offset(), to = %first, "truncating the log to refetch an open transaction from the leader");
-            // It may have begun below the log's start, where a cut does not reach.
+            // The transaction may start below the log start offset, which a partial truncation cannot reach.
             if first <= log.start_offset() { log.truncate_fully_and_start_at(first, now) } else { log.truncate_to(first, now) }
         })
     }
@@ -310,6 +320,7 @@ impl Partition {
         let mut guard = self.log.write();
         let leadership = self.leadership();
         let log = self.followed(&mut guard, &leadership, leader_epoch)?;
+
         let truncated = self
             .pending_truncation
             .make(|| self.slow_writes.track(true, || work(log)))
@@ -323,29 +334,30 @@ impl Partition {
         Ok(log.end_offset())
     }
 
-    /// A recovery ended the log before what is noted beside it on disk: that is as if it had been cut.
+    /// Records that recovery ended the log below its checkpointed offsets, which counts as a truncation.
     pub(in crate::partition) fn was_cut_by_recovery(&self) {
         self.pending_truncation.count();
     }
 
-    /// How often the log was cut, if what is noted beside it on disk is not right for all of these cuts.
+    /// The total number of truncations, or `None` if the checkpoints reflect all of them.
     pub(in crate::partition) fn unnoted_cuts(&self) -> Option<u64> {
         self.pending_truncation.unnoted()
     }
 
-    /// What is noted on disk beside the log says nothing of what was cut off, the first `cuts` times.
+    /// Records that the checkpoints reflect the first `count` truncations.
     pub(in crate::partition) fn cuts_are_noted(&self, cuts: u64) {
         self.pending_truncation.are_noted(cuts);
     }
 
-    /// Whether the log was cut since a copy of it, in another directory, was last made to fit.
+    /// Whether the log was truncated since its future replica was last aligned with it.
     pub(in crate::partition) fn outdates_copy(&self) -> bool {
         self.pending_truncation.outdate_copy()
     }
 
-    /// From where on `copy` does not fit the log: see [`Log::misfit`]. Later cuts count anew.
+    /// The offset at which `copy` diverges from the log, if it does. Resets the tracking of truncations for
+    /// the copy.
     pub(in crate::partition) fn misfit(&self, copy: &Log) -> Option<Offset> {
-        // Under the log's lock: whatever cuts it after this look is seen by the next.
+        // The log's lock ensures that the next call sees any later truncation.
         self.look(|log| copy.misfit(log, self.pending_truncation.fit_copy())).flatten()
     }
 
@@ -360,7 +372,7 @@ impl Partition {
     }
 }
 
-/// Where the first of the batches begins, if the log ends within it.
+/// The first batch's base offset, if the log end offset is inside that batch.
 fn begins_before(log: &Log, records: &Bytes) -> Option<Offset> {
     let first = BatchHeader::parse(records).ok()?;
     let around = first.base_offset < log.end_offset().0 && log.end_offset().0 <= first.last_offset();

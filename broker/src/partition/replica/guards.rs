@@ -1,7 +1,9 @@
-//! Producers whose first batch of a transaction waits for the coordinator's word (KIP-890).
+//! Verification guards for producers whose first batch of a transaction awaits the coordinator's confirmation
+//! (KIP-890).
 //!
-//! Between that word and the append a marker may end the transaction. The batch would then open one that
-//! nobody ends. So whoever asks takes a guard along, a marker voids it, and the append must present it.
+//! A marker may end the transaction between the confirmation and the append. The batch would then start a
+//! hanging transaction. To prevent that, each verification gets a guard, a marker invalidates it, and the
+//! append must present it.
 
 use std::collections::HashMap;
 
@@ -14,7 +16,7 @@ const VERIFICATION_TIMEOUT_MS: i64 = 300_000;
 /// Fewer guards than this are not worth a sweep.
 const FEW: usize = 64;
 
-/// A batch that is to begin a transaction here.
+/// A batch that would start a transaction in this partition.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FirstBatch {
     pub(super) producer_id: i64,
@@ -34,32 +36,35 @@ pub(super) struct Guards {
 #[derive(Debug)]
 struct Waiting {
     guard: Guard,
-    /// Of the highest epoch that has asked, the batch with the lowest sequence.
+    /// The batch with the lowest sequence in the highest producer epoch seen.
     first: FirstBatch,
     asked: TimestampMs,
 }
 
 impl Guards {
-    /// The producer's guard; a new one if it has none.
+    /// Returns the producer's guard, and creates one if needed.
     pub(super) fn issue(&mut self, batch: FirstBatch, leader_epoch: i32, now: TimestampMs) -> Guard {
         if self.waiting.len() >= self.sweep_at.max(FEW) {
             self.waiting.retain(|_, waiting| now.0.saturating_sub(waiting.asked.0) < VERIFICATION_TIMEOUT_MS);
             self.sweep_at = self.waiting.len() * 2;
         }
+
         self.issued += 1;
         let guard = Guard::new(self.issued, leader_epoch);
         let waiting = self.waiting.entry(batch.producer_id);
         let waiting = waiting.or_insert(Waiting { guard, first: batch, asked: now });
+
         let known = waiting.first;
         let comes_earlier = batch.producer_epoch == known.producer_epoch && batch.sequence < known.sequence;
         if comes_earlier || batch.producer_epoch > known.producer_epoch {
             waiting.first = batch;
         }
+
         waiting.asked = now;
         waiting.guard
     }
 
-    /// What a batch of the producer may do that presents `guard`.
+    /// The verification status of a batch that presents `guard`.
     pub(super) fn standing(&self, producer_id: i64, guard: Guard) -> Standing {
         match self.waiting.get(&producer_id).filter(|waiting| waiting.guard == guard) {
             Some(Waiting { first, .. }) => {
@@ -69,8 +74,8 @@ impl Guards {
         }
     }
 
-    /// A batch of a transaction was appended: the transaction is open now, or over. The guard of a batch that
-    /// has the epoch of a marker of version 2 stays: it belongs to the next transaction.
+    /// Removes the producer's guard after a transactional batch or marker is appended. With transaction
+    /// version 2, a guard with the marker's epoch is kept, because it belongs to the next transaction.
     pub(super) fn appended(&mut self, batch: &BatchHeader) {
         let Some(Waiting { first, .. }) = self.waiting.get(&batch.producer_id) else { return };
         let is_of_next =
@@ -80,7 +85,7 @@ impl Guards {
         }
     }
 
-    /// Voids all guards: a follower does not see whom the leader's markers concern.
+    /// Invalidates all guards, because a follower does not check replicated markers against them.
     pub(super) fn clear(&mut self) {
         self.waiting = HashMap::new();
     }

@@ -11,18 +11,18 @@ use ottla_quorum::image::effective_min_isr;
 use super::Partition;
 use crate::partition::PartitionError;
 
-/// Who leads the partition, as the metadata image says.
+/// A partition's leader, replicas and replication settings from the metadata image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leadership {
     /// The leader's node id, -1 if there is none.
     pub leader: i32,
     /// Whether this broker is the leader.
     pub here: bool,
-    /// Goes up with every new leader.
+    /// The leader epoch, which increases with every leader change.
     pub epoch: i32,
-    /// Goes up with every change.
+    /// Increases with every change to the partition's state.
     pub partition_epoch: i32,
-    /// Replicas in sync.
+    /// The in-sync replicas.
     pub isr: Vec<i32>,
     /// Replicas outside the ISR that the controller may elect (KIP-966).
     pub elr: Vec<i32>,
@@ -30,23 +30,23 @@ pub struct Leadership {
     pub replicas: Vec<i32>,
     /// `min.insync.replicas` of the topic.
     pub min_isr: usize,
-    /// Acknowledge what is on disk instead of what is in the page cache (`flush.messages` = 1).
+    /// Whether records are acknowledged only once they are flushed to disk (`flush.messages` = 1).
     pub flushed: bool,
-    /// Whether replicas that catch up count in this broker's quotas.
+    /// Whether catch-up traffic counts against this broker's replication quotas.
     pub throttled: Throttled,
 }
 
-/// In which quota of replication a partition counts, by its topic's configuration (KIP-73).
+/// The replication quotas that apply to a partition, according to its topic's configuration (KIP-73).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Throttled {
-    /// In the leader's (`leader.replication.throttled.replicas`).
+    /// The leader quota (`leader.replication.throttled.replicas`).
     pub leading: bool,
-    /// In the follower's (`follower.replication.throttled.replicas`).
+    /// The follower quota (`follower.replication.throttled.replicas`).
     pub following: bool,
 }
 
 impl Leadership {
-    /// How many have to be in sync, as the controller counts it.
+    /// The minimum ISR size, as the controller computes it.
     pub fn effective_min_isr(&self) -> usize {
         effective_min_isr(self.min_isr, &self.replicas)
     }
@@ -64,7 +64,7 @@ impl Leadership {
         earlier.here && self.here && !has_skipped
     }
 
-    /// Up to where this broker's log counts as a replica's: its end, or the end of what is on disk.
+    /// The end offset that this replica acknowledges: the log end, or the end of the flushed data.
     pub(super) fn own_end(&self, log: &Log) -> Offset {
         if self.flushed { log.recovery_point() } else { log.end_offset() }
     }
@@ -75,12 +75,12 @@ impl Leadership {
 pub(super) struct LeadershipState {
     leadership: ArcSwap<Leadership>,
     since: AtomicI32,
-    /// The latest epoch that has ended according to its successor, whatever the metadata says.
+    /// The latest epoch that a successor has confirmed as ended, even if the local metadata is behind.
     superseded_epoch: AtomicI32,
 }
 
-/// The epochs that this broker has led with no other leader in between, from the first to the one of
-/// now. None once the partition is closed.
+/// The range of epochs, up to the current one, in which this broker has led without interruption. Empty once
+/// the partition is closed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct EpochsLed {
     first: i32,
@@ -119,7 +119,7 @@ impl LeadershipState {
         }
     }
 
-    /// This broker leads no more, and has led under no epoch.
+    /// Ends the leadership and empties the range of led epochs.
     pub(super) fn end(&self) {
         self.leadership.rcu(|leadership| Leadership { here: false, ..(**leadership).clone() });
         self.since.store(i32::MAX, Ordering::Release);
@@ -127,21 +127,22 @@ impl LeadershipState {
 }
 
 impl Partition {
-    /// Checks the leader epoch that a client believes in; -1 means that it does not care.
+    /// Checks that this broker is the leader in the client's leader epoch. An epoch of -1 is not checked.
     ///
     /// # Errors
-    /// This broker does not lead, or knows another epoch.
+    /// This broker is not the leader, or has a different epoch.
     pub fn check_leader(&self, client_epoch: i32) -> Result<(), PartitionError> {
         self.check_replica(client_epoch)?;
         if self.leadership_state.leadership().here { Ok(()) } else { Err(PartitionError::NotLeader) }
     }
 
-    /// The same for whoever reads from any replica (KIP-392).
+    /// Checks the client's leader epoch for a read from any replica (KIP-392).
     ///
     /// # Errors
-    /// This broker knows another epoch, or is giving up what the new leader has not.
+    /// This broker has a different epoch, or is truncating its log.
     pub fn check_replica(&self, client_epoch: i32) -> Result<(), PartitionError> {
         self.log.check_online()?;
+
         let leadership = self.leadership_state.leadership();
         match client_epoch {
             e if e != -1 && e < leadership.epoch => Err(PartitionError::FencedLeaderEpoch(e)),
@@ -204,10 +205,12 @@ mod tests {
     fn epochs_count_since_this_broker_last_followed() {
         let leadership_state = LeadershipState::new(under(2, true));
         assert_eq!(led(&leadership_state), [2]);
+
         for epoch in 2..=4 {
             leadership_state.set(under(epoch, true));
         }
         assert_eq!(led(&leadership_state), [2, 3, 4], "it has followed nobody in between");
+
         leadership_state.set(under(5, false));
         leadership_state.set(under(7, true));
         assert_eq!(led(&leadership_state), [7]);

@@ -1,5 +1,5 @@
-//! A partition whose leader is this broker, and which has other replicas: what their fetches and the
-//! controller's answers do to the high watermark and to those who wait.
+//! The leader side of a replicated partition. Follower fetches and AlterPartition responses update the ISR
+//! and the high watermark, and wake waiting requests.
 
 use std::sync::Arc;
 
@@ -22,12 +22,12 @@ pub struct ReadableReplica {
     pub id: i32,
     /// Its log end.
     pub end: Offset,
-    /// How long ago it had everything, in ms.
+    /// Milliseconds since it was last caught up.
     pub behind_ms: i64,
 }
 
 impl Partition {
-    /// Takes up the role that the metadata gives it. Under the log's lock.
+    /// Becomes leader or follower according to the metadata. The caller holds the log's lock.
     pub(super) fn take_role(&self, log: &Log, leadership: &Leadership) {
         let mut role = self.role.lock();
         if !leadership.here {
@@ -40,6 +40,7 @@ impl Partition {
             *role = Role::Alone;
             return;
         }
+
         let now = self.context.now();
         match &mut *role {
             Role::Leading(replicas, _) if replicas.leader_epoch() == leadership.epoch => {
@@ -54,7 +55,7 @@ impl Partition {
         }
     }
 
-    /// How many are in sync, and how many must be.
+    /// The ISR's size and its required minimum.
     pub(super) fn in_sync(&self, leadership: &Leadership) -> (usize, usize) {
         let known = || {
             let role = self.role.lock();
@@ -64,7 +65,7 @@ impl Partition {
         if leadership.is_alone() { told } else { known().unwrap_or(told) }
     }
 
-    /// The ISR, newer than the metadata where the controller has answered.
+    /// The current ISR. After an AlterPartition response it may be newer than the metadata.
     pub fn isr(&self) -> Vec<i32> {
         let known = self.role.lock().replicas().map(|replicas| replicas.isr().to_vec());
         known.unwrap_or_else(|| self.leadership_state.leadership().isr.clone())
@@ -92,17 +93,16 @@ impl Partition {
         replicas
     }
 
-    /// Whether there are as many in sync, or about to be, as must be; asked when an append is to be
-    /// acknowledged.
+    /// Whether the maximal ISR meets `min.insync.replicas`. Checked before an append is acknowledged.
     pub(super) fn has_enough_in_sync(&self) -> bool {
         let role = self.role.lock();
         role.replicas().is_none_or(|replicas| replicas.maximal_isr_len() >= replicas.min_isr())
     }
 
-    /// Whether the replica may fetch here.
+    /// Checks that the replica may fetch from this leader.
     ///
     /// # Errors
-    /// It is not known as a replica, or a later start of it has fetched.
+    /// It is not an assigned replica, or its broker epoch is stale.
     pub fn check_follower(
         &self,
         replica: i32,
@@ -113,8 +113,9 @@ impl Partition {
             Some(replicas) => replicas.check(replica, broker_epoch),
             None => Err(FollowerError::Unknown),
         };
+
         checked.map_err(|error| match error {
-            // It may know of an assignment that this broker has not heard of.
+            // The follower may have seen a reassignment that has not reached this broker yet.
             FollowerError::Unknown if knows_epoch => {
                 PartitionError::UnknownLeaderEpoch(self.leadership_state.leadership().epoch)
             }
@@ -122,28 +123,34 @@ impl Partition {
         })
     }
 
-    /// Takes in a follower's fetch: the follower has everything below the fetch's offset. Called once for
-    /// each fetch that arrives, before it is answered, and not for a fetch from another history. A fetch
-    /// outside of the log or under another epoch says nothing. Returns whether the follower asks again for
-    /// what it was sent; if it is sent that again, the caller says so with [`Self::follower_sent_again`].
+    /// Records that a follower has all records below its fetch offset. Call it once per fetch, before
+    /// responding, unless the follower's log has diverged. A fetch that is out of range or has another leader
+    /// epoch is ignored.
+    ///
+    /// Returns whether the follower repeats its previous fetch. If the caller then resends records, it must
+    /// call [`Self::record_follower_resend`].
     pub fn follower_fetched(self: &Arc<Self>, fetch: &FollowerFetch, leader_epoch: i32) -> bool {
         let end = self.log_end_offset();
         if fetch.offset < self.log_start_offset() || fetch.offset > end {
             return false;
         }
+
         let leadership = self.leadership_state.leadership();
         if !leadership.here || (leader_epoch >= 0 && leadership.epoch != leader_epoch) {
             return false;
         }
+
         let mut role = self.role.lock();
         let Role::Leading(replicas, _) = &mut *role else { return false };
         if replicas.leader_epoch() != leadership.epoch {
             return false;
         }
+
         let cluster = self.context.cluster();
         let Ok(proposal) = replicas.fetched(fetch, end, self.high_watermark(), &cluster) else {
             return false;
         };
+
         let asks_again = replicas.asks_again(fetch.replica);
         if let Some(proposal) = proposal.as_ref().filter(|it| !it.grows) {
             info!(
@@ -153,6 +160,7 @@ impl Partition {
                  advancing; check its disk and its error messages"
             );
         }
+
         self.propose(proposal);
         self.reconsider(role);
         asks_again
@@ -173,7 +181,7 @@ impl Partition {
         }
     }
 
-    /// The follower is sent again what it asked for again.
+    /// Records that a repeated fetch was served the same records again.
     pub fn follower_sent_again(&self, replica: i32) {
         if let Role::Leading(replicas, _) = &mut *self.role.lock() {
             replicas.sent_again(replica);
@@ -195,17 +203,19 @@ impl Partition {
         }
     }
 
-    /// Proposes an ISR without those that lag too long.
+    /// Proposes removing lagging followers from the ISR.
     pub fn shrink_isr(self: &Arc<Self>) {
         let end = self.log_end_offset();
         let mut role = self.role.lock();
         let Role::Leading(replicas, _) = &mut *role else { return };
+
         let now = self.context.now();
         let max_lag = self.context.max_lag_ms;
         let proposal = replicas.shrink(end, now, max_lag);
         if let Some(proposal) = &proposal {
             info!(partition = %self.name(), isr = ?replicas.isr(), proposed_isr = ?proposal.members(), "shrinking the ISR: followers are lagging");
         }
+
         self.propose(proposal);
         self.reconsider(role);
     }
@@ -216,16 +226,19 @@ impl Partition {
         }
     }
 
-    /// The controller's answer to a proposal.
+    /// Applies the controller's response to an ISR proposal.
     pub fn isr_answered(self: &Arc<Self>, proposal: &Proposal, answer: Answer) {
         self.context.isr_changes.count(proposal, &answer);
+
         let mut role = self.role.lock();
         let Role::Leading(replicas, _) = &mut *role else { return };
+
         let before = replicas.isr().to_vec();
         let again = replicas.answered(proposal.version, answer);
         if before != replicas.isr() {
             info!(partition = %self.name(), ?before, isr = ?replicas.isr(), "ISR changed");
         }
+
         self.propose(again);
         self.reconsider(role);
 
@@ -235,12 +248,12 @@ impl Partition {
         }
     }
 
-    /// Looks whether the high watermark may move, because time has passed, or brokers came or went.
+    /// Recomputes the watermarks after time has passed or broker registrations have changed.
     pub(in crate::partition) fn look_again(&self) {
         self.reconsider(self.role.lock());
     }
 
-    /// Moves the high watermark as far as it may, and tells those who wait.
+    /// Advances the watermarks as far as possible, and wakes waiting requests.
     fn reconsider(&self, mut role: MutexGuard<'_, Role>) {
         let Role::Leading(replicas, arrivals) = &mut *role else { return };
         let cluster = self.context.cluster();
@@ -250,8 +263,10 @@ impl Partition {
         if replicas.has_follower_behind(own.log) {
             self.mark_due(PeriodicTask::IsrCheck);
         }
+
         let low = replicas.low_watermark(self.log_start_offset(), &cluster);
         let low_moved = self.bounds.set_low_watermark(low);
+
         let before = self.high_watermark();
         let mut readable = None;
         if let Some(at) = replicas.high_watermark(own, now, max_lag, &cluster)
@@ -260,6 +275,7 @@ impl Partition {
             readable = Some(arrivals.take(at));
         }
         drop(role);
+
         if readable.is_some() || low_moved {
             self.tell_committed();
         }
@@ -271,7 +287,7 @@ impl Partition {
         }
     }
 
-    /// The log has `appended` bytes more, or more of it is on disk.
+    /// Updates the replication state after an append of `appended` bytes, or after a flush.
     pub(super) fn advance_among_replicas(&self, log: &Log, appended: usize) {
         let mut role = self.role.lock();
         if appended > 0
@@ -282,16 +298,18 @@ impl Partition {
                 replicas.appended();
             }
         }
+
         if self.bounds.raise_high_watermark(log.start_offset()) {
             self.context.due.mark_high_watermarks();
         }
         self.reconsider(role);
+
         if appended > 0 {
             self.waiters.followers.tell(WakeUp::Bytes(appended));
         }
     }
 
-    /// Moves a follower's high watermark to the leader's, as far as the log goes.
+    /// Raises a follower's high watermark to the leader's, capped at the log end offset.
     pub(super) fn follow_high_watermark(&self, leaders: Offset, log: &Log) {
         let mut role = self.role.lock();
         let at = leaders.min(log.end_offset()).max(log.start_offset());
@@ -299,13 +317,15 @@ impl Partition {
         if !self.bounds.raise_high_watermark(at) {
             return;
         }
+
         let bytes = role.arrivals().map_or(0, |arrivals| arrivals.take(at));
         drop(role);
+
         self.tell_committed();
         self.tell_consumers(before, bytes);
     }
 
-    /// After a truncation the high watermark is not above the log's end.
+    /// Caps the high watermark at the log end offset after a truncation.
     pub(super) fn cut_high_watermark(&self, log: &Log) {
         let mut role = self.role.lock();
         if matches!(*role, Role::Following(_)) {
@@ -313,6 +333,7 @@ impl Partition {
         }
         let was_above = self.bounds.cut(log.local_start_offset(), log.end_offset());
         drop(role);
+
         if let Some(before) = was_above {
             self.context.due.mark_high_watermarks();
             let now = log.end_offset();
@@ -322,18 +343,19 @@ impl Partition {
         }
     }
 
-    /// Whether clients may be told the newest offset. A new leader's high watermark may be behind the one
-    /// that the leader before told (KIP-207).
+    /// Whether the latest offset may be returned to clients. A new leader's high watermark may be below one
+    /// that the previous leader returned (KIP-207).
     pub fn is_settled(&self) -> bool {
         let role = self.role.lock();
         if matches!(*role, Role::Alone) && self.leadership_state.leadership().flushed {
             // After a crash, acknowledged records count again only once they have been flushed again.
             return self.high_watermark() >= self.recovered_end.min(self.log_end_offset());
         }
+
         role.replicas().is_none_or(|replicas| replicas.is_settled(self.high_watermark()))
     }
 
-    /// Replicas in sync, this one aside, that have `offset` and can serve it to consumers.
+    /// The in-sync followers that have `offset` and can serve it to consumers.
     pub fn readable_replicas(&self, offset: Offset) -> Vec<ReadableReplica> {
         let now = self.context.now();
         let role = self.role.lock();

@@ -1,12 +1,14 @@
-//! One partition on this broker: a replica, led here or followed.
+//! One partition replica on this broker, either leader or follower.
 //!
-//! [`Partition`] is made of parts, each with its own rules. `stored_log` holds the log under a lock, `bounds`
-//! its offsets in atomics, so that questions about them take no lock. `leadership` says who leads, `leading`
-//! and `following` what this broker does then; what a leader knows of its followers is [`Replicas`], a state
-//! machine. `pending_truncation` and `flushing` keep the files on disk consistent. `commit` and `waiters`
-//! wake waiting requests. `transactions` and `guards` decide who may begin and end a transaction.
+//! Each submodule implements one aspect of [`Partition`]:
+//! - `stored_log` keeps the log under a lock, and `bounds` keeps its offsets in atomics for lock-free reads.
+//! - `leadership` tracks the current leader. `leading` and `following` implement the two roles, and the
+//!   [`Replicas`] state machine tracks a leader's followers.
+//! - `pending_truncation` and `flushing` keep the files on disk consistent.
+//! - `commit` and `waiters` wake waiting requests.
+//! - `transactions` and `guards` verify the batches that begin or end a transaction.
 //!
-//! Locks are taken in this order: the turn to flush, the log, its published view, the role.
+//! Lock order: the flush lock, the log, its published view, the role.
 
 mod appending;
 mod arrivals;
@@ -71,7 +73,7 @@ use stored_log::StoredLog;
 use tiering::TierLink;
 use waiters::{Waiters, WakeUp};
 
-/// One partition: its log and what is known about its replicas.
+/// One partition's log and replication state.
 #[derive(Debug)]
 pub struct Partition {
     name: TopicPartition,
@@ -102,8 +104,8 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// A partition over an open log. The high watermark begins at `checkpointed`, within the log. A leader's
-    /// epoch begins at the log's end.
+    /// Creates a partition from an open log. The high watermark starts at `checkpointed`, clamped to the
+    /// log's range. A leader's epoch starts at the log end offset.
     pub fn new(
         name: TopicPartition,
         topic_id: Uuid,
@@ -117,6 +119,7 @@ impl Partition {
             Bounds::new(log.start_offset(), log.end_offset(), checkpointed.max(log.local_start_offset()));
         let leadership_state = LeadershipState::new(leadership.clone());
         let lost_segments = log.take_lost_segments();
+
         let partition = Arc::new_cyclic(|partition| Self {
             due: DueMarks::new(partition),
             name,
@@ -142,6 +145,7 @@ impl Partition {
             traffic: traffic::LeaderTraffic::default(),
             followed: Mutex::default(),
         });
+
         partition.with_log(|log| partition.enter(log, leadership));
         for lost in lost_segments {
             partition.report_damage(&lost);
@@ -154,12 +158,12 @@ impl Partition {
         &self.name
     }
 
-    /// The topic's id: a topic of the same name that is created later has another one.
+    /// The topic ID, which changes if the topic is deleted and recreated.
     pub fn topic_id(&self) -> Uuid {
         self.topic_id
     }
 
-    /// Where it lies.
+    /// The log directory that stores the partition.
     pub fn directory(&self) -> Arc<LogDirectory> {
         arc_swap::Guard::into_inner(self.log.directory())
     }
@@ -174,17 +178,17 @@ impl Partition {
         self.log.directory().is_paused()
     }
 
-    /// Whether it lies in `directory`.
+    /// Whether the partition is stored in `directory`.
     pub fn lies_in(&self, directory: &LogDirectory) -> bool {
         std::ptr::eq(&raw const **self.log.directory(), directory)
     }
 
-    /// What it shares with all partitions of the broker.
+    /// The state shared by all partitions of the broker.
     pub fn context(&self) -> &Arc<BrokerContext> {
         &self.context
     }
 
-    /// Who leads it.
+    /// The current leader, ISR and replicas.
     pub fn leadership(&self) -> Arc<Leadership> {
         arc_swap::Guard::into_inner(self.leadership_state.leadership())
     }
@@ -209,7 +213,7 @@ impl Partition {
         self.bounds.log_end()
     }
 
-    /// The least log start of all replicas that live, `None` while it is not known.
+    /// The lowest log start offset of all live replicas, if known.
     pub fn low_watermark(&self) -> Option<Offset> {
         if self.leadership_state.leadership().is_alone() {
             return Some(self.log_start_offset());
@@ -222,7 +226,7 @@ impl Partition {
         self.inspect(LogView::size).unwrap_or(0)
     }
 
-    /// Bytes that a cleaning writes before it removes any: one segment.
+    /// The temporary disk space that compaction needs: one segment.
     pub fn cleaning_bytes(&self) -> u64 {
         self.inspect(|log| log.size().min(u64::from(log.config().segment_bytes))).unwrap_or(0)
     }
@@ -237,7 +241,7 @@ impl Partition {
         self.log.inspect(inspect)
     }
 
-    /// Runs `work` with the log locked for writing, and takes over the log's bounds after it; `None` when the
+    /// Runs `work` under the log's write lock, then publishes the log's state. Returns `None` if the
     /// partition is closed.
     pub(super) fn with_log<R>(&self, work: impl FnOnce(&mut Log) -> R) -> Option<R> {
         let mut guard = self.log.write();
@@ -247,19 +251,19 @@ impl Partition {
         Some(result)
     }
 
-    /// Runs `look` with the log locked for reading; `None` when the partition is closed.
+    /// Runs `read` under the log's read lock. Returns `None` if the partition is closed.
     pub(super) fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
         self.log.look(look)
     }
 
-    /// Removes files that were deleted long enough ago; appends and reads go on meanwhile.
+    /// Removes the files whose deletion delay has passed, without blocking appends or reads.
     pub(super) fn purge_files(&self, now: TimestampMs) -> Result<(), LogError> {
         self.with_log(|log| log.prepare_purge(now)).map_or(Ok(()), Purge::run)
     }
 
-    /// Puts `copy`, which lies in `target`, in the log's place if `prepare` says so. It is given the copy and
-    /// the original while nobody appends or flushes. Returns the log that is out of use: the original, or the
-    /// copy where it was not exchanged.
+    /// Replaces the log with `copy`, which is stored in `target`, if `prepare` returns true. `prepare` gets
+    /// the copy and the original while appends and flushes are blocked. Returns the unused log: the original
+    /// after a swap, otherwise the copy.
     pub(super) fn exchange_log<E>(
         &self,
         mut copy: Log,
@@ -269,28 +273,31 @@ impl Partition {
         let _no_flush = self.flushing.turn();
         let mut guard = self.log.write();
         let Some(original) = guard.as_mut() else { return (copy, Ok(false)) };
+
         let prepared = prepare(&mut copy, original);
         if !matches!(prepared, Ok(true)) {
             self.advance(original, 0);
             return (copy, prepared);
         }
+
         // The view changes first, so that the target's checkpoints never get the original's offsets.
         self.log.publish(&copy, || ());
         let replaced = self.log.replace(original, copy, target);
         self.advance(original, 0);
         drop(guard);
+
         self.waiters.tell_all(WakeUp::Changed);
         (replaced, prepared)
     }
 
-    /// Ends the leadership for good and wakes waiting requests, without waiting for the log's lock.
+    /// Ends the leadership permanently and wakes waiting requests, without waiting for the log's lock.
     pub(super) fn stop_serving(&self) {
         self.pending_update.lock().take();
         self.leadership_state.end();
         self.tell_changed();
     }
 
-    /// Takes the log out: everything that is asked from now on gets NOT_LEADER_OR_FOLLOWER.
+    /// Detaches and returns the log. All later requests get NOT_LEADER_OR_FOLLOWER.
     pub(super) fn close(&self) -> Option<Log> {
         let log = self.log.close();
         self.leadership_state.end();
@@ -299,25 +306,25 @@ impl Partition {
         log
     }
 
-    /// Wakes everybody up: leadership, the directory's health or the partition's existence changed.
+    /// Wakes all waiters after a leadership change, a change in the directory's health, or a deletion.
     pub fn tell_changed(&self) {
         self.tier.wake();
         self.tell_committed();
         self.wake_fetches();
     }
 
-    /// Has all waiting fetches read again.
+    /// Makes all waiting fetches read again.
     pub(super) fn wake_fetches(&self) {
         self.waiters.tell_all(WakeUp::Changed);
     }
 
-    /// Shows readers the log as it is now, after `appended` bytes were added.
+    /// Publishes the log's current state to readers, after `appended` bytes were added.
     fn advance(&self, log: &Log, appended: usize) {
         self.log.publish(log, || self.update_bounds(log, appended));
     }
 
-    /// Takes over the log's bounds; `appended` bytes were added. For a partition with one replica the high
-    /// watermark is where the log ends; it does not move while the ISR is too small.
+    /// Copies the log's offsets to `bounds`, after `appended` bytes were added. With a single replica, the
+    /// high watermark follows the log end, unless the ISR is too small.
     fn update_bounds(&self, log: &Log, appended: usize) {
         let leadership = self.leadership_state.leadership();
         self.bounds.set_transactions(log.first_open_offset(), log.last_marker());
@@ -325,32 +332,38 @@ impl Partition {
             // Sessions see the new offsets, because their reads wait until the view is published.
             self.waiters.mark_all();
         }
+
         if log.has_files_to_purge() {
             self.mark_due(PeriodicTask::Purge);
         }
         if log.wants_resume_point() {
             self.mark_due(PeriodicTask::ResumePoint);
         }
+
         self.update_tier(log);
         self.bounds.set_log(log.start_offset(), log.end_offset());
+
         let end = leadership.own_end(log);
         if !leadership.is_alone() || !leadership.here {
             self.bounds.set_own_end(end);
             self.advance_among_replicas(log, appended);
             return;
         }
+
         if leadership.isr.len() < leadership.effective_min_isr() {
             return;
         }
+
         let before = self.high_watermark();
         if self.bounds.raise_high_watermark(end.max(log.start_offset())) {
             self.tell_committed();
-            // A flush raises it over what was appended before: nobody knows here how much that was.
+            // After a flush, `appended` is 0, because the size of the newly committed records is unknown
+            // here.
             self.tell_consumers(before, appended);
         }
     }
 
-    /// The high watermark has risen from `before`, over so many bytes; 0 are an unknown number.
+    /// Wakes consumers after the high watermark rose from `before` by `bytes`. 0 means an unknown size.
     fn tell_consumers(&self, before: Offset, bytes: usize) {
         let readable = if bytes > 0 { WakeUp::Bytes(bytes) } else { WakeUp::Changed };
         self.waiters.uncommitted.tell(readable);
@@ -361,7 +374,7 @@ impl Partition {
         }
     }
 
-    /// Decides what an error means: a full disk passes, any other I/O error fences the directory.
+    /// Takes the directory offline, unless the error is a full disk, which is temporary.
     pub(super) fn judge(&self, error: &LogError) {
         self.log.directory().judge(&self.name, error);
     }

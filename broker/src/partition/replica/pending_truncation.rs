@@ -1,25 +1,25 @@
 //! State that must be updated after a log is truncated.
 //!
 //! - The checkpoints on disk may be beyond the new log end. Appends are rejected until they are rewritten:
-//!   [`PendingTruncation::unnoted`].
-//! - A future replica in another directory may contain truncated records. [`PendingTruncation::fit_copy`]
-//!   gives the offset to truncate it to.
+//!   [`PendingTruncation::uncheckpointed`].
+//! - A future replica in another directory may contain truncated records.
+//!   [`PendingTruncation::take_lowest_end`] gives the offset to truncate it to.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use ottla_log::Offset;
 
-/// The log was not cut since a copy was made to fit.
+/// The log was not truncated since the future replica was last aligned.
 const NOT_CUT: i64 = i64::MAX;
 
 /// Tracks the truncations that the checkpoints and a future replica do not reflect yet.
 #[derive(Debug)]
 pub(super) struct PendingTruncation {
     count: AtomicU64,
-    /// The checkpoints on disk are right for the first so many cuts.
+    /// Number of truncations that the checkpoints on disk reflect.
     noted: AtomicU64,
     is_under_way: AtomicBool,
-    /// The least end to which the log was cut since a copy of it was last made to fit.
+    /// The lowest offset to which the log was truncated since the future replica was last aligned.
     lowest: AtomicI64,
 }
 
@@ -35,12 +35,12 @@ impl Default for PendingTruncation {
 }
 
 impl PendingTruncation {
-    /// Counts a cut. From now on the checkpoints on disk may say too much.
+    /// Counts a truncation. The checkpointed offsets may now be too high.
     pub(super) fn count(&self) {
         self.count.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Cuts the log with `cut`, which waits for the disk.
+    /// Counts and runs `truncate`, which blocks on the disk.
     pub(super) fn make<R>(&self, cut: impl FnOnce() -> R) -> R {
         self.count();
         self.is_under_way.store(true, Ordering::Release);
@@ -49,33 +49,33 @@ impl PendingTruncation {
         result
     }
 
-    /// Whether somebody cuts the log now, and holds its lock for long.
+    /// Whether a truncation is running, which can hold the log's lock for a long time.
     pub(super) fn is_under_way(&self) -> bool {
         self.is_under_way.load(Ordering::Acquire)
     }
 
-    /// How many cuts there were, if the checkpoints on disk are not right for all of them.
+    /// The total number of truncations, or `None` if the checkpoints reflect all of them.
     pub(super) fn unnoted(&self) -> Option<u64> {
         let count = self.count.load(Ordering::Acquire);
         (count > self.noted.load(Ordering::Acquire)).then_some(count)
     }
 
-    /// The checkpoints on disk are right for the first `count` cuts.
+    /// Records that the checkpoints reflect the first `count` truncations.
     pub(super) fn are_noted(&self, count: u64) {
         self.noted.fetch_max(count, Ordering::AcqRel);
     }
 
-    /// The log ends at `end` after a cut.
+    /// Records the log end offset after a truncation.
     pub(super) fn reached(&self, end: Offset) {
         self.lowest.fetch_min(end.0, Ordering::AcqRel);
     }
 
-    /// Whether the log was cut since a copy was last made to fit.
+    /// Whether the log was truncated since the future replica was last aligned.
     pub(super) fn outdate_copy(&self) -> bool {
         self.lowest.load(Ordering::Acquire) != NOT_CUT
     }
 
-    /// A copy is made to fit now: it may have nothing at or above the offset that this returns.
+    /// Returns the offset to which the future replica must be truncated, and resets it.
     pub(super) fn fit_copy(&self) -> Offset {
         Offset(self.lowest.swap(NOT_CUT, Ordering::AcqRel))
     }
@@ -89,12 +89,15 @@ mod tests {
     fn a_cut_is_unnoted_until_the_checkpoints_are_right_for_it() {
         let pending = PendingTruncation::default();
         assert_eq!(pending.unnoted(), None);
+
         pending.make(|| assert!(pending.is_under_way() && pending.unnoted().is_some()));
         assert!(!pending.is_under_way());
+
         let first = pending.unnoted().expect("it was cut");
         pending.count();
         pending.are_noted(first);
         let second = pending.unnoted().expect("the checkpoints were written before the second");
+
         pending.are_noted(second);
         pending.are_noted(first);
         assert_eq!(pending.unnoted(), None, "an earlier note does not undo a later one");
@@ -104,9 +107,11 @@ mod tests {
     fn a_copy_is_made_to_fit_the_lowest_cut() {
         let pending = PendingTruncation::default();
         assert!(!pending.outdate_copy());
+
         [7, 3, 5].into_iter().for_each(|end| pending.reached(Offset(end)));
         assert!(pending.outdate_copy());
         assert_eq!(pending.fit_copy(), Offset(3));
+
         assert!(!pending.outdate_copy());
         assert_eq!(pending.fit_copy(), Offset(NOT_CUT));
     }

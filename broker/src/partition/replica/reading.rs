@@ -1,4 +1,4 @@
-//! Reading records, and looking for them by time or epoch.
+//! Reading records, and looking up offsets by timestamp or leader epoch.
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -17,7 +17,7 @@ use super::waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
 use super::{Partition, RemoteFetch, RemoteSlice};
 use crate::partition::PartitionError;
 
-/// Up to where a reader sees.
+/// The upper bound of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
     /// A consumer: up to the high watermark.
@@ -28,7 +28,7 @@ pub enum Isolation {
     LogEnd,
 }
 
-/// What a read gives.
+/// The result of a read.
 #[derive(Debug)]
 pub struct Read {
     /// Whole batches: a file region, or bytes from tiered storage.
@@ -45,7 +45,7 @@ pub struct Read {
     pub has_more: bool,
 }
 
-/// A partition as its readers see it at one moment. It holds no lock.
+/// A snapshot of a partition for reading. It holds no lock.
 #[derive(Debug)]
 pub struct PartitionReader<'a> {
     partition: &'a Partition,
@@ -140,7 +140,8 @@ impl PartitionReader<'_> {
         Ok(())
     }
 
-    /// Looks for damage where a read of `max_bytes` begins, so that the read reports it. Waits for the disk.
+    /// Checks for corruption at the start of a read of `max_bytes`, so that the read reports it. Blocks on
+    /// the disk.
     pub fn look_up(&self, offset: Offset, max_bytes: usize) {
         if let Ok(Some(lookup)) = self.log.lookup(offset) {
             // An error occurs again in the read, and is reported there.
@@ -158,6 +159,7 @@ impl PartitionReader<'_> {
         if isolation == Isolation::LogEnd {
             return Err(PartitionError::MovedToTieredStorage(offsets.start));
         }
+
         let reads_committed = isolation == Isolation::ReadCommitted;
         let generation = self.log.generation();
         self.partition.tier.serving(&self.log, offsets.start)?.read(RemoteFetch {
@@ -181,8 +183,8 @@ impl PartitionReader<'_> {
 }
 
 impl Partition {
-    /// Reads whole batches from the one with `offset` on, at most `max_bytes` unless `min_one` asks for the
-    /// first whatever its size.
+    /// Reads up to `max_bytes` of whole batches, starting with the one that contains `offset`. With
+    /// `min_one`, the first batch is returned even if it is larger.
     ///
     /// # Errors
     /// Out of range, or the storage failed.
@@ -198,7 +200,7 @@ impl Partition {
         })
     }
 
-    /// The partition as it is now. This never waits for a writer's I/O.
+    /// Takes a snapshot for reading. This never waits for a writer's I/O.
     ///
     /// # Errors
     /// The partition is closed, or its directory has failed.
@@ -227,7 +229,7 @@ impl Partition {
         }
     }
 
-    /// How many reads have met damaged or missing records or an I/O error.
+    /// Number of reads that hit corrupt or missing records or an I/O error.
     pub fn failed_reads(&self) -> u64 {
         self.failed_reads.load(Ordering::Relaxed)
     }
@@ -250,7 +252,7 @@ impl Partition {
 
     fn count_failed_read(&self, error: &dyn Display) {
         let count = self.failed_reads.fetch_add(1, Ordering::Relaxed) + 1;
-        // Clients retry at once.
+        // Limit the log rate, because clients retry immediately.
         if count.is_power_of_two() {
             self.log_damage(error, count);
         }
@@ -281,14 +283,13 @@ impl Partition {
         self.read_failed(error)
     }
 
-    /// How much those who read that far were told by now. To be remembered before the partition is read, for
-    /// [`Self::watch`].
+    /// The wakeup count for this isolation level. Get it before reading, and pass it to [`Self::watch`].
     pub fn told(&self, isolation: Isolation) -> WakeupCount {
         self.waiters.of(isolation).told()
     }
 
-    /// Registers a long poll of somebody who has read after `since`; what can be read from now on counts for
-    /// it. `false` if there may be more to read already.
+    /// Registers a long poll for a fetch that read the partition after `since`. Records that become readable
+    /// from now on count toward its minimum. Returns `false` if there may already be more to read.
     pub fn watch(&self, waiter: Weak<Waiter>, isolation: Isolation, since: WakeupCount) -> bool {
         self.waiters.of(isolation).add(waiter, since)
     }
@@ -333,8 +334,8 @@ impl Partition {
         self.inspect(|log| log.end_offset_for_epoch(epoch)).flatten()
     }
 
-    /// The producers that the log remembers, on a follower too: `kafka-transactions find-hanging` asks a
-    /// broker about all its replicas. Waits for the log's lock.
+    /// The log's producer state. It is also available on followers, because `kafka-transactions find-hanging`
+    /// queries all replicas of a broker. Waits for the log's lock.
     ///
     /// # Errors
     /// The directory failed.

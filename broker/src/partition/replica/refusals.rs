@@ -1,12 +1,13 @@
-//! Batches of idempotent producers that were refused for a reason that passes: too few replicas in sync, a
-//! full or stalled disk, or a transaction coordinator that is away.
+//! Tracks batches of idempotent producers that were rejected with a transient error: too few in-sync
+//! replicas, a full or stalled disk, or an unavailable transaction coordinator.
 //!
-//! A producer has several batches on their way. If the first is refused and the reason is over before the
-//! second arrives, the second is out of order by no fault of its producer. Or it is taken for the producer's
-//! first batch, and the refused one can never follow. Clients recover from OUT_OF_ORDER_SEQUENCE_NUMBER with
-//! a new epoch. librdkafka then also sends its batches to other partitions again, under new sequences: those
-//! that had been written are there twice. So all batches after a refused one are refused for the same reason,
-//! until the refused one comes again.
+//! A producer has several batches in flight. If the first is rejected and the error clears before the second
+//! arrives, the second is out of order. Or it is accepted as the producer's first batch, and the rejected one
+//! can never be appended.
+//!
+//! Clients recover from OUT_OF_ORDER_SEQUENCE_NUMBER by bumping their epoch. librdkafka then also resends its
+//! batches for other partitions with new sequences, which duplicates those already written. So all later
+//! batches are rejected with the same error until the first one is resent.
 
 use std::collections::HashMap;
 
@@ -17,10 +18,10 @@ use crate::partition::ProduceError;
 
 /// A producer that has not resent a rejected batch within this time has abandoned it.
 const RESEND_TIMEOUT_MS: i64 = 30_000;
-/// Producers remembered at most; any further have Kafka's answer.
+/// Producers beyond this limit are not tracked, and get the same response as from Kafka.
 const MOST: usize = 1000;
 
-/// What was refused, by producer id: the first of each.
+/// The earliest rejected batch of each producer, by producer ID.
 #[derive(Debug, Default)]
 pub(super) struct Refusals(HashMap<i64, Refused>);
 
@@ -67,8 +68,8 @@ impl Why {
 
 impl Refusals {
     /// # Errors
-    /// An earlier batch of the producer was refused under this leader epoch, for this reason, and has not
-    /// come again.
+    /// The error of an earlier batch of this producer that was rejected in this leader epoch and has not been
+    /// resent.
     pub(super) fn check(
         &self,
         batch: &BatchHeader,
@@ -80,7 +81,7 @@ impl Refusals {
         if counts && refused.comes_before(batch) { Err(refused.why.error()) } else { Ok(()) }
     }
 
-    /// Takes note of what became of a batch.
+    /// Records the outcome of an append.
     pub(super) fn note<T>(
         &mut self,
         batch: &BatchHeader,
@@ -105,6 +106,7 @@ impl Refusals {
         if self.0.len() >= MOST {
             self.0.retain(|_, other| !other.is_over(refused.at));
         }
+
         let has_room = self.0.len() < MOST;
         match self.0.get_mut(&batch.producer_id) {
             Some(first) if first.leader_epoch == refused.leader_epoch && first.comes_before(batch) => {
@@ -116,20 +118,20 @@ impl Refusals {
         }
     }
 
-    /// Whether nothing is remembered, which is nearly always so.
+    /// Whether no rejection is tracked, which is the common case.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
 impl Refused {
-    /// Sequences begin anew after the largest.
+    /// Sequences wrap around after `i32::MAX`.
     fn comes_before(&self, batch: &BatchHeader) -> bool {
         let ahead = batch.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
         self.epoch == batch.producer_epoch && (1..=i32::MAX / 2).contains(&ahead)
     }
 
-    /// It was in the batch, or its producer has begun anew.
+    /// Whether `written` contains the rejected sequence or has a new producer epoch.
     fn is_done_with(&self, written: &BatchHeader) -> bool {
         let at = self.sequence.wrapping_sub(written.base_sequence) & i32::MAX;
         self.epoch != written.producer_epoch || at <= written.last_offset_delta
@@ -171,9 +173,11 @@ mod tests {
         for at_most in [5, 10] {
             assert!(refusals.check(&batch(0, at_most), LED, NOW).is_ok());
         }
+
         refusals.note(&batch(0, 15), &Err::<(), _>(refusal), LED, NOW);
         refusals.note(&batch(0, 5), &Ok(()), LED, NOW);
         assert!(refusals.check(&batch(0, 11), LED, NOW).is_err(), "10 has still not come again");
+
         refusals.note(&batch(0, 10), &Ok(()), LED, NOW);
         assert!(refusals.is_empty());
     }
@@ -184,6 +188,7 @@ mod tests {
         assert!(refusals.check(&batch(0, 15), LED, TimestampMs(NOW.0 + RESEND_TIMEOUT_MS)).is_ok());
         assert!(refusals.check(&batch(0, 15), LED + 2, NOW).is_ok(), "another leader may have written it");
         assert!(refusals.check(&batch(1, 0), LED, NOW).is_ok());
+
         refusals.note(&batch(1, 0), &Ok(()), LED, NOW);
         assert!(refusals.is_empty());
     }
@@ -200,6 +205,7 @@ mod tests {
         refusals.note(&batch(0, 1), &Err::<(), _>(ProduceError::NotLeader), LED, NOW);
         let nobody = BatchHeader { producer_id: -1, ..batch(-1, -1) };
         refusals.note(&nobody, &Err::<(), _>(ProduceError::NoSpace { reserve: 1 }), LED, NOW);
+
         assert!(refusals.is_empty());
         assert!(refused(1).check(&BatchHeader { producer_id: 8, ..batch(0, 9) }, LED, NOW).is_ok());
     }

@@ -1,17 +1,16 @@
-//! What a leader knows of its partition's replicas: how far each is, who is in sync, and what follows for the
-//! high watermark (KIP-966). Pure: events in, proposals out.
+//! The leader's replication state: follower progress, the ISR and the resulting high watermark (KIP-966). It
+//! is a pure state machine that consumes events and returns ISR proposals.
 //!
-//! - The high watermark is the least log end of the *maximal* ISR and of the caught-up replicas outside of
-//!   it, which may join at any moment. The maximal ISR is the one that the controller confirmed, with the
-//!   replica that it was asked to add. The high watermark stands still while fewer replicas are in sync than
-//!   must be.
-//! - A follower's log ends where it fetches from. With durable acknowledgements followers fetch from the end
-//!   of what they have on disk, and the leader counts what it has on disk itself.
-//! - The leader sends the controller one proposal at a time. The controller's answer or the metadata tells
-//!   what became of it, whichever comes first; until then the larger set counts. A replica that leaves counts
-//!   until the metadata says that it left. The controller may have decided something else before, such as
-//!   another minimum in sync, by which it keeps that replica eligible; only the metadata tells the leader of
-//!   that.
+//! - The high watermark is the lowest log end offset among the *maximal* ISR and the caught-up replicas
+//!   outside it, which may join at any moment. The maximal ISR is the confirmed ISR plus any replica whose
+//!   addition is pending. The high watermark does not advance while the ISR is below its minimum.
+//! - A follower's log end is its fetch offset. With durable acknowledgments, followers fetch from their
+//!   flushed offset, and the leader also uses its own flushed offset.
+//! - Only one proposal is in flight at a time. The controller's response or a metadata update resolves it,
+//!   whichever comes first. Until then, the larger set applies.
+//! - A removed replica limits the high watermark until the metadata shows its removal. An earlier change,
+//!   such as a new `min.insync.replicas`, may have made the controller keep it eligible, and the leader
+//!   learns that only from the metadata.
 
 use std::collections::BTreeMap;
 
@@ -23,39 +22,39 @@ use super::Leadership;
 use super::follower::{Follower, LastFetchTime};
 use crate::partition::{Answer, Proposal};
 
-/// The broker epoch of a replica that has not said its own.
+/// The broker epoch of a replica that has not reported one.
 pub const NO_BROKER_EPOCH: i64 = -1;
 
-/// A fetch that a follower sent: it has everything below `offset`.
+/// A follower's fetch, which acknowledges all records below `offset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerFetch {
     /// Its node id.
     pub replica: i32,
-    /// Its broker epoch, [`NO_BROKER_EPOCH`] if it does not say.
+    /// Its broker epoch, or [`NO_BROKER_EPOCH`] if the request has none.
     pub broker_epoch: i64,
-    /// Where it goes on.
+    /// The fetch offset.
     pub offset: Offset,
-    /// Where its log starts.
+    /// Its log start offset.
     pub log_start: Offset,
-    /// When it came.
+    /// The time at which the fetch arrived.
     pub at: Millis,
 }
 
-/// Where the leader's own log ends.
+/// The end offsets of the leader's own log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderEnd {
     /// Offset of the next record.
     pub log: Offset,
-    /// Everything below counts as this replica's: the same, or what is on disk.
+    /// The end offset that the leader acknowledges: the log end, or the end of the flushed data.
     pub safe: Offset,
 }
 
-/// Why a follower's fetch does not count.
+/// The reason for rejecting a follower's fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FollowerError {
-    /// It is not a replica, as far as is known here.
+    /// It is not a replica according to this broker's metadata.
     Unknown,
-    /// A later start of the same broker has fetched.
+    /// The same broker has already fetched with a newer broker epoch.
     StaleBrokerEpoch,
 }
 
@@ -76,7 +75,7 @@ pub struct Replicas {
     epoch_start: Offset,
     min_isr: usize,
     isr: Vec<i32>,
-    /// Left by the controller's answer, and not yet by the metadata.
+    /// Replicas that the controller has removed from the ISR, until the metadata shows it.
     leaving: Vec<i32>,
     pending: Option<Pending>,
     versions: u64,
@@ -84,7 +83,7 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// This broker was elected; its log ended at `epoch_start` then.
+    /// Creates the state of a newly elected leader, whose log ended at `epoch_start` at the election.
     pub fn new(node_id: i32, leadership: &Leadership, epoch_start: Offset, now: Millis) -> Self {
         let mut replicas = Self {
             node_id,
@@ -95,8 +94,7 @@ impl Replicas {
             isr: leadership.isr.clone(),
             leaving: Vec::new(),
             pending: None,
-            // Versions of different epochs differ: a late answer to a proposal of an earlier epoch does not
-            // count.
+            // Versions are unique across leader epochs, so a late response from an earlier epoch is ignored.
             versions: u64::try_from(leadership.epoch).unwrap_or(0) << 32,
             followers: BTreeMap::new(),
         };
@@ -104,17 +102,19 @@ impl Replicas {
         replicas
     }
 
-    /// Takes over newer metadata of the same leader epoch. An older state does not undo what the controller
-    /// has answered.
+    /// Applies a metadata update within the same leader epoch. Stale metadata does not revert an ISR from a
+    /// controller response.
     pub fn update(&mut self, leadership: &Leadership, now: Millis) {
         if leadership.partition_epoch > self.partition_epoch {
             self.partition_epoch = leadership.partition_epoch;
             self.set_isr(leadership.isr.clone());
             self.pending = None;
         }
+
         if leadership.partition_epoch == self.partition_epoch {
             self.leaving.clear();
         }
+
         self.assign(leadership, now);
     }
 
@@ -127,6 +127,7 @@ impl Replicas {
 
     fn assign(&mut self, leadership: &Leadership, now: Millis) {
         self.min_isr = leadership.effective_min_isr();
+
         let others = || leadership.replicas.iter().copied().filter(|id| *id != self.node_id);
         self.followers.retain(|id, _| leadership.replicas.contains(id));
         for id in others() {
@@ -140,22 +141,22 @@ impl Replicas {
         self.leader_epoch
     }
 
-    /// The replicas in sync that the controller confirmed.
+    /// The ISR that the controller has confirmed.
     pub fn isr(&self) -> &[i32] {
         &self.isr
     }
 
-    /// Whether fewer are in sync than must be.
+    /// Whether the ISR is smaller than its minimum.
     pub fn is_under_min_isr(&self) -> bool {
         self.isr.len() < self.min_isr
     }
 
-    /// The minimum of replicas in sync, at most the number of replicas.
+    /// `min.insync.replicas`, capped at the number of replicas.
     pub fn min_isr(&self) -> usize {
         self.min_isr
     }
 
-    /// How many are in sync or about to be.
+    /// The ISR's size, including a pending addition.
     pub fn maximal_isr_len(&self) -> usize {
         self.isr.len() + usize::from(self.pending.as_ref().is_some_and(|pending| pending.added.is_some()))
     }
@@ -166,18 +167,18 @@ impl Replicas {
         self.isr.iter().copied().chain(added).filter(|id| *id != self.node_id).collect()
     }
 
-    /// Whether the replica's fetches count.
+    /// Checks that the replica may fetch.
     ///
     /// # Errors
-    /// Why they do not.
+    /// The replica is unknown, or its broker epoch is stale.
     pub fn check(&self, replica: i32, broker_epoch: i64) -> Result<(), FollowerError> {
         let follower = self.followers.get(&replica).ok_or(FollowerError::Unknown)?;
         let stale = broker_epoch != NO_BROKER_EPOCH && broker_epoch < follower.broker_epoch;
         if stale { Err(FollowerError::StaleBrokerEpoch) } else { Ok(()) }
     }
 
-    /// A follower fetched from within the leader's log, and its history is the leader's. Returns the ISR that
-    /// the controller is now to be asked for: with this follower, or without it.
+    /// Records an in-range fetch from a follower whose log has not diverged. Returns a proposal if the
+    /// follower should join or leave the ISR.
     ///
     /// # Errors
     /// As [`Replicas::check`].
@@ -191,24 +192,28 @@ impl Replicas {
         self.check(fetch.replica, fetch.broker_epoch)?;
         let follower = self.followers.get_mut(&fetch.replica).ok_or(FollowerError::Unknown)?;
         follower.fetched(fetch, leader_end);
+
         if follower.is_refusing(fetch.at) {
             follower.caught_up = None;
             let leaves = self.pending.is_none() && self.isr.contains(&fetch.replica);
             let others = self.isr.iter().copied().filter(|id| *id != fetch.replica).collect();
             return Ok(leaves.then(|| self.propose(others, None)));
         }
+
         if self.isr.contains(&fetch.replica) {
             return Ok(None);
         }
         if !may_join(cluster, fetch.replica, fetch.broker_epoch) {
-            // It stops, say: what it has now is not what it has when it is back.
+            // It may be shutting down, and its log may be different after a restart.
             follower.is_left_behind();
             return Ok(None);
         }
+
         let caught_up = fetch.offset >= high_watermark && fetch.offset >= self.epoch_start;
         if self.pending.is_some() || !caught_up {
             return Ok(None);
         }
+
         let mut isr = self.isr.clone();
         isr.push(fetch.replica);
         Ok(Some(self.propose(isr, Some(fetch.replica))))
@@ -222,6 +227,7 @@ impl Replicas {
             && self.isr.contains(&fetch.replica)
             && (follower.end, follower.start) == (Some(fetch.offset), Some(fetch.log_start))
             && follower.broker_epoch == fetch.broker_epoch;
+
         if is_idle {
             follower.idle_in = Some(session.clone());
         }
@@ -233,7 +239,7 @@ impl Replicas {
         self.followers.values_mut().for_each(Follower::end_idleness);
     }
 
-    /// Later requests of `session` are no fetches of this partition.
+    /// Stops counting the requests of `session` as fetches of this partition.
     pub fn forgotten_by(&mut self, session: &LastFetchTime) {
         self.followers.values_mut().filter(|it| it.is_idle_in(session)).for_each(Follower::end_idleness);
     }
@@ -243,12 +249,12 @@ impl Replicas {
         self.followers.values().any(|follower| follower.end != Some(leader_end))
     }
 
-    /// Whether the follower asked for what it had been sent before, as far as is known.
+    /// Whether the follower's latest fetch repeated its previous offset although records were available.
     pub fn asks_again(&self, replica: i32) -> bool {
         self.followers.get(&replica).is_some_and(|follower| follower.asks_again.is_some())
     }
 
-    /// A follower that [asks again](Self::asks_again) is sent records again.
+    /// Counts a resend in response to a [repeated fetch](Self::is_repeating_fetch).
     pub fn sent_again(&mut self, replica: i32) {
         let follower = self.followers.get_mut(&replica);
         if let Some(again) = follower.and_then(|follower| follower.asks_again.as_mut()) {
@@ -271,12 +277,12 @@ impl Replicas {
         }
     }
 
-    /// Proposes an ISR without the followers that have not had all of the leader's log for longer than
-    /// `max_lag` ms.
+    /// Proposes removing the followers that have not been caught up for more than `max_lag` ms.
     pub fn shrink(&mut self, leader_end: Offset, now: Millis, max_lag: i64) -> Option<Proposal> {
         if self.pending.is_some() {
             return None;
         }
+
         let stays = |id: &i32| {
             let follower = self.followers.get(id);
             *id == self.node_id || follower.is_some_and(|it| it.is_caught_up(leader_end, now, max_lag))
@@ -304,13 +310,14 @@ impl Replicas {
         }
     }
 
-    /// Takes in the controller's answer to the proposal `version`; returns a proposal to send again. Only an
-    /// answer to the pending proposal counts.
+    /// Applies the controller's response to proposal `version`, and ignores it unless that proposal is
+    /// pending. Returns the proposal if it must be resent.
     pub fn answered(&mut self, version: u64, answer: Answer) -> Option<Proposal> {
         let pending = self.pending.clone().filter(|pending| pending.version == version)?;
+
         match answer {
             Answer::Accepted { leader_epoch, partition_epoch, isr } => {
-                // With another leader epoch, or a state older than what is known, the metadata will tell.
+                // If the leader epoch differs or the state is stale, wait for the metadata update instead.
                 if leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch {
                     self.leaving.extend(self.isr.iter().filter(|id| !isr.contains(id)));
                     self.set_isr(isr);
@@ -328,7 +335,7 @@ impl Replicas {
         }
     }
 
-    /// Where the high watermark may be, `None` while it must not move. The caller never moves it back.
+    /// The candidate high watermark, or `None` while it must not advance. The caller never lowers it.
     pub fn high_watermark(
         &self,
         own: LeaderEnd,
@@ -339,6 +346,7 @@ impl Replicas {
         if self.is_under_min_isr() {
             return None;
         }
+
         let added = self.pending.as_ref().and_then(|pending| pending.added);
         let counts = |(id, follower): &(&i32, &Follower)| {
             self.isr.contains(id)
@@ -347,26 +355,26 @@ impl Replicas {
                 || (follower.is_caught_up(own.log, now, max_lag)
                     && may_join(cluster, **id, follower.broker_epoch))
         };
+
         let ends = self.followers.iter().filter(counts).map(|(_, it)| it.end.unwrap_or(Offset::ZERO));
         Some(ends.fold(own.safe, Offset::min))
     }
 
-    /// The least log start of the replicas that live: none of them has anything below it. `None` until all of
-    /// them have fetched.
+    /// The lowest log start offset of all live replicas. `None` until all of them have fetched.
     pub fn low_watermark(&self, own_start: Offset, cluster: &ClusterImage) -> Option<Offset> {
         let lives = |id: &i32| cluster.brokers.get(id).is_some_and(|broker| !broker.fenced);
         let mut living = self.followers.iter().filter(|(id, _)| lives(id));
         living.try_fold(own_start, |least, (_, follower)| Some(least.min(follower.start?)))
     }
 
-    /// Whether the high watermark has come to where this leader began: until then it may be behind what an
-    /// earlier leader told clients.
+    /// Whether the high watermark has reached this epoch's start offset. Until then, it may be below one that
+    /// an earlier leader returned to clients.
     pub fn is_settled(&self, high_watermark: Offset) -> bool {
         high_watermark >= self.epoch_start
     }
 
-    /// The members of the ISR that have `offset` and could serve it to a consumer, with their log ends and
-    /// how long ago in ms each had everything (KIP-392).
+    /// The in-sync followers that can serve `offset` to a consumer (KIP-392), each with its log end offset
+    /// and the milliseconds since it was last caught up.
     pub fn readable_at(&self, offset: Offset, now: Millis) -> Vec<(i32, Offset, i64)> {
         let has = |(id, follower): (&i32, &Follower)| {
             let end = follower.end?;
@@ -379,8 +387,8 @@ impl Replicas {
     }
 }
 
-/// Whether the controller would let the broker join an ISR: it serves, does not stop, and is the start of it
-/// that fetched.
+/// Whether the controller would admit the broker to an ISR: it is unfenced, is not shutting down, and is
+/// registered with the broker epoch in its fetch.
 fn may_join(cluster: &ClusterImage, id: i32, broker_epoch: i64) -> bool {
     let is_it = |epoch: i64| broker_epoch == NO_BROKER_EPOCH || broker_epoch == epoch;
     cluster.brokers.get(&id).is_some_and(|broker| broker.is_active() && is_it(broker.epoch))

@@ -79,7 +79,7 @@ impl Partition {
         let mut committed = self.commits.0.subscribe();
         let decided = |state: &Committed| state.has(epoch.0, offset) || state.is_over(epoch.0);
         match committed.wait_for(decided).await {
-            Ok(now) if now.has(epoch.0, offset) => {}
+            Ok(current) if current.has(epoch.0, offset) => {}
             _ if self.log.is_offline() => return Err(ProduceError::Offline),
             _ => return Err(ProduceError::NotLeader),
         }

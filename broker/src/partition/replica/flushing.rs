@@ -46,8 +46,8 @@ impl Flushing {
         self.turn.try_lock().map(|held| FlushTurn { _held: held })
     }
 
-    fn turn_within(&self, patience: Duration) -> Option<FlushTurn<'_>> {
-        self.turn.try_lock_for(patience).map(|held| FlushTurn { _held: held })
+    fn turn_within(&self, timeout: Duration) -> Option<FlushTurn<'_>> {
+        self.turn.try_lock_for(timeout).map(|held| FlushTurn { _held: held })
     }
 }
 
@@ -75,18 +75,18 @@ impl Partition {
     /// from an async task. Any failure takes the directory offline, because the kernel may have dropped the
     /// dirty pages.
     pub(in crate::partition) fn flush(&self, now: TimestampMs) -> Result<(), LogError> {
-        let turn = self.flushing.turn();
-        let Some(flush) = self.prepare_flush(&turn)? else { return Ok(()) };
-        self.complete_flush(&turn, &flush, flush.run(), now)
+        let guard = self.flushing.turn();
+        let Some(flush) = self.prepare_flush(&guard)? else { return Ok(()) };
+        self.complete_flush(&guard, &flush, flush.run(), now)
     }
 
     /// Flushes the log and writes its resume point, if one is due. Blocks like [`Self::flush`].
     pub(in crate::partition) fn write_resume_point(&self, now: TimestampMs) -> Result<(), LogError> {
-        let turn = self.flushing.turn();
+        let guard = self.flushing.turn();
         let Some(flush) = self.with_log(Log::prepare_resume_point).unwrap_or(Ok(None))? else {
             return Ok(());
         };
-        self.complete_flush(&turn, &flush, flush.run(), now)
+        self.complete_flush(&guard, &flush, flush.run(), now)
     }
 
     /// Returns `None` if another thread is flushing.
@@ -95,8 +95,8 @@ impl Partition {
     }
 
     /// Returns `None` if another thread is still flushing after `timeout`.
-    pub(in crate::partition) fn flush_turn_within(&self, patience: Duration) -> Option<FlushTurn<'_>> {
-        self.flushing.turn_within(patience)
+    pub(in crate::partition) fn flush_turn_within(&self, timeout: Duration) -> Option<FlushTurn<'_>> {
+        self.flushing.turn_within(timeout)
     }
 
     /// Collects the files to sync. Returns `None` if the log is closed.
@@ -130,21 +130,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_flush_is_asked_for_until_it_is_taken_up() {
+    fn flush_requests_coalesce_until_cleared() {
         let flushing = Flushing::default();
         assert!(flushing.ask() && !flushing.ask());
 
         flushing.take_up();
-        assert!(flushing.ask(), "what was appended since goes with the next");
+        assert!(flushing.ask(), "later appends need a new flush");
     }
 
     #[test]
-    fn one_flushes_at_a_time() {
+    fn flushes_are_mutually_exclusive() {
         let flushing = Flushing::default();
-        let turn = flushing.turn();
+        let guard = flushing.turn();
         assert!(flushing.try_turn().is_none() && flushing.turn_within(Duration::from_millis(1)).is_none());
 
-        drop(turn);
+        drop(guard);
         assert!(flushing.try_turn().is_some());
     }
 }

@@ -62,10 +62,10 @@ impl Follower {
     pub(super) fn fetched(&mut self, fetch: &FollowerFetch, leader_end: Offset) {
         self.end_idleness();
 
-        let asks_again =
+        let is_repeated =
             self.end == Some(fetch.offset) && self.last.is_some_and(|(end, _)| end > fetch.offset);
-        let begun = AsksAgain { since: fetch.at, sent: 0 };
-        self.asks_again = asks_again.then(|| self.asks_again.unwrap_or(begun));
+        let first_repeat = AsksAgain { since: fetch.at, sent: 0 };
+        self.asks_again = is_repeated.then(|| self.asks_again.unwrap_or(first_repeat));
 
         if fetch.offset >= leader_end {
             self.caught_up = self.caught_up.max(Some(fetch.at));
@@ -108,7 +108,9 @@ impl Follower {
     /// Whether the follower fails to append the records it receives, because its disk is full or it finds
     /// them corrupt. Waiting for `replica.lag.time.max.ms` instead would block all producers.
     pub(super) fn is_refusing(&self, now: Millis) -> bool {
-        let (sent, ms) = SENT_IN_VAIN;
-        self.asks_again.is_some_and(|again| again.sent >= sent && now.since(again.since) >= ms)
+        let (min_resends, min_duration_ms) = SENT_IN_VAIN;
+        self.asks_again.is_some_and(|repeated| {
+            repeated.sent >= min_resends && now.since(repeated.since) >= min_duration_ms
+        })
     }
 }

@@ -126,26 +126,26 @@ impl Partition {
             return Err(FollowError::Moved { asked: from, end: log.end_offset() });
         }
 
-        let mut due = false;
+        let mut needs_flush = false;
         if !records.is_empty() {
             if let Some(base) = begins_before(log, &records) {
                 return Err(if is_quick { FollowError::WouldBlock } else { FollowError::BeginsBefore(base) });
             }
 
-            let doubted = self.followed.lock().doubts(log, leader_epoch, &records);
-            let truncates = doubted.is_some() || self.pending_truncation.unnoted().is_some();
+            let refetch_from = self.followed.lock().doubts(log, leader_epoch, &records);
+            let truncates = refetch_from.is_some() || self.pending_truncation.unnoted().is_some();
             if is_quick && (truncates || log.rolls_for_replicated(&records, now)) {
                 return Err(FollowError::WouldBlock);
             }
 
-            if let Some(first) = doubted {
+            if let Some(first) = refetch_from {
                 drop(guard);
                 let end = self.give_up_transaction(leader_epoch, first, now)?;
                 return Err(FollowError::Moved { asked: from, end });
             }
 
             self.slow_writes.track(!is_quick, || self.write_fetched(log, records, now))?;
-            due = !leadership.flushed && log.should_flush(now);
+            needs_flush = !leadership.flushed && log.should_flush(now);
         }
 
         self.follow_high_watermark(leader.high_watermark, log);
@@ -158,7 +158,7 @@ impl Partition {
         }
 
         drop(guard);
-        if due {
+        if needs_flush {
             self.flush_soon();
         }
         Ok(())
@@ -177,7 +177,7 @@ impl Partition {
 
         let appended = log.append_as_follower(records, now).inspect_err(|error| self.judge_append(error));
         // A failed append may have written some batches, and the fetch position comes from the view.
-        self.advance(log, appended.as_ref().ok().and_then(Option::as_ref).map_or(0, |it| it.size));
+        self.advance(log, appended.as_ref().ok().and_then(Option::as_ref).map_or(0, |info| info.size));
         appended.map(drop).map_err(FollowError::Append)
     }
 
@@ -195,15 +195,15 @@ impl Partition {
     /// [`FollowError::Moved`] in that case, or the error of `truncate`.
     pub fn truncate_if_at(
         &self,
-        (asked, last_epoch): (Offset, LeaderEpoch),
+        (fetch_offset, last_epoch): (Offset, LeaderEpoch),
         truncate: impl FnOnce() -> Result<Offset, FollowError>,
     ) -> Result<(), FollowError> {
         // The other fetcher must also take this lock before it can append to a diverged log.
         let _exclusive = self.truncating.lock();
 
         match self.inspect(|log| position(log, log.end_offset())) {
-            Some(now) if (now.offset, now.last_epoch) != (asked, last_epoch) => {
-                Err(FollowError::Moved { asked, end: now.offset })
+            Some(current) if (current.offset, current.last_epoch) != (fetch_offset, last_epoch) => {
+                Err(FollowError::Moved { asked: fetch_offset, end: current.offset })
             }
             _ => truncate().map(drop),
         }
@@ -223,9 +223,9 @@ impl Partition {
     ) -> Result<Offset, FollowError> {
         self.cut(leader_epoch, |log| {
             let to = match log.end_offset_for_epoch(epoch) {
-                Some((known, ours)) if known == epoch => ours.min(end),
+                Some((local_epoch, local_end)) if local_epoch == epoch => local_end.min(end),
                 // This log lacks that epoch. Truncate to the end of the preceding one and fetch again.
-                Some((_, ours)) => ours,
+                Some((_, local_end)) => local_end,
                 None => end,
             };
 
@@ -345,8 +345,8 @@ impl Partition {
     }
 
     /// Records that the checkpoints reflect the first `count` truncations.
-    pub(in crate::partition) fn cuts_are_noted(&self, cuts: u64) {
-        self.pending_truncation.are_noted(cuts);
+    pub(in crate::partition) fn cuts_are_noted(&self, count: u64) {
+        self.pending_truncation.are_noted(count);
     }
 
     /// Whether the log was truncated since its future replica was last aligned with it.
@@ -375,8 +375,8 @@ impl Partition {
 /// The first batch's base offset, if the log end offset is inside that batch.
 fn begins_before(log: &Log, records: &Bytes) -> Option<Offset> {
     let first = BatchHeader::parse(records).ok()?;
-    let around = first.base_offset < log.end_offset().0 && log.end_offset().0 <= first.last_offset();
-    around.then_some(Offset(first.base_offset))
+    let overlaps = first.base_offset < log.end_offset().0 && log.end_offset().0 <= first.last_offset();
+    overlaps.then_some(Offset(first.base_offset))
 }
 
 fn position(log: &LogView, end: Offset) -> FollowerPosition {

@@ -78,9 +78,9 @@ impl Guards {
     /// version 2, a guard with the marker's epoch is kept, because it belongs to the next transaction.
     pub(super) fn appended(&mut self, batch: &BatchHeader) {
         let Some(Waiting { first, .. }) = self.waiting.get(&batch.producer_id) else { return };
-        let is_of_next =
+        let is_for_next_transaction =
             batch.is_control() && first.bumps_epoch && first.producer_epoch == batch.producer_epoch;
-        if !is_of_next {
+        if !is_for_next_transaction {
             self.waiting.remove(&batch.producer_id);
         }
     }
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_guard_knows_the_lowest_sequence_of_the_highest_epoch() {
+    fn tracks_the_lowest_sequence_of_the_highest_epoch() {
         let mut guards = Guards::default();
         for (epoch, sequence, lowest_sequence) in [(1, 5, 5), (1, 9, 5), (1, 3, 3), (2, 7, 7), (1, 0, 7)] {
             let guard = guards.issue(first(7, epoch, sequence), 0, TimestampMs(0));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn guards_that_nobody_presents_are_swept() {
+    fn unused_guards_expire() {
         let mut guards = Guards::default();
         for producer in 0..10_000 {
             guards.issue(first(producer, 0, 0), 0, TimestampMs(producer * VERIFICATION_TIMEOUT_MS / 10));

@@ -182,10 +182,10 @@ impl Partition {
 mod tests {
     use super::*;
 
-    fn under(epoch: i32, here: bool) -> Leadership {
+    fn under(epoch: i32, is_leader: bool) -> Leadership {
         Leadership {
-            leader: if here { 1 } else { 2 },
-            here,
+            leader: if is_leader { 1 } else { 2 },
+            here: is_leader,
             epoch,
             partition_epoch: epoch,
             isr: vec![1, 2],
@@ -202,14 +202,14 @@ mod tests {
     }
 
     #[test]
-    fn epochs_count_since_this_broker_last_followed() {
+    fn led_epochs_reset_when_the_broker_becomes_a_follower() {
         let leadership_state = LeadershipState::new(under(2, true));
         assert_eq!(led(&leadership_state), [2]);
 
         for epoch in 2..=4 {
             leadership_state.set(under(epoch, true));
         }
-        assert_eq!(led(&leadership_state), [2, 3, 4], "it has followed nobody in between");
+        assert_eq!(led(&leadership_state), [2, 3, 4], "the leadership was uninterrupted");
 
         leadership_state.set(under(5, false));
         leadership_state.set(under(7, true));

@@ -47,9 +47,9 @@ impl Partition {
                 replicas.update(leadership, now);
             }
             other => {
-                let began = log.epoch_start_offset(LeaderEpoch(leadership.epoch));
-                let began = began.unwrap_or(log.end_offset());
-                let replicas = Replicas::new(self.context.node_id, leadership, began, now);
+                let epoch_start = log.epoch_start_offset(LeaderEpoch(leadership.epoch));
+                let epoch_start = epoch_start.unwrap_or(log.end_offset());
+                let replicas = Replicas::new(self.context.node_id, leadership, epoch_start, now);
                 *other = Role::Leading(replicas, Arrivals::default());
             }
         }
@@ -57,18 +57,18 @@ impl Partition {
 
     /// The ISR's size and its required minimum.
     pub(super) fn in_sync(&self, leadership: &Leadership) -> (usize, usize) {
-        let known = || {
+        let from_leader_state = || {
             let role = self.role.lock();
             role.replicas().map(|replicas| (replicas.isr().len(), replicas.min_isr()))
         };
-        let told = (leadership.isr.len(), leadership.effective_min_isr());
-        if leadership.is_alone() { told } else { known().unwrap_or(told) }
+        let from_metadata = (leadership.isr.len(), leadership.effective_min_isr());
+        if leadership.is_alone() { from_metadata } else { from_leader_state().unwrap_or(from_metadata) }
     }
 
     /// The current ISR. After an AlterPartition response it may be newer than the metadata.
     pub fn isr(&self) -> Vec<i32> {
-        let known = self.role.lock().replicas().map(|replicas| replicas.isr().to_vec());
-        known.unwrap_or_else(|| self.leadership_state.leadership().isr.clone())
+        let from_leader_state = self.role.lock().replicas().map(|replicas| replicas.isr().to_vec());
+        from_leader_state.unwrap_or_else(|| self.leadership_state.leadership().isr.clone())
     }
 
     /// The in-sync replicas that the controller may elect in this leader's place; none unless it leads.
@@ -107,7 +107,7 @@ impl Partition {
         &self,
         replica: i32,
         broker_epoch: i64,
-        knows_epoch: bool,
+        has_leader_epoch: bool,
     ) -> Result<(), PartitionError> {
         let checked = match self.role.lock().replicas() {
             Some(replicas) => replicas.check(replica, broker_epoch),
@@ -116,7 +116,7 @@ impl Partition {
 
         checked.map_err(|error| match error {
             // The follower may have seen a reassignment that has not reached this broker yet.
-            FollowerError::Unknown if knows_epoch => {
+            FollowerError::Unknown if has_leader_epoch => {
                 PartitionError::UnknownLeaderEpoch(self.leadership_state.leadership().epoch)
             }
             _ => PartitionError::NotLeader,
@@ -151,8 +151,8 @@ impl Partition {
             return false;
         };
 
-        let asks_again = replicas.asks_again(fetch.replica);
-        if let Some(proposal) = proposal.as_ref().filter(|it| !it.grows) {
+        let is_repeated = replicas.asks_again(fetch.replica);
+        if let Some(proposal) = proposal.as_ref().filter(|proposal| !proposal.grows) {
             info!(
                 partition = %self.name(), follower = fetch.replica, isr = ?replicas.isr(),
                 proposed_isr = ?proposal.members(),
@@ -163,7 +163,7 @@ impl Partition {
 
         self.propose(proposal);
         self.reconsider(role);
-        asks_again
+        is_repeated
     }
 
     /// Whether the follower's session may skip this partition until it changes. See [`Replicas::try_idle`].
@@ -191,7 +191,11 @@ impl Partition {
     /// Whether the follower's consumers may be waiting for it to learn `high_watermark`.
     pub fn follower_needs_high_watermark(&self, replica: i32, high_watermark: Offset) -> bool {
         self.context.has_follower_fetching
-            && self.role.lock().replicas().is_some_and(|it| it.needs_high_watermark(replica, high_watermark))
+            && self
+                .role
+                .lock()
+                .replicas()
+                .is_some_and(|replicas| replicas.needs_high_watermark(replica, high_watermark))
     }
 
     /// Records the high watermark in a response to the follower.
@@ -227,19 +231,19 @@ impl Partition {
     }
 
     /// Applies the controller's response to an ISR proposal.
-    pub fn isr_answered(self: &Arc<Self>, proposal: &Proposal, answer: Answer) {
-        self.context.isr_changes.count(proposal, &answer);
+    pub fn isr_answered(self: &Arc<Self>, proposal: &Proposal, outcome: Answer) {
+        self.context.isr_changes.count(proposal, &outcome);
 
         let mut role = self.role.lock();
         let Role::Leading(replicas, _) = &mut *role else { return };
 
         let before = replicas.isr().to_vec();
-        let again = replicas.answered(proposal.version, answer);
+        let retry = replicas.answered(proposal.version, outcome);
         if before != replicas.isr() {
             info!(partition = %self.name(), ?before, isr = ?replicas.isr(), "ISR changed");
         }
 
-        self.propose(again);
+        self.propose(retry);
         self.reconsider(role);
 
         // A stalled leader serves fetches again once it has no successor.
@@ -255,12 +259,12 @@ impl Partition {
 
     /// Advances the watermarks as far as possible, and wakes waiting requests.
     fn reconsider(&self, mut role: MutexGuard<'_, Role>) {
-        let Role::Leading(replicas, arrivals) = &mut *role else { return };
+        let Role::Leading(replicas, uncommitted) = &mut *role else { return };
         let cluster = self.context.cluster();
-        let own = LeaderEnd { log: self.log_end_offset(), safe: self.bounds.own_end() };
+        let leader_end = LeaderEnd { log: self.log_end_offset(), safe: self.bounds.own_end() };
         let now = self.context.now();
         let max_lag = self.context.max_lag_ms;
-        if replicas.has_follower_behind(own.log) {
+        if replicas.has_follower_behind(leader_end.log) {
             self.mark_due(PeriodicTask::IsrCheck);
         }
 
@@ -268,18 +272,18 @@ impl Partition {
         let low_moved = self.bounds.set_low_watermark(low);
 
         let before = self.high_watermark();
-        let mut readable = None;
-        if let Some(at) = replicas.high_watermark(own, now, max_lag, &cluster)
+        let mut committed_bytes = None;
+        if let Some(at) = replicas.high_watermark(leader_end, now, max_lag, &cluster)
             && self.bounds.raise_high_watermark(at)
         {
-            readable = Some(arrivals.take(at));
+            committed_bytes = Some(uncommitted.take(at));
         }
         drop(role);
 
-        if readable.is_some() || low_moved {
+        if committed_bytes.is_some() || low_moved {
             self.tell_committed();
         }
-        if let Some(bytes) = readable {
+        if let Some(bytes) = committed_bytes {
             self.tell_consumers(before, bytes);
             if self.context.has_follower_fetching {
                 self.waiters.followers.tell(WakeUp::Changed);
@@ -291,9 +295,9 @@ impl Partition {
     pub(super) fn advance_among_replicas(&self, log: &Log, appended: usize) {
         let mut role = self.role.lock();
         if appended > 0
-            && let Some(arrivals) = role.arrivals()
+            && let Some(uncommitted) = role.arrivals()
         {
-            arrivals.push(log.end_offset(), appended);
+            uncommitted.push(log.end_offset(), appended);
             if let Role::Leading(replicas, _) = &mut *role {
                 replicas.appended();
             }
@@ -310,15 +314,15 @@ impl Partition {
     }
 
     /// Raises a follower's high watermark to the leader's, capped at the log end offset.
-    pub(super) fn follow_high_watermark(&self, leaders: Offset, log: &Log) {
+    pub(super) fn follow_high_watermark(&self, leader_high_watermark: Offset, log: &Log) {
         let mut role = self.role.lock();
-        let at = leaders.min(log.end_offset()).max(log.start_offset());
+        let at = leader_high_watermark.min(log.end_offset()).max(log.start_offset());
         let before = self.high_watermark();
         if !self.bounds.raise_high_watermark(at) {
             return;
         }
 
-        let bytes = role.arrivals().map_or(0, |arrivals| arrivals.take(at));
+        let bytes = role.arrivals().map_or(0, |uncommitted| uncommitted.take(at));
         drop(role);
 
         self.tell_committed();

@@ -252,8 +252,8 @@ impl Partition {
     }
 
     /// Runs `read` under the log's read lock. Returns `None` if the partition is closed.
-    pub(super) fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
-        self.log.look(look)
+    pub(super) fn look<R>(&self, read: impl FnOnce(&Log) -> R) -> Option<R> {
+        self.log.look(read)
     }
 
     /// Removes the files whose deletion delay has passed, without blocking appends or reads.
@@ -365,10 +365,10 @@ impl Partition {
 
     /// Wakes consumers after the high watermark rose from `before` by `bytes`. 0 means an unknown size.
     fn tell_consumers(&self, before: Offset, bytes: usize) {
-        let readable = if bytes > 0 { WakeUp::Bytes(bytes) } else { WakeUp::Changed };
-        self.waiters.uncommitted.tell(readable);
+        let wakeup = if bytes > 0 { WakeUp::Bytes(bytes) } else { WakeUp::Changed };
+        self.waiters.uncommitted.tell(wakeup);
         match self.bounds.stability_above(before) {
-            Stability::Follows => self.waiters.committed.tell(readable),
+            Stability::Follows => self.waiters.committed.tell(wakeup),
             Stability::MayLeap => self.waiters.committed.tell(WakeUp::Changed),
             Stability::IsHeld => self.waiters.committed.mark(),
         }

@@ -41,10 +41,10 @@ impl PendingTruncation {
     }
 
     /// Counts and runs `truncate`, which blocks on the disk.
-    pub(super) fn make<R>(&self, cut: impl FnOnce() -> R) -> R {
+    pub(super) fn make<R>(&self, truncate: impl FnOnce() -> R) -> R {
         self.count();
         self.is_under_way.store(true, Ordering::Release);
-        let result = cut();
+        let result = truncate();
         self.is_under_way.store(false, Ordering::Release);
         result
     }
@@ -86,25 +86,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cut_is_unnoted_until_the_checkpoints_are_right_for_it() {
+    fn a_truncation_is_pending_until_checkpointed() {
         let pending = PendingTruncation::default();
         assert_eq!(pending.unnoted(), None);
 
         pending.make(|| assert!(pending.is_under_way() && pending.unnoted().is_some()));
         assert!(!pending.is_under_way());
 
-        let first = pending.unnoted().expect("it was cut");
+        let first = pending.unnoted().expect("the log was truncated");
         pending.count();
         pending.are_noted(first);
         let second = pending.unnoted().expect("the checkpoints were written before the second");
 
         pending.are_noted(second);
         pending.are_noted(first);
-        assert_eq!(pending.unnoted(), None, "an earlier note does not undo a later one");
+        assert_eq!(pending.unnoted(), None, "an earlier checkpoint does not undo a later one");
     }
 
     #[test]
-    fn a_copy_is_made_to_fit_the_lowest_cut() {
+    fn a_future_replica_is_truncated_to_the_lowest_end() {
         let pending = PendingTruncation::default();
         assert!(!pending.outdate_copy());
 

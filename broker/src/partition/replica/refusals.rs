@@ -76,9 +76,9 @@ impl Refusals {
         leader_epoch: i32,
         now: TimestampMs,
     ) -> Result<(), ProduceError> {
-        let Some(refused) = self.0.get(&batch.producer_id) else { return Ok(()) };
-        let counts = refused.leader_epoch == leader_epoch && !refused.is_over(now);
-        if counts && refused.comes_before(batch) { Err(refused.why.error()) } else { Ok(()) }
+        let Some(rejection) = self.0.get(&batch.producer_id) else { return Ok(()) };
+        let applies = rejection.leader_epoch == leader_epoch && !rejection.is_over(now);
+        if applies && rejection.comes_before(batch) { Err(rejection.why.error()) } else { Ok(()) }
     }
 
     /// Records the outcome of an append.
@@ -92,28 +92,28 @@ impl Refusals {
         let producer = batch.producer_id;
         match outcome {
             _ if producer < 0 => {}
-            Ok(_) => self.0.retain(|id, refused| *id != producer || !refused.is_done_with(batch)),
+            Ok(_) => self.0.retain(|id, rejection| *id != producer || !rejection.is_done_with(batch)),
             Err(error) => {
-                let Some(why) = Why::of(error) else { return };
+                let Some(reason) = Why::of(error) else { return };
                 let epoch = batch.producer_epoch;
                 let sequence = batch.base_sequence;
-                self.remember(batch, Refused { epoch, sequence, leader_epoch, why, at: now });
+                self.remember(batch, Refused { epoch, sequence, leader_epoch, why: reason, at: now });
             }
         }
     }
 
-    fn remember(&mut self, batch: &BatchHeader, refused: Refused) {
+    fn remember(&mut self, batch: &BatchHeader, rejection: Refused) {
         if self.0.len() >= MOST {
-            self.0.retain(|_, other| !other.is_over(refused.at));
+            self.0.retain(|_, other| !other.is_over(rejection.at));
         }
 
         let has_room = self.0.len() < MOST;
         match self.0.get_mut(&batch.producer_id) {
-            Some(first) if first.leader_epoch == refused.leader_epoch && first.comes_before(batch) => {
-                first.at = refused.at;
+            Some(first) if first.leader_epoch == rejection.leader_epoch && first.comes_before(batch) => {
+                first.at = rejection.at;
             }
-            Some(other) => *other = refused,
-            None if has_room => drop(self.0.insert(batch.producer_id, refused)),
+            Some(other) => *other = rejection,
+            None if has_room => drop(self.0.insert(batch.producer_id, rejection)),
             None => {}
         }
     }
@@ -133,8 +133,8 @@ impl Refused {
 
     /// Whether `written` contains the rejected sequence or has a new producer epoch.
     fn is_done_with(&self, written: &BatchHeader) -> bool {
-        let at = self.sequence.wrapping_sub(written.base_sequence) & i32::MAX;
-        self.epoch != written.producer_epoch || at <= written.last_offset_delta
+        let delta = self.sequence.wrapping_sub(written.base_sequence) & i32::MAX;
+        self.epoch != written.producer_epoch || delta <= written.last_offset_delta
     }
 
     fn is_over(&self, now: TimestampMs) -> bool {
@@ -159,54 +159,54 @@ mod tests {
     }
 
     fn refused(sequence: i32) -> Refusals {
-        let mut refusals = Refusals::default();
-        let few: Result<(), _> = Err(ProduceError::NotEnoughReplicas { isr: 1, min: 2 });
-        refusals.note(&batch(0, sequence), &few, LED, NOW);
-        refusals
+        let mut rejected = Refusals::default();
+        let outcome: Result<(), _> = Err(ProduceError::NotEnoughReplicas { isr: 1, min: 2 });
+        rejected.note(&batch(0, sequence), &outcome, LED, NOW);
+        rejected
     }
 
     #[test]
-    fn what_follows_a_refused_batch_is_refused_until_that_one_is_written() {
-        let mut refusals = refused(10);
-        let refusal = refusals.check(&batch(0, 15), LED, NOW).expect_err("10 is missing");
-        assert_eq!(refusal.code(), ErrorCode::NotEnoughReplicas);
-        for at_most in [5, 10] {
-            assert!(refusals.check(&batch(0, at_most), LED, NOW).is_ok());
+    fn rejects_later_batches_until_the_rejected_one_is_written() {
+        let mut rejected = refused(10);
+        let error = rejected.check(&batch(0, 15), LED, NOW).expect_err("10 is missing");
+        assert_eq!(error.code(), ErrorCode::NotEnoughReplicas);
+        for sequence in [5, 10] {
+            assert!(rejected.check(&batch(0, sequence), LED, NOW).is_ok());
         }
 
-        refusals.note(&batch(0, 15), &Err::<(), _>(refusal), LED, NOW);
-        refusals.note(&batch(0, 5), &Ok(()), LED, NOW);
-        assert!(refusals.check(&batch(0, 11), LED, NOW).is_err(), "10 has still not come again");
+        rejected.note(&batch(0, 15), &Err::<(), _>(error), LED, NOW);
+        rejected.note(&batch(0, 5), &Ok(()), LED, NOW);
+        assert!(rejected.check(&batch(0, 11), LED, NOW).is_err(), "10 has not been resent yet");
 
-        refusals.note(&batch(0, 10), &Ok(()), LED, NOW);
-        assert!(refusals.is_empty());
+        rejected.note(&batch(0, 10), &Ok(()), LED, NOW);
+        assert!(rejected.is_empty());
     }
 
     #[test]
-    fn a_new_epoch_of_either_or_patience_ends_it() {
-        let mut refusals = refused(10);
-        assert!(refusals.check(&batch(0, 15), LED, TimestampMs(NOW.0 + RESEND_TIMEOUT_MS)).is_ok());
-        assert!(refusals.check(&batch(0, 15), LED + 2, NOW).is_ok(), "another leader may have written it");
-        assert!(refusals.check(&batch(1, 0), LED, NOW).is_ok());
+    fn a_rejection_ends_with_a_timeout_or_a_new_leader_or_producer_epoch() {
+        let mut rejected = refused(10);
+        assert!(rejected.check(&batch(0, 15), LED, TimestampMs(NOW.0 + RESEND_TIMEOUT_MS)).is_ok());
+        assert!(rejected.check(&batch(0, 15), LED + 2, NOW).is_ok(), "another leader may have written it");
+        assert!(rejected.check(&batch(1, 0), LED, NOW).is_ok());
 
-        refusals.note(&batch(1, 0), &Ok(()), LED, NOW);
-        assert!(refusals.is_empty());
+        rejected.note(&batch(1, 0), &Ok(()), LED, NOW);
+        assert!(rejected.is_empty());
     }
 
     #[test]
-    fn after_the_largest_sequence_comes_the_first() {
+    fn sequences_wrap_around() {
         assert!(refused(i32::MAX - 1).check(&batch(0, 3), LED, NOW).is_err());
         assert!(refused(3).check(&batch(0, i32::MAX - 1), LED, NOW).is_ok());
     }
 
     #[test]
-    fn other_refusals_and_other_producers_are_not_remembered() {
-        let mut refusals = Refusals::default();
-        refusals.note(&batch(0, 1), &Err::<(), _>(ProduceError::NotLeader), LED, NOW);
-        let nobody = BatchHeader { producer_id: -1, ..batch(-1, -1) };
-        refusals.note(&nobody, &Err::<(), _>(ProduceError::NoSpace { reserve: 1 }), LED, NOW);
+    fn ignores_other_errors_and_other_producers() {
+        let mut rejected = Refusals::default();
+        rejected.note(&batch(0, 1), &Err::<(), _>(ProduceError::NotLeader), LED, NOW);
+        let non_idempotent = BatchHeader { producer_id: -1, ..batch(-1, -1) };
+        rejected.note(&non_idempotent, &Err::<(), _>(ProduceError::NoSpace { reserve: 1 }), LED, NOW);
 
-        assert!(refusals.is_empty());
+        assert!(rejected.is_empty());
         assert!(refused(1).check(&BatchHeader { producer_id: 8, ..batch(0, 9) }, LED, NOW).is_ok());
     }
 }

@@ -119,8 +119,8 @@ impl Replicas {
     }
 
     fn set_isr(&mut self, isr: Vec<i32>) {
-        for left in self.isr.iter().filter(|id| !isr.contains(id)) {
-            self.followers.entry(*left).and_modify(Follower::is_left_behind);
+        for removed in self.isr.iter().filter(|id| !isr.contains(id)) {
+            self.followers.entry(*removed).and_modify(Follower::is_left_behind);
         }
         self.isr = isr;
     }
@@ -241,7 +241,10 @@ impl Replicas {
 
     /// Stops counting the requests of `session` as fetches of this partition.
     pub fn forgotten_by(&mut self, session: &LastFetchTime) {
-        self.followers.values_mut().filter(|it| it.is_idle_in(session)).for_each(Follower::end_idleness);
+        self.followers
+            .values_mut()
+            .filter(|follower| follower.is_idle_in(session))
+            .for_each(Follower::end_idleness);
     }
 
     /// Whether a follower lacks records. If none does, time changes neither the ISR nor the high watermark.
@@ -257,8 +260,8 @@ impl Replicas {
     /// Counts a resend in response to a [repeated fetch](Self::is_repeating_fetch).
     pub fn sent_again(&mut self, replica: i32) {
         let follower = self.followers.get_mut(&replica);
-        if let Some(again) = follower.and_then(|follower| follower.asks_again.as_mut()) {
-            again.sent += 1;
+        if let Some(repeated) = follower.and_then(|follower| follower.asks_again.as_mut()) {
+            repeated.sent += 1;
         }
     }
 
@@ -285,7 +288,8 @@ impl Replicas {
 
         let stays = |id: &i32| {
             let follower = self.followers.get(id);
-            *id == self.node_id || follower.is_some_and(|it| it.is_caught_up(leader_end, now, max_lag))
+            *id == self.node_id
+                || follower.is_some_and(|progress| progress.is_caught_up(leader_end, now, max_lag))
         };
         let isr: Vec<i32> = self.isr.iter().copied().filter(stays).collect();
         (isr.len() < self.isr.len()).then(|| self.propose(isr, None))
@@ -300,7 +304,8 @@ impl Replicas {
     }
 
     fn proposal(&self, pending: &Pending) -> Proposal {
-        let epoch = |id: &i32| self.followers.get(id).map_or(NO_BROKER_EPOCH, |it| it.broker_epoch);
+        let epoch =
+            |id: &i32| self.followers.get(id).map_or(NO_BROKER_EPOCH, |follower| follower.broker_epoch);
         Proposal {
             version: pending.version,
             leader_epoch: self.leader_epoch,
@@ -312,10 +317,10 @@ impl Replicas {
 
     /// Applies the controller's response to proposal `version`, and ignores it unless that proposal is
     /// pending. Returns the proposal if it must be resent.
-    pub fn answered(&mut self, version: u64, answer: Answer) -> Option<Proposal> {
+    pub fn answered(&mut self, version: u64, outcome: Answer) -> Option<Proposal> {
         let pending = self.pending.clone().filter(|pending| pending.version == version)?;
 
-        match answer {
+        match outcome {
             Answer::Accepted { leader_epoch, partition_epoch, isr } => {
                 // If the leader epoch differs or the state is stale, wait for the metadata update instead.
                 if leader_epoch == self.leader_epoch && partition_epoch >= self.partition_epoch {
@@ -338,7 +343,7 @@ impl Replicas {
     /// The candidate high watermark, or `None` while it must not advance. The caller never lowers it.
     pub fn high_watermark(
         &self,
-        own: LeaderEnd,
+        leader_end: LeaderEnd,
         now: Millis,
         max_lag: i64,
         cluster: &ClusterImage,
@@ -348,23 +353,27 @@ impl Replicas {
         }
 
         let added = self.pending.as_ref().and_then(|pending| pending.added);
-        let counts = |(id, follower): &(&i32, &Follower)| {
+        let is_required = |(id, follower): &(&i32, &Follower)| {
             self.isr.contains(id)
                 || self.leaving.contains(id)
                 || added == Some(**id)
-                || (follower.is_caught_up(own.log, now, max_lag)
+                || (follower.is_caught_up(leader_end.log, now, max_lag)
                     && may_join(cluster, **id, follower.broker_epoch))
         };
 
-        let ends = self.followers.iter().filter(counts).map(|(_, it)| it.end.unwrap_or(Offset::ZERO));
-        Some(ends.fold(own.safe, Offset::min))
+        let ends = self
+            .followers
+            .iter()
+            .filter(is_required)
+            .map(|(_, follower)| follower.end.unwrap_or(Offset::ZERO));
+        Some(ends.fold(leader_end.safe, Offset::min))
     }
 
     /// The lowest log start offset of all live replicas. `None` until all of them have fetched.
     pub fn low_watermark(&self, own_start: Offset, cluster: &ClusterImage) -> Option<Offset> {
-        let lives = |id: &i32| cluster.brokers.get(id).is_some_and(|broker| !broker.fenced);
-        let mut living = self.followers.iter().filter(|(id, _)| lives(id));
-        living.try_fold(own_start, |least, (_, follower)| Some(least.min(follower.start?)))
+        let is_live = |id: &i32| cluster.brokers.get(id).is_some_and(|broker| !broker.fenced);
+        let mut live_followers = self.followers.iter().filter(|(id, _)| is_live(id));
+        live_followers.try_fold(own_start, |lowest, (_, follower)| Some(lowest.min(follower.start?)))
     }
 
     /// Whether the high watermark has reached this epoch's start offset. Until then, it may be below one that
@@ -376,22 +385,22 @@ impl Replicas {
     /// The in-sync followers that can serve `offset` to a consumer (KIP-392), each with its log end offset
     /// and the milliseconds since it was last caught up.
     pub fn readable_at(&self, offset: Offset, now: Millis) -> Vec<(i32, Offset, i64)> {
-        let has = |(id, follower): (&i32, &Follower)| {
+        let readable = |(id, follower): (&i32, &Follower)| {
             let end = follower.end?;
             let start = follower.start?;
-            let has = self.isr.contains(id) && start <= offset && offset <= end;
+            let readable = self.isr.contains(id) && start <= offset && offset <= end;
             let behind = follower.last_caught_up().map_or(i64::MAX, |at| now.since(at));
-            has.then_some((*id, end, behind))
+            readable.then_some((*id, end, behind))
         };
-        self.followers.iter().filter_map(has).collect()
+        self.followers.iter().filter_map(readable).collect()
     }
 }
 
 /// Whether the controller would admit the broker to an ISR: it is unfenced, is not shutting down, and is
 /// registered with the broker epoch in its fetch.
 fn may_join(cluster: &ClusterImage, id: i32, broker_epoch: i64) -> bool {
-    let is_it = |epoch: i64| broker_epoch == NO_BROKER_EPOCH || broker_epoch == epoch;
-    cluster.brokers.get(&id).is_some_and(|broker| broker.is_active() && is_it(broker.epoch))
+    let matches_epoch = |epoch: i64| broker_epoch == NO_BROKER_EPOCH || broker_epoch == epoch;
+    cluster.brokers.get(&id).is_some_and(|broker| broker.is_active() && matches_epoch(broker.epoch))
 }
 
 #[cfg(test)]

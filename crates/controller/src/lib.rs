@@ -67,10 +67,10 @@ pub use state::Controller;
 pub use task::Leadership;
 pub use topics::name::check as check_topic_name;
 
-/// The most changes that one request may make.
+/// The maximum number of metadata changes in one request.
 pub const MAX_CHANGES: usize = 10_000;
 
-/// The responses for requests about which nothing can be decided.
+/// Builders for the responses that fail a whole request with one error.
 pub mod refused {
     pub use crate::configs::legacy_alter::refuse_all as alter_configs;
     pub use crate::configs::quotas::refuse_all as alter_client_quotas;
@@ -82,18 +82,18 @@ pub mod refused {
     };
 }
 
-/// What follows from a request: records that are written all or not at all, and the response for when they
-/// are.
+/// The result of handling a request: the records to write atomically, and the response to send once they are
+/// committed.
 #[derive(Debug)]
 pub struct Decision<R> {
-    /// Records, none if nothing is to change.
+    /// Empty if the request changes nothing.
     pub records: Vec<MetadataRecord>,
-    /// The answer.
+    /// The response to the request.
     pub response: R,
 }
 
 impl<R> Decision<R> {
-    /// A response without any change.
+    /// A decision that writes no records.
     pub fn answer(response: R) -> Self {
         Self { records: Vec::new(), response }
     }

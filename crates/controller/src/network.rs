@@ -1,4 +1,4 @@
-//! Sends the quorum's requests to other nodes: over one connection to each, one request at a time.
+//! Sends the quorum's requests to other nodes, with one connection and one in-flight request per node.
 
 use std::collections::HashMap;
 use std::io;
@@ -14,14 +14,14 @@ use tracing::{debug, warn};
 
 use crate::task::{Message, NetworkChannel};
 
-/// A request that waits for its turn.
+/// A queued request.
 struct PendingRequest {
     to: Destination,
     correlation: Correlation,
     request: QuorumRequest,
 }
 
-/// The connections to other nodes in the quorum. The result of a request arrives as a message.
+/// The connections to the other quorum nodes. Each result is sent to the controller thread as a `Message`.
 pub(super) struct Network {
     runtime: Handle,
     options: Options,
@@ -48,6 +48,7 @@ impl NetworkChannel for Network {
             runtime.spawn(node.run(waiting, messages.clone()));
             requests
         });
+
         if node.send(PendingRequest { to, correlation, request }).is_ok() {
             self.in_flight += 1;
         }
@@ -62,7 +63,6 @@ impl NetworkChannel for Network {
     }
 }
 
-/// The connection to another node.
 struct OtherNode {
     options: Options,
     connection: Option<(String, Connection)>,
@@ -83,6 +83,7 @@ impl OtherNode {
                     Inbound::Failed { from, correlation, failure: failure(&error) }
                 }
             };
+
             if messages.send(Message::Answered(inbound)).is_err() {
                 return;
             }
@@ -97,6 +98,7 @@ impl OtherNode {
             QuorumResponse::Fetch(it) => it.error_code,
             _ => return,
         };
+
         let is_of_other_cluster = code == ErrorCode::InconsistentClusterId.code();
         if is_of_other_cluster && !self.is_of_other_cluster {
             warn!(
@@ -115,6 +117,7 @@ impl OtherNode {
             None => connect_to_node(&address, self.options.clone()).await?,
         };
         let (_, connection) = self.connection.insert((address, connection));
+
         let answer = exchange(connection, request).await;
         if answer.as_ref().err().is_some_and(|error| !error.is_harmless()) {
             self.connection = None;

@@ -25,66 +25,66 @@ use crate::metadata::view::View;
 /// How long a permit is valid, in milliseconds.
 pub(crate) const LEASE_MS: i64 = 30_000;
 
-/// How far a voter of the metadata quorum is, as its leader knows.
+/// A metadata quorum voter's replication state, as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoterState {
-    /// Node id.
+    /// The node ID.
     pub id: i32,
-    /// Whether it fetches, and has all that is committed.
+    /// Whether the voter is fetching and has all committed records.
     pub caught_up: bool,
 }
 
-/// Why a node may not stop now.
+/// A reason to deny a restart permit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Blocker {
-    /// The partition would have too few replicas in sync.
+    /// The partition would fall below `min.insync.replicas`.
     BelowMinIsr {
-        /// Topic.
+        /// The topic name.
         topic: Str,
-        /// Index of the partition.
+        /// The partition index.
         partition: i32,
         /// The replicas that would still be in sync.
         in_sync: Vec<i32>,
-        /// How many must be in sync.
+        /// The effective `min.insync.replicas`.
         min_isr: usize,
     },
     /// The quorum would lose its majority.
     Majority {
-        /// The voters that would be left and are caught up.
+        /// The caught-up voters that would remain.
         voters: Vec<i32>,
     },
-    /// Another node has a permit, or has stopped and is not back.
+    /// Another node holds a permit, or has stopped and not yet recovered.
     Away {
-        /// That node.
+        /// The other node's ID.
         node: i32,
     },
     /// This controller has just become active, and does not know which permits its predecessor has granted.
     NewController {
-        /// Until when it grants none, in the controller's milliseconds.
+        /// No permits are granted until this time on the controller's monotonic clock.
         until_ms: i64,
     },
 }
 
-/// What the stop of a node costs, if waiting would not help.
+/// The unavoidable loss of availability from stopping a node. Waiting would not reduce it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// Partitions that will have too few replicas in sync.
+    /// The partitions that will fall below `min.insync.replicas`.
     pub partitions: Vec<(Str, i32)>,
-    /// Whether the quorum will have no majority.
+    /// Whether the quorum will lose its majority.
     pub majority: bool,
 }
 
-/// The answer to a request for a permit.
+/// The result of a restart permit request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The node may stop, if it begins in time.
+    /// The node may stop, provided that it starts to before the permit expires.
     Granted {
-        /// Until when it must begin, in the controller's milliseconds.
+        /// The permit's expiry time on the controller's monotonic clock.
         until_ms: i64,
-        /// What the stop costs.
+        /// The impact on availability.
         cost: Cost,
     },
-    /// As far as the cluster knows, the node does not run. Its stop changes nothing.
+    /// The cluster already considers the node down, so stopping it has no effect.
     NotNeeded,
     /// The node must not stop now, for these reasons.
     Refused(Vec<Blocker>),
@@ -101,35 +101,35 @@ pub(crate) struct Permits {
 #[derive(Debug)]
 struct Permit {
     until_ms: i64,
-    /// The run of the node for which it was granted.
+    /// The node incarnation that the permit was granted to.
     run: Run,
-    /// Whether the node has left with this permit.
+    /// Whether the node has stopped under this permit.
     left: bool,
 }
 
-/// One run of a node, from start to stop, as the metadata knows it.
+/// Identifies one process lifetime of a node in the metadata.
 #[derive(Debug, PartialEq, Eq)]
 struct Run {
-    /// The broker's epoch; `None` if the node is no broker.
+    /// The broker epoch, or `None` if the node is not a broker.
     epoch: Option<i64>,
-    /// The incarnation of its controller; `None` if it has none that is registered.
+    /// The controller's incarnation ID, or `None` if the node is not a registered controller.
     controller: Option<Uuid>,
 }
 
 impl Permits {
-    /// No permits. None is granted until those of an earlier controller must have expired.
+    /// Grants nothing for one lease period, until the previous controller's permits have expired.
     pub(crate) fn new(lease_ms: i64, active_since_ms: i64) -> Self {
         let silent_until_ms = active_since_ms.saturating_add(lease_ms);
         Self { lease_ms, silent_until_ms, granted: BTreeMap::new() }
     }
 
-    /// The permits of a cluster's first active controller. No other controller has granted any.
+    /// For a cluster's first active controller, which has no earlier permits to wait for.
     pub(crate) fn first(lease_ms: i64) -> Self {
         Self { lease_ms, silent_until_ms: i64::MIN, granted: BTreeMap::new() }
     }
 
-    /// Whether the node may stop now, if up to `at_a_time` nodes may be away at once. A node that asks again
-    /// gets a new permit.
+    /// Decides whether `node` may stop now, with at most `max_concurrent` nodes down at once. A repeated
+    /// request renews the permit.
     pub(crate) fn ask(
         &mut self,
         view: &View<'_>,
@@ -143,6 +143,7 @@ impl Permits {
         if !cluster.runs(node) {
             return Verdict::NotNeeded;
         }
+
         let away = self.away(&cluster, node);
         let is_in_the_way = |other: &&i32| away.len() >= at_a_time || cluster.are_tied(**other, node);
         let in_the_way = away.iter().filter(is_in_the_way);
@@ -150,17 +151,19 @@ impl Permits {
         if now < self.silent_until_ms && !cluster.is_alone(node) {
             blockers.push(Blocker::NewController { until_ms: self.silent_until_ms });
         }
+
         let (found, cost) = cluster.without(&away, node);
         blockers.extend(found);
         if !blockers.is_empty() {
             return Verdict::Refused(blockers);
         }
+
         Verdict::Granted { until_ms: self.grant(&cluster, node, now), cost }
     }
 
-    /// Whether others cannot do without a node that was told to stop. If they can, the node gets a permit. A
-    /// node with a permit is not checked again, unless it now shares a new partition with a node that has
-    /// left.
+    /// Whether a node's shutdown must wait because it would reduce availability. If not, the node gets a
+    /// permit. A permit holder is not checked again, unless it now shares a new partition with a node that
+    /// has shut down.
     pub(crate) fn would_miss(&mut self, view: &View<'_>, voters: &[VoterState], node: i32, now: i64) -> bool {
         self.observe(view, voters, now);
         let cluster = Cluster { view, voters };
@@ -169,6 +172,7 @@ impl Permits {
         if self.granted.get(&node).is_some_and(|permit| !permit.left) && !is_tied {
             return false;
         }
+
         let (blockers, _) = cluster.without(&self.away(&cluster, node), node);
         if blockers.is_empty() {
             self.grant(&cluster, node, now);
@@ -176,21 +180,21 @@ impl Permits {
         !blockers.is_empty()
     }
 
-    /// Takes back the permit of a node that does not stop after all.
+    /// Releases the permit of a node whose restart was canceled.
     pub(crate) fn give_back(&mut self, node: i32) {
         if self.granted.get(&node).is_some_and(|permit| !permit.left) {
             self.granted.remove(&node);
         }
     }
 
-    /// Grants a permit. Returns until when it is valid.
+    /// Grants a permit and returns its expiry time.
     fn grant(&mut self, cluster: &Cluster<'_>, node: i32, now: i64) -> i64 {
         let until_ms = now.saturating_add(self.lease_ms);
         self.granted.insert(node, Permit { until_ms, run: cluster.run_of(node), left: false });
         until_ms
     }
 
-    /// The other nodes that have left, or may leave at any moment.
+    /// The other nodes that are down, or hold a permit and so may stop at any moment.
     fn away(&self, cluster: &Cluster<'_>, node: i32) -> BTreeSet<i32> {
         let mut away = cluster.left_in_order();
         away.extend(self.granted.keys());
@@ -198,7 +202,8 @@ impl Permits {
         away
     }
 
-    /// Notes which nodes have left and which are back. Removes permits that have expired unused.
+    /// Marks the permits of stopped nodes as used. Removes those that expired unused or whose node has
+    /// recovered.
     fn observe(&mut self, view: &View<'_>, voters: &[VoterState], now: i64) {
         let cluster = Cluster { view, voters };
         self.granted.retain(|node, permit| {
@@ -214,7 +219,7 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
-    /// Whether the node does anything that others could miss.
+    /// Whether the node is an active broker or a caught-up voter.
     fn runs(&self, node: i32) -> bool {
         self.view.image.active_broker(node).is_some() || self.votes(node)
     }
@@ -230,7 +235,8 @@ impl Cluster<'_> {
         self.voters.iter().any(|voter| voter.id == node && voter.caught_up)
     }
 
-    /// Whether both nodes vote, or have replicas of the same partition. Such nodes are never away together.
+    /// Whether both nodes are voters, or have replicas of the same partition. Such nodes must not be down
+    /// together.
     fn are_tied(&self, one: i32, other: i32) -> bool {
         let is_voter = |id: i32| self.voters.iter().any(|voter| voter.id == id);
         let topics = self.view.image.topics.iter();
@@ -244,14 +250,14 @@ impl Cluster<'_> {
         brokers.chain(self.voters.iter().map(|voter| voter.id)).all(|id| id == node)
     }
 
-    /// Brokers that have given up their leadership, and have not registered since. They are away, whoever has
-    /// permitted it.
+    /// The brokers that entered controlled shutdown and have not registered since. They count as down,
+    /// whichever controller permitted the shutdown.
     fn left_in_order(&self) -> BTreeSet<i32> {
         let brokers = self.view.image.cluster.brokers.values();
         brokers.filter(|broker| broker.in_controlled_shutdown).map(|broker| broker.id).collect()
     }
 
-    /// Whether the node is back, and all its replicas are in sync again.
+    /// Whether the node is running again, with all its replicas in sync.
     fn is_back(&self, node: i32) -> bool {
         let in_sync = |partition: &PartitionImage| {
             !partition.replicas.contains(&node) || partition.leader < 0 || partition.isr.contains(&node)
@@ -262,12 +268,14 @@ impl Cluster<'_> {
         broker && voter && topics.flat_map(|topic| topic.partitions.values()).all(|it| in_sync(it))
     }
 
-    /// What would be wrong without the node, if those in `away` are missing, too.
+    /// The blockers and the unavoidable impact of stopping `node` while the nodes in `down` are also
+    /// unavailable.
     fn without(&self, away: &BTreeSet<i32>, node: i32) -> (Vec<Blocker>, Cost) {
         let mut blockers = Vec::new();
         let mut cost = Cost::default();
-        // A fenced broker serves none of its partitions, even if it has the last replica in sync. A restart
-        // may be what they need.
+
+        // A fenced broker serves none of its partitions, even if it has the last in-sync replica. Restarting
+        // it may bring them back online.
         let serves = self.view.image.broker(node).is_some_and(|broker| !broker.fenced);
         for topic in self.view.image.topics.iter().filter(|_| serves) {
             let mut min_isr = None;
@@ -275,6 +283,7 @@ impl Cluster<'_> {
                 if !partition.isr.contains(&node) {
                     continue;
                 }
+
                 let wanted = *min_isr.get_or_insert_with(|| self.view.rules(topic).min_isr);
                 let min_isr = effective_min_isr(wanted, &partition.replicas);
                 let stays = |id: &&i32| **id != node && !away.contains(*id);
@@ -282,6 +291,7 @@ impl Cluster<'_> {
                 if in_sync.len() >= min_isr {
                     continue;
                 }
+
                 let whole = partition.isr.len() == partition.replicas.len()
                     && !partition.isr.iter().any(|id| away.contains(id));
                 if whole && min_isr == partition.replicas.len() {
@@ -293,6 +303,7 @@ impl Cluster<'_> {
                 }
             }
         }
+
         if self.votes(node) {
             let majority = self.voters.len() / 2 + 1;
             let stays =
@@ -307,6 +318,7 @@ impl Cluster<'_> {
                 }
             }
         }
+
         (blockers, cost)
     }
 }

@@ -9,25 +9,25 @@ use ottla_quorum::{QuorumConfig, Timeouts, VoterSet};
 use ottla_security::NodeLinks;
 use ottla_wire::{Str, Uuid};
 
-/// The ids of this node: from `meta.properties`, and one that is new with each start.
+/// The IDs from this node's `meta.properties`, and its incarnation ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerIdentity {
     /// `cluster.id`.
     pub cluster_id: Str,
     /// `directory.id` of the directory with the metadata log.
     pub directory_id: Uuid,
-    /// Id of this run of the process.
+    /// Unique to each start of the process.
     pub incarnation_id: Uuid,
 }
 
-/// The node's configuration and ids.
+/// The node's configuration and identity.
 #[derive(Clone, Debug)]
 pub struct ControllerSettings {
     /// The node's configuration.
     pub config: Arc<Config>,
-    /// Its ids.
+    /// The node's IDs.
     pub identity: ControllerIdentity,
-    /// How it reaches other nodes.
+    /// The settings for connections to other nodes.
     pub links: NodeLinks,
 }
 
@@ -42,6 +42,7 @@ impl ControllerSettings {
             self.identity.directory_id,
             self.identity.cluster_id.clone(),
         );
+
         QuorumConfig {
             static_voters: self.static_voters(),
             listener: config

@@ -1,5 +1,5 @@
-//! A controller for simulations, without a thread or connections. The simulation brings messages, sets the
-//! time (`ottla_common::clock::set`), and delivers the requests to other nodes.
+//! A controller for simulations, without a thread or connections. The simulation feeds it messages, sets the
+//! time (`ottla_common::clock::set`), and delivers its requests to other nodes.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::task::{Message, NetworkChannel, Task, now};
 use crate::topics::{self, Context};
 use crate::{ControllerHandle, ControllerSettings, Decision};
 
-/// A request of the quorum to another node.
+/// An outbound quorum request.
 pub type Sent = (Destination, Correlation, QuorumRequest);
 
 #[derive(Default)]
@@ -55,6 +55,7 @@ impl SimulatedController {
             ..settings.quorum()
         };
         let quorum = Quorum::open(config, disk, now())?;
+
         let (handle, publisher, messages) = ControllerHandle::wired(settings.identity.cluster_id.clone());
         let controller = Controller::new(quorum, settings, now())?;
         Ok(Self { task: Task::begin(controller, publisher, SentRequests::default()), messages, handle })
@@ -65,23 +66,23 @@ impl SimulatedController {
         &self.handle
     }
 
-    /// Brings the result of a request.
+    /// Delivers the response to an outbound request, or its failure.
     pub fn answered(&self, inbound: Inbound) {
         self.handle.tell(Message::Answered(inbound));
     }
 
-    /// Does what the controller's thread does when messages arrive or something is due.
+    /// Runs one iteration of the controller thread's loop.
     pub fn step(&mut self) -> Result<(), QuorumError> {
         let first = self.messages.try_recv().ok();
         self.task.step(first, &self.messages).map(drop)
     }
 
-    /// Takes the requests that are to be sent.
+    /// Drains the outbound requests.
     pub fn take_sent(&mut self) -> Vec<Sent> {
         std::mem::take(&mut self.task.network.0)
     }
 
-    /// When [`SimulatedController::step`] has something to do without a message, in monotonic ms.
+    /// The monotonic time in ms at which [`SimulatedController::step`] must run even if no message arrives.
     pub fn next_deadline(&self) -> i64 {
         self.task.controller.next_deadline()
     }
@@ -96,7 +97,7 @@ impl SimulatedController {
         self.task.controller.is_active()
     }
 
-    /// Gives up the leadership. The requests that tell the others are to be sent then.
+    /// Resigns the leadership, and queues the requests that notify the other voters.
     pub fn resign(&mut self) -> Result<(), QuorumError> {
         self.task.controller.resign(now())?;
         self.task.publish();
@@ -109,8 +110,8 @@ impl SimulatedController {
     }
 }
 
-/// Asks whether the node may stop. Returns the answer, and the metadata on which it is based. Both arrive
-/// when that metadata is committed; it may have changed much by then.
+/// Requests a restart permit. Returns the decision and the image that it was based on, once that image is
+/// committed. The current metadata may be much newer by then.
 pub async fn ask_permit(handle: ControllerHandle, node: i32) -> Option<(Verdict, MetadataImage)> {
     handle.ask(move |task| Ok((task.ask_permit(node, 1), task.image().clone()))).await.ok()
 }
@@ -124,6 +125,7 @@ pub async fn elect_leader(handle: ControllerHandle, name: &'static str, leader: 
         let record = PartitionChangeRecord { partition_id: 0, topic_id, leader, ..Default::default() };
         (is_eligible && state.leader != leader).then(|| record.into())
     };
+
     let elected = handle.ask(move |task| {
         task.carry_out(|view, _, _| {
             Ok(Decision { records: Vec::from_iter(change(view.image)), response: () })
@@ -132,7 +134,7 @@ pub async fn elect_leader(handle: ControllerHandle, name: &'static str, leader: 
     drop(elected.await);
 }
 
-/// Creates a topic with this id. Returns whether it worked.
+/// Creates a topic with this ID, and returns whether that succeeded.
 pub fn create_topic(
     handle: ControllerHandle,
     name: &str,
@@ -153,6 +155,7 @@ pub fn create_topic(
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1_000, ..Default::default() };
+
     async move {
         let created = handle.ask(move |task| {
             let mut context =

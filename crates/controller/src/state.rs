@@ -26,17 +26,18 @@ use crate::{ControllerError, Decision, topics};
 
 /// The epoch of a quorum's first leader, if its first candidate won.
 const FIRST_EPOCH: i32 = 1;
-/// The longest time for which a broker that wants to stop is held back, in ms. Brokers of earlier releases
-/// stop without permission after a minute.
+/// The longest delay of a broker's controlled shutdown. Brokers of earlier releases stop without permission
+/// after a minute.
 const HELD_BACK_MS: i64 = 45_000;
 
-/// Something to do. A job answers by itself, or returns whom to tell when its decision is committed.
+/// A unit of work for the controller thread. It either responds itself, or returns a callback to run once its
+/// records are committed.
 pub(super) type Job = Box<dyn FnOnce(&mut Controller) -> Option<Answer> + Send>;
 
-/// Called when everything decided so far is committed, or when this controller cannot know any more.
+/// Called once all records written so far are committed, or with an error if leadership is lost first.
 pub(super) type Answer = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
 
-/// An answer that waits for a commit.
+/// A callback that waits for the high watermark to reach `end` in `epoch`.
 struct Waiting {
     epoch: i32,
     end: i64,
@@ -47,7 +48,7 @@ struct Waiting {
 pub struct Controller {
     pub(super) quorum: Quorum,
     pub(super) settings: ControllerSettings,
-    /// What is known of brokers, but is not in the log.
+    /// The broker state that is not persisted in the metadata log.
     pub(super) brokers: Brokers,
     pub(super) permits: Permits,
     pub(super) leader_connection: LeaderConnection,
@@ -56,14 +57,14 @@ pub struct Controller {
     active_epoch: i32,
     waiting: VecDeque<Waiting>,
     pub(super) now: Now,
-    /// Milliseconds that do not count for the quorum, see [`Controller::stood_still`].
+    /// The total stall time that is excluded from the quorum's clock. See [`Controller::record_stall`].
     still: i64,
-    /// Why the upkeep could not be written last. Each reason is logged once.
+    /// The last tolerated write error, kept so that repeats are not logged.
     refusal: Option<String>,
 }
 
 impl Controller {
-    /// Begins with an open quorum. If this node is the only voter, it is the active controller at once.
+    /// If this node is the only voter, it becomes the active controller immediately.
     pub(super) fn new(quorum: Quorum, settings: ControllerSettings, now: Now) -> Result<Self, QuorumError> {
         let session = &settings.config.quorum.session_timeout;
         let brokers = Brokers::new(i64::try_from(session.as_millis()).unwrap_or(i64::MAX));
@@ -83,20 +84,21 @@ impl Controller {
             still: 0,
             refusal: None,
         };
+
         controller.activate_if_elected()?;
         Ok(controller)
     }
 
-    /// The image with everything that was decided so far.
+    /// The latest image, including uncommitted records.
     pub fn image(&self) -> &MetadataImage {
         self.quorum.image()
     }
 
-    /// The records of a new topic with this ID and without configs. Nothing is written. They have only as
-    /// many of its partitions as one request can create.
+    /// Builds the records for a new topic with this ID and no configs, without writing them. They include
+    /// only as many partitions as one request may create.
     ///
     /// # Errors
-    /// The message with which CreateTopics would refuse it.
+    /// The error message that CreateTopics would return.
     pub fn new_topic_records(
         &self,
         name: Str,
@@ -114,7 +116,7 @@ impl Controller {
     }
 
     /// # Errors
-    /// Another node is the active controller, or nobody is.
+    /// This node is not the active controller.
     pub(super) fn check_active(&self) -> Result<(), ControllerError> {
         if self.is_active() { Ok(()) } else { Err(ControllerError::Quorum(QuorumError::NotLeader)) }
     }
@@ -125,7 +127,8 @@ impl Controller {
         Ok(decision.response)
     }
 
-    /// As [`Controller::write`], for any number of records. A crash may leave only the first of them.
+    /// Like [`Controller::write`], but for any number of records and not atomic: a crash may leave only a
+    /// prefix.
     pub(super) fn write_all<R>(&mut self, decision: Decision<R>) -> Result<R, QuorumError> {
         self.quorum.append_all(&self.at_level(decision.records), self.now.wall)?;
         Ok(decision.response)
@@ -141,8 +144,8 @@ impl Controller {
         records.into_iter().map(|record| record.at(level)).collect()
     }
 
-    /// Decides about brokers and partitions, and writes the decision in as many batches as it takes. If it
-    /// cannot be written, nothing is decided.
+    /// Runs `decide` and writes its records, in several batches if necessary. On failure, the broker sessions
+    /// are rolled back.
     pub(super) fn carry_out<R>(
         &mut self,
         decide: impl FnOnce(&View<'_>, &mut Brokers, i64) -> Result<Decision<R>, ControllerError>,
@@ -155,7 +158,7 @@ impl Controller {
         done
     }
 
-    /// Decides about brokers and partitions.
+    /// Calls `decide` with the current metadata, the broker sessions and the next log offset. Writes nothing.
     pub(super) fn decide<R>(
         &mut self,
         decide: impl FnOnce(&View<'_>, &mut Brokers, i64) -> Result<Decision<R>, ControllerError>,
@@ -165,25 +168,25 @@ impl Controller {
         decide(&view, &mut self.brokers, next_offset)
     }
 
-    /// Looks something up that changes nothing.
+    /// Runs a read-only query on the current metadata.
     pub(super) fn look<R>(&self, look: impl FnOnce(&View<'_>) -> R) -> Result<R, ControllerError> {
         let view = View::new(self.quorum.image(), &self.settings.config).served(self.service());
         Ok(look(&view))
     }
 
-    /// How long the brokers have served by now.
     fn service(&self) -> ServingTimes {
         ServingTimes::new(self.quorum.returned(), self.now.wall)
     }
 
-    /// Whether the node may stop now, if up to `at_a_time` nodes may be away at once.
+    /// Decides whether `node` may stop now, with at most `max_concurrent` nodes down at once.
     pub(super) fn ask_permit(&mut self, node: i32, at_a_time: usize) -> Verdict {
         let voters = self.voters();
         let view = View::new(self.quorum.image(), &self.settings.config);
         self.permits.ask(&view, &voters, node, at_a_time, self.now.monotonic)
     }
 
-    /// Whether a broker that wants to stop must serve on for now: others stay, and cannot do without it.
+    /// Whether a broker that requested a shutdown must keep serving for now, because the remaining brokers
+    /// cannot stay available without it.
     pub(super) fn is_held_back(&mut self, id: i32, epoch: i64) -> bool {
         let voters = self.voters();
         let now = self.now.monotonic;
@@ -191,14 +194,16 @@ impl Controller {
         if image.active_broker(id).is_none_or(|broker| broker.epoch != epoch) {
             return false;
         }
+
         let since = self.brokers.told_to_stop(id, epoch, now);
         if now.saturating_sub(since) >= HELD_BACK_MS || self.brokers.all_stop(image) {
             return false;
         }
+
         self.permits.would_miss(&View::new(image, &self.settings.config), &voters, id, now)
     }
 
-    /// Whether the node has fetched metadata from this one since it leads.
+    /// Whether `node` has fetched metadata since this node became the leader.
     pub(super) fn is_followed_by(&self, node: i32) -> bool {
         self.quorum.fetching().any(|id| id == node)
     }
@@ -213,7 +218,7 @@ impl Controller {
         status.voters.iter().map(known).collect()
     }
 
-    /// Runs a job at this time.
+    /// Runs a job, and queues its commit callback if it returns one.
     pub(super) fn run(&mut self, job: Job, now: Now) {
         self.now = now;
         if let Some(answer) = job(self) {
@@ -223,7 +228,7 @@ impl Controller {
         }
     }
 
-    /// Takes a message from another node.
+    /// Handles a message from another node.
     pub(super) fn receive(&mut self, inbound: Inbound, now: Now) -> Result<(), QuorumError> {
         self.now = now;
         match inbound {
@@ -236,13 +241,14 @@ impl Controller {
             Inbound::Failed { from, .. } => self.leader_connection.timed_out(from),
             Inbound::Request { .. } => {}
         }
+
         self.quorum.receive(inbound, self.quorum_time(now))?;
         self.activate_if_elected()
     }
 
-    /// Notes that the owner did not work for so many ms: it waited for the disk, or the system did not let it
-    /// run. No messages could arrive in that time, so it hardly brings the quorum's deadlines nearer: see
-    /// [`stall`].
+    /// Records that the controller thread stalled for `ms`, because it was blocked on the disk or not
+    /// scheduled. It could not receive messages, so most of that time does not count toward the quorum's
+    /// timeouts. See [`stall`].
     pub(super) fn stood_still(&mut self, ms: i64) {
         self.still = self.still.saturating_add(stall::uncounted(ms));
     }
@@ -251,59 +257,64 @@ impl Controller {
         Now { monotonic: now.monotonic - self.still, ..now }
     }
 
-    /// When [`Controller::turn`] has something to do without a message, in monotonic ms.
+    /// The monotonic time in ms at which [`Controller::tick`] must run even if no message arrives.
     pub(super) fn next_deadline(&self) -> i64 {
         let quorum = self.quorum.next_deadline().saturating_add(self.still);
         if self.is_active() { quorum.min(self.upkeep.next_due(&self.brokers)) } else { quorum }
     }
 
-    /// Does what is due for the quorum, and makes decisions durable. Run the jobs and messages that have
-    /// arrived before this: they count before any node is found to be silent.
+    /// Runs the quorum's timers and the periodic tasks, and syncs the log. Process pending jobs and messages
+    /// first, so that no node times out while its message is still queued.
     pub(super) fn turn(&mut self, now: Now) -> Result<(), QuorumError> {
         self.now = now;
         let quorum_time = self.quorum_time(now);
         if quorum_time.monotonic >= self.quorum.next_deadline() {
             self.quorum.tick(quorum_time)?;
         }
+
         self.activate_if_elected()?;
         self.run_upkeep()?;
         self.quorum.commit(now.wall)?;
         self.activate_if_elected()
     }
 
-    /// Gives up the leadership. [`Controller::take_outbound`] then has the messages that tell the others.
+    /// Resigns the leadership. [`Controller::take_outbound`] then returns the messages that notify the other
+    /// voters.
     pub(super) fn resign(&mut self, now: Now) -> Result<(), QuorumError> {
         self.now = now;
         self.quorum.resign(self.quorum_time(now))
     }
 
-    /// The messages that are to be sent to other nodes.
+    /// Drains the messages for other nodes.
     pub(super) fn take_outbound(&mut self) -> Vec<Outbound> {
         self.quorum.take_outbound()
     }
 
-    /// Answers the requests whose changes are committed, or cannot be any more. Call it when the image is
-    /// published.
+    /// Completes the requests whose records are committed, and fails those whose leader epoch has ended. Call
+    /// this after publishing the image.
     pub(super) fn settle(&mut self) {
         let epoch = self.quorum.epoch();
         let committed = self.quorum.high_watermark();
         let leads = self.quorum.is_leader();
+
         while let Some(first) = self.waiting.front() {
             let overtaken = !leads || first.epoch != epoch;
             if !overtaken && first.end > committed {
                 return;
             }
+
             if let Some(Waiting { answer, .. }) = self.waiting.pop_front() {
                 answer(if overtaken { Err(QuorumError::NotLeader.into()) } else { Ok(()) });
             }
         }
     }
 
-    /// Begins to act as the active controller, if the node has just become that.
+    /// Initializes the active controller's state if this node has just been elected.
     fn activate_if_elected(&mut self) -> Result<(), QuorumError> {
         if !self.quorum.is_active() || self.active_epoch == self.quorum.epoch() {
             return Ok(());
         }
+
         self.active_epoch = self.quorum.epoch();
         let now = self.now.monotonic;
         self.brokers.activate(self.quorum.image(), now);
@@ -312,8 +323,9 @@ impl Controller {
             if is_first { Permits::first(permits::LEASE_MS) } else { Permits::new(permits::LEASE_MS, now) };
         self.upkeep = Upkeep::new(&self.settings.config.elections, now);
         tracing::info!(epoch = self.active_epoch, "this node is the active controller");
-        // This is committed with the next records, because nobody waits for it. Older levels have no such
-        // registration.
+
+        // No request waits for this record, so it is committed with the next ones. Older metadata versions
+        // have no controller registration.
         if !controller_registration::is_registered(self.image(), &self.settings) {
             let request = controller_registration::request(&self.settings);
             if let Ok(registered) = controller_registration::register(self.image(), &request) {
@@ -324,20 +336,23 @@ impl Controller {
         Ok(())
     }
 
-    /// Does what is due without a request. If one duty cannot be written, the others are still done.
+    /// Runs the periodic tasks that are due. If one task's write is rejected, the others still run.
     fn run_upkeep(&mut self) -> Result<(), QuorumError> {
         let now = self.now.monotonic;
         if !self.is_active() || now < self.upkeep.next_due(&self.brokers) {
             return Ok(());
         }
+
         self.quorum.fetching().for_each(|id| self.brokers.fetches(id));
         self.brokers.committed(self.quorum.high_watermark(), now);
         self.upkeep.limit_skew(self.quorum.image(), &self.service(), now);
+
         for duty in self.upkeep.due(&mut self.brokers, now) {
             let service = self.service();
             let view = View::new(self.quorum.image(), &self.settings.config).served(service.clone());
             let records = duty.records(&view);
             let count = records.len();
+
             let written = self.write_all(Decision { records, response: () });
             if self.tolerate(written)? {
                 let view = View::new(self.quorum.image(), &self.settings.config).served(service);
@@ -347,8 +362,8 @@ impl Controller {
         Ok(())
     }
 
-    /// Returns whether the records were written. A full disk, or a record that cannot be written, does not
-    /// stop the controller: what is due is tried again.
+    /// Returns whether the records were written. A full disk or a rejected record is not fatal: the task is
+    /// retried later.
     fn tolerate(&mut self, written: Result<(), QuorumError>) -> Result<bool, QuorumError> {
         match written {
             Ok(()) => {

@@ -2,14 +2,13 @@
 
 use ottla_quorum::{MetadataImage, MetadataRecord};
 
-/// An image and the records that led to it.
+/// Pending records, and the image with those records applied.
 pub(crate) struct Draft {
     image: MetadataImage,
     records: Vec<MetadataRecord>,
 }
 
 impl Draft {
-    /// Begins with `image`, and without records.
     pub(crate) fn new(image: &MetadataImage) -> Self {
         Self { image: image.clone(), records: Vec::new() }
     }
@@ -19,7 +18,7 @@ impl Draft {
         &self.image
     }
 
-    /// Adds the records of a step, which are based on [`Draft::image`].
+    /// Applies and collects one step's records, which must be valid for [`Self::image`].
     pub(crate) fn push(&mut self, records: impl IntoIterator<Item = MetadataRecord>) {
         for record in records {
             self.image.apply(&record).expect("records fit the image that they were made on");
@@ -27,7 +26,6 @@ impl Draft {
         }
     }
 
-    /// All records.
     pub(crate) fn into_records(self) -> Vec<MetadataRecord> {
         self.records
     }

@@ -10,43 +10,45 @@
 
 use ottla_quorum::returned::ReturnedBrokers;
 
-/// After so many ms all clients have found a broker again: the longest pause, and the time to connect.
+/// The time within which all clients reconnect to a recovered broker: the maximum backoff plus connection
+/// setup.
 const FOUND_MS: i64 = 11_000;
-/// Brokers that came back within so many ms of each other are equal, for example when a whole cluster starts.
+/// Uptimes that differ by no more than this count as equal, for example after a whole cluster starts.
 const ALIKE_MS: i64 = 1_000;
 
-/// How long the brokers have served, at one moment.
+/// A snapshot of how long each broker has been up since it last recovered from a failure.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServingTimes {
     returned: ReturnedBrokers,
-    /// The present time, in ms since 1970 as in the log.
+    /// The current time in ms since the Unix epoch, comparable with the metadata log's timestamps.
     now: i64,
 }
 
 impl ServingTimes {
-    /// `returned` says when brokers have come back, by the times in the log.
+    /// `recovered` has the brokers' recovery times, taken from the metadata log.
     pub(crate) fn new(returned: &ReturnedBrokers, now: i64) -> Self {
         Self { returned: returned.clone(), now }
     }
 
-    /// The first of these brokers that clients have found as well as any other of them.
+    /// The first of `brokers` whose uptime is within the tolerance of the longest one.
     pub(crate) fn first_found(&self, brokers: impl Iterator<Item = i32> + Clone) -> Option<i32> {
         let longest = brokers.clone().map(|id| self.served(id)).max()?;
         brokers.into_iter().find(|id| self.served(*id) + ALIKE_MS >= longest)
     }
 
-    /// How many ms clients of `leader` may still look for `id`. Leadership should not move to `id` before.
+    /// How long to wait before moving leadership from `leader` to `id`, so that clients can reconnect to
+    /// `id`.
     pub(crate) fn still_sought(&self, id: i32, leader: i32) -> i64 {
         let served = self.served(id);
         if served + ALIKE_MS >= self.served(leader) { 0 } else { FOUND_MS - served }
     }
 
-    /// How many ms clients may still look for the broker.
+    /// The time left until all clients should have reconnected to the broker.
     pub(crate) fn until_found(&self, id: i32) -> i64 {
         FOUND_MS - self.served(id)
     }
 
-    /// How long the broker has served, in ms. Longer times than [`FOUND_MS`] make no difference.
+    /// The broker's uptime, capped at `RECONNECT_WINDOW_MS`.
     fn served(&self, id: i32) -> i64 {
         let since = self.returned.since(id);
         since.map_or(FOUND_MS, |since| self.now.saturating_sub(since).clamp(0, FOUND_MS))

@@ -11,18 +11,17 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use super::leader_preference::ServingTimes;
 use crate::ControllerError;
 
-/// An image, and the configs from which topics take their defaults.
+/// A metadata image, together with the broker configs that provide the topic defaults.
 pub(crate) struct View<'a> {
-    /// The image on which decisions are based.
     pub(crate) image: &'a MetadataImage,
     config: &'a Config,
     broker: Arc<BTreeMap<Str, Str>>,
     cluster: Arc<BTreeMap<Str, Str>>,
-    /// How long the brokers have served, so whether clients have found them.
+    /// Used to prefer leaders that clients have already reconnected to.
     pub(crate) service: ServingTimes,
 }
 
-/// The configs of a topic that concern its leaders.
+/// The topic configs that affect leader elections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rules {
     /// `min.insync.replicas`. For a partition with fewer replicas, see `effective_min_isr`.
@@ -32,19 +31,19 @@ pub(crate) struct Rules {
 }
 
 impl<'a> View<'a> {
-    /// The defaults are those of the node with this `config`, as in Kafka.
+    /// As in Kafka, topic defaults come from the controller node's own `config`.
     pub(crate) fn new(image: &'a MetadataImage, config: &'a Config) -> Self {
         let broker = image.configs.broker(config.node_id);
         let cluster = image.configs.default_broker();
         Self { image, config, broker, cluster, service: ServingTimes::default() }
     }
 
-    /// The same view, with how long the brokers have served. Otherwise all of them count as found by clients.
+    /// Sets the broker uptimes. Without them, clients are assumed to be connected to every broker.
     pub(crate) fn served(self, service: ServingTimes) -> Self {
         Self { service, ..self }
     }
 
-    /// The same configs over a later image.
+    /// A view of a newer image, with the same static config and uptimes.
     pub(crate) fn over<'b>(&self, image: &'b MetadataImage) -> View<'b>
     where
         'a: 'b,
@@ -52,22 +51,23 @@ impl<'a> View<'a> {
         View::new(image, self.config).served(self.service.clone())
     }
 
-    /// Finalised level of `metadata.version`.
+    /// The finalized `metadata.version`.
     pub(crate) fn level(&self) -> MetadataVersion {
         self.image.metadata_version().unwrap_or(MetadataVersion::LATEST)
     }
 
-    /// Whether eligible leader replicas are kept (KIP-966).
+    /// Whether eligible leader replicas are enabled (KIP-966).
     pub(crate) fn keeps_elr(&self) -> bool {
         self.image.features.keeps_eligible_leader_replicas()
     }
 
-    /// The configs that hold for the topic's partitions.
+    /// The topic's effective election configs.
     pub(crate) fn rules(&self, topic: &TopicImage) -> Rules {
         let own = self.image.configs.topic(&topic.name);
         let layers =
             BrokerLayers { broker: &*self.broker, cluster: &*self.cluster, fixed: &self.config.settings };
         let value = |key| topic_value(key, &layers, &*own);
+
         let min_isr = value("min.insync.replicas").and_then(|text| text.trim().parse().ok()).unwrap_or(1);
         let unclean = value("unclean.leader.election.enable")
             .is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
@@ -97,7 +97,8 @@ impl<'a> View<'a> {
     }
 }
 
-/// The log directory of a new replica: the broker's only one. A broker with several chooses by itself.
+/// The log directory for a new replica, if the broker has only one. A broker with several assigns the
+/// directory itself.
 pub(crate) fn default_directory(image: &MetadataImage, broker: i32) -> Uuid {
     match image.broker(broker).map(|broker| broker.log_dirs.as_slice()) {
         Some([only]) => *only,

@@ -1,5 +1,5 @@
-//! AlterPartition: a leader asks for a change of its ISR (KIP-497, KIP-704, KIP-903). Each partition is
-//! decided by itself.
+//! AlterPartition: a leader's request to change its ISR (KIP-497, KIP-704, KIP-903). Each partition succeeds
+//! or fails independently.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +17,10 @@ use crate::{ControllerError, Decision};
 
 /// The first version that has the broker epochs of the ISR's members.
 const FIRST_WITH_EPOCHS: i16 = 3;
-/// The epoch of a broker, if the leader does not know it.
+/// Sent when the leader does not know a broker's epoch.
 const UNKNOWN_EPOCH: i64 = -1;
 
-/// Changes ISRs as their leader asks. `version` is that of the request.
+/// Handles an AlterPartition request with the API version `version`.
 ///
 /// # Errors
 /// `STALE_BROKER_EPOCH`: the leader is not registered with this epoch.
@@ -30,6 +30,7 @@ pub(crate) fn alter_partition(
     version: i16,
 ) -> Result<Decision<AlterPartitionResponse>, ControllerError> {
     view.broker_at(request.broker_id, request.broker_epoch)?;
+
     let mut records = Vec::new();
     let mut changed: BTreeSet<(Uuid, i32)> = BTreeSet::new();
     let mut topics = Vec::new();
@@ -39,12 +40,13 @@ pub(crate) fn alter_partition(
         for partition in &asked.partitions {
             let outcome = match topic {
                 None => Err(ErrorCode::UnknownTopicId),
-                // The image does not have the first change yet.
+                // The partition appears twice, and the image does not include its first change yet.
                 Some(_) if changed.contains(&(asked.topic_id, partition.partition_index)) => {
                     Err(ErrorCode::InvalidUpdateVersion)
                 }
                 Some(topic) => alter(view, topic, request.broker_id, partition, version),
             };
+
             partitions.push(match outcome {
                 Ok(decision) => {
                     if !decision.records.is_empty() {
@@ -58,10 +60,10 @@ pub(crate) fn alter_partition(
         }
         topics.push(TopicData { topic_id: asked.topic_id, partitions, ..Default::default() });
     }
+
     Ok(Decision { records, response: AlterPartitionResponse { topics, ..Default::default() } })
 }
 
-/// The answer if nothing is changed.
 pub(crate) fn refuse(code: ErrorCode) -> AlterPartitionResponse {
     AlterPartitionResponse { error_code: code.code(), ..Default::default() }
 }
@@ -81,6 +83,7 @@ fn alter(
     if !isr.iter().all(|member| is_eligible(view, member)) {
         return Ok(refuse_ineligible(topic, index, partition, &isr));
     }
+
     let rules = view.rules(topic);
     let record = PartitionChange::of(view, topic, index, partition, rules)
         .election(Election::allowed(rules))
@@ -88,10 +91,11 @@ fn alter(
         .recovery_state(recovery_state)
         .record();
     let Some(record) = record else { return Ok(Decision::answer(response(index, partition))) };
+
     let leader = record.leader;
     let after = partition.changed(&topic.name, &record).map_err(|_| ErrorCode::UnknownServerError)?;
-    // The change may end a reassignment and so elect another leader. The former one must not go on with the
-    // new epoch.
+    // The change may complete a reassignment and elect a new leader. The old leader must not continue with
+    // the new epoch.
     let response = if leader == asking || leader == LEADER_UNCHANGED {
         response(index, &after)
     } else {
@@ -100,9 +104,9 @@ fn alter(
     Ok(Decision { records: vec![MetadataRecord::PartitionChange(record)], response })
 }
 
-/// After this refusal the leader commits records without the replica that it wanted to add. An earlier copy
-/// of its request may still arrive when that replica is eligible again, so an empty change raises the
-/// partition epoch and fences the copy.
+/// After this rejection, the leader commits records without the replica that it tried to add. A delayed
+/// duplicate of its request could still arrive once that replica is eligible again, so an empty change bumps
+/// the partition epoch to fence the duplicate.
 fn refuse_ineligible(
     topic: &TopicImage,
     index: i32,
@@ -115,7 +119,7 @@ fn refuse_ineligible(
     Decision { records, response: refused(index, ErrorCode::IneligibleReplica) }
 }
 
-/// A newer epoch comes from a newer controller, of which this one does not know yet.
+/// An epoch higher than ours was issued by a newer controller, so this one is no longer active.
 fn check_epochs(partition: &PartitionImage, asking: i32, asked: &Asked) -> Result<(), ErrorCode> {
     if asked.leader_epoch > partition.leader_epoch || asked.partition_epoch > partition.partition_epoch {
         Err(ErrorCode::NotController)
@@ -134,13 +138,14 @@ fn wanted_isr(asked: &Asked, version: i16) -> Vec<BrokerState> {
     if version >= FIRST_WITH_EPOCHS {
         return asked.new_isr_with_epochs.clone();
     }
+
     let unknown =
         |id: &i32| BrokerState { broker_id: *id, broker_epoch: UNKNOWN_EPOCH, ..Default::default() };
     asked.new_isr.iter().map(unknown).collect()
 }
 
-/// Checks the new ISR: it has replicas only, each once, and the leader among them. A leader that recovers
-/// from an unclean election must be alone in it.
+/// The new ISR must consist of distinct replicas and include the leader. A leader that is recovering from an
+/// unclean election must be its only member.
 fn check_isr(
     partition: &PartitionImage,
     isr: &[BrokerState],
@@ -151,6 +156,7 @@ fn check_isr(
     if members.len() != isr.len() || !all_replicas || !members.contains(&partition.leader) {
         return Err(ErrorCode::InvalidRequest);
     }
+
     let state = match asked.leader_recovery_state {
         0 => LeaderRecoveryState::Recovered,
         1 => LeaderRecoveryState::Recovering,
@@ -163,7 +169,7 @@ fn check_isr(
     Ok(state)
 }
 
-/// Whether the broker is active, with the epoch that the leader knows.
+/// Whether the broker is active and its epoch matches the one that the leader sent, if any.
 fn is_eligible(view: &View<'_>, member: &BrokerState) -> bool {
     view.image
         .active_broker(member.broker_id)

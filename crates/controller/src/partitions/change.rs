@@ -1,11 +1,12 @@
-//! The change of one partition. The caller asks for another ISR, other replicas or an election. The result is
-//! a record with all that follows: the end of a reassignment, eligible leader replicas (KIP-966), a new
-//! leader, new epochs.
+//! Builds the change record for one partition, like Kafka's `PartitionChangeBuilder`. The caller sets a
+//! target ISR, target replicas or an election type. The builder derives the rest: reassignment completion,
+//! eligible leader replicas (ELR, KIP-966), the new leader and epoch bumps.
 //!
-//! The rules are Kafka's. The leader is a member of the ISR, or of the ELR if the ISR is empty. If both are
-//! empty, the last known leader may lead. If that cannot, any live replica may, where unclean elections are
-//! configured. Those two may lack acknowledged records, so they recover first. If the cluster keeps no ELR,
-//! the last member of an ISR stays in it even without leading: only that replica is known to have everything.
+//! The election rules are Kafka's. The leader comes from the ISR, or from the ELR if the ISR is empty. If
+//! both are empty, the last known leader is elected or, failing that, any live replica if unclean elections
+//! are enabled. In these two cases the leader may lack acknowledged records, so it starts in the recovering
+//! state. With ELR disabled, the last ISR member stays in the ISR even while offline, because it is the only
+//! replica known to have all acknowledged records.
 
 use ottla_quorum::image::{
     LEADER_UNCHANGED, LeaderRecoveryState, NO_LEADER, PartitionImage, TopicImage, effective_min_isr,
@@ -18,22 +19,22 @@ use crate::metadata::view::{Rules, View};
 /// Which replicas may be elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Election {
-    /// The preferred replica if it may lead, even if the present leader is fine.
+    /// The preferred replica if it is eligible, even if the current leader is healthy.
     Preferred,
-    /// The present leader if it may lead, else the first replica that may.
+    /// The current leader if it is eligible, otherwise the first eligible replica.
     Online,
-    /// As `Online`, but any live replica rather than none.
+    /// Like `Online`, but falls back to any live replica.
     Unclean,
 }
 
 impl Election {
-    /// What the topic's configs allow when the partition has lost its leader.
+    /// The election type that the topic's config allows when a partition loses its leader.
     pub(crate) fn allowed(rules: Rules) -> Self {
         if rules.unclean { Self::Unclean } else { Self::Online }
     }
 }
 
-/// A change that is being put together.
+/// A builder for a `PartitionChangeRecord`.
 pub(crate) struct PartitionChange<'a> {
     view: &'a View<'a>,
     topic_id: Uuid,
@@ -55,7 +56,7 @@ pub(crate) struct PartitionChange<'a> {
 }
 
 impl<'a> PartitionChange<'a> {
-    /// The partition as it is. Even without a wish, something may follow from its state.
+    /// Starts from the partition's current state. That state alone may produce a change, such as an election.
     pub(crate) fn of(
         view: &'a View<'a>,
         topic: &TopicImage,
@@ -90,66 +91,66 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
-    /// The broker leaves the ISR and does not lead, even if the image has it as active.
+    /// Removes the broker from the ISR and excludes it from the election, even if it is active in the image.
     pub(crate) fn leaving(mut self, broker: i32) -> Self {
         self.isr.retain(|id| *id != broker);
         self.leaving = Some(broker);
         self
     }
 
-    /// The broker may lead, even if the image has it as fenced.
+    /// Allows the broker to be elected, even if it is still fenced in the image.
     pub(crate) fn joining(mut self, broker: i32) -> Self {
         self.joining = Some(broker);
         self
     }
 
-    /// The broker has come back after an unclean shutdown, so it may have lost its last records.
+    /// Removes the broker from the ISR and ELR, because it may have lost records in an unclean shutdown.
     pub(crate) fn unclean_shutdown(mut self, broker: i32) -> Self {
         self.isr.retain(|id| *id != broker);
         self.unclean_shutdown = Some(broker);
         self
     }
 
-    /// Sets another ISR.
     pub(crate) fn isr(mut self, isr: Vec<i32>) -> Self {
         self.isr = isr;
         self
     }
 
-    /// Sets how far the leader's recovery is.
     pub(crate) fn recovery_state(mut self, state: LeaderRecoveryState) -> Self {
         self.recovery_state = state;
         self
     }
 
-    /// Sets other replicas, and which of them a reassignment adds and removes.
+    /// Sets the target replicas, and those that a reassignment is adding and removing.
     pub(crate) fn replicas(mut self, replicas: Vec<i32>, adding: Vec<i32>, removing: Vec<i32>) -> Self {
         (self.replicas, self.adding, self.removing) = (replicas, adding, removing);
         self
     }
 
-    /// The broker's replica is in another log directory.
+    /// Assigns the broker's replica to a log directory.
     pub(crate) fn directory(mut self, broker: i32, directory: Uuid) -> Self {
         self.moved = Some((broker, directory));
         self
     }
 
-    /// As [`Self::directory`], for a directory that is online. The broker may lead with its replica there at
-    /// once. Kafka would leave a partition without a leader until something else happens.
+    /// Like [`Self::directory`], for a directory that is online. The replica can be elected immediately,
+    /// whereas Kafka would leave the partition leaderless until the next event.
     pub(crate) fn found_in(mut self, broker: i32, directory: Uuid) -> Self {
         self.found = Some(broker);
         self.directory(broker, directory)
     }
 
-    /// The record; `None` if nothing changes.
+    /// Builds the record, or returns `None` if nothing changes.
     pub(crate) fn record(mut self) -> Option<PartitionChangeRecord> {
         let unchanged =
             PartitionChangeRecord { topic_id: self.topic_id, partition_id: self.index, ..Default::default() };
         let mut record = unchanged.clone();
+
         self.complete_reassignment();
         self.keep_eligible();
         self.elect(&mut record);
         self.new_epoch_for_fewer_replicas(&mut record);
+
         self.note_elr(&mut record);
         self.note_isr(&mut record);
         self.note_last_known_leader(&mut record);
@@ -157,34 +158,38 @@ impl<'a> PartitionChange<'a> {
         if self.recovery_state != self.partition.leader_recovery_state {
             record.leader_recovery_state = self.recovery_state.value();
         }
+
         (record != unchanged).then_some(record)
     }
 
-    /// Ends the reassignment if all added replicas are in sync, and at least one that stays. If the partition
-    /// gets fewer replicas, all that stay must be in sync.
+    /// Completes the reassignment once all adding replicas and at least one target replica are in sync. If
+    /// the replication factor decreases, all target replicas must be in sync.
     fn complete_reassignment(&mut self) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
         }
+
         let staying = |ids: &[i32]| -> Vec<i32> {
             ids.iter().copied().filter(|id| !self.removing.contains(id)).collect()
         };
         let isr = staying(&self.isr);
         let replicas = staying(&self.replicas);
+
         let in_sync = |ids: &[i32]| ids.iter().all(|id| isr.contains(id));
         let smaller = self.adding.len() < self.removing.len();
         let nobody = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
         if nobody || !in_sync(&self.adding) || (smaller && !in_sync(&replicas)) {
             return;
         }
+
         (self.isr, self.replicas) = (isr, replicas);
         self.adding.clear();
         self.removing.clear();
     }
 
-    /// A replica that leaves the ISR while that is below `min.insync.replicas` still has all acknowledged
-    /// records, so it is eligible. Unlike in Kafka, a replica that is removed from the partition is not: it
-    /// may come back later without its log.
+    /// A replica that leaves an ISR below `min.insync.replicas` still has all acknowledged records, so it
+    /// joins the ELR. Unlike in Kafka, a replica that is removed from the assignment does not, because it may
+    /// be added again later with an empty log.
     fn keep_eligible(&mut self) {
         if !self.view.keeps_elr() {
             return;
@@ -193,6 +198,7 @@ impl<'a> PartitionChange<'a> {
             self.elr.clear();
             return;
         }
+
         let mut elr: Vec<i32> = self.elr.iter().chain(&self.partition.isr).copied().collect();
         elr.retain(|id| {
             self.replicas.contains(id) && !self.isr.contains(id) && self.unclean_shutdown != Some(*id)
@@ -207,6 +213,7 @@ impl<'a> PartitionChange<'a> {
         if leader == self.partition.leader {
             return;
         }
+
         record.leader = leader;
         if self.elr.contains(&leader) {
             self.isr = vec![leader];
@@ -233,6 +240,7 @@ impl<'a> PartitionChange<'a> {
         if let Some(leader) = clean {
             return (leader, false);
         }
+
         let is_there = |id: &i32| self.is_acceptable(*id);
         let living = || self.view.service.first_found(self.replicas.iter().copied().filter(is_there));
         let unclean = || if self.election == Election::Unclean { living() } else { None };
@@ -246,7 +254,7 @@ impl<'a> PartitionChange<'a> {
         self.isr.contains(&id) || (self.isr.is_empty() && self.elr.contains(&id))
     }
 
-    /// Whether the broker is active and has the partition's log.
+    /// Whether the broker is active and its replica is in an online log directory.
     fn is_acceptable(&self, id: i32) -> bool {
         let there = self.joining == Some(id) || self.view.image.active_broker(id).is_some();
         let excluded = self.leaving == Some(id) || self.unclean_shutdown == Some(id);
@@ -263,7 +271,7 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Raises the leader epoch when replicas are removed, so that they notice.
+    /// Bumps the leader epoch when replicas are removed, so that they notice the removal.
     fn new_epoch_for_fewer_replicas(&self, record: &mut PartitionChangeRecord) {
         let fewer = self.partition.replicas.iter().any(|id| !self.replicas.contains(id));
         if record.leader == LEADER_UNCHANGED && fewer {
@@ -286,6 +294,7 @@ impl<'a> PartitionChange<'a> {
         if record.isr.is_none() && (may_be_empty || !self.isr.is_empty()) && self.isr != self.partition.isr {
             record.isr = Some(self.isr.clone());
         }
+
         let shrinks =
             record.isr.as_ref().is_some_and(|isr| self.partition.isr.iter().any(|id| !isr.contains(id)));
         if shrinks && record.leader == LEADER_UNCHANGED && !self.view.level().keeps_epoch_on_isr_shrink() {
@@ -297,6 +306,7 @@ impl<'a> PartitionChange<'a> {
         if !self.view.keeps_elr() {
             return;
         }
+
         let known = !self.partition.last_known_elr.is_empty();
         let last = self.partition.leader;
         if record.leader == NO_LEADER && !known && last != NO_LEADER {
@@ -318,6 +328,7 @@ impl<'a> PartitionChange<'a> {
                 record.replicas = Some(self.replicas.clone());
             }
         }
+
         if self.removing != self.partition.removing_replicas {
             record.removing_replicas = Some(self.removing.clone());
         }

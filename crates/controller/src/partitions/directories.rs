@@ -1,4 +1,4 @@
-//! The log directories of replicas (KIP-858): which one a broker has chosen, and which have failed.
+//! Tracks the assignment of replicas to log directories (KIP-858).
 
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::BrokerImage;
@@ -13,8 +13,8 @@ use crate::metadata::draft::Draft;
 use crate::metadata::view::View;
 use crate::{ControllerError, Decision};
 
-/// Handles AssignReplicasToDirs: a broker says in which directories its replicas are. It does not lead with a
-/// replica in a directory that has failed.
+/// Handles AssignReplicasToDirs, in which a broker reports the directories of its replicas. A replica in a
+/// failed directory loses its leadership.
 ///
 /// # Errors
 /// `UNSUPPORTED_VERSION` if `metadata.version` is older than KIP-858. `STALE_BROKER_EPOCH`.
@@ -26,6 +26,7 @@ pub(crate) fn assign_replicas(
         return Err(ControllerError::Refused(ErrorCode::UnsupportedVersion));
     }
     let broker = view.broker_at(request.broker_id, request.broker_epoch)?;
+
     let mut draft = Draft::new(view.image);
     let mut directories = Vec::new();
     for asked in &request.directories {
@@ -43,11 +44,11 @@ pub(crate) fn assign_replicas(
         let topics = asked.topics.iter().map(topic).collect();
         directories.push(DirectoryData { id: asked.id, topics, ..Default::default() });
     }
+
     let response = AssignReplicasToDirsResponse { directories, ..Default::default() };
     Ok(Decision { records: draft.into_records(), response })
 }
 
-/// The answer if nothing is changed.
 pub(crate) fn refuse(code: ErrorCode) -> AssignReplicasToDirsResponse {
     AssignReplicasToDirsResponse { error_code: code.code(), ..Default::default() }
 }
@@ -65,6 +66,7 @@ fn assign_replica(
         if !partition.replicas.contains(&broker.id) {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
+
         let rules = view.rules(topic);
         let change = PartitionChange::of(&view, topic, index, partition, rules);
         if broker.has_online(directory) {
@@ -74,6 +76,7 @@ fn assign_replica(
             moved.election(Election::allowed(rules)).leaving(broker.id).record()
         }
     };
+
     draft.push(record.map(MetadataRecord::PartitionChange));
     Ok(())
 }

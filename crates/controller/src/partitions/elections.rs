@@ -14,9 +14,9 @@ use super::change::{Election, PartitionChange};
 use crate::metadata::view::View;
 use crate::{Decision, TopicError};
 
-/// The most elections that one request may ask for, as in Kafka.
+/// The maximum number of elections in one request, as in Kafka.
 const MAX_ELECTIONS: usize = 10_000;
-/// The most elections that the controller holds at a time by itself.
+/// The maximum number of elections in one run of a periodic task.
 pub(crate) const MAX_AT_ONCE: usize = 1000;
 
 const PREFERRED: i8 = 0;
@@ -32,6 +32,7 @@ pub(crate) fn elect_leaders(
         UNCLEAN => Election::Unclean,
         _ => return Decision::answer(refuse(ErrorCode::InvalidRequest)),
     };
+
     let mut records = Vec::new();
     let replica_election_results = match &request.topic_partitions {
         None => elect_all(view, election, &mut records),
@@ -50,41 +51,42 @@ pub(crate) fn elect_leaders(
     if records.len() > MAX_ELECTIONS {
         return Decision::answer(refuse(ErrorCode::PolicyViolation));
     }
-    // A partition that the request names twice gets one election.
+
+    // A partition that is listed twice gets only one election.
     let mut held = std::collections::BTreeSet::new();
     records.retain(|record| match record {
         MetadataRecord::PartitionChange(change) => held.insert((change.topic_id, change.partition_id)),
         _ => true,
     });
+
     let response = ElectLeadersResponse { replica_election_results, ..Default::default() };
     Decision { records, response }
 }
 
-/// The answer if nothing is changed.
 pub(crate) fn refuse(code: ErrorCode) -> ElectLeadersResponse {
     ElectLeadersResponse { error_code: code.code(), ..Default::default() }
 }
 
-/// Gives leadership back to preferred replicas that may lead, if clients have found them. Changes at most
-/// [`MAX_AT_ONCE`] partitions.
+/// Moves leadership back to eligible preferred replicas that clients have had time to reconnect to. Changes
+/// at most `MAX_PERIODIC_ELECTIONS` partitions.
 pub(crate) fn rebalance(view: &View<'_>) -> Vec<MetadataRecord> {
     let due = |_: &TopicImage, partition: &PartitionImage| still_sought(view, partition) == Some(0);
     hold(view, Election::Preferred, due)
 }
 
-/// In how many ms leadership can go back to a preferred replica that clients still look for. `None` if there
-/// is no such replica.
+/// The time until the next preferred election that is waiting for clients to reconnect, if there is one.
 pub(crate) fn until_balanced(view: &View<'_>) -> Option<i64> {
     let partitions = view.image.topics.iter().flat_map(|topic| topic.partitions.values());
     partitions.filter_map(|partition| still_sought(view, partition)).filter(|wait| *wait > 0).min()
 }
 
-/// How many ms to wait before the requested elections, until clients have found all future leaders. 0 if the
-/// request's timeout does not leave enough time for that.
+/// How long to delay the request so that clients can reconnect to all the new leaders. Returns 0 if that
+/// would take more than half of the request's timeout.
 pub(crate) fn patience(view: &View<'_>, request: &ElectLeadersRequest) -> i64 {
     if request.election_type != PREFERRED {
         return 0;
     }
+
     let wait = |partition: &Arc<PartitionImage>| still_sought(view, partition).unwrap_or(0);
     let longest = match &request.topic_partitions {
         None => view.image.topics.iter().flat_map(|topic| topic.partitions.values()).map(wait).max(),
@@ -98,7 +100,8 @@ pub(crate) fn patience(view: &View<'_>, request: &ElectLeadersRequest) -> i64 {
     longest.filter(|wait| *wait <= i64::from(request.timeout_ms) / 2).unwrap_or(0)
 }
 
-/// How many ms clients may still look for the preferred replica, if it is active and another replica leads.
+/// How long a preferred election must wait for clients to reconnect. `None` if the preferred replica already
+/// leads or is not active.
 fn still_sought(view: &View<'_>, partition: &PartitionImage) -> Option<i64> {
     let preferred = partition.preferred_leader().filter(|preferred| *preferred != partition.leader)?;
     view.image.active_broker(preferred)?;
@@ -106,8 +109,8 @@ fn still_sought(view: &View<'_>, partition: &PartitionImage) -> Option<i64> {
     Some(if is_led { view.service.still_sought(preferred, partition.leader) } else { 0 })
 }
 
-/// Elects any live replica for partitions without a leader, if that is configured. Changes at most
-/// [`MAX_AT_ONCE`] partitions.
+/// Elects any live replica for leaderless partitions that have unclean elections enabled. Changes at most
+/// `MAX_PERIODIC_ELECTIONS` partitions.
 pub(crate) fn elect_uncleanly(view: &View<'_>) -> Vec<MetadataRecord> {
     let leaderless = |topic: &TopicImage, partition: &PartitionImage| {
         partition.leader == NO_LEADER && view.rules(topic).unclean
@@ -170,6 +173,7 @@ fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result
         .partitions
         .get(&index)
         .ok_or_else(|| unknown(format!("No such partition as {topic}-{index}")))?;
+
     let needless = match election {
         Election::Preferred => partition.preferred_leader() == Some(partition.leader),
         _ => partition.leader != NO_LEADER,
@@ -177,6 +181,7 @@ fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result
     if needless {
         return Err(refused(ErrorCode::ElectionNotNeeded));
     }
+
     if let Some(wait) =
         still_sought(view, partition).filter(|wait| *wait > 0 && election == Election::Preferred)
     {
@@ -185,6 +190,7 @@ fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result
         );
         return Err(TopicError::new(ErrorCode::PreferredLeaderNotAvailable, reason));
     }
+
     let change = PartitionChange::of(view, found, index, partition, view.rules(found));
     let unavailable = match election {
         Election::Preferred => ErrorCode::PreferredLeaderNotAvailable,

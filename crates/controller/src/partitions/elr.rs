@@ -1,6 +1,6 @@
-//! How eligible leader replicas (KIP-966) depend on `min.insync.replicas`. A replica that is eligible under
-//! one value may not be under another, so a change of the value clears the ELR. And the value must be the
-//! same for the whole cluster, so no broker may have its own.
+//! Keeps eligible leader replicas (ELR, KIP-966) consistent with `min.insync.replicas`. A replica that is
+//! eligible under one value may not be under another, so changing the value clears the ELR. All brokers must
+//! agree on the value, so per-broker overrides are not allowed.
 
 use std::sync::Arc;
 
@@ -17,16 +17,16 @@ use crate::metadata::view::View;
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// Whether the cluster keeps an ELR.
 fn is_kept(image: &MetadataImage) -> bool {
     image.features.level(features::ELIGIBLE_LEADER_REPLICAS) > 0
 }
 
-/// Refuses config changes after which brokers would have different values, or the cluster none.
+/// While ELR is enabled, rejects changing a per-broker value or deleting the cluster-wide default.
 pub(crate) fn check(image: &MetadataImage, changes: &[MetadataRecord]) -> Result<(), TopicError> {
     if !is_kept(image) {
         return Ok(());
     }
+
     let refused = |message: &str| Err(TopicError::new(ErrorCode::InvalidConfig, message));
     for change in min_isr_changes(changes).filter(|it| it.resource_type == resource_type::BROKER) {
         if !change.resource_name.is_empty() {
@@ -39,8 +39,8 @@ pub(crate) fn check(image: &MetadataImage, changes: &[MetadataRecord]) -> Result
     Ok(())
 }
 
-/// The records that clear the ELR after config changes, and those that keep replicas which are eligible under
-/// the new value, too.
+/// The records that clear the ELRs affected by `changes`, followed by records that restore the replicas that
+/// are still eligible under the new value.
 pub(crate) fn cleared(
     image: &MetadataImage,
     changes: &[MetadataRecord],
@@ -50,15 +50,18 @@ pub(crate) fn cleared(
     if changed.is_empty() {
         return Vec::new();
     }
+
     let topic_name = |change: &ConfigRecord| {
         let is_of_topic = change.resource_type == resource_type::TOPIC;
         if is_of_topic { change.resource_name.clone() } else { Str::default() }
     };
     let names: Vec<Str> = changed.into_iter().map(topic_name).collect();
+
     let mut after = image.clone();
-    // Changes that do not fit are refused when they are written.
+    // Ignore invalid records here. They are rejected when they are written.
     changes.iter().for_each(|change| drop(after.apply(change)));
     let view = View::new(&after, config);
+
     let is_cleared =
         |topic: &&Arc<TopicImage>| names.iter().any(|name| name.is_empty() || *name == topic.name);
     let kept = image.topics.iter().filter(is_cleared).flat_map(|topic| still_eligible(&view, topic));
@@ -67,15 +70,16 @@ pub(crate) fn cleared(
     names.into_iter().map(clear).chain(kept).collect()
 }
 
-/// The ELR that stays for partitions without any replica in sync. Its members still have all acknowledged
-/// records. Without an ELR the partition could never have a clean leader again. As many members stay as must
-/// be in sync from now on: whichever of them leads acknowledges nothing without the others.
+/// Restores the ELR of partitions with an empty ISR, which could otherwise never have a clean election again.
+/// The members still have all acknowledged records. The ELR is truncated to the new minimum ISR size, so that
+/// whichever member is elected acknowledges nothing without the others.
 fn still_eligible(view: &View<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
     let min_isr = view.rules(topic).min_isr;
     let is_left = |partition: &PartitionImage| {
         partition.isr.is_empty() && !(partition.elr.is_empty() && partition.last_known_elr.is_empty())
     };
     let left = topic.partitions.iter().filter(|(_, partition)| is_left(partition));
+
     let record = |(index, partition): (&i32, &Arc<PartitionImage>)| {
         let mut elr = partition.elr.clone();
         elr.sort_by_key(|id| !partition.last_known_elr.contains(id));
@@ -92,8 +96,8 @@ fn still_eligible(view: &View<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
     left.map(record).collect()
 }
 
-/// The records to write before the cluster keeps an ELR. They set one value for the whole cluster, and remove
-/// the values of single brokers.
+/// The records to write before enabling ELR. They set a cluster-wide `min.insync.replicas` and delete the
+/// per-broker overrides.
 pub(crate) fn prepared(image: &MetadataImage, config: &Config) -> Vec<MetadataRecord> {
     let record = |name: Str, value: Option<Str>| {
         MetadataRecord::Config(ConfigRecord {
@@ -104,11 +108,13 @@ pub(crate) fn prepared(image: &MetadataImage, config: &Config) -> Vec<MetadataRe
             ..Default::default()
         })
     };
+
     let mut records = Vec::new();
     if !image.configs.default_broker().contains_key(MIN_ISR) {
         let fixed = topic_value(MIN_ISR, &config.layers(), &Nothing).unwrap_or_else(|| "1".to_owned());
         records.push(record(Str::default(), Some(Str::from(fixed))));
     }
+
     let of_a_broker = |resource: &ConfigResource| {
         resource.resource_type == resource_type::BROKER && !resource.name.is_empty()
     };

@@ -10,12 +10,12 @@ use ottla_wire::records::metadata::PartitionChangeRecord;
 use super::change::{Election, PartitionChange};
 use crate::metadata::view::View;
 
-/// The broker leaves all ISRs and leads nothing: it is fenced, it shuts down, or it has started anew.
+/// Removes the broker from all ISRs and moves its leadership, when it is fenced, shuts down or restarts.
 pub(crate) fn leave(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
     changes(view, |partition| partition.isr.contains(&broker), |change| change.leaving(broker))
 }
 
-/// As [`leave`], for the replicas in these log directories.
+/// Like `remove_from_isrs`, but only for the replicas in the `offline` log directories.
 pub(crate) fn leave_directories(view: &View<'_>, broker: i32, lost: &[Uuid]) -> Vec<MetadataRecord> {
     let there = |partition: &PartitionImage| {
         partition.directory_of(broker).is_some_and(|directory| lost.contains(&directory))
@@ -23,8 +23,8 @@ pub(crate) fn leave_directories(view: &View<'_>, broker: i32, lost: &[Uuid]) -> 
     changes(view, there, |change| change.leaving(broker))
 }
 
-/// As [`leave_directories`], but only where another in-sync replica can lead. The disk may recover, so it
-/// must not cause an offline partition or an unclean election.
+/// Like `remove_offline_replicas`, but only where another in-sync replica can lead. The disk may recover, so
+/// a stall must not cause an offline partition or an unclean election.
 pub(crate) fn leave_stalled(view: &View<'_>, broker: &BrokerImage, stalled: &[Uuid]) -> Vec<MetadataRecord> {
     // This also covers replicas whose directory is not assigned yet.
     let are_all_stalled = broker.log_dirs.iter().all(|directory| stalled.contains(directory));
@@ -38,36 +38,35 @@ pub(crate) fn leave_stalled(view: &View<'_>, broker: &BrokerImage, stalled: &[Uu
             && (are_all_stalled || partition.directory_of(broker.id).is_some_and(|it| stalled.contains(&it)))
             && partition.isr.iter().any(can_lead)
     };
+
     changes(view, concerned, |change| change.leaving(broker.id))
 }
 
-/// As [`leave`], and the broker leaves all ELRs, too: it was not shut down cleanly (KIP-966).
+/// Like `remove_from_isrs`, but also removes the broker from all ELRs (KIP-966).
 pub(crate) fn leave_uncleanly(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
     let concerned =
         |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
     changes(view, concerned, |change| change.unclean_shutdown(broker))
 }
 
-/// The broker leaves the cluster for good.
+/// Builds the changes for a broker that is permanently removed from the cluster.
 pub(crate) fn leave_for_good(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
     let concerned =
         |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
     changes(view, concerned, |change| change.leaving(broker))
 }
 
-/// The broker may lead again. Partitions without a leader may have waited for it.
+/// Runs elections for leaderless partitions, now that the broker can lead again.
 pub(crate) fn join(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
     changes(view, |partition| partition.leader == NO_LEADER, |change| change.joining(broker))
 }
 
-/// Whether the broker leads any partition.
 pub(crate) fn leads(view: &View<'_>, broker: i32) -> bool {
     let partitions = view.image.topics.iter().flat_map(|topic| topic.partitions.values());
     partitions.into_iter().any(|partition| partition.leader == broker)
 }
 
-/// The change of each partition that is `concerned`. Where unclean elections are configured, any live replica
-/// leads rather than none.
+/// Applies `change` to each affected partition, falling back to an unclean election where that is enabled.
 fn changes(
     view: &View<'_>,
     concerned: impl Fn(&PartitionImage) -> bool,
@@ -80,6 +79,7 @@ fn changes(
             if !concerned(partition) {
                 continue;
             }
+
             let rules = *rules.get_or_insert_with(|| view.rules(topic));
             let begun = PartitionChange::of(view, topic, *index, partition, rules);
             let record: Option<PartitionChangeRecord> =

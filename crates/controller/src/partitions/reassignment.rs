@@ -1,8 +1,8 @@
-//! Reassignments (KIP-455) move partitions to other brokers. Added replicas belong to the partition at once.
-//! Removed ones stay until the added ones are in sync.
+//! Partition reassignments (KIP-455). Adding replicas join the assignment immediately. Removing replicas stay
+//! until the adding replicas are in sync.
 //!
-//! A partition that is already moving may get a new target. This counts from the replicas before the first
-//! move, as in Kafka before KRaft. Replicas that only the first move has added are dropped at once.
+//! An ongoing reassignment may get a new target. As in Kafka before KRaft, it is computed against the
+//! original replicas, and replicas that only the superseded reassignment added are dropped immediately.
 
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
@@ -26,7 +26,7 @@ use crate::metadata::view::View;
 use crate::topics::check_assignment;
 use crate::{Decision, MAX_CHANGES, TopicError};
 
-/// Begins, changes and cancels reassignments. Partitions that cannot move are refused one by one.
+/// Starts, changes and cancels reassignments. Each partition succeeds or fails independently.
 pub(crate) fn alter_reassignments(
     view: &View<'_>,
     request: &AlterPartitionReassignmentsRequest,
@@ -55,6 +55,7 @@ pub(crate) fn alter_reassignments(
             ..Default::default()
         });
     }
+
     let records = draft.into_records();
     if records.len() > MAX_CHANGES {
         let error = TopicError::new(
@@ -64,9 +65,10 @@ pub(crate) fn alter_reassignments(
         );
         return Decision::answer(refuse_alter(request, &error));
     }
+
     let response = AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change,
-        // As in Kafka: the answer to an empty request has an empty message, and any other has none.
+        // As in Kafka, the message is empty for an empty request, and null otherwise.
         error_message: request.topics.is_empty().then(Str::default),
         responses,
         ..Default::default()
@@ -74,7 +76,7 @@ pub(crate) fn alter_reassignments(
     Decision { records, response }
 }
 
-/// The answer if nothing is changed.
+/// Builds a response with a top-level error.
 pub fn refuse_alter(
     request: &AlterPartitionReassignmentsRequest,
     error: &TopicError,
@@ -87,7 +89,7 @@ pub fn refuse_alter(
     }
 }
 
-/// The requested partitions that are being reassigned; all if the request names none.
+/// Lists the ongoing reassignments of the requested partitions, or of all partitions if `topics` is null.
 pub(crate) fn list_reassignments(
     image: &MetadataImage,
     request: &ListPartitionReassignmentsRequest,
@@ -112,6 +114,7 @@ fn ongoing(topic: &TopicImage, asked: Option<&[i32]>) -> Option<OngoingTopicReas
             ..Default::default()
         })
     };
+
     let partitions: Vec<_> = match asked {
         None => topic.partitions.iter().filter_map(|(index, it)| listed(index, it)).collect(),
         Some(indexes) => {
@@ -139,6 +142,7 @@ fn reassign(
         .partitions
         .get(&index)
         .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
+
     match &wanted.replicas {
         None => cancel(view, topic, index, partition),
         Some(target) => {
@@ -151,8 +155,8 @@ fn reassign(
     }
 }
 
-/// Cancels a reassignment: the partition gets its former replicas back. If only added replicas are in sync,
-/// that may lose acknowledged records.
+/// Cancels a reassignment by restoring the original replicas. If only adding replicas are in sync, that may
+/// lose acknowledged records.
 fn cancel(
     view: &View<'_>,
     topic: &TopicImage,
@@ -163,6 +167,7 @@ fn cancel(
         let code = ErrorCode::NoReassignmentInProgress;
         return Err(TopicError::from(code));
     }
+
     let replicas = original_replicas(partition);
     let Some(first) = replicas.first() else {
         return Err(TopicError::new(
@@ -170,6 +175,7 @@ fn cancel(
             "Invalid replica assignment: addingReplicas contains all replicas.",
         ));
     };
+
     let mut isr = without(&partition.isr, &partition.adding_replicas);
     let rules = view.rules(topic);
     if !is_safe_with(partition, &replicas) && !rules.unclean {
@@ -178,6 +184,7 @@ fn cancel(
     if isr.is_empty() && !partition.isr.is_empty() {
         isr.push(*first);
     }
+
     Ok(PartitionChange::of(view, topic, index, partition, rules)
         .election(Election::allowed(rules))
         .isr(isr)
@@ -197,19 +204,21 @@ fn change(
     let mut removing = without(&original, target);
     adding.sort_unstable();
     removing.sort_unstable();
+
     let replicas: Vec<i32> = target.iter().chain(&removing).copied().collect();
     let isr: Vec<i32> = partition.isr.iter().copied().filter(|id| replicas.contains(id)).collect();
     if !is_safe_with(partition, &replicas) {
         return Err(unclean(topic, index));
     }
+
     Ok(PartitionChange::of(view, topic, index, partition, view.rules(topic))
         .isr(isr)
         .replicas(replicas, adding, removing)
         .record())
 }
 
-/// Whether one of these `replicas` has all acknowledged records: one in sync, or, if there is none, one for
-/// which the partition waits.
+/// Whether `replicas` includes one with all acknowledged records: a member of the ISR or, if that is empty,
+/// of the ELR or else the last known ELR.
 fn is_safe_with(partition: &PartitionImage, replicas: &[i32]) -> bool {
     let known = [&partition.isr, &partition.elr, &partition.last_known_elr];
     let whole = known.into_iter().find(|ids| !ids.is_empty());
@@ -225,12 +234,13 @@ fn without(ids: &[i32], excluded: &[i32]) -> Vec<i32> {
     ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
 }
 
-/// Checks that the replication factor stays. During a reassignment, that is the one of its target.
+/// Checks that the replication factor is unchanged. During a reassignment, its target's factor applies.
 fn check_replication_factor(partition: &PartitionImage, target: &[i32]) -> Result<(), TopicError> {
     let current = without(&partition.replicas, &partition.removing_replicas).len();
     if current == target.len() {
         return Ok(());
     }
+
     Err(TopicError::new(
         ErrorCode::InvalidReplicationFactor,
         format!(

@@ -25,6 +25,7 @@ pub(crate) fn request(settings: &ControllerSettings) -> ControllerRegistrationRe
         max_supported_version: feature.max,
         ..Default::default()
     };
+
     let listeners = settings.config.advertised_controller_listeners.iter();
     ControllerRegistrationRequest {
         controller_id: settings.config.node_id,
@@ -36,7 +37,7 @@ pub(crate) fn request(settings: &ControllerSettings) -> ControllerRegistrationRe
     }
 }
 
-/// Whether the metadata has this run of the node's controller.
+/// Whether this controller's current incarnation is registered.
 pub(crate) fn is_registered(image: &MetadataImage, settings: &ControllerSettings) -> bool {
     let known = image.cluster.controllers.get(&settings.config.node_id);
     known.is_some_and(|known| known.incarnation_id == settings.identity.incarnation_id)
@@ -53,6 +54,7 @@ pub(crate) fn register(
     if !image.metadata_version().is_some_and(|level| level.has_controller_registration()) {
         return Err(ControllerError::Refused(ErrorCode::UnsupportedVersion));
     }
+
     let endpoint = |listener: &controller_registration_request::Listener| {
         register_controller_record::ControllerEndpoint {
             name: listener.name.clone(),
@@ -69,6 +71,7 @@ pub(crate) fn register(
             max_supported_version: feature.max_supported_version,
             ..Default::default()
         };
+
     let record = RegisterControllerRecord {
         controller_id: request.controller_id,
         incarnation_id: request.incarnation_id,

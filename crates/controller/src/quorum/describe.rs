@@ -8,7 +8,7 @@ use ottla_wire::messages::describe_quorum_response::{
 use ottla_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-/// Describes the only partition that the quorum has.
+/// Describes the metadata partition, which is the quorum's only partition.
 pub(crate) fn describe_quorum(
     request: &DescribeQuorumRequest,
     status: &QuorumStatus,
@@ -16,10 +16,11 @@ pub(crate) fn describe_quorum(
     if !asks_for_metadata(request) {
         return refuse_all(request, ErrorCode::UnknownTopicOrPartition);
     }
-    // Only the leader knows how far the replicas are.
+    // Only the leader tracks the replicas' progress.
     if status.replicas.is_empty() {
         return refuse_all(request, ErrorCode::NotLeaderOrFollower);
     }
+
     let partition = PartitionData {
         partition_index: 0,
         leader_id: status.leader_id.unwrap_or(-1),
@@ -38,6 +39,7 @@ pub(crate) fn describe_quorum(
             .collect(),
         ..Default::default()
     };
+
     DescribeQuorumResponse {
         topics: vec![TopicData {
             topic_name: Str::from(METADATA_TOPIC),
@@ -49,7 +51,7 @@ pub(crate) fn describe_quorum(
     }
 }
 
-/// The answer if the quorum cannot be asked.
+/// Builds a response with a top-level error, for when the quorum's status is unavailable.
 pub(crate) fn refuse(code: ErrorCode) -> DescribeQuorumResponse {
     DescribeQuorumResponse {
         error_code: code.code(),
@@ -64,11 +66,12 @@ fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {
             && matches!(partitions.as_slice(), [partition] if partition.partition_index == 0))
 }
 
-/// How far a replica is; -1 where that is unknown.
+/// A replica's progress, with -1 for unknown values.
 fn replica(status: &QuorumStatus, key: ReplicaKey) -> ReplicaState {
-    // Static voters are known by their ids alone.
+    // Static voters have no directory ID, so they match on the node ID alone.
     let is_same = |other: ReplicaKey| other == key || other.id == key.id && key.directory_id == Uuid::ZERO;
     let known = status.replicas.iter().find(|replica| is_same(replica.key));
+
     ReplicaState {
         replica_id: key.id,
         replica_directory_id: key.directory_id,

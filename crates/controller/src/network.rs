@@ -43,9 +43,9 @@ impl NetworkChannel for Network {
         let options = &self.options;
         let messages = &self.messages;
         let node = self.nodes.entry(to.id).or_insert_with(|| {
-            let (requests, waiting) = unbounded_channel();
+            let (requests, receiver) = unbounded_channel();
             let node = OtherNode { options: options.clone(), connection: None, is_of_other_cluster: false };
-            runtime.spawn(node.run(waiting, messages.clone()));
+            runtime.spawn(node.run(receiver, messages.clone()));
             requests
         });
 
@@ -99,15 +99,15 @@ impl OtherNode {
             _ => return,
         };
 
-        let is_of_other_cluster = code == ErrorCode::InconsistentClusterId.code();
-        if is_of_other_cluster && !self.is_of_other_cluster {
+        let mismatch = code == ErrorCode::InconsistentClusterId.code();
+        if mismatch && !self.is_of_other_cluster {
             warn!(
                 controller = address(&to.host, to.port),
                 "a controller has another cluster ID than this node (INCONSISTENT_CLUSTER_ID): check the \
                  controllers' addresses, and compare cluster.id in the meta.properties of both nodes"
             );
         }
-        self.is_of_other_cluster = is_of_other_cluster;
+        self.is_of_other_cluster = mismatch;
     }
 
     async fn ask(&mut self, to: &Destination, request: &QuorumRequest) -> Result<QuorumResponse, CallError> {
@@ -118,11 +118,11 @@ impl OtherNode {
         };
         let (_, connection) = self.connection.insert((address, connection));
 
-        let answer = exchange(connection, request).await;
-        if answer.as_ref().err().is_some_and(|error| !error.is_harmless()) {
+        let result = exchange(connection, request).await;
+        if result.as_ref().err().is_some_and(|error| !error.is_harmless()) {
             self.connection = None;
         }
-        answer
+        result
     }
 }
 

@@ -119,8 +119,8 @@ struct Run {
 impl Permits {
     /// Grants nothing for one lease period, until the previous controller's permits have expired.
     pub(crate) fn new(lease_ms: i64, active_since_ms: i64) -> Self {
-        let silent_until_ms = active_since_ms.saturating_add(lease_ms);
-        Self { lease_ms, silent_until_ms, granted: BTreeMap::new() }
+        let blocked_until_ms = active_since_ms.saturating_add(lease_ms);
+        Self { lease_ms, silent_until_ms: blocked_until_ms, granted: BTreeMap::new() }
     }
 
     /// For a cluster's first active controller, which has no earlier permits to wait for.
@@ -135,7 +135,7 @@ impl Permits {
         view: &View<'_>,
         voters: &[VoterState],
         node: i32,
-        at_a_time: usize,
+        max_concurrent: usize,
         now: i64,
     ) -> Verdict {
         self.observe(view, voters, now);
@@ -144,16 +144,16 @@ impl Permits {
             return Verdict::NotNeeded;
         }
 
-        let away = self.away(&cluster, node);
-        let is_in_the_way = |other: &&i32| away.len() >= at_a_time || cluster.are_tied(**other, node);
-        let in_the_way = away.iter().filter(is_in_the_way);
-        let mut blockers: Vec<_> = in_the_way.map(|node| Blocker::Away { node: *node }).collect();
+        let down = self.away(&cluster, node);
+        let is_blocking = |other: &&i32| down.len() >= max_concurrent || cluster.are_tied(**other, node);
+        let blocking = down.iter().filter(is_blocking);
+        let mut blockers: Vec<_> = blocking.map(|node| Blocker::Away { node: *node }).collect();
         if now < self.silent_until_ms && !cluster.is_alone(node) {
             blockers.push(Blocker::NewController { until_ms: self.silent_until_ms });
         }
 
-        let (found, cost) = cluster.without(&away, node);
-        blockers.extend(found);
+        let (availability_blockers, cost) = cluster.without(&down, node);
+        blockers.extend(availability_blockers);
         if !blockers.is_empty() {
             return Verdict::Refused(blockers);
         }
@@ -167,9 +167,11 @@ impl Permits {
     pub(crate) fn would_miss(&mut self, view: &View<'_>, voters: &[VoterState], node: i32, now: i64) -> bool {
         self.observe(view, voters, now);
         let cluster = Cluster { view, voters };
-        let is_tied =
-            cluster.left_in_order().iter().any(|left| *left != node && cluster.are_tied(*left, node));
-        if self.granted.get(&node).is_some_and(|permit| !permit.left) && !is_tied {
+        let has_conflict = cluster
+            .left_in_order()
+            .iter()
+            .any(|stopped| *stopped != node && cluster.are_tied(*stopped, node));
+        if self.granted.get(&node).is_some_and(|permit| !permit.left) && !has_conflict {
             return false;
         }
 
@@ -196,10 +198,10 @@ impl Permits {
 
     /// The other nodes that are down, or hold a permit and so may stop at any moment.
     fn away(&self, cluster: &Cluster<'_>, node: i32) -> BTreeSet<i32> {
-        let mut away = cluster.left_in_order();
-        away.extend(self.granted.keys());
-        away.remove(&node);
-        away
+        let mut down = cluster.left_in_order();
+        down.extend(self.granted.keys());
+        down.remove(&node);
+        down
     }
 
     /// Marks the permits of stopped nodes as used. Removes those that expired unused or whose node has
@@ -227,7 +229,13 @@ impl Cluster<'_> {
     fn run_of(&self, node: i32) -> Run {
         Run {
             epoch: self.view.image.broker(node).map(|broker| broker.epoch),
-            controller: self.view.image.cluster.controllers.get(&node).map(|it| it.incarnation_id),
+            controller: self
+                .view
+                .image
+                .cluster
+                .controllers
+                .get(&node)
+                .map(|controller| controller.incarnation_id),
         }
     }
 
@@ -240,8 +248,9 @@ impl Cluster<'_> {
     fn are_tied(&self, one: i32, other: i32) -> bool {
         let is_voter = |id: i32| self.voters.iter().any(|voter| voter.id == id);
         let topics = self.view.image.topics.iter();
-        let mut replicas = topics.flat_map(|topic| topic.partitions.values()).map(|it| &it.replicas);
-        (is_voter(one) && is_voter(other)) || replicas.any(|it| it.contains(&one) && it.contains(&other))
+        let mut replicas =
+            topics.flat_map(|topic| topic.partitions.values()).map(|partition| &partition.replicas);
+        (is_voter(one) && is_voter(other)) || replicas.any(|ids| ids.contains(&one) && ids.contains(&other))
     }
 
     /// Whether the cluster has no other node.
@@ -265,12 +274,14 @@ impl Cluster<'_> {
         let topics = self.view.image.topics.iter();
         let broker = self.view.image.broker(node).is_none_or(|broker| broker.is_active());
         let voter = self.voters.iter().all(|voter| voter.id != node || voter.caught_up);
-        broker && voter && topics.flat_map(|topic| topic.partitions.values()).all(|it| in_sync(it))
+        broker
+            && voter
+            && topics.flat_map(|topic| topic.partitions.values()).all(|partition| in_sync(partition))
     }
 
     /// The blockers and the unavoidable impact of stopping `node` while the nodes in `down` are also
     /// unavailable.
-    fn without(&self, away: &BTreeSet<i32>, node: i32) -> (Vec<Blocker>, Cost) {
+    fn without(&self, down: &BTreeSet<i32>, node: i32) -> (Vec<Blocker>, Cost) {
         let mut blockers = Vec::new();
         let mut cost = Cost::default();
 
@@ -284,17 +295,17 @@ impl Cluster<'_> {
                     continue;
                 }
 
-                let wanted = *min_isr.get_or_insert_with(|| self.view.rules(topic).min_isr);
-                let min_isr = effective_min_isr(wanted, &partition.replicas);
-                let stays = |id: &&i32| **id != node && !away.contains(*id);
+                let configured = *min_isr.get_or_insert_with(|| self.view.rules(topic).min_isr);
+                let min_isr = effective_min_isr(configured, &partition.replicas);
+                let stays = |id: &&i32| **id != node && !down.contains(*id);
                 let in_sync: Vec<i32> = partition.isr.iter().filter(stays).copied().collect();
                 if in_sync.len() >= min_isr {
                     continue;
                 }
 
-                let whole = partition.isr.len() == partition.replicas.len()
-                    && !partition.isr.iter().any(|id| away.contains(id));
-                if whole && min_isr == partition.replicas.len() {
+                let all_in_sync = partition.isr.len() == partition.replicas.len()
+                    && !partition.isr.iter().any(|id| down.contains(id));
+                if all_in_sync && min_isr == partition.replicas.len() {
                     cost.partitions.push((topic.name.clone(), *index));
                 } else {
                     let topic = topic.name.clone();
@@ -307,11 +318,11 @@ impl Cluster<'_> {
         if self.votes(node) {
             let majority = self.voters.len() / 2 + 1;
             let stays =
-                |voter: &&VoterState| voter.caught_up && voter.id != node && !away.contains(&voter.id);
+                |voter: &&VoterState| voter.caught_up && voter.id != node && !down.contains(&voter.id);
             let voters: Vec<i32> = self.voters.iter().filter(stays).map(|voter| voter.id).collect();
-            let whole = voters.len() + 1 == self.voters.len();
+            let all_in_sync = voters.len() + 1 == self.voters.len();
             if voters.len() < majority {
-                if whole && majority == self.voters.len() {
+                if all_in_sync && majority == self.voters.len() {
                     cost.majority = true;
                 } else {
                     blockers.push(Blocker::Majority { voters });

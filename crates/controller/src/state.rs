@@ -69,17 +69,17 @@ impl Controller {
         let session = &settings.config.quorum.session_timeout;
         let brokers = Brokers::new(i64::try_from(session.as_millis()).unwrap_or(i64::MAX));
         let permits = Permits::new(permits::LEASE_MS, now.monotonic);
-        let upkeep = Upkeep::new(&settings.config.elections, now.monotonic);
-        let waiting = VecDeque::new();
+        let schedule = Upkeep::new(&settings.config.elections, now.monotonic);
+        let pending_commits = VecDeque::new();
         let mut controller = Self {
             quorum,
             settings,
             brokers,
             permits,
             leader_connection: LeaderConnection::default(),
-            upkeep,
+            upkeep: schedule,
             active_epoch: -1,
-            waiting,
+            waiting: pending_commits,
             now,
             still: 0,
             refusal: None,
@@ -151,11 +151,11 @@ impl Controller {
         decide: impl FnOnce(&View<'_>, &mut Brokers, i64) -> Result<Decision<R>, ControllerError>,
     ) -> Result<R, ControllerError> {
         let before = self.brokers.clone();
-        let done = self.decide(decide).and_then(|decision| Ok(self.write_all(decision)?));
-        if done.is_err() {
+        let result = self.decide(decide).and_then(|decision| Ok(self.write_all(decision)?));
+        if result.is_err() {
             self.brokers.take_back(before);
         }
-        done
+        result
     }
 
     /// Calls `decide` with the current metadata, the broker sessions and the next log offset. Writes nothing.
@@ -169,9 +169,9 @@ impl Controller {
     }
 
     /// Runs a read-only query on the current metadata.
-    pub(super) fn look<R>(&self, look: impl FnOnce(&View<'_>) -> R) -> Result<R, ControllerError> {
+    pub(super) fn look<R>(&self, query: impl FnOnce(&View<'_>) -> R) -> Result<R, ControllerError> {
         let view = View::new(self.quorum.image(), &self.settings.config).served(self.service());
-        Ok(look(&view))
+        Ok(query(&view))
     }
 
     fn service(&self) -> ServingTimes {
@@ -179,10 +179,10 @@ impl Controller {
     }
 
     /// Decides whether `node` may stop now, with at most `max_concurrent` nodes down at once.
-    pub(super) fn ask_permit(&mut self, node: i32, at_a_time: usize) -> Verdict {
+    pub(super) fn ask_permit(&mut self, node: i32, max_concurrent: usize) -> Verdict {
         let voters = self.voters();
         let view = View::new(self.quorum.image(), &self.settings.config);
-        self.permits.ask(&view, &voters, node, at_a_time, self.now.monotonic)
+        self.permits.ask(&view, &voters, node, max_concurrent, self.now.monotonic)
     }
 
     /// Whether a broker that requested a shutdown must keep serving for now, because the remaining brokers
@@ -211,20 +211,20 @@ impl Controller {
     fn voters(&self) -> Vec<VoterState> {
         let status = self.quorum.status();
         let caught_up = |id: i32| {
-            let voter = status.replicas.iter().find(|it| it.is_voter && it.key.id == id);
-            voter.is_some_and(|it| it.log_end_offset >= status.high_watermark)
+            let voter = status.replicas.iter().find(|replica| replica.is_voter && replica.key.id == id);
+            voter.is_some_and(|replica| replica.log_end_offset >= status.high_watermark)
         };
-        let known = |voter: &ottla_quorum::Voter| VoterState { id: voter.id, caught_up: caught_up(voter.id) };
-        status.voters.iter().map(known).collect()
+        let state = |voter: &ottla_quorum::Voter| VoterState { id: voter.id, caught_up: caught_up(voter.id) };
+        status.voters.iter().map(state).collect()
     }
 
     /// Runs a job, and queues its commit callback if it returns one.
     pub(super) fn run(&mut self, job: Job, now: Now) {
         self.now = now;
-        if let Some(answer) = job(self) {
+        if let Some(callback) = job(self) {
             let epoch = self.quorum.epoch();
             let end = self.quorum.next_offset();
-            self.waiting.push_back(Waiting { epoch, end, answer });
+            self.waiting.push_back(Waiting { epoch, end, answer: callback });
         }
     }
 
@@ -295,16 +295,16 @@ impl Controller {
     pub(super) fn settle(&mut self) {
         let epoch = self.quorum.epoch();
         let committed = self.quorum.high_watermark();
-        let leads = self.quorum.is_leader();
+        let is_leader = self.quorum.is_leader();
 
         while let Some(first) = self.waiting.front() {
-            let overtaken = !leads || first.epoch != epoch;
-            if !overtaken && first.end > committed {
+            let lost_leadership = !is_leader || first.epoch != epoch;
+            if !lost_leadership && first.end > committed {
                 return;
             }
 
-            if let Some(Waiting { answer, .. }) = self.waiting.pop_front() {
-                answer(if overtaken { Err(QuorumError::NotLeader.into()) } else { Ok(()) });
+            if let Some(Waiting { answer: callback, .. }) = self.waiting.pop_front() {
+                callback(if lost_leadership { Err(QuorumError::NotLeader.into()) } else { Ok(()) });
             }
         }
     }
@@ -347,16 +347,16 @@ impl Controller {
         self.brokers.committed(self.quorum.high_watermark(), now);
         self.upkeep.limit_skew(self.quorum.image(), &self.service(), now);
 
-        for duty in self.upkeep.due(&mut self.brokers, now) {
-            let service = self.service();
-            let view = View::new(self.quorum.image(), &self.settings.config).served(service.clone());
-            let records = duty.records(&view);
+        for task in self.upkeep.due(&mut self.brokers, now) {
+            let uptimes = self.service();
+            let view = View::new(self.quorum.image(), &self.settings.config).served(uptimes.clone());
+            let records = task.records(&view);
             let count = records.len();
 
             let written = self.write_all(Decision { records, response: () });
             if self.tolerate(written)? {
-                let view = View::new(self.quorum.image(), &self.settings.config).served(service);
-                self.upkeep.done(duty, count, &view, &mut self.brokers, now);
+                let view = View::new(self.quorum.image(), &self.settings.config).served(uptimes);
+                self.upkeep.done(task, count, &view, &mut self.brokers, now);
             }
         }
         Ok(())

@@ -26,8 +26,8 @@ pub(crate) struct ServingTimes {
 
 impl ServingTimes {
     /// `recovered` has the brokers' recovery times, taken from the metadata log.
-    pub(crate) fn new(returned: &ReturnedBrokers, now: i64) -> Self {
-        Self { returned: returned.clone(), now }
+    pub(crate) fn new(recovered: &ReturnedBrokers, now: i64) -> Self {
+        Self { returned: recovered.clone(), now }
     }
 
     /// The first of `brokers` whose uptime is within the tolerance of the longest one.
@@ -39,8 +39,8 @@ impl ServingTimes {
     /// How long to wait before moving leadership from `leader` to `id`, so that clients can reconnect to
     /// `id`.
     pub(crate) fn still_sought(&self, id: i32, leader: i32) -> i64 {
-        let served = self.served(id);
-        if served + ALIKE_MS >= self.served(leader) { 0 } else { FOUND_MS - served }
+        let uptime = self.served(id);
+        if uptime + ALIKE_MS >= self.served(leader) { 0 } else { FOUND_MS - uptime }
     }
 
     /// The time left until all clients should have reconnected to the broker.

@@ -39,8 +39,8 @@ impl<'a> View<'a> {
     }
 
     /// Sets the broker uptimes. Without them, clients are assumed to be connected to every broker.
-    pub(crate) fn served(self, service: ServingTimes) -> Self {
-        Self { service, ..self }
+    pub(crate) fn served(self, uptimes: ServingTimes) -> Self {
+        Self { service: uptimes, ..self }
     }
 
     /// A view of a newer image, with the same static config and uptimes.
@@ -63,10 +63,10 @@ impl<'a> View<'a> {
 
     /// The topic's effective election configs.
     pub(crate) fn rules(&self, topic: &TopicImage) -> Rules {
-        let own = self.image.configs.topic(&topic.name);
+        let overrides = self.image.configs.topic(&topic.name);
         let layers =
             BrokerLayers { broker: &*self.broker, cluster: &*self.cluster, fixed: &self.config.settings };
-        let value = |key| topic_value(key, &layers, &*own);
+        let value = |key| topic_value(key, &layers, &*overrides);
 
         let min_isr = value("min.insync.replicas").and_then(|text| text.trim().parse().ok()).unwrap_or(1);
         let unclean = value("unclean.leader.election.enable")

@@ -34,14 +34,14 @@ pub(crate) fn alter_partition(
     let mut records = Vec::new();
     let mut changed: BTreeSet<(Uuid, i32)> = BTreeSet::new();
     let mut topics = Vec::new();
-    for asked in &request.topics {
-        let topic = view.image.topics.by_id(&asked.topic_id);
+    for requested in &request.topics {
+        let topic = view.image.topics.by_id(&requested.topic_id);
         let mut partitions = Vec::new();
-        for partition in &asked.partitions {
+        for partition in &requested.partitions {
             let outcome = match topic {
                 None => Err(ErrorCode::UnknownTopicId),
                 // The partition appears twice, and the image does not include its first change yet.
-                Some(_) if changed.contains(&(asked.topic_id, partition.partition_index)) => {
+                Some(_) if changed.contains(&(requested.topic_id, partition.partition_index)) => {
                     Err(ErrorCode::InvalidUpdateVersion)
                 }
                 Some(topic) => alter(view, topic, request.broker_id, partition, version),
@@ -50,7 +50,7 @@ pub(crate) fn alter_partition(
             partitions.push(match outcome {
                 Ok(decision) => {
                     if !decision.records.is_empty() {
-                        changed.insert((asked.topic_id, partition.partition_index));
+                        changed.insert((requested.topic_id, partition.partition_index));
                     }
                     records.extend(decision.records);
                     decision.response
@@ -58,7 +58,7 @@ pub(crate) fn alter_partition(
                 Err(code) => refused(partition.partition_index, code),
             });
         }
-        topics.push(TopicData { topic_id: asked.topic_id, partitions, ..Default::default() });
+        topics.push(TopicData { topic_id: requested.topic_id, partitions, ..Default::default() });
     }
 
     Ok(Decision { records, response: AlterPartitionResponse { topics, ..Default::default() } })
@@ -71,22 +71,22 @@ pub(crate) fn refuse(code: ErrorCode) -> AlterPartitionResponse {
 fn alter(
     view: &View<'_>,
     topic: &TopicImage,
-    asking: i32,
-    asked: &Asked,
+    sender_id: i32,
+    requested: &Asked,
     version: i16,
 ) -> Result<Decision<PartitionData>, ErrorCode> {
-    let index = asked.partition_index;
+    let index = requested.partition_index;
     let partition = topic.partitions.get(&index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    check_epochs(partition, asking, asked)?;
-    let isr = wanted_isr(asked, version);
-    let recovery_state = check_isr(partition, &isr, asked)?;
+    check_epochs(partition, sender_id, requested)?;
+    let isr = wanted_isr(requested, version);
+    let recovery_state = check_isr(partition, &isr, requested)?;
     if !isr.iter().all(|member| is_eligible(view, member)) {
         return Ok(refuse_ineligible(topic, index, partition, &isr));
     }
 
-    let rules = view.rules(topic);
-    let record = PartitionChange::of(view, topic, index, partition, rules)
-        .election(Election::allowed(rules))
+    let config = view.rules(topic);
+    let record = PartitionChange::of(view, topic, index, partition, config)
+        .election(Election::allowed(config))
         .isr(isr.iter().map(|member| member.broker_id).collect())
         .recovery_state(recovery_state)
         .record();
@@ -96,7 +96,7 @@ fn alter(
     let after = partition.changed(&topic.name, &record).map_err(|_| ErrorCode::UnknownServerError)?;
     // The change may complete a reassignment and elect a new leader. The old leader must not continue with
     // the new epoch.
-    let response = if leader == asking || leader == LEADER_UNCHANGED {
+    let response = if leader == sender_id || leader == LEADER_UNCHANGED {
         response(index, &after)
     } else {
         refused(index, ErrorCode::NewLeaderElected)
@@ -113,35 +113,37 @@ fn refuse_ineligible(
     partition: &PartitionImage,
     isr: &[BrokerState],
 ) -> Decision<PartitionData> {
-    let grows = isr.iter().any(|member| !partition.isr.contains(&member.broker_id));
+    let expands_isr = isr.iter().any(|member| !partition.isr.contains(&member.broker_id));
     let empty = PartitionChangeRecord { topic_id: topic.id, partition_id: index, ..Default::default() };
-    let records = grows.then_some(MetadataRecord::PartitionChange(empty)).into_iter().collect();
+    let records = expands_isr.then_some(MetadataRecord::PartitionChange(empty)).into_iter().collect();
     Decision { records, response: refused(index, ErrorCode::IneligibleReplica) }
 }
 
 /// An epoch higher than ours was issued by a newer controller, so this one is no longer active.
-fn check_epochs(partition: &PartitionImage, asking: i32, asked: &Asked) -> Result<(), ErrorCode> {
-    if asked.leader_epoch > partition.leader_epoch || asked.partition_epoch > partition.partition_epoch {
+fn check_epochs(partition: &PartitionImage, sender_id: i32, requested: &Asked) -> Result<(), ErrorCode> {
+    if requested.leader_epoch > partition.leader_epoch
+        || requested.partition_epoch > partition.partition_epoch
+    {
         Err(ErrorCode::NotController)
-    } else if asked.leader_epoch < partition.leader_epoch {
+    } else if requested.leader_epoch < partition.leader_epoch {
         Err(ErrorCode::FencedLeaderEpoch)
-    } else if asking != partition.leader {
+    } else if sender_id != partition.leader {
         Err(ErrorCode::InvalidRequest)
-    } else if asked.partition_epoch < partition.partition_epoch {
+    } else if requested.partition_epoch < partition.partition_epoch {
         Err(ErrorCode::InvalidUpdateVersion)
     } else {
         Ok(())
     }
 }
 
-fn wanted_isr(asked: &Asked, version: i16) -> Vec<BrokerState> {
+fn wanted_isr(requested: &Asked, version: i16) -> Vec<BrokerState> {
     if version >= FIRST_WITH_EPOCHS {
-        return asked.new_isr_with_epochs.clone();
+        return requested.new_isr_with_epochs.clone();
     }
 
     let unknown =
         |id: &i32| BrokerState { broker_id: *id, broker_epoch: UNKNOWN_EPOCH, ..Default::default() };
-    asked.new_isr.iter().map(unknown).collect()
+    requested.new_isr.iter().map(unknown).collect()
 }
 
 /// The new ISR must consist of distinct replicas and include the leader. A leader that is recovering from an
@@ -149,7 +151,7 @@ fn wanted_isr(asked: &Asked, version: i16) -> Vec<BrokerState> {
 fn check_isr(
     partition: &PartitionImage,
     isr: &[BrokerState],
-    asked: &Asked,
+    requested: &Asked,
 ) -> Result<LeaderRecoveryState, ErrorCode> {
     let members: BTreeSet<i32> = isr.iter().map(|member| member.broker_id).collect();
     let all_replicas = members.iter().all(|id| partition.replicas.contains(id));
@@ -157,7 +159,7 @@ fn check_isr(
         return Err(ErrorCode::InvalidRequest);
     }
 
-    let state = match asked.leader_recovery_state {
+    let state = match requested.leader_recovery_state {
         0 => LeaderRecoveryState::Recovered,
         1 => LeaderRecoveryState::Recovering,
         _ => return Err(ErrorCode::InvalidRequest),

@@ -29,8 +29,8 @@ pub(crate) enum Election {
 
 impl Election {
     /// The election type that the topic's config allows when a partition loses its leader.
-    pub(crate) fn allowed(rules: Rules) -> Self {
-        if rules.unclean { Self::Unclean } else { Self::Online }
+    pub(crate) fn allowed(config: Rules) -> Self {
+        if config.unclean { Self::Unclean } else { Self::Online }
     }
 }
 
@@ -62,14 +62,14 @@ impl<'a> PartitionChange<'a> {
         topic: &TopicImage,
         index: i32,
         partition: &'a PartitionImage,
-        rules: Rules,
+        config: Rules,
     ) -> Self {
         Self {
             view,
             topic_id: topic.id,
             index,
             partition,
-            min_isr: rules.min_isr,
+            min_isr: config.min_isr,
             election: Election::Online,
             leaving: None,
             joining: None,
@@ -169,16 +169,16 @@ impl<'a> PartitionChange<'a> {
             return;
         }
 
-        let staying = |ids: &[i32]| -> Vec<i32> {
+        let remaining = |ids: &[i32]| -> Vec<i32> {
             ids.iter().copied().filter(|id| !self.removing.contains(id)).collect()
         };
-        let isr = staying(&self.isr);
-        let replicas = staying(&self.replicas);
+        let isr = remaining(&self.isr);
+        let replicas = remaining(&self.replicas);
 
         let in_sync = |ids: &[i32]| ids.iter().all(|id| isr.contains(id));
-        let smaller = self.adding.len() < self.removing.len();
-        let nobody = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
-        if nobody || !in_sync(&self.adding) || (smaller && !in_sync(&replicas)) {
+        let shrinks = self.adding.len() < self.removing.len();
+        let none_remain = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
+        if none_remain || !in_sync(&self.adding) || (shrinks && !in_sync(&replicas)) {
             return;
         }
 
@@ -241,9 +241,9 @@ impl<'a> PartitionChange<'a> {
             return (leader, false);
         }
 
-        let is_there = |id: &i32| self.is_acceptable(*id);
-        let living = || self.view.service.first_found(self.replicas.iter().copied().filter(is_there));
-        let unclean = || if self.election == Election::Unclean { living() } else { None };
+        let is_available = |id: &i32| self.is_acceptable(*id);
+        let any_live = || self.view.service.first_found(self.replicas.iter().copied().filter(is_available));
+        let unclean = || if self.election == Election::Unclean { any_live() } else { None };
         match self.last_known_leader().or_else(unclean) {
             Some(leader) => (leader, true),
             None => (NO_LEADER, false),
@@ -256,15 +256,17 @@ impl<'a> PartitionChange<'a> {
 
     /// Whether the broker is active and its replica is in an online log directory.
     fn is_acceptable(&self, id: i32) -> bool {
-        let there = self.joining == Some(id) || self.view.image.active_broker(id).is_some();
+        let is_active = self.joining == Some(id) || self.view.image.active_broker(id).is_some();
         let excluded = self.leaving == Some(id) || self.unclean_shutdown == Some(id);
-        there && !excluded && (self.found == Some(id) || self.view.has_log(id, self.partition))
+        is_active && !excluded && (self.found == Some(id) || self.view.has_log(id, self.partition))
     }
 
     fn last_known_leader(&self) -> Option<i32> {
-        let nobody_else = self.view.keeps_elr() && self.isr.is_empty() && self.elr.is_empty();
+        let no_clean_candidate = self.view.keeps_elr() && self.isr.is_empty() && self.elr.is_empty();
         match self.partition.last_known_elr.as_slice() {
-            [leader] if nobody_else && self.replicas.contains(leader) && self.is_acceptable(*leader) => {
+            [leader]
+                if no_clean_candidate && self.replicas.contains(leader) && self.is_acceptable(*leader) =>
+            {
                 Some(*leader)
             }
             _ => None,
@@ -273,8 +275,8 @@ impl<'a> PartitionChange<'a> {
 
     /// Bumps the leader epoch when replicas are removed, so that they notice the removal.
     fn new_epoch_for_fewer_replicas(&self, record: &mut PartitionChangeRecord) {
-        let fewer = self.partition.replicas.iter().any(|id| !self.replicas.contains(id));
-        if record.leader == LEADER_UNCHANGED && fewer {
+        let removes_replicas = self.partition.replicas.iter().any(|id| !self.replicas.contains(id));
+        if record.leader == LEADER_UNCHANGED && removes_replicas {
             record.leader = self.partition.leader;
         }
     }

@@ -29,20 +29,20 @@ pub(crate) fn assign_replicas(
 
     let mut draft = Draft::new(view.image);
     let mut directories = Vec::new();
-    for asked in &request.directories {
+    for directory in &request.directories {
         let topic = |topic: &assign_replicas_to_dirs_request::TopicData| {
-            let assigned = |it: &assign_replicas_to_dirs_request::PartitionData| {
-                let index = it.partition_index;
-                let place = (topic.topic_id, index, asked.id);
-                let error_code = assign_replica(view, &mut draft, broker, place).err();
+            let assign = |partition: &assign_replicas_to_dirs_request::PartitionData| {
+                let index = partition.partition_index;
+                let assignment = (topic.topic_id, index, directory.id);
+                let error_code = assign_replica(view, &mut draft, broker, assignment).err();
                 let error_code = error_code.unwrap_or(ErrorCode::None).code();
                 PartitionData { partition_index: index, error_code, ..Default::default() }
             };
-            let partitions = topic.partitions.iter().map(assigned).collect();
+            let partitions = topic.partitions.iter().map(assign).collect();
             TopicData { topic_id: topic.topic_id, partitions, ..Default::default() }
         };
-        let topics = asked.topics.iter().map(topic).collect();
-        directories.push(DirectoryData { id: asked.id, topics, ..Default::default() });
+        let topics = directory.topics.iter().map(topic).collect();
+        directories.push(DirectoryData { id: directory.id, topics, ..Default::default() });
     }
 
     let response = AssignReplicasToDirsResponse { directories, ..Default::default() };
@@ -67,13 +67,13 @@ fn assign_replica(
             return Err(ErrorCode::NotLeaderOrFollower);
         }
 
-        let rules = view.rules(topic);
-        let change = PartitionChange::of(&view, topic, index, partition, rules);
+        let config = view.rules(topic);
+        let change = PartitionChange::of(&view, topic, index, partition, config);
         if broker.has_online(directory) {
             change.found_in(broker.id, directory).record()
         } else {
             let moved = change.directory(broker.id, directory);
-            moved.election(Election::allowed(rules)).leaving(broker.id).record()
+            moved.election(Election::allowed(config)).leaving(broker.id).record()
         }
     };
 

@@ -38,13 +38,17 @@ pub(crate) fn elect_leaders(
         None => elect_all(view, election, &mut records),
         Some(topics) => topics
             .iter()
-            .map(|asked| {
+            .map(|requested| {
                 let elect = |index: &i32| {
-                    let outcome = elect(view, &asked.topic, *index, election);
+                    let outcome = elect(view, &requested.topic, *index, election);
                     result(*index, outcome.map(|record| records.push(record)).err())
                 };
-                let partition_result = asked.partitions.iter().map(elect).collect();
-                ReplicaElectionResult { topic: asked.topic.clone(), partition_result, ..Default::default() }
+                let partition_result = requested.partitions.iter().map(elect).collect();
+                ReplicaElectionResult {
+                    topic: requested.topic.clone(),
+                    partition_result,
+                    ..Default::default()
+                }
             })
             .collect(),
     };
@@ -53,9 +57,9 @@ pub(crate) fn elect_leaders(
     }
 
     // A partition that is listed twice gets only one election.
-    let mut held = std::collections::BTreeSet::new();
+    let mut seen = std::collections::BTreeSet::new();
     records.retain(|record| match record {
-        MetadataRecord::PartitionChange(change) => held.insert((change.topic_id, change.partition_id)),
+        MetadataRecord::PartitionChange(change) => seen.insert((change.topic_id, change.partition_id)),
         _ => true,
     });
 
@@ -92,7 +96,9 @@ pub(crate) fn patience(view: &View<'_>, request: &ElectLeadersRequest) -> i64 {
         None => view.image.topics.iter().flat_map(|topic| topic.partitions.values()).map(wait).max(),
         Some(topics) => topics
             .iter()
-            .filter_map(|asked| Some((view.image.topics.by_name(&asked.topic)?, &asked.partitions)))
+            .filter_map(|requested| {
+                Some((view.image.topics.by_name(&requested.topic)?, &requested.partitions))
+            })
             .flat_map(|(topic, indexes)| indexes.iter().filter_map(|index| topic.partitions.get(index)))
             .map(wait)
             .max(),
@@ -105,8 +111,8 @@ pub(crate) fn patience(view: &View<'_>, request: &ElectLeadersRequest) -> i64 {
 fn still_sought(view: &View<'_>, partition: &PartitionImage) -> Option<i64> {
     let preferred = partition.preferred_leader().filter(|preferred| *preferred != partition.leader)?;
     view.image.active_broker(preferred)?;
-    let is_led = partition.leader != NO_LEADER;
-    Some(if is_led { view.service.still_sought(preferred, partition.leader) } else { 0 })
+    let has_leader = partition.leader != NO_LEADER;
+    Some(if has_leader { view.service.still_sought(preferred, partition.leader) } else { 0 })
 }
 
 /// Elects any live replica for leaderless partitions that have unclean elections enabled. Changes at most
@@ -121,13 +127,13 @@ pub(crate) fn elect_uncleanly(view: &View<'_>) -> Vec<MetadataRecord> {
 fn hold(
     view: &View<'_>,
     election: Election,
-    wanted: impl Fn(&TopicImage, &PartitionImage) -> bool,
+    needs_election: impl Fn(&TopicImage, &PartitionImage) -> bool,
 ) -> Vec<MetadataRecord> {
     let all =
         view.image.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(move |(index, partition)| (topic, *index, partition))
         });
-    all.filter(|(topic, _, partition)| wanted(topic, partition))
+    all.filter(|(topic, _, partition)| needs_election(topic, partition))
         .filter_map(|(topic, index, partition)| {
             let change = PartitionChange::of(view, topic, index, partition, view.rules(topic));
             change.election(election).record()
@@ -165,21 +171,21 @@ fn elect_all(
 }
 
 fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result<MetadataRecord, TopicError> {
-    let refused = |code: ErrorCode| TopicError::from(code);
-    let unknown = |what: String| TopicError::new(ErrorCode::UnknownTopicOrPartition, what);
-    let found =
+    let error = |code: ErrorCode| TopicError::from(code);
+    let unknown = |message: String| TopicError::new(ErrorCode::UnknownTopicOrPartition, message);
+    let topic_image =
         view.image.topics.by_name(topic).ok_or_else(|| unknown(format!("No such topic as {topic}")))?;
-    let partition = found
+    let partition = topic_image
         .partitions
         .get(&index)
         .ok_or_else(|| unknown(format!("No such partition as {topic}-{index}")))?;
 
-    let needless = match election {
+    let not_needed = match election {
         Election::Preferred => partition.preferred_leader() == Some(partition.leader),
         _ => partition.leader != NO_LEADER,
     };
-    if needless {
-        return Err(refused(ErrorCode::ElectionNotNeeded));
+    if not_needed {
+        return Err(error(ErrorCode::ElectionNotNeeded));
     }
 
     if let Some(wait) =
@@ -191,12 +197,12 @@ fn elect(view: &View<'_>, topic: &str, index: i32, election: Election) -> Result
         return Err(TopicError::new(ErrorCode::PreferredLeaderNotAvailable, reason));
     }
 
-    let change = PartitionChange::of(view, found, index, partition, view.rules(found));
+    let change = PartitionChange::of(view, topic_image, index, partition, view.rules(topic_image));
     let unavailable = match election {
         Election::Preferred => ErrorCode::PreferredLeaderNotAvailable,
         _ => ErrorCode::EligibleLeadersNotAvailable,
     };
-    let record = change.election(election).record().ok_or_else(|| refused(unavailable))?;
+    let record = change.election(election).record().ok_or_else(|| error(unavailable))?;
     Ok(MetadataRecord::PartitionChange(record))
 }
 

@@ -27,13 +27,13 @@ pub(crate) fn check(image: &MetadataImage, changes: &[MetadataRecord]) -> Result
         return Ok(());
     }
 
-    let refused = |message: &str| Err(TopicError::new(ErrorCode::InvalidConfig, message));
-    for change in min_isr_changes(changes).filter(|it| it.resource_type == resource_type::BROKER) {
+    let invalid = |message: &str| Err(TopicError::new(ErrorCode::InvalidConfig, message));
+    for change in min_isr_changes(changes).filter(|record| record.resource_type == resource_type::BROKER) {
         if !change.resource_name.is_empty() {
-            return refused("Broker-level min.insync.replicas cannot be altered while ELR is enabled.");
+            return invalid("Broker-level min.insync.replicas cannot be altered while ELR is enabled.");
         }
         if change.value.is_none() {
-            return refused("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.");
+            return invalid("Cluster-level min.insync.replicas cannot be removed while ELR is enabled.");
         }
     }
     Ok(())
@@ -52,8 +52,8 @@ pub(crate) fn cleared(
     }
 
     let topic_name = |change: &ConfigRecord| {
-        let is_of_topic = change.resource_type == resource_type::TOPIC;
-        if is_of_topic { change.resource_name.clone() } else { Str::default() }
+        let is_topic = change.resource_type == resource_type::TOPIC;
+        if is_topic { change.resource_name.clone() } else { Str::default() }
     };
     let names: Vec<Str> = changed.into_iter().map(topic_name).collect();
 
@@ -64,10 +64,10 @@ pub(crate) fn cleared(
 
     let is_cleared =
         |topic: &&Arc<TopicImage>| names.iter().any(|name| name.is_empty() || *name == topic.name);
-    let kept = image.topics.iter().filter(is_cleared).flat_map(|topic| still_eligible(&view, topic));
-    let kept: Vec<_> = kept.collect();
+    let restored = image.topics.iter().filter(is_cleared).flat_map(|topic| still_eligible(&view, topic));
+    let restored: Vec<_> = restored.collect();
     let clear = |topic_name| MetadataRecord::ClearElr(ClearElrRecord { topic_name, ..Default::default() });
-    names.into_iter().map(clear).chain(kept).collect()
+    names.into_iter().map(clear).chain(restored).collect()
 }
 
 /// Restores the ELR of partitions with an empty ISR, which could otherwise never have a clean election again.
@@ -75,10 +75,10 @@ pub(crate) fn cleared(
 /// whichever member is elected acknowledges nothing without the others.
 fn still_eligible(view: &View<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
     let min_isr = view.rules(topic).min_isr;
-    let is_left = |partition: &PartitionImage| {
+    let depends_on_elr = |partition: &PartitionImage| {
         partition.isr.is_empty() && !(partition.elr.is_empty() && partition.last_known_elr.is_empty())
     };
-    let left = topic.partitions.iter().filter(|(_, partition)| is_left(partition));
+    let offline = topic.partitions.iter().filter(|(_, partition)| depends_on_elr(partition));
 
     let record = |(index, partition): (&i32, &Arc<PartitionImage>)| {
         let mut elr = partition.elr.clone();
@@ -93,7 +93,7 @@ fn still_eligible(view: &View<'_>, topic: &TopicImage) -> Vec<MetadataRecord> {
             ..Default::default()
         })
     };
-    left.map(record).collect()
+    offline.map(record).collect()
 }
 
 /// The records to write before enabling ELR. They set a cluster-wide `min.insync.replicas` and delete the
@@ -111,15 +111,18 @@ pub(crate) fn prepared(image: &MetadataImage, config: &Config) -> Vec<MetadataRe
 
     let mut records = Vec::new();
     if !image.configs.default_broker().contains_key(MIN_ISR) {
-        let fixed = topic_value(MIN_ISR, &config.layers(), &Nothing).unwrap_or_else(|| "1".to_owned());
-        records.push(record(Str::default(), Some(Str::from(fixed))));
+        let static_value = topic_value(MIN_ISR, &config.layers(), &Nothing).unwrap_or_else(|| "1".to_owned());
+        records.push(record(Str::default(), Some(Str::from(static_value))));
     }
 
-    let of_a_broker = |resource: &ConfigResource| {
+    let is_per_broker = |resource: &ConfigResource| {
         resource.resource_type == resource_type::BROKER && !resource.name.is_empty()
     };
-    let own = image.configs.iter().filter(|(it, configs)| of_a_broker(it) && configs.contains_key(MIN_ISR));
-    records.extend(own.map(|(resource, _)| record(resource.name.clone(), None)));
+    let overrides = image
+        .configs
+        .iter()
+        .filter(|(resource, configs)| is_per_broker(resource) && configs.contains_key(MIN_ISR));
+    records.extend(overrides.map(|(resource, _)| record(resource.name.clone(), None)));
     records
 }
 

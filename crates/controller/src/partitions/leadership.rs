@@ -16,11 +16,11 @@ pub(crate) fn leave(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
 }
 
 /// Like `remove_from_isrs`, but only for the replicas in the `offline` log directories.
-pub(crate) fn leave_directories(view: &View<'_>, broker: i32, lost: &[Uuid]) -> Vec<MetadataRecord> {
-    let there = |partition: &PartitionImage| {
-        partition.directory_of(broker).is_some_and(|directory| lost.contains(&directory))
+pub(crate) fn leave_directories(view: &View<'_>, broker: i32, offline: &[Uuid]) -> Vec<MetadataRecord> {
+    let is_affected = |partition: &PartitionImage| {
+        partition.directory_of(broker).is_some_and(|directory| offline.contains(&directory))
     };
-    changes(view, there, |change| change.leaving(broker))
+    changes(view, is_affected, |change| change.leaving(broker))
 }
 
 /// Like `remove_offline_replicas`, but only where another in-sync replica can lead. The disk may recover, so
@@ -28,32 +28,33 @@ pub(crate) fn leave_directories(view: &View<'_>, broker: i32, lost: &[Uuid]) -> 
 pub(crate) fn leave_stalled(view: &View<'_>, broker: &BrokerImage, stalled: &[Uuid]) -> Vec<MetadataRecord> {
     // This also covers replicas whose directory is not assigned yet.
     let are_all_stalled = broker.log_dirs.iter().all(|directory| stalled.contains(directory));
-    let concerned = |partition: &PartitionImage| {
+    let is_affected = |partition: &PartitionImage| {
         let can_lead = |id: &i32| {
             let is_online =
-                |other: &BrokerImage| partition.directory_of(*id).is_none_or(|it| other.has_online(it));
+                |other: &BrokerImage| partition.directory_of(*id).is_none_or(|dir| other.has_online(dir));
             *id != broker.id && view.image.active_broker(*id).is_some_and(|other| is_online(other))
         };
         partition.isr.contains(&broker.id)
-            && (are_all_stalled || partition.directory_of(broker.id).is_some_and(|it| stalled.contains(&it)))
+            && (are_all_stalled
+                || partition.directory_of(broker.id).is_some_and(|dir| stalled.contains(&dir)))
             && partition.isr.iter().any(can_lead)
     };
 
-    changes(view, concerned, |change| change.leaving(broker.id))
+    changes(view, is_affected, |change| change.leaving(broker.id))
 }
 
 /// Like `remove_from_isrs`, but also removes the broker from all ELRs (KIP-966).
 pub(crate) fn leave_uncleanly(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
-    let concerned =
+    let is_affected =
         |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
-    changes(view, concerned, |change| change.unclean_shutdown(broker))
+    changes(view, is_affected, |change| change.unclean_shutdown(broker))
 }
 
 /// Builds the changes for a broker that is permanently removed from the cluster.
 pub(crate) fn leave_for_good(view: &View<'_>, broker: i32) -> Vec<MetadataRecord> {
-    let concerned =
+    let is_affected =
         |partition: &PartitionImage| partition.isr.contains(&broker) || partition.elr.contains(&broker);
-    changes(view, concerned, |change| change.leaving(broker))
+    changes(view, is_affected, |change| change.leaving(broker))
 }
 
 /// Runs elections for leaderless partitions, now that the broker can lead again.
@@ -69,21 +70,21 @@ pub(crate) fn leads(view: &View<'_>, broker: i32) -> bool {
 /// Applies `change` to each affected partition, falling back to an unclean election where that is enabled.
 fn changes(
     view: &View<'_>,
-    concerned: impl Fn(&PartitionImage) -> bool,
+    is_affected: impl Fn(&PartitionImage) -> bool,
     change: impl for<'c> Fn(PartitionChange<'c>) -> PartitionChange<'c>,
 ) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
     for topic in view.image.topics.iter() {
-        let mut rules = None;
+        let mut config = None;
         for (index, partition) in &topic.partitions {
-            if !concerned(partition) {
+            if !is_affected(partition) {
                 continue;
             }
 
-            let rules = *rules.get_or_insert_with(|| view.rules(topic));
-            let begun = PartitionChange::of(view, topic, *index, partition, rules);
+            let config = *config.get_or_insert_with(|| view.rules(topic));
+            let builder = PartitionChange::of(view, topic, *index, partition, config);
             let record: Option<PartitionChangeRecord> =
-                change(begun.election(Election::allowed(rules))).record();
+                change(builder.election(Election::allowed(config))).record();
             records.extend(record.map(MetadataRecord::PartitionChange));
         }
     }

@@ -34,16 +34,16 @@ pub(crate) fn alter_reassignments(
     let mut draft = Draft::new(view.image);
     let mut responses = Vec::new();
     for topic in &request.topics {
-        let partitions = topic.partitions.iter().map(|wanted| {
+        let partitions = topic.partitions.iter().map(|requested| {
             let outcome = reassign(
                 &view.over(draft.image()),
                 &topic.name,
-                wanted,
+                requested,
                 request.allow_replication_factor_change,
             );
             let error = outcome.map(|record| draft.push(record.map(MetadataRecord::PartitionChange))).err();
             ReassignablePartitionResponse {
-                partition_index: wanted.partition_index,
+                partition_index: requested.partition_index,
                 error_code: error.as_ref().map_or(ErrorCode::None, |error| error.code).code(),
                 error_message: error.map(|error| error.message),
                 ..Default::default()
@@ -96,16 +96,16 @@ pub(crate) fn list_reassignments(
 ) -> ListPartitionReassignmentsResponse {
     let topics: Vec<OngoingTopicReassignment> = match &request.topics {
         None => image.topics.iter().filter_map(|topic| ongoing(topic, None)).collect(),
-        Some(asked) => asked
+        Some(requested) => requested
             .iter()
-            .filter_map(|asked| ongoing(image.topics.by_name(&asked.name)?, Some(&asked.partition_indexes)))
+            .filter_map(|topic| ongoing(image.topics.by_name(&topic.name)?, Some(&topic.partition_indexes)))
             .collect(),
     };
     ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
 }
 
-fn ongoing(topic: &TopicImage, asked: Option<&[i32]>) -> Option<OngoingTopicReassignment> {
-    let listed = |index: &i32, partition: &PartitionImage| {
+fn ongoing(topic: &TopicImage, requested: Option<&[i32]>) -> Option<OngoingTopicReassignment> {
+    let describe = |index: &i32, partition: &PartitionImage| {
         partition.is_reassigning().then(|| OngoingPartitionReassignment {
             partition_index: *index,
             replicas: partition.replicas.clone(),
@@ -115,10 +115,10 @@ fn ongoing(topic: &TopicImage, asked: Option<&[i32]>) -> Option<OngoingTopicReas
         })
     };
 
-    let partitions: Vec<_> = match asked {
-        None => topic.partitions.iter().filter_map(|(index, it)| listed(index, it)).collect(),
+    let partitions: Vec<_> = match requested {
+        None => topic.partitions.iter().filter_map(|(index, partition)| describe(index, partition)).collect(),
         Some(indexes) => {
-            indexes.iter().filter_map(|index| listed(index, topic.partitions.get(index)?)).collect()
+            indexes.iter().filter_map(|index| describe(index, topic.partitions.get(index)?)).collect()
         }
     };
     let name: Str = topic.name.clone();
@@ -128,26 +128,26 @@ fn ongoing(topic: &TopicImage, asked: Option<&[i32]>) -> Option<OngoingTopicReas
 fn reassign(
     view: &View<'_>,
     name: &str,
-    wanted: &ReassignablePartition,
-    other_replication_factor: bool,
+    requested: &ReassignablePartition,
+    allow_replication_factor_change: bool,
 ) -> Result<Option<PartitionChangeRecord>, TopicError> {
-    let unknown = |what: String| TopicError::new(ErrorCode::UnknownTopicOrPartition, what);
+    let unknown = |message: String| TopicError::new(ErrorCode::UnknownTopicOrPartition, message);
     let topic = view
         .image
         .topics
         .by_name(name)
         .ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
-    let index = wanted.partition_index;
+    let index = requested.partition_index;
     let partition = topic
         .partitions
         .get(&index)
         .ok_or_else(|| unknown(format!("Unable to find partition {name}:{index}.")))?;
 
-    match &wanted.replicas {
+    match &requested.replicas {
         None => cancel(view, topic, index, partition),
         Some(target) => {
             check_assignment(view.image, target, &partition.replicas, None)?;
-            if !other_replication_factor {
+            if !allow_replication_factor_change {
                 check_replication_factor(partition, target)?;
             }
             change(view, topic, index, partition, target)
@@ -177,16 +177,16 @@ fn cancel(
     };
 
     let mut isr = without(&partition.isr, &partition.adding_replicas);
-    let rules = view.rules(topic);
-    if !is_safe_with(partition, &replicas) && !rules.unclean {
+    let config = view.rules(topic);
+    if !is_safe_with(partition, &replicas) && !config.unclean {
         return Err(unclean(topic, index));
     }
     if isr.is_empty() && !partition.isr.is_empty() {
         isr.push(*first);
     }
 
-    Ok(PartitionChange::of(view, topic, index, partition, rules)
-        .election(Election::allowed(rules))
+    Ok(PartitionChange::of(view, topic, index, partition, config)
+        .election(Election::allowed(config))
         .isr(isr)
         .replicas(replicas, Vec::new(), Vec::new())
         .record())
@@ -220,9 +220,9 @@ fn change(
 /// Whether `replicas` includes one with all acknowledged records: a member of the ISR or, if that is empty,
 /// of the ELR or else the last known ELR.
 fn is_safe_with(partition: &PartitionImage, replicas: &[i32]) -> bool {
-    let known = [&partition.isr, &partition.elr, &partition.last_known_elr];
-    let whole = known.into_iter().find(|ids| !ids.is_empty());
-    whole.is_none_or(|ids| ids.iter().any(|id| replicas.contains(id)))
+    let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
+    let up_to_date = candidates.into_iter().find(|ids| !ids.is_empty());
+    up_to_date.is_none_or(|ids| ids.iter().any(|id| replicas.contains(id)))
 }
 
 /// The replicas from before the reassignment.

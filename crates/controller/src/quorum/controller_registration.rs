@@ -39,8 +39,8 @@ pub(crate) fn request(settings: &ControllerSettings) -> ControllerRegistrationRe
 
 /// Whether this controller's current incarnation is registered.
 pub(crate) fn is_registered(image: &MetadataImage, settings: &ControllerSettings) -> bool {
-    let known = image.cluster.controllers.get(&settings.config.node_id);
-    known.is_some_and(|known| known.incarnation_id == settings.identity.incarnation_id)
+    let registered = image.cluster.controllers.get(&settings.config.node_id);
+    registered.is_some_and(|controller| controller.incarnation_id == settings.identity.incarnation_id)
 }
 
 /// Handles ControllerRegistration (KIP-919).

@@ -70,14 +70,14 @@ fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {
 fn replica(status: &QuorumStatus, key: ReplicaKey) -> ReplicaState {
     // Static voters have no directory ID, so they match on the node ID alone.
     let is_same = |other: ReplicaKey| other == key || other.id == key.id && key.directory_id == Uuid::ZERO;
-    let known = status.replicas.iter().find(|replica| is_same(replica.key));
+    let progress = status.replicas.iter().find(|replica| is_same(replica.key));
 
     ReplicaState {
         replica_id: key.id,
         replica_directory_id: key.directory_id,
-        log_end_offset: known.map_or(-1, |replica| replica.log_end_offset),
-        last_fetch_timestamp: known.map_or(-1, |replica| replica.last_fetch_ms),
-        last_caught_up_timestamp: known.map_or(-1, |replica| replica.last_caught_up_ms),
+        log_end_offset: progress.map_or(-1, |replica| replica.log_end_offset),
+        last_fetch_timestamp: progress.map_or(-1, |replica| replica.last_fetch_ms),
+        last_caught_up_timestamp: progress.map_or(-1, |replica| replica.last_caught_up_ms),
         ..Default::default()
     }
 }
@@ -91,7 +91,7 @@ fn refuse_all(request: &DescribeQuorumRequest, code: ErrorCode) -> DescribeQuoru
     };
     let topics = request.topics.iter().map(|topic| TopicData {
         topic_name: topic.topic_name.clone(),
-        partitions: topic.partitions.iter().map(|asked| partition(asked.partition_index)).collect(),
+        partitions: topic.partitions.iter().map(|requested| partition(requested.partition_index)).collect(),
         ..Default::default()
     });
     DescribeQuorumResponse { topics: topics.collect(), ..Default::default() }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{LEADER_UNCHANGED, LeaderRecoveryState, PartitionImage, TopicImage};
-use ottla_wire::messages::alter_partition_request::{BrokerState, PartitionData as Asked};
+use ottla_wire::messages::alter_partition_request::{BrokerState, PartitionData as RequestPartition};
 use ottla_wire::messages::alter_partition_response::{PartitionData, TopicData};
 use ottla_wire::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use ottla_wire::records::metadata::PartitionChangeRecord;
@@ -72,7 +72,7 @@ fn alter(
     view: &View<'_>,
     topic: &TopicImage,
     sender_id: i32,
-    requested: &Asked,
+    requested: &RequestPartition,
     version: i16,
 ) -> Result<Decision<PartitionData>, ErrorCode> {
     let index = requested.partition_index;
@@ -120,7 +120,11 @@ fn refuse_ineligible(
 }
 
 /// An epoch higher than ours was issued by a newer controller, so this one is no longer active.
-fn check_epochs(partition: &PartitionImage, sender_id: i32, requested: &Asked) -> Result<(), ErrorCode> {
+fn check_epochs(
+    partition: &PartitionImage,
+    sender_id: i32,
+    requested: &RequestPartition,
+) -> Result<(), ErrorCode> {
     if requested.leader_epoch > partition.leader_epoch
         || requested.partition_epoch > partition.partition_epoch
     {
@@ -136,7 +140,7 @@ fn check_epochs(partition: &PartitionImage, sender_id: i32, requested: &Asked) -
     }
 }
 
-fn wanted_isr(requested: &Asked, version: i16) -> Vec<BrokerState> {
+fn wanted_isr(requested: &RequestPartition, version: i16) -> Vec<BrokerState> {
     if version >= FIRST_WITH_EPOCHS {
         return requested.new_isr_with_epochs.clone();
     }
@@ -151,7 +155,7 @@ fn wanted_isr(requested: &Asked, version: i16) -> Vec<BrokerState> {
 fn check_isr(
     partition: &PartitionImage,
     isr: &[BrokerState],
-    requested: &Asked,
+    requested: &RequestPartition,
 ) -> Result<LeaderRecoveryState, ErrorCode> {
     let members: BTreeSet<i32> = isr.iter().map(|member| member.broker_id).collect();
     let all_replicas = members.iter().all(|id| partition.replicas.contains(id));

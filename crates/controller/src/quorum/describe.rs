@@ -1,7 +1,7 @@
 //! DescribeQuorum: the quorum's leader, its voters and their offsets.
 
 use ottla_quorum::{METADATA_TOPIC, QuorumStatus, ReplicaKey};
-use ottla_wire::messages::describe_quorum_request::TopicData as Asked;
+use ottla_wire::messages::describe_quorum_request::TopicData as RequestTopic;
 use ottla_wire::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
@@ -61,7 +61,7 @@ pub(crate) fn refuse(code: ErrorCode) -> DescribeQuorumResponse {
 }
 
 fn asks_for_metadata(request: &DescribeQuorumRequest) -> bool {
-    matches!(request.topics.as_slice(), [Asked { topic_name, partitions, .. }]
+    matches!(request.topics.as_slice(), [RequestTopic { topic_name, partitions, .. }]
         if **topic_name == *METADATA_TOPIC
             && matches!(partitions.as_slice(), [partition] if partition.partition_index == 0))
 }

@@ -26,6 +26,7 @@ pub fn apply(
         return Ok(());
     };
     check(cluster, spec)?;
+
     let mut subnets = if spec.from_nodes { of_nodes(kube_nodes, key) } else { BTreeMap::new() };
     if spec.from_nodes && subnets.is_empty() {
         let cause = match kube_nodes {
@@ -34,6 +35,7 @@ pub fn apply(
         };
         cluster.warnings.push(format!("{FIELD}.fromNodes has no effect: {cause}; use {FIELD}.subnets"));
     }
+
     let given = given(spec)?;
     subnets.retain(|subnet, _| !given.contains_key(subnet));
     let (value, omitted) = joined(given.iter().chain(&subnets));
@@ -43,6 +45,7 @@ pub fn apply(
              {FIELD}.subnets and unset fromNodes"
         ));
     }
+
     let listeners: Vec<_> = spec.listeners.iter().map(|it| names::kafka_listener(it)).collect();
     cluster.config.insert(CLIENT_RACK_LISTENERS.to_owned(), listeners.join(","));
     cluster.config.extend((!value.is_empty()).then(|| (CLIENT_RACK_SUBNETS.to_owned(), value)));
@@ -71,6 +74,7 @@ fn given(spec: &ClientRacksSpec) -> Result<BTreeMap<IpNet, String>, Invalid> {
         if rack.is_empty() || !rack.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it)) {
             return Err(invalid("the key must be a value of the topology label".to_owned()));
         }
+
         for text in subnets {
             let subnet: IpNet = text
                 .trim()
@@ -81,6 +85,7 @@ fn given(spec: &ClientRacksSpec) -> Result<BTreeMap<IpNet, String>, Invalid> {
             }
         }
     }
+
     Ok(racks)
 }
 
@@ -150,9 +155,11 @@ mod tests {
         let plain = validated(&cluster(|spec| spec["rack"] = json!({})), &Observed::default()).unwrap();
         let derived = applied(json!({"subnets": {"a": ["10.0.0.0/8"]}}), None).unwrap();
         assert_eq!(format!("{:?}", plain.nodes), format!("{:?}", derived.nodes));
+
         let file = |it: &ValidatedCluster| crate::cluster::build::properties::build(it, &it.nodes[0]);
         assert_eq!(file(&plain), file(&derived));
         assert!(file(&plain).contains("replica.selector.class=org.apache"));
+
         let off = cluster(|spec| {
             (spec["rack"], spec["config"]) = (json!({}), json!({"replica.selector.class": ""}));
         });

@@ -1,9 +1,9 @@
-//! Which entries of the spec a node is started with, and which are set while it runs.
+//! Splits the broker properties of the spec into static and dynamic ones.
 //!
-//! A key that Kafka can change in a running broker is *live*. It is never in a node's file but in the
-//! cluster's metadata, where all brokers find it at once and after every start. All others are *fixed*: in
-//! the file, taken with a restart. A key has one place, so taking it out of the spec takes it away
-//! (docs/decisions/0013).
+//! A property that Kafka can update in a running broker is *dynamic*. It is stored in the cluster metadata
+//! instead of a node's file, so all brokers see it immediately and after every restart. All other properties
+//! are *static*: they are written to the file and take effect with a restart. Each property is stored in only
+//! one place, so removing it from the spec resets it (docs/decisions/0013).
 
 use super::{Invalid, Node, ValidatedCluster, validate::rendered};
 use ottla_api::{ConfigMapping, KafkaCluster, cluster::NodePool, ids::NodeId};
@@ -13,35 +13,38 @@ use ottla_config::{
 };
 use std::collections::BTreeMap;
 
-/// What the spec says about a key.
+/// A broker property that the spec sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The value, as Kafka takes it.
+    /// The value in Kafka's string format.
     pub value: String,
-    /// Where the spec says so.
+    /// The path of the spec field that sets it.
     pub field: String,
 }
 
-/// By key.
+/// Config entries by property name.
 pub type Entries = BTreeMap<String, Entry>;
 
-/// Whether a key is set while brokers run. What is unknown to this release is not; nor a value with
-/// variables, which only a node's start fills in; nor what Kafka takes for one broker alone: the security of
-/// listeners consists of files and secrets that belong together, and `cordoned.log.dirs` is set over the
-/// file's value while replicas or volumes leave.
+/// Whether the operator applies a property dynamically. These are always static:
+/// - Properties that this release does not know.
+/// - Values with variables, which are resolved only at startup.
+/// - Properties that Kafka updates only per broker. Listener security consists of files and secrets that must
+///   change together, and the operator overrides the file's `cordoned.log.dirs` while it moves replicas away
+///   or removes volumes.
 pub fn is_live(key: &str, value: &str) -> bool {
     let known = keys::broker(key).filter(|k| k.visibility != Visibility::DynamicOnly);
     known.is_some_and(|k| is_dynamic(k) && k.mode == UpdateMode::ClusterWide) && !value.contains("${")
 }
 
-/// What is said about single nodes: the pool's, and over it the node's.
+/// The per-node properties: the pool's, overridden by `spec.nodeConfig`.
 ///
 /// # Errors
-/// The first entry that no node can take, or this one cannot.
+/// The first entry that is invalid, either in general or for this node.
 pub fn overrides(cluster: &KafkaCluster, pool: &NodePool, id: NodeId) -> Result<Entries, Invalid> {
     let own = cluster.spec.node_config.iter().filter(|c| c.node == id.0);
     let own = own.map(|c| (format!("spec.nodeConfig[{id}].config"), &c.config));
     let given = [(format!("spec.nodePools[{}].config", pool.name), &pool.config)].into_iter().chain(own);
+
     let mut entries = Entries::new();
     for (field, config) in given {
         for (key, value) in rendered(&field, config)? {
@@ -54,48 +57,50 @@ pub fn overrides(cluster: &KafkaCluster, pool: &NodePool, id: NodeId) -> Result<
             entries.insert(key, Entry { value, field });
         }
     }
+
     Ok(entries)
 }
 
-/// Entries for nodes that there are not.
+/// Warns about `spec.nodeConfig` entries for nodes that do not exist.
 pub fn warnings(cluster: &KafkaCluster, nodes: &[Node]) -> Vec<String> {
     let lacks = |id: &i32| nodes.iter().all(|n| n.id.0 != *id);
     let missing = cluster.spec.node_config.iter().map(|c| c.node).filter(lacks);
     missing.map(|id| format!("spec.nodeConfig[{id}]: there is no node {id}, see status.nodeIds")).collect()
 }
 
-/// What a node is started with, as far as the spec says it.
+/// The static properties that the spec sets for a node.
 pub fn fixed<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> BTreeMap<&'a str, &'a str> {
     let mut all = all(cluster, node);
-    // An adopted cluster has its retention only in the files, until the commit has set it in the metadata.
+    // During an adoption, retention settings exist only in the files, until the commit writes them to the
+    // metadata.
     all.retain(|key, value| cluster.pending_adoption().is_some() || !is_live(key, value));
     all
 }
 
-/// Everything that the spec says about a node.
+/// All properties that the spec sets for a node.
 pub fn all<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> BTreeMap<&'a str, &'a str> {
     let common = cluster.config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     common.chain(node.config.iter().map(|(key, entry)| (key.as_str(), entry.value.as_str()))).collect()
 }
 
-/// What is set for all brokers while they run.
+/// The cluster-wide dynamic properties.
 pub fn live(cluster: &ValidatedCluster) -> BTreeMap<String, String> {
     let common = cluster.config.iter().filter(|(key, value)| is_live(key, value));
     common.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// What is set for one broker while it runs.
+/// The dynamic properties of one broker.
 pub fn live_of(node: &Node) -> BTreeMap<String, String> {
     let own = node.config.iter().filter(|(key, entry)| is_live(key, &entry.value));
     own.map(|(key, entry)| (key.clone(), entry.value.clone())).collect()
 }
 
-/// Where the spec speaks of a node's key.
+/// The path of the spec field that sets `key` for a node.
 pub fn field(node: &Node, key: &str) -> String {
     node.config.get(key).map_or_else(|| format!("spec.config[{key}]"), |entry| entry.field.clone())
 }
 
-/// The part of `spec.config` that nodes are started with, as it was written.
+/// The static part of `spec.config`, with its values unrendered.
 pub fn asked_at_start(config: &ConfigMapping) -> ConfigMapping {
     let rendered = config.rendered().unwrap_or_default();
     let is_live = |key: &String| rendered.get(key).is_some_and(|value| is_live(key, value));
@@ -146,6 +151,7 @@ mod tests {
         assert_eq!(file(&live, 0), file(&before, 0));
         assert_eq!(live.nodes[0].request, before.nodes[0].request);
         assert_eq!(super::live(&live), BTreeMap::from([("log.retention.ms".to_owned(), "5".to_owned())]));
+
         let fixed = of(|s| s["config"]["num.partitions"] = json!(5));
         assert!(file(&fixed, 0).contains("num.partitions=5\n"));
         assert_ne!(fixed.nodes[0].request, before.nodes[0].request);
@@ -165,10 +171,12 @@ mod tests {
             s["nodePools"][0]["config"] = json!({"num.partitions": 2, "log.retention.ms": 2});
             s["nodeConfig"] = json!([{"node": 1, "config": {"num.partitions": 3, "log.roll.ms": 9}}]);
         });
+
         let partitions = |node| fixed(&cluster, &cluster.nodes[node])["num.partitions"].to_owned();
         assert_eq!([0, 1, 2].map(partitions), ["2", "3", "2"]);
         assert_ne!(cluster.nodes[0].request, cluster.nodes[1].request, "node 1 alone restarts for it");
         assert_eq!(cluster.nodes[0].request, cluster.nodes[2].request);
+
         let own = |node| live_of(&cluster.nodes[node]);
         let pairs = |pairs: &[(&str, &str)]| -> BTreeMap<_, _> {
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
@@ -176,6 +184,7 @@ mod tests {
         assert_eq!(own(0), pairs(&[("log.retention.ms", "2")]));
         assert_eq!(own(1), pairs(&[("log.retention.ms", "2"), ("log.roll.ms", "9")]));
         assert_eq!(live(&cluster).into_keys().collect::<Vec<_>>(), ["log.retention.ms"]);
+
         assert_eq!(field(&cluster.nodes[1], "num.partitions"), "spec.nodeConfig[1].config[num.partitions]");
         assert_eq!(field(&cluster.nodes[0], "num.partitions"), "spec.nodePools[main].config[num.partitions]");
         assert_eq!(field(&cluster.nodes[0], "log.segment.bytes"), "spec.config[log.segment.bytes]");
@@ -186,6 +195,7 @@ mod tests {
         let judged = |change: fn(&mut Value)| configuration::judge(&of(change)).map_err(|e| e.to_string());
         let said = judged(|s| s["config"] = json!({"min.insync.replicas": 0})).unwrap_err();
         assert!(said.starts_with("spec.config[min.insync.replicas]: \"0\" is not valid"), "{said}");
+
         let said = judged(|s| s["nodeConfig"] = json!([{"node": 0, "config": {"log.retention.ms": "soon"}}]));
         assert!(said.unwrap_err().starts_with("spec.nodeConfig[0].config[log.retention.ms]: \"soon\""));
     }

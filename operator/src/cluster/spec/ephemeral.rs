@@ -58,6 +58,7 @@ fn check_pools(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
         if size.is_some_and(|it| quantity::bytes(&it).is_none_or(|bytes| bytes == 0)) {
             return invalid(&pool.name, "size", "must be a size greater than zero, such as 2Gi".to_owned());
         }
+
         let danger = if pool.storage.is_ephemeral() {
             continue;
         } else if has_ephemeral(spec, Role::Controller) {
@@ -73,6 +74,7 @@ fn check_pools(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
         );
         return invalid(&pool.name, "type", reason);
     }
+
     Ok(())
 }
 
@@ -104,6 +106,7 @@ fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) ->
             return invalid(&pool.name, "type", reason);
         }
     }
+
     Ok(())
 }
 
@@ -121,6 +124,7 @@ fn check_running_nodes(cluster: &KafkaCluster, observed: &Observed) -> Result<()
             return invalid(pool, "type", reason);
         }
     }
+
     Ok(())
 }
 

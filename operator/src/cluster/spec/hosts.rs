@@ -21,6 +21,7 @@ pub fn check(listeners: &[Listener], nodes: &[Node]) -> Result<(), Invalid> {
                 None => all.push((field("hosts.broker"), hosts.of(node.id), port)),
             }
         }
+
         for (field, host, port) in all {
             let reason = match used.insert((host.clone(), port), field.clone()) {
                 Some(other) => format!("{host}:{port} is also the address of {other}; use another name"),
@@ -30,6 +31,7 @@ pub fn check(listeners: &[Listener], nodes: &[Node]) -> Result<(), Invalid> {
             return Err(Invalid::Spec { field, reason });
         }
     }
+
     Ok(())
 }
 
@@ -61,6 +63,7 @@ mod tests {
                 spec["listeners"][1]["type"] = json!("cluster-ip");
                 spec["listeners"][1]["hosts"] = json!({"bootstrap": bootstrap, "broker": broker});
             });
+
             let found =
                 validated(&resource, &Default::default()).err().map(|it| it.to_string()).unwrap_or_default();
             assert!(found.contains(problem) && found.is_empty() == problem.is_empty(), "{broker}: {found}");

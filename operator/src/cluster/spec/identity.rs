@@ -1,10 +1,9 @@
-//! Who a node is: its id, the cluster's id and its directories' ids. All are assigned before the node's first
-//! pod exists, and recorded on its claims. So a claim that was kept is taken up again by the same node, and
-//! never by another.
+//! Assigns node IDs, the cluster ID and directory IDs. All are assigned before a node's first pod exists, and
+//! are recorded on its PVCs. A retained PVC is therefore always reused by the same node.
 //!
-//! The claims also say who the quorum began with. That is settled when the first pod may exist, and never
-//! changes. Each of the first voters writes the same list into its empty log, however late it comes. A
-//! controller that is added later starts with an empty list, and becomes a voter afterwards.
+//! The PVCs also record the initial voters. That set is final as soon as the first pod may exist. Each
+//! initial voter formats its empty log with the same list, no matter how late it starts. A controller that is
+//! added later starts with an empty list, and becomes a voter afterward.
 
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
@@ -19,64 +18,64 @@ use ottla_api::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The ids of a whole cluster.
+/// All IDs of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Kafka's cluster id.
+    /// The Kafka cluster ID.
     pub cluster_id: ClusterId,
-    /// The nodes, by id.
+    /// The nodes, by ID.
     pub nodes: BTreeMap<NodeId, NodeIdentity>,
-    /// Those that the quorum begins or began with, by id; they need not be among `nodes` any more.
+    /// The initial voters, sorted by ID. They may no longer be in `nodes`.
     pub first_voters: Vec<FirstVoter>,
 }
 
-/// The ids of one node.
+/// The IDs of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
     /// The pool that it belongs to.
     pub pool: String,
-    /// Directory id and formatted, by volume id.
+    /// The log directories, by volume ID.
     pub directories: BTreeMap<i32, Directory>,
 }
 
-/// A member of the first quorum.
+/// A member of the initial quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstVoter {
-    /// Its id.
+    /// Its node ID.
     pub id: NodeId,
     /// Its pool.
     pub pool: String,
-    /// Id of the directory with the metadata log.
+    /// The ID of its metadata log directory.
     pub directory: Uuid,
 }
 
 /// A log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Directory {
-    /// Kafka's directory id.
+    /// The Kafka directory ID.
     pub id: Uuid,
-    /// Formatted once already.
+    /// Whether it has been formatted.
     pub formatted: bool,
-    /// Whether it is on its way out of the node.
+    /// The progress of its removal from the node.
     pub removal: Removal,
 }
 
-/// How far a volume is that is taken out of its node; recorded on its claim.
+/// The phase of a volume's removal from its node, as recorded on its PVC.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Removal {
-    /// It stays.
+    /// The volume is not being removed.
     #[default]
     No,
-    /// Its directory gets no new partitions, and those in it move to the node's others.
+    /// The directory gets no new partitions, and its replicas are moving to the node's other directories.
     Emptying,
-    /// Nothing is in it: the node goes on without it from its next restart on.
+    /// The directory is empty. The node stops using it at its next restart.
     Empty,
     /// The node runs without it.
     Gone,
 }
 
 impl Removal {
-    /// As in the annotation; none for what stays.
+    /// The annotation value, or `None` if the volume is not being removed.
     pub fn as_str(self) -> Option<&'static str> {
         match self {
             Self::No => None,
@@ -86,7 +85,7 @@ impl Removal {
         }
     }
 
-    /// Reads the annotation. Anything else there is taken for a volume that still holds data.
+    /// Parses the annotation. An unknown value is treated as a volume that still holds data.
     pub fn of(claim: &PersistentVolumeClaim) -> Self {
         match claim.annotations().get(names::LEAVING).map(String::as_str) {
             None => Self::No,
@@ -96,13 +95,13 @@ impl Removal {
         }
     }
 
-    /// Whether the node has the volume although nobody asks for it.
+    /// Whether the node must keep the volume even if the spec no longer lists it.
     fn holds_data(self) -> bool {
         matches!(self, Self::No | Self::Emptying)
     }
 }
 
-/// What the claims say, read back.
+/// The IDs recorded on one PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Recorded {
     claim: String,
@@ -111,48 +110,48 @@ struct Recorded {
     volume: i32,
     cluster_id: ClusterId,
     directory: Directory,
-    /// Whether the node is among the first voters.
+    /// Whether the node is an initial voter.
     first_voter: bool,
 }
 
-/// Why ids cannot be assigned.
+/// An error that prevents assigning IDs.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// A claim carries the cluster's label and not what the operator writes beside it.
+    /// A PVC has the cluster's label, but lacks a valid annotation that the operator writes.
     #[error(
         "PVC {claim}: annotation {key} is missing or invalid, so the PVC cannot be adopted; correct the \
          annotation"
     )]
     Unreadable {
-        /// Name of the claim.
+        /// The name of the PVC.
         claim: String,
-        /// Which annotation.
+        /// The annotation key.
         key: &'static str,
     },
-    /// Claims of two clusters.
+    /// A PVC has a different cluster ID.
     #[error(
         "PVC {claim}: annotation ottla.dev/cluster-id is {found}, but this cluster's ID is {expected}. If \
          the PVC belongs to another cluster, give this KafkaCluster another name, or delete the PVC once \
          its data is no longer needed. Otherwise, correct the annotation"
     )]
     ClusterIds {
-        /// Name of the claim.
+        /// The name of the PVC.
         claim: String,
-        /// Its cluster id.
+        /// The cluster ID on the PVC.
         found: String,
-        /// The cluster id in use.
+        /// The cluster ID in use.
         expected: String,
     },
 }
 
-/// Ids for every node that `cluster` asks for: those that it had in the last pass, those on StatefulSets,
-/// those on claims that were kept, then the lowest free ones over all pools; never one that its pool has as
-/// leaving.
+/// Assigns an ID to every node in the spec. In order of preference, it uses IDs from the previous
+/// reconciliation, from StatefulSets, from retained PVCs, and then the lowest IDs that are free in all pools.
+/// It never uses an ID in the pool's `leaving` list.
 ///
-/// `fresh` is asked for each id that is not recorded yet.
+/// `new_uuid` generates each cluster or directory ID that is not recorded yet.
 ///
 /// # Errors
-/// When the claims contradict each other or the status.
+/// The PVCs contradict each other or the status.
 pub fn assign(
     cluster: &KafkaCluster,
     claims: &[PersistentVolumeClaim],
@@ -162,6 +161,7 @@ pub fn assign(
     let read = |claim| read(&cluster.name_any(), claim);
     let recorded = claims.iter().map(read).collect::<Result<Vec<_>, _>>()?;
     let cluster_id = cluster_id(cluster, &recorded, &mut fresh)?;
+
     let known: BTreeSet<(String, NodeId)> = recorded
         .iter()
         .map(|r| (r.pool.clone(), r.node))
@@ -171,12 +171,14 @@ pub fn assign(
     taken.extend(cluster.spec.node_pools.iter().flat_map(|pool| &pool.leaving).map(|id| NodeId(*id)));
     let serving: BTreeSet<NodeId> = sets.iter().filter_map(pool_and_id).map(|(_, node)| node).collect();
     let asked = cluster.status.as_ref().map(|s| s.node_ids.as_slice()).unwrap_or_default();
+
     let mut nodes = BTreeMap::new();
     for pool in &cluster.spec.node_pools {
         let own = known.iter().filter(|(name, _)| *name == pool.name).map(|(_, node)| *node);
         let mut own: Vec<NodeId> = own.filter(|node| !pool.leaving.contains(&node.0)).collect();
-        // Who stays is settled first: a node that has left comes back only where one more is asked for.
+        // Current nodes sort first, so that a removed node returns only on a scale-up.
         own.sort_by_key(|node| (!asked.contains(&node.0), !serving.contains(node), *node));
+
         for index in 0..usize::try_from(pool.replicas).unwrap_or(0) {
             let node = own.get(index).copied().unwrap_or_else(|| lowest_free(&mut taken));
             let mut directories: BTreeMap<i32, Directory> = recorded
@@ -192,20 +194,21 @@ pub fn assign(
             nodes.insert(node, NodeIdentity { pool: pool.name.clone(), directories });
         }
     }
+
     let first_voters = first_voters(cluster, &nodes, &recorded, !sets.is_empty());
     Ok(Identity { cluster_id, nodes, first_voters })
 }
 
 impl Directory {
-    /// One that is not formatted yet.
+    /// An unformatted directory.
     pub fn new(id: Uuid) -> Self {
         Self { id, formatted: false, removal: Removal::No }
     }
 }
 
 impl Identity {
-    /// Marks as formatted the directories for which a pod was made that has run [`names::FORMAT_CONTAINER`]
-    /// to its end.
+    /// Marks directories as formatted if the pod that was created to format them has completed
+    /// [`names::FORMAT_CONTAINER`].
     pub fn note_formatted(&mut self, pods: &[Pod]) {
         for pod in pods.iter().filter(|p| has_formatted(p)) {
             let id = pod.labels().get(names::NODE).and_then(|v| v.parse().ok()).map(NodeId);
@@ -217,8 +220,8 @@ impl Identity {
     }
 }
 
-/// The controllers of the spec while no pod can have been made; afterwards those whose claims say so,
-/// whatever their pools are now.
+/// The controllers in the spec, as long as no pod can exist yet. After that, the nodes whose PVCs are marked
+/// as initial voters, regardless of their pools' current roles.
 fn first_voters(
     cluster: &KafkaCluster,
     nodes: &BTreeMap<NodeId, NodeIdentity>,
@@ -228,6 +231,7 @@ fn first_voters(
     let pool = |name: &str| cluster.spec.node_pools.iter().find(|p| p.name == name);
     let is_controller = |name: &str| pool(name).is_some_and(|p| p.roles.contains(&Role::Controller));
     let metadata_volume = |name: &str| pool(name)?.storage.volumes.first().map(|v| v.id);
+
     let is_settled = !recorded.is_empty() && (has_sets || recorded.iter().any(|r| r.directory.formatted));
     if !is_settled {
         let voter = |(id, node): (&NodeId, &NodeIdentity)| {
@@ -236,6 +240,7 @@ fn first_voters(
         };
         return nodes.iter().filter(|(_, node)| is_controller(&node.pool)).filter_map(voter).collect();
     }
+
     let of_the_first = recorded.iter().filter(|r| r.first_voter);
     let lowest = |r: &Recorded| recorded.iter().filter(|o| o.node == r.node).map(|o| o.volume).min();
     let has_metadata = |r: &&Recorded| metadata_volume(&r.pool).or_else(|| lowest(r)) == Some(r.volume);
@@ -254,8 +259,8 @@ pub fn has_formatted(pod: &Pod) -> bool {
     })
 }
 
-/// The status's cluster id, else that of the claims: a cluster whose disks are lost is not taken for another
-/// one, nor one with another's disks.
+/// The cluster ID from the status, or else from the PVCs. The status takes precedence, so that a cluster
+/// keeps its ID if its volumes are lost, and does not assume the ID on another cluster's volumes.
 fn cluster_id(
     cluster: &KafkaCluster,
     recorded: &[Recorded],
@@ -263,6 +268,7 @@ fn cluster_id(
 ) -> Result<ClusterId, IdentityError> {
     let told = cluster.status.as_ref().and_then(|s| s.cluster_id.as_ref()).and_then(|id| id.parse().ok());
     let expected = told.or_else(|| recorded.first().map(|r| r.cluster_id)).unwrap_or_else(|| fresh().into());
+
     match recorded.iter().find(|r| r.cluster_id != expected) {
         None => Ok(expected),
         Some(other) => Err(IdentityError::ClusterIds {
@@ -279,13 +285,14 @@ fn lowest_free(taken: &mut BTreeSet<NodeId>) -> NodeId {
     node
 }
 
-/// Whose it is follows from its name, which nobody can change.
+/// The node, pool and volume are derived from the PVC's name, which is immutable.
 fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<Recorded, IdentityError> {
     let unreadable = |key| IdentityError::Unreadable { claim: claim.name_any(), key };
     let text = |key| claim.annotations().get(key).map_or("", String::as_str);
     let says = |key: &str| claim.annotations().get(key).is_some_and(|v| v == "true");
     let (volume, pool, node) =
         names::claimed(cluster, &names::standard_name(claim)).ok_or_else(|| unreadable(names::VOLUME))?;
+
     Ok(Recorded {
         claim: claim.name_any(),
         node,
@@ -303,7 +310,7 @@ fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<Recorded, Identi
 
 #[cfg(test)]
 mod tests {
-    //! Which nodes a pool keeps, loses and gets back.
+    //! Tests which node IDs a pool keeps, removes and reuses.
 
     use super::*;
     use crate::{
@@ -313,8 +320,8 @@ mod tests {
     use ottla_api::names::pool_and_id;
     use serde_json::json;
 
-    /// So many nodes, those with `leaving` not among them, after a pass that had `before`; `sets` run and
-    /// `claims` are there.
+    /// The node IDs of a pool with these `replicas` and `leaving` fields. `before` are the IDs in the status,
+    /// and `sets` and `claims` the IDs that have a StatefulSet and a PVC.
     fn stay(replicas: i32, leaving: &[i32], before: &[i32], sets: &[i32], claims: &[i32]) -> Vec<i32> {
         let all =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(6)), &Default::default()).unwrap();
@@ -324,6 +331,7 @@ mod tests {
         let workload = crate::cluster::build::workload(&all, &Default::default(), &Default::default());
         let made = workload.nodes.into_iter().map(|node| node.stateful_set);
         let sets: Vec<_> = made.filter(|set| has(sets, pool_and_id(set))).collect();
+
         let mut resource = cluster(|s| {
             s["nodePools"][0]["replicas"] = json!(replicas);
             s["nodePools"][0]["leaving"] = json!(leaving);

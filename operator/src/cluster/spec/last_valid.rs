@@ -57,6 +57,7 @@ fn adopt_safeguards(last: &mut KafkaClusterSpec, rejected: &KafkaClusterSpec) {
     if rejected.rollout.approval == Approval::Manual {
         last.rollout.approval = Approval::Manual;
     }
+
     for pool in &mut last.node_pools {
         let same = rejected.node_pools.iter().find(|it| it.name == pool.name);
         if same.is_some_and(|it| it.storage.deletion_policy == DeletionPolicy::Retain) {

@@ -1,4 +1,4 @@
-//! What a `KafkaCluster` asks for, resolved once: a [`ValidatedCluster`], or what is wrong with it.
+//! Validates the spec of a `KafkaCluster` and resolves it into a [`ValidatedCluster`].
 
 mod adoption;
 pub mod backup;
@@ -48,30 +48,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use tiering::StoreProblem;
 pub use validate::validate;
 
-/// A cluster whose spec can be carried out.
+/// A cluster with a valid, fully resolved spec.
 #[derive(Clone, Debug)]
 pub struct ValidatedCluster {
     /// Name of the resource.
     pub name: String,
     /// Its namespace.
     pub namespace: String,
-    /// For children.
+    /// The owner reference for child objects.
     pub owner: OwnerReference,
     /// Whether the nodes run.
     pub mode: Mode,
-    /// Kafka's cluster id.
+    /// The Kafka cluster ID.
     pub cluster_id: ClusterId,
-    /// Nodes, by id.
+    /// The nodes, sorted by ID.
     pub nodes: Vec<Node>,
-    /// `id@host:port:directory-id` of those that the quorum begins with, joined by commas.
+    /// The initial voters, as a comma-separated list of `id@host:port:directory-id`.
     pub first_voters: String,
-    /// As in the spec.
+    /// `spec.listeners`.
     pub listeners: Vec<Listener>,
-    /// Who may do what; everybody everything where absent.
+    /// The ACL authorization settings. If `None`, every client has full access.
     pub authorization: Option<Authorization>,
-    /// As in the spec.
+    /// `spec.security`.
     pub security: Security,
-    /// How far each protection is to be: see [`protections`].
+    /// The desired enforcement stage of each security setting. See [`protections`].
     pub protections: BTreeMap<String, Stage>,
     /// Broker properties that override security settings, each with its field and its effect.
     pub security_overrides: Vec<String>,
@@ -79,26 +79,25 @@ pub struct ValidatedCluster {
     pub config: BTreeMap<String, String>,
     /// Levels by logger.
     pub loggers: BTreeMap<String, String>,
-    /// Whether NetworkPolicies are made.
+    /// Whether to create NetworkPolicies.
     pub network_policies: NetworkPolicies,
     /// The label that a broker's rack is taken from.
     pub rack: Option<TopologyKey>,
     /// Image of the broker.
     pub image: String,
-    /// The user chose the image: it may be of another release than the operator.
+    /// Whether the user chose the image, in which case its release may differ from the operator's.
     pub image_is_chosen: bool,
-    /// What is said about moving replicas.
+    /// The settings and state of partition reassignment.
     pub reassignment: reassignment::Reassignment,
     /// The size that defaults derive from, and whether the user has changed it.
     pub replication_defaults: ReplicationDefaults,
-    /// Those of `nodes` that the spec does not have: see [`stranded`].
+    /// The members of `nodes` that are no longer in the spec. See [`stranded`].
     pub stranded: Vec<NodeId>,
-    /// When nodes restart to take a changed spec.
+    /// The rolling restart policy.
     pub rollout: Rollout,
-    /// Ids of the plans that may begin: of the one that somebody consents to now, and of one that is under
-    /// way.
+    /// The IDs of the rollout plans that may run: the currently approved plan, and the plan in progress.
     pub approved: BTreeSet<String>,
-    /// Another value than nodes have restarts them.
+    /// The latest manual restart request. Nodes that have a different value are restarted.
     pub restart: Option<String>,
     /// The object store of tiered storage, once [`tiering::resolve`] has chosen it.
     pub store: Option<AppliedStore>,
@@ -106,85 +105,85 @@ pub struct ValidatedCluster {
     pub backup: backup::AppliedBackup,
     /// Why a store is the last accepted one, and not the requested one.
     pub store_problem: Option<StoreProblem>,
-    /// What it has inherited from Strimzi or Bitnami.
+    /// The settings inherited from a Strimzi or Bitnami cluster.
     pub adoption: Option<Adoption>,
-    /// What works and is not advisable.
+    /// Warnings about valid but inadvisable settings.
     pub warnings: Vec<String>,
 }
 
 /// One node.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Its id.
+    /// Its node ID.
     pub id: NodeId,
     /// Its pool.
     pub pool: String,
     /// Name of its objects.
     pub name: String,
-    /// What it does.
+    /// Its KRaft roles.
     pub roles: Vec<Role>,
     /// Its log directories, in the order of the spec.
     pub volumes: Vec<NodeVolume>,
     /// The source of its only volume, if that is not a PVC.
     pub ephemeral: Option<EmptyDirVolumeSource>,
-    /// What becomes of its claims.
+    /// Whether its PVCs are deleted or retained.
     pub deletion_policy: DeletionPolicy,
-    /// What is configured on it over what all nodes have.
+    /// The properties that override the cluster-wide config on this node.
     pub config: Entries,
     /// CPU and memory.
     pub resources: Option<Resources>,
-    /// Labels and annotations of its claims.
+    /// Labels and annotations of its PVCs.
     pub claim_metadata: Metadata,
-    /// What else its pod has.
+    /// Additional pod settings.
     pub pods: PodDetails,
     /// Merged into the pod template.
     pub overrides: Option<PodTemplateSpec>,
-    /// What they say in fields that are not known here.
+    /// The fields of `podOverrides` that are newer than the operator's Kubernetes types.
     pub newer: Option<serde_json::Value>,
-    /// The restart of all nodes that was asked for last; part of the pod, which is another one so.
+    /// The latest manual restart request. It is part of the pod template, so a new value restarts the pod.
     pub restart: Option<String>,
-    /// Among those that the quorum begins with.
+    /// Whether it is an initial voter.
     pub first_voter: bool,
-    /// Digest of what was asked for this node, leaving out what the operator's release decides and how many
-    /// others there are.
+    /// Digest of the user's settings for this node. It depends on neither the operator's release nor the
+    /// number of nodes.
     pub request: String,
 }
 
 /// A volume of a node.
 #[derive(Clone, Debug)]
 pub struct NodeVolume {
-    /// As in the spec.
+    /// The volume ID from the spec.
     pub id: i32,
-    /// What the claim has; as in the spec where there is none yet.
+    /// The size of the existing PVC, or from the spec if there is none yet.
     pub size: Quantity,
-    /// As with the size.
+    /// The StorageClass of the existing PVC, or from the spec if there is none yet.
     pub class: Option<String>,
     /// The name of its PVC.
     pub claim: String,
-    /// Where an adopted PVC has the log directory.
+    /// The path of the log directory within an adopted PVC.
     pub sub_path: Option<String>,
     /// Its directory.
     pub directory: Directory,
 }
 
-/// Why a spec cannot be carried out.
+/// The reason why a spec cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
-    /// A field of the spec.
+    /// A field of the spec is invalid.
     #[error("{field}: {reason}")]
     Spec {
         /// Path of the field.
         field: String,
-        /// What is wrong with it.
+        /// A description of the problem.
         reason: String,
     },
     /// This release cannot parse the resource: the parser's message.
     #[error("{0}")]
     Unparsed(String),
-    /// The object store.
+    /// The object store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreProblem),
-    /// A restore would meet the data on this PVC.
+    /// A restore would conflict with the data on this PVC.
     #[error(
         "spec.restore: PVC {0} already has a cluster's data. Remove the field to keep that data, or restore \
          into a KafkaCluster with another name"
@@ -197,13 +196,13 @@ pub enum Invalid {
          remove the annotation ottla.dev/restore-cas"
     )]
     RestoreCaMismatch(String),
-    /// The claims.
+    /// The IDs on the PVCs are missing or inconsistent.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// An old claim of the same name is on its way out; this passes.
+    /// An old PVC with the same name is terminating. This is transient.
     #[error("PVC {0} is being deleted; waiting until it is gone")]
     ClaimTerminating(String),
-    /// A changed spec refers to what is not there.
+    /// A changed spec refers to an object that does not exist.
     #[error(
         "spec.nodePools[{pool}]: {reference} does not exist, and pods would not start without it: create \
          it, or remove the reference from the pods settings"
@@ -211,7 +210,7 @@ pub enum Invalid {
     Missing {
         /// The pool whose pods refer to it.
         pool: String,
-        /// What is not there.
+        /// The missing object.
         reference: Reference,
     },
 }
@@ -231,23 +230,23 @@ impl Invalid {
 }
 
 impl Node {
-    /// Holds partitions.
+    /// Whether the node has the broker role.
     pub fn is_broker(&self) -> bool {
         self.roles.contains(&Role::Broker)
     }
 
-    /// Votes, or is to vote.
+    /// Whether the node has the controller role. It may not be a voter yet.
     pub fn is_controller(&self) -> bool {
         self.roles.contains(&Role::Controller)
     }
 
-    /// Where the node itself is asked in Kafka's protocol.
+    /// The address for Kafka requests to this node.
     pub fn address(&self, namespace: &str) -> String {
         let address = if self.is_broker() { names::replication_address } else { names::voter_address };
         address(&self.name, namespace)
     }
 
-    /// What the overrides say about the container that serves.
+    /// The `podOverrides` of the broker container.
     pub fn container(&self) -> Option<&Container> {
         let containers = &self.overrides.as_ref()?.spec.as_ref()?.containers;
         containers.iter().find(|c| c.name == names::BROKER_CONTAINER)
@@ -255,33 +254,33 @@ impl Node {
 }
 
 impl ValidatedCluster {
-    /// The rack of a broker's pod, which it takes from a label of the pod's.
+    /// The rack of a broker pod, from its topology label.
     pub fn rack_of<'a>(&self, pod: &'a Pod) -> Option<&'a String> {
         let label = self.rack?.as_str();
         pod.labels().get(label).filter(|_| pod.labels().contains_key(names::BROKER))
     }
 
-    /// Whether a protection is at this stage.
+    /// Whether a security setting is at this enforcement stage.
     pub fn has(&self, protection: &str, stage: Stage) -> bool {
         self.protections.get(protection) == Some(&stage)
     }
 
-    /// Whether the spec asks for any protection.
+    /// Whether the spec enables any security setting.
     pub fn is_protected(&self) -> bool {
         self.protections.values().any(|stage| *stage != Stage::Absent)
     }
 
-    /// By which it is known where there are many.
+    /// The cluster's namespace and name.
     pub fn key(&self) -> ClusterKey {
         ClusterKey { namespace: self.namespace.clone(), name: self.name.clone() }
     }
 
-    /// Those that vote or are to vote.
+    /// The nodes with the controller role.
     pub fn controllers(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|n| n.is_controller())
     }
 
-    /// Those that hold partitions.
+    /// The nodes with the broker role.
     pub fn brokers(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter().filter(|n| n.is_broker())
     }

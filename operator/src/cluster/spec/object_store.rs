@@ -260,6 +260,7 @@ fn has_valid_address(url: &str) -> bool {
     let address = rest.split('/').next().unwrap_or_default();
     let (host, port) =
         address.rsplit_once(':').filter(|_| !address.ends_with(']')).unwrap_or((address, "80"));
+
     let is_host = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
         Some(ip) => ip.parse::<Ipv6Addr>().is_ok(),
         None => !host.is_empty() && !host.contains([':', '[', ']']),

@@ -1,6 +1,6 @@
-//! `podOverrides`: a partial pod template. Kubernetes may be newer than this release, so fields that are not
-//! known here are passed on, and the API server judges them ([`super::unknown_fields`]). All other parts of
-//! Kubernetes' objects in the spec are read strictly.
+//! Parses `podOverrides`, a partial pod template. Kubernetes may be newer than this release, so unknown
+//! fields are passed through for the API server to validate ([`super::unknown_fields`]). All other Kubernetes
+//! types embedded in the spec are parsed strictly.
 
 use super::{Invalid, pods, unknown_fields};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
@@ -8,22 +8,24 @@ use ottla_api::{cluster::NodePool, names};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-/// The overrides as a pod template, and those of their fields that are not known here.
+/// Returns the overrides as a pod template, and separately their unknown fields.
 ///
 /// # Errors
-/// The field that is wrong, or the operator's own.
+/// A field is invalid or reserved by the operator.
 pub fn parse(pool: &NodePool) -> Result<(Option<PodTemplateSpec>, Option<Value>), Invalid> {
     let Some(value) = &pool.pod_overrides else { return Ok((None, None)) };
+
     let field = format!("spec.nodePools[{}].podOverrides", pool.name);
     let mut value = value.clone();
     default_container_name(&mut value);
     text_quantities(&mut value);
+
     let (template, understood) = read::<PodTemplateSpec>(&field, &value)?;
     leaves_ours(&field, &template)?;
     Ok((Some(template), unknown_fields::unknown(&value, &understood)))
 }
 
-/// Labels, annotations and variables that the operator counts on stay what they are.
+/// Rejects overrides of the labels, annotations and variables that the operator relies on.
 fn leaves_ours(field: &str, template: &PodTemplateSpec) -> Result<(), Invalid> {
     if let Some(metadata) = &template.metadata {
         pods::keys(&format!("{field}.metadata.labels"), &metadata.labels.clone().unwrap_or_default())?;
@@ -32,6 +34,7 @@ fn leaves_ours(field: &str, template: &PodTemplateSpec) -> Result<(), Invalid> {
             &metadata.annotations.clone().unwrap_or_default(),
         )?;
     }
+
     let containers = template.spec.iter().flat_map(|s| &s.containers);
     let broker = containers.filter(|c| c.name == names::BROKER_CONTAINER);
     broker
@@ -39,11 +42,11 @@ fn leaves_ours(field: &str, template: &PodTemplateSpec) -> Result<(), Invalid> {
         .try_for_each(|v| pods::is_free(&format!("{field}, variable {}", v.name), &v.name))
 }
 
-/// Reads a part of a Kubernetes object; a field that Kubernetes does not know is refused, not dropped. `what`
-/// it is, for people.
+/// Parses an embedded Kubernetes type, and rejects unknown fields instead of dropping them. `type_name`
+/// describes the type in error messages.
 ///
 /// # Errors
-/// The field that is wrong or not known.
+/// A field is invalid or unknown.
 pub fn strict<T: DeserializeOwned + Serialize>(field: &str, value: &Value, what: &str) -> Result<T, Invalid> {
     let (read, understood) = read(field, value)?;
     match lost(value, &understood) {
@@ -52,7 +55,7 @@ pub fn strict<T: DeserializeOwned + Serialize>(field: &str, value: &Value, what:
     }
 }
 
-/// What it says, and how much of it was understood.
+/// Deserializes `value`, and serializes the result again to show which fields were recognized.
 fn read<T: DeserializeOwned + Serialize>(field: &str, value: &Value) -> Result<(T, Value), Invalid> {
     let wrong = |e: serde_json::Error| refuse(field.to_owned(), e.to_string());
     let read: T = serde_json::from_value(value.clone()).map_err(wrong)?;
@@ -60,7 +63,7 @@ fn read<T: DeserializeOwned + Serialize>(field: &str, value: &Value) -> Result<(
     Ok((read, understood))
 }
 
-/// `cpu: 2` is as good as `cpu: "2"`, here as for Kubernetes.
+/// Accepts `cpu: 2` as well as `cpu: "2"`, as Kubernetes does.
 fn text_quantities(value: &mut Value) {
     match value {
         Value::Object(map) => map.iter_mut().for_each(|(key, inner)| match inner {
@@ -83,7 +86,7 @@ fn default_container_name(template: &mut Value) {
     }
 }
 
-/// The first path of `given` that is not in `understood`.
+/// The first path in `input` that is missing from `recognized`.
 fn lost(given: &Value, understood: &Value) -> Option<String> {
     use Value::{Array, Null, Object};
     match (given, understood) {

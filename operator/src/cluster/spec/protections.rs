@@ -1,5 +1,6 @@
-//! Which protections a cluster has, and which of them are only on trial. That follows from the spec and from
-//! how far each was before. Only `target: open` takes back what was enforced.
+//! Computes the stage of each security setting ("protection"): absent, permissive (`Trial`) or enforced. The
+//! stage depends on the spec and on the previous stage. Only `target: open` makes an enforced setting
+//! permissive again.
 
 use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
@@ -8,22 +9,23 @@ use ottla_api::{
 use ottla_client::admin::Lack;
 use std::collections::BTreeMap;
 
-/// The authorizer.
+/// The setting for ACL authorization.
 pub const AUTHORIZATION: &str = "authorization";
-/// Nodes refuse plain text of each other.
+/// The setting that requires TLS between nodes.
 pub const NODES: &str = "nodes";
 
-/// The protection of a listener that refuses connections with this lack.
+/// The name of the setting that makes a listener require TLS or authentication.
 pub fn name(listener: &str, against: Lack) -> String {
     let what = if against == Lack::Tls { "tls" } else { "authentication" };
     format!("{}.{what}", listener.to_lowercase())
 }
 
-/// The stage that each protection is to have now.
+/// The desired stage of each security setting.
 pub fn of(cluster: &KafkaCluster, closes_nodes: bool) -> BTreeMap<String, Stage> {
     let spec = &cluster.spec;
     let target = spec.security.as_ref().and_then(|it| it.target);
     let before = before(cluster);
+
     let of_listeners = spec.listeners.iter().flat_map(|it| {
         [
             (name(&it.name, Lack::Tls), it.tls),
@@ -31,11 +33,13 @@ pub fn of(cluster: &KafkaCluster, closes_nodes: bool) -> BTreeMap<String, Stage>
         ]
     });
     let asked = of_listeners.chain([(AUTHORIZATION.to_owned(), spec.authorization.is_some())]);
+
     let staged = asked.map(|(name, is_asked)| {
         let stage = match (is_asked, target, before.get(&name)) {
             (false, ..) => Stage::Absent,
             (_, Some(Target::Open), _) | (_, Some(_), Some(Stage::Absent | Stage::Trial)) => Stage::Trial,
-            // Also what has no past: a new cluster or a new listener has no clients to wait for.
+            // Includes settings without a previous stage, because a new cluster or listener has no clients to
+            // migrate.
             _ => Stage::Enforced,
         };
         (name, stage)
@@ -43,13 +47,13 @@ pub fn of(cluster: &KafkaCluster, closes_nodes: bool) -> BTreeMap<String, Stage>
     staged.chain([(NODES.to_owned(), if closes_nodes { Stage::Enforced } else { Stage::Absent })]).collect()
 }
 
-/// The stages that the last pass has written down.
+/// The stages that the previous reconciliation recorded in the status.
 pub fn before(cluster: &KafkaCluster) -> BTreeMap<String, Stage> {
     let Some(status) = &cluster.status else { return BTreeMap::new() };
     status.security.as_ref().map_or_else(|| of_open_release(status), |it| it.protections.clone())
 }
 
-/// A release that named no security protocols had no protections.
+/// A status without security protocols is from a release that had no security settings.
 fn of_open_release(status: &KafkaClusterStatus) -> BTreeMap<String, Stage> {
     let open = status.listeners.iter().filter(|it| it.security_protocol.is_none());
     let names = open.flat_map(|it| {
@@ -71,6 +75,7 @@ mod tests {
             spec["listeners"][1]["tls"] = json!(true);
         });
         cluster.status = serde_json::from_value(status).unwrap();
+
         let all = of(&cluster, false);
         ["internal.tls", "external.tls", AUTHORIZATION].map(|name| all[name])
     }

@@ -1,9 +1,9 @@
-//! Kubernetes quantities, as far as sizes need them.
+//! Parses Kubernetes quantities as byte sizes.
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
-/// Bytes of a quantity such as `1.5Gi`, `2G`, `1e9` or `1500m`, rounded up; `None` if it is not one or above
-/// 2^63.
+/// Converts a quantity such as `1.5Gi`, `2G`, `1e9` or `1500m` to bytes, rounding up. Returns `None` if it is
+/// invalid or does not fit into an `i64`.
 pub fn bytes(quantity: &Quantity) -> Option<u64> {
     let text = quantity.0.trim();
     let split = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
@@ -12,6 +12,7 @@ pub fn bytes(quantity: &Quantity) -> Option<u64> {
     if (whole.is_empty() && fraction.is_empty()) || fraction.len() > 18 {
         return None;
     }
+
     let (multiplier, divisor) = scale(suffix)?;
     let ten = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
     let mantissa: u128 = format!("{whole}{fraction}").parse().ok()?;
@@ -23,6 +24,7 @@ pub fn bytes(quantity: &Quantity) -> Option<u64> {
 fn scale(suffix: &str) -> Option<(u128, u128)> {
     const BINARY: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
     const DECIMAL: [&str; 7] = ["", "k", "M", "G", "T", "P", "E"];
+
     let position =
         |names: &[&str]| names.iter().position(|n| *n == suffix).and_then(|p| u32::try_from(p).ok());
     if let Some(power) = position(&BINARY) {
@@ -31,6 +33,7 @@ fn scale(suffix: &str) -> Option<(u128, u128)> {
     if let Some(power) = position(&DECIMAL) {
         return Some((1000_u128.checked_pow(power)?, 1));
     }
+
     match suffix {
         "m" => Some((1, 1000)),
         "u" => Some((1, 1_000_000)),
@@ -67,6 +70,7 @@ mod tests {
             ("-1", None),
             ("99999999999999999999999999999999999999999Ei", None),
         ];
+
         for (text, expected) in cases {
             assert_eq!(bytes(&Quantity(text.into())), expected, "{text}");
         }

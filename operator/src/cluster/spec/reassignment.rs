@@ -1,4 +1,4 @@
-//! What the resource says about moving replicas: the spec, and what the operator has noted in the status.
+//! Partition reassignment settings from the spec, and the state that the operator records in the status.
 
 use super::{Invalid, quantity};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -11,16 +11,16 @@ use ottla_config::JavaRegex;
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeSet;
 
-/// What the resource says.
+/// The reassignment settings and recorded state of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Reassignment {
-    /// Whether brokers that are added are filled.
+    /// Whether replicas are moved to added brokers.
     pub rebalance: Rebalance,
-    /// Bytes per second and broker.
+    /// The replication throttle, in bytes per second per broker.
     pub throttle: u64,
-    /// What the operator has noted.
+    /// The state recorded in the status.
     pub record: ReassignmentStatus,
-    /// Ids of the nodes as of the last pass; none before the first.
+    /// The node IDs as of the previous reconciliation. Empty before the first.
     pub known: BTreeSet<i32>,
     /// `None` if balancing is off.
     pub balance: Option<BalanceSettings>,
@@ -54,6 +54,7 @@ impl BalanceSettings {
             JavaRegex::new(pattern).map_err(|error| invalid("excludeTopics", format!("{pattern:?}: {error}")))
         };
         let budget = quantity::bytes(&Quantity(spec.max_moved_per_day.clone()));
+
         Ok(Self {
             mode: spec.mode,
             tolerance_percent: spec.tolerance_percent,
@@ -76,7 +77,7 @@ impl BalanceSettings {
 }
 
 impl Reassignment {
-    /// Spec and status of `cluster`.
+    /// Reads the spec and status of `cluster`.
     ///
     /// # Errors
     /// The balancing settings are invalid.
@@ -89,24 +90,27 @@ impl Reassignment {
             balance: wish.balance.as_ref().map(BalanceSettings::of).transpose()?,
             ..Self::default()
         };
+
         given.recall(cluster.status.as_ref().unwrap_or(&KafkaClusterStatus::default()));
         Ok(given)
     }
 
-    /// Takes what a newer status says.
+    /// Reloads the recorded state from a newer status.
     pub fn recall(&mut self, status: &KafkaClusterStatus) {
         self.record = status.reassignment.clone();
         self.balance_status = status.balance.clone();
         self.known = status.node_ids.iter().copied().collect();
     }
 
-    /// Notes the brokers that have come since the last pass or are yet to register, and those that stay
-    /// although they were to leave. In a new cluster none is new: it has nothing yet.
+    /// Marks the brokers that need replicas: those added since the previous reconciliation or not registered
+    /// yet, and those whose removal was canceled. A new cluster has no replicas to move, so none of its
+    /// brokers is marked.
     pub fn note_added(&mut self, brokers: &BTreeSet<i32>, image: &MetadataImage) {
         let is_new = |id: &i32| {
             (!self.known.is_empty() && !self.known.contains(id))
                 || (!image.topics.is_empty() && image.broker(*id).is_none())
         };
+
         let added = brokers.iter().filter(|id| is_new(id) || self.record.cordoned.contains(id));
         let filling: BTreeSet<i32> = self.record.filling.iter().chain(added).copied().collect();
         self.record.filling = filling.into_iter().collect();

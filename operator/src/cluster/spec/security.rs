@@ -1,4 +1,4 @@
-//! What a spec says about who may connect and do what, as far as single fields cannot be judged alone.
+//! Checks of the authentication and authorization settings that involve more than one field.
 
 use super::{Invalid, Node, protections};
 use crate::cluster::observe::Observed;
@@ -10,7 +10,7 @@ use ottla_api::{
     names,
 };
 
-/// Refuses a listener that asks nobody who he is, where the installation wants none such.
+/// Rejects listeners without authentication, for operators that run with `requireAuthentication`.
 ///
 /// # Errors
 /// The first such listener.
@@ -20,6 +20,7 @@ pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
             it to closed";
         return Err(Invalid::Spec { field: "spec.security.target".to_owned(), reason: reason.to_owned() });
     }
+
     let Some(open) = spec.listeners.iter().find(|it| it.authentication.is_none()) else { return Ok(()) };
     Err(Invalid::Spec {
         field: format!("spec.listeners[{}].authentication", open.name),
@@ -29,18 +30,20 @@ pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
     })
 }
 
-/// Whether nodes take only connections of each other that are encrypted: in a cluster that asks anybody who
-/// he is, or what he may do. Nodes of an earlier release know no others, so it begins when all have the image
-/// that is asked for, and stays from then on.
+/// Whether nodes accept only TLS connections from each other. This applies to clusters with authentication or
+/// authorization. Nodes of an earlier release only support plaintext, so it takes effect once all nodes run
+/// the desired image, and then stays in effect.
 pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observed: &Observed) -> bool {
     if let Some(adoption) = &cluster.spec.adoption {
         return !adoption.is_pending() || adoption.sasl_secret.is_none();
     }
+
     let line = format!("{}=false", names::PLAINTEXT_BETWEEN_NODES);
     let is_closed = |map: &ConfigMap| {
         let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));
         text.is_some_and(|text| text.lines().any(|it| it == line))
     };
+
     let has_image = |set: &StatefulSet| {
         let node = nodes.iter().find(|node| node.name == set.name_any());
         let image = node.and_then(|node| node.container()?.image.as_deref()).unwrap_or(image);
@@ -48,12 +51,13 @@ pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observe
         let mut containers = pod.iter().flat_map(|pod| &pod.containers);
         containers.any(|it| it.name == names::BROKER_CONTAINER && it.image.as_deref() == Some(image))
     };
-    // Pods count by their template: an admission webhook may have given their image another name.
+    // Pods are compared by template digest, because an admission webhook may have rewritten their image name.
     let is_current = |set: &StatefulSet| {
         let pod = observed.pods.iter().find(|pod| pod.name_any() == names::pod(&set.name_any()));
         let template = set.annotations().get(names::TEMPLATE);
         has_image(set) && pod.is_none_or(|pod| pod.annotations().get(names::TEMPLATE) == template)
     };
+
     let was_closed = protections::before(cluster).get(protections::NODES) == Some(&Stage::Enforced)
         || observed.config_maps.iter().any(is_closed);
     let spec = &cluster.spec;
@@ -61,7 +65,7 @@ pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observe
     asks && (was_closed || observed.stateful_sets.iter().all(is_current))
 }
 
-/// What works and is probably not meant, the `overrides` of security settings first.
+/// Warnings about valid but probably unintended settings, starting with the security `overrides`.
 pub fn warnings(spec: &KafkaClusterSpec, overrides: &[String]) -> Vec<String> {
     let mut warnings = overrides.to_vec();
     for listener in &spec.listeners {
@@ -81,6 +85,7 @@ pub fn warnings(spec: &KafkaClusterSpec, overrides: &[String]) -> Vec<String> {
             ));
         }
     }
+
     warnings
 }
 
@@ -105,6 +110,7 @@ mod tests {
             };
             validated(&cluster(both), &Observed::default()).err().map(|error| error.to_string())
         };
+
         assert_eq!(refused(&|_| {}), None, "of no effect, and no fault");
         assert!(refused(&closed).unwrap().contains("set spec.authorization.superUsers"));
     }
@@ -118,6 +124,7 @@ mod tests {
             closed(spec);
             spec["listeners"][0]["authentication"] = json!({"type": "scram-sha-512"});
         };
+
         assert_eq!(refused(&all), None);
         let why = refused(&closed).unwrap();
         assert!(why.contains("spec.listeners[internal].authentication"), "{why}");
@@ -128,6 +135,7 @@ mod tests {
         let closes = |change: &dyn Fn(&mut Value), there: &Observed| {
             validated(&cluster(change), there).unwrap().has(protections::NODES, Stage::Enforced)
         };
+
         let none = Observed::default();
         assert!(!closes(&|_| {}, &none));
         assert!(closes(&closed, &none), "a new cluster begins so");
@@ -142,6 +150,7 @@ mod tests {
         let mut there = volumes_there(&cluster(|_| {}));
         assert!(closes(&closed, &there));
         assert!(!closes(&upgraded, &there), "nodes of the release before may know no encryption");
+
         let closed_before = json!({
             "metadata": {"name": "demo-main-0"},
             "data": {"server.properties": "node.id=0\nottla.nodes.plaintext.enable=false\n"},
@@ -155,6 +164,7 @@ mod tests {
         let told =
             |change: &dyn Fn(&mut Value)| validated(&cluster(change), &Observed::default()).unwrap().warnings;
         assert_eq!(told(&|_| {}), Vec::<String>::new());
+
         let [open] = told(&closed).try_into().unwrap();
         assert!(
             open.starts_with(
@@ -162,6 +172,7 @@ mod tests {
             ),
             "{open}"
         );
+
         let readable =
             |spec: &mut Value| spec["listeners"][1]["authentication"] = json!({"type": "scram-sha-512"});
         let [readable] = told(&readable).try_into().unwrap();

@@ -29,6 +29,7 @@ pub fn include(
             added.push(id);
         }
     }
+
     if !added.is_empty() {
         // Otherwise the pool could grow by another node that has retained PVCs.
         resource.status.get_or_insert_default().node_ids =
@@ -49,5 +50,6 @@ fn stopped_nodes(cluster: &str, wanted: &[NodeId], observed: &Observed) -> BTree
             false => nodes.extend(node.filter(|(_, id)| !wanted.contains(id))),
         }
     }
+
     &nodes - &excluded
 }

@@ -53,6 +53,7 @@ pub fn check(
         let reason = "is set by the operator: set spec.authorization.superUsers".to_owned();
         return Err(Invalid::Spec { field: format!("spec.config[{SUPER_USERS}]"), reason });
     }
+
     let common = config.iter().map(|(key, value)| Setting {
         field: format!("spec.config[{key}]"),
         key,
@@ -71,6 +72,7 @@ pub fn check(
         }
         overrides.extend(effect(spec, key, value, is_config).map(|effect| format!("{field}: {effect}")));
     }
+
     Ok(overrides.into_iter().collect())
 }
 
@@ -87,6 +89,7 @@ pub(super) fn of_node<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Settin
         value: Some(&it.value),
         is_config: true,
     });
+
     let own = spec.node_pools.iter().filter(|it| it.name == node.pool).flat_map(|it| &it.pods.env);
     let own: Vec<_> = own.map(|it| &it.name).collect();
     let env = node.pods.env.iter().map(|it| {
@@ -99,6 +102,7 @@ pub(super) fn of_node<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Settin
         let key = it.name.strip_prefix("KAFKA_")?;
         Some(Setting { field, key, value: it.value.as_deref(), is_config: false })
     });
+
     let words = node.container().into_iter().flat_map(|it| it.command.iter().chain(&it.args).flatten());
     let arguments = words.filter_map(|word| {
         let (key, value) = word.trim_start_matches("--override=").split_once('=')?;
@@ -109,6 +113,7 @@ pub(super) fn of_node<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Settin
             is_config: false,
         })
     });
+
     config.chain(variables).chain(arguments).collect()
 }
 
@@ -131,6 +136,7 @@ fn objection(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<
         inherited.chain(["controller", "replication"]).map(|it| format!("listener.name.{}.", normalized(it)));
     let opens_nodes = key == names::PLAINTEXT_BETWEEN_NODES
         || internal.any(|it| matches!(key.strip_prefix(&it), Some(ANONYMOUS | PLAINTEXT)));
+
     if is_secured && opens_nodes && !is(value, "false") {
         return Some(
             "would let unauthenticated clients act as nodes of a secured cluster: remove it".to_owned(),
@@ -140,6 +146,7 @@ fn objection(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<
         let hint = owned_hint(key).unwrap_or("remove it");
         return Some(format!("is set by the operator: {hint}"));
     }
+
     let mut listeners = spec.listeners.iter().filter(|_| !is_permissive);
     listeners.find_map(|it| of_listener(it, key.strip_prefix(&prefix(it))?, value))
 }
@@ -192,6 +199,7 @@ fn effect_on_listener(listener: &Listener, key: &str, value: Option<&str>) -> Op
              intended"
         ));
     }
+
     let is_oauth = has_oauth && OAUTH_KEYS.contains(&key.strip_prefix("oauthbearer.").unwrap_or(key));
     is_oauth.then(|| {
         format!(

@@ -18,6 +18,7 @@ fn secure(spec: &mut Value) {
     let oauth =
         json!({"type": "oauth", "oauth": {"issuer": "us", "audience": "kafka", "jwksUrl": "file:/keys"}});
     let listener = |name: &str, port: i32, authentication: Value| json!({"name": name, "port": port, "type": "internal", "tls": true, "authentication": authentication});
+
     spec["listeners"] = json!([
         listener("by-password", 9092, json!({"type": "scram-sha-512"})),
         listener("mtls", 9093, json!({"type": "tls"})),
@@ -71,6 +72,7 @@ fn it_is_rejected_as_a_variable_or_an_argument_too() {
                 container(it, "env", json!([{"name": name, "value": value}]));
             });
         }
+
         assert_rejected(&format!("spec.nodePools[main].podOverrides, argument {key}"), |it| {
             container(it, "args", json!(["--override", format!("{key}={value}")]));
         });
@@ -101,12 +103,14 @@ fn overrides(change: impl FnOnce(&mut Value)) -> Vec<String> {
         change(spec);
     });
     let cluster = validated(&cluster, &Observed::default()).unwrap();
+
     let status = security_enforcement::plan(
         &cluster,
         None,
         &security_enforcement::Reports::default(),
         jiff::Timestamp::UNIX_EPOCH,
     );
+
     assert_eq!(cluster.warnings, status.overrides);
     status.overrides
 }
@@ -122,7 +126,9 @@ fn an_override_that_admits_no_anonymous_or_plaintext_client_is_accepted_and_repo
         let found = overrides(|it| it["config"][key] = json!(value));
         assert!(found.len() == 1 && found[0].starts_with(&format!("spec.config[{key}]: ")), "{found:?}");
     }
+
     assert_eq!(overrides(|it| it["nodePools"][0]["config"] = json!({"super.users": "User:ada"})).len(), 1);
+
     let variable =
         |name: &str| overrides(|it| it["pods"] = json!({"env": [{"name": name, "value": "true"}]})).len();
     assert_eq!(variable("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND"), 1);

@@ -1,5 +1,5 @@
-//! `pods` of the spec and of the pools, resolved into Kubernetes' own types; and the objects that pods refer
-//! to by name.
+//! Resolves the `pods` settings of the cluster and its pools into Kubernetes types, and lists the objects
+//! that pods refer to by name.
 
 use super::{Invalid, overrides::strict};
 use k8s_openapi::api::core::v1::{
@@ -17,48 +17,49 @@ use ottla_api::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a node's pod has, beside what follows from the rest of the spec.
+/// The resolved `pods` settings of a node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PodDetails {
-    /// Beside the operator's labels.
+    /// Added to the operator's labels.
     pub labels: BTreeMap<String, String>,
-    /// Beside the operator's annotations.
+    /// Added to the operator's annotations.
     pub annotations: BTreeMap<String, String>,
-    /// Labels that a machine must have.
+    /// Labels that the Kubernetes node must have.
     pub node_selector: BTreeMap<String, String>,
-    /// None where none are asked for.
+    /// Empty by default.
     pub tolerations: Vec<core::Toleration>,
-    /// In place of the operator's.
+    /// Replaces the default affinity.
     pub affinity: Option<Affinity>,
-    /// In place of the operator's.
+    /// Replaces the default topology spread constraints.
     pub spread: Option<Vec<Spread>>,
-    /// As in the spec.
+    /// The name of the PriorityClass.
     pub priority_class: Option<String>,
-    /// Names of Secrets.
+    /// The names of the image pull Secrets.
     pub pull_secrets: Vec<String>,
-    /// As in the spec.
+    /// The name of the ServiceAccount.
     pub service_account: Option<String>,
-    /// Seconds.
+    /// The termination grace period in seconds.
     pub grace: Option<i64>,
-    /// Of the container that serves.
+    /// Extra environment variables of the broker container.
     pub env: Vec<EnvVar>,
-    /// Beside those with data.
+    /// Extra volumes, with their mounts.
     pub volumes: Vec<(Volume, VolumeMount)>,
-    /// As in the spec.
+    /// Overrides for the liveness probe.
     pub liveness: ProbeSettings,
-    /// As in the spec.
+    /// Overrides for the readiness probe.
     pub readiness: ProbeSettings,
 }
 
-/// What a pool's pods are asked to have: its own words over the cluster's.
+/// The pool's pod settings, merged over the cluster's.
 pub fn settings(cluster: &KafkaCluster, pool: &NodePool) -> PodSettings {
     pool.pods.over(&cluster.spec.pods)
 }
 
-/// Resolves them. What is wrong is named by the field where it was written.
+/// Resolves a pool's pod settings. Each level is first validated separately, so that an error names the field
+/// where the value was set.
 ///
 /// # Errors
-/// The first field that is wrong.
+/// The first invalid field.
 pub fn resolve(cluster: &KafkaCluster, pool: &NodePool) -> Result<PodDetails, Invalid> {
     details("spec.pods", &cluster.spec.pods)?;
     let field = format!("spec.nodePools[{}].pods", pool.name);
@@ -78,17 +79,20 @@ fn details(field: &str, given: &PodSettings) -> Result<PodDetails, Invalid> {
     ] {
         keys(&format!("{field}.{part}"), map)?;
     }
+
     let affinity = given.affinity.as_ref();
     let affinity =
         affinity.map(|a| strict(&format!("{field}.affinity"), &serde_json::json!(a), "an affinity"));
     let env = given.env.iter().map(|v| variable(&format!("{field}.env[{}]", v.name), v));
     let volumes = given.volumes.iter().map(|v| volume(&format!("{field}.volumes[{}]", v.name), v));
     let volumes = volumes.collect::<Result<Vec<_>, _>>()?;
+
     let mut paths = BTreeSet::new();
     if let Some((twice, mount)) = volumes.iter().find(|(_, mount)| !paths.insert(&mount.mount_path)) {
         let reason = format!("another volume is mounted at {}", mount.mount_path);
         return Err(refuse(format!("{field}.volumes[{}].mountPath", twice.name), reason));
     }
+
     Ok(PodDetails {
         labels: given.metadata.labels.clone(),
         annotations: given.metadata.annotations.clone(),
@@ -107,7 +111,7 @@ fn details(field: &str, given: &PodSettings) -> Result<PodDetails, Invalid> {
     })
 }
 
-/// Keys of labels and annotations: Kubernetes' qualified names, and none of the operator's.
+/// Checks that label or annotation keys are valid qualified names, and not reserved by the operator.
 pub fn keys(field: &str, map: &BTreeMap<String, String>) -> Result<(), Invalid> {
     map.keys().try_for_each(|key| {
         let at = || format!("{field}[{key}]");
@@ -136,6 +140,7 @@ fn is_qualified(key: &str) -> bool {
             && s.chars().all(is_inner)
     };
     let dns = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '.';
+
     is_name(name, 63, |c| c.is_ascii_alphanumeric() || "-_.".contains(c))
         && prefix.is_none_or(|p| is_name(p, 253, dns))
 }
@@ -156,6 +161,7 @@ fn toleration(given: &Toleration) -> core::Toleration {
 
 fn variable(field: &str, given: &Variable) -> Result<EnvVar, Invalid> {
     is_free(field, &given.name)?;
+
     let source = given.value_from.as_ref().map(|from| -> Result<EnvVarSource, Invalid> {
         let at = |part: &str| format!("{field}.valueFrom.{part}");
         let field_ref = from.field_ref.as_ref().map(|v| strict(&at("fieldRef"), v, "an ObjectFieldSelector"));
@@ -174,10 +180,11 @@ fn variable(field: &str, given: &Variable) -> Result<EnvVar, Invalid> {
             resource_field_ref: resource.transpose()?,
         })
     });
+
     Ok(EnvVar { name: given.name.clone(), value: given.value.clone(), value_from: source.transpose()? })
 }
 
-/// A variable is configuration, too: none sets what the operator writes itself.
+/// Rejects an environment variable that would override a variable or broker property that the operator sets.
 pub fn is_free(field: &str, variable: &str) -> Result<(), Invalid> {
     let Some(rest) = variable.strip_prefix("KAFKA_") else {
         return match variable {
@@ -185,6 +192,7 @@ pub fn is_free(field: &str, variable: &str) -> Result<(), Invalid> {
             _ => Ok(()),
         };
     };
+
     let key = rest.strip_prefix("CFG_").unwrap_or(rest).to_ascii_lowercase().replace('_', ".");
     let owned = owned_hint(&key);
     let owned = owned.or((variable == names::RACK).then_some("set spec.rack"));
@@ -205,6 +213,7 @@ fn volume(field: &str, given: &ExtraVolume) -> Result<(Volume, VolumeMount), Inv
         "csi": given.csi,
     });
     let volume: Volume = strict(field, &source, "a volume")?;
+
     let config_map = volume.config_map.as_ref().is_some_and(|c| c.name.is_empty());
     let secret =
         volume.secret.as_ref().is_some_and(|s| s.secret_name.as_deref().unwrap_or_default().is_empty());
@@ -213,6 +222,7 @@ fn volume(field: &str, given: &ExtraVolume) -> Result<(Volume, VolumeMount), Inv
             return Err(refuse(format!("{field}.{part}"), "is missing"));
         }
     }
+
     let mount = VolumeMount {
         name: given.name.clone(),
         mount_path: given.mount_path.clone(),
@@ -223,7 +233,7 @@ fn volume(field: &str, given: &ExtraVolume) -> Result<(Volume, VolumeMount), Inv
     Ok((volume, mount))
 }
 
-/// An object without which a pod does not come up.
+/// An object that a pod needs in order to start.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {
     /// Kind of the object.
@@ -235,30 +245,33 @@ pub struct Reference {
 /// Kinds that pods refer to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// Of all namespaces.
+    /// Cluster-scoped.
     PriorityClass,
-    /// Of the cluster's namespace, as all below.
+    /// In the cluster's namespace, like all kinds below.
     ServiceAccount,
-    /// By volumes, variables, or to pull an image.
+    /// Used by a volume, a variable or an image pull.
     Secret,
-    /// By volumes or variables.
+    /// Used by a volume or a variable.
     ConfigMap,
-    /// By volumes.
+    /// Used by a volume.
     PersistentVolumeClaim,
 }
 
-/// What a template refers to, but for what the operator itself makes and what may be missing.
+/// The objects that a template refers to, except for optional and operator-created ones.
 pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
     let Some(spec) = &template.spec else { return BTreeSet::new() };
+
     let mut found = BTreeSet::new();
     let mut add = |kind, name: Option<&String>, optional: Option<bool>| {
         if let Some(name) = name.filter(|name| !name.is_empty() && optional != Some(true)) {
             found.insert(Reference { kind, name: name.clone() });
         }
     };
+
     add(Kind::PriorityClass, spec.priority_class_name.as_ref(), None);
     add(Kind::ServiceAccount, spec.service_account_name.as_ref(), None);
     spec.image_pull_secrets.iter().flatten().for_each(|s| add(Kind::Secret, Some(&s.name), None));
+
     let own = |volume: &&Volume| !names::is_own_volume(&volume.name);
     for volume in spec.volumes.iter().flatten().filter(own) {
         let config_map = volume.config_map.as_ref();
@@ -268,8 +281,9 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
         let claim = volume.persistent_volume_claim.as_ref();
         add(Kind::PersistentVolumeClaim, claim.map(|c| &c.claim_name), None);
     }
+
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    // Their values are in the node's own ConfigMap, which is made with it.
+    // These come from the node's ConfigMap, which the operator creates.
     let own = [names::ADVERTISED_LISTENERS, names::FIRST_CONTROLLERS];
     let variables =
         containers.flat_map(|c| c.env.iter().flatten()).filter(|v| !own.contains(&v.name.as_str()));
@@ -279,6 +293,7 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
         add(Kind::ConfigMap, config_map.map(|c| &c.name), config_map.and_then(|c| c.optional));
         add(Kind::Secret, secret.map(|s| &s.name), secret.and_then(|s| s.optional));
     }
+
     found
 }
 

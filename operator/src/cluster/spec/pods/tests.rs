@@ -18,6 +18,7 @@ fn what_is_wrong_is_named_where_it_was_written() {
         in_a_pool.unwrap_err().to_string(),
         "spec.nodePools[main].pods.affinity.nodeAffinity.wanted: is not a field of an affinity"
     );
+
     for (given, told) in [
         (affinity, "spec.pods.affinity.nodeAffinity.wanted: is not a field of an affinity"),
         (
@@ -69,6 +70,7 @@ fn one_path_has_one_volume_whoever_asks_for_it() {
         s["pods"] = json!({"volumes": volume("a")});
         s["nodePools"][0]["pods"] = json!({"volumes": volume("b")});
     });
+
     let error = validated(&both, &Observed::default()).unwrap_err().to_string();
     assert_eq!(
         error,
@@ -83,8 +85,10 @@ fn overrides_leave_what_the_operator_counts_on() {
         validated(&asked, &Observed::default()).unwrap_err().to_string()
     };
     let env = |name: &str| json!({"spec": {"containers": [{"name": "broker", "env": [{"name": name, "value": "x"}]}]}});
+
     let found = refused(json!({"metadata": {"labels": {"ottla.dev/cluster": "other"}}}));
     assert!(found.contains("metadata.labels[ottla.dev/cluster]: is set by the operator"), "{found}");
+
     let found = refused(env("KAFKA_PROCESS_ROLES"));
     assert!(
         found.contains("KAFKA_PROCESS_ROLES: is set by the operator: set spec.nodePools[].roles"),
@@ -98,6 +102,7 @@ fn numbers_are_quantities_in_overrides_too() {
         s["nodePools"][0]["podOverrides"] =
             json!({"spec": {"containers": [{"name": "broker", "resources": {"limits": {"cpu": 2}}}]}});
     });
+
     let node = &validated(&asked, &Observed::default()).unwrap().nodes[0];
     let limits = node.container().unwrap().resources.clone().unwrap().limits.unwrap();
     assert_eq!(limits["cpu"].0, "2");
@@ -120,6 +125,7 @@ fn the_request_has_what_a_pool_takes_and_nothing_of_services_or_claims() {
     let request = |change: &dyn Fn(&mut Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].request.clone()
     };
+
     let same = request(&|_| {});
     let metadata = json!({"labels": {"team": "shop"}, "annotations": {"a": "b"}});
     assert_eq!(same, request(&|s| s["listeners"][0]["metadata"] = metadata.clone()));
@@ -160,6 +166,7 @@ fn references_are_what_a_pod_cannot_start_without() {
         ]}],
     }}))
     .unwrap();
+
     let found: Vec<_> = references(&template).iter().map(ToString::to_string).collect();
     let expected = [
         "PriorityClass high",

@@ -22,7 +22,7 @@ pub fn apply(
     rack: Option<&Rack>,
     kube_nodes: Option<&KubeNodes>,
 ) -> Result<(), Invalid> {
-    let Some((key, spec)) = rack.and_then(|it| Some((it.topology_key, it.clients.as_ref()?))) else {
+    let Some((key, spec)) = rack.and_then(|rack| Some((rack.topology_key, rack.clients.as_ref()?))) else {
         return Ok(());
     };
     check(cluster, spec)?;
@@ -46,7 +46,7 @@ pub fn apply(
         ));
     }
 
-    let listeners: Vec<_> = spec.listeners.iter().map(|it| names::kafka_listener(it)).collect();
+    let listeners: Vec<_> = spec.listeners.iter().map(|name| names::kafka_listener(name)).collect();
     cluster.config.insert(CLIENT_RACK_LISTENERS.to_owned(), listeners.join(","));
     cluster.config.extend((!value.is_empty()).then(|| (CLIENT_RACK_SUBNETS.to_owned(), value)));
     Ok(())
@@ -61,7 +61,8 @@ fn check(cluster: &ValidatedCluster, spec: &ClientRacksSpec) -> Result<(), Inval
     if let Some(key) = keys.iter().find(|key| cluster.config.contains_key(**key)) {
         return Err(invalid("", format!("sets {key}; remove that property from spec.config")));
     }
-    match spec.listeners.iter().find(|name| cluster.listeners.iter().all(|it| it.name != **name)) {
+    match spec.listeners.iter().find(|name| cluster.listeners.iter().all(|listener| listener.name != **name))
+    {
         Some(name) => Err(invalid(".listeners", format!("{name:?} is not a name from spec.listeners"))),
         None => Ok(()),
     }
@@ -71,7 +72,8 @@ fn given(spec: &ClientRacksSpec) -> Result<BTreeMap<IpNet, String>, Invalid> {
     let mut racks = BTreeMap::new();
     for (rack, subnets) in &spec.subnets {
         let invalid = |reason| invalid(&format!(".subnets[{rack}]"), reason);
-        if rack.is_empty() || !rack.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it)) {
+        if rack.is_empty() || !rack.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+        {
             return Err(invalid("the key must be a value of the topology label".to_owned()));
         }
 
@@ -80,7 +82,9 @@ fn given(spec: &ClientRacksSpec) -> Result<BTreeMap<IpNet, String>, Invalid> {
                 .trim()
                 .parse()
                 .map_err(|_| invalid(format!("{text:?} is not a CIDR such as 10.0.0.0/19")))?;
-            if let Some(other) = racks.insert(subnet.trunc(), rack.clone()).filter(|it| it != rack) {
+            if let Some(other) =
+                racks.insert(subnet.trunc(), rack.clone()).filter(|previous| previous != rack)
+            {
                 return Err(invalid(format!("{text} is also listed for {other}; remove one entry")));
             }
         }
@@ -92,7 +96,7 @@ fn given(spec: &ClientRacksSpec) -> Result<BTreeMap<IpNet, String>, Invalid> {
 /// The pod CIDRs of the Kubernetes nodes. Adjacent ones of a rack are merged.
 fn of_nodes(kube_nodes: Option<&KubeNodes>, key: TopologyKey) -> BTreeMap<IpNet, String> {
     let mut by_rack: BTreeMap<&str, Vec<IpNet>> = BTreeMap::new();
-    for (rack, subnets) in kube_nodes.into_iter().flat_map(|it| it.pod_subnets(key)) {
+    for (rack, subnets) in kube_nodes.into_iter().flat_map(|nodes| nodes.pod_subnets(key)) {
         by_rack.entry(rack).or_default().extend(subnets);
     }
     let merged = by_rack.iter().flat_map(|(rack, subnets)| {
@@ -128,7 +132,7 @@ mod tests {
             let metadata = json!({"name": subnet, "labels": {"topology.kubernetes.io/zone": zone}});
             serde_json::from_value(json!({"metadata": metadata, "spec": {"podCIDRs": [subnet]}})).unwrap()
         };
-        Some(zones_and_subnets.into_iter().fold(KubeNodes::default(), |all, it| all.with(&node(it))))
+        Some(zones_and_subnets.into_iter().fold(KubeNodes::default(), |all, entry| all.with(&node(entry))))
     }
 
     fn applied(mut clients: Value, kube_nodes: Option<KubeNodes>) -> Result<ValidatedCluster, Invalid> {
@@ -156,7 +160,8 @@ mod tests {
         let derived = applied(json!({"subnets": {"a": ["10.0.0.0/8"]}}), None).unwrap();
         assert_eq!(format!("{:?}", plain.nodes), format!("{:?}", derived.nodes));
 
-        let file = |it: &ValidatedCluster| crate::cluster::build::properties::build(it, &it.nodes[0]);
+        let file =
+            |cluster: &ValidatedCluster| crate::cluster::build::properties::build(cluster, &cluster.nodes[0]);
         assert_eq!(file(&plain), file(&derived));
         assert!(file(&plain).contains("replica.selector.class=org.apache"));
 

@@ -41,12 +41,13 @@ pub fn is_live(key: &str, value: &str) -> bool {
 /// # Errors
 /// The first entry that is invalid, either in general or for this node.
 pub fn overrides(cluster: &KafkaCluster, pool: &NodePool, id: NodeId) -> Result<Entries, Invalid> {
-    let own = cluster.spec.node_config.iter().filter(|c| c.node == id.0);
-    let own = own.map(|c| (format!("spec.nodeConfig[{id}].config"), &c.config));
-    let given = [(format!("spec.nodePools[{}].config", pool.name), &pool.config)].into_iter().chain(own);
+    let per_node = cluster.spec.node_config.iter().filter(|c| c.node == id.0);
+    let per_node = per_node.map(|c| (format!("spec.nodeConfig[{id}].config"), &c.config));
+    let sources =
+        [(format!("spec.nodePools[{}].config", pool.name), &pool.config)].into_iter().chain(per_node);
 
     let mut entries = Entries::new();
-    for (field, config) in given {
+    for (field, config) in sources {
         for (key, value) in rendered(&field, config)? {
             let field = format!("{field}[{key}]");
             if is_live(&key, &value) && !pool.roles.contains(&ottla_api::cluster::Role::Broker) {
@@ -63,8 +64,8 @@ pub fn overrides(cluster: &KafkaCluster, pool: &NodePool, id: NodeId) -> Result<
 
 /// Warns about `spec.nodeConfig` entries for nodes that do not exist.
 pub fn warnings(cluster: &KafkaCluster, nodes: &[Node]) -> Vec<String> {
-    let lacks = |id: &i32| nodes.iter().all(|n| n.id.0 != *id);
-    let missing = cluster.spec.node_config.iter().map(|c| c.node).filter(lacks);
+    let is_missing = |id: &i32| nodes.iter().all(|n| n.id.0 != *id);
+    let missing = cluster.spec.node_config.iter().map(|c| c.node).filter(is_missing);
     missing.map(|id| format!("spec.nodeConfig[{id}]: there is no node {id}, see status.nodeIds")).collect()
 }
 
@@ -103,9 +104,9 @@ pub fn field(node: &Node, key: &str) -> String {
 /// The static part of `spec.config`, with its values unrendered.
 pub fn asked_at_start(config: &ConfigMapping) -> ConfigMapping {
     let rendered = config.rendered().unwrap_or_default();
-    let is_live = |key: &String| rendered.get(key).is_some_and(|value| is_live(key, value));
-    let fixed = config.0.iter().filter(|(key, _)| !is_live(key));
-    ConfigMapping(fixed.map(|(key, value)| (key.clone(), value.clone())).collect())
+    let is_dynamic_key = |key: &String| rendered.get(key).is_some_and(|value| is_live(key, value));
+    let static_entries = config.0.iter().filter(|(key, _)| !is_dynamic_key(key));
+    ConfigMapping(static_entries.map(|(key, value)| (key.clone(), value.clone())).collect())
 }
 
 #[cfg(test)]
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_change_in_running_brokers_is_set_there() {
+    fn only_known_cluster_wide_properties_are_applied_dynamically() {
         for (key, value, expected) in [
             ("log.retention.ms", "5", true),
             ("message.max.bytes", "5", true),
@@ -145,26 +146,29 @@ mod tests {
     }
 
     #[test]
-    fn a_live_key_is_in_no_file_and_restarts_nobody() {
+    fn a_dynamic_property_is_not_in_the_file_and_causes_no_restart() {
         let before = of(|_| {});
-        let live = of(|s| s["config"]["log.retention.ms"] = json!(5));
-        assert_eq!(file(&live, 0), file(&before, 0));
-        assert_eq!(live.nodes[0].request, before.nodes[0].request);
-        assert_eq!(super::live(&live), BTreeMap::from([("log.retention.ms".to_owned(), "5".to_owned())]));
+        let with_dynamic = of(|s| s["config"]["log.retention.ms"] = json!(5));
+        assert_eq!(file(&with_dynamic, 0), file(&before, 0));
+        assert_eq!(with_dynamic.nodes[0].request, before.nodes[0].request);
+        assert_eq!(
+            super::live(&with_dynamic),
+            BTreeMap::from([("log.retention.ms".to_owned(), "5".to_owned())])
+        );
 
-        let fixed = of(|s| s["config"]["num.partitions"] = json!(5));
-        assert!(file(&fixed, 0).contains("num.partitions=5\n"));
-        assert_ne!(fixed.nodes[0].request, before.nodes[0].request);
+        let with_static = of(|s| s["config"]["num.partitions"] = json!(5));
+        assert!(file(&with_static, 0).contains("num.partitions=5\n"));
+        assert_ne!(with_static.nodes[0].request, before.nodes[0].request);
     }
 
     #[test]
-    fn a_default_that_follows_from_the_number_of_brokers_stays_in_the_file() {
-        let asked = of(|s| s["config"]["min.insync.replicas"] = json!(1));
-        assert_eq!(file(&asked, 0), file(&of(|_| {}), 0));
+    fn replication_defaults_stay_in_the_file_when_overridden_dynamically() {
+        let overridden = of(|s| s["config"]["min.insync.replicas"] = json!(1));
+        assert_eq!(file(&overridden, 0), file(&of(|_| {}), 0));
     }
 
     #[test]
-    fn a_node_has_its_own_over_the_pool_s_over_that_of_all() {
+    fn node_config_overrides_pool_config_which_overrides_cluster_config() {
         let cluster = of(|s| {
             s["nodePools"][0]["replicas"] = json!(3);
             s["config"] = json!({"num.partitions": 1, "log.retention.ms": 1});
@@ -174,15 +178,15 @@ mod tests {
 
         let partitions = |node| fixed(&cluster, &cluster.nodes[node])["num.partitions"].to_owned();
         assert_eq!([0, 1, 2].map(partitions), ["2", "3", "2"]);
-        assert_ne!(cluster.nodes[0].request, cluster.nodes[1].request, "node 1 alone restarts for it");
+        assert_ne!(cluster.nodes[0].request, cluster.nodes[1].request, "only node 1 restarts");
         assert_eq!(cluster.nodes[0].request, cluster.nodes[2].request);
 
-        let own = |node| live_of(&cluster.nodes[node]);
+        let dynamic = |node| live_of(&cluster.nodes[node]);
         let pairs = |pairs: &[(&str, &str)]| -> BTreeMap<_, _> {
             pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
         };
-        assert_eq!(own(0), pairs(&[("log.retention.ms", "2")]));
-        assert_eq!(own(1), pairs(&[("log.retention.ms", "2"), ("log.roll.ms", "9")]));
+        assert_eq!(dynamic(0), pairs(&[("log.retention.ms", "2")]));
+        assert_eq!(dynamic(1), pairs(&[("log.retention.ms", "2"), ("log.roll.ms", "9")]));
         assert_eq!(live(&cluster).into_keys().collect::<Vec<_>>(), ["log.retention.ms"]);
 
         assert_eq!(field(&cluster.nodes[1], "num.partitions"), "spec.nodeConfig[1].config[num.partitions]");
@@ -191,12 +195,12 @@ mod tests {
     }
 
     #[test]
-    fn live_keys_are_judged_with_the_rest() {
-        let judged = |change: fn(&mut Value)| configuration::judge(&of(change)).map_err(|e| e.to_string());
-        let said = judged(|s| s["config"] = json!({"min.insync.replicas": 0})).unwrap_err();
-        assert!(said.starts_with("spec.config[min.insync.replicas]: \"0\" is not valid"), "{said}");
+    fn dynamic_properties_are_validated_too() {
+        let check = |change: fn(&mut Value)| configuration::judge(&of(change)).map_err(|e| e.to_string());
+        let error = check(|s| s["config"] = json!({"min.insync.replicas": 0})).unwrap_err();
+        assert!(error.starts_with("spec.config[min.insync.replicas]: \"0\" is not valid"), "{error}");
 
-        let said = judged(|s| s["nodeConfig"] = json!([{"node": 0, "config": {"log.retention.ms": "soon"}}]));
-        assert!(said.unwrap_err().starts_with("spec.nodeConfig[0].config[log.retention.ms]: \"soon\""));
+        let error = check(|s| s["nodeConfig"] = json!([{"node": 0, "config": {"log.retention.ms": "soon"}}]));
+        assert!(error.unwrap_err().starts_with("spec.nodeConfig[0].config[log.retention.ms]: \"soon\""));
     }
 }

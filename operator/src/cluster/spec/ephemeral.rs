@@ -25,18 +25,18 @@ use std::borrow::Cow;
 impl ValidatedCluster {
     /// Whether the metadata log is on ephemeral storage. All other data then is too.
     pub fn has_ephemeral_quorum(&self) -> bool {
-        self.controllers().any(|it| it.ephemeral.is_some())
+        self.controllers().any(|node| node.ephemeral.is_some())
     }
 
     /// Whether the partitions are on ephemeral storage.
     pub fn has_ephemeral_brokers(&self) -> bool {
-        self.brokers().any(|it| it.ephemeral.is_some())
+        self.brokers().any(|node| node.ephemeral.is_some())
     }
 }
 
 /// Rejects combinations in which ephemeral storage would endanger data that is meant to last.
 pub(super) fn check(cluster: &KafkaCluster, observed: &Observed) -> Result<(), Invalid> {
-    if let Some(pool) = cluster.spec.node_pools.iter().find(|it| it.storage.is_ephemeral()) {
+    if let Some(pool) = cluster.spec.node_pools.iter().find(|pool| pool.storage.is_ephemeral()) {
         check_pools(&cluster.spec)?;
         check_features(&cluster.spec, pool)?;
         check_claims(cluster, observed, pool)?;
@@ -49,13 +49,13 @@ fn invalid(pool: &str, field: &str, reason: String) -> Result<(), Invalid> {
 }
 
 fn has_ephemeral(spec: &KafkaClusterSpec, role: Role) -> bool {
-    spec.node_pools.iter().any(|it| it.storage.is_ephemeral() && it.roles.contains(&role))
+    spec.node_pools.iter().any(|pool| pool.storage.is_ephemeral() && pool.roles.contains(&role))
 }
 
 fn check_pools(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
     for pool in &spec.node_pools {
-        let size = source(pool).and_then(|it| it.size_limit);
-        if size.is_some_and(|it| quantity::bytes(&it).is_none_or(|bytes| bytes == 0)) {
+        let size = source(pool).and_then(|empty_dir| empty_dir.size_limit);
+        if size.is_some_and(|size| quantity::bytes(&size).is_none_or(|bytes| bytes == 0)) {
             return invalid(&pool.name, "size", "must be a size greater than zero, such as 2Gi".to_owned());
         }
 
@@ -93,8 +93,9 @@ fn check_features(spec: &KafkaClusterSpec, pool: &NodePool) -> Result<(), Invali
 
 /// Admission cannot see the PVCs that an earlier cluster or a removed pool has left.
 fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) -> Result<(), Invalid> {
-    let is_persistent =
-        |name: &str| cluster.spec.node_pools.iter().any(|it| it.name == name && !it.storage.is_ephemeral());
+    let is_persistent = |name: &str| {
+        cluster.spec.node_pools.iter().any(|pool| pool.name == name && !pool.storage.is_ephemeral())
+    };
     for claim in &observed.claims {
         let owner = names::claimed(&cluster.name_any(), &names::standard_name(claim));
         if !owner.is_some_and(|(_, name, _)| is_persistent(&name)) {
@@ -112,7 +113,7 @@ fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) ->
 
 /// A pool can be replaced by another in two edits, of which the operator has rejected the first.
 fn check_running_nodes(cluster: &KafkaCluster, observed: &Observed) -> Result<(), Invalid> {
-    for set in observed.stateful_sets.iter().filter(|it| pod::starts(it, names::EPHEMERAL)) {
+    for set in observed.stateful_sets.iter().filter(|set| pod::starts(set, names::EPHEMERAL)) {
         let role = if pod::starts(set, names::CONTROLLER) { Role::Controller } else { Role::Broker };
         if !has_ephemeral(&cluster.spec, role) {
             let pool = set.labels().get(names::POOL).map_or("", String::as_str);
@@ -131,7 +132,7 @@ fn check_running_nodes(cluster: &KafkaCluster, observed: &Observed) -> Result<()
 /// The StatefulSets that record node IDs. An ephemeral node has no PVC, so its deleted set counts too.
 pub(super) fn known_sets(observed: &Observed) -> Cow<'_, [StatefulSet]> {
     let mut sets = Cow::from(&observed.stateful_sets);
-    for set in observed.lost_sets.iter().filter(|it| pod::starts(it, names::EPHEMERAL)) {
+    for set in observed.lost_sets.iter().filter(|set| pod::starts(set, names::EPHEMERAL)) {
         sets.to_mut().push(set.clone());
     }
     sets
@@ -139,11 +140,11 @@ pub(super) fn known_sets(observed: &Observed) -> Cow<'_, [StatefulSet]> {
 
 /// The ID that the pods of an ephemeral quorum were formatted with. The status can still have an older one.
 pub(super) fn cluster_id(nodes: &[Node], observed: &Observed) -> Option<ClusterId> {
-    if nodes.iter().any(|it| it.ephemeral.is_none()) {
+    if nodes.iter().any(|node| node.ephemeral.is_none()) {
         return None;
     }
     let mut pods = observed.pods.iter().filter(|it| pod::may_hold_data(it));
-    pods.find_map(|it| it.annotations().get(names::CLUSTER_ID)?.parse().ok())
+    pods.find_map(|pod| pod.annotations().get(names::CLUSTER_ID)?.parse().ok())
 }
 
 pub(super) fn source(pool: &NodePool) -> Option<EmptyDirVolumeSource> {
@@ -195,7 +196,7 @@ mod tests {
         let after = volumes_there(&cluster);
         let volume = serde_json::json!(after.pods[0])["spec"]["volumes"][0].clone();
         assert_eq!(volume, serde_json::json!({"name": "data-0", "emptyDir": {"sizeLimit": "2Gi"}}));
-        let request = |it: &Observed| it.stateful_sets[0].annotations()[names::REQUEST].clone();
+        let request = |observed: &Observed| observed.stateful_sets[0].annotations()[names::REQUEST].clone();
         assert!(after.claims.is_empty() && request(&before) != request(&after));
     }
 }

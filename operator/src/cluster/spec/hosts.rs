@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 /// The first name that is no DNS name, or that a proxy could not tell from another.
 pub fn check(listeners: &[Listener], nodes: &[Node]) -> Result<(), Invalid> {
     let mut used = BTreeMap::new();
-    for (listener, hosts) in listeners.iter().filter_map(|it| Some((it, it.hosts.as_ref()?))) {
+    for (listener, hosts) in
+        listeners.iter().filter_map(|listener| Some((listener, listener.hosts.as_ref()?)))
+    {
         let field = |part: &str| format!("spec.listeners[{}].{part}", listener.name);
         let mut all = vec![(field("hosts.bootstrap"), hosts.bootstrap.clone(), hosts.port)];
-        for node in nodes.iter().filter(|it| it.is_broker()) {
+        for node in nodes.iter().filter(|node| node.is_broker()) {
             let own = listener.advertised_by(node.id);
-            let port = own.and_then(|it| it.port).unwrap_or(hosts.port);
-            match own.and_then(|it| it.host.clone()) {
+            let port = own.and_then(|advertised| advertised.port).unwrap_or(hosts.port);
+            match own.and_then(|advertised| advertised.host.clone()) {
                 // The user's own proxy may route by port.
                 Some(_) if listener.type_ != ListenerType::Gateway => {}
                 Some(host) => all.push((field(&format!("advertised[{}].host", node.id)), host, port)),
@@ -39,9 +41,10 @@ fn is_dns_name(host: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
             && label.trim_matches('-') == label
-            && label.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == b'-')
+            && label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
     };
-    let is_numeric = host.rsplit('.').next().is_some_and(|it| it.bytes().all(|it| it.is_ascii_digit()));
+    let is_numeric =
+        host.rsplit('.').next().is_some_and(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
     host.len() <= 253 && host.split('.').all(is_label) && !is_numeric
 }
 
@@ -64,8 +67,10 @@ mod tests {
                 spec["listeners"][1]["hosts"] = json!({"bootstrap": bootstrap, "broker": broker});
             });
 
-            let found =
-                validated(&resource, &Default::default()).err().map(|it| it.to_string()).unwrap_or_default();
+            let found = validated(&resource, &Default::default())
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default();
             assert!(found.contains(problem) && found.is_empty() == problem.is_empty(), "{broker}: {found}");
         }
     }

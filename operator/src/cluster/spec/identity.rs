@@ -156,11 +156,11 @@ pub fn assign(
     cluster: &KafkaCluster,
     claims: &[PersistentVolumeClaim],
     sets: &[StatefulSet],
-    mut fresh: impl FnMut() -> Uuid,
+    mut new_uuid: impl FnMut() -> Uuid,
 ) -> Result<Identity, IdentityError> {
     let read = |claim| read(&cluster.name_any(), claim);
     let recorded = claims.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-    let cluster_id = cluster_id(cluster, &recorded, &mut fresh)?;
+    let cluster_id = cluster_id(cluster, &recorded, &mut new_uuid)?;
 
     let known: BTreeSet<(String, NodeId)> = recorded
         .iter()
@@ -169,18 +169,18 @@ pub fn assign(
         .collect();
     let mut taken: BTreeSet<NodeId> = known.iter().map(|(_, node)| *node).collect();
     taken.extend(cluster.spec.node_pools.iter().flat_map(|pool| &pool.leaving).map(|id| NodeId(*id)));
-    let serving: BTreeSet<NodeId> = sets.iter().filter_map(pool_and_id).map(|(_, node)| node).collect();
-    let asked = cluster.status.as_ref().map(|s| s.node_ids.as_slice()).unwrap_or_default();
+    let deployed: BTreeSet<NodeId> = sets.iter().filter_map(pool_and_id).map(|(_, node)| node).collect();
+    let previous = cluster.status.as_ref().map(|s| s.node_ids.as_slice()).unwrap_or_default();
 
     let mut nodes = BTreeMap::new();
     for pool in &cluster.spec.node_pools {
-        let own = known.iter().filter(|(name, _)| *name == pool.name).map(|(_, node)| *node);
-        let mut own: Vec<NodeId> = own.filter(|node| !pool.leaving.contains(&node.0)).collect();
+        let candidates = known.iter().filter(|(name, _)| *name == pool.name).map(|(_, node)| *node);
+        let mut candidates: Vec<NodeId> = candidates.filter(|node| !pool.leaving.contains(&node.0)).collect();
         // Current nodes sort first, so that a removed node returns only on a scale-up.
-        own.sort_by_key(|node| (!asked.contains(&node.0), !serving.contains(node), *node));
+        candidates.sort_by_key(|node| (!previous.contains(&node.0), !deployed.contains(node), *node));
 
         for index in 0..usize::try_from(pool.replicas).unwrap_or(0) {
-            let node = own.get(index).copied().unwrap_or_else(|| lowest_free(&mut taken));
+            let node = candidates.get(index).copied().unwrap_or_else(|| lowest_free(&mut taken));
             let mut directories: BTreeMap<i32, Directory> = recorded
                 .iter()
                 .filter(|r| r.node == node && r.directory.removal.holds_data())
@@ -188,7 +188,7 @@ pub fn assign(
                 .collect();
             for volume in &pool.storage.volumes {
                 let known = recorded.iter().find(|r| r.node == node && r.volume == volume.id);
-                let directory = || known.map_or_else(|| Directory::new(fresh()), |r| r.directory);
+                let directory = || known.map_or_else(|| Directory::new(new_uuid()), |r| r.directory);
                 directories.entry(volume.id).or_insert_with(directory);
             }
             nodes.insert(node, NodeIdentity { pool: pool.name.clone(), directories });
@@ -214,8 +214,8 @@ impl Identity {
             let id = pod.labels().get(names::NODE).and_then(|v| v.parse().ok()).map(NodeId);
             let Some(node) = id.and_then(|id| self.nodes.get_mut(&id)) else { continue };
             let formats = pod.annotations().get(names::FORMATS).map(String::as_str).unwrap_or_default();
-            let is_meant = |d: &&mut Directory| formats.split(',').any(|id| id == d.id.to_string());
-            node.directories.values_mut().filter(is_meant).for_each(|d| d.formatted = true);
+            let is_listed = |d: &&mut Directory| formats.split(',').any(|id| id == d.id.to_string());
+            node.directories.values_mut().filter(is_listed).for_each(|d| d.formatted = true);
         }
     }
 }
@@ -232,8 +232,8 @@ fn first_voters(
     let is_controller = |name: &str| pool(name).is_some_and(|p| p.roles.contains(&Role::Controller));
     let metadata_volume = |name: &str| pool(name)?.storage.volumes.first().map(|v| v.id);
 
-    let is_settled = !recorded.is_empty() && (has_sets || recorded.iter().any(|r| r.directory.formatted));
-    if !is_settled {
+    let is_final = !recorded.is_empty() && (has_sets || recorded.iter().any(|r| r.directory.formatted));
+    if !is_final {
         let voter = |(id, node): (&NodeId, &NodeIdentity)| {
             let directory = node.directories.get(&metadata_volume(&node.pool)?)?.id;
             Some(FirstVoter { id: *id, pool: node.pool.clone(), directory })
@@ -241,10 +241,10 @@ fn first_voters(
         return nodes.iter().filter(|(_, node)| is_controller(&node.pool)).filter_map(voter).collect();
     }
 
-    let of_the_first = recorded.iter().filter(|r| r.first_voter);
+    let marked = recorded.iter().filter(|r| r.first_voter);
     let lowest = |r: &Recorded| recorded.iter().filter(|o| o.node == r.node).map(|o| o.volume).min();
     let has_metadata = |r: &&Recorded| metadata_volume(&r.pool).or_else(|| lowest(r)) == Some(r.volume);
-    let voters = of_the_first.filter(has_metadata);
+    let voters = marked.filter(has_metadata);
     let voters =
         voters.map(|r| (r.node, FirstVoter { id: r.node, pool: r.pool.clone(), directory: r.directory.id }));
     voters.collect::<BTreeMap<_, _>>().into_values().collect()
@@ -264,10 +264,12 @@ pub fn has_formatted(pod: &Pod) -> bool {
 fn cluster_id(
     cluster: &KafkaCluster,
     recorded: &[Recorded],
-    fresh: &mut impl FnMut() -> Uuid,
+    new_uuid: &mut impl FnMut() -> Uuid,
 ) -> Result<ClusterId, IdentityError> {
-    let told = cluster.status.as_ref().and_then(|s| s.cluster_id.as_ref()).and_then(|id| id.parse().ok());
-    let expected = told.or_else(|| recorded.first().map(|r| r.cluster_id)).unwrap_or_else(|| fresh().into());
+    let from_status =
+        cluster.status.as_ref().and_then(|s| s.cluster_id.as_ref()).and_then(|id| id.parse().ok());
+    let expected =
+        from_status.or_else(|| recorded.first().map(|r| r.cluster_id)).unwrap_or_else(|| new_uuid().into());
 
     match recorded.iter().find(|r| r.cluster_id != expected) {
         None => Ok(expected),
@@ -289,7 +291,7 @@ fn lowest_free(taken: &mut BTreeSet<NodeId>) -> NodeId {
 fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<Recorded, IdentityError> {
     let unreadable = |key| IdentityError::Unreadable { claim: claim.name_any(), key };
     let text = |key| claim.annotations().get(key).map_or("", String::as_str);
-    let says = |key: &str| claim.annotations().get(key).is_some_and(|v| v == "true");
+    let is_true = |key: &str| claim.annotations().get(key).is_some_and(|v| v == "true");
     let (volume, pool, node) =
         names::claimed(cluster, &names::standard_name(claim)).ok_or_else(|| unreadable(names::VOLUME))?;
 
@@ -301,10 +303,10 @@ fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<Recorded, Identi
         cluster_id: text(names::CLUSTER_ID).parse().map_err(|()| unreadable(names::CLUSTER_ID))?,
         directory: Directory {
             id: text(names::DIRECTORY_ID).parse().map_err(|_| unreadable(names::DIRECTORY_ID))?,
-            formatted: says(names::FORMATTED),
+            formatted: is_true(names::FORMATTED),
             removal: Removal::of(claim),
         },
-        first_voter: says(names::FIRST_VOTER),
+        first_voter: is_true(names::FIRST_VOTER),
     })
 }
 
@@ -325,12 +327,12 @@ mod tests {
     fn stay(replicas: i32, leaving: &[i32], before: &[i32], sets: &[i32], claims: &[i32]) -> Vec<i32> {
         let all =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(6)), &Default::default()).unwrap();
-        let made = crate::cluster::build::foundation(&all, &Observed::default()).claims;
-        let has = |of: &[i32], id: Option<(String, NodeId)>| id.is_some_and(|(_, id)| of.contains(&id.0));
-        let claims: Vec<_> = made.into_iter().filter(|claim| has(claims, pool_and_id(claim))).collect();
+        let objects = crate::cluster::build::foundation(&all, &Observed::default()).claims;
+        let has = |ids: &[i32], id: Option<(String, NodeId)>| id.is_some_and(|(_, id)| ids.contains(&id.0));
+        let claims: Vec<_> = objects.into_iter().filter(|claim| has(claims, pool_and_id(claim))).collect();
         let workload = crate::cluster::build::workload(&all, &Default::default(), &Default::default());
-        let made = workload.nodes.into_iter().map(|node| node.stateful_set);
-        let sets: Vec<_> = made.filter(|set| has(sets, pool_and_id(set))).collect();
+        let objects = workload.nodes.into_iter().map(|node| node.stateful_set);
+        let sets: Vec<_> = objects.filter(|set| has(sets, pool_and_id(set))).collect();
 
         let mut resource = cluster(|s| {
             s["nodePools"][0]["replicas"] = json!(replicas);
@@ -342,34 +344,34 @@ mod tests {
     }
 
     #[test]
-    fn fewer_take_the_highest_away_unless_others_are_named() {
+    fn scale_down_removes_the_highest_ids_unless_others_are_listed() {
         let three = [0, 1, 2];
         assert_eq!(stay(2, &[], &three, &three, &three), [0, 1]);
         assert_eq!(stay(2, &[0], &three, &three, &three), [1, 2]);
-        assert_eq!(stay(3, &[1], &three, &three, &three), [0, 2, 3], "another one takes its place");
-        assert_eq!(stay(3, &[1, 3], &three, &three, &three), [0, 2, 4], "3 is not to come back either");
+        assert_eq!(stay(3, &[1], &three, &three, &three), [0, 2, 3], "a new node replaces it");
+        assert_eq!(stay(3, &[1, 3], &three, &three, &three), [0, 2, 4], "3 is excluded too");
     }
 
     #[test]
-    fn who_has_left_comes_back_only_where_one_more_is_asked_for() {
+    fn a_removed_node_returns_only_on_scale_up() {
         let claims = [0, 1, 2, 3];
         assert_eq!(
             stay(3, &[], &[0, 2, 3], &[0, 2, 3], &claims),
             [0, 2, 3],
-            "the name is taken out of leaving"
+            "the ID was removed from leaving"
         );
         assert_eq!(
             stay(3, &[], &[0, 2, 3], &[0, 2], &claims),
             [0, 2, 3],
-            "whose set was deleted is made again"
+            "a node whose StatefulSet was deleted is recreated"
         );
         assert_eq!(stay(3, &[], &[], &[0, 2, 3], &claims), [0, 2, 3], "without a status");
         assert_eq!(stay(4, &[], &[0, 2, 3], &[0, 2, 3], &claims), [0, 1, 2, 3]);
-        assert_eq!(stay(2, &[], &[], &[], &[4, 5]), [4, 5], "a new cluster takes up kept claims");
+        assert_eq!(stay(2, &[], &[], &[], &[4, 5]), [4, 5], "a new cluster adopts retained PVCs");
     }
 
     #[test]
-    fn a_node_that_still_leaves_stays_when_one_more_is_asked_for() {
+    fn scale_up_keeps_a_node_that_is_still_being_removed() {
         assert_eq!(stay(3, &[], &[1, 2], &[0, 1, 2], &[0, 1, 2, 3]), [0, 1, 2]);
     }
 }

@@ -59,8 +59,8 @@ fn adopt_safeguards(last: &mut KafkaClusterSpec, rejected: &KafkaClusterSpec) {
     }
 
     for pool in &mut last.node_pools {
-        let same = rejected.node_pools.iter().find(|it| it.name == pool.name);
-        if same.is_some_and(|it| it.storage.deletion_policy == DeletionPolicy::Retain) {
+        let same = rejected.node_pools.iter().find(|other| other.name == pool.name);
+        if same.is_some_and(|other| other.storage.deletion_policy == DeletionPolicy::Retain) {
             pool.storage.deletion_policy = DeletionPolicy::Retain;
         }
     }

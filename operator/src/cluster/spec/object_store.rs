@@ -97,7 +97,11 @@ impl AppliedStore {
 
     /// The store's own prefix, which all its clusters share. It is empty or ends with a slash.
     pub fn base_prefix(&self) -> String {
-        self.spec.prefix.as_ref().map(|it| format!("{}/", it.trim_end_matches('/'))).unwrap_or_default()
+        self.spec
+            .prefix
+            .as_ref()
+            .map(|prefix| format!("{}/", prefix.trim_end_matches('/')))
+            .unwrap_or_default()
     }
 
     /// The bucket as a URL.
@@ -111,7 +115,7 @@ impl AppliedStore {
     }
 
     fn url(&self, prefix: &str) -> String {
-        let server = self.endpoint().map(|it| format!(" at {}", it.trim_end_matches('/')));
+        let server = self.endpoint().map(|endpoint| format!(" at {}", endpoint.trim_end_matches('/')));
         format!("{}/{prefix}{}", self.bucket(), server.unwrap_or_default())
     }
 
@@ -131,7 +135,7 @@ impl AppliedStore {
         }
         let ca_file = format!("/etc/{}/{}", purpose.ca_volume(), names::AUTHORITIES_FILE);
         settings.push(("ca.file", self.ca_certificates.as_ref().map(|_| ca_file.as_str())));
-        settings.push(("proxy.url", self.spec.proxy.as_ref().map(|it| it.url.as_str())));
+        settings.push(("proxy.url", self.spec.proxy.as_ref().map(|proxy| proxy.url.as_str())));
 
         let mut files = mounted_files(self.secret_keys(), &purpose.volume());
         if self.proxy_secret().is_some() {
@@ -179,7 +183,7 @@ impl AppliedStore {
     /// The first problem.
     pub fn check(&self) -> Result<(), &'static str> {
         let KafkaObjectStoreSpec { s3, gcs, azure, credentials, .. } = &self.spec;
-        if [s3.is_some(), gcs.is_some(), azure.is_some()].into_iter().filter(|it| *it).count() != 1 {
+        if [s3.is_some(), gcs.is_some(), azure.is_some()].into_iter().filter(|is_set| *is_set).count() != 1 {
             return Err("set exactly one of spec.s3, spec.gcs and spec.azure");
         }
         if credentials.secret.is_some() == credentials.workload_identity.is_some() {
@@ -188,17 +192,22 @@ impl AppliedStore {
         if !self.endpoint().is_none_or(has_valid_address) {
             return Err("the endpoint must be an http:// or https:// URL with a valid host and port");
         }
-        if self.ca_secret().is_some() && self.endpoint().is_some_and(|it| !it.starts_with("https://")) {
+        if self.ca_secret().is_some()
+            && self.endpoint().is_some_and(|endpoint| !endpoint.starts_with("https://"))
+        {
             return Err("caSecret requires an https:// endpoint");
         }
-        if self.spec.proxy.as_ref().is_some_and(|it| !has_valid_address(&it.url)) {
+        if self.spec.proxy.as_ref().is_some_and(|proxy| !has_valid_address(&proxy.url)) {
             return Err("spec.proxy.url must have a valid host and port");
         }
-        if self.encryption().is_some_and(|it| it.algorithm == "AES256" && it.kms_key_id.is_some()) {
+        if self
+            .encryption()
+            .is_some_and(|encryption| encryption.algorithm == "AES256" && encryption.kms_key_id.is_some())
+        {
             return Err("spec.s3.encryption.kmsKeyId requires the algorithm aws:kms or aws:kms:dsse");
         }
 
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._=/:[]".contains(it);
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._=/:[]".contains(c);
         if !self.properties(Uuid::default().into()).iter().all(|(_, value)| value.chars().all(is_plain)) {
             return Err("names and prefixes can contain only letters, digits, '-', '.', '_', '=' and '/'");
         }
@@ -224,10 +233,16 @@ impl AppliedStore {
                 ("s3.bucket.name", Some(&s3.bucket)),
                 ("s3.region", s3.region.as_deref()),
                 ("s3.endpoint.url", s3.endpoint.as_deref()),
-                ("s3.path.style.access.enabled", s3.path_style.map(|it| if it { "true" } else { "false" })),
+                (
+                    "s3.path.style.access.enabled",
+                    s3.path_style.map(|enabled| if enabled { "true" } else { "false" }),
+                ),
                 ("s3.storage.class", s3.storage_class.as_deref()),
-                ("s3.sse.algorithm", self.encryption().map(|it| it.algorithm.as_str())),
-                ("s3.sse.kms.key.id", self.encryption().and_then(|it| it.kms_key_id.as_deref())),
+                ("s3.sse.algorithm", self.encryption().map(|encryption| encryption.algorithm.as_str())),
+                (
+                    "s3.sse.kms.key.id",
+                    self.encryption().and_then(|encryption| encryption.kms_key_id.as_deref()),
+                ),
             ],
             (_, Some(gcs), _) => vec![
                 ("backend.class", Some("gcs")),
@@ -251,7 +266,7 @@ fn mounted_files(keys: &[(&'static str, &str)], volume: &str) -> Vec<(&'static s
 
 /// Whether `url` is an `https://` URL that brokers accept.
 pub(super) fn is_https_url(url: &str) -> bool {
-    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._/:[]".contains(it);
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._/:[]".contains(c);
     url.starts_with("https://") && has_valid_address(url) && url.chars().all(is_plain)
 }
 
@@ -261,7 +276,7 @@ fn has_valid_address(url: &str) -> bool {
     let (host, port) =
         address.rsplit_once(':').filter(|_| !address.ends_with(']')).unwrap_or((address, "80"));
 
-    let is_host = match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+    let is_host = match host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')) {
         Some(ip) => ip.parse::<Ipv6Addr>().is_ok(),
         None => !host.is_empty() && !host.contains([':', '[', ']']),
     };

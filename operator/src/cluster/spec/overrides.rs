@@ -20,9 +20,9 @@ pub fn parse(pool: &NodePool) -> Result<(Option<PodTemplateSpec>, Option<Value>)
     default_container_name(&mut value);
     text_quantities(&mut value);
 
-    let (template, understood) = read::<PodTemplateSpec>(&field, &value)?;
+    let (template, recognized) = read::<PodTemplateSpec>(&field, &value)?;
     leaves_ours(&field, &template)?;
-    Ok((Some(template), unknown_fields::unknown(&value, &understood)))
+    Ok((Some(template), unknown_fields::unknown(&value, &recognized)))
 }
 
 /// Rejects overrides of the labels, annotations and variables that the operator relies on.
@@ -47,20 +47,24 @@ fn leaves_ours(field: &str, template: &PodTemplateSpec) -> Result<(), Invalid> {
 ///
 /// # Errors
 /// A field is invalid or unknown.
-pub fn strict<T: DeserializeOwned + Serialize>(field: &str, value: &Value, what: &str) -> Result<T, Invalid> {
-    let (read, understood) = read(field, value)?;
-    match lost(value, &understood) {
-        Some(path) => Err(refuse(format!("{field}{path}"), format!("is not a field of {what}"))),
-        None => Ok(read),
+pub fn strict<T: DeserializeOwned + Serialize>(
+    field: &str,
+    value: &Value,
+    type_name: &str,
+) -> Result<T, Invalid> {
+    let (parsed, recognized) = read(field, value)?;
+    match lost(value, &recognized) {
+        Some(path) => Err(refuse(format!("{field}{path}"), format!("is not a field of {type_name}"))),
+        None => Ok(parsed),
     }
 }
 
 /// Deserializes `value`, and serializes the result again to show which fields were recognized.
 fn read<T: DeserializeOwned + Serialize>(field: &str, value: &Value) -> Result<(T, Value), Invalid> {
-    let wrong = |e: serde_json::Error| refuse(field.to_owned(), e.to_string());
-    let read: T = serde_json::from_value(value.clone()).map_err(wrong)?;
-    let understood = serde_json::to_value(&read).map_err(wrong)?;
-    Ok((read, understood))
+    let invalid = |e: serde_json::Error| refuse(field.to_owned(), e.to_string());
+    let parsed: T = serde_json::from_value(value.clone()).map_err(invalid)?;
+    let recognized = serde_json::to_value(&parsed).map_err(invalid)?;
+    Ok((parsed, recognized))
 }
 
 /// Accepts `cpu: 2` as well as `cpu: "2"`, as Kubernetes does.
@@ -87,20 +91,20 @@ fn default_container_name(template: &mut Value) {
 }
 
 /// The first path in `input` that is missing from `recognized`.
-fn lost(given: &Value, understood: &Value) -> Option<String> {
+fn lost(input: &Value, recognized: &Value) -> Option<String> {
     use Value::{Array, Null, Object};
-    match (given, understood) {
-        (Object(given), Object(understood)) => {
-            given.iter().filter(|(_, v)| **v != Null).find_map(|(key, value)| {
-                let inner = match understood.get(key) {
+    match (input, recognized) {
+        (Object(input), Object(recognized)) => {
+            input.iter().filter(|(_, v)| **v != Null).find_map(|(key, value)| {
+                let inner = match recognized.get(key) {
                     None => String::new(),
                     Some(other) => lost(value, other)?,
                 };
                 Some(format!(".{key}{inner}"))
             })
         }
-        (Array(given), Array(understood)) => {
-            given.iter().zip(understood).enumerate().find_map(|(index, (value, other))| {
+        (Array(input), Array(recognized)) => {
+            input.iter().zip(recognized).enumerate().find_map(|(index, (value, other))| {
                 lost(value, other).map(|inner| format!("[{index}]{inner}"))
             })
         }

@@ -15,27 +15,27 @@ pub const AUTHORIZATION: &str = "authorization";
 pub const NODES: &str = "nodes";
 
 /// The name of the setting that makes a listener require TLS or authentication.
-pub fn name(listener: &str, against: Lack) -> String {
-    let what = if against == Lack::Tls { "tls" } else { "authentication" };
-    format!("{}.{what}", listener.to_lowercase())
+pub fn name(listener: &str, kind: Lack) -> String {
+    let suffix = if kind == Lack::Tls { "tls" } else { "authentication" };
+    format!("{}.{suffix}", listener.to_lowercase())
 }
 
 /// The desired stage of each security setting.
-pub fn of(cluster: &KafkaCluster, closes_nodes: bool) -> BTreeMap<String, Stage> {
+pub fn of(cluster: &KafkaCluster, requires_inter_node_tls: bool) -> BTreeMap<String, Stage> {
     let spec = &cluster.spec;
-    let target = spec.security.as_ref().and_then(|it| it.target);
+    let target = spec.security.as_ref().and_then(|security| security.target);
     let before = before(cluster);
 
-    let of_listeners = spec.listeners.iter().flat_map(|it| {
+    let of_listeners = spec.listeners.iter().flat_map(|listener| {
         [
-            (name(&it.name, Lack::Tls), it.tls),
-            (name(&it.name, Lack::Authentication), it.authentication.is_some()),
+            (name(&listener.name, Lack::Tls), listener.tls),
+            (name(&listener.name, Lack::Authentication), listener.authentication.is_some()),
         ]
     });
-    let asked = of_listeners.chain([(AUTHORIZATION.to_owned(), spec.authorization.is_some())]);
+    let settings = of_listeners.chain([(AUTHORIZATION.to_owned(), spec.authorization.is_some())]);
 
-    let staged = asked.map(|(name, is_asked)| {
-        let stage = match (is_asked, target, before.get(&name)) {
+    let staged = settings.map(|(name, is_enabled)| {
+        let stage = match (is_enabled, target, before.get(&name)) {
             (false, ..) => Stage::Absent,
             (_, Some(Target::Open), _) | (_, Some(_), Some(Stage::Absent | Stage::Trial)) => Stage::Trial,
             // Includes settings without a previous stage, because a new cluster or listener has no clients to
@@ -44,20 +44,26 @@ pub fn of(cluster: &KafkaCluster, closes_nodes: bool) -> BTreeMap<String, Stage>
         };
         (name, stage)
     });
-    staged.chain([(NODES.to_owned(), if closes_nodes { Stage::Enforced } else { Stage::Absent })]).collect()
+    staged
+        .chain([(NODES.to_owned(), if requires_inter_node_tls { Stage::Enforced } else { Stage::Absent })])
+        .collect()
 }
 
 /// The stages that the previous reconciliation recorded in the status.
 pub fn before(cluster: &KafkaCluster) -> BTreeMap<String, Stage> {
     let Some(status) = &cluster.status else { return BTreeMap::new() };
-    status.security.as_ref().map_or_else(|| of_open_release(status), |it| it.protections.clone())
+    status.security.as_ref().map_or_else(|| of_open_release(status), |security| security.protections.clone())
 }
 
 /// A status without security protocols is from a release that had no security settings.
 fn of_open_release(status: &KafkaClusterStatus) -> BTreeMap<String, Stage> {
-    let open = status.listeners.iter().filter(|it| it.security_protocol.is_none());
-    let names = open.flat_map(|it| {
-        [name(&it.name, Lack::Tls), name(&it.name, Lack::Authentication), AUTHORIZATION.to_owned()]
+    let unsecured = status.listeners.iter().filter(|listener| listener.security_protocol.is_none());
+    let names = unsecured.flat_map(|listener| {
+        [
+            name(&listener.name, Lack::Tls),
+            name(&listener.name, Lack::Authentication),
+            AUTHORIZATION.to_owned(),
+        ]
     });
     names.map(|name| (name, Stage::Absent)).collect()
 }
@@ -81,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_one_listener_never_opens_another() {
+    fn securing_one_listener_never_relaxes_another() {
         let half =
             || json!({"security": {"protections": {"internal.tls": "Absent", "external.tls": "Enforced"}}});
         assert_eq!(stages(Some("closed"), half()), [Trial, Enforced, Absent]);
@@ -91,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_past_begins_closed() {
+    fn new_clusters_and_listeners_start_enforced() {
         assert_eq!(stages(Some("closed"), Value::Null), [Enforced, Enforced, Absent]);
         let earlier = json!({"listeners": [{"name": "internal", "type": "internal"}]});
         assert_eq!(stages(Some("closed"), earlier), [Trial, Enforced, Absent]);

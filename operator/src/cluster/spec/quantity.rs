@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_kubernetes_writes() {
+    fn parses_kubernetes_quantities() {
         let cases = [
             ("0", Some(0)),
             ("1", Some(1)),

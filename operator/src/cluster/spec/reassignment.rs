@@ -72,7 +72,7 @@ impl BalanceSettings {
 
     /// Internal topics stay in place too, because a new leader must load a coordinator's state.
     pub fn excludes(&self, topic: &str) -> bool {
-        topic.starts_with("__") || self.excluded.iter().any(|it| it.is_match(topic))
+        topic.starts_with("__") || self.excluded.iter().any(|pattern| pattern.is_match(topic))
     }
 }
 
@@ -82,17 +82,17 @@ impl Reassignment {
     /// # Errors
     /// The balancing settings are invalid.
     pub fn of(cluster: &KafkaCluster) -> Result<Self, Invalid> {
-        let wish = &cluster.spec.reassignment;
-        let throttle = quantity::bytes(&Quantity(wish.throttle.clone()));
-        let mut given = Self {
-            rebalance: wish.rebalance,
+        let spec = &cluster.spec.reassignment;
+        let throttle = quantity::bytes(&Quantity(spec.throttle.clone()));
+        let mut reassignment = Self {
+            rebalance: spec.rebalance,
             throttle: throttle.unwrap_or(u64::MAX >> 1),
-            balance: wish.balance.as_ref().map(BalanceSettings::of).transpose()?,
+            balance: spec.balance.as_ref().map(BalanceSettings::of).transpose()?,
             ..Self::default()
         };
 
-        given.recall(cluster.status.as_ref().unwrap_or(&KafkaClusterStatus::default()));
-        Ok(given)
+        reassignment.recall(cluster.status.as_ref().unwrap_or(&KafkaClusterStatus::default()));
+        Ok(reassignment)
     }
 
     /// Reloads the recorded state from a newer status.

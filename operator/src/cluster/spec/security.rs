@@ -15,15 +15,17 @@ use ottla_api::{
 /// # Errors
 /// The first such listener.
 pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
-    if spec.security.as_ref().is_some_and(|it| it.target == Some(Target::Open)) {
+    if spec.security.as_ref().is_some_and(|security| security.target == Some(Target::Open)) {
         let reason = "open allows anonymous clients, but the operator runs with requireAuthentication: set \
             it to closed";
         return Err(Invalid::Spec { field: "spec.security.target".to_owned(), reason: reason.to_owned() });
     }
 
-    let Some(open) = spec.listeners.iter().find(|it| it.authentication.is_none()) else { return Ok(()) };
+    let Some(anonymous) = spec.listeners.iter().find(|listener| listener.authentication.is_none()) else {
+        return Ok(());
+    };
     Err(Invalid::Spec {
-        field: format!("spec.listeners[{}].authentication", open.name),
+        field: format!("spec.listeners[{}].authentication", anonymous.name),
         reason: "is required, because the operator runs with requireAuthentication: set a type, such as \
             scram-sha-512"
             .to_owned(),
@@ -39,7 +41,7 @@ pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observe
     }
 
     let line = format!("{}=false", names::PLAINTEXT_BETWEEN_NODES);
-    let is_closed = |map: &ConfigMap| {
+    let disables_plaintext = |map: &ConfigMap| {
         let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));
         text.is_some_and(|text| text.lines().any(|it| it == line))
     };
@@ -47,9 +49,11 @@ pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observe
     let has_image = |set: &StatefulSet| {
         let node = nodes.iter().find(|node| node.name == set.name_any());
         let image = node.and_then(|node| node.container()?.image.as_deref()).unwrap_or(image);
-        let pod = set.spec.as_ref().and_then(|it| it.template.spec.as_ref());
+        let pod = set.spec.as_ref().and_then(|spec| spec.template.spec.as_ref());
         let mut containers = pod.iter().flat_map(|pod| &pod.containers);
-        containers.any(|it| it.name == names::BROKER_CONTAINER && it.image.as_deref() == Some(image))
+        containers.any(|container| {
+            container.name == names::BROKER_CONTAINER && container.image.as_deref() == Some(image)
+        })
     };
     // Pods are compared by template digest, because an admission webhook may have rewritten their image name.
     let is_current = |set: &StatefulSet| {
@@ -58,11 +62,12 @@ pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observe
         has_image(set) && pod.is_none_or(|pod| pod.annotations().get(names::TEMPLATE) == template)
     };
 
-    let was_closed = protections::before(cluster).get(protections::NODES) == Some(&Stage::Enforced)
-        || observed.config_maps.iter().any(is_closed);
+    let was_enforced = protections::before(cluster).get(protections::NODES) == Some(&Stage::Enforced)
+        || observed.config_maps.iter().any(disables_plaintext);
     let spec = &cluster.spec;
-    let asks = spec.authorization.is_some() || spec.listeners.iter().any(|it| it.authentication.is_some());
-    asks && (was_closed || observed.stateful_sets.iter().all(is_current))
+    let is_secured = spec.authorization.is_some()
+        || spec.listeners.iter().any(|listener| listener.authentication.is_some());
+    is_secured && (was_enforced || observed.stateful_sets.iter().all(is_current))
 }
 
 /// Warnings about valid but probably unintended settings, starting with the security `overrides`.
@@ -102,8 +107,8 @@ mod tests {
     }
 
     #[test]
-    fn super_users_are_named_in_one_place() {
-        let refused = |change: &dyn Fn(&mut Value)| {
+    fn rejects_the_super_users_property_if_authorization_is_enabled() {
+        let rejection = |change: &dyn Fn(&mut Value)| {
             let both = |spec: &mut Value| {
                 spec["config"]["super.users"] = json!("User:eve");
                 change(spec);
@@ -111,13 +116,13 @@ mod tests {
             validated(&cluster(both), &Observed::default()).err().map(|error| error.to_string())
         };
 
-        assert_eq!(refused(&|_| {}), None, "of no effect, and no fault");
-        assert!(refused(&closed).unwrap().contains("set spec.authorization.superUsers"));
+        assert_eq!(rejection(&|_| {}), None, "harmless without authorization");
+        assert!(rejection(&closed).unwrap().contains("set spec.authorization.superUsers"));
     }
 
     #[test]
-    fn an_installation_can_refuse_listeners_that_ask_nobody_who_he_is() {
-        let refused = |change: &dyn Fn(&mut Value)| {
+    fn require_authentication_rejects_anonymous_listeners() {
+        let rejection = |change: &dyn Fn(&mut Value)| {
             require_authentication(&cluster(change).spec).err().map(|error| error.to_string())
         };
         let all = |spec: &mut Value| {
@@ -125,60 +130,60 @@ mod tests {
             spec["listeners"][0]["authentication"] = json!({"type": "scram-sha-512"});
         };
 
-        assert_eq!(refused(&all), None);
-        let why = refused(&closed).unwrap();
+        assert_eq!(rejection(&all), None);
+        let why = rejection(&closed).unwrap();
         assert!(why.contains("spec.listeners[internal].authentication"), "{why}");
     }
 
     #[test]
-    fn nodes_take_nothing_unencrypted_of_each_other_once_all_can_encrypt() {
-        let closes = |change: &dyn Fn(&mut Value), there: &Observed| {
-            validated(&cluster(change), there).unwrap().has(protections::NODES, Stage::Enforced)
+    fn requires_inter_node_tls_once_all_nodes_support_it() {
+        let requires_tls = |change: &dyn Fn(&mut Value), observed: &Observed| {
+            validated(&cluster(change), observed).unwrap().has(protections::NODES, Stage::Enforced)
         };
 
         let none = Observed::default();
-        assert!(!closes(&|_| {}, &none));
-        assert!(closes(&closed, &none), "a new cluster begins so");
-        let only_asks =
+        assert!(!requires_tls(&|_| {}, &none));
+        assert!(requires_tls(&closed, &none), "a new cluster requires it from the start");
+        let authentication_only =
             |spec: &mut Value| spec["listeners"][1]["authentication"] = json!({"type": "scram-sha-256"});
-        assert!(closes(&only_asks, &none));
+        assert!(requires_tls(&authentication_only, &none));
 
         let upgraded = |spec: &mut Value| {
             closed(spec);
             spec["image"] = json!("ottla-broker:2");
         };
-        let mut there = volumes_there(&cluster(|_| {}));
-        assert!(closes(&closed, &there));
-        assert!(!closes(&upgraded, &there), "nodes of the release before may know no encryption");
+        let mut observed = volumes_there(&cluster(|_| {}));
+        assert!(requires_tls(&closed, &observed));
+        assert!(!requires_tls(&upgraded, &observed), "the previous release may not support TLS");
 
-        let closed_before = json!({
+        let already_enforced = json!({
             "metadata": {"name": "demo-main-0"},
             "data": {"server.properties": "node.id=0\nottla.nodes.plaintext.enable=false\n"},
         });
-        there.config_maps = vec![serde_json::from_value(closed_before).unwrap()];
-        assert!(closes(&upgraded, &there), "one that is closed stays so");
+        observed.config_maps = vec![serde_json::from_value(already_enforced).unwrap()];
+        assert!(requires_tls(&upgraded, &observed), "once enforced, it stays enforced");
     }
 
     #[test]
-    fn what_is_open_beside_a_closed_door_is_told_by_its_name() {
-        let told =
+    fn warns_about_listeners_without_authentication_or_tls() {
+        let warnings_for =
             |change: &dyn Fn(&mut Value)| validated(&cluster(change), &Observed::default()).unwrap().warnings;
-        assert_eq!(told(&|_| {}), Vec::<String>::new());
+        assert_eq!(warnings_for(&|_| {}), Vec::<String>::new());
 
-        let [open] = told(&closed).try_into().unwrap();
+        let [anonymous] = warnings_for(&closed).try_into().unwrap();
         assert!(
-            open.starts_with(
+            anonymous.starts_with(
                 "spec.listeners[internal]: authorization is enabled, but this listener has no authentication"
             ),
-            "{open}"
+            "{anonymous}"
         );
 
-        let readable =
+        let plaintext =
             |spec: &mut Value| spec["listeners"][1]["authentication"] = json!({"type": "scram-sha-512"});
-        let [readable] = told(&readable).try_into().unwrap();
+        let [plaintext] = warnings_for(&plaintext).try_into().unwrap();
         assert!(
-            readable.starts_with("spec.listeners[external].authentication: TLS is disabled"),
-            "{readable}"
+            plaintext.starts_with("spec.listeners[external].authentication: TLS is disabled"),
+            "{plaintext}"
         );
     }
 }

@@ -21,11 +21,13 @@ pub fn include(
     for (pool, id) in stopped_nodes(&resource.name_any(), wanted, observed) {
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
         if image.broker(id.0).is_some()
-            && partitions.any(|it| it.replicas.contains(&id.0) && (it.leader < 0 || it.isr.len() < 2))
-            && let Some(pool) = resource.spec.node_pools.iter_mut().find(|it| it.name == pool)
+            && partitions.any(|partition| {
+                partition.replicas.contains(&id.0) && (partition.leader < 0 || partition.isr.len() < 2)
+            })
+            && let Some(pool) = resource.spec.node_pools.iter_mut().find(|candidate| candidate.name == pool)
         {
             pool.replicas = pool.replicas.saturating_add(1);
-            pool.leaving.retain(|it| *it != id.0);
+            pool.leaving.retain(|leaving| *leaving != id.0);
             added.push(id);
         }
     }
@@ -44,7 +46,7 @@ fn stopped_nodes(cluster: &str, wanted: &[NodeId], observed: &Observed) -> BTree
     let mut nodes = BTreeSet::new();
     for claim in &observed.claims {
         let node = names::claimed(cluster, &names::standard_name(claim)).map(|(_, pool, id)| (pool, id));
-        let is_lost = claim.status.as_ref().is_some_and(|it| it.phase.as_deref() == Some("Lost"));
+        let is_lost = claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost"));
         match is_lost || claim.metadata.deletion_timestamp.is_some() {
             true => excluded.extend(node),
             false => nodes.extend(node.filter(|(_, id)| !wanted.contains(id))),

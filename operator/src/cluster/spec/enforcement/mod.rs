@@ -78,32 +78,39 @@ pub fn check(
 
 /// Whether an override from [`check`] gives access that neither an ACL nor the spec's super users have.
 pub fn weakens_acls(reported: &str) -> bool {
-    [ALLOWS_WITHOUT_ACL, IGNORES_ACLS, REPLACES_SUPER_USERS].iter().any(|it| reported.ends_with(it))
+    [ALLOWS_WITHOUT_ACL, IGNORES_ACLS, REPLACES_SUPER_USERS].iter().any(|effect| reported.ends_with(effect))
 }
 
 pub(super) fn of_node<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Setting<'a>> {
     let pool = format!("spec.nodePools[{}]", node.pool);
-    let config = node.config.iter().map(|(key, it)| Setting {
-        field: it.field.clone(),
+    let config = node.config.iter().map(|(key, entry)| Setting {
+        field: entry.field.clone(),
         key,
-        value: Some(&it.value),
+        value: Some(&entry.value),
         is_config: true,
     });
 
-    let own = spec.node_pools.iter().filter(|it| it.name == node.pool).flat_map(|it| &it.pods.env);
-    let own: Vec<_> = own.map(|it| &it.name).collect();
-    let env = node.pods.env.iter().map(|it| {
-        let owner = if own.contains(&&it.name) { pool.as_str() } else { "spec" };
-        (format!("{owner}.pods.env[{}]", it.name), it)
+    let own = spec
+        .node_pools
+        .iter()
+        .filter(|node_pool| node_pool.name == node.pool)
+        .flat_map(|node_pool| &node_pool.pods.env);
+    let own: Vec<_> = own.map(|var| &var.name).collect();
+    let env = node.pods.env.iter().map(|var| {
+        let owner = if own.contains(&&var.name) { pool.as_str() } else { "spec" };
+        (format!("{owner}.pods.env[{}]", var.name), var)
     });
-    let overridden = node.container().into_iter().flat_map(|it| it.env.iter().flatten());
-    let overridden = overridden.map(|it| (format!("{pool}.podOverrides, variable {}", it.name), it));
-    let variables = env.chain(overridden).filter_map(|(field, it)| {
-        let key = it.name.strip_prefix("KAFKA_")?;
-        Some(Setting { field, key, value: it.value.as_deref(), is_config: false })
+    let overridden = node.container().into_iter().flat_map(|container| container.env.iter().flatten());
+    let overridden = overridden.map(|var| (format!("{pool}.podOverrides, variable {}", var.name), var));
+    let variables = env.chain(overridden).filter_map(|(field, var)| {
+        let key = var.name.strip_prefix("KAFKA_")?;
+        Some(Setting { field, key, value: var.value.as_deref(), is_config: false })
     });
 
-    let words = node.container().into_iter().flat_map(|it| it.command.iter().chain(&it.args).flatten());
+    let words = node
+        .container()
+        .into_iter()
+        .flat_map(|container| container.command.iter().chain(&container.args).flatten());
     let arguments = words.filter_map(|word| {
         let (key, value) = word.trim_start_matches("--override=").split_once('=')?;
         Some(Setting {
@@ -124,18 +131,22 @@ pub(super) fn normalized(key: &str) -> String {
 }
 
 fn is(value: Option<&str>, expected: &str) -> bool {
-    value.is_some_and(|it| it.eq_ignore_ascii_case(expected))
+    value.is_some_and(|value| value.eq_ignore_ascii_case(expected))
 }
 
 fn objection(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<String> {
-    let is_secured =
-        spec.authorization.is_some() || spec.listeners.iter().any(|it| it.authentication.is_some());
-    let is_permissive = spec.security.as_ref().is_some_and(|it| it.target == Some(Target::Open));
-    let inherited = spec.adoption.iter().flat_map(|it| [&*it.controller_listener, &it.replication_listener]);
-    let mut internal =
-        inherited.chain(["controller", "replication"]).map(|it| format!("listener.name.{}.", normalized(it)));
+    let is_secured = spec.authorization.is_some()
+        || spec.listeners.iter().any(|listener| listener.authentication.is_some());
+    let is_permissive = spec.security.as_ref().is_some_and(|security| security.target == Some(Target::Open));
+    let inherited = spec
+        .adoption
+        .iter()
+        .flat_map(|adoption| [&*adoption.controller_listener, &adoption.replication_listener]);
+    let mut internal = inherited
+        .chain(["controller", "replication"])
+        .map(|name| format!("listener.name.{}.", normalized(name)));
     let opens_nodes = key == names::PLAINTEXT_BETWEEN_NODES
-        || internal.any(|it| matches!(key.strip_prefix(&it), Some(ANONYMOUS | PLAINTEXT)));
+        || internal.any(|prefix| matches!(key.strip_prefix(&prefix), Some(ANONYMOUS | PLAINTEXT)));
 
     if is_secured && opens_nodes && !is(value, "false") {
         return Some(
@@ -148,7 +159,7 @@ fn objection(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<
     }
 
     let mut listeners = spec.listeners.iter().filter(|_| !is_permissive);
-    listeners.find_map(|it| of_listener(it, key.strip_prefix(&prefix(it))?, value))
+    listeners.find_map(|listener| of_listener(listener, key.strip_prefix(&prefix(listener))?, value))
 }
 
 fn prefix(listener: &Listener) -> String {
@@ -183,7 +194,9 @@ fn effect(spec: &KafkaClusterSpec, key: &str, value: Option<&str>, is_config: bo
         SUPER_USERS if authorizes && is_config => REPLACES_SUPER_USERS,
         _ => {
             let mut listeners = spec.listeners.iter().filter(|_| is_config);
-            return listeners.find_map(|it| effect_on_listener(it, key.strip_prefix(&prefix(it))?, value));
+            return listeners.find_map(|listener| {
+                effect_on_listener(listener, key.strip_prefix(&prefix(listener))?, value)
+            });
         }
     };
     Some(effect.to_owned())
@@ -191,7 +204,8 @@ fn effect(spec: &KafkaClusterSpec, key: &str, value: Option<&str>, is_config: bo
 
 fn effect_on_listener(listener: &Listener, key: &str, value: Option<&str>) -> Option<String> {
     let field = format!("spec.listeners[{}].authentication", listener.name);
-    let has_oauth = listener.authentication.as_ref().is_some_and(|it| it.oauth.is_some());
+    let has_oauth =
+        listener.authentication.as_ref().is_some_and(|authentication| authentication.oauth.is_some());
     let mechanisms = listener.mechanisms();
     if key == "sasl.enabled.mechanisms" && !mechanisms.is_empty() && !is_equivalent(value, &mechanisms) {
         return Some(format!(
@@ -213,7 +227,9 @@ fn effect_on_listener(listener: &Listener, key: &str, value: Option<&str>) -> Op
 /// the cluster manages.
 fn is_equivalent(list: Option<&str>, mechanisms: &[&str]) -> bool {
     let is_scram = |name: &str| name.starts_with("SCRAM-SHA-");
-    let is_same = |name: &str| mechanisms.iter().any(|it| name == *it || (is_scram(name) && is_scram(it)));
+    let is_same = |name: &str| {
+        mechanisms.iter().any(|mechanism| name == *mechanism || (is_scram(name) && is_scram(mechanism)))
+    };
     list.is_some_and(|list| list.split(',').map(str::trim).all(is_same))
 }
 

@@ -32,7 +32,7 @@ fn error(change: impl FnOnce(&mut Value)) -> Option<String> {
         secure(spec);
         change(spec);
     });
-    validated(&cluster, &Observed::default()).err().map(|it| it.to_string())
+    validated(&cluster, &Observed::default()).err().map(|error| error.to_string())
 }
 
 fn assert_rejected(field: &str, change: impl FnOnce(&mut Value)) {
@@ -48,12 +48,12 @@ fn container(spec: &mut Value, field: &str, value: Value) {
 #[test]
 fn a_property_that_weakens_security_is_rejected_in_every_config() {
     for (key, value) in WEAKENING {
-        assert_rejected(&format!("spec.config[{key}]"), |it| it["config"][key] = json!(value));
-        assert_rejected(&format!("spec.nodePools[main].config[{key}]"), |it| {
-            it["nodePools"][0]["config"] = json!({key: value});
+        assert_rejected(&format!("spec.config[{key}]"), |spec| spec["config"][key] = json!(value));
+        assert_rejected(&format!("spec.nodePools[main].config[{key}]"), |spec| {
+            spec["nodePools"][0]["config"] = json!({key: value});
         });
-        assert_rejected(&format!("spec.nodeConfig[0].config[{key}]"), |it| {
-            it["nodeConfig"] = json!([{"node": 0, "config": {key: value}}]);
+        assert_rejected(&format!("spec.nodeConfig[0].config[{key}]"), |spec| {
+            spec["nodeConfig"] = json!([{"node": 0, "config": {key: value}}]);
         });
     }
 }
@@ -64,17 +64,17 @@ fn it_is_rejected_as_a_variable_or_an_argument_too() {
         for (prefix, dash) in [("KAFKA_", "___"), ("KAFKA_CFG_", "_")] {
             let name = format!("{prefix}{}", key.to_uppercase().replace('.', "_").replace('-', dash));
             let env = json!([{"name": name, "valueFrom": {"secretKeyRef": {"name": "a", "key": "b"}}}]);
-            assert_rejected(&format!("spec.pods.env[{name}]"), |it| it["pods"] = json!({"env": env}));
-            assert_rejected(&format!("spec.nodePools[main].pods.env[{name}]"), |it| {
-                it["nodePools"][0]["pods"] = json!({"env": env});
+            assert_rejected(&format!("spec.pods.env[{name}]"), |spec| spec["pods"] = json!({"env": env}));
+            assert_rejected(&format!("spec.nodePools[main].pods.env[{name}]"), |spec| {
+                spec["nodePools"][0]["pods"] = json!({"env": env});
             });
-            assert_rejected(&format!("spec.nodePools[main].podOverrides, variable {name}"), |it| {
-                container(it, "env", json!([{"name": name, "value": value}]));
+            assert_rejected(&format!("spec.nodePools[main].podOverrides, variable {name}"), |spec| {
+                container(spec, "env", json!([{"name": name, "value": value}]));
             });
         }
 
-        assert_rejected(&format!("spec.nodePools[main].podOverrides, argument {key}"), |it| {
-            container(it, "args", json!(["--override", format!("{key}={value}")]));
+        assert_rejected(&format!("spec.nodePools[main].podOverrides, argument {key}"), |spec| {
+            container(spec, "args", json!(["--override", format!("{key}={value}")]));
         });
     }
 }
@@ -90,9 +90,9 @@ fn a_property_that_weakens_nothing_is_accepted() {
         ("listener.name.tokens.sasl.oauthbearer.clock.skew.seconds", "5"),
         ("allow.everyone.if.no.acl.found", "false"),
     ] {
-        assert!(overrides(|it| it["config"][key] = json!(value)).is_empty(), "{key}");
+        assert!(overrides(|spec| spec["config"][key] = json!(value)).is_empty(), "{key}");
     }
-    let unsecured = cluster(|it| it["config"]["allow.everyone.if.no.acl.found"] = json!(true));
+    let unsecured = cluster(|spec| spec["config"]["allow.everyone.if.no.acl.found"] = json!(true));
     assert!(validated(&unsecured, &Observed::default()).is_ok());
 }
 
@@ -123,16 +123,19 @@ fn an_override_that_admits_no_anonymous_or_plaintext_client_is_accepted_and_repo
         ("listener.name.tokens.sasl.oauthbearer.expected.audience", "other"),
         ("listener.name.tokens.oauthbearer.sasl.oauthbearer.jwks.endpoint.url", "file:/other"),
     ] {
-        let found = overrides(|it| it["config"][key] = json!(value));
+        let found = overrides(|spec| spec["config"][key] = json!(value));
         assert!(found.len() == 1 && found[0].starts_with(&format!("spec.config[{key}]: ")), "{found:?}");
     }
 
-    assert_eq!(overrides(|it| it["nodePools"][0]["config"] = json!({"super.users": "User:ada"})).len(), 1);
+    assert_eq!(
+        overrides(|spec| spec["nodePools"][0]["config"] = json!({"super.users": "User:ada"})).len(),
+        1
+    );
 
     let variable =
-        |name: &str| overrides(|it| it["pods"] = json!({"env": [{"name": name, "value": "true"}]})).len();
+        |name: &str| overrides(|spec| spec["pods"] = json!({"env": [{"name": name, "value": "true"}]})).len();
     assert_eq!(variable("KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND"), 1);
     let arguments = json!(["--override", "ottla.authorizer.trial.enable=true"]);
-    assert_eq!(overrides(|it| container(it, "args", arguments)).len(), 1);
+    assert_eq!(overrides(|spec| container(spec, "args", arguments)).len(), 1);
     assert_eq!(variable("KAFKA_LISTENER_NAME_REPLICATION_MAX_CONNECTIONS"), 0);
 }

@@ -71,43 +71,43 @@ fn refuse(field: String, reason: impl Into<String>) -> Invalid {
     Invalid::Spec { field, reason: reason.into() }
 }
 
-fn details(field: &str, given: &PodSettings) -> Result<PodDetails, Invalid> {
+fn details(field: &str, spec: &PodSettings) -> Result<PodDetails, Invalid> {
     for (part, map) in [
-        ("metadata.labels", &given.metadata.labels),
-        ("metadata.annotations", &given.metadata.annotations),
-        ("nodeSelector", &given.node_selector),
+        ("metadata.labels", &spec.metadata.labels),
+        ("metadata.annotations", &spec.metadata.annotations),
+        ("nodeSelector", &spec.node_selector),
     ] {
         keys(&format!("{field}.{part}"), map)?;
     }
 
-    let affinity = given.affinity.as_ref();
+    let affinity = spec.affinity.as_ref();
     let affinity =
         affinity.map(|a| strict(&format!("{field}.affinity"), &serde_json::json!(a), "an affinity"));
-    let env = given.env.iter().map(|v| variable(&format!("{field}.env[{}]", v.name), v));
-    let volumes = given.volumes.iter().map(|v| volume(&format!("{field}.volumes[{}]", v.name), v));
+    let env = spec.env.iter().map(|v| variable(&format!("{field}.env[{}]", v.name), v));
+    let volumes = spec.volumes.iter().map(|v| volume(&format!("{field}.volumes[{}]", v.name), v));
     let volumes = volumes.collect::<Result<Vec<_>, _>>()?;
 
     let mut paths = BTreeSet::new();
-    if let Some((twice, mount)) = volumes.iter().find(|(_, mount)| !paths.insert(&mount.mount_path)) {
+    if let Some((duplicate, mount)) = volumes.iter().find(|(_, mount)| !paths.insert(&mount.mount_path)) {
         let reason = format!("another volume is mounted at {}", mount.mount_path);
-        return Err(refuse(format!("{field}.volumes[{}].mountPath", twice.name), reason));
+        return Err(refuse(format!("{field}.volumes[{}].mountPath", duplicate.name), reason));
     }
 
     Ok(PodDetails {
-        labels: given.metadata.labels.clone(),
-        annotations: given.metadata.annotations.clone(),
-        node_selector: given.node_selector.clone(),
-        tolerations: given.tolerations.iter().flatten().map(toleration).collect(),
+        labels: spec.metadata.labels.clone(),
+        annotations: spec.metadata.annotations.clone(),
+        node_selector: spec.node_selector.clone(),
+        tolerations: spec.tolerations.iter().flatten().map(toleration).collect(),
         affinity: affinity.transpose()?,
-        spread: given.topology_spread_constraints.clone(),
-        priority_class: given.priority_class_name.clone(),
-        pull_secrets: given.image_pull_secrets.iter().flatten().map(|s| s.name.clone()).collect(),
-        service_account: given.service_account_name.clone(),
-        grace: given.termination_grace_period_seconds,
+        spread: spec.topology_spread_constraints.clone(),
+        priority_class: spec.priority_class_name.clone(),
+        pull_secrets: spec.image_pull_secrets.iter().flatten().map(|s| s.name.clone()).collect(),
+        service_account: spec.service_account_name.clone(),
+        grace: spec.termination_grace_period_seconds,
         env: env.collect::<Result<_, _>>()?,
         volumes,
-        liveness: given.liveness_probe.unwrap_or_default(),
-        readiness: given.readiness_probe.unwrap_or_default(),
+        liveness: spec.liveness_probe.unwrap_or_default(),
+        readiness: spec.readiness_probe.unwrap_or_default(),
     })
 }
 
@@ -132,9 +132,9 @@ pub fn keys(field: &str, map: &BTreeMap<String, String>) -> Result<(), Invalid> 
 fn is_qualified(key: &str) -> bool {
     let (prefix, name) = key.split_once('/').map_or((None, key), |(p, n)| (Some(p), n));
     let is_end = |c: char| c.is_ascii_alphanumeric();
-    let is_name = |s: &str, most: usize, is_inner: fn(char) -> bool| {
+    let is_name = |s: &str, max_len: usize, is_inner: fn(char) -> bool| {
         !s.is_empty()
-            && s.len() <= most
+            && s.len() <= max_len
             && s.starts_with(is_end)
             && s.ends_with(is_end)
             && s.chars().all(is_inner)
@@ -145,24 +145,24 @@ fn is_qualified(key: &str) -> bool {
         && prefix.is_none_or(|p| is_name(p, 253, dns))
 }
 
-fn toleration(given: &Toleration) -> core::Toleration {
-    let operator = given.operator.map(|operator| match operator {
+fn toleration(spec: &Toleration) -> core::Toleration {
+    let operator = spec.operator.map(|operator| match operator {
         TolerationOperator::Equal => "Equal".to_owned(),
         TolerationOperator::Exists => "Exists".to_owned(),
     });
     core::Toleration {
-        key: given.key.clone(),
+        key: spec.key.clone(),
         operator,
-        value: given.value.clone(),
-        effect: given.effect.map(|effect| format!("{effect:?}")),
-        toleration_seconds: given.toleration_seconds,
+        value: spec.value.clone(),
+        effect: spec.effect.map(|effect| format!("{effect:?}")),
+        toleration_seconds: spec.toleration_seconds,
     }
 }
 
-fn variable(field: &str, given: &Variable) -> Result<EnvVar, Invalid> {
-    is_free(field, &given.name)?;
+fn variable(field: &str, spec: &Variable) -> Result<EnvVar, Invalid> {
+    is_free(field, &spec.name)?;
 
-    let source = given.value_from.as_ref().map(|from| -> Result<EnvVarSource, Invalid> {
+    let source = spec.value_from.as_ref().map(|from| -> Result<EnvVarSource, Invalid> {
         let at = |part: &str| format!("{field}.valueFrom.{part}");
         let field_ref = from.field_ref.as_ref().map(|v| strict(&at("fieldRef"), v, "an ObjectFieldSelector"));
         let resource = from.resource_field_ref.as_ref();
@@ -181,7 +181,7 @@ fn variable(field: &str, given: &Variable) -> Result<EnvVar, Invalid> {
         })
     });
 
-    Ok(EnvVar { name: given.name.clone(), value: given.value.clone(), value_from: source.transpose()? })
+    Ok(EnvVar { name: spec.name.clone(), value: spec.value.clone(), value_from: source.transpose()? })
 }
 
 /// Rejects an environment variable that would override a variable or broker property that the operator sets.
@@ -202,15 +202,15 @@ pub fn is_free(field: &str, variable: &str) -> Result<(), Invalid> {
     }
 }
 
-fn volume(field: &str, given: &ExtraVolume) -> Result<(Volume, VolumeMount), Invalid> {
+fn volume(field: &str, spec: &ExtraVolume) -> Result<(Volume, VolumeMount), Invalid> {
     let source = serde_json::json!({
-        "name": given.name,
-        "configMap": given.config_map,
-        "secret": given.secret,
-        "projected": given.projected,
-        "emptyDir": given.empty_dir,
-        "persistentVolumeClaim": given.persistent_volume_claim,
-        "csi": given.csi,
+        "name": spec.name,
+        "configMap": spec.config_map,
+        "secret": spec.secret,
+        "projected": spec.projected,
+        "emptyDir": spec.empty_dir,
+        "persistentVolumeClaim": spec.persistent_volume_claim,
+        "csi": spec.csi,
     });
     let volume: Volume = strict(field, &source, "a volume")?;
 
@@ -224,10 +224,10 @@ fn volume(field: &str, given: &ExtraVolume) -> Result<(Volume, VolumeMount), Inv
     }
 
     let mount = VolumeMount {
-        name: given.name.clone(),
-        mount_path: given.mount_path.clone(),
-        sub_path: given.sub_path.clone(),
-        read_only: given.read_only,
+        name: spec.name.clone(),
+        mount_path: spec.mount_path.clone(),
+        sub_path: spec.sub_path.clone(),
+        read_only: spec.read_only,
         ..VolumeMount::default()
     };
     Ok((volume, mount))
@@ -272,8 +272,8 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
     add(Kind::ServiceAccount, spec.service_account_name.as_ref(), None);
     spec.image_pull_secrets.iter().flatten().for_each(|s| add(Kind::Secret, Some(&s.name), None));
 
-    let own = |volume: &&Volume| !names::is_own_volume(&volume.name);
-    for volume in spec.volumes.iter().flatten().filter(own) {
+    let is_user_volume = |volume: &&Volume| !names::is_own_volume(&volume.name);
+    for volume in spec.volumes.iter().flatten().filter(is_user_volume) {
         let config_map = volume.config_map.as_ref();
         let secret = volume.secret.as_ref();
         add(Kind::ConfigMap, config_map.map(|c| &c.name), config_map.and_then(|c| c.optional));

@@ -10,7 +10,7 @@ fn refused(pods: Value) -> String {
 }
 
 #[test]
-fn what_is_wrong_is_named_where_it_was_written() {
+fn errors_name_the_field_where_the_value_was_set() {
     let affinity = json!({"affinity": {"nodeAffinity": {"wanted": []}}});
     let in_a_pool =
         validated(&cluster(|s| s["nodePools"][0]["pods"] = affinity.clone()), &Observed::default());
@@ -19,7 +19,7 @@ fn what_is_wrong_is_named_where_it_was_written() {
         "spec.nodePools[main].pods.affinity.nodeAffinity.wanted: is not a field of an affinity"
     );
 
-    for (given, told) in [
+    for (pods, expected) in [
         (affinity, "spec.pods.affinity.nodeAffinity.wanted: is not a field of an affinity"),
         (
             json!({"metadata": {"labels": {"a b": "c"}}}),
@@ -58,13 +58,13 @@ fn what_is_wrong_is_named_where_it_was_written() {
             "spec.pods.volumes[a].configMap.name: is missing",
         ),
     ] {
-        let found = refused(given);
-        assert!(found.starts_with(told), "{found}");
+        let found = refused(pods);
+        assert!(found.starts_with(expected), "{found}");
     }
 }
 
 #[test]
-fn one_path_has_one_volume_whoever_asks_for_it() {
+fn rejects_a_mount_path_used_by_both_cluster_and_pool() {
     let volume = |name: &str| json!([{"name": name, "mountPath": "/etc/tls", "emptyDir": {}}]);
     let both = cluster(|s| {
         s["pods"] = json!({"volumes": volume("a")});
@@ -79,17 +79,17 @@ fn one_path_has_one_volume_whoever_asks_for_it() {
 }
 
 #[test]
-fn overrides_leave_what_the_operator_counts_on() {
-    let refused = |overrides: Value| {
-        let asked = cluster(|s| s["nodePools"][0]["podOverrides"] = overrides);
-        validated(&asked, &Observed::default()).unwrap_err().to_string()
+fn rejects_overrides_of_reserved_labels_and_variables() {
+    let error_for = |overrides: Value| {
+        let resource = cluster(|s| s["nodePools"][0]["podOverrides"] = overrides);
+        validated(&resource, &Observed::default()).unwrap_err().to_string()
     };
     let env = |name: &str| json!({"spec": {"containers": [{"name": "broker", "env": [{"name": name, "value": "x"}]}]}});
 
-    let found = refused(json!({"metadata": {"labels": {"ottla.dev/cluster": "other"}}}));
+    let found = error_for(json!({"metadata": {"labels": {"ottla.dev/cluster": "other"}}}));
     assert!(found.contains("metadata.labels[ottla.dev/cluster]: is set by the operator"), "{found}");
 
-    let found = refused(env("KAFKA_PROCESS_ROLES"));
+    let found = error_for(env("KAFKA_PROCESS_ROLES"));
     assert!(
         found.contains("KAFKA_PROCESS_ROLES: is set by the operator: set spec.nodePools[].roles"),
         "{found}"
@@ -98,30 +98,30 @@ fn overrides_leave_what_the_operator_counts_on() {
 
 #[test]
 fn numbers_are_quantities_in_overrides_too() {
-    let asked = cluster(|s| {
+    let resource = cluster(|s| {
         s["nodePools"][0]["podOverrides"] =
             json!({"spec": {"containers": [{"name": "broker", "resources": {"limits": {"cpu": 2}}}]}});
     });
 
-    let node = &validated(&asked, &Observed::default()).unwrap().nodes[0];
+    let node = &validated(&resource, &Observed::default()).unwrap().nodes[0];
     let limits = node.container().unwrap().resources.clone().unwrap().limits.unwrap();
     assert_eq!(limits["cpu"].0, "2");
 }
 
 #[test]
-fn a_quantity_that_is_none_is_told() {
-    for (given, told) in [
+fn rejects_an_invalid_quantity() {
+    for (resources, expected) in [
         (json!({"requests": {"cpu": "many"}}), "spec.resources.requests[cpu]: many is not a quantity"),
         (json!({"limits": {"memory": -1}}), "spec.resources.limits[memory]: -1 is not a quantity"),
     ] {
-        let asked = cluster(|s| s["resources"] = given);
-        let found = validated(&asked, &Observed::default()).unwrap_err().to_string();
-        assert!(found.starts_with(told), "{found}");
+        let resource = cluster(|s| s["resources"] = resources);
+        let found = validated(&resource, &Observed::default()).unwrap_err().to_string();
+        assert!(found.starts_with(expected), "{found}");
     }
 }
 
 #[test]
-fn the_request_has_what_a_pool_takes_and_nothing_of_services_or_claims() {
+fn the_request_digest_covers_pod_settings_but_not_service_or_pvc_metadata() {
     let request = |change: &dyn Fn(&mut Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].request.clone()
     };
@@ -147,7 +147,7 @@ fn the_request_has_what_a_pool_takes_and_nothing_of_services_or_claims() {
 }
 
 #[test]
-fn references_are_what_a_pod_cannot_start_without() {
+fn references_lists_only_required_user_objects() {
     let template: PodTemplateSpec = serde_json::from_value(json!({"spec": {
         "priorityClassName": "high",
         "serviceAccountName": "kafka",

@@ -26,6 +26,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
             .flat_map(|it| &it.assignment.topic_partitions)
             .map(|it| it.topic_name.clone())
             .collect();
+
         let described = DescribedGroup {
             group_state: group.state().name().into(),
             group_epoch: group.epoch(),
@@ -44,6 +45,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
             DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
         }
     };
+
     let all =
         describe_all(broker, context, (request.group_ids, request.include_authorized_operations), describe)
             .await;
@@ -58,6 +60,7 @@ fn member(id: &Str, member: &share::Member, group: &ShareGroup, image: &Metadata
     };
     let current = group.current(id);
     let topic_partitions = by_topic(current.held()).into_iter().filter_map(named).collect();
+
     Member {
         member_id: id.clone(),
         rack_id: member.rack_id.clone(),

@@ -18,13 +18,14 @@ use super::modern_groups::{Refused, admit, check_fields, check_topics, is_blank}
 use super::share_sessions::check_member_id;
 use crate::broker::Broker;
 
-/// Answers when all that the heartbeat has changed is replicated. New partitions are initialised afterwards.
+/// Responds once the heartbeat's changes are replicated. New partitions are initialized afterward.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions, ..Default::default() };
     let assignment = |assigned: Partitions| Assignment {
         topic_partitions: by_topic(&assigned).into_iter().map(topic).collect(),
         ..Default::default()
     };
+
     match beat(broker, context, &request).await {
         Ok(beat) => Response {
             member_id: Some(beat.member_id),
@@ -39,7 +40,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
     }
 }
 
-/// Has the share coordinators begin the states anew, and tells the group what came of it.
+/// Initializes the partitions' state on the share coordinators, and records the outcome in the group.
 pub(super) async fn initialise(
     broker: &Broker,
     group: &Str,
@@ -54,10 +55,12 @@ pub(super) async fn initialise(
             "failed to initialize share group partition state; retrying on a later heartbeat"
         );
     }
+
     let noted = broker
         .groups
         .decide(group, move |shard, turn| shard.on_initialised(&id, &asked, failure.is_none(), turn));
-    // A group that does not know would initialise the partitions again.
+    // If the outcome is not recorded, the group would initialize the partitions again, so report that
+    // failure.
     let noted = noted.await;
     outcomes.into_iter().map(|(at, outcome)| (at, outcome.and(noted))).collect()
 }
@@ -70,6 +73,7 @@ async fn beat(
     admit::<Share>(broker, context, Operation::Read, &request.group_id)?;
     check_member_id(Some(&request.member_id))?;
     check_topics(broker, context, request.subscribed_topic_names.iter().flatten())?;
+
     let has_no_topics = request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty);
     check_fields([
         (is_blank(&request.member_id), "MemberId must not be empty."),
@@ -84,6 +88,7 @@ async fn beat(
         ),
         (request.member_epoch < LEAVE_EPOCH, "MemberEpoch must be -1 or greater."),
     ])?;
+
     let heartbeat = Heartbeat {
         member_id: owned(&request.member_id),
         epoch: request.member_epoch,
@@ -97,6 +102,7 @@ async fn beat(
         .groups
         .decide(&request.group_id, move |shard, turn| Ok(shard.share_heartbeat(&id, heartbeat, turn)));
     let (beat, initialisation) = broker.groups.until_handover(&request.group_id, decided).await??;
+
     if let Some(asked) = initialisation {
         let broker = Arc::clone(broker);
         let group = owned(&request.group_id);

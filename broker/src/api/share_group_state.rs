@@ -1,5 +1,5 @@
-//! Initialize-, Read-, Write- and DeleteShareGroupState, and ReadShareGroupStateSummary (83 to 87): other
-//! brokers ask this one's share coordinator.
+//! InitializeShareGroupState, ReadShareGroupState, WriteShareGroupState, DeleteShareGroupState and
+//! ReadShareGroupStateSummary (83 to 87): requests from other brokers to this broker's share coordinator.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::share_leader::{StateRequest, decide};
 
-/// Answers when the decisions about all partitions are replicated.
+/// Responds once the changes to all partitions are replicated.
 pub async fn handle<R: StateRequest>(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -24,6 +24,7 @@ pub async fn handle<R: StateRequest>(
     if may && (group.is_empty() || topics.iter().any(|(_, rows)| rows.is_empty())) {
         return R::response(Vec::new());
     }
+
     let group = owned(&group);
     let mut decisions = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (topic_id, rows) in topics {
@@ -34,6 +35,7 @@ pub async fn handle<R: StateRequest>(
             decisions.entry(topic_id).or_default().insert(partition, decision);
         }
     }
+
     let mut results = Vec::new();
     for (topic_id, decisions) in decisions {
         let mut rows = Vec::new();
@@ -46,5 +48,6 @@ pub async fn handle<R: StateRequest>(
         }
         results.push((topic_id, rows));
     }
+
     R::response(results)
 }

@@ -1,4 +1,4 @@
-//! What ShareFetch and ShareAcknowledge have in common: who asks, and the acknowledgements.
+//! Code shared by ShareFetch and ShareAcknowledge: member validation and acknowledgements.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,13 +18,15 @@ use crate::broker::Broker;
 use crate::partition::Partition;
 use crate::share_leader::{Hosted, Session};
 
-/// A member's id has at most so many characters.
+/// In UTF-16 code units.
 const LONGEST_MEMBER_ID: usize = 36;
 
-/// The ranges that a member acknowledges, each with one type for all its offsets, or one for each.
+/// The offset ranges that a member acknowledges. A range has either one acknowledgement type, or one per
+/// offset.
 pub(super) type Sent = BTreeMap<TopicPartition, Vec<Span<Vec<i8>>>>;
 
-/// The acknowledgements of a request. Both requests have types of their own for them.
+/// Moves the acknowledgements out of a request. A macro, because the two requests have different generated
+/// types.
 macro_rules! sent {
     ($request:expr) => {{
         let mut sent = $crate::api::share_sessions::Sent::new();
@@ -41,7 +43,7 @@ macro_rules! sent {
 }
 pub(super) use sent;
 
-/// The group and the member of a request that may be served.
+/// Authorizes the request, and returns its validated group ID and member ID.
 pub(super) fn identify<'a>(
     broker: &Broker,
     context: &RequestContext,
@@ -58,7 +60,7 @@ pub(super) fn check_member_id(id: Option<&Str>) -> Result<&Str, ErrorCode> {
         .ok_or(ErrorCode::InvalidRequest)
 }
 
-/// Finds the topics that a client may read. It asks once for a topic that comes many times in a row.
+/// Resolves topic IDs and checks `Read` permission. Caches the result for consecutive lookups of a topic.
 pub(super) struct Topics<'a> {
     broker: &'a Broker,
     context: &'a RequestContext,
@@ -90,8 +92,8 @@ impl<'a> Topics<'a> {
     }
 }
 
-/// Takes the acknowledgements at once. The future gives the outcome for each partition when that is stored.
-/// Renewals count only in a request that `renews`.
+/// Applies the acknowledgements immediately. The future returns each partition's outcome once it is stored.
+/// Renewals are only valid if `renews` is set.
 pub(super) fn acknowledge(
     mut topics: Topics<'_>,
     session: &Session,
@@ -104,13 +106,17 @@ pub(super) fn acknowledge(
             if spans.is_none() && topics.name(at.0) != Err(ErrorCode::UnknownTopicId) {
                 return Err(ErrorCode::InvalidRequest);
             }
+
             topics.led(at)?;
             let Some(spans) = spans.filter(|spans| !spans.is_empty()) else { return Ok(None) };
+
             let key = Key { group: session.group.clone(), topic_id: at.0, partition: at.1 };
             let hosted = topics.broker.sharing.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             hosted.acknowledge(&session.member, &spans, limits).map(|()| Some(hosted))
         };
+
     let taken: Vec<_> = sent.into_iter().map(|(at, ranges)| (at, take(at, ranges))).collect();
+
     join_all(taken.into_iter().map(|(at, taken)| async move {
         let stored = match taken {
             Ok(Some(hosted)) => hosted.store().await,
@@ -129,6 +135,7 @@ fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<A
         if !follows || range.first > range.last || (types != 1 && types != range.size()) {
             return None;
         }
+
         for (first, code) in (range.first..=range.last).zip(&range.value) {
             let value =
                 Acknowledgement::from_code(*code).filter(|it| renews || *it != Acknowledgement::Renew)?;
@@ -139,10 +146,11 @@ fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<A
             }
         }
     }
+
     Some(spans)
 }
 
-/// The leader and its epoch for a member that has asked the wrong broker; zeros for any other, as in Kafka.
+/// The current leader and its epoch after NOT_LEADER_OR_FOLLOWER. Otherwise zeros, as in Kafka.
 pub(super) fn hint(
     hints: &mut LeaderHints<'_>,
     image: &MetadataImage,
@@ -153,7 +161,7 @@ pub(super) fn hint(
     topic.map_or((0, 0), |topic| hints.leader(&topic.name, at.1))
 }
 
-/// Each topic once, with its rows. `sorted` has those of a topic in a row.
+/// Groups rows by topic. The rows of each topic must be adjacent in `sorted`.
 pub(super) fn rows_by_topic<T>(sorted: impl IntoIterator<Item = (Uuid, T)>) -> Vec<(Uuid, Vec<T>)> {
     let mut topics: Vec<(Uuid, Vec<T>)> = Vec::new();
     for (id, row) in sorted {
@@ -165,7 +173,7 @@ pub(super) fn rows_by_topic<T>(sorted: impl IntoIterator<Item = (Uuid, T)>) -> V
     topics
 }
 
-/// The sentence that goes with an error.
+/// The default message of an error code.
 pub(super) fn message(error: ErrorCode) -> Option<Str> {
     error.is_error().then(|| error.to_string().into())
 }

@@ -1,5 +1,5 @@
-//! StreamsGroupDescribe (89): the topology, the epochs and the members of streams groups, with the tasks that
-//! each holds and is to hold.
+//! StreamsGroupDescribe (89): the topology, epochs and members of streams groups, with each member's current
+//! and target tasks.
 
 use std::sync::Arc;
 
@@ -18,9 +18,9 @@ use super::modern_groups::{Refused, describe_all};
 use super::streams_topics::names_of;
 use crate::broker::Broker;
 
-/// From this version on, the answer names the assignor.
+/// The first version whose response names the assignor.
 const ASSIGNOR_FROM: i16 = 1;
-/// The status of a description of the topology that was asked for, and that no plugin has.
+/// The status of a requested topology description that no plugin has stored.
 const NOT_STORED: i8 = 1;
 
 /// Describes streams groups that this broker coordinates.
@@ -47,16 +47,18 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
             DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
         }
     };
+
     let all =
         describe_all(broker, context, (request.group_ids, request.include_authorized_operations), describe)
             .await;
     Response { groups: all.into_iter().map(row).collect(), ..Default::default() }
 }
 
-/// Internal topics have the sizes that the broker has chosen, once all topics are there.
+/// Once all topics exist, internal topics are reported with the partition counts that the broker chose.
 fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> told::Topology {
     let laid_out = || Layout::of(topology, &broker.image()).unwrap_or_default().sizes;
     let sizes = group.layout().map_or_else(laid_out, |it| it.sizes.clone());
+
     let topic = |it: &TopicInfo| told::TopicInfo {
         name: it.name.clone(),
         partitions: sizes.get(&it.name).copied().unwrap_or(it.partitions),
@@ -72,6 +74,7 @@ fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> told:
         repartition_source_topics: sorted(it.repartition_source_topics.iter().map(topic), |it| &it.name),
         ..Default::default()
     };
+
     let subtopologies = Some(topology.subtopologies().iter().map(subtopology).collect());
     told::Topology { epoch: topology.epoch(), subtopologies, ..Default::default() }
 }

@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat (88): a thread of Kafka Streams joins its group, stays or leaves (KIP-1071).
+//! StreamsGroupHeartbeat (88): a Kafka Streams thread joins, stays in or leaves its group (KIP-1071).
 
 use std::sync::Arc;
 
@@ -21,12 +21,12 @@ use super::modern_groups::{Refused, admit, check_fields, is_blank};
 use super::{RequestContext, streams_topics};
 use crate::broker::Broker;
 
-/// From this version on, clients know the status for missing tags, and the lag has 64 bits.
+/// The first version that supports the status for missing client tags, and a 64-bit recovery lag.
 const TAGS_FROM: i16 = 1;
 /// The rebalance timeout in a request that does not change it.
 const UNCHANGED: i32 = -1;
 
-/// Answers when all that the heartbeat has changed is replicated.
+/// Responds once the heartbeat's changes are replicated.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     match beat(broker, context, &request).await {
         Ok(mut answer) => {
@@ -46,6 +46,7 @@ async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> R
     admit::<Streams>(broker, context, Operation::Read, &request.group_id)?;
     let id = owned(&request.group_id);
     let heartbeat = heartbeat(context, request);
+
     let subtopologies = heartbeat.topology.as_ref().map(|it| it.subtopologies()).unwrap_or_default();
     streams_topics::check(broker, context, subtopologies)?;
     check(request)?;
@@ -58,6 +59,7 @@ async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> R
         );
         return Err(Refusal(ErrorCode::StreamsInvalidTopology, why).into());
     }
+
     let decided = broker
         .groups
         .decide(&request.group_id, move |shard, turn| Ok(shard.streams_heartbeat(&id, heartbeat, turn)));
@@ -69,6 +71,7 @@ fn check(request: &Request) -> Result<(), Refused> {
     let joins = request.member_epoch == JOIN_EPOCH;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let mut subtopologies = request.topology.iter().flat_map(|it| &it.subtopologies);
+
     check_fields([
         (
             subtopologies.any(|it| !it.source_topic_regex.is_empty()),
@@ -114,6 +117,7 @@ fn heartbeat(context: &RequestContext, request: &Request) -> Heartbeat {
     };
     let topology =
         |it: &asked::Topology| Topology::new(it.epoch, it.subtopologies.iter().map(subtopology).collect());
+
     Heartbeat {
         member_id: owned(&request.member_id),
         epoch: request.member_epoch,
@@ -169,6 +173,7 @@ fn subtopology(sent: &asked::Subtopology) -> Subtopology {
         repartition_source_topics: it.repartition_source_topics.clone(),
         ..Default::default()
     };
+
     Subtopology {
         subtopology_id: owned(&sent.subtopology_id),
         source_topics: sent.source_topics.iter().map(owned).collect(),
@@ -188,6 +193,7 @@ fn response(answer: Answer, obstacle: Option<&str>, version: i16) -> Response {
     });
     let is_known = |it: &Status| version >= TAGS_FROM || !matches!(it, Status::MissingTags(_));
     let limits = answer.limits.map(|it| it.own);
+
     Response {
         member_id: answer.beat.member_id,
         member_epoch: answer.beat.epoch,

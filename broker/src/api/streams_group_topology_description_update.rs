@@ -1,5 +1,5 @@
-//! StreamsGroupTopologyDescriptionUpdate (93). Kafka hands descriptions to a plugin, and has none unless one
-//! is configured. This broker has none, so it never asks a member for a description.
+//! StreamsGroupTopologyDescriptionUpdate (93). Kafka stores topology descriptions in an optional plugin.
+//! Ottla has no such plugin, so it never requests a description from a member.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::RequestContext;
 use super::modern_groups::admit;
 use crate::broker::Broker;
 
-/// Answers as Kafka does without a plugin.
+/// Responds as Kafka does without a plugin.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     let (error, error_message) = match admit::<Streams>(broker, context, Operation::Read, &request.group_id) {
         Ok(()) => (

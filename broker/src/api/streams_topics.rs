@@ -1,4 +1,4 @@
-//! The topics of a streams group: which a topology may name, and the creation of its internal ones.
+//! Validates the topics of a streams topology, and creates its internal topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use crate::broker::Broker;
 use crate::partition::is_internal;
 use crate::quota::Mute;
 
-/// The version of the CreateTopics request. It knows every error.
+/// The CreateTopics version to use. It supports every error code.
 const VERSION: i16 = 7;
-/// A topic that was made is in this broker's metadata after so many milliseconds.
+/// The time allowed for a created topic to appear in this broker's metadata.
 const SETTLING_MS: i64 = 500;
 
-/// Whether a client may have these subtopologies.
+/// Checks that the subtopologies' topic names are valid, and that the client may describe the topics.
 pub(super) fn check(broker: &Broker, context: &RequestContext, all: &[Subtopology]) -> Result<(), Refused> {
     let names: BTreeSet<&Str> = all.iter().flat_map(names_of).collect();
     if let Some(name) = names.iter().find(|name| is_internal(name) || check_topic_name(name).is_err()) {
@@ -34,6 +34,7 @@ pub(super) fn check(broker: &Broker, context: &RequestContext, all: &[Subtopolog
         );
         return Err(Refusal(ErrorCode::StreamsInvalidTopology, why).into());
     }
+
     Ok(check_topics(broker, context, names)?)
 }
 
@@ -43,8 +44,8 @@ pub(super) fn names_of(it: &Subtopology) -> impl Iterator<Item = &Str> {
     it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal.map(|topic| &topic.name))
 }
 
-/// Has the topics created in the client's name, without waiting for that. Those that have failed are tried
-/// again after `pause_ms`. Returns what stands in the way.
+/// Creates the topics in the background, on the client's behalf. Failed topics are retried after
+/// `backoff_ms`. Returns the authorization error or an earlier attempt's error, if any.
 pub(super) fn create(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -58,10 +59,12 @@ pub(super) fn create(
     if let Some(topic) = topics.iter().find(|topic| !may(topic)) {
         return Some(format!("The client is not authorized to create {}.", topic.name));
     }
+
     let failed = |topic: &TopicInfo| {
         Some(format!("Failed to create {}: {}", topic.name, broker.stream_topics.failure(&topic.name)?))
     };
     let failure = topics.iter().find_map(failed);
+
     let now = clock::monotonic_ms();
     broker.stream_topics.begin(&mut topics, |topic| &topic.name, now, now + pause_ms);
     if !topics.is_empty() {
@@ -70,6 +73,7 @@ pub(super) fn create(
             RequestContext { api_version: VERSION, mute: Mute::default(), client_id, ..context.clone() };
         tokio::spawn(ask(Arc::clone(broker), context, topics));
     }
+
     failure
 }
 

@@ -16,7 +16,7 @@ use crate::broker::Broker;
 /// From this version on, requests must name the protocol.
 const NAMES_PROTOCOL: i16 = 5;
 
-/// Takes the leader's assignments. Each member gets its own once they are written.
+/// Stores the leader's assignments. Each member receives its own once they are written.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -34,6 +34,7 @@ pub async fn handle(
     if group.is_empty() {
         return refusal(ErrorCode::InvalidGroupId);
     }
+
     let id = group.clone();
     let sync = sync(&request);
     match broker.groups.ask(&group, move |shard, turn, reply| shard.sync(&id, sync, reply, turn)).await {

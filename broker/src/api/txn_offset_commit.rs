@@ -1,4 +1,5 @@
-//! TxnOffsetCommit (28): a producer commits a group's offsets in its transaction. They count with its marker.
+//! TxnOffsetCommit (28): a producer commits a group's offsets in its transaction. They take effect with the
+//! commit marker.
 
 use std::sync::Arc;
 
@@ -24,16 +25,16 @@ use ottla_wire::{ErrorCode, Str};
 use super::{RequestContext, offset_commit, transactions};
 use crate::broker::Broker;
 
-/// From this version on, clients know COORDINATOR_LOAD_IN_PROGRESS.
+/// The first version that supports COORDINATOR_LOAD_IN_PROGRESS.
 const LOADING_FROM: i16 = 2;
-/// From this version on, clients know TRANSACTION_ABORTABLE.
+/// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
 /// From this version on, the request adds the group's partition to the transaction (KIP-890).
 const ADDS_FROM: i16 = 5;
-/// From this version on, requests name topics by id, and clients know GROUP_ID_NOT_FOUND.
+/// The first version that uses topic IDs, and supports GROUP_ID_NOT_FOUND.
 const TOPIC_IDS: i16 = 6;
 
-/// Checks and answers as OffsetCommit does, and writes in the producer's name.
+/// Validates and responds like OffsetCommit, but writes the offsets in the producer's transaction.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -47,6 +48,7 @@ pub async fn handle(
         topics: std::mem::take(&mut request.topics).into_iter().map(plain_topic).collect(),
         ..Default::default()
     };
+
     let is_new = context.api_version >= TOPIC_IDS;
     let response = match transactions::authorise(broker, context, &request.transactional_id) {
         Ok(()) => {
@@ -56,6 +58,7 @@ pub async fn handle(
         }
         Err(error) => offset_commit::refused(&plain, error),
     };
+
     let topics = response.topics.into_iter().map(|topic| answered_topic(context, topic)).collect();
     TxnOffsetCommitResponse { topics, ..Default::default() }
 }
@@ -69,6 +72,7 @@ async fn write(
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
+
     let guard = verify(broker, context, request).await?;
     let writer = Writer { producer_id: request.producer_id, producer_epoch: request.producer_epoch, guard };
     let fates = broker.groups.decide(&request.group_id, move |shard, turn| {
@@ -78,7 +82,8 @@ async fn write(
     broker.groups.until_handover(&request.group_id, fates).await
 }
 
-/// Asks the coordinator of the transaction, unless the group's partition is in it already.
+/// Verifies with the transaction coordinator that the group's offsets partition is in the transaction, unless
+/// the transaction is already open there.
 async fn verify(
     broker: &Broker,
     context: &RequestContext,
@@ -89,6 +94,7 @@ async fn verify(
     let id = request.producer_id;
     let epoch = request.producer_epoch;
     let adds = context.api_version >= ADDS_FROM;
+
     let guard = partition.run_when_unlocked(
         || partition.has_other_leader(),
         move |it| it.begin_verification(id, epoch, NO_SEQUENCE, adds, clock::now()),
@@ -98,6 +104,7 @@ async fn verify(
     if guard.is_none() || !broker.verifier.asks(!adds) {
         return Ok(guard);
     }
+
     let partitions = vec![(Str::from_static(OFFSETS_TOPIC), index)];
     match broker.verifier.verify(&request.transactional_id, id, epoch, !adds, partitions).await.first() {
         Some(ErrorCode::None) => Ok(guard),
@@ -106,8 +113,8 @@ async fn verify(
     }
 }
 
-/// What the client is told. It must not look for another coordinator of the group because that of the
-/// transaction is in trouble.
+/// Maps a verification error for the client. A problem with the transaction coordinator must not make the
+/// client look for a new group coordinator.
 fn unverified(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
@@ -151,6 +158,7 @@ fn answered_topic(
         error_code: known(partition.error_code),
         ..Default::default()
     };
+
     let partitions = topic.partitions.into_iter().map(partition).collect();
     TxnOffsetCommitResponseTopic {
         name: topic.name,

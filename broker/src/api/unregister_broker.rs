@@ -8,7 +8,7 @@ use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// Decides for those who may alter the cluster.
+/// Requires `Alter` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -17,11 +17,11 @@ pub(crate) async fn decide(
     if node.allows(context, Operation::Alter, Resource::Cluster) {
         return node.controller.unregister_broker(request).await;
     }
+
     let code = ErrorCode::ClusterAuthorizationFailed;
     refused(&request, &TopicError::from(code))
 }
 
-/// The response if the broker stays registered.
 pub(crate) fn refused(_: &UnregisterBrokerRequest, error: &TopicError) -> UnregisterBrokerResponse {
     UnregisterBrokerResponse {
         error_code: error.code.code(),

@@ -10,7 +10,7 @@ use ottla_wire::records::metadata::UnregisterControllerRecord;
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// Decides for those who may alter the cluster.
+/// Requires `Alter` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,
@@ -19,6 +19,7 @@ pub(crate) async fn decide(
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
         return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
+
     let active = node.node_id;
     node.controller
         .decide(request, refused, move |controller, request| unregister(controller, request, active))
@@ -37,7 +38,7 @@ fn unregister(
     }
 }
 
-/// The record that removes a controller.
+/// Checks that the controller can be unregistered, and returns the record that does so.
 fn forgotten(image: &MetadataImage, is_active: bool, id: i32) -> Result<MetadataRecord, TopicError> {
     if is_active {
         let message = format!("controller {id} is the active controller: stop it first");
@@ -50,10 +51,10 @@ fn forgotten(image: &MetadataImage, is_active: bool, id: i32) -> Result<Metadata
     if !image.cluster.controllers.contains_key(&id) {
         return Err(ErrorCode::ControllerIdNotRegistered.into());
     }
+
     Ok(UnregisterControllerRecord { controller_id: id, ..Default::default() }.into())
 }
 
-/// The response if the controller stays registered.
 pub(crate) fn refused(_: &UnregisterControllerRequest, error: &TopicError) -> UnregisterControllerResponse {
     UnregisterControllerResponse {
         error_code: error.code.code(),
@@ -84,8 +85,10 @@ mod tests {
         let code = |image: &MetadataImage, is_active, id| {
             forgotten(image, is_active, id).map_err(|error| error.code)
         };
+
         assert_eq!(code(&newest, true, 7), Err(ErrorCode::InvalidRequest));
         assert_eq!(code(&image("4.4-IV1"), false, 7), Err(ErrorCode::UnsupportedVersion));
+
         newest.apply(&code(&newest, false, 7).unwrap()).unwrap();
         assert_eq!(code(&newest, false, 7), Err(ErrorCode::ControllerIdNotRegistered));
     }

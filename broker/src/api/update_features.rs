@@ -1,4 +1,4 @@
-//! UpdateFeatures (57): the active controller finalises feature levels.
+//! UpdateFeatures (57): the active controller finalizes feature levels.
 
 use ottla_controller::refused;
 use ottla_security::{Operation, Resource};
@@ -8,7 +8,7 @@ use ottla_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use super::RequestContext;
 use crate::broker::NodeContext;
 
-/// Changes all levels, or none.
+/// Updates the levels atomically. Requires `Alter` on the cluster.
 pub(crate) async fn decide(
     node: &NodeContext,
     context: &RequestContext,

@@ -1,5 +1,5 @@
-//! WriteTxnMarkers (27): ends transactions in partitions, for their coordinator or for an administrator. A
-//! partition is answered when its marker is replicated.
+//! WriteTxnMarkers (27): writes commit or abort markers for a transaction coordinator or an administrator. A
+//! partition succeeds once its marker is replicated.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ type Outcomes = BTreeMap<i64, BTreeMap<Str, BTreeMap<i32, ErrorCode>>>;
 /// A partition's token, if the coordinator attached one.
 type DecodedToken = Result<Option<MarkerToken>, MalformedTokens>;
 
-/// The parts of a broker that take markers.
+/// The broker components that markers are written through.
 #[derive(Clone, Copy)]
 pub(crate) struct MarkerLogs<'a> {
     pub(crate) partitions: &'a ReplicaManager,
@@ -85,13 +85,14 @@ pub(crate) async fn answer(
             }),
         }
     }
+
     for (partition, code) in join_all(writes).await {
         note(&mut outcomes, partition, code);
     }
     response(outcomes)
 }
 
-/// The marker with each of its partitions. One that is repeated counts once.
+/// Pairs the marker with each of its partitions, without duplicates.
 fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, i32, DecodedToken)> {
     let marker = Marker {
         producer_id: entry.producer_id,
@@ -100,6 +101,7 @@ fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, 
         commit: entry.transaction_result,
         transaction_version: entry.transaction_version,
     };
+
     let mut distinct = BTreeMap::new();
     for topic in &entry.topics {
         let tokens = MarkerToken::decode(topic);
@@ -108,6 +110,7 @@ fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, 
             distinct.insert((&topic.name, *index), token);
         }
     }
+
     distinct.into_iter().map(move |((topic, index), token)| (marker, topic, index, token))
 }
 
@@ -116,6 +119,7 @@ fn refusal(logs: MarkerLogs<'_>, marker: &Marker, topic: &str, index: i32) -> Op
         // Also for a partition on other brokers, as in Kafka.
         return Some(ErrorCode::UnknownTopicOrPartition);
     }
+
     // Kafka fails when it builds such a marker.
     (marker.producer_id == -1 || marker.producer_epoch == -1).then_some(ErrorCode::UnknownServerError)
 }
@@ -129,6 +133,7 @@ async fn write(
     let Some(partition) = logs.partitions.find(topic, index) else {
         return ErrorCode::UnknownTopicOrPartition;
     };
+
     let fence = Arc::clone(logs.fence);
     let topic_id = partition.topic_id();
     let is_current =
@@ -137,11 +142,12 @@ async fn write(
         let is_current = move || is_current(partition.leadership().epoch);
         return to_group_coordinator(logs.groups, index, marker, is_current).await;
     }
+
     append(&partition, marker, is_current).await
 }
 
-/// Ends a transaction in a partition of `__consumer_offsets`. Its offsets count, or are gone, before the
-/// producer's next transaction brings new ones.
+/// Ends a transaction in a partition of `__consumer_offsets`. Its offsets are applied or discarded before the
+/// producer's next transaction commits new ones.
 async fn to_group_coordinator(
     groups: &Coordinator<Shard>,
     partition_index: i32,
@@ -153,9 +159,11 @@ async fn to_group_coordinator(
         if !is_current() {
             return reply.send(Err(ErrorCode::NotLeaderOrFollower));
         }
+
         turn.end_transaction(shard, marker);
         turn.answer(reply, Ok(()));
     });
+
     match written.await {
         Ok(()) => ErrorCode::None,
         Err(
@@ -204,5 +212,6 @@ fn response(outcomes: Outcomes) -> WriteTxnMarkersResponse {
         topics: topics.into_iter().map(topic).collect(),
         ..Default::default()
     };
+
     WriteTxnMarkersResponse { markers: outcomes.into_iter().map(marker).collect(), ..Default::default() }
 }

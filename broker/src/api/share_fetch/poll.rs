@@ -1,4 +1,4 @@
-//! The long poll of a ShareFetch: it tries the session's active partitions until it has acquired something.
+//! The long poll of a ShareFetch, which polls the session's active partitions until it acquires records.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(super) struct Poll<'a> {
     min_bytes: usize,
     max_bytes: usize,
     deadline: Instant,
-    /// Each request begins with another partition, so that none starves.
+    /// Each request starts with a different partition, so that none starves.
     turn: usize,
 }
 
@@ -45,6 +45,7 @@ impl<'a> Poll<'a> {
         let quota = broker.quotas.largest(QuotaKind::Fetch, &context.principal.name, context.client());
         let most = size(request.max_bytes.min(broker.config.fetch.max_bytes));
         let max_bytes = quota.map_or(most, |quota| quota.clamp(most.min(1), most));
+
         let wish = AcquireRequest {
             member: session.member.clone(),
             records: request.max_records.into(),
@@ -53,6 +54,7 @@ impl<'a> Poll<'a> {
         };
         let min_bytes = size(request.min_bytes).min(max_bytes);
         let turn = size(request.share_session_epoch);
+
         Self {
             broker,
             context,
@@ -66,16 +68,17 @@ impl<'a> Poll<'a> {
         }
     }
 
-    /// The partitions that have records, an error, or no answer in this session yet.
+    /// Returns the partitions that have records or an error, or have not been reported in this session yet.
     pub(super) async fn run(&self) -> Rows {
         let mut waiter = None;
         let stopping = &self.broker.resources.stopping;
         loop {
             let found = self.find(waiter.as_ref());
-            // Before the partitions are looked at, so that nothing comes unnoticed.
+            // Register the waiter before reading the partitions, so that no wakeup is missed.
             let lock_ends = waiter
                 .as_ref()
                 .and_then(|it| hosted(&found).filter_map(|one| one.watch(it, self.limits)).min());
+
             let is_last =
                 self.is_urgent(&found) || stopping.is_cancelled() || Instant::now() >= self.deadline;
             let mut rows = Rows::new();
@@ -85,6 +88,7 @@ impl<'a> Poll<'a> {
             if is_last || !rows.is_empty() {
                 return self.complete(rows, found);
             }
+
             if let Some(waiter) = waiter.replace(Arc::new(Waiter::new(1))) {
                 let until = lock_ends
                     .map_or(self.deadline, |at| self.deadline.min(Instant::now() + left_until(Millis(at))));
@@ -107,12 +111,13 @@ impl<'a> Poll<'a> {
             let key = || Key { group: self.session.group.clone(), topic_id: at.0, partition: at.1 };
             known.map_or_else(|| Ok(self.broker.sharing.host(key(), topics.led(at)?)), Ok)
         });
+
         let first = self.turn.checked_rem(found.len()).unwrap_or(0);
         found.rotate_left(first);
         found
     }
 
-    /// Whether waiting would gain nothing, or keep an error from the member.
+    /// Whether waiting would be pointless, or would delay a new error.
     fn is_urgent(&self, found: &ActivePartitions) -> bool {
         let partitions = self.session.partitions.lock();
         let is_empty = hosted(found).next().is_none() && !partitions.has_idle();
@@ -141,6 +146,7 @@ impl<'a> Poll<'a> {
             else {
                 continue;
             };
+
             match partition.fetch(&wish, self.limits, (self.max_bytes - bytes, bytes == 0)).await {
                 Ok(fetched) if fetched.acquired.is_empty() => {}
                 Ok(fetched) => {
@@ -153,6 +159,7 @@ impl<'a> Poll<'a> {
                 Err(error) => drop(rows.insert(*at, Row { error, ..Row::default() })),
             }
         }
+
         rows
     }
 
@@ -166,6 +173,7 @@ impl<'a> Poll<'a> {
             }
             partitions.try_idle(at, self.limits);
         }
+
         rows
     }
 }

@@ -20,11 +20,12 @@ use crate::broker::Broker;
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     let describe = |group: &ShareGroup| {
         let image = broker.image();
-        let members: Vec<_> = group.members().iter().map(|(id, it)| member(id, it, group, &image)).collect();
+        let members: Vec<_> =
+            group.members().iter().map(|(id, state)| member(id, state, group, &image)).collect();
         let topics = members
             .iter()
-            .flat_map(|it| &it.assignment.topic_partitions)
-            .map(|it| it.topic_name.clone())
+            .flat_map(|member| &member.assignment.topic_partitions)
+            .map(|topic| topic.topic_name.clone())
             .collect();
 
         let described = DescribedGroup {
@@ -37,7 +38,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
         };
         (described, topics)
     };
-    let row = |(group_id, found)| match found {
+    let row = |(group_id, result)| match result {
         Ok((described, authorized_operations)) => {
             DescribedGroup { group_id, authorized_operations, ..described }
         }

@@ -27,11 +27,11 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
     };
 
     match beat(broker, context, &request).await {
-        Ok(beat) => Response {
-            member_id: Some(beat.member_id),
-            member_epoch: beat.epoch,
-            heartbeat_interval_ms: beat.interval_ms,
-            assignment: beat.assignment.map(assignment),
+        Ok(result) => Response {
+            member_id: Some(result.member_id),
+            member_epoch: result.epoch,
+            heartbeat_interval_ms: result.interval_ms,
+            assignment: result.assignment.map(assignment),
             ..Default::default()
         },
         Err(Refused(error, error_message)) => {
@@ -44,9 +44,9 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
 pub(super) async fn initialise(
     broker: &Broker,
     group: &Str,
-    asked: Initialisation,
+    request: Initialisation,
 ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
-    let outcomes = broker.sharing.persister.initialise(group, &asked).await;
+    let outcomes = broker.sharing.persister.initialise(group, &request).await;
     let id = group.clone();
     let failure = outcomes.values().find_map(|outcome| outcome.err());
     if let Some(error) = failure {
@@ -56,13 +56,13 @@ pub(super) async fn initialise(
         );
     }
 
-    let noted = broker
-        .groups
-        .decide(group, move |shard, turn| shard.on_initialised(&id, &asked, failure.is_none(), turn));
+    let recorded = broker.groups.decide(group, move |shard, write_context| {
+        shard.on_initialised(&id, &request, failure.is_none(), write_context)
+    });
     // If the outcome is not recorded, the group would initialize the partitions again, so report that
     // failure.
-    let noted = noted.await;
-    outcomes.into_iter().map(|(at, outcome)| (at, outcome.and(noted))).collect()
+    let recorded = recorded.await;
+    outcomes.into_iter().map(|(partition, outcome)| (partition, outcome.and(recorded))).collect()
 }
 
 async fn beat(
@@ -98,15 +98,15 @@ async fn beat(
         topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(owned).collect()),
     };
     let id = owned(&request.group_id);
-    let decided = broker
-        .groups
-        .decide(&request.group_id, move |shard, turn| Ok(shard.share_heartbeat(&id, heartbeat, turn)));
-    let (beat, initialisation) = broker.groups.until_handover(&request.group_id, decided).await??;
+    let pending = broker.groups.decide(&request.group_id, move |shard, write_context| {
+        Ok(shard.share_heartbeat(&id, heartbeat, write_context))
+    });
+    let (result, initialization) = broker.groups.until_handover(&request.group_id, pending).await??;
 
-    if let Some(asked) = initialisation {
+    if let Some(init_request) = initialization {
         let broker = Arc::clone(broker);
         let group = owned(&request.group_id);
-        tokio::spawn(async move { drop(initialise(&broker, &group, asked).await) });
+        tokio::spawn(async move { drop(initialise(&broker, &group, init_request).await) });
     }
-    Ok(beat)
+    Ok(result)
 }

@@ -20,31 +20,31 @@ pub async fn handle<R: StateRequest>(
     request: R,
 ) -> R::Response {
     let (group, topics) = request.into_rows();
-    let may = broker.allows(context, Operation::ClusterAction, Resource::Cluster);
-    if may && (group.is_empty() || topics.iter().any(|(_, rows)| rows.is_empty())) {
+    let is_authorized = broker.allows(context, Operation::ClusterAction, Resource::Cluster);
+    if is_authorized && (group.is_empty() || topics.iter().any(|(_, rows)| rows.is_empty())) {
         return R::response(Vec::new());
     }
 
     let group = owned(&group);
-    let mut decisions = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let mut operations = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (topic_id, rows) in topics {
-        for asked in rows {
-            let partition = R::partition(&asked);
+        for requested in rows {
+            let partition = R::partition(&requested);
             let key = Key { group: group.clone(), topic_id, partition };
-            let decision = may.then(|| decide::<R>(broker.share_states(), key, asked));
-            decisions.entry(topic_id).or_default().insert(partition, decision);
+            let operation = is_authorized.then(|| decide::<R>(broker.share_states(), key, requested));
+            operations.entry(topic_id).or_default().insert(partition, operation);
         }
     }
 
     let mut results = Vec::new();
-    for (topic_id, decisions) in decisions {
+    for (topic_id, operations) in operations {
         let mut rows = Vec::new();
-        for (partition, decision) in decisions {
-            let decided = match decision {
-                Some(decision) => decision.await,
+        for (partition, operation) in operations {
+            let result = match operation {
+                Some(operation) => operation.await,
                 None => Err(ErrorCode::ClusterAuthorizationFailed),
             };
-            rows.push(R::row(partition, decided));
+            rows.push(R::row(partition, result));
         }
         results.push((topic_id, rows));
     }

@@ -34,7 +34,7 @@ macro_rules! sent {
             for row in &mut topic.partitions {
                 let ranges = row.acknowledgement_batches.drain(..);
                 let span = |first, last, value| ottla_coordinators::share_state::Span { first, last, value };
-                let spans = ranges.map(|it| span(it.first_offset, it.last_offset, it.acknowledge_types));
+                let spans = ranges.map(|ack| span(ack.first_offset, ack.last_offset, ack.acknowledge_types));
                 sent.entry((topic.topic_id, row.partition_index)).or_default().extend(spans);
             }
         }
@@ -77,9 +77,10 @@ impl<'a> Topics<'a> {
         self.last.take_if(|(last, _)| *last != id);
         let (_, name) = self.last.get_or_insert_with(|| {
             let name =
-                self.image.topics.by_id(&id).map(|it| it.name.clone()).ok_or(ErrorCode::UnknownTopicId);
-            let may = |name: &Str| self.broker.allows(self.context, Operation::Read, Resource::Topic(name));
-            (id, name.and_then(|name| Some(name).filter(may).ok_or(ErrorCode::TopicAuthorizationFailed)))
+                self.image.topics.by_id(&id).map(|topic| topic.name.clone()).ok_or(ErrorCode::UnknownTopicId);
+            let can_read =
+                |name: &Str| self.broker.allows(self.context, Operation::Read, Resource::Topic(name));
+            (id, name.and_then(|name| Some(name).filter(can_read).ok_or(ErrorCode::TopicAuthorizationFailed)))
         });
         name.as_ref().map_err(|error| *error)
     }
@@ -97,32 +98,33 @@ impl<'a> Topics<'a> {
 pub(super) fn acknowledge(
     mut topics: Topics<'_>,
     session: &Session,
-    sent: Sent,
+    acks: Sent,
     (limits, renews): (&Limits, bool),
 ) -> impl Future<Output = Vec<(TopicPartition, ErrorCode)>> + use<> {
-    let mut take =
-        |at: TopicPartition, ranges: Vec<Span<Vec<i8>>>| -> Result<Option<Arc<Hosted>>, ErrorCode> {
+    let mut apply =
+        |partition: TopicPartition, ranges: Vec<Span<Vec<i8>>>| -> Result<Option<Arc<Hosted>>, ErrorCode> {
             let spans = acknowledgements(&ranges, renews);
-            if spans.is_none() && topics.name(at.0) != Err(ErrorCode::UnknownTopicId) {
+            if spans.is_none() && topics.name(partition.0) != Err(ErrorCode::UnknownTopicId) {
                 return Err(ErrorCode::InvalidRequest);
             }
 
-            topics.led(at)?;
+            topics.led(partition)?;
             let Some(spans) = spans.filter(|spans| !spans.is_empty()) else { return Ok(None) };
 
-            let key = Key { group: session.group.clone(), topic_id: at.0, partition: at.1 };
+            let key = Key { group: session.group.clone(), topic_id: partition.0, partition: partition.1 };
             let hosted = topics.broker.sharing.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             hosted.acknowledge(&session.member, &spans, limits).map(|()| Some(hosted))
         };
 
-    let taken: Vec<_> = sent.into_iter().map(|(at, ranges)| (at, take(at, ranges))).collect();
+    let applied: Vec<_> =
+        acks.into_iter().map(|(partition, ranges)| (partition, apply(partition, ranges))).collect();
 
-    join_all(taken.into_iter().map(|(at, taken)| async move {
-        let stored = match taken {
+    join_all(applied.into_iter().map(|(partition, applied)| async move {
+        let stored = match applied {
             Ok(Some(hosted)) => hosted.store().await,
             other => other.map(drop),
         };
-        (at, stored.err().unwrap_or(ErrorCode::None))
+        (partition, stored.err().unwrap_or(ErrorCode::None))
     }))
 }
 
@@ -131,17 +133,17 @@ fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<A
     let mut spans: Vec<Span<Acknowledgement>> = Vec::new();
     for range in ranges {
         let types = i64::try_from(range.value.len()).ok()?;
-        let follows = spans.last().map_or(-1, |it| it.last) < range.first;
+        let follows = spans.last().map_or(-1, |span| span.last) < range.first;
         if !follows || range.first > range.last || (types != 1 && types != range.size()) {
             return None;
         }
 
         for (first, code) in (range.first..=range.last).zip(&range.value) {
             let value =
-                Acknowledgement::from_code(*code).filter(|it| renews || *it != Acknowledgement::Renew)?;
+                Acknowledgement::from_code(*code).filter(|ack| renews || *ack != Acknowledgement::Renew)?;
             let last = if types == 1 { range.last } else { first };
-            match spans.last_mut().filter(|it| it.last == first - 1 && it.value == value) {
-                Some(before) => before.last = last,
+            match spans.last_mut().filter(|span| span.last == first - 1 && span.value == value) {
+                Some(previous) => previous.last = last,
                 None => spans.push(Span { first, last, value }),
             }
         }
@@ -154,11 +156,11 @@ fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<A
 pub(super) fn hint(
     hints: &mut LeaderHints<'_>,
     image: &MetadataImage,
-    at: TopicPartition,
+    partition: TopicPartition,
     errors: &[ErrorCode],
 ) -> (i32, i32) {
-    let topic = image.topics.by_id(&at.0).filter(|_| errors.contains(&ErrorCode::NotLeaderOrFollower));
-    topic.map_or((0, 0), |topic| hints.leader(&topic.name, at.1))
+    let topic = image.topics.by_id(&partition.0).filter(|_| errors.contains(&ErrorCode::NotLeaderOrFollower));
+    topic.map_or((0, 0), |topic| hints.leader(&topic.name, partition.1))
 }
 
 /// Groups rows by topic. The rows of each topic must be adjacent in `sorted`.

@@ -26,20 +26,21 @@ const NOT_STORED: i8 = 1;
 /// Describes streams groups that this broker coordinates.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     let describe = |group: &StreamsGroup| {
-        let topics = group.topology().into_iter().flat_map(|it| it.subtopologies()).flat_map(names_of);
+        let topics =
+            group.topology().into_iter().flat_map(|topology| topology.subtopologies()).flat_map(names_of);
         let described = DescribedGroup {
             group_state: group.state().name().into(),
             group_epoch: group.epoch(),
             assignment_epoch: group.target_epoch(),
-            topology: group.topology().map(|it| topology(it, group, broker)),
-            members: group.members().iter().map(|(id, it)| member(id, it, group)).collect(),
+            topology: group.topology().map(|stored| topology(stored, group, broker)),
+            members: group.members().iter().map(|(id, state)| member(id, state, group)).collect(),
             topology_description_status: if request.include_topology_description { NOT_STORED } else { 0 },
             assignor_name: (context.api_version >= ASSIGNOR_FROM).then(|| ASSIGNOR.into()),
             ..Default::default()
         };
         (described, topics.cloned().collect())
     };
-    let row = |(group_id, found)| match found {
+    let row = |(group_id, result)| match result {
         Ok((described, authorized_operations)) => {
             DescribedGroup { group_id, authorized_operations, ..described }
         }
@@ -56,22 +57,24 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
 
 /// Once all topics exist, internal topics are reported with the partition counts that the broker chose.
 fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> told::Topology {
-    let laid_out = || Layout::of(topology, &broker.image()).unwrap_or_default().sizes;
-    let sizes = group.layout().map_or_else(laid_out, |it| it.sizes.clone());
+    let compute_sizes = || Layout::of(topology, &broker.image()).unwrap_or_default().sizes;
+    let sizes = group.layout().map_or_else(compute_sizes, |layout| layout.sizes.clone());
 
-    let topic = |it: &TopicInfo| told::TopicInfo {
-        name: it.name.clone(),
-        partitions: sizes.get(&it.name).copied().unwrap_or(it.partitions),
-        replication_factor: it.replication_factor,
-        topic_configs: it.topic_configs.iter().map(|it| pair((&it.key, &it.value))).collect(),
+    let topic = |info: &TopicInfo| told::TopicInfo {
+        name: info.name.clone(),
+        partitions: sizes.get(&info.name).copied().unwrap_or(info.partitions),
+        replication_factor: info.replication_factor,
+        topic_configs: info.topic_configs.iter().map(|config| pair((&config.key, &config.value))).collect(),
         ..Default::default()
     };
-    let subtopology = |it: &Subtopology| told::Subtopology {
-        subtopology_id: it.subtopology_id.clone(),
-        source_topics: sorted(it.source_topics.iter().cloned(), |name| name),
-        repartition_sink_topics: sorted(it.repartition_sink_topics.iter().cloned(), |name| name),
-        state_changelog_topics: sorted(it.state_changelog_topics.iter().map(topic), |it| &it.name),
-        repartition_source_topics: sorted(it.repartition_source_topics.iter().map(topic), |it| &it.name),
+    let subtopology = |stored: &Subtopology| told::Subtopology {
+        subtopology_id: stored.subtopology_id.clone(),
+        source_topics: sorted(stored.source_topics.iter().cloned(), |name| name),
+        repartition_sink_topics: sorted(stored.repartition_sink_topics.iter().cloned(), |name| name),
+        state_changelog_topics: sorted(stored.state_changelog_topics.iter().map(topic), |topic| &topic.name),
+        repartition_source_topics: sorted(stored.repartition_source_topics.iter().map(topic), |topic| {
+            &topic.name
+        }),
         ..Default::default()
     };
 

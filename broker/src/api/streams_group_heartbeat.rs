@@ -29,12 +29,13 @@ const UNCHANGED: i32 = -1;
 /// Responds once the heartbeat's changes are replicated.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
     match beat(broker, context, &request).await {
-        Ok(mut answer) => {
-            let pause_ms = answer.limits.as_ref().map_or(0, |it| 2 * i64::from(it.heartbeat_interval_ms));
-            let missing = Some(std::mem::take(&mut answer.missing)).filter(|it| !it.is_empty());
-            let obstacle =
-                missing.and_then(|topics| streams_topics::create(broker, context, topics, pause_ms));
-            response(answer, obstacle.as_deref(), context.api_version)
+        Ok(mut result) => {
+            let backoff_ms =
+                result.limits.as_ref().map_or(0, |limits| 2 * i64::from(limits.heartbeat_interval_ms));
+            let missing = Some(std::mem::take(&mut result.missing)).filter(|topics| !topics.is_empty());
+            let creation_error =
+                missing.and_then(|topics| streams_topics::create(broker, context, topics, backoff_ms));
+            response(result, creation_error.as_deref(), context.api_version)
         }
         Err(Refused(error, error_message)) => {
             Response { error_code: error.code(), error_message, ..Default::default() }
@@ -47,34 +48,37 @@ async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> R
     let id = owned(&request.group_id);
     let heartbeat = heartbeat(context, request);
 
-    let subtopologies = heartbeat.topology.as_ref().map(|it| it.subtopologies()).unwrap_or_default();
+    let subtopologies =
+        heartbeat.topology.as_ref().map(|topology| topology.subtopologies()).unwrap_or_default();
     streams_topics::check(broker, context, subtopologies)?;
     check(request)?;
-    if let Some(sized) =
-        subtopologies.iter().flat_map(|it| &it.state_changelog_topics).find(|it| it.partitions != 0)
+    if let Some(sized) = subtopologies
+        .iter()
+        .flat_map(|subtopology| &subtopology.state_changelog_topics)
+        .find(|topic| topic.partitions != 0)
     {
-        let why = format!(
+        let message = format!(
             "The partition count of changelog topic {} must be 0, because the broker determines it.",
             sized.name
         );
-        return Err(Refusal(ErrorCode::StreamsInvalidTopology, why).into());
+        return Err(Refusal(ErrorCode::StreamsInvalidTopology, message).into());
     }
 
-    let decided = broker
-        .groups
-        .decide(&request.group_id, move |shard, turn| Ok(shard.streams_heartbeat(&id, heartbeat, turn)));
-    Ok(broker.groups.until_handover(&request.group_id, decided).await??)
+    let result = broker.groups.decide(&request.group_id, move |shard, write_context| {
+        Ok(shard.streams_heartbeat(&id, heartbeat, write_context))
+    });
+    Ok(broker.groups.until_handover(&request.group_id, result).await??)
 }
 
 fn check(request: &Request) -> Result<(), Refused> {
     let epoch = request.member_epoch;
     let joins = request.member_epoch == JOIN_EPOCH;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
-    let mut subtopologies = request.topology.iter().flat_map(|it| &it.subtopologies);
+    let mut subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
 
     check_fields([
         (
-            subtopologies.any(|it| !it.source_topic_regex.is_empty()),
+            subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty()),
             "Source topic patterns are not supported by the streams protocol. Use group.protocol=classic.",
         ),
         (is_blank(&request.member_id), "MemberId must not be empty."),
@@ -92,7 +96,7 @@ fn check(request: &Request) -> Result<(), Refused> {
             "RebalanceTimeoutMs is required when joining a group.",
         ),
         (
-            joins && tasks.iter().any(|it| it.as_ref().is_none_or(|it| !it.is_empty())),
+            joins && tasks.iter().any(|list| list.as_ref().is_none_or(|it| !it.is_empty())),
             "The task lists must be empty when joining a group.",
         ),
         (
@@ -105,7 +109,7 @@ fn check(request: &Request) -> Result<(), Refused> {
         ),
         (epoch < AWAY_EPOCH, "MemberEpoch must be -2 or greater."),
         (
-            tasks.iter().any(|it| it.is_some() != request.active_tasks.is_some()),
+            tasks.iter().any(|list| list.is_some() != request.active_tasks.is_some()),
             "Active, standby and warm-up tasks must be either all set or all null.",
         ),
     ])
@@ -113,10 +117,11 @@ fn check(request: &Request) -> Result<(), Refused> {
 
 fn heartbeat(context: &RequestContext, request: &Request) -> Heartbeat {
     let offsets = |all: &Vec<asked::TaskOffset>| -> TaskOffsets {
-        all.iter().map(|it| ((owned(&it.subtopology_id), it.partition), it.offset)).collect()
+        all.iter().map(|task| ((owned(&task.subtopology_id), task.partition), task.offset)).collect()
     };
-    let topology =
-        |it: &asked::Topology| Topology::new(it.epoch, it.subtopologies.iter().map(subtopology).collect());
+    let topology = |requested: &asked::Topology| {
+        Topology::new(requested.epoch, requested.subtopologies.iter().map(subtopology).collect())
+    };
 
     Heartbeat {
         member_id: owned(&request.member_id),
@@ -126,14 +131,14 @@ fn heartbeat(context: &RequestContext, request: &Request) -> Heartbeat {
         client_id: context.client_id.as_ref().map(owned).unwrap_or_default(),
         client_host: context.client_host.clone(),
         rebalance_timeout_ms: Some(request.rebalance_timeout_ms).filter(|ms| *ms != UNCHANGED),
-        topology: request.topology.as_ref().map(|it| Arc::new(topology(it))),
+        topology: request.topology.as_ref().map(|requested| Arc::new(topology(requested))),
         owned: request.active_tasks.is_some().then(|| tasks(request)),
         process_id: request.process_id.as_ref().map(owned),
-        endpoint: request.user_endpoint.as_ref().map(|it| (owned(&it.host), it.port)),
+        endpoint: request.user_endpoint.as_ref().map(|endpoint| (owned(&endpoint.host), endpoint.port)),
         tags: request
             .client_tags
             .as_ref()
-            .map(|all| all.iter().map(|it| (owned(&it.key), owned(&it.value))).collect()),
+            .map(|all| all.iter().map(|tag| (owned(&tag.key), owned(&tag.value))).collect()),
         offsets: request.task_offsets.as_ref().map(offsets),
         end_offsets: request.task_end_offsets.as_ref().map(offsets),
         endpoints_epoch: request.endpoint_information_epoch,
@@ -147,80 +152,88 @@ fn tasks(request: &Request) -> Tasks {
         Role::ALL.into_iter().zip([&request.active_tasks, &request.standby_tasks, &request.warmup_tasks])
     {
         for ids in all.iter().flatten() {
-            tasks
-                .extend(ids.partitions.iter().map(|at| Task { id: (ids.subtopology_id.clone(), *at), role }));
+            tasks.extend(
+                ids.partitions.iter().map(|index| Task { id: (ids.subtopology_id.clone(), *index), role }),
+            );
         }
     }
     tasks
 }
 
-fn subtopology(sent: &asked::Subtopology) -> Subtopology {
-    let config = |it: &asked::KeyValue| TopicConfig {
-        key: owned(&it.key),
-        value: owned(&it.value),
+fn subtopology(requested: &asked::Subtopology) -> Subtopology {
+    let config = |entry: &asked::KeyValue| TopicConfig {
+        key: owned(&entry.key),
+        value: owned(&entry.value),
         ..Default::default()
     };
-    let topic = |it: &asked::TopicInfo| TopicInfo {
-        name: owned(&it.name),
-        partitions: it.partitions,
-        replication_factor: it.replication_factor,
-        topic_configs: it.topic_configs.iter().map(config).collect(),
+    let topic = |info: &asked::TopicInfo| TopicInfo {
+        name: owned(&info.name),
+        partitions: info.partitions,
+        replication_factor: info.replication_factor,
+        topic_configs: info.topic_configs.iter().map(config).collect(),
         ..Default::default()
     };
-    let joined = |it: &asked::CopartitionGroup| CopartitionGroup {
-        source_topics: it.source_topics.clone(),
-        source_topic_regex: it.source_topic_regex.clone(),
-        repartition_source_topics: it.repartition_source_topics.clone(),
+    let copartition_group = |group: &asked::CopartitionGroup| CopartitionGroup {
+        source_topics: group.source_topics.clone(),
+        source_topic_regex: group.source_topic_regex.clone(),
+        repartition_source_topics: group.repartition_source_topics.clone(),
         ..Default::default()
     };
 
     Subtopology {
-        subtopology_id: owned(&sent.subtopology_id),
-        source_topics: sent.source_topics.iter().map(owned).collect(),
-        state_changelog_topics: sent.state_changelog_topics.iter().map(topic).collect(),
-        repartition_sink_topics: sent.repartition_sink_topics.iter().map(owned).collect(),
-        repartition_source_topics: sent.repartition_source_topics.iter().map(topic).collect(),
-        copartition_groups: sent.copartition_groups.iter().map(joined).collect(),
+        subtopology_id: owned(&requested.subtopology_id),
+        source_topics: requested.source_topics.iter().map(owned).collect(),
+        state_changelog_topics: requested.state_changelog_topics.iter().map(topic).collect(),
+        repartition_sink_topics: requested.repartition_sink_topics.iter().map(owned).collect(),
+        repartition_source_topics: requested.repartition_source_topics.iter().map(topic).collect(),
+        copartition_groups: requested.copartition_groups.iter().map(copartition_group).collect(),
         ..Default::default()
     }
 }
 
-fn response(answer: Answer, obstacle: Option<&str>, version: i16) -> Response {
+fn response(result: Answer, creation_error: Option<&str>, version: i16) -> Response {
     let ids =
         |(subtopology_id, partitions)| told::TaskIds { subtopology_id, partitions, ..Default::default() };
     let [active_tasks, standby_tasks, warmup_tasks] = Role::ALL.map(|role| {
-        Some(by_subtopology(answer.beat.assignment.as_ref()?, role).into_iter().map(ids).collect())
+        Some(by_subtopology(result.beat.assignment.as_ref()?, role).into_iter().map(ids).collect())
     });
-    let is_known = |it: &Status| version >= TAGS_FROM || !matches!(it, Status::MissingTags(_));
-    let limits = answer.limits.map(|it| it.own);
+    let is_supported = |status: &Status| version >= TAGS_FROM || !matches!(status, Status::MissingTags(_));
+    let limits = result.limits.map(|limits| limits.own);
 
     Response {
-        member_id: answer.beat.member_id,
-        member_epoch: answer.beat.epoch,
-        heartbeat_interval_ms: answer.beat.interval_ms,
-        task_offset_interval_ms: limits.as_ref().map_or(0, |it| it.task_offset_interval_ms),
+        member_id: result.beat.member_id,
+        member_epoch: result.beat.epoch,
+        heartbeat_interval_ms: result.beat.interval_ms,
+        task_offset_interval_ms: limits.as_ref().map_or(0, |limits| limits.task_offset_interval_ms),
         acceptable_recovery_lag: limits
             .filter(|_| version >= TAGS_FROM)
-            .map_or(-1, |it| it.acceptable_recovery_lag),
-        status: Some(answer.statuses.into_iter().filter(is_known).map(|it| status(it, obstacle)).collect()),
+            .map_or(-1, |limits| limits.acceptable_recovery_lag),
+        status: Some(
+            result
+                .statuses
+                .into_iter()
+                .filter(is_supported)
+                .map(|entry| status(entry, creation_error))
+                .collect(),
+        ),
         active_tasks,
         standby_tasks,
         warmup_tasks,
-        endpoint_information_epoch: answer.endpoints_epoch,
-        partitions_by_user_endpoint: answer.endpoints.map(|all| all.into_iter().map(served).collect()),
+        endpoint_information_epoch: result.endpoints_epoch,
+        partitions_by_user_endpoint: result.endpoints.map(|all| all.into_iter().map(served).collect()),
         ..Default::default()
     }
 }
 
-fn status(status: Status, obstacle: Option<&str>) -> told::Status {
+fn status(status: Status, creation_error: Option<&str>) -> told::Status {
     let (status_code, detail) = match status {
         Status::StaleTopology(epoch) => {
             (0, format!("The member's topology is stale. The group's topology epoch is {epoch}."))
         }
-        Status::Topics(Trouble::MissingSources(why)) => (1, why),
-        Status::Topics(Trouble::WrongSizes(why)) => (2, why),
-        Status::Topics(Trouble::MissingInternal(why)) => {
-            (3, obstacle.map_or_else(|| why.clone(), |it| format!("{why}. {it}")))
+        Status::Topics(Trouble::MissingSources(reason)) => (1, reason),
+        Status::Topics(Trouble::WrongSizes(reason)) => (2, reason),
+        Status::Topics(Trouble::MissingInternal(reason)) => {
+            (3, creation_error.map_or_else(|| reason.clone(), |error| format!("{reason}. {error}")))
         }
         Status::Shutdown(member) => {
             (4, format!("Member {member} failed and requested a shutdown of the application."))

@@ -25,23 +25,31 @@ const VERSION: i16 = 7;
 const SETTLING_MS: i64 = 500;
 
 /// Checks that the subtopologies' topic names are valid, and that the client may describe the topics.
-pub(super) fn check(broker: &Broker, context: &RequestContext, all: &[Subtopology]) -> Result<(), Refused> {
-    let names: BTreeSet<&Str> = all.iter().flat_map(names_of).collect();
+pub(super) fn check(
+    broker: &Broker,
+    context: &RequestContext,
+    subtopologies: &[Subtopology],
+) -> Result<(), Refused> {
+    let names: BTreeSet<&Str> = subtopologies.iter().flat_map(names_of).collect();
     if let Some(name) = names.iter().find(|name| is_internal(name) || check_topic_name(name).is_err()) {
-        let why = format!(
+        let message = format!(
             "A topology cannot have a topic named {name}. The name is invalid, or is that of one of Kafka's \
              internal topics."
         );
-        return Err(Refusal(ErrorCode::StreamsInvalidTopology, why).into());
+        return Err(Refusal(ErrorCode::StreamsInvalidTopology, message).into());
     }
 
     Ok(check_topics(broker, context, names)?)
 }
 
 /// All topics that a subtopology names.
-pub(super) fn names_of(it: &Subtopology) -> impl Iterator<Item = &Str> {
-    let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
-    it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal.map(|topic| &topic.name))
+pub(super) fn names_of(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
+    let internal = subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+    subtopology
+        .source_topics
+        .iter()
+        .chain(&subtopology.repartition_sink_topics)
+        .chain(internal.map(|topic| &topic.name))
 }
 
 /// Creates the topics in the background, on the client's behalf. Failed topics are retried after
@@ -50,13 +58,13 @@ pub(super) fn create(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut topics: Vec<TopicInfo>,
-    pause_ms: i64,
+    backoff_ms: i64,
 ) -> Option<String> {
-    let may_all = broker.allows_everywhere(context, Operation::Create);
-    let may = |topic: &&TopicInfo| {
-        may_all || broker.allows(context, Operation::Create, Resource::Topic(&topic.name))
+    let can_create_any = broker.allows_everywhere(context, Operation::Create);
+    let can_create = |topic: &&TopicInfo| {
+        can_create_any || broker.allows(context, Operation::Create, Resource::Topic(&topic.name))
     };
-    if let Some(topic) = topics.iter().find(|topic| !may(topic)) {
+    if let Some(topic) = topics.iter().find(|topic| !can_create(topic)) {
         return Some(format!("The client is not authorized to create {}.", topic.name));
     }
 
@@ -66,7 +74,7 @@ pub(super) fn create(
     let failure = topics.iter().find_map(failed);
 
     let now = clock::monotonic_ms();
-    broker.stream_topics.begin(&mut topics, |topic| &topic.name, now, now + pause_ms);
+    broker.stream_topics.begin(&mut topics, |topic| &topic.name, now, now + backoff_ms);
     if !topics.is_empty() {
         let client_id = context.client_id.as_ref().map(owned);
         let context =
@@ -83,10 +91,10 @@ async fn ask(broker: Arc<Broker>, context: RequestContext, topics: Vec<TopicInfo
     for topic in forward::handle(&broker, &context, request).await.topics {
         let has_failed =
             ![ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()].contains(&topic.error_code);
-        let why = || {
+        let reason = || {
             topic.error_message.as_ref().map_or_else(|| format!("error {}", topic.error_code).into(), owned)
         };
-        broker.stream_topics.end(&topic.name, has_failed.then(why), clock::monotonic_ms() + SETTLING_MS);
+        broker.stream_topics.end(&topic.name, has_failed.then(reason), clock::monotonic_ms() + SETTLING_MS);
     }
 }
 
@@ -97,7 +105,11 @@ fn creatable(topic: TopicInfo) -> CreatableTopic {
         num_partitions: topic.partitions,
         replication_factor: if topic.replication_factor == 0 { -1 } else { topic.replication_factor },
         configs: configs
-            .map(|it| CreatableTopicConfig { name: it.key, value: Some(it.value), ..Default::default() })
+            .map(|config| CreatableTopicConfig {
+                name: config.key,
+                value: Some(config.value),
+                ..Default::default()
+            })
             .collect(),
         ..Default::default()
     }

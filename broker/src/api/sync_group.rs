@@ -37,7 +37,11 @@ pub async fn handle(
 
     let id = group.clone();
     let sync = sync(&request);
-    match broker.groups.ask(&group, move |shard, turn, reply| shard.sync(&id, sync, reply, turn)).await {
+    match broker
+        .groups
+        .ask(&group, move |shard, write_context, reply| shard.sync(&id, sync, reply, write_context))
+        .await
+    {
         Ok(synced) => SyncGroupResponse {
             protocol_type: synced.protocol_type,
             protocol_name: synced.protocol_name,

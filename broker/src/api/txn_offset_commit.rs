@@ -49,12 +49,13 @@ pub async fn handle(
         ..Default::default()
     };
 
-    let is_new = context.api_version >= TOPIC_IDS;
+    let uses_topic_ids = context.api_version >= TOPIC_IDS;
     let response = match transactions::authorise(broker, context, &request.transactional_id) {
         Ok(()) => {
-            let write =
-                |commit| write(broker, context, &request, Commit { knows_consumer_groups: is_new, ..commit });
-            offset_commit::examine_and_write(broker, context, plain, is_new, write).await
+            let write = |commit| {
+                write(broker, context, &request, Commit { knows_consumer_groups: uses_topic_ids, ..commit })
+            };
+            offset_commit::examine_and_write(broker, context, plain, uses_topic_ids, write).await
         }
         Err(error) => offset_commit::refused(&plain, error),
     };
@@ -75,11 +76,11 @@ async fn write(
 
     let guard = verify(broker, context, request).await?;
     let writer = Writer { producer_id: request.producer_id, producer_epoch: request.producer_epoch, guard };
-    let fates = broker.groups.decide(&request.group_id, move |shard, turn| {
-        turn.in_transaction(writer);
-        shard.commit(commit, turn)
+    let outcomes = broker.groups.decide(&request.group_id, move |shard, write_context| {
+        write_context.in_transaction(writer);
+        shard.commit(commit, write_context)
     });
-    broker.groups.until_handover(&request.group_id, fates).await
+    broker.groups.until_handover(&request.group_id, outcomes).await
 }
 
 /// Verifies with the transaction coordinator that the group's offsets partition is in the transaction, unless
@@ -97,7 +98,7 @@ async fn verify(
 
     let guard = partition.run_when_unlocked(
         || partition.has_other_leader(),
-        move |it| it.begin_verification(id, epoch, NO_SEQUENCE, adds, clock::now()),
+        move |partition| partition.begin_verification(id, epoch, NO_SEQUENCE, adds, clock::now()),
     );
     let guard = guard.await.ok_or(ErrorCode::NotCoordinator)?;
     let guard = guard.map_err(|error| unverified(error.code()))?;
@@ -144,7 +145,7 @@ fn answered_topic(
     context: &RequestContext,
     topic: OffsetCommitResponseTopic,
 ) -> TxnOffsetCommitResponseTopic {
-    let known = |code: i16| match ErrorCode::try_from(code) {
+    let for_version = |code: i16| match ErrorCode::try_from(code) {
         Ok(ErrorCode::CoordinatorLoadInProgress) if context.api_version < LOADING_FROM => {
             ErrorCode::CoordinatorNotAvailable.code()
         }
@@ -155,7 +156,7 @@ fn answered_topic(
     };
     let partition = |partition: OffsetCommitResponsePartition| TxnOffsetCommitResponsePartition {
         partition_index: partition.partition_index,
-        error_code: known(partition.error_code),
+        error_code: for_version(partition.error_code),
         ..Default::default()
     };
 

@@ -69,12 +69,12 @@ pub(crate) async fn answer(
     let mut outcomes = Outcomes::new();
     let mut writes = Vec::new();
     for (marker, topic, index, token) in request.markers.iter().flat_map(partitions) {
-        let refusal = if is_allowed {
+        let error = if is_allowed {
             refusal(logs, &marker, topic, index)
         } else {
             Some(ErrorCode::ClusterAuthorizationFailed)
         };
-        match (refusal, token) {
+        match (error, token) {
             (Some(code), _) => note(&mut outcomes, (marker.producer_id, topic, index), code),
             (None, Err(MalformedTokens)) => {
                 note(&mut outcomes, (marker.producer_id, topic, index), ErrorCode::InvalidRequest);
@@ -154,14 +154,14 @@ async fn to_group_coordinator(
     marker: Marker,
     is_current: impl FnOnce() -> bool + Send + 'static,
 ) -> ErrorCode {
-    let written = groups.ask_partition(partition_index, move |shard, turn, reply| {
+    let written = groups.ask_partition(partition_index, move |shard, context, reply| {
         // Checked in the coordinator's task, which puts the partition's markers in order.
         if !is_current() {
             return reply.send(Err(ErrorCode::NotLeaderOrFollower));
         }
 
-        turn.end_transaction(shard, marker);
-        turn.answer(reply, Ok(()));
+        context.end_transaction(shard, marker);
+        context.answer(reply, Ok(()));
     });
 
     match written.await {
@@ -181,7 +181,7 @@ async fn append(
     is_current: impl Fn(i32) -> bool + Send + 'static,
 ) -> ErrorCode {
     let appended = partition
-        .append_unless_blocked(move |it| it.append_marker_if(marker, &is_current, clock::now()))
+        .append_unless_blocked(move |partition| partition.append_marker_if(marker, &is_current, clock::now()))
         .await;
     let replicated = match appended {
         Ok(appended) => {

@@ -43,28 +43,28 @@ impl<'a> Poll<'a> {
     ) -> Self {
         let size = |number: i32| usize::try_from(number).unwrap_or(0);
         let quota = broker.quotas.largest(QuotaKind::Fetch, &context.principal.name, context.client());
-        let most = size(request.max_bytes.min(broker.config.fetch.max_bytes));
-        let max_bytes = quota.map_or(most, |quota| quota.clamp(most.min(1), most));
+        let cap = size(request.max_bytes.min(broker.config.fetch.max_bytes));
+        let max_bytes = quota.map_or(cap, |quota| quota.clamp(cap.min(1), cap));
 
-        let wish = AcquireRequest {
+        let acquire_request = AcquireRequest {
             member: session.member.clone(),
             records: request.max_records.into(),
             is_exact: request.share_acquire_mode == EXACTLY,
             range_size: request.batch_size.into(),
         };
         let min_bytes = size(request.min_bytes).min(max_bytes);
-        let turn = size(request.share_session_epoch);
+        let rotation = size(request.share_session_epoch);
 
         Self {
             broker,
             context,
             session,
             limits,
-            wish,
+            wish: acquire_request,
             min_bytes,
             max_bytes,
             deadline: Instant::now() + max_wait(request),
-            turn,
+            turn: rotation,
         }
     }
 
@@ -73,24 +73,24 @@ impl<'a> Poll<'a> {
         let mut waiter = None;
         let stopping = &self.broker.resources.stopping;
         loop {
-            let found = self.find(waiter.as_ref());
+            let active = self.find(waiter.as_ref());
             // Register the waiter before reading the partitions, so that no wakeup is missed.
-            let lock_ends = waiter
-                .as_ref()
-                .and_then(|it| hosted(&found).filter_map(|one| one.watch(it, self.limits)).min());
+            let next_lock_expiry = waiter.as_ref().and_then(|waiter| {
+                hosted(&active).filter_map(|partition| partition.watch(waiter, self.limits)).min()
+            });
 
             let is_last =
-                self.is_urgent(&found) || stopping.is_cancelled() || Instant::now() >= self.deadline;
+                self.is_urgent(&active) || stopping.is_cancelled() || Instant::now() >= self.deadline;
             let mut rows = Rows::new();
-            if is_last || self.has_min_bytes(&found).await {
-                rows = self.acquire(&found).await;
+            if is_last || self.has_min_bytes(&active).await {
+                rows = self.acquire(&active).await;
             }
             if is_last || !rows.is_empty() {
-                return self.complete(rows, found);
+                return self.complete(rows, active);
             }
 
             if let Some(waiter) = waiter.replace(Arc::new(Waiter::new(1))) {
-                let until = lock_ends
+                let until = next_lock_expiry
                     .map_or(self.deadline, |at| self.deadline.min(Instant::now() + left_until(Millis(at))));
                 tokio::select! {
                     () = waiter.woken() => {}
@@ -106,29 +106,31 @@ impl<'a> Poll<'a> {
         let mut topics = Topics::new(self.broker, self.context);
         let mut partitions = self.session.partitions.lock();
         partitions.refresh(self.limits, self.broker.acl_version(), waiter);
-        let mut found = partitions.active(|at, known| {
-            topics.name(at.0)?;
-            let key = || Key { group: self.session.group.clone(), topic_id: at.0, partition: at.1 };
-            known.map_or_else(|| Ok(self.broker.sharing.host(key(), topics.led(at)?)), Ok)
+        let mut active = partitions.active(|partition, cached| {
+            topics.name(partition.0)?;
+            let key =
+                || Key { group: self.session.group.clone(), topic_id: partition.0, partition: partition.1 };
+            cached.map_or_else(|| Ok(self.broker.sharing.host(key(), topics.led(partition)?)), Ok)
         });
 
-        let first = self.turn.checked_rem(found.len()).unwrap_or(0);
-        found.rotate_left(first);
-        found
+        let first = self.turn.checked_rem(active.len()).unwrap_or(0);
+        active.rotate_left(first);
+        active
     }
 
     /// Whether waiting would be pointless, or would delay a new error.
-    fn is_urgent(&self, found: &ActivePartitions) -> bool {
+    fn is_urgent(&self, active: &ActivePartitions) -> bool {
         let partitions = self.session.partitions.lock();
-        let is_empty = hosted(found).next().is_none() && !partitions.has_idle();
-        let has_news =
-            found.iter().any(|(at, it)| it.as_ref().is_err_and(|error| partitions.is_news(at, *error)));
-        has_news || is_empty || self.wish.records <= 0 || self.min_bytes == 0
+        let is_empty = hosted(active).next().is_none() && !partitions.has_idle();
+        let has_new_error = active
+            .iter()
+            .any(|(key, result)| result.as_ref().is_err_and(|error| partitions.is_news(key, *error)));
+        has_new_error || is_empty || self.wish.records <= 0 || self.min_bytes == 0
     }
 
-    async fn has_min_bytes(&self, found: &ActivePartitions) -> bool {
+    async fn has_min_bytes(&self, active: &ActivePartitions) -> bool {
         let mut missing = if self.min_bytes > 1 { self.min_bytes } else { 0 };
-        for partition in hosted(found) {
+        for partition in hosted(active) {
             if missing > 0 {
                 missing = missing.saturating_sub(partition.readable_bytes(self.limits, self.max_bytes).await);
             }
@@ -136,48 +138,48 @@ impl<'a> Poll<'a> {
         missing == 0
     }
 
-    async fn acquire(&self, found: &ActivePartitions) -> Rows {
+    async fn acquire(&self, active: &ActivePartitions) -> Rows {
         let mut rows = Rows::new();
-        let mut wish = self.wish.clone();
+        let mut request = self.wish.clone();
         let mut bytes = 0;
-        for (at, partition) in found {
+        for (key, partition) in active {
             let Some(partition) =
-                partition.as_ref().ok().filter(|_| wish.records > 0 && bytes < self.max_bytes)
+                partition.as_ref().ok().filter(|_| request.records > 0 && bytes < self.max_bytes)
             else {
                 continue;
             };
 
-            match partition.fetch(&wish, self.limits, (self.max_bytes - bytes, bytes == 0)).await {
+            match partition.fetch(&request, self.limits, (self.max_bytes - bytes, bytes == 0)).await {
                 Ok(fetched) if fetched.acquired.is_empty() => {}
                 Ok(fetched) => {
-                    wish.records -= fetched.acquired.iter().map(Span::size).sum::<i64>();
+                    request.records -= fetched.acquired.iter().map(Span::size).sum::<i64>();
                     bytes += fetched.records.len();
                     self.broker.metrics.topics.shared(partition.topic(), fetched.records.len());
                     partition.count_bytes_out(fetched.records.len());
-                    rows.insert(*at, Row { fetched, ..Row::default() });
+                    rows.insert(*key, Row { fetched, ..Row::default() });
                 }
-                Err(error) => drop(rows.insert(*at, Row { error, ..Row::default() })),
+                Err(error) => drop(rows.insert(*key, Row { error, ..Row::default() })),
             }
         }
 
         rows
     }
 
-    fn complete(&self, mut rows: Rows, found: ActivePartitions) -> Rows {
+    fn complete(&self, mut rows: Rows, active: ActivePartitions) -> Rows {
         let mut partitions = self.session.partitions.lock();
-        for (at, partition) in found {
-            let error = partition.err().or(rows.get(&at).map(|row| row.error)).unwrap_or(ErrorCode::None);
-            if error.is_error() || partitions.is_news(&at, error) {
-                partitions.tell(&at, error);
-                rows.entry(at).or_default().error = error;
+        for (key, partition) in active {
+            let error = partition.err().or(rows.get(&key).map(|row| row.error)).unwrap_or(ErrorCode::None);
+            if error.is_error() || partitions.is_news(&key, error) {
+                partitions.tell(&key, error);
+                rows.entry(key).or_default().error = error;
             }
-            partitions.try_idle(at, self.limits);
+            partitions.try_idle(key, self.limits);
         }
 
         rows
     }
 }
 
-fn hosted(found: &ActivePartitions) -> impl Iterator<Item = &Arc<Hosted>> {
-    found.iter().filter_map(|(_, partition)| partition.as_ref().ok())
+fn hosted(active: &ActivePartitions) -> impl Iterator<Item = &Arc<Hosted>> {
+    active.iter().filter_map(|(_, partition)| partition.as_ref().ok())
 }

@@ -7,7 +7,7 @@ use ottla_coordinators::group::record::owned;
 use ottla_coordinators::group::share::Share;
 use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
-use ottla_wire::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic as Asked;
+use ottla_wire::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic as RequestTopic;
 use ottla_wire::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as Row, AlterShareGroupOffsetsResponseTopic as Topic,
 };
@@ -41,7 +41,7 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
     let image = broker.image();
     let mut starts = BTreeMap::new();
     let can_read =
-        |topic: &Asked| broker.allows(context, Operation::Read, Resource::Topic(&topic.topic_name));
+        |topic: &RequestTopic| broker.allows(context, Operation::Read, Resource::Topic(&topic.topic_name));
     let topics: Vec<_> = request
         .topics
         .into_iter()
@@ -67,28 +67,28 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
         .await?;
     let outcomes = initialise(broker, &group, requested).await;
 
-    let topic =
-        |(can_read, topic, requested): (bool, Option<&Arc<ottla_quorum::image::TopicImage>>, Asked)| {
-            let topic_id = topic.map(|topic| topic.id).unwrap_or_default();
-            let default_error = if can_read {
-                ErrorCode::UnknownTopicOrPartition
-            } else {
-                ErrorCode::TopicAuthorizationFailed
-            };
-            let row = |partition_index| {
-                let error = outcomes
-                    .get(&(topic_id, partition_index))
-                    .map_or(default_error, |outcome| outcome.err().unwrap_or_default());
-                Row {
-                    partition_index,
-                    error_code: error.code(),
-                    error_message: message(error),
-                    ..Default::default()
-                }
-            };
-            let partitions =
-                requested.partitions.iter().map(|partition| row(partition.partition_index)).collect();
-            Topic { topic_name: requested.topic_name, topic_id, partitions, ..Default::default() }
+    let topic = |(can_read, topic, requested): (
+        bool,
+        Option<&Arc<ottla_quorum::image::TopicImage>>,
+        RequestTopic,
+    )| {
+        let topic_id = topic.map(|topic| topic.id).unwrap_or_default();
+        let default_error =
+            if can_read { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::TopicAuthorizationFailed };
+        let row = |partition_index| {
+            let error = outcomes
+                .get(&(topic_id, partition_index))
+                .map_or(default_error, |outcome| outcome.err().unwrap_or_default());
+            Row {
+                partition_index,
+                error_code: error.code(),
+                error_message: message(error),
+                ..Default::default()
+            }
         };
+        let partitions =
+            requested.partitions.iter().map(|partition| row(partition.partition_index)).collect();
+        Topic { topic_name: requested.topic_name, topic_id, partitions, ..Default::default() }
+    };
     Ok(topics.into_iter().filter(|(.., requested)| !requested.partitions.is_empty()).map(topic).collect())
 }

@@ -148,7 +148,8 @@ async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) 
             knows_consumer_groups: true,
             partitions,
         };
-        let codes = broker.groups.decide(&group, |shard, turn| shard.commit(commit, turn)).await;
+        let codes =
+            broker.groups.decide(&group, |shard, write_context| shard.commit(commit, write_context)).await;
         committed
             .extend(codes.is_ok_and(|all| all.iter().all(|code| *code == ErrorCode::None)).then_some(group));
     }
@@ -167,8 +168,9 @@ async fn reset_share_offsets(broker: &Broker, offsets: Vec<GroupOffset>) -> Vec<
     for (group, starts) in groups {
         let id = Str::from(group.as_str());
         let own = id.clone();
-        let begun =
-            broker.groups.decide(&id, move |shard, turn| shard.reset_share_offsets(&own, starts, turn));
+        let begun = broker
+            .groups
+            .decide(&id, move |shard, write_context| shard.reset_share_offsets(&own, starts, write_context));
         let Ok(begun) = begun.await else { continue };
 
         if initialise(broker, &id, begun).await.values().all(Result::is_ok) {
@@ -187,11 +189,13 @@ async fn abort_writers(broker: &Broker, topic: &str) -> Result<BTreeMap<i32, Vec
     let mut aborted = BTreeMap::new();
     for index in broker.transactions.hosted_partitions() {
         let topic = topic.to_owned();
-        let answer =
-            broker.transactions.ask_partition::<Vec<Str>, _>(index, move |transactions, turn, reply| {
-                let ids = transactions.abort_writers_of(&topic, turn);
-                turn.answer(reply, Ok(ids));
-            });
+        let answer = broker.transactions.ask_partition::<Vec<Str>, _>(
+            index,
+            move |transactions, write_context, reply| {
+                let ids = transactions.abort_writers_of(&topic, write_context);
+                write_context.answer(reply, Ok(ids));
+            },
+        );
         if let Ok(ids) = answer.await {
             aborted.insert(index, ids.iter().map(ToString::to_string).collect());
         }

@@ -35,8 +35,8 @@ fn any_elsewhere(codes: impl IntoIterator<Item = i16>) -> bool {
 
 macro_rules! controller_apis {
     ($($api:ident: $request:ident $kind:ident {
-        decide: $decide:path,
-        refused: $refused:expr,
+        handler: $handler:path,
+        on_error: $on_error:expr,
         codes: |$response:ident| $codes:expr,
         $(timeout: $timeout:ident,)?
         $(throttle: $throttle:ident,)?
@@ -48,11 +48,11 @@ macro_rules! controller_apis {
             const CHANGES: bool = controller_apis!(@changes $kind);
 
             async fn decide(node: &NodeContext, context: &RequestContext, request: Self) -> Self::Response {
-                $decide(node, context, request).await
+                $handler(node, context, request).await
             }
 
             fn refused(&self, error: &TopicError) -> Self::Response {
-                $refused(self, error)
+                $on_error(self, error)
             }
 
             fn is_elsewhere($response: &Self::Response) -> bool {
@@ -86,135 +86,135 @@ macro_rules! controller_apis {
 
 controller_apis! {
     CreateTopics: CreateTopicsRequest changes {
-        decide: create_topics::decide,
-        refused: refused::create_topics,
+        handler: create_topics::decide,
+        on_error: refused::create_topics,
         codes: |response| response.topics.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     DeleteTopics: DeleteTopicsRequest changes {
-        decide: delete_topics::decide,
-        refused: refused::delete_topics,
+        handler: delete_topics::decide,
+        on_error: refused::delete_topics,
         codes: |response| response.responses.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     AlterConfigs: AlterConfigsRequest changes {
-        decide: alter_configs::decide,
-        refused: refused::alter_configs,
+        handler: alter_configs::decide,
+        on_error: refused::alter_configs,
         codes: |response| response.responses.iter().map(|resource| resource.error_code),
         throttle: throttle_time_ms,
     }
     CreatePartitions: CreatePartitionsRequest changes {
-        decide: create_partitions::decide,
-        refused: refused::create_partitions,
+        handler: create_partitions::decide,
+        on_error: refused::create_partitions,
         codes: |response| response.results.iter().map(|topic| topic.error_code),
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     ElectLeaders: ElectLeadersRequest changes {
-        decide: elect_leaders::decide,
-        refused: elect_leaders::refused,
+        handler: elect_leaders::decide,
+        on_error: elect_leaders::refused,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     IncrementalAlterConfigs: IncrementalAlterConfigsRequest changes {
-        decide: incremental_alter_configs::decide,
-        refused: refused::incremental_alter_configs,
+        handler: incremental_alter_configs::decide,
+        on_error: refused::incremental_alter_configs,
         codes: |response| response.responses.iter().map(|resource| resource.error_code),
         throttle: throttle_time_ms,
     }
     AlterPartitionReassignments: AlterPartitionReassignmentsRequest changes {
-        decide: alter_partition_reassignments::decide,
-        refused: refused::alter_partition_reassignments,
+        handler: alter_partition_reassignments::decide,
+        on_error: refused::alter_partition_reassignments,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     ListPartitionReassignments: ListPartitionReassignmentsRequest reads {
-        decide: list_partition_reassignments::decide,
-        refused: list_partition_reassignments::refused,
+        handler: list_partition_reassignments::decide,
+        on_error: list_partition_reassignments::refused,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     AlterClientQuotas: AlterClientQuotasRequest changes {
-        decide: alter_client_quotas::decide,
-        refused: refused::alter_client_quotas,
+        handler: alter_client_quotas::decide,
+        on_error: refused::alter_client_quotas,
         codes: |response| response.entries.iter().map(|entry| entry.error_code),
         throttle: throttle_time_ms,
     }
     CreateAcls: CreateAclsRequest changes {
-        decide: create_acls::decide,
-        refused: create_acls::refused,
+        handler: create_acls::decide,
+        on_error: create_acls::refused,
         codes: |response| response.results.iter().map(|result| result.error_code),
         throttle: throttle_time_ms,
     }
     DeleteAcls: DeleteAclsRequest changes {
-        decide: delete_acls::decide,
-        refused: delete_acls::refused,
+        handler: delete_acls::decide,
+        on_error: delete_acls::refused,
         codes: |response| response.filter_results.iter().map(|result| result.error_code),
         throttle: throttle_time_ms,
     }
     AlterUserScramCredentials: AlterUserScramCredentialsRequest changes {
-        decide: alter_user_scram_credentials::decide,
-        refused: alter_user_scram_credentials::refused,
+        handler: alter_user_scram_credentials::decide,
+        on_error: alter_user_scram_credentials::refused,
         codes: |response| response.results.iter().map(|result| result.error_code),
         throttle: throttle_time_ms,
     }
     CreateDelegationToken: CreateDelegationTokenRequest changes {
-        decide: delegation_tokens::create,
-        refused: delegation_tokens::not_created,
+        handler: delegation_tokens::create,
+        on_error: delegation_tokens::not_created,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     RenewDelegationToken: RenewDelegationTokenRequest changes {
-        decide: delegation_tokens::renew,
-        refused: delegation_tokens::not_renewed,
+        handler: delegation_tokens::renew,
+        on_error: delegation_tokens::not_renewed,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     ExpireDelegationToken: ExpireDelegationTokenRequest changes {
-        decide: delegation_tokens::expire,
-        refused: delegation_tokens::not_expired,
+        handler: delegation_tokens::expire,
+        on_error: delegation_tokens::not_expired,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     DescribeQuorum: DescribeQuorumRequest reads {
-        decide: describe_quorum::decide,
-        refused: describe_quorum::refused,
+        handler: describe_quorum::decide,
+        on_error: describe_quorum::refused,
         codes: |response| describe_quorum::codes(response),
     }
     UpdateFeatures: UpdateFeaturesRequest changes {
-        decide: update_features::decide,
-        refused: |_: &_, error: &TopicError| refused::update_features(error),
+        handler: update_features::decide,
+        on_error: |_: &_, error: &TopicError| refused::update_features(error),
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     UnregisterBroker: UnregisterBrokerRequest changes {
-        decide: unregister_broker::decide,
-        refused: unregister_broker::refused,
+        handler: unregister_broker::decide,
+        on_error: unregister_broker::refused,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     UnregisterController: UnregisterControllerRequest changes {
-        decide: unregister_controller::decide,
-        refused: unregister_controller::refused,
+        handler: unregister_controller::decide,
+        on_error: unregister_controller::refused,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     AddRaftVoter: AddRaftVoterRequest changes {
-        decide: raft_voters::add,
-        refused: raft_voters::not_added,
+        handler: raft_voters::add,
+        on_error: raft_voters::not_added,
         codes: |response| [response.error_code],
         timeout: timeout_ms,
         throttle: throttle_time_ms,
     }
     RemoveRaftVoter: RemoveRaftVoterRequest changes {
-        decide: raft_voters::remove,
-        refused: raft_voters::not_removed,
+        handler: raft_voters::remove,
+        on_error: raft_voters::not_removed,
         codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }

@@ -59,11 +59,11 @@ pub async fn handle(
     }
 
     for topic in &mut topics {
-        for it in topic.partitions.iter_mut().filter(|result| result.error_code == 0) {
-            let start = Offset(it.low_watermark);
-            *it = row(
-                it.partition_index,
-                replicated(broker, &topic.name, it.partition_index, start, deadline).await,
+        for result in topic.partitions.iter_mut().filter(|result| result.error_code == 0) {
+            let start = Offset(result.low_watermark);
+            *result = row(
+                result.partition_index,
+                replicated(broker, &topic.name, result.partition_index, start, deadline).await,
             );
         }
     }

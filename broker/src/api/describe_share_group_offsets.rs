@@ -9,7 +9,7 @@ use ottla_coordinators::group::record::owned;
 use ottla_coordinators::group::share::Share;
 use ottla_coordinators::share_state::UNCHOSEN;
 use ottla_security::{Operation, Resource};
-use ottla_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Asked;
+use ottla_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as RequestGroup;
 use ottla_wire::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Row,
     DescribeShareGroupOffsetsResponseTopic as Topic,
@@ -45,7 +45,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request:
 async fn describe(
     broker: &Broker,
     context: &RequestContext,
-    request: Asked,
+    request: RequestGroup,
 ) -> Result<Vec<Topic>, ErrorCode> {
     admit::<Share>(broker, context, Operation::Describe, &request.group_id)?;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_coordinators::transaction::{Transaction, TransactionState};
 use ottla_security::{Operation, Resource};
-use ottla_wire::messages::list_transactions_response::TransactionState as Listed;
+use ottla_wire::messages::list_transactions_response::TransactionState as ListedTransaction;
 use ottla_wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use ottla_wire::{ErrorCode, Str};
 
@@ -25,7 +25,7 @@ pub async fn handle(
     let names = TransactionState::ALL.map(TransactionState::name);
     let is_unknown = |state: &&Str| !names.contains(&&***state) && !PASSING_STATES.contains(&&***state);
     let unknown: BTreeSet<Str> = request.state_filters.iter().filter(is_unknown).cloned().collect();
-    let visible = |transaction: &Listed| {
+    let visible = |transaction: &ListedTransaction| {
         broker.would_allow(
             context,
             Operation::Describe,
@@ -43,7 +43,10 @@ pub async fn handle(
     }
 }
 
-async fn list(broker: &Broker, request: &ListTransactionsRequest) -> Result<Vec<Listed>, ErrorCode> {
+async fn list(
+    broker: &Broker,
+    request: &ListTransactionsRequest,
+) -> Result<Vec<ListedTransaction>, ErrorCode> {
     let pattern = request.transactional_id_pattern.as_ref().filter(|pattern| !pattern.is_empty());
     let pattern = pattern
         .map(|text| Pattern::new(text))
@@ -73,8 +76,8 @@ async fn list(broker: &Broker, request: &ListTransactionsRequest) -> Result<Vec<
     Ok(listed)
 }
 
-fn row((id, transaction): (&Str, &Transaction)) -> Listed {
-    Listed {
+fn row((id, transaction): (&Str, &Transaction)) -> ListedTransaction {
+    ListedTransaction {
         transactional_id: id.clone(),
         producer_id: transaction.producer.id,
         transaction_state: Str::from_static(transaction.state.name()),

@@ -8,7 +8,7 @@ use ottla_coordinators::group::streams::{
     by_subtopology,
 };
 use ottla_wire::Str;
-use ottla_wire::messages::streams_group_describe_response::{self as told, DescribedGroup};
+use ottla_wire::messages::streams_group_describe_response::{self as wire_response, DescribedGroup};
 use ottla_wire::messages::{
     StreamsGroupDescribeRequest as Request, StreamsGroupDescribeResponse as Response,
 };
@@ -56,18 +56,18 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
 }
 
 /// Once all topics exist, internal topics are reported with the partition counts that the broker chose.
-fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> told::Topology {
+fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> wire_response::Topology {
     let compute_sizes = || Layout::of(topology, &broker.image()).unwrap_or_default().sizes;
     let sizes = group.layout().map_or_else(compute_sizes, |layout| layout.sizes.clone());
 
-    let topic = |info: &TopicInfo| told::TopicInfo {
+    let topic = |info: &TopicInfo| wire_response::TopicInfo {
         name: info.name.clone(),
         partitions: sizes.get(&info.name).copied().unwrap_or(info.partitions),
         replication_factor: info.replication_factor,
         topic_configs: info.topic_configs.iter().map(|config| pair((&config.key, &config.value))).collect(),
         ..Default::default()
     };
-    let subtopology = |stored: &Subtopology| told::Subtopology {
+    let subtopology = |stored: &Subtopology| wire_response::Subtopology {
         subtopology_id: stored.subtopology_id.clone(),
         source_topics: sorted(stored.source_topics.iter().cloned(), |name| name),
         repartition_sink_topics: sorted(stored.repartition_sink_topics.iter().cloned(), |name| name),
@@ -79,13 +79,13 @@ fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> told:
     };
 
     let subtopologies = Some(topology.subtopologies().iter().map(subtopology).collect());
-    told::Topology { epoch: topology.epoch(), subtopologies, ..Default::default() }
+    wire_response::Topology { epoch: topology.epoch(), subtopologies, ..Default::default() }
 }
 
-fn member(id: &Str, member: &Member, group: &StreamsGroup) -> told::Member {
+fn member(id: &Str, member: &Member, group: &StreamsGroup) -> wire_response::Member {
     let current = group.current(id);
     let progress = group.progress(id);
-    told::Member {
+    wire_response::Member {
         member_id: id.clone(),
         member_epoch: current.epoch,
         instance_id: member.instance_id.clone(),
@@ -94,7 +94,7 @@ fn member(id: &Str, member: &Member, group: &StreamsGroup) -> told::Member {
         client_host: member.client_host.clone(),
         topology_epoch: member.topology_epoch,
         process_id: member.process_id.clone(),
-        user_endpoint: member.endpoint.clone().map(|(host, port)| told::Endpoint {
+        user_endpoint: member.endpoint.clone().map(|(host, port)| wire_response::Endpoint {
             host,
             port,
             ..Default::default()
@@ -108,16 +108,19 @@ fn member(id: &Str, member: &Member, group: &StreamsGroup) -> told::Member {
     }
 }
 
-fn assignment(tasks: &Tasks) -> told::Assignment {
-    let ids =
-        |(subtopology_id, partitions)| told::TaskIds { subtopology_id, partitions, ..Default::default() };
+fn assignment(tasks: &Tasks) -> wire_response::Assignment {
+    let ids = |(subtopology_id, partitions)| wire_response::TaskIds {
+        subtopology_id,
+        partitions,
+        ..Default::default()
+    };
     let [active_tasks, standby_tasks, warmup_tasks] =
         Role::ALL.map(|role| by_subtopology(tasks, role).into_iter().map(ids).collect());
-    told::Assignment { active_tasks, standby_tasks, warmup_tasks, ..Default::default() }
+    wire_response::Assignment { active_tasks, standby_tasks, warmup_tasks, ..Default::default() }
 }
 
-fn offsets(all: &TaskOffsets) -> Vec<told::TaskOffset> {
-    let row = |((subtopology_id, partition), offset)| told::TaskOffset {
+fn offsets(all: &TaskOffsets) -> Vec<wire_response::TaskOffset> {
+    let row = |((subtopology_id, partition), offset)| wire_response::TaskOffset {
         subtopology_id,
         partition,
         offset,
@@ -126,8 +129,8 @@ fn offsets(all: &TaskOffsets) -> Vec<told::TaskOffset> {
     all.clone().into_iter().map(row).collect()
 }
 
-fn pair((key, value): (&Str, &Str)) -> told::KeyValue {
-    told::KeyValue { key: key.clone(), value: value.clone(), ..Default::default() }
+fn pair((key, value): (&Str, &Str)) -> wire_response::KeyValue {
+    wire_response::KeyValue { key: key.clone(), value: value.clone(), ..Default::default() }
 }
 
 fn sorted<T>(all: impl Iterator<Item = T>, name: fn(&T) -> &Str) -> Vec<T> {

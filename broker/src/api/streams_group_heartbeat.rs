@@ -9,8 +9,8 @@ use ottla_coordinators::group::streams::{
     Topology, Trouble, by_subtopology,
 };
 use ottla_security::Operation;
-use ottla_wire::messages::streams_group_heartbeat_request as asked;
-use ottla_wire::messages::streams_group_heartbeat_response as told;
+use ottla_wire::messages::streams_group_heartbeat_request as wire_request;
+use ottla_wire::messages::streams_group_heartbeat_response as wire_response;
 use ottla_wire::messages::{
     StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response,
 };
@@ -116,10 +116,10 @@ fn check(request: &Request) -> Result<(), Refused> {
 }
 
 fn heartbeat(context: &RequestContext, request: &Request) -> Heartbeat {
-    let offsets = |all: &Vec<asked::TaskOffset>| -> TaskOffsets {
+    let offsets = |all: &Vec<wire_request::TaskOffset>| -> TaskOffsets {
         all.iter().map(|task| ((owned(&task.subtopology_id), task.partition), task.offset)).collect()
     };
-    let topology = |requested: &asked::Topology| {
+    let topology = |requested: &wire_request::Topology| {
         Topology::new(requested.epoch, requested.subtopologies.iter().map(subtopology).collect())
     };
 
@@ -160,20 +160,20 @@ fn tasks(request: &Request) -> Tasks {
     tasks
 }
 
-fn subtopology(requested: &asked::Subtopology) -> Subtopology {
-    let config = |entry: &asked::KeyValue| TopicConfig {
+fn subtopology(requested: &wire_request::Subtopology) -> Subtopology {
+    let config = |entry: &wire_request::KeyValue| TopicConfig {
         key: owned(&entry.key),
         value: owned(&entry.value),
         ..Default::default()
     };
-    let topic = |info: &asked::TopicInfo| TopicInfo {
+    let topic = |info: &wire_request::TopicInfo| TopicInfo {
         name: owned(&info.name),
         partitions: info.partitions,
         replication_factor: info.replication_factor,
         topic_configs: info.topic_configs.iter().map(config).collect(),
         ..Default::default()
     };
-    let copartition_group = |group: &asked::CopartitionGroup| CopartitionGroup {
+    let copartition_group = |group: &wire_request::CopartitionGroup| CopartitionGroup {
         source_topics: group.source_topics.clone(),
         source_topic_regex: group.source_topic_regex.clone(),
         repartition_source_topics: group.repartition_source_topics.clone(),
@@ -192,8 +192,11 @@ fn subtopology(requested: &asked::Subtopology) -> Subtopology {
 }
 
 fn response(result: Answer, creation_error: Option<&str>, version: i16) -> Response {
-    let ids =
-        |(subtopology_id, partitions)| told::TaskIds { subtopology_id, partitions, ..Default::default() };
+    let ids = |(subtopology_id, partitions)| wire_response::TaskIds {
+        subtopology_id,
+        partitions,
+        ..Default::default()
+    };
     let [active_tasks, standby_tasks, warmup_tasks] = Role::ALL.map(|role| {
         Some(by_subtopology(result.beat.assignment.as_ref()?, role).into_iter().map(ids).collect())
     });
@@ -225,7 +228,7 @@ fn response(result: Answer, creation_error: Option<&str>, version: i16) -> Respo
     }
 }
 
-fn status(status: Status, creation_error: Option<&str>) -> told::Status {
+fn status(status: Status, creation_error: Option<&str>) -> wire_response::Status {
     let (status_code, detail) = match status {
         Status::StaleTopology(epoch) => {
             (0, format!("The member's topology is stale. The group's topology epoch is {epoch}."))
@@ -247,13 +250,14 @@ fn status(status: Status, creation_error: Option<&str>) -> told::Status {
             ),
         ),
     };
-    told::Status { status_code, status_detail: Str::from(detail), ..Default::default() }
+    wire_response::Status { status_code, status_detail: Str::from(detail), ..Default::default() }
 }
 
-fn served(Served { endpoint: (host, port), active, standby }: Served) -> told::EndpointToPartitions {
-    let topic = |(topic, partitions)| told::TopicPartition { topic, partitions, ..Default::default() };
-    told::EndpointToPartitions {
-        user_endpoint: told::Endpoint { host, port, ..Default::default() },
+fn served(Served { endpoint: (host, port), active, standby }: Served) -> wire_response::EndpointToPartitions {
+    let topic =
+        |(topic, partitions)| wire_response::TopicPartition { topic, partitions, ..Default::default() };
+    wire_response::EndpointToPartitions {
+        user_endpoint: wire_response::Endpoint { host, port, ..Default::default() },
         active_partitions: active.into_iter().map(topic).collect(),
         standby_partitions: standby.into_iter().map(topic).collect(),
         ..Default::default()

@@ -39,9 +39,9 @@ impl<'a> WaitLimit<'a> {
     }
 
     /// Rejects a batch that has stopped waiting.
-    pub(super) fn reject(self, due: &Due) -> ProduceError {
+    pub(super) fn reject(self, accepted: &Due) -> ProduceError {
         let error = if self.has_timed_out() { ProduceError::TimedOut } else { ProduceError::Stalled };
-        due.partition.reject(&due.records, error, clock::now())
+        accepted.partition.reject(&accepted.records, error, clock::now())
     }
 
     fn has_timed_out(self) -> bool {
@@ -61,9 +61,11 @@ pub(super) async fn append(
     let mut spent = Duration::ZERO;
 
     while let Some(directory) = batches.next_directory() {
-        let gives_up = || batches.untried().any(|due| limit.is_reached(&due.partition));
-        let Some(permit) = directory.write_permit(kind, gives_up).await else {
-            batches.try_each(|due| limit.is_reached(&due.partition).then(|| Err(limit.reject(due))));
+        let should_abort = || batches.untried().any(|accepted| limit.is_reached(&accepted.partition));
+        let Some(permit) = directory.write_permit(kind, should_abort).await else {
+            batches.try_each(|accepted| {
+                limit.is_reached(&accepted.partition).then(|| Err(limit.reject(accepted)))
+            });
             continue;
         };
 
@@ -92,10 +94,10 @@ fn write_kind(batches: &Batches, size: usize) -> WriteKind {
 }
 
 async fn append_queued(batch: &mut Batch, limit: WaitLimit<'_>) {
-    let Ok(due) = &batch.due else { return };
-    let queued = due.clone();
+    let Ok(accepted) = &batch.due else { return };
+    let queued = accepted.clone();
 
     let append = move |_: &Arc<Partition>| queued.append(AppendMode::MayBlock);
-    let outcome = due.partition.run_queued(|| limit.is_reached(&due.partition), append).await;
-    batch.complete(outcome.unwrap_or_else(|| Err(limit.reject(due))));
+    let outcome = accepted.partition.run_queued(|| limit.is_reached(&accepted.partition), append).await;
+    batch.complete(outcome.unwrap_or_else(|| Err(limit.reject(accepted))));
 }

@@ -12,7 +12,7 @@ use crate::metadata_version::MetadataVersion;
 /// The only frame version there is.
 const FRAME_VERSION: u32 = 1;
 
-/// Why a value is not a metadata record, or a record cannot be written.
+/// An error from decoding or encoding a metadata record.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
@@ -22,7 +22,7 @@ pub enum RecordError {
     /// The value ends inside the frame, or a number in it is out of range.
     #[error("metadata record with a malformed frame")]
     Frame,
-    /// A known record in a version from the future.
+    /// A known record type in an unsupported version.
     #[error("{name} version {version} is not supported")]
     Version {
         /// Type of the record.
@@ -37,7 +37,7 @@ pub enum RecordError {
         name: &'static str,
         /// Version in the frame.
         version: i16,
-        /// What is wrong.
+        /// The decoder's error.
         reason: String,
     },
     /// Bytes follow the fields.
@@ -55,9 +55,9 @@ pub enum RecordError {
     Encode {
         /// Type of the record.
         name: &'static str,
-        /// Version asked for.
+        /// The requested version.
         version: i16,
-        /// What is wrong.
+        /// The encoder's error.
         reason: String,
     },
 }
@@ -79,7 +79,7 @@ macro_rules! metadata_records {
         #[derive(Clone, Debug, PartialEq)]
         pub enum MetadataRecord {
             $($(#[$doc])* $variant(wire::$record),)*
-            /// A type from the future.
+            /// A type from a newer release.
             Unknown(UnknownRecord),
         }
 
@@ -98,7 +98,7 @@ macro_rules! metadata_records {
                 }
             }
 
-            /// The type's number.
+            /// The numeric record type.
             pub fn api_key(&self) -> i16 {
                 match self {
                     $(Self::$variant(_) => <wire::$record as ottla_wire::Record>::API_KEY,)*
@@ -124,11 +124,11 @@ macro_rules! metadata_records {
 }
 
 metadata_records! {
-    /// A transaction is given up.
+    /// A transaction is aborted.
     AbortTransaction(AbortTransactionRecord),
     /// An access control entry.
     AccessControlEntry(AccessControlEntryRecord),
-    /// A transaction begins: what follows counts at its end.
+    /// A transaction begins. Its records take effect when it ends.
     BeginTransaction(BeginTransactionRecord),
     /// Fencing, shutdown or directories of a broker change.
     BrokerRegistrationChange(BrokerRegistrationChangeRecord),
@@ -142,17 +142,17 @@ metadata_records! {
     DelegationToken(DelegationTokenRecord),
     /// A transaction ends.
     EndTransaction(EndTransactionRecord),
-    /// A feature is finalised.
+    /// A feature is finalized.
     FeatureLevel(FeatureLevelRecord),
     /// A broker is fenced.
     FenceBroker(FenceBrokerRecord),
-    /// Nothing.
+    /// Has no effect.
     NoOp(NoOpRecord),
     /// A partition changes.
     PartitionChange(PartitionChangeRecord),
     /// A partition.
     Partition(PartitionRecord),
-    /// A block of producer ids is handed out.
+    /// A block of producer IDs is allocated.
     ProducerIds(ProducerIdsRecord),
     /// A broker registers.
     RegisterBroker(RegisterBrokerRecord),
@@ -209,7 +209,7 @@ impl MetadataRecord {
     /// Writes a framed value at the level's version.
     ///
     /// # Errors
-    /// The record holds what the level cannot express.
+    /// The record uses fields that the level does not support.
     pub fn encode(&self, level: MetadataVersion) -> Result<Bytes, RecordError> {
         encode_framed(self, self.version_at(level))
     }
@@ -234,6 +234,7 @@ impl VersionedRecord {
         if frame_version != FRAME_VERSION {
             return Err(RecordError::FrameVersion(frame_version));
         }
+
         let api_key = read_i16(&mut value)?;
         let version = read_i16(&mut value)?;
         let record = MetadataRecord::decode_fields(api_key, version, value)?;
@@ -243,7 +244,7 @@ impl VersionedRecord {
     /// Writes a framed value.
     ///
     /// # Errors
-    /// The record holds what the version cannot express.
+    /// The record uses fields that the version does not support.
     pub fn encode(&self) -> Result<Bytes, RecordError> {
         encode_framed(&self.record, self.version)
     }
@@ -266,12 +267,14 @@ fn decode_known<M: Message>(version: i16, fields: Bytes) -> Result<M, RecordErro
     if !M::VERSIONS.contains(&version) {
         return Err(RecordError::Version { name: M::NAME, version });
     }
+
     let mut decoder = Decoder::new(fields);
     let record = M::decode(&mut decoder, version).map_err(|error| RecordError::Decode {
         name: M::NAME,
         version,
         reason: error.to_string(),
     })?;
+
     match decoder.remaining() {
         0 => Ok(record),
         bytes => Err(RecordError::Trailing { name: M::NAME, version, bytes }),
@@ -288,6 +291,7 @@ fn encode_known<M: Message>(record: &M, version: i16) -> Result<Bytes, RecordErr
 
 fn encode_framed(record: &MetadataRecord, version: i16) -> Result<Bytes, RecordError> {
     let fields = record.encode_fields(version)?;
+
     let mut value = BytesMut::with_capacity(fields.len() + 6);
     write_uvarint(&mut value, FRAME_VERSION);
     write_uvarint(&mut value, u32::from(record.api_key().cast_unsigned()));
@@ -306,11 +310,13 @@ fn read_uvarint(input: &mut Bytes) -> Result<u32, RecordError> {
         if !input.has_remaining() {
             return Err(RecordError::Frame);
         }
+
         let byte = input.get_u8();
         let bits = u32::from(byte & 0x7f);
         if shift == 28 && bits > 0x0f {
             return Err(RecordError::Frame);
         }
+
         value |= bits << shift;
         if byte & 0x80 == 0 {
             return Ok(value);

@@ -1,7 +1,7 @@
-//! From batches of the log to the image: control records, and transactions of the metadata (KIP-868).
+//! Applies log batches to a metadata image, including control records and metadata transactions (KIP-868).
 //!
-//! The records between `BeginTransaction` and `EndTransaction` count only at the end: until then they go into
-//! an image of their own, which an abort throws away.
+//! The records between `BeginTransaction` and `EndTransaction` take effect only at the end. Until then they
+//! are applied to a separate image, which an abort discards.
 
 use ottla_wire::batch::{Batch, BatchError, Compression};
 
@@ -16,12 +16,12 @@ use crate::voters::VoterSet;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplayError {
-    /// The batch's bytes are damaged.
+    /// The batch is corrupt.
     #[error("offset {offset}: {cause}")]
     Batch {
         /// Offset of the batch.
         offset: i64,
-        /// What is wrong.
+        /// The underlying error.
         cause: BatchError,
     },
     /// Metadata batches are never compressed.
@@ -41,21 +41,21 @@ pub enum ReplayError {
     Record {
         /// Offset of the record.
         offset: i64,
-        /// What is wrong.
+        /// The underlying error.
         cause: RecordError,
     },
     /// A record without a value.
     #[error("offset {0}: invalid metadata record without a value")]
     NoValue(i64),
-    /// A record does not fit.
+    /// A record is inconsistent with the image.
     #[error("offset {offset}: {cause}")]
     Apply {
         /// Offset of the record.
         offset: i64,
-        /// What is wrong.
+        /// The underlying error.
         cause: ApplyError,
     },
-    /// `BeginTransaction` inside of a transaction, or an end outside.
+    /// A `BeginTransaction` inside a transaction, or an end or abort marker outside one.
     #[error("offset {offset}: unexpected {marker} {place} a transaction")]
     Transaction {
         /// Offset of the record.
@@ -65,7 +65,7 @@ pub enum ReplayError {
         /// `inside` or `outside of`.
         place: &'static str,
     },
-    /// `kraft.version` at a level that is not served.
+    /// An unsupported level of `kraft.version`.
     #[error(
         "offset {offset}: feature kraft.version is finalized at level {level}; this broker supports levels 0 \
          to 1"
@@ -78,14 +78,14 @@ pub enum ReplayError {
     },
 }
 
-/// A transaction that has not ended.
+/// An open metadata transaction.
 #[derive(Clone, Debug)]
 struct Transaction {
     start_offset: i64,
     image: MetadataImage,
 }
 
-/// An image that follows a log.
+/// Builds a metadata image by applying the log in order.
 #[derive(Clone, Debug)]
 pub struct Replay {
     image: MetadataImage,
@@ -96,7 +96,7 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Begins with the image, whose provenance says what was read so far.
+    /// Starts from `image`, at the log position given by its provenance.
     pub fn new(image: MetadataImage, voters: Option<VoterSet>) -> Self {
         Self {
             last: image.provenance,
@@ -107,22 +107,22 @@ impl Replay {
         }
     }
 
-    /// The image without what an open transaction did.
+    /// The image, excluding the changes of an open transaction.
     pub fn image(&self) -> &MetadataImage {
         &self.image
     }
 
-    /// Voters as the log has them, `None` if it says nothing.
+    /// The voter set from the log, if there is one.
     pub fn voters(&self) -> Option<&VoterSet> {
         self.voters.as_ref()
     }
 
-    /// Brokers that failed as leaders and are back.
+    /// The brokers that failed while leading partitions and have since restarted.
     pub fn returned(&self) -> &ReturnedBrokers {
         &self.returned
     }
 
-    /// Sets the voters that were just written. The log has them from `kraft.version` 1 on.
+    /// Sets the voter set that was just appended, which implies `kraft.version` 1.
     pub(crate) fn set_voters(&mut self, voters: VoterSet) {
         self.voters = Some(voters);
         self.set_kraft_version(KRaftVersion::Dynamic);
@@ -135,20 +135,20 @@ impl Replay {
         }
     }
 
-    /// Offset of the `BeginTransaction` that has no end yet.
+    /// Offset of the open transaction's `BeginTransaction` record.
     pub fn open_transaction(&self) -> Option<i64> {
         self.transaction.as_ref().map(|transaction| transaction.start_offset)
     }
 
-    /// The last offset that was read, whether it counts yet or not.
+    /// The position of the last replayed record, even if it is in an open transaction.
     pub fn last(&self) -> Provenance {
         self.last
     }
 
-    /// Reads a batch.
+    /// Applies a batch.
     ///
     /// # Errors
-    /// See [`ReplayError`]; the replay must not go on then.
+    /// See [`ReplayError`]. The replay must not be used afterward.
     pub fn batch(&mut self, batch: &Batch) -> Result<(), ReplayError> {
         let header = &batch.header;
         let offset = header.base_offset;
@@ -157,6 +157,7 @@ impl Replay {
         if compression != Compression::None {
             return Err(ReplayError::Compressed { offset, compression });
         }
+
         for record in batch.records().map_err(damaged)? {
             let record = record.map_err(damaged)?;
             let offset = record.offset;
@@ -170,6 +171,7 @@ impl Replay {
                 self.record(offset, &record)?;
             }
         }
+
         self.advance(Provenance {
             offset: header.last_offset(),
             epoch: header.partition_leader_epoch,
@@ -178,10 +180,10 @@ impl Replay {
         Ok(())
     }
 
-    /// Takes a record at its offset.
+    /// Applies the record at `offset`.
     ///
     /// # Errors
-    /// The record does not fit.
+    /// The record is inconsistent with the image or with the transaction state.
     pub fn record(&mut self, offset: i64, record: &MetadataRecord) -> Result<(), ReplayError> {
         let misplaced = |place| ReplayError::Transaction { offset, marker: record.name(), place };
         match record {
@@ -189,8 +191,9 @@ impl Replay {
                 if self.transaction.is_some() {
                     return Err(misplaced("inside"));
                 }
+
                 self.transaction = Some(Transaction { start_offset: offset, image: self.image.clone() });
-                // A snapshot may hold only what lies before the transaction.
+                // A snapshot may only include the records before the transaction.
                 self.image.provenance.offset = self.image.provenance.offset.max(offset - 1);
             }
             MetadataRecord::EndTransaction(_) => {
@@ -210,7 +213,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Everything up to here was read; it counts unless a transaction is open.
+    /// Marks the end of a batch. The image's provenance also advances, unless a transaction is open.
     pub fn advance(&mut self, to: Provenance) {
         self.last = to;
         self.returned.batch_ends(to.timestamp);

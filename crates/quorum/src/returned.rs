@@ -1,8 +1,8 @@
-//! Brokers that failed while they led partitions, and since when they are back, by the times in the log.
+//! Tracks the brokers that failed while leading partitions, and when they came back, using log timestamps.
 //!
-//! Clients find such a broker again only when they next try it. A broker that was told to stop gave its
-//! leadership away before, so clients have not missed it, and one that was only paused has kept their
-//! connections. Neither images nor snapshots have this: it matters for some seconds only.
+//! Clients only reach such a broker again on their next reconnect attempt. This does not apply after a
+//! controlled shutdown, which moves leadership away first, or after a pause, which keeps connections open.
+//! The state matters only for a few seconds, so it is not part of images or snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,44 +10,45 @@ use std::sync::Arc;
 use crate::image::{ApplyError, LEADER_UNCHANGED, MetadataImage};
 use crate::record::MetadataRecord;
 
-/// See the module.
+/// The time at which each failed partition leader became active again after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReturnedBrokers {
     since: Arc<BTreeMap<i32, i64>>,
     missed: Arc<BTreeSet<i32>>,
-    /// Those of `missed` that have registered again.
+    /// The brokers in `failed` that have registered again.
     restarted: Arc<BTreeSet<i32>>,
-    /// Who lost leadership in the batch that is being read.
+    /// The brokers that lost a partition leadership in the current batch.
     deposed: BTreeSet<i32>,
-    /// Who has come back in it.
+    /// The brokers that became active in the current batch.
     back: BTreeSet<i32>,
 }
 
-/// What has to be known of the image before a record is applied.
+/// The relevant state of the image before a record is applied.
 #[derive(Clone, Copy, Debug)]
 enum Before {
     /// The partition had this leader.
     Led(i32),
-    /// The broker was active or was not.
+    /// A broker's ID, and whether it was active.
     Served(i32, bool),
-    /// Nothing that matters here.
     Nothing,
 }
 
 impl ReturnedBrokers {
-    /// Since when the broker is back, in ms since 1970; `None` if it was not missed.
+    /// When the broker came back, in ms since the Unix epoch. `None` unless it failed as a leader and
+    /// restarted.
     pub fn since(&self, id: i32) -> Option<i64> {
         self.since.get(&id).copied()
     }
 
-    /// Applies the record to the image, and notes which brokers fail and which come back.
+    /// Applies the record to the image, and tracks which brokers fail or come back.
     ///
     /// # Errors
-    /// The record does not fit; nothing has changed then.
+    /// The record is inconsistent with the image. Nothing is changed in that case.
     pub fn apply(&mut self, record: &MetadataRecord, image: &mut MetadataImage) -> Result<(), ApplyError> {
         let before = Self::before(record, image);
         image.apply(record)?;
         self.after(before, image);
+
         if let MetadataRecord::RegisterBroker(record) = record
             && self.missed.contains(&record.broker_id)
         {
@@ -56,7 +57,7 @@ impl ReturnedBrokers {
         Ok(())
     }
 
-    /// The records since the last time were one batch, written at this time.
+    /// Ends the current batch, which was written at `timestamp`.
     pub fn batch_ends(&mut self, timestamp: i64) {
         self.deposed.clear();
         for id in std::mem::take(&mut self.back) {
@@ -84,7 +85,7 @@ impl ReturnedBrokers {
         }
     }
 
-    /// A broker that is fenced loses what it leads in the same batch.
+    /// Relies on a broker being fenced in the same batch that removes its leaderships.
     fn after(&mut self, before: Before, image: &MetadataImage) {
         match before {
             Before::Led(leader) => {

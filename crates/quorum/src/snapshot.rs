@@ -1,8 +1,8 @@
 //! Snapshots of the metadata log (KIP-630): `<end offset, 20 digits>-<epoch, 10 digits>.checkpoint`.
 //!
-//! A file of batches: a control batch with the header (and `kraft.version` and voters where they are
-//! dynamic), the records of an image, a control batch with the footer. It is written to `.part`, synced and
-//! renamed, so that a file of the right name is whole.
+//! A snapshot is a file of batches: a control batch with the header (plus `kraft.version` and the voters in a
+//! dynamic quorum), the records of an image, and a control batch with the footer. It is written to a `.part`
+//! file, synced and renamed, so a file with the final name is always complete.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -21,14 +21,13 @@ use crate::record::{RecordError, VersionedRecord};
 use crate::replay::{Replay, ReplayError};
 use crate::voters::VoterSet;
 
-/// End of a snapshot's name.
+/// File name suffix of a snapshot.
 pub const SUFFIX: &str = ".checkpoint";
-/// End of the name while it is written.
+/// Additional suffix while a snapshot is being written.
 pub const PART_SUFFIX: &str = ".part";
-/// Records in a batch of a snapshot.
 const RECORDS_PER_BATCH: usize = 1024;
 
-/// Which part of the log a snapshot stands for: all records below the end offset.
+/// Identifies a snapshot, which covers all records below its end offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SnapshotId {
     /// Offset after the last record in it.
@@ -43,7 +42,7 @@ impl SnapshotId {
         format!("{:020}-{:010}{SUFFIX}", self.end_offset, self.epoch)
     }
 
-    /// The id in a file's name, `None` if it is no snapshot's.
+    /// Parses a snapshot's file name. Returns `None` for other files.
     pub fn from_file_name(name: &str) -> Option<Self> {
         let (end_offset, epoch) = name.strip_suffix(SUFFIX)?.split_once('-')?;
         let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -58,15 +57,15 @@ impl SnapshotId {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// The system refuses.
+    /// An I/O operation failed.
     #[error("I/O error on metadata snapshot {path}: {cause}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// What went wrong.
+        /// The underlying error.
         cause: io::Error,
     },
-    /// A batch is damaged or does not fit.
+    /// A batch is corrupt or cannot be applied.
     #[error(
         "cannot load metadata snapshot {path}: {cause}. If a newer release wrote it, run that release. \
          Otherwise, if this prevents startup and a majority of the controllers is healthy, rebuild this \
@@ -75,7 +74,7 @@ pub enum SnapshotError {
     Replay {
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The underlying error.
         cause: ReplayError,
     },
     /// The file does not begin with a header and end with a footer.
@@ -86,7 +85,7 @@ pub enum SnapshotError {
     Incomplete {
         /// The file.
         path: PathBuf,
-        /// What is missing.
+        /// A description of the defect.
         reason: &'static str,
     },
     /// A record cannot be written.
@@ -94,20 +93,20 @@ pub enum SnapshotError {
     Record(#[from] RecordError),
 }
 
-/// What a snapshot file holds.
+/// The contents of a snapshot file.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
-    /// The image, at the offset before the end.
+    /// The image as of `end_offset - 1`.
     pub image: MetadataImage,
     /// The voters, if they are dynamic.
     pub voters: Option<VoterSet>,
 }
 
-/// What is wrong with the batches of a snapshot.
+/// An error in a snapshot's contents, independent of any file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotFault {
-    /// A batch is damaged or does not fit.
+    /// A batch is corrupt or cannot be applied.
     #[error(transparent)]
     Replay(#[from] ReplayError),
     /// It does not begin with a header and end with a footer.
@@ -125,7 +124,7 @@ impl SnapshotFault {
     }
 }
 
-/// Reads a snapshot batch by batch, wherever they come from, and checks that it is whole.
+/// Reads a snapshot batch by batch, from a file or the network, and checks that it is complete.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotReader {
     replay: Replay,
@@ -144,11 +143,11 @@ impl SnapshotReader {
         self.replay.image()
     }
 
-    /// Takes the next batch.
     pub(crate) fn batch(&mut self, batch: &Batch) -> Result<(), SnapshotFault> {
         if self.is_whole {
             return Err(SnapshotFault::Incomplete("data after the footer"));
         }
+
         for control in control_records(batch)? {
             match control {
                 ControlRecord::SnapshotHeader(header) => {
@@ -158,24 +157,26 @@ impl SnapshotReader {
                 _ => {}
             }
         }
+
         if self.contained_until.is_none() {
             return Err(SnapshotFault::Incomplete("no header"));
         }
         Ok(self.replay.batch(batch)?)
     }
 
-    /// All batches were taken: the image at the snapshot's end, from which a log can be read on.
+    /// Called after the last batch. Returns a replay positioned at the snapshot's end offset.
     pub(crate) fn finish(mut self, id: SnapshotId) -> Result<Replay, SnapshotFault> {
         let timestamp = self.contained_until.ok_or(SnapshotFault::Incomplete("no header"))?;
         if !self.is_whole || self.replay.open_transaction().is_some() {
             return Err(SnapshotFault::Incomplete("no footer"));
         }
+
         self.replay.advance(Provenance { offset: id.end_offset - 1, epoch: id.epoch, timestamp });
         Ok(self.replay)
     }
 }
 
-/// Reads a snapshot and checks that it is whole.
+/// Reads a snapshot and checks that it is complete.
 ///
 /// # Errors
 /// See [`SnapshotError`].
@@ -191,6 +192,7 @@ pub fn read(
         let batch = check_batch(batch).map_err(SnapshotFault::from);
         batch.and_then(|batch| reader.batch(&batch)).map_err(|fault| fault.of(path))?;
     }
+
     let replay = reader.finish(id).map_err(|fault| fault.of(path))?;
     Ok(Snapshot { image: replay.image().clone(), voters: replay.voters().cloned() })
 }
@@ -198,7 +200,7 @@ pub fn read(
 /// Writes the image as a snapshot durably and returns its id. Without dynamic voters, `voters` is `None`.
 ///
 /// # Errors
-/// See [`SnapshotError`]; there is no file of the final name then.
+/// See [`SnapshotError`]. No incomplete file is left under the final name.
 pub fn write(
     disk: &dyn Disk,
     dir: &Path,
@@ -213,13 +215,14 @@ pub fn write(
         head.push(ControlRecord::kraft_version(KRaftVersion::Dynamic.level()));
         head.push(ControlRecord::Voters(voters.to_record()));
     }
+
     let path = dir.join(id.file_name());
     let bytes = render(&head, &image.to_records(), id.epoch, now)?;
     write_file(disk, &path, &bytes)?;
     Ok(id)
 }
 
-/// Writes a file in the format of snapshots.
+/// Writes an encoded snapshot atomically.
 pub(crate) fn write_file(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> Result<(), SnapshotError> {
     file::write_atomically(disk, path, PART_SUFFIX, bytes)
         .map_err(|cause| SnapshotError::Io { path: path.to_owned(), cause })
@@ -234,7 +237,7 @@ pub(crate) fn header(last_contained_log_timestamp: i64) -> ControlRecord {
     })
 }
 
-/// The bytes of a file in the format of snapshots.
+/// Encodes records in the snapshot file format.
 pub(crate) fn render(
     head: &[ControlRecord],
     records: &[VersionedRecord],
@@ -245,10 +248,12 @@ pub(crate) fn render(
     let mut offset = 0;
     out.extend_from_slice(&control_batch(head, offset, epoch, timestamp)?);
     offset += count(head);
+
     for chunk in records.chunks(RECORDS_PER_BATCH) {
         out.extend_from_slice(&data_batch(chunk, offset, epoch, timestamp)?);
         offset += count(chunk);
     }
+
     let footer = ControlRecord::SnapshotFooter(SnapshotFooterRecord { version: 0, ..Default::default() });
     out.extend_from_slice(&control_batch(&[footer], offset, epoch, timestamp)?);
     Ok(out)
@@ -271,12 +276,13 @@ pub(crate) fn data_batch(
     Ok(batch.build())
 }
 
-/// The control records of a batch, none if it is a batch of data.
+/// The control records of a batch. Empty for a data batch.
 pub(crate) fn control_records(batch: &Batch) -> Result<Vec<ControlRecord>, ReplayError> {
     let offset = batch.header.base_offset;
     if !batch.header.is_control() {
         return Ok(Vec::new());
     }
+
     let damaged = |cause| ReplayError::Batch { offset, cause };
     batch
         .records()
@@ -309,6 +315,7 @@ mod tests {
         let id = SnapshotId { end_offset: 33, epoch: 1 };
         assert_eq!(id.file_name(), "00000000000000000033-0000000001.checkpoint");
         assert_eq!(SnapshotId::from_file_name(&id.file_name()), Some(id));
+
         for other in [
             "bootstrap.checkpoint",
             "33-1.checkpoint",

@@ -1,17 +1,17 @@
-//! Switches by which the simulation proves that it would notice a broken rule.
+//! Fault injection that lets the simulation prove that it detects violations of Raft's invariants.
 
-/// A rule that can be broken, in tests only.
+/// An invariant that tests can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A vote is on disk before it counts.
+    /// A vote is persisted before it takes effect.
     RememberVotes,
-    /// Only flushed records count for a majority.
+    /// Only flushed records count toward a majority.
     CountFlushed,
-    /// A follower truncates what the leader has not.
+    /// A follower truncates the records that the leader lacks.
     Truncate,
-    /// What a majority has is committed, not what the leader alone has.
+    /// A record is committed only once a majority has it.
     AskMajority,
-    /// An epoch is led by at most one node: a leader begins a new one.
+    /// Every election bumps the epoch, so that an epoch has at most one leader.
     NewEpoch,
 }
 
@@ -20,7 +20,7 @@ thread_local! {
     static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether the rule is kept. Always, outside of tests.
+/// Always true outside of tests.
 #[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "no rule is ever broken"))]
 pub(crate) fn keeps(rule: Rule) -> bool {
     #[cfg(any(test, feature = "testing"))]
@@ -33,7 +33,7 @@ pub(crate) fn keeps(rule: Rule) -> bool {
     }
 }
 
-/// Runs `f` with the rule broken on this thread.
+/// Runs `f` with the invariant disabled on this thread.
 #[cfg(any(test, feature = "testing"))]
 pub fn breaking<T>(rule: Rule, f: impl FnOnce() -> T) -> T {
     struct Restore;
@@ -42,13 +42,14 @@ pub fn breaking<T>(rule: Rule, f: impl FnOnce() -> T) -> T {
             BROKEN.set(None);
         }
     }
+
     BROKEN.set(Some(rule));
     let _restore = Restore;
     f()
 }
 
-/// The next request by which an administrator makes the replica, which is reached at `endpoint`, a voter.
-/// `None` if it is one. If another directory of its node votes, that one is removed first.
+/// The next admin request needed to make `replica`, at `endpoint`, a voter. Returns `None` if it already is
+/// one. If the node is a voter with a different directory ID, that voter is removed first.
 #[cfg(any(test, feature = "testing"))]
 #[must_use]
 pub fn next_change_of_voters(
@@ -73,6 +74,7 @@ pub fn next_change_of_voters(
             ..Default::default()
         }));
     };
+
     (old.directory_id != replica.directory_id).then(|| {
         crate::QuorumRequest::RemoveRaftVoter(RemoveRaftVoterRequest {
             cluster_id: None,

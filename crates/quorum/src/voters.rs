@@ -10,7 +10,7 @@ use ottla_wire::{Str, Uuid};
 pub struct ReplicaKey {
     /// Node id.
     pub id: i32,
-    /// Directory id; zero where it is not known.
+    /// Directory ID, or zero if unknown.
     pub directory_id: Uuid,
 }
 
@@ -20,13 +20,13 @@ impl ReplicaKey {
         Self { id, directory_id }
     }
 
-    /// Whether the voter with this key is the replica. A static voter has no directory, and stands for a
-    /// replica in any.
+    /// Whether the voter with this key is `replica`. A static voter has no directory ID, so it matches any
+    /// directory of its node.
     pub fn covers(self, replica: Self) -> bool {
         self.id == replica.id && (self.directory_id.is_zero() || self.directory_id == replica.directory_id)
     }
 
-    /// Whether both may be the same replica: a directory that is not known fits any.
+    /// Whether both keys can refer to the same replica. An unknown directory ID matches any.
     pub fn fits(self, other: Self) -> bool {
         let unknown = self.directory_id.is_zero() || other.directory_id.is_zero();
         self.id == other.id && (unknown || self.directory_id == other.directory_id)
@@ -49,31 +49,31 @@ pub struct VoterEndpoint {
 pub struct Voter {
     /// Node id.
     pub id: i32,
-    /// Directory of the voter's metadata log; zero where voters are static.
+    /// ID of the voter's metadata log directory. Zero in a static quorum.
     pub directory_id: Uuid,
     /// Controller listeners.
     pub endpoints: Vec<VoterEndpoint>,
-    /// Lowest and highest `kraft.version` that the voter can work with.
+    /// Lowest and highest `kraft.version` that the voter supports.
     pub kraft_versions: (i16, i16),
 }
 
 impl Voter {
-    /// The voter of a new quorum of one: this node.
+    /// A voter that supports `kraft.version` 0 and 1, such as this node in a standalone quorum.
     pub fn standalone(id: i32, directory_id: Uuid, endpoints: Vec<VoterEndpoint>) -> Self {
         Self { id, directory_id, endpoints, kraft_versions: (0, 1) }
     }
 }
 
-/// Why `controller.quorum.voters` is not a list of voters.
+/// An error from parsing `controller.quorum.voters`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VotersError {
     /// An entry is not `id@host:port`.
     #[error("controller.quorum.voters: {0:?} is not of the form id@host:port")]
     Entry(String),
-    /// An id is there twice.
+    /// A node ID is listed twice.
     #[error("controller.quorum.voters: node {0} is listed twice")]
     Duplicate(i32),
-    /// Nobody is listed.
+    /// The list is empty.
     #[error("controller.quorum.voters is empty")]
     Empty,
 }
@@ -85,12 +85,13 @@ pub struct VoterSet {
 }
 
 impl VoterSet {
-    /// A quorum of one.
+    /// A set with a single voter.
     pub fn of_one(voter: Voter) -> Self {
         Self { voters: BTreeMap::from([(voter.id, voter)]) }
     }
 
-    /// Reads `controller.quorum.voters`: `1@host:9093,2@other:9093`. Listeners get the name given.
+    /// Parses `controller.quorum.voters`, such as `1@host:9093,2@other:9093`. The endpoints are named
+    /// `listener`.
     ///
     /// # Errors
     /// See [`VotersError`].
@@ -103,16 +104,16 @@ impl VoterSet {
                 return Err(VotersError::Duplicate(id));
             }
         }
+
         if voters.is_empty() { Err(VotersError::Empty) } else { Ok(Self { voters }) }
     }
 
-    /// The voter with the id.
+    /// Looks up a voter by node ID.
     pub fn get(&self, id: i32) -> Option<&Voter> {
         self.voters.get(&id)
     }
 
-    /// Whether the replica is one of the voters: the same node with the same directory, where directories
-    /// count.
+    /// Whether the replica is a voter. In a dynamic quorum, its directory ID must match too.
     pub fn contains(&self, replica: ReplicaKey) -> bool {
         let voter = self.voters.get(&replica.id);
         voter.is_some_and(|voter| ReplicaKey::new(voter.id, voter.directory_id).covers(replica))
@@ -138,24 +139,24 @@ impl VoterSet {
         self.voters.is_empty()
     }
 
-    /// How many votes or replicas decide.
+    /// The number of voters that form a majority.
     pub fn majority(&self) -> usize {
         self.voters.len() / 2 + 1
     }
 
-    /// Puts the voter in, in place of one with the same id.
+    /// Adds a voter, replacing any with the same ID.
     pub fn with(mut self, voter: Voter) -> Self {
         self.voters.insert(voter.id, voter);
         self
     }
 
-    /// Leaves the voter out.
+    /// Removes a voter.
     pub fn without(mut self, id: i32) -> Self {
         self.voters.remove(&id);
         self
     }
 
-    /// The set as it is in the log.
+    /// Builds the set from its log record.
     pub fn from_record(record: &VotersRecord) -> Self {
         Self { voters: record.voters.iter().map(|voter| (voter.voter_id, from_wire(voter))).collect() }
     }
@@ -173,6 +174,7 @@ fn parse_entry(entry: &str, listener: &str) -> Option<Voter> {
     if host.is_empty() {
         return None;
     }
+
     let id: i32 = id.parse().ok().filter(|id| *id >= 0)?;
     let endpoint =
         VoterEndpoint { name: Str::from(listener), host: Str::from(host), port: port.parse().ok()? };

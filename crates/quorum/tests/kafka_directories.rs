@@ -1,4 +1,5 @@
-//! Directories that Apache Kafka 4.3.1 wrote are read as Apache reads them. See `fixtures/README.md`.
+//! Loads metadata directories written by Apache Kafka, and checks that they give the same metadata. See
+//! `fixtures/README.md`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -40,6 +41,7 @@ fn check_topics(kind: &str, image: &MetadataImage) {
         .map(|topic| (topic.name.to_string(), (topic.id.to_string(), topic.partitions.len())))
         .collect();
     assert_eq!(ours, described(kind));
+
     let orders = image.topics.by_name("orders").expect("made by Apache");
     for partition in orders.partitions.values() {
         assert_eq!((&*partition.replicas, &*partition.isr), (&[1][..], &[1][..]));
@@ -56,6 +58,7 @@ fn check_configs(image: &MetadataImage) {
     let expected = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
     };
+
     assert_eq!(
         of(ConfigResource::topic("orders".into())),
         expected(&[
@@ -72,11 +75,13 @@ fn check_configs(image: &MetadataImage) {
 fn check_rest(image: &MetadataImage) {
     assert_eq!(image.metadata_version().map(|level| level.level()), Some(30));
     assert_eq!(image.producer_ids.next, 1000);
+
     let broker = image.broker(1).expect("registered");
     assert!(broker.fenced && broker.in_controlled_shutdown);
     assert_eq!(broker.cordoned_log_dirs, Some(Vec::new()));
     assert_eq!(broker.endpoint("PLAINTEXT").map(|endpoint| &*endpoint.host), Some("127.0.0.1"));
     assert!(image.cluster.controllers.contains_key(&1));
+
     let security = &image.security;
     assert_eq!((security.acls.len(), security.scram.len(), security.quotas.len()), (1, 1, 1));
     assert!(security.unknown.is_empty());
@@ -86,6 +91,7 @@ fn check_rest(image: &MetadataImage) {
 fn a_static_quorums_log_is_read() {
     let loaded = loaded("static");
     let image = loaded.replay.image();
+
     check_topics("static", image);
     check_configs(image);
     check_rest(image);
@@ -98,6 +104,7 @@ fn a_static_quorums_log_is_read() {
 fn a_dynamic_quorums_snapshot_and_log_are_read() {
     let loaded = loaded("dynamic");
     let image = loaded.replay.image();
+
     check_topics("dynamic", image);
     check_configs(image);
     check_rest(image);
@@ -114,6 +121,7 @@ fn the_log_alone_gives_what_snapshot_and_log_give() {
     let source = fixture("dynamic").join("__cluster_metadata-0");
     let name = "00000000000000000000.log";
     std::fs::copy(source.join(name), dir.path().join(name)).expect("copied");
+
     let from_log = load(&StdDisk, dir.path(), &"4L6g3nShT-eMCtK--X86sw".into()).expect("read");
     assert_eq!(from_log.replay.image(), loaded("dynamic").replay.image());
     assert_eq!(from_log.replay.voters(), loaded("dynamic").replay.voters());
@@ -126,6 +134,7 @@ fn votes_and_bootstrap_records_are_read() {
             .expect("readable")
             .expect("there");
         assert_eq!((election.epoch, election.leader, election.voted), (2, Some(1), None));
+
         let records = bootstrap::read(&StdDisk, &fixture(kind)).expect("readable").expect("there");
         assert_eq!(records.metadata_version().map(|level| level.to_string()).as_deref(), Some("4.3-IV0"));
     }
@@ -137,6 +146,7 @@ fn a_torn_end_is_left_out() {
     let path = dir.path().join("00000000000000000000.log");
     let whole = std::fs::read(fixture("static").join("__cluster_metadata-0/00000000000000000000.log"))
         .expect("fixture");
+
     for cut in [1, 30, 60, 86] {
         let kept = whole.len() - cut;
         std::fs::write(&path, &whole[..kept]).expect("written");
@@ -144,6 +154,7 @@ fn a_torn_end_is_left_out() {
         assert_eq!(loaded.log_end, 65, "{cut} bytes cut off");
         assert!(loaded.torn_bytes > 0);
     }
+
     let mut flipped = whole;
     let last = flipped.len() - 1;
     flipped[last] ^= 1;
@@ -152,7 +163,7 @@ fn a_torn_end_is_left_out() {
     assert_eq!((loaded.log_end, loaded.torn_bytes), (65, 87));
 }
 
-/// Values of all records that Apache wrote here.
+/// The values of all metadata records in the static and dynamic fixtures.
 fn values() -> Vec<Bytes> {
     let mut values = Vec::new();
     for kind in ["static", "dynamic"] {
@@ -193,6 +204,7 @@ fn damaged_records_are_errors_not_panics() {
         seed ^= seed << 17;
         usize::try_from(seed >> 33).expect("31 bits")
     };
+
     let mut image = MetadataImage::empty("c".into());
     let mut decoded = 0;
     for _ in 0..20_000 {
@@ -209,9 +221,10 @@ fn damaged_records_are_errors_not_panics() {
                 }
             }
         }
+
         if let Ok(record) = VersionedRecord::decode(Bytes::from(value)) {
             decoded += 1;
-            // Whether it fits does not matter here.
+            // Errors are fine here, but panics are not.
             let _ = image.apply(&record.record);
             let _ = record.encode();
         }
@@ -219,19 +232,20 @@ fn damaged_records_are_errors_not_panics() {
             image = MetadataImage::empty("c".into());
         }
     }
+
     assert!(decoded > 1000, "mutations reach beyond the frame");
     for record in image.to_records() {
         let _ = record.encode();
     }
 }
 
-/// A controller that is unregistered (4.4-IV2) is gone; an ACL for a range of addresses (4.4-IV1) stays as it
-/// is.
+/// An unregistered controller (4.4-IV2) is removed, and an ACL with an address range (4.4-IV1) is preserved.
 #[test]
 fn what_the_levels_of_4_4_brought_is_read() {
     let image = loaded("levels-4.4").replay.image().clone();
     assert_eq!(image.metadata_version().map(|level| level.to_string()).as_deref(), Some("4.4-IV2"));
     assert_eq!(image.cluster.controllers.keys().copied().collect::<Vec<_>>(), [1]);
+
     let hosts: Vec<_> = image
         .to_records()
         .into_iter()

@@ -1,10 +1,10 @@
-//! Requests under way: one to each node at a time, a pause after a failure, an end to waiting.
+//! Tracks outbound requests: at most one in flight per node, with a timeout and a backoff after failures.
 
 use std::collections::BTreeMap;
 
 use super::message::Correlation;
 
-/// The kind of a request, which its answer must match.
+/// The type of a request, which its response must match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RequestKind {
     PreVote,
@@ -16,12 +16,11 @@ pub(super) enum RequestKind {
     UpdateVoter,
 }
 
-/// A request under way.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlight {
     pub correlation: Correlation,
     pub kind: RequestKind,
-    /// The node's epoch when it asked.
+    /// This node's epoch when it sent the request.
     pub epoch: i32,
     expires: i64,
 }
@@ -42,7 +41,7 @@ pub(super) struct Peers {
     backoff_ms: i64,
 }
 
-/// A pause grows to this many times the first one.
+/// The backoff doubles with each consecutive failure, at most this many times.
 const MAX_BACKOFF_SHIFT: u32 = 4;
 
 impl Peers {
@@ -50,12 +49,12 @@ impl Peers {
         Self { by_id: BTreeMap::new(), next: 0, timeout_ms, backoff_ms }
     }
 
-    /// Whether the node may be asked something now.
+    /// Whether a request can be sent to the node now.
     pub(super) fn is_ready(&self, id: i32, now: i64) -> bool {
         self.by_id.get(&id).is_none_or(|peer| peer.in_flight.is_none() && now >= peer.not_before)
     }
 
-    /// Notes a request, and gives it its number.
+    /// Registers an in-flight request and assigns its correlation ID.
     pub(super) fn sent(&mut self, id: i32, kind: RequestKind, epoch: i32, now: i64) -> Correlation {
         self.next += 1;
         let correlation = Correlation(self.next);
@@ -64,7 +63,7 @@ impl Peers {
         correlation
     }
 
-    /// Takes the request that this answers; `None` if nobody waits for it any more.
+    /// Removes the in-flight request that a response belongs to. Returns `None` for a stale response.
     pub(super) fn answered(&mut self, id: i32, correlation: Correlation) -> Option<InFlight> {
         let peer = self.by_id.get_mut(&id)?;
         let in_flight = peer.in_flight.take_if(|in_flight| in_flight.correlation == correlation)?;
@@ -72,7 +71,7 @@ impl Peers {
         Some(in_flight)
     }
 
-    /// The node is not asked again for a while.
+    /// Delays the next request to the node.
     pub(super) fn back_off(&mut self, id: i32, now: i64) {
         let peer = self.by_id.entry(id).or_default();
         let pause = self.backoff_ms << peer.failures.min(MAX_BACKOFF_SHIFT);
@@ -80,8 +79,7 @@ impl Peers {
         peer.not_before = now.saturating_add(pause);
     }
 
-    /// Takes the request that has failed, and pauses before the next one to this node; `None` if nobody waits
-    /// for it any more.
+    /// Removes a failed request and starts a backoff. Returns `None` if the request is no longer in flight.
     pub(super) fn failed(&mut self, id: i32, correlation: Correlation, now: i64) -> Option<InFlight> {
         let peer = self.by_id.get_mut(&id)?;
         let in_flight = peer.in_flight.take_if(|in_flight| in_flight.correlation == correlation)?;
@@ -89,7 +87,7 @@ impl Peers {
         Some(in_flight)
     }
 
-    /// Gives up waiting for answers that are overdue.
+    /// Drops the requests that have timed out.
     pub(super) fn expire(&mut self, now: i64) {
         let overdue: Vec<i32> = self
             .by_id
@@ -97,6 +95,7 @@ impl Peers {
             .filter(|(_, peer)| peer.in_flight.is_some_and(|in_flight| now >= in_flight.expires))
             .map(|(id, _)| *id)
             .collect();
+
         for id in overdue {
             if let Some(peer) = self.by_id.get_mut(&id) {
                 peer.in_flight = None;
@@ -105,7 +104,7 @@ impl Peers {
         }
     }
 
-    /// When something changes by time alone, after `now`.
+    /// The next time at which a request times out or a backoff ends.
     pub(super) fn deadline(&self, now: i64) -> i64 {
         let of = |peer: &Peer| match peer.in_flight {
             Some(in_flight) => in_flight.expires,

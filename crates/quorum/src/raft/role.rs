@@ -1,4 +1,4 @@
-//! What a node is in its epoch, and what it remembers as such.
+//! The Raft roles and the state of each.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,40 +6,40 @@ use super::message::{Fetch, Token};
 use crate::snapshot::SnapshotId;
 use crate::voters::{ReplicaKey, Voter};
 
-/// What a node is in its epoch. Times are ms of the monotonic clock.
+/// A node's role in its current epoch. Times are monotonic, in ms.
 #[derive(Clone, Debug)]
 pub enum Role {
     /// Has no leader to follow.
     Unattached(Unattached),
-    /// Asks whether it would be elected; nothing is promised and no epoch begun (KIP-996).
+    /// Requests pre-votes, which are not binding and do not bump the epoch (KIP-996).
     Prospective(Ballot),
-    /// Stands for election in a new epoch, with its own vote.
+    /// Has bumped the epoch and voted for itself, and requests votes.
     Candidate(Ballot),
-    /// Leads.
+    /// The leader of the epoch.
     Leader(Box<Leading>),
-    /// Follows the leader: voters and observers.
+    /// Fetches from the leader, as a voter or an observer.
     Follower(Following),
-    /// Led, and has given up.
+    /// Was the leader of the epoch, and has resigned.
     Resigned(Resigned),
 }
 
 /// See [`Role::Unattached`].
 #[derive(Clone, Copy, Debug)]
 pub struct Unattached {
-    /// When a voter stands for election.
+    /// When a voter starts an election.
     pub election_deadline: i64,
-    /// When the next node is asked who leads.
+    /// When to send the next leader discovery request.
     pub next_discovery: i64,
 }
 
-/// Votes asked for.
+/// One round of voting or pre-voting.
 #[derive(Clone, Debug)]
 pub struct Ballot {
-    /// Voters that granted theirs, the node itself among them.
+    /// Voters that granted their vote, including this node.
     pub granted: BTreeSet<i32>,
-    /// Voters that did not.
+    /// Voters that rejected the request.
     pub rejected: BTreeSet<i32>,
-    /// When this has taken too long.
+    /// When the round times out.
     pub deadline: i64,
 }
 
@@ -52,28 +52,28 @@ impl Ballot {
 /// See [`Role::Follower`].
 #[derive(Clone, Copy, Debug)]
 pub struct Following {
-    /// When nothing was heard of the leader for too long.
+    /// When the leader is considered dead, unless a fetch succeeds first.
     pub fetch_deadline: i64,
-    /// A fetch succeeded in this epoch: the leader is alive for all that is known.
+    /// A fetch succeeded in this epoch, so the leader is presumed alive.
     pub has_fetched: bool,
-    /// The log is being changed; what to fetch next is not known before that is done.
+    /// A log or snapshot write is in progress, so the next fetch position is not known yet.
     pub busy: bool,
-    /// The snapshot that is being fetched, and how much of it is there.
+    /// The snapshot being fetched, and the number of bytes received.
     pub snapshot: Option<(SnapshotId, i64)>,
-    /// When this voter may report its addresses to the leader again.
+    /// The earliest time for the next UpdateRaftVoter request.
     pub next_update: i64,
-    /// This node has reported its directory to the leader of static voters.
+    /// In a static quorum, whether this node has reported its directory ID to the leader.
     pub has_reported: bool,
 }
 
 /// See [`Role::Resigned`].
 #[derive(Clone, Debug)]
 pub struct Resigned {
-    /// When the node stands for election again.
+    /// When the node becomes unattached, and can run for election again.
     pub deadline: i64,
-    /// Who should stand first.
+    /// The preferred successors, best first.
     pub successors: Vec<ReplicaKey>,
-    /// Voters that have answered that they know of the resignation.
+    /// Voters that have acknowledged EndQuorumEpoch.
     pub informed: BTreeSet<i32>,
 }
 
@@ -82,38 +82,38 @@ pub struct Resigned {
 pub struct Leading {
     /// Offset of the epoch's first record, once it is appended.
     pub epoch_start: Option<i64>,
-    /// A record of the epoch is committed: what follows may be decided on.
+    /// A record of this epoch is committed, so the controller can accept writes.
     pub is_active: bool,
     /// When the epoch began.
     pub since: i64,
-    /// Who granted a vote.
+    /// The voters that granted their vote.
     pub granting: Vec<i32>,
-    /// What is known of everybody who fetches.
+    /// The progress of each replica that has fetched.
     pub progress: BTreeMap<ReplicaKey, ReplicaProgress>,
     /// When voters last acknowledged BeginQuorumEpoch.
     pub(super) begin_epoch_acks: BTreeMap<i32, i64>,
-    /// Fetches that wait for something to read.
+    /// Fetches that are waiting for new data.
     pub(super) parked: Vec<ParkedFetch>,
-    /// A change of the voters that is under way.
+    /// The voter change in progress.
     pub(super) change: Option<VoterChange>,
-    /// Static voters, as they reported themselves.
+    /// In a static quorum, the voter entries received in UpdateRaftVoter requests.
     pub(super) reported_voters: BTreeMap<i32, Voter>,
 }
 
-/// How far a replica is.
+/// A replica's replication progress, as tracked by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaProgress {
-    /// Its flushed log end.
+    /// The replica's flushed log end offset.
     pub end_offset: i64,
-    /// When it fetched last.
+    /// Time of the last fetch.
     pub last_fetch: i64,
-    /// When it had all that there was; -1 if never.
+    /// When the replica was last caught up, or -1 if it never was.
     pub last_caught_up: i64,
-    /// The leader's log end when it fetched last.
+    /// The leader's log end offset at the time of the last fetch.
     pub(super) leader_end_at_last_fetch: i64,
 }
 
-/// A fetch that waits.
+/// A fetch that is delayed until there is new data or its deadline passes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ParkedFetch {
     pub token: Token,
@@ -121,17 +121,16 @@ pub(super) struct ParkedFetch {
     pub deadline: i64,
 }
 
-/// A change of the voters, one at a time.
+/// An uncommitted change of the voter set.
 #[derive(Clone, Debug)]
 pub(super) struct VoterChange {
     /// Offset of the record, once it is appended.
     pub offset: Option<i64>,
-    /// Who waits for it, and how it is answered.
+    /// The request to reply to, unless the reply has been sent.
     pub waits: Option<(Token, ChangeKind)>,
     pub deadline: i64,
 }
 
-/// Which change of the voters was asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChangeKind {
     Add,

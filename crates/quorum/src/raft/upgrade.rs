@@ -1,8 +1,8 @@
-//! From configured voters to voters of the log: `kraft.version` 0 to 1 on a running quorum (KIP-853).
+//! Upgrades a running quorum from static to dynamic voters: `kraft.version` 0 to 1 (KIP-853).
 //!
-//! The configuration has no directory ids and no versions, so every voter reports its own to each new leader.
-//! A leader that knows all of them can write them to the log, in one batch with the new level. The same nodes
-//! vote before and after, each now with its directory. Until then only the leader's memory has the reports.
+//! The static configuration lacks directory IDs and supported versions, so every voter reports them to each
+//! new leader, which keeps them in memory. Once the leader has all reports, it can append the voter set in
+//! one batch with the new level. The voters stay the same, but are then also identified by directory ID.
 
 use std::ops::RangeInclusive;
 
@@ -17,35 +17,36 @@ use crate::voters::{ReplicaKey, Voter, VoterSet};
 /// Why the voters cannot be written to the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeError {
-    /// Another node decides, or nobody does.
+    /// This node is not the active controller.
     #[error("the node that handled the request is not the active controller")]
     NotLeader,
-    /// A voter has not reported itself.
+    /// A voter has not reported its directory ID.
     #[error(
         "controller {0} has not reported its metadata directory ID to the active controller: it must be \
          running a release that supports kraft.version 1"
     )]
     Unheard(i32),
-    /// A voter cannot work with the level.
+    /// A voter does not support `kraft.version` 1.
     #[error("controller {id} only supports levels {} to {}", .served.start(), .served.end())]
     Unserved {
         /// Node id.
         id: i32,
-        /// Levels that it serves.
+        /// The levels that the voter supports.
         served: RangeInclusive<i16>,
     },
 }
 
 impl Raft {
-    /// The configured voters with their directories and versions, as the log is to have them.
+    /// The voter set to append: the static voters with their directory IDs and supported versions.
     ///
     /// # Errors
-    /// Not everything is known, or one of them would be left behind.
+    /// This node is not the active leader, or a voter has not reported or does not support the new level.
     pub fn voters_for_log(&self) -> Result<VoterSet, UpgradeError> {
         let Role::Leader(leading) = &self.role else { return Err(UpgradeError::NotLeader) };
         if !leading.is_active {
             return Err(UpgradeError::NotLeader);
         }
+
         let mut voters = VoterSet::default();
         for known in self.voters.iter() {
             let voter = self.as_reported(leading, known).ok_or(UpgradeError::Unheard(known.id))?;
@@ -58,11 +59,12 @@ impl Raft {
         Ok(voters)
     }
 
-    /// The voter as it reported itself, unless it has fetched from another directory since.
+    /// The voter's reported entry, unless the node has since fetched with a different directory ID.
     fn as_reported(&self, leading: &Leading, known: &Voter) -> Option<Voter> {
         if known.id == self.config.local.id {
             return Some(self.renewed(known));
         }
+
         let reported = leading.reported_voters.get(&known.id)?;
         let key = ReplicaKey::new(reported.id, reported.directory_id);
         let of_any = progress_of(leading, ReplicaKey::new(known.id, known.directory_id))?;
@@ -70,7 +72,7 @@ impl Raft {
         (of_this.last_fetch >= of_any.last_fetch).then(|| reported.clone())
     }
 
-    /// Notes what a configured voter reports of itself.
+    /// Stores a static voter's report in the leader's state.
     pub(super) fn note_reported_voter(&mut self, voter: Voter) -> Result<(), ErrorCode> {
         if voter.directory_id.is_zero() {
             return Err(ErrorCode::InvalidRequest);
@@ -78,13 +80,14 @@ impl Raft {
         if self.voters.get(voter.id).is_none() || voter.id == self.config.local.id {
             return Err(ErrorCode::VoterNotFound);
         }
+
         if let Role::Leader(leading) = &mut self.role {
             leading.reported_voters.insert(voter.id, voter);
         }
         Ok(())
     }
 
-    /// The voters are in the log since `offset`, and not committed yet.
+    /// Tracks the upgrade, which was appended at `offset`, as an uncommitted voter change.
     pub(super) fn upgraded(&mut self, offset: i64, log: &dyn LogView) {
         if let Role::Leader(leading) = &mut self.role {
             leading.change = Some(VoterChange { offset: Some(offset), waits: None, deadline: i64::MAX });
@@ -93,7 +96,7 @@ impl Raft {
         self.update_high_watermark(log);
     }
 
-    /// What this follower has to report of itself, if the leader does not know it yet.
+    /// The voter entry that this follower must report, if the leader does not have it yet.
     pub(super) fn unreported(&self) -> Option<Voter> {
         let Role::Follower(state) = &self.role else { return None };
         let known = self.voters.get(self.config.local.id).filter(|_| self.is_voter())?;
@@ -104,12 +107,13 @@ impl Raft {
         }
     }
 
-    /// The leader has taken the report, or has no use for it, as leaders of older releases. Either way it is
-    /// alive.
+    /// The leader either accepted the report or runs an older release that does not support it. Both show
+    /// that it is alive.
     pub(super) fn update_voter_response(&mut self, error: ErrorCode, now: i64) {
         if error.is_error() && error != ErrorCode::UnsupportedVersion {
             return;
         }
+
         let fetch_deadline = now.saturating_add(self.config.timeouts.fetch_ms);
         if let Role::Follower(state) = &mut self.role {
             state.has_reported = true;

@@ -1,4 +1,4 @@
-//! The state machine alone: what it says, grants, counts and refuses.
+//! Unit tests of the Raft state machine: elections, commits, replication and voter changes.
 
 mod starved;
 mod upgrade;
@@ -10,7 +10,7 @@ use super::*;
 
 const ELECTION: i64 = 1000;
 
-/// A log that is only its bounds; every record below `end` is of an epoch in `epochs` (epoch, first offset).
+/// A log without records. `epochs` lists each epoch with its first offset.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FakeLog {
     start: i64,
@@ -162,18 +162,19 @@ fn answer_votes(
     out
 }
 
-/// Node 1 of three as the leader of epoch 5, whose first record is at the log's end.
+/// Node 1 as the leader of epoch 5. The log ends with the first record of that epoch.
 fn leader(ids: &[i32], log: &mut FakeLog) -> Raft {
     elected(fresh(1, ids), log)
 }
 
-/// The same of a node 1 that was at epoch 4.
+/// Makes `raft`, which must be node 1 at epoch 4, win the election for epoch 5.
 pub(super) fn elected(mut raft: Raft, log: &mut FakeLog) -> Raft {
     let now = 2 * ELECTION;
     let asked = raft.handle(Event::Tick, now, log);
     let stands = answer_votes(&mut raft, &asked, &[2], now, log);
     let wins = answer_votes(&mut raft, &stands, &[2], now, log);
     assert!(wins.contains(&Command::AppendLeaderChange { epoch: 5, granting: vec![1, 2] }), "{wins:?}");
+
     let offset = log.end;
     log.append(5, 1);
     log.flushed = log.end;
@@ -213,15 +214,18 @@ fn fetched(raft: &mut Raft, commands: &[Command], fetched: Fetched, now: i64, lo
 fn a_lone_voter_leads_a_new_epoch_with_one_write() {
     let mut raft = fresh(1, &[1]);
     let mut log = FakeLog::default();
+
     let won = Election { epoch: 5, leader: Some(1), voted: None };
     let commands = raft.handle(Event::Tick, 0, &log);
     assert_eq!(
         commands,
         [Command::Persist(won), Command::AppendLeaderChange { epoch: 5, granting: vec![1] }]
     );
+
     log.append(5, 1);
     assert_eq!(raft.handle(Event::EpochStarted { offset: 0 }, 0, &log), [], "it is not flushed");
     assert!(!raft.is_active_leader());
+
     log.flushed = 1;
     assert_eq!(raft.handle(Event::Flushed, 0, &log), [Command::Commit { high_watermark: 1 }]);
     assert!(raft.is_active_leader());
@@ -236,6 +240,7 @@ fn nobody_stands_before_others_would_vote_for_it() {
             .iter()
             .all(|(_, _, request)| matches!(request, Request::Fetch(_)))
     );
+
     let commands = raft.handle(Event::Tick, 2 * ELECTION, &log);
     let asked: Vec<_> =
         sends(&commands).into_iter().filter(|(_, _, r)| matches!(r, Request::Vote(_))).collect();
@@ -245,6 +250,7 @@ fn nobody_stands_before_others_would_vote_for_it() {
             .all(|(_, _, request)| matches!(request, Request::Vote(Vote { epoch: 4, pre_vote: true, .. })))
     );
     assert!(!asked.is_empty() && raft.epoch() == 4, "no epoch is begun and nothing promised");
+
     let commands = answer_votes(&mut raft, &commands, &[2, 3], 2 * ELECTION, &log);
     assert_eq!(raft.epoch(), 5);
     let own = Election { epoch: 5, leader: None, voted: Some((1, dir(1))) };
@@ -264,16 +270,20 @@ fn nobody_stands_before_others_would_vote_for_it() {
 fn one_vote_in_an_epoch_and_it_is_remembered() {
     let log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = fresh(1, &[1, 2, 3]);
+
     let commands = ask(&mut raft, vote(2, 1, 5, (4, 10), false), 0, &log);
     assert!(granted(&commands));
     let persisted =
         commands.iter().rposition(|c| matches!(c, Command::Persist(Election { voted: Some((2, _)), .. })));
     let replied = commands.iter().position(|c| matches!(c, Command::Reply { .. }));
     assert!(persisted.is_some() && persisted < replied, "{commands:?}");
+
     assert!(granted(&ask(&mut raft, vote(2, 1, 5, (4, 10), false), 1, &log)), "the same again");
     assert!(!granted(&ask(&mut raft, vote(3, 1, 5, (4, 11), false), 1, &log)), "another in the same epoch");
+
     let mut again = self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: None, voted: Some((2, dir(2))) });
     assert!(!granted(&ask(&mut again, vote(3, 1, 5, (4, 11), false), 1, &log)), "after a restart");
+
     let mut led = self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: Some(1), voted: None });
     assert!(
         !granted(&ask(&mut led, vote(3, 1, 5, (4, 11), false), 1, &log)),
@@ -298,6 +308,7 @@ fn requests_are_refused_as_kafka_refuses_them() {
     let log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = fresh(1, &[1, 2, 3]);
     let mut error = |request| only_reply(&ask(&mut raft, request, 0, &log)).error;
+
     assert_eq!(error(vote(2, 1, 3, (2, 1), false)), ErrorCode::FencedLeaderEpoch);
     assert_eq!(
         error(vote(2, 1, 4, (4, 1), false)),
@@ -306,15 +317,18 @@ fn requests_are_refused_as_kafka_refuses_them() {
     );
     assert_eq!(error(vote(-1, 1, 5, (4, 1), false)), ErrorCode::InvalidRequest);
     assert_eq!(error(vote(2, 3, 5, (4, 10), false)), ErrorCode::InvalidVoterKey);
+
     assert_eq!(error(fetch(2, 4, 0, 0)), ErrorCode::FencedLeaderEpoch, "the vote before brought epoch 5");
     assert_eq!(error(fetch(2, 5, 0, 0)), ErrorCode::NotLeaderOrFollower);
     assert_eq!(error(fetch(2, 6, 0, 0)), ErrorCode::UnknownLeaderEpoch);
     assert_eq!(error(fetch(2, 5, -1, 0)), ErrorCode::InvalidRequest);
+
     let leader = |id| Leader { id, endpoints: voter(id).endpoints };
     let begin = |id, epoch| Request::BeginEpoch(BeginEpoch { epoch, leader: leader(id), voter: None });
     assert_eq!(error(begin(2, 4)), ErrorCode::FencedLeaderEpoch);
     assert_eq!(error(begin(2, 5)), ErrorCode::None);
     assert_eq!(error(begin(3, 5)), ErrorCode::InvalidRequest, "an epoch has one leader");
+
     let end = |id, epoch| Request::EndEpoch(EndEpoch { epoch, leader: leader(id), candidates: Vec::new() });
     assert_eq!(error(end(3, 5)), ErrorCode::InvalidRequest);
     assert_eq!(error(end(2, 5)), ErrorCode::None);
@@ -325,10 +339,12 @@ fn who_hears_of_the_leader_does_not_help_to_depose_it() {
     let log = FakeLog::of(&[(4, 0)], 10);
     let (mut raft, commands) = follower(&log);
     assert!(granted(&ask(&mut raft, vote(3, 1, 5, (4, 10), true), 1, &log)), "it has not been heard of yet");
+
     let nothing = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
     let commands = fetched(&mut raft, &commands, nothing, 2, &log);
     assert!(!granted(&ask(&mut raft, vote(3, 1, 5, (4, 10), true), 3, &log)));
-    // The connection breaks: a moment later the leader counts as gone.
+
+    // Shortly after the connection breaks, the leader is considered dead.
     let (from, correlation, _) = sends(&commands).remove(0);
     raft.handle(Event::Failed { from, correlation, failure: Failure::Disconnected }, 4, &log);
     raft.handle(Event::Tick, 410, &log);
@@ -342,13 +358,16 @@ fn a_majority_of_flushed_ends_commits_once_it_has_a_record_of_the_epoch() {
     let mut log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
     let now = 2 * ELECTION + 1;
+
     let commands = ask(&mut raft, fetch(2, 5, 10, 4), now, &log);
     assert!(
         !commands.iter().any(|c| matches!(c, Command::Commit { .. })),
         "nothing of epoch 5 yet: {commands:?}"
     );
+
     let commands = ask(&mut raft, fetch(2, 5, 11, 5), now, &log);
     assert!(commands.contains(&Command::Commit { high_watermark: 11 }), "{commands:?}");
+
     log.append(5, 5);
     let commands = ask(&mut raft, fetch(2, 5, 14, 5), now, &log);
     assert!(
@@ -356,8 +375,10 @@ fn a_majority_of_flushed_ends_commits_once_it_has_a_record_of_the_epoch() {
         "the leader has not flushed: {commands:?}"
     );
     assert!(ask(&mut raft, fetch(3, 5, 13, 5), now, &log).contains(&Command::Commit { high_watermark: 13 }));
+
     log.flushed = 16;
     assert_eq!(raft.handle(Event::Flushed, now, &log), [Command::Commit { high_watermark: 14 }]);
+
     let commands = ask(&mut raft, fetch(9, 5, 16, 5), now, &log);
     assert!(!commands.iter().any(|c| matches!(c, Command::Commit { .. })), "an observer does not count");
     assert_eq!(raft.high_watermark(), Some(14));
@@ -374,12 +395,15 @@ fn a_fetch_waits_for_records_and_is_answered_when_there_are() {
     };
     let replies =
         |commands: &[Command]| commands.iter().filter(|c| matches!(c, Command::Reply { .. })).count();
+
     assert_eq!(replies(&ask(&mut raft, waiting(11), now, &log)), 0);
     assert!(raft.next_deadline() <= now + 500);
     log.append(5, 1);
     assert_eq!(replies(&raft.handle(Event::Tick, now + 1, &log)), 1);
+
     assert_eq!(replies(&ask(&mut raft, waiting(12), now, &log)), 0);
     assert_eq!(replies(&raft.handle(Event::Tick, now + 501, &log)), 1, "in time, with nothing");
+
     assert_eq!(replies(&ask(&mut raft, waiting(12), now + 502, &log)), 0);
     let commands = raft.handle(Event::Resign, now + 503, &log);
     assert_eq!(only_reply(&commands).error, ErrorCode::NotLeaderOrFollower);
@@ -393,6 +417,7 @@ fn logs_that_differ_are_told_where_and_cut_there() {
         ReplyBody::Fetch(body) => body,
         other => panic!("{other:?}"),
     };
+
     assert_eq!(body(fetch(2, 5, 25, 3)), FetchReply::Diverging { epoch: 2, end_offset: 20 });
     assert_eq!(body(fetch(2, 5, 40, 4)), FetchReply::Diverging { epoch: 4, end_offset: 30 });
     assert_eq!(body(fetch(2, 5, 25, 4)), FetchReply::Read { offset: 25, max_bytes: 100 });
@@ -412,6 +437,7 @@ fn nothing_committed_is_ever_cut() {
     let nothing = Fetched::Records { records: Bytes::new(), high_watermark: 18 };
     let commands = fetched(&mut raft, &commands, nothing, 1, &log);
     assert!(commands.contains(&Command::Commit { high_watermark: 18 }));
+
     let commands = fetched(&mut raft, &commands, Fetched::Diverging { epoch: 2, end_offset: 10 }, 2, &log);
     assert!(matches!(commands.first(), Some(Command::Halt(_))), "{commands:?}");
 }
@@ -433,6 +459,7 @@ fn who_is_behind_the_log_gets_the_snapshot() {
         ReplyBody::Fetch(body) => body,
         other => panic!("{other:?}"),
     };
+
     let newest = FetchReply::Snapshot(SnapshotId { end_offset: 65, epoch: 4 });
     assert_eq!(body(0, 0), newest);
     assert_eq!(body(50, 2), newest, "the record before is not the same");
@@ -449,9 +476,11 @@ fn a_leader_without_a_majority_resigns_and_says_who_should_follow() {
     ask(&mut raft, fetch(3, 5, 11, 5), now + 1000, &log);
     raft.handle(Event::Tick, now + 3999, &log);
     assert!(raft.is_leader(), "one of two others is enough");
+
     let mut at = now + 4000;
     let commands = raft.handle(Event::Tick, at, &log);
     assert!(commands.contains(&Command::StopLeading), "{commands:?}");
+
     let mut ends = Vec::new();
     while matches!(raft.role(), Role::Resigned(_)) && ends.is_empty() {
         at += 50;
@@ -470,6 +499,7 @@ fn successors_stand_at_once_in_their_order() {
         let leader = Leader { id: 2, endpoints: Vec::new() };
         ask(&mut raft, Request::EndEpoch(EndEpoch { epoch: 5, leader, candidates }), 1, &log);
         assert_eq!(matches!(raft.role(), Role::Prospective(_)), at_once);
+
         raft.handle(Event::Tick, 200, &log);
         assert!(matches!(raft.role(), Role::Prospective(_)));
     }
@@ -486,18 +516,21 @@ fn observers_follow_and_never_stand() {
         assert!(sends(&commands).iter().all(|(_, _, request)| matches!(request, Request::Fetch(_))));
     }
     assert_eq!(raft.epoch(), 4);
+
     let mut asked = Vec::new();
     while asked.is_empty() {
         now += 200;
         asked = sends(&raft.handle(Event::Tick, now, &log));
     }
+
     let (from, correlation, _) = asked.remove(0);
     let leader = Some(Leader { id: 2, endpoints: voter(2).endpoints });
     let body = ResponseBody::Fetch(Fetched::Records { records: Bytes::new(), high_watermark: -1 });
     let response = Response { error: ErrorCode::FencedLeaderEpoch, epoch: 6, leader, body };
     let commands = raft.handle(Event::Response { from, correlation, response }, now, &log);
     assert!(matches!(raft.role(), Role::Follower(_)));
-    // Unless an answer of that node is still waited for.
+
+    // The fetch is delayed if a request to that node is still in flight.
     let mut asked = sends(&commands);
     while asked.is_empty() {
         now += 200;
@@ -518,11 +551,13 @@ fn answers_count_once_and_only_for_what_was_asked() {
         .into_iter()
         .find(|(_, _, request)| matches!(request, Request::Vote(_)))
         .expect("it asks");
+
     for _ in 0..3 {
         let body = ResponseBody::Vote { granted: true };
         let response = Response { error: ErrorCode::None, epoch: 4, leader: None, body };
         raft.handle(Event::Response { from: id, correlation, response }, 2 * ELECTION, &log);
     }
+
     assert!(
         matches!(raft.role(), Role::Prospective(ballot) if ballot.granted.len() == 2),
         "{:?}",
@@ -537,20 +572,25 @@ fn a_voter_is_added_when_it_has_caught_up_and_one_at_a_time() {
     let now = 2 * ELECTION + 1;
     let add = |id| Request::AddVoter { voter: voter(id), timeout_ms: 1000, ack_when_committed: true };
     let error = |commands: &[Command]| only_reply(commands).error;
+
     assert_eq!(
         error(&ask(&mut raft, add(4), now, &log)),
         ErrorCode::RequestTimedOut,
         "nothing is committed yet"
     );
+
     ask(&mut raft, fetch(2, 5, 11, 5), now, &log);
     assert_eq!(error(&ask(&mut raft, add(2), now, &log)), ErrorCode::DuplicateVoter);
     assert_eq!(error(&ask(&mut raft, add(4), now, &log)), ErrorCode::RequestTimedOut, "it has not fetched");
+
     ask(&mut raft, fetch(4, 5, 5, 4), now, &log);
     assert_eq!(error(&ask(&mut raft, add(4), now, &log)), ErrorCode::RequestTimedOut, "it is behind");
+
     ask(&mut raft, fetch(4, 5, 11, 5), now, &log);
     let commands = ask(&mut raft, add(4), now, &log);
     let grown = voters(&[1, 2, 3, 4]);
     assert_eq!(commands, [Command::AppendVoters(grown.clone())], "not answered before it is committed");
+
     log.append(5, 1);
     log.flushed = log.end;
     let version = KRaftVersion::Dynamic;
@@ -558,8 +598,10 @@ fn a_voter_is_added_when_it_has_caught_up_and_one_at_a_time() {
     raft.handle(Event::VotersAppended { offset: Some(11) }, now, &log);
     let remove = Request::RemoveVoter { voter: key(3) };
     assert_eq!(error(&ask(&mut raft, remove, now, &log)), ErrorCode::RequestTimedOut, "one at a time");
+
     let commands = ask(&mut raft, fetch(2, 5, 12, 5), now, &log);
     assert!(!commands.iter().any(|c| matches!(c, Command::Commit { .. })), "two of four are no majority");
+
     let commands = ask(&mut raft, fetch(4, 5, 12, 5), now, &log);
     let replies = commands.iter().filter_map(|c| match c {
         Command::Reply { reply: Reply { error, body: ReplyBody::AddVoter { .. }, .. }, .. } => Some(*error),
@@ -574,17 +616,21 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
     let mut raft = leader(&[1, 2, 3], &mut log);
     let now = 2 * ELECTION + 1;
     ask(&mut raft, fetch(2, 5, 11, 5), now, &log);
+
     let unknown = Request::RemoveVoter { voter: ReplicaKey::new(1, dir(9)) };
     assert_eq!(only_reply(&ask(&mut raft, unknown, now, &log)).error, ErrorCode::VoterNotFound);
+
     let commands = ask(&mut raft, Request::RemoveVoter { voter: key(1) }, now, &log);
     let left = voters(&[2, 3]);
     assert_eq!(commands, [Command::AppendVoters(left.clone())]);
+
     log.append(5, 1);
     log.flushed = log.end;
     raft.handle(Event::VotersChanged { voters: left, version: KRaftVersion::Dynamic }, now, &log);
     raft.handle(Event::VotersAppended { offset: Some(11) }, now, &log);
     ask(&mut raft, fetch(2, 5, 12, 5), now, &log);
     assert!(raft.is_leader(), "its own copy does not count any more");
+
     let commands = ask(&mut raft, fetch(3, 5, 12, 5), now, &log);
     assert!(commands.contains(&Command::StopLeading), "{commands:?}");
     assert!(!raft.is_leader());
@@ -594,10 +640,12 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
 fn who_remembers_the_leader_and_not_where_it_is_follows_when_it_is_told() {
     let mut raft = raft(9, &[], Election { epoch: 4, leader: Some(1), ..Election::NONE });
     let log = FakeLog::default();
+
     let commands = raft.handle(Event::Tick, 0, &log);
     let asked = sends(&commands);
     let [(to, correlation, Request::Fetch(_))] = asked.as_slice() else { panic!("it asks who leads") };
     assert_eq!(*to, -2, "a bootstrap server");
+
     let leader = Leader { id: 1, endpoints: voter(1).endpoints };
     let body = ResponseBody::Fetch(Fetched::Records { records: Bytes::new(), high_watermark: 0 });
     let response = Response { error: ErrorCode::None, epoch: 4, leader: Some(leader), body };

@@ -1,5 +1,4 @@
-//! Three nodes whose machines again and again do not let them run for seconds: they find a leader all the
-//! same.
+//! Three nodes elect a leader even if they are repeatedly starved of CPU for seconds.
 
 use std::collections::VecDeque;
 
@@ -8,26 +7,26 @@ use crate::raft::message::{Fetched, Response, ResponseBody};
 use crate::raft::*;
 use crate::stall::uncounted;
 
-/// A thread runs for up to so many ms at once.
+/// The longest time that a node runs between stalls.
 const AWAKE_MS: i64 = 60;
-/// One way over the network.
+/// One-way network latency.
 const WAY_MS: i64 = 1;
-/// Sleeps for longer than any run.
+/// A stall that outlasts any test run.
 const GONE_MS: i64 = 1 << 40;
-/// The search for a leader is given up after so long.
+/// Time limit for electing a leader.
 const GIVEN_UP_MS: i64 = 600_000;
 
-/// A node, and how its machine treats it.
+/// A node and its scheduling state.
 struct Node {
     raft: Raft,
     log: FakeLog,
     inbox: VecDeque<(i64, Event)>,
-    /// It runs until then, or stands still until then.
+    /// When the current period of running or stalling ends.
     until: i64,
     is_awake: bool,
-    /// Time in which it stood still, which its owner does not count.
+    /// Stalled time that is subtracted from the node's clock.
     still: i64,
-    /// Who waits for its replies: token, node, number.
+    /// Requests awaiting a reply: token, sender and correlation ID.
     callers: Vec<(u64, i32, Correlation)>,
 }
 
@@ -52,11 +51,12 @@ impl World {
             still: 0,
             callers: Vec::new(),
         };
+
         let nodes = ids.into_iter().map(node).collect();
         Self { nodes, now: 0, chance: Random(seed), longest_sleep, next_token: 0 }
     }
 
-    /// How much of the next 200 s there is an active leader, in percent.
+    /// The percentage of the next 200 s during which there is an active leader.
     fn share_led(&mut self) -> i64 {
         let mut active = 0;
         for _ in 0..200_000 {
@@ -77,7 +77,7 @@ impl World {
         }
     }
 
-    /// Runs until a leader has committed a record of its epoch, or the time is up. Returns when that was.
+    /// Runs until there is an active leader or the time limit is reached. Returns the simulated time.
     fn until_led(&mut self) -> i64 {
         while self.now < GIVEN_UP_MS && !self.is_led() {
             self.tick();
@@ -97,10 +97,12 @@ impl World {
         if !node.is_awake {
             return;
         }
+
         let now = self.now;
         while let Some((_, event)) = self.nodes[at].inbox.pop_front_if(|(due, _)| *due <= now) {
             self.handle(at, event);
         }
+
         let node = &self.nodes[at];
         if self.now - node.still >= node.raft.next_deadline() {
             self.handle(at, Event::Tick);
@@ -121,10 +123,11 @@ impl World {
 
     fn ask(&mut self, from: usize, to: i32, correlation: Correlation, request: Request) {
         let from = self.nodes[from].raft.local().id;
-        // Nobody answers for the bootstrap servers.
+        // Requests to bootstrap servers are dropped.
         let Some(node) = self.nodes.iter_mut().find(|node| node.raft.local().id == to) else {
             return;
         };
+
         self.next_token += 1;
         node.callers.push((self.next_token, from, correlation));
         let event = Event::Request { token: Token(self.next_token), request };
@@ -163,6 +166,7 @@ impl World {
         let node = &mut self.nodes[at];
         let found = node.callers.iter().position(|(known, ..)| *known == token.0).expect("asked");
         let (_, to, correlation) = node.callers.swap_remove(found);
+
         let high_watermark = node.raft.high_watermark().unwrap_or(-1);
         let nothing = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
         let body = match reply.body {
@@ -179,6 +183,7 @@ impl World {
             }
             _ => ResponseBody::Fetch(nothing),
         };
+
         let from = node.raft.local().id;
         let response = Response { error: reply.error, epoch: reply.epoch, leader: reply.leader, body };
         let asker = self.nodes.iter_mut().find(|node| node.raft.local().id == to).expect("a node");
@@ -186,8 +191,7 @@ impl World {
     }
 }
 
-/// The longest time to an active leader, in ms, of 200 seeds with threads that sleep for up to so many ms at
-/// once.
+/// The longest time to elect an active leader over 200 seeds, in ms, given each node's longest stall.
 fn slowest(longest_sleep: [i64; 3]) -> i64 {
     let mut times: Vec<i64> = (0..200).map(|seed| World::new(seed, longest_sleep).until_led()).collect();
     times.sort_unstable();

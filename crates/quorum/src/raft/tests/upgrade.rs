@@ -1,4 +1,5 @@
-//! Configured voters report themselves, and a leader writes them to the log.
+//! The upgrade to `kraft.version` 1: static voters report their directory IDs, and the leader appends the
+//! set.
 
 use ottla_wire::{Str, Uuid};
 
@@ -8,7 +9,7 @@ use crate::raft::*;
 
 const NOW: i64 = 3_000;
 
-/// As `controller.quorum.voters` has them.
+/// A voter set as parsed from `controller.quorum.voters`.
 fn configured(ids: &[i32]) -> VoterSet {
     ids.iter().fold(VoterSet::default(), |set, id| {
         set.with(Voter { directory_id: Uuid::ZERO, kraft_versions: (0, 0), ..voter(*id) })
@@ -20,7 +21,7 @@ fn raft(id: i32) -> Raft {
     Raft::new(config(id, 7), configured(&[1, 2, 3]), KRaftVersion::Static, election, 4, 0)
 }
 
-/// Node 1, which leads epoch 5 and has heard from both of the others.
+/// Node 1 as the leader of epoch 5, after both followers have fetched.
 fn leader(log: &mut FakeLog) -> Raft {
     let mut raft = elected(raft(1), log);
     for id in [2, 3] {
@@ -39,14 +40,18 @@ fn voters_can_be_written_down_when_all_have_told_of_themselves() {
     let mut log = FakeLog::default();
     let mut raft = leader(&mut log);
     assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unheard(2)));
+
     assert_eq!(tell(&mut raft, voter(2), &log), ErrorCode::None);
     assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unheard(3)));
+
     let older = Voter { kraft_versions: (0, 0), ..voter(3) };
     assert_eq!(tell(&mut raft, older, &log), ErrorCode::None);
     assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unserved { id: 3, served: 0..=0 }));
+
     assert_eq!(tell(&mut raft, voter(3), &log), ErrorCode::None);
     let all = [1, 2, 3].into_iter().fold(VoterSet::default(), |set, id| set.with(voter(id)));
     assert_eq!(raft.voters_for_log(), Ok(all));
+
     assert_eq!(tell(&mut raft, voter(4), &log), ErrorCode::VoterNotFound);
     let nameless = Voter { directory_id: Uuid::ZERO, ..voter(2) };
     assert_eq!(tell(&mut raft, nameless, &log), ErrorCode::InvalidRequest);
@@ -59,10 +64,12 @@ fn a_voter_with_another_disk_tells_again_before_it_is_written_down() {
     for id in [2, 3] {
         tell(&mut raft, voter(id), &log);
     }
+
     let Request::Fetch(mut anew) = fetch(2, 5, 0, 0) else { panic!("a fetch") };
     anew.replica.directory_id = dir(20);
     ask(&mut raft, Request::Fetch(anew), NOW + 1, &log);
     assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unheard(2)));
+
     tell(&mut raft, Voter { directory_id: dir(20), ..voter(2) }, &log);
     let voters = raft.voters_for_log().expect("all are known");
     assert_eq!(voters.get(2).map(|voter| voter.directory_id), Some(dir(20)));
@@ -78,6 +85,7 @@ fn voters_change_when_the_upgrade_is_committed() {
         if writes { ErrorCode::None } else { only_reply(&commands).error }
     };
     assert_eq!(remove(&mut raft, &log), ErrorCode::UnsupportedVersion);
+
     for id in [2, 3] {
         tell(&mut raft, voter(id), &log);
     }
@@ -87,14 +95,16 @@ fn voters_change_when_the_upgrade_is_committed() {
     log.flushed = log.end;
     raft.handle(Event::VotersChanged { voters, version: KRaftVersion::Dynamic }, NOW, &log);
     raft.handle(Event::Upgraded { offset }, NOW, &log);
+
     assert!(raft.is_active_leader() && raft.is_voter());
     assert_eq!(remove(&mut raft, &log), ErrorCode::RequestTimedOut, "one change at a time");
+
     ask(&mut raft, fetch(2, 5, log.end, 5), NOW, &log);
     assert_eq!(raft.high_watermark(), Some(log.end));
     assert_eq!(remove(&mut raft, &log), ErrorCode::None);
 }
 
-/// What a follower tells a new leader of itself, which answers that with `error`.
+/// The voter updates that a follower sends to a new leader, which responds to each with `error`.
 fn told(error: ErrorCode) -> Vec<Voter> {
     let log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = raft(2);
@@ -103,6 +113,7 @@ fn told(error: ErrorCode) -> Vec<Voter> {
     let leader = Leader { id: 1, endpoints: voter(1).endpoints };
     let begin = BeginEpoch { epoch: 5, leader: leader.clone(), voter: None };
     let mut sent = sends(&ask(&mut raft, Request::BeginEpoch(begin), now, &log));
+
     for _ in 0..16 {
         let (from, correlation, request) = sent.pop().expect("it asks on");
         let (error, body) = match request {
@@ -116,6 +127,7 @@ fn told(error: ErrorCode) -> Vec<Voter> {
             }
             other => panic!("{other:?}"),
         };
+
         let response = Response { error, epoch: 5, leader: Some(leader.clone()), body };
         let next = raft.handle(Event::Response { from, correlation, response }, now, &log);
         now += 400;

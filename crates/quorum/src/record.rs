@@ -282,11 +282,11 @@ fn decode_known<M: Message>(version: i16, fields: Bytes) -> Result<M, RecordErro
 }
 
 fn encode_known<M: Message>(record: &M, version: i16) -> Result<Bytes, RecordError> {
-    let failed = |reason: String| RecordError::Encode { name: M::NAME, version, reason };
+    let encode_error = |reason: String| RecordError::Encode { name: M::NAME, version, reason };
     if !M::VERSIONS.contains(&version) {
-        return Err(failed("no such version".to_owned()));
+        return Err(encode_error("no such version".to_owned()));
     }
-    encode_to_bytes(record, version).map_err(|error| failed(error.to_string()))
+    encode_to_bytes(record, version).map_err(|error| encode_error(error.to_string()))
 }
 
 fn encode_framed(record: &MetadataRecord, version: i16) -> Result<Bytes, RecordError> {

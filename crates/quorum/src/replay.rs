@@ -152,22 +152,23 @@ impl Replay {
     pub fn batch(&mut self, batch: &Batch) -> Result<(), ReplayError> {
         let header = &batch.header;
         let offset = header.base_offset;
-        let damaged = |cause| ReplayError::Batch { offset, cause };
-        let compression = header.compression().map_err(damaged)?;
+        let batch_error = |cause| ReplayError::Batch { offset, cause };
+        let compression = header.compression().map_err(batch_error)?;
         if compression != Compression::None {
             return Err(ReplayError::Compressed { offset, compression });
         }
 
-        for record in batch.records().map_err(damaged)? {
-            let record = record.map_err(damaged)?;
+        for record in batch.records().map_err(batch_error)? {
+            let record = record.map_err(batch_error)?;
             let offset = record.offset;
-            let unreadable = |cause| ReplayError::Record { offset, cause };
+            let record_error = |cause| ReplayError::Record { offset, cause };
             if header.is_control() {
-                let control = ControlRecord::decode(record.key.as_ref(), record.value).map_err(unreadable)?;
+                let control =
+                    ControlRecord::decode(record.key.as_ref(), record.value).map_err(record_error)?;
                 self.control(offset, &control)?;
             } else {
                 let value = record.value.ok_or(ReplayError::NoValue(offset))?;
-                let record = VersionedRecord::decode(value).map_err(unreadable)?.record;
+                let record = VersionedRecord::decode(value).map_err(record_error)?.record;
                 self.record(offset, &record)?;
             }
         }

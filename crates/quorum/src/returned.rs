@@ -70,17 +70,17 @@ impl ReturnedBrokers {
     }
 
     fn before(record: &MetadataRecord, image: &MetadataImage) -> Before {
-        let served = |id| Before::Served(id, image.active_broker(id).is_some());
+        let broker_state = |id| Before::Served(id, image.active_broker(id).is_some());
         match record {
             MetadataRecord::PartitionChange(change) if change.leader != LEADER_UNCHANGED => {
                 let topic = image.topics.by_id(&change.topic_id);
                 let partition = topic.and_then(|topic| topic.partitions.get(&change.partition_id));
                 partition.map_or(Before::Nothing, |partition| Before::Led(partition.leader))
             }
-            MetadataRecord::RegisterBroker(record) => served(record.broker_id),
-            MetadataRecord::BrokerRegistrationChange(record) => served(record.broker_id),
-            MetadataRecord::FenceBroker(record) => served(record.id),
-            MetadataRecord::UnfenceBroker(record) => served(record.id),
+            MetadataRecord::RegisterBroker(record) => broker_state(record.broker_id),
+            MetadataRecord::BrokerRegistrationChange(record) => broker_state(record.broker_id),
+            MetadataRecord::FenceBroker(record) => broker_state(record.id),
+            MetadataRecord::UnfenceBroker(record) => broker_state(record.id),
             _ => Before::Nothing,
         }
     }
@@ -91,7 +91,7 @@ impl ReturnedBrokers {
             Before::Led(leader) => {
                 self.deposed.insert(leader);
             }
-            Before::Served(id, served) => match (served, image.active_broker(id).is_some()) {
+            Before::Served(id, was_active) => match (was_active, image.active_broker(id).is_some()) {
                 (true, false) if self.deposed.contains(&id) => {
                     Arc::make_mut(&mut self.missed).insert(id);
                 }

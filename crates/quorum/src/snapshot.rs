@@ -190,10 +190,10 @@ pub fn read(
     let mut reader = SnapshotReader::new(cluster_id.clone());
     for batch in batches(&Bytes::from(bytes)) {
         let batch = check_batch(batch).map_err(SnapshotFault::from);
-        batch.and_then(|batch| reader.batch(&batch)).map_err(|fault| fault.of(path))?;
+        batch.and_then(|batch| reader.batch(&batch)).map_err(|error| error.of(path))?;
     }
 
-    let replay = reader.finish(id).map_err(|fault| fault.of(path))?;
+    let replay = reader.finish(id).map_err(|error| error.of(path))?;
     Ok(Snapshot { image: replay.image().clone(), voters: replay.voters().cloned() })
 }
 
@@ -283,12 +283,12 @@ pub(crate) fn control_records(batch: &Batch) -> Result<Vec<ControlRecord>, Repla
         return Ok(Vec::new());
     }
 
-    let damaged = |cause| ReplayError::Batch { offset, cause };
+    let batch_error = |cause| ReplayError::Batch { offset, cause };
     batch
         .records()
-        .map_err(damaged)?
+        .map_err(batch_error)?
         .map(|record| {
-            let record = record.map_err(damaged)?;
+            let record = record.map_err(batch_error)?;
             ControlRecord::decode(record.key.as_ref(), record.value)
                 .map_err(|cause| ReplayError::Record { offset: record.offset, cause })
         })
@@ -311,7 +311,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_kafkas() {
+    fn file_names_match_kafkas() {
         let id = SnapshotId { end_offset: 33, epoch: 1 };
         assert_eq!(id.file_name(), "00000000000000000033-0000000001.checkpoint");
         assert_eq!(SnapshotId::from_file_name(&id.file_name()), Some(id));

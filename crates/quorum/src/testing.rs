@@ -22,10 +22,10 @@ thread_local! {
 
 /// Always true outside of tests.
 #[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "no rule is ever broken"))]
-pub(crate) fn keeps(rule: Rule) -> bool {
+pub(crate) fn keeps(invariant: Rule) -> bool {
     #[cfg(any(test, feature = "testing"))]
     {
-        BROKEN.get() != Some(rule)
+        BROKEN.get() != Some(invariant)
     }
     #[cfg(not(any(test, feature = "testing")))]
     {
@@ -35,7 +35,7 @@ pub(crate) fn keeps(rule: Rule) -> bool {
 
 /// Runs `f` with the invariant disabled on this thread.
 #[cfg(any(test, feature = "testing"))]
-pub fn breaking<T>(rule: Rule, f: impl FnOnce() -> T) -> T {
+pub fn breaking<T>(invariant: Rule, f: impl FnOnce() -> T) -> T {
     struct Restore;
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -43,7 +43,7 @@ pub fn breaking<T>(rule: Rule, f: impl FnOnce() -> T) -> T {
         }
     }
 
-    BROKEN.set(Some(rule));
+    BROKEN.set(Some(invariant));
     let _restore = Restore;
     f()
 }

@@ -227,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn static_voters_are_read_as_tutorials_write_them() {
+    fn parses_static_voters() {
         let voters = VoterSet::parse_static("1@localhost:9093, 2@[::1]:9094", "CONTROLLER").expect("valid");
         assert_eq!(voters.ids().collect::<Vec<_>>(), [1, 2]);
         assert_eq!(voters.majority(), 2);
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_static_voters_are_named() {
+    fn reports_invalid_static_voters() {
         let bad = |value| VoterSet::parse_static(value, "CONTROLLER").expect_err("invalid");
         assert_eq!(bad("localhost:9093"), VotersError::Entry("localhost:9093".to_owned()));
         assert_eq!(bad("1@localhost"), VotersError::Entry("1@localhost".to_owned()));
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_record_gives_the_set_again() {
+    fn a_voter_set_round_trips_through_its_record() {
         let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "a".into(), port: 9093 };
         let set = VoterSet::of_one(Voter::standalone(3, Uuid::from_bytes([7; 16]), vec![endpoint]));
         assert_eq!(VoterSet::from_record(&set.to_record()), set);

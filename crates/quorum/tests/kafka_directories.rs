@@ -17,7 +17,7 @@ fn fixture(kind: &str) -> PathBuf {
 
 fn loaded(kind: &str) -> Loaded {
     load(&StdDisk, &fixture(kind).join("__cluster_metadata-0"), &"4L6g3nShT-eMCtK--X86sw".into())
-        .expect("what Apache wrote is read")
+        .expect("the fixture loads")
 }
 
 /// Lines `Topic: a TopicId: b PartitionCount: c ReplicationFactor: d ...` of `kafka-topics --describe`.
@@ -42,16 +42,16 @@ fn check_topics(kind: &str, image: &MetadataImage) {
         .collect();
     assert_eq!(ours, described(kind));
 
-    let orders = image.topics.by_name("orders").expect("made by Apache");
+    let orders = image.topics.by_name("orders").expect("in the fixture");
     for partition in orders.partitions.values() {
         assert_eq!((&*partition.replicas, &*partition.isr), (&[1][..], &[1][..]));
-        assert_eq!(partition.leader, -1, "Apache was stopped in an orderly way");
-        assert_eq!(partition.leader_epoch, 3, "led, left, led and left again");
+        assert_eq!(partition.leader, -1, "Kafka was shut down gracefully");
+        assert_eq!(partition.leader_epoch, 3, "bumped by a shutdown, a restart and another shutdown");
     }
 }
 
 fn check_configs(image: &MetadataImage) {
-    let of = |resource: ConfigResource| -> BTreeMap<String, String> {
+    let configs_of = |resource: ConfigResource| -> BTreeMap<String, String> {
         let configs = image.configs.get(&resource).expect("configured");
         configs.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
     };
@@ -60,15 +60,15 @@ fn check_configs(image: &MetadataImage) {
     };
 
     assert_eq!(
-        of(ConfigResource::topic("orders".into())),
+        configs_of(ConfigResource::topic("orders".into())),
         expected(&[
             ("cleanup.policy", "compact"),
             ("max.message.bytes", "2000000"),
             ("min.insync.replicas", "1")
         ])
     );
-    assert_eq!(of(ConfigResource::broker(1)), expected(&[("log.cleaner.threads", "2")]));
-    assert_eq!(of(ConfigResource::default_broker()), expected(&[("log.retention.ms", "86400000")]));
+    assert_eq!(configs_of(ConfigResource::broker(1)), expected(&[("log.cleaner.threads", "2")]));
+    assert_eq!(configs_of(ConfigResource::default_broker()), expected(&[("log.retention.ms", "86400000")]));
     assert_eq!(image.configs.iter().count(), 3, "the deleted topic's configs are gone");
 }
 
@@ -116,7 +116,7 @@ fn a_dynamic_quorums_snapshot_and_log_are_read() {
 }
 
 #[test]
-fn the_log_alone_gives_what_snapshot_and_log_give() {
+fn replaying_the_full_log_equals_snapshot_plus_log() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let source = fixture("dynamic").join("__cluster_metadata-0");
     let name = "00000000000000000000.log";
@@ -132,34 +132,34 @@ fn votes_and_bootstrap_records_are_read() {
     for kind in ["static", "dynamic"] {
         let election = quorum_state::read(&StdDisk, &fixture(kind).join("__cluster_metadata-0"))
             .expect("readable")
-            .expect("there");
+            .expect("exists");
         assert_eq!((election.epoch, election.leader, election.voted), (2, Some(1), None));
 
-        let records = bootstrap::read(&StdDisk, &fixture(kind)).expect("readable").expect("there");
+        let records = bootstrap::read(&StdDisk, &fixture(kind)).expect("readable").expect("exists");
         assert_eq!(records.metadata_version().map(|level| level.to_string()).as_deref(), Some("4.3-IV0"));
     }
 }
 
 #[test]
-fn a_torn_end_is_left_out() {
+fn a_torn_tail_is_ignored() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let path = dir.path().join("00000000000000000000.log");
-    let whole = std::fs::read(fixture("static").join("__cluster_metadata-0/00000000000000000000.log"))
+    let original = std::fs::read(fixture("static").join("__cluster_metadata-0/00000000000000000000.log"))
         .expect("fixture");
 
     for cut in [1, 30, 60, 86] {
-        let kept = whole.len() - cut;
-        std::fs::write(&path, &whole[..kept]).expect("written");
-        let loaded = load(&StdDisk, dir.path(), &"c".into()).expect("the rest is whole");
+        let kept = original.len() - cut;
+        std::fs::write(&path, &original[..kept]).expect("written");
+        let loaded = load(&StdDisk, dir.path(), &"c".into()).expect("the prefix is intact");
         assert_eq!(loaded.log_end, 65, "{cut} bytes cut off");
         assert!(loaded.torn_bytes > 0);
     }
 
-    let mut flipped = whole;
+    let mut flipped = original;
     let last = flipped.len() - 1;
     flipped[last] ^= 1;
     std::fs::write(&path, &flipped).expect("written");
-    let loaded = load(&StdDisk, dir.path(), &"c".into()).expect("the rest is whole");
+    let loaded = load(&StdDisk, dir.path(), &"c".into()).expect("the prefix is intact");
     assert_eq!((loaded.log_end, loaded.torn_bytes), (65, 87));
 }
 
@@ -173,10 +173,10 @@ fn values() -> Vec<Bytes> {
                 continue;
             }
             for batch in batches(&Bytes::from(std::fs::read(path).expect("fixture"))) {
-                let batch = batch.expect("whole");
+                let batch = batch.expect("intact");
                 if !batch.header.is_control() {
                     let records = batch.records().expect("uncompressed");
-                    values.extend(records.filter_map(|record| record.expect("whole").value));
+                    values.extend(records.filter_map(|record| record.expect("intact").value));
                 }
             }
         }
@@ -185,7 +185,7 @@ fn values() -> Vec<Bytes> {
 }
 
 #[test]
-fn apaches_records_are_written_again_byte_for_byte() {
+fn kafkas_records_round_trip_byte_for_byte() {
     let values = values();
     assert!(values.len() > 100);
     for value in values {
@@ -241,7 +241,7 @@ fn damaged_records_are_errors_not_panics() {
 
 /// An unregistered controller (4.4-IV2) is removed, and an ACL with an address range (4.4-IV1) is preserved.
 #[test]
-fn what_the_levels_of_4_4_brought_is_read() {
+fn reads_the_records_added_in_kafka_4_4() {
     let image = loaded("levels-4.4").replay.image().clone();
     assert_eq!(image.metadata_version().map(|level| level.to_string()).as_deref(), Some("4.4-IV2"));
     assert_eq!(image.cluster.controllers.keys().copied().collect::<Vec<_>>(), [1]);

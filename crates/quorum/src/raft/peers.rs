@@ -74,9 +74,9 @@ impl Peers {
     /// Delays the next request to the node.
     pub(super) fn back_off(&mut self, id: i32, now: i64) {
         let peer = self.by_id.entry(id).or_default();
-        let pause = self.backoff_ms << peer.failures.min(MAX_BACKOFF_SHIFT);
+        let backoff = self.backoff_ms << peer.failures.min(MAX_BACKOFF_SHIFT);
         peer.failures = peer.failures.saturating_add(1);
-        peer.not_before = now.saturating_add(pause);
+        peer.not_before = now.saturating_add(backoff);
     }
 
     /// Removes a failed request and starts a backoff. Returns `None` if the request is no longer in flight.
@@ -106,11 +106,11 @@ impl Peers {
 
     /// The next time at which a request times out or a backoff ends.
     pub(super) fn deadline(&self, now: i64) -> i64 {
-        let of = |peer: &Peer| match peer.in_flight {
+        let deadline_of = |peer: &Peer| match peer.in_flight {
             Some(in_flight) => in_flight.expires,
             None if peer.not_before > now => peer.not_before,
             None => i64::MAX,
         };
-        self.by_id.values().map(of).min().unwrap_or(i64::MAX)
+        self.by_id.values().map(deadline_of).min().unwrap_or(i64::MAX)
     }
 }

@@ -67,9 +67,9 @@ impl Raft {
 
         let reported = leading.reported_voters.get(&known.id)?;
         let key = ReplicaKey::new(reported.id, reported.directory_id);
-        let of_any = progress_of(leading, ReplicaKey::new(known.id, known.directory_id))?;
-        let of_this = progress_of(leading, key)?;
-        (of_this.last_fetch >= of_any.last_fetch).then(|| reported.clone())
+        let node_progress = progress_of(leading, ReplicaKey::new(known.id, known.directory_id))?;
+        let directory_progress = progress_of(leading, key)?;
+        (directory_progress.last_fetch >= node_progress.last_fetch).then(|| reported.clone())
     }
 
     /// Stores a static voter's report in the leader's state.
@@ -103,7 +103,7 @@ impl Raft {
         match self.version {
             // A new leader needs this node's fetch first.
             KRaftVersion::Static => (state.has_fetched && !state.has_reported).then(|| self.renewed(known)),
-            KRaftVersion::Dynamic => Some(self.renewed(known)).filter(|renewed| renewed != known),
+            KRaftVersion::Dynamic => Some(self.renewed(known)).filter(|updated| updated != known),
         }
     }
 

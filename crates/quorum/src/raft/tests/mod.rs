@@ -170,10 +170,13 @@ fn leader(ids: &[i32], log: &mut FakeLog) -> Raft {
 /// Makes `raft`, which must be node 1 at epoch 4, win the election for epoch 5.
 pub(super) fn elected(mut raft: Raft, log: &mut FakeLog) -> Raft {
     let now = 2 * ELECTION;
-    let asked = raft.handle(Event::Tick, now, log);
-    let stands = answer_votes(&mut raft, &asked, &[2], now, log);
-    let wins = answer_votes(&mut raft, &stands, &[2], now, log);
-    assert!(wins.contains(&Command::AppendLeaderChange { epoch: 5, granting: vec![1, 2] }), "{wins:?}");
+    let pre_votes = raft.handle(Event::Tick, now, log);
+    let votes = answer_votes(&mut raft, &pre_votes, &[2], now, log);
+    let commands = answer_votes(&mut raft, &votes, &[2], now, log);
+    assert!(
+        commands.contains(&Command::AppendLeaderChange { epoch: 5, granting: vec![1, 2] }),
+        "{commands:?}"
+    );
 
     let offset = log.end;
     log.append(5, 1);
@@ -211,7 +214,7 @@ fn fetched(raft: &mut Raft, commands: &[Command], fetched: Fetched, now: i64, lo
 }
 
 #[test]
-fn a_lone_voter_leads_a_new_epoch_with_one_write() {
+fn a_sole_voter_becomes_leader_with_one_write() {
     let mut raft = fresh(1, &[1]);
     let mut log = FakeLog::default();
 
@@ -232,7 +235,7 @@ fn a_lone_voter_leads_a_new_epoch_with_one_write() {
 }
 
 #[test]
-fn nobody_stands_before_others_would_vote_for_it() {
+fn an_election_requires_a_successful_pre_vote() {
     let log = FakeLog::default();
     let mut raft = fresh(1, &[1, 2, 3]);
     assert!(
@@ -242,14 +245,14 @@ fn nobody_stands_before_others_would_vote_for_it() {
     );
 
     let commands = raft.handle(Event::Tick, 2 * ELECTION, &log);
-    let asked: Vec<_> =
+    let pre_votes: Vec<_> =
         sends(&commands).into_iter().filter(|(_, _, r)| matches!(r, Request::Vote(_))).collect();
     assert!(
-        asked
+        pre_votes
             .iter()
             .all(|(_, _, request)| matches!(request, Request::Vote(Vote { epoch: 4, pre_vote: true, .. })))
     );
-    assert!(!asked.is_empty() && raft.epoch() == 4, "no epoch is begun and nothing promised");
+    assert!(!pre_votes.is_empty() && raft.epoch() == 4, "a pre-vote does not bump the epoch");
 
     let commands = answer_votes(&mut raft, &commands, &[2, 3], 2 * ELECTION, &log);
     assert_eq!(raft.epoch(), 5);
@@ -257,7 +260,7 @@ fn nobody_stands_before_others_would_vote_for_it() {
     assert_eq!(
         commands.first(),
         Some(&Command::Persist(own)),
-        "its own vote is written before others are asked"
+        "its own vote is persisted before it requests votes"
     );
     assert!(
         sends(&commands)
@@ -267,7 +270,7 @@ fn nobody_stands_before_others_would_vote_for_it() {
 }
 
 #[test]
-fn one_vote_in_an_epoch_and_it_is_remembered() {
+fn grants_one_vote_per_epoch_and_persists_it() {
     let log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = fresh(1, &[1, 2, 3]);
 
@@ -278,21 +281,22 @@ fn one_vote_in_an_epoch_and_it_is_remembered() {
     let replied = commands.iter().position(|c| matches!(c, Command::Reply { .. }));
     assert!(persisted.is_some() && persisted < replied, "{commands:?}");
 
-    assert!(granted(&ask(&mut raft, vote(2, 1, 5, (4, 10), false), 1, &log)), "the same again");
-    assert!(!granted(&ask(&mut raft, vote(3, 1, 5, (4, 11), false), 1, &log)), "another in the same epoch");
+    assert!(granted(&ask(&mut raft, vote(2, 1, 5, (4, 10), false), 1, &log)), "same candidate");
+    assert!(!granted(&ask(&mut raft, vote(3, 1, 5, (4, 11), false), 1, &log)), "another candidate");
 
-    let mut again = self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: None, voted: Some((2, dir(2))) });
-    assert!(!granted(&ask(&mut again, vote(3, 1, 5, (4, 11), false), 1, &log)), "after a restart");
+    let mut restarted =
+        self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: None, voted: Some((2, dir(2))) });
+    assert!(!granted(&ask(&mut restarted, vote(3, 1, 5, (4, 11), false), 1, &log)), "after a restart");
 
-    let mut led = self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: Some(1), voted: None });
+    let mut former_leader = self::raft(1, &[1, 2, 3], Election { epoch: 5, leader: Some(1), voted: None });
     assert!(
-        !granted(&ask(&mut led, vote(3, 1, 5, (4, 11), false), 1, &log)),
-        "who led an epoch had its vote"
+        !granted(&ask(&mut former_leader, vote(3, 1, 5, (4, 11), false), 1, &log)),
+        "a former leader has voted for itself"
     );
 }
 
 #[test]
-fn a_log_that_lacks_something_gets_no_vote() {
+fn rejects_a_candidate_whose_log_is_behind() {
     let log = FakeLog::of(&[(3, 0), (4, 5)], 10);
     for (last, is_granted) in [((4, 9), false), ((3, 99), false), ((4, 10), true), ((5, 1), true)] {
         for pre_vote in [true, false] {
@@ -304,7 +308,7 @@ fn a_log_that_lacks_something_gets_no_vote() {
 }
 
 #[test]
-fn requests_are_refused_as_kafka_refuses_them() {
+fn rejects_invalid_requests_with_kafkas_error_codes() {
     let log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = fresh(1, &[1, 2, 3]);
     let mut error = |request| only_reply(&ask(&mut raft, request, 0, &log)).error;
@@ -313,12 +317,12 @@ fn requests_are_refused_as_kafka_refuses_them() {
     assert_eq!(
         error(vote(2, 1, 4, (4, 1), false)),
         ErrorCode::InvalidRequest,
-        "an epoch that has records was led"
+        "an epoch with records already had a leader"
     );
     assert_eq!(error(vote(-1, 1, 5, (4, 1), false)), ErrorCode::InvalidRequest);
     assert_eq!(error(vote(2, 3, 5, (4, 10), false)), ErrorCode::InvalidVoterKey);
 
-    assert_eq!(error(fetch(2, 4, 0, 0)), ErrorCode::FencedLeaderEpoch, "the vote before brought epoch 5");
+    assert_eq!(error(fetch(2, 4, 0, 0)), ErrorCode::FencedLeaderEpoch, "the vote bumped the epoch to 5");
     assert_eq!(error(fetch(2, 5, 0, 0)), ErrorCode::NotLeaderOrFollower);
     assert_eq!(error(fetch(2, 6, 0, 0)), ErrorCode::UnknownLeaderEpoch);
     assert_eq!(error(fetch(2, 5, -1, 0)), ErrorCode::InvalidRequest);
@@ -335,13 +339,13 @@ fn requests_are_refused_as_kafka_refuses_them() {
 }
 
 #[test]
-fn who_hears_of_the_leader_does_not_help_to_depose_it() {
+fn a_follower_with_a_live_leader_rejects_pre_votes() {
     let log = FakeLog::of(&[(4, 0)], 10);
     let (mut raft, commands) = follower(&log);
-    assert!(granted(&ask(&mut raft, vote(3, 1, 5, (4, 10), true), 1, &log)), "it has not been heard of yet");
+    assert!(granted(&ask(&mut raft, vote(3, 1, 5, (4, 10), true), 1, &log)), "no fetch has succeeded yet");
 
-    let nothing = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
-    let commands = fetched(&mut raft, &commands, nothing, 2, &log);
+    let empty = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
+    let commands = fetched(&mut raft, &commands, empty, 2, &log);
     assert!(!granted(&ask(&mut raft, vote(3, 1, 5, (4, 10), true), 3, &log)));
 
     // Shortly after the connection breaks, the leader is considered dead.
@@ -354,7 +358,7 @@ fn who_hears_of_the_leader_does_not_help_to_depose_it() {
 }
 
 #[test]
-fn a_majority_of_flushed_ends_commits_once_it_has_a_record_of_the_epoch() {
+fn a_commit_requires_a_flushed_majority_in_the_current_epoch() {
     let mut log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
     let now = 2 * ELECTION + 1;
@@ -385,12 +389,12 @@ fn a_majority_of_flushed_ends_commits_once_it_has_a_record_of_the_epoch() {
 }
 
 #[test]
-fn a_fetch_waits_for_records_and_is_answered_when_there_are() {
+fn a_parked_fetch_completes_on_new_records_timeout_or_resignation() {
     let mut log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
     let now = 2 * ELECTION + 1;
     let waiting = |offset| {
-        let Request::Fetch(fetch) = fetch(2, 5, offset, 5) else { unreachable!("it is one") };
+        let Request::Fetch(fetch) = fetch(2, 5, offset, 5) else { unreachable!("a fetch") };
         Request::Fetch(Fetch { max_wait_ms: 500, ..fetch })
     };
     let replies =
@@ -402,7 +406,7 @@ fn a_fetch_waits_for_records_and_is_answered_when_there_are() {
     assert_eq!(replies(&raft.handle(Event::Tick, now + 1, &log)), 1);
 
     assert_eq!(replies(&ask(&mut raft, waiting(12), now, &log)), 0);
-    assert_eq!(replies(&raft.handle(Event::Tick, now + 501, &log)), 1, "in time, with nothing");
+    assert_eq!(replies(&raft.handle(Event::Tick, now + 501, &log)), 1, "an empty reply at the deadline");
 
     assert_eq!(replies(&ask(&mut raft, waiting(12), now + 502, &log)), 0);
     let commands = raft.handle(Event::Resign, now + 503, &log);
@@ -410,7 +414,7 @@ fn a_fetch_waits_for_records_and_is_answered_when_there_are() {
 }
 
 #[test]
-fn logs_that_differ_are_told_where_and_cut_there() {
+fn the_leader_reports_divergence_and_the_follower_truncates() {
     let mut log = FakeLog::of(&[(2, 0), (4, 20)], 30);
     let mut raft = leader(&[1, 2, 3], &mut log);
     let mut body = |request| match only_reply(&ask(&mut raft, request, 2 * ELECTION, &log)).body {
@@ -427,15 +431,15 @@ fn logs_that_differ_are_told_where_and_cut_there() {
     let diverging = Fetched::Diverging { epoch: 2, end_offset: 20 };
     let commands = fetched(&mut raft, &commands, diverging, 1, &own);
     assert!(commands.contains(&Command::TruncateTo { offset: 15 }), "{commands:?}");
-    assert!(sends(&commands).is_empty(), "it waits for the log");
+    assert!(sends(&commands).is_empty(), "no fetch until the truncation is done");
 }
 
 #[test]
-fn nothing_committed_is_ever_cut() {
+fn halts_instead_of_truncating_committed_records() {
     let log = FakeLog::of(&[(2, 0), (3, 15)], 25);
     let (mut raft, commands) = follower(&log);
-    let nothing = Fetched::Records { records: Bytes::new(), high_watermark: 18 };
-    let commands = fetched(&mut raft, &commands, nothing, 1, &log);
+    let empty = Fetched::Records { records: Bytes::new(), high_watermark: 18 };
+    let commands = fetched(&mut raft, &commands, empty, 1, &log);
     assert!(commands.contains(&Command::Commit { high_watermark: 18 }));
 
     let commands = fetched(&mut raft, &commands, Fetched::Diverging { epoch: 2, end_offset: 10 }, 2, &log);
@@ -443,7 +447,7 @@ fn nothing_committed_is_ever_cut() {
 }
 
 #[test]
-fn who_is_behind_the_log_gets_the_snapshot() {
+fn a_fetch_before_the_log_start_returns_the_latest_snapshot() {
     let mut log = FakeLog::of(&[(3, 50), (4, 60)], 70);
     log.start = 50;
     log.snapshots = vec![SnapshotId { end_offset: 50, epoch: 3 }, SnapshotId { end_offset: 65, epoch: 4 }];
@@ -462,14 +466,14 @@ fn who_is_behind_the_log_gets_the_snapshot() {
 
     let newest = FetchReply::Snapshot(SnapshotId { end_offset: 65, epoch: 4 });
     assert_eq!(body(0, 0), newest);
-    assert_eq!(body(50, 2), newest, "the record before is not the same");
+    assert_eq!(body(50, 2), newest, "the last fetched epoch differs");
     assert_eq!(body(60, 2), newest);
     assert_eq!(body(50, 3), FetchReply::Read { offset: 50, max_bytes: 100 });
     assert_eq!(body(65, 4), FetchReply::Read { offset: 65, max_bytes: 100 });
 }
 
 #[test]
-fn a_leader_without_a_majority_resigns_and_says_who_should_follow() {
+fn a_leader_without_a_majority_resigns_and_ranks_its_successors() {
     let mut log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
     let now = 2 * ELECTION;
@@ -488,11 +492,11 @@ fn a_leader_without_a_majority_resigns_and_says_who_should_follow() {
         ends.retain(|(_, _, request)| matches!(request, Request::EndEpoch(_)));
     }
     let Some((_, _, Request::EndEpoch(end))) = ends.first() else { panic!("{ends:?}") };
-    assert_eq!(end.candidates, [key(3), key(2)], "who has more comes first");
+    assert_eq!(end.candidates, [key(3), key(2)], "the longest log comes first");
 }
 
 #[test]
-fn successors_stand_at_once_in_their_order() {
+fn successors_start_elections_in_order_of_preference() {
     let log = FakeLog::of(&[(4, 0)], 10);
     for (candidates, at_once) in [(vec![key(1), key(3)], true), (vec![key(3), key(1)], false)] {
         let (mut raft, _) = follower(&log);
@@ -506,7 +510,7 @@ fn successors_stand_at_once_in_their_order() {
 }
 
 #[test]
-fn observers_follow_and_never_stand() {
+fn observers_follow_the_leader_and_never_start_elections() {
     let log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = fresh(9, &[1, 2, 3]);
     let mut now = 0;
@@ -517,13 +521,13 @@ fn observers_follow_and_never_stand() {
     }
     assert_eq!(raft.epoch(), 4);
 
-    let mut asked = Vec::new();
-    while asked.is_empty() {
+    let mut requests = Vec::new();
+    while requests.is_empty() {
         now += 200;
-        asked = sends(&raft.handle(Event::Tick, now, &log));
+        requests = sends(&raft.handle(Event::Tick, now, &log));
     }
 
-    let (from, correlation, _) = asked.remove(0);
+    let (from, correlation, _) = requests.remove(0);
     let leader = Some(Leader { id: 2, endpoints: voter(2).endpoints });
     let body = ResponseBody::Fetch(Fetched::Records { records: Bytes::new(), high_watermark: -1 });
     let response = Response { error: ErrorCode::FencedLeaderEpoch, epoch: 6, leader, body };
@@ -531,26 +535,26 @@ fn observers_follow_and_never_stand() {
     assert!(matches!(raft.role(), Role::Follower(_)));
 
     // The fetch is delayed if a request to that node is still in flight.
-    let mut asked = sends(&commands);
-    while asked.is_empty() {
+    let mut requests = sends(&commands);
+    while requests.is_empty() {
         now += 200;
-        asked = sends(&raft.handle(Event::Tick, now, &log));
+        requests = sends(&raft.handle(Event::Tick, now, &log));
     }
     assert!(
-        asked.iter().all(|(to, _, request)| *to == 2 && matches!(request, Request::Fetch(_))),
-        "{asked:?}"
+        requests.iter().all(|(to, _, request)| *to == 2 && matches!(request, Request::Fetch(_))),
+        "{requests:?}"
     );
 }
 
 #[test]
-fn answers_count_once_and_only_for_what_was_asked() {
+fn duplicate_responses_are_ignored() {
     let log = FakeLog::default();
     let mut raft = fresh(1, &[1, 2, 3, 4, 5]);
     let commands = raft.handle(Event::Tick, 2 * ELECTION, &log);
     let (id, correlation, _) = sends(&commands)
         .into_iter()
         .find(|(_, _, request)| matches!(request, Request::Vote(_)))
-        .expect("it asks");
+        .expect("a pre-vote request");
 
     for _ in 0..3 {
         let body = ResponseBody::Vote { granted: true };
@@ -588,19 +592,19 @@ fn a_voter_is_added_when_it_has_caught_up_and_one_at_a_time() {
 
     ask(&mut raft, fetch(4, 5, 11, 5), now, &log);
     let commands = ask(&mut raft, add(4), now, &log);
-    let grown = voters(&[1, 2, 3, 4]);
-    assert_eq!(commands, [Command::AppendVoters(grown.clone())], "not answered before it is committed");
+    let new_voters = voters(&[1, 2, 3, 4]);
+    assert_eq!(commands, [Command::AppendVoters(new_voters.clone())], "no reply before the commit");
 
     log.append(5, 1);
     log.flushed = log.end;
     let version = KRaftVersion::Dynamic;
-    raft.handle(Event::VotersChanged { voters: grown, version }, now, &log);
+    raft.handle(Event::VotersChanged { voters: new_voters, version }, now, &log);
     raft.handle(Event::VotersAppended { offset: Some(11) }, now, &log);
     let remove = Request::RemoveVoter { voter: key(3) };
     assert_eq!(error(&ask(&mut raft, remove, now, &log)), ErrorCode::RequestTimedOut, "one at a time");
 
     let commands = ask(&mut raft, fetch(2, 5, 12, 5), now, &log);
-    assert!(!commands.iter().any(|c| matches!(c, Command::Commit { .. })), "two of four are no majority");
+    assert!(!commands.iter().any(|c| matches!(c, Command::Commit { .. })), "two of four is no majority");
 
     let commands = ask(&mut raft, fetch(4, 5, 12, 5), now, &log);
     let replies = commands.iter().filter_map(|c| match c {
@@ -611,7 +615,7 @@ fn a_voter_is_added_when_it_has_caught_up_and_one_at_a_time() {
 }
 
 #[test]
-fn a_leader_that_is_removed_leads_until_that_is_committed() {
+fn a_removed_leader_resigns_once_the_removal_is_committed() {
     let mut log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = leader(&[1, 2, 3], &mut log);
     let now = 2 * ELECTION + 1;
@@ -621,15 +625,15 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
     assert_eq!(only_reply(&ask(&mut raft, unknown, now, &log)).error, ErrorCode::VoterNotFound);
 
     let commands = ask(&mut raft, Request::RemoveVoter { voter: key(1) }, now, &log);
-    let left = voters(&[2, 3]);
-    assert_eq!(commands, [Command::AppendVoters(left.clone())]);
+    let remaining = voters(&[2, 3]);
+    assert_eq!(commands, [Command::AppendVoters(remaining.clone())]);
 
     log.append(5, 1);
     log.flushed = log.end;
-    raft.handle(Event::VotersChanged { voters: left, version: KRaftVersion::Dynamic }, now, &log);
+    raft.handle(Event::VotersChanged { voters: remaining, version: KRaftVersion::Dynamic }, now, &log);
     raft.handle(Event::VotersAppended { offset: Some(11) }, now, &log);
     ask(&mut raft, fetch(2, 5, 12, 5), now, &log);
-    assert!(raft.is_leader(), "its own copy does not count any more");
+    assert!(raft.is_leader(), "its own replica no longer counts toward the majority");
 
     let commands = ask(&mut raft, fetch(3, 5, 12, 5), now, &log);
     assert!(commands.contains(&Command::StopLeading), "{commands:?}");
@@ -637,13 +641,13 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
 }
 
 #[test]
-fn who_remembers_the_leader_and_not_where_it_is_follows_when_it_is_told() {
+fn discovers_the_address_of_a_known_leader_through_bootstrap_servers() {
     let mut raft = raft(9, &[], Election { epoch: 4, leader: Some(1), ..Election::NONE });
     let log = FakeLog::default();
 
     let commands = raft.handle(Event::Tick, 0, &log);
-    let asked = sends(&commands);
-    let [(to, correlation, Request::Fetch(_))] = asked.as_slice() else { panic!("it asks who leads") };
+    let requests = sends(&commands);
+    let [(to, correlation, Request::Fetch(_))] = requests.as_slice() else { panic!("a discovery fetch") };
     assert_eq!(*to, -2, "a bootstrap server");
 
     let leader = Leader { id: 1, endpoints: voter(1).endpoints };

@@ -72,8 +72,8 @@ impl World {
 
     fn tick(&mut self) {
         self.now += 1;
-        for at in 0..self.nodes.len() {
-            self.run(at);
+        for index in 0..self.nodes.len() {
+            self.run(index);
         }
     }
 
@@ -85,11 +85,11 @@ impl World {
         self.now
     }
 
-    fn run(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
+    fn run(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
         if self.now >= node.until {
             node.is_awake = !node.is_awake;
-            let longest = if node.is_awake { AWAKE_MS } else { self.longest_sleep[at] };
+            let longest = if node.is_awake { AWAKE_MS } else { self.longest_sleep[index] };
             let time = self.chance.below(longest) + 1;
             node.until = self.now + time;
             node.still += if node.is_awake { 0 } else { uncounted(time) };
@@ -99,25 +99,25 @@ impl World {
         }
 
         let now = self.now;
-        while let Some((_, event)) = self.nodes[at].inbox.pop_front_if(|(due, _)| *due <= now) {
-            self.handle(at, event);
+        while let Some((_, event)) = self.nodes[index].inbox.pop_front_if(|(due, _)| *due <= now) {
+            self.handle(index, event);
         }
 
-        let node = &self.nodes[at];
+        let node = &self.nodes[index];
         if self.now - node.still >= node.raft.next_deadline() {
-            self.handle(at, Event::Tick);
+            self.handle(index, Event::Tick);
         }
     }
 
-    fn handle(&mut self, at: usize, event: Event) {
+    fn handle(&mut self, index: usize, event: Event) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
-            let node = &mut self.nodes[at];
+            let node = &mut self.nodes[index];
             let commands = node.raft.handle(event, self.now - node.still, &node.log);
             for (to, correlation, request) in sends(&commands) {
-                self.ask(at, to, correlation, request);
+                self.ask(index, to, correlation, request);
             }
-            events.extend(commands.into_iter().filter_map(|command| self.execute(at, command)));
+            events.extend(commands.into_iter().filter_map(|command| self.execute(index, command)));
         }
     }
 
@@ -134,8 +134,8 @@ impl World {
         node.inbox.push_back((self.now + WAY_MS, event));
     }
 
-    fn execute(&mut self, at: usize, command: Command) -> Option<Event> {
-        let log = &mut self.nodes[at].log;
+    fn execute(&mut self, index: usize, command: Command) -> Option<Event> {
+        let log = &mut self.nodes[index].log;
         match command {
             Command::AppendLeaderChange { epoch, .. } => {
                 let offset = log.end;
@@ -155,7 +155,7 @@ impl World {
                 Some(Event::LogChanged { high_watermark })
             }
             Command::Reply { token, reply } => {
-                self.answer(at, token, reply);
+                self.answer(index, token, reply);
                 None
             }
             _ => None,
@@ -164,11 +164,11 @@ impl World {
 
     fn answer(&mut self, at: usize, token: Token, reply: Reply) {
         let node = &mut self.nodes[at];
-        let found = node.callers.iter().position(|(known, ..)| *known == token.0).expect("asked");
+        let found = node.callers.iter().position(|(known, ..)| *known == token.0).expect("pending");
         let (_, to, correlation) = node.callers.swap_remove(found);
 
         let high_watermark = node.raft.high_watermark().unwrap_or(-1);
-        let nothing = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
+        let empty = Fetched::Records { records: Bytes::new(), high_watermark: -1 };
         let body = match reply.body {
             ReplyBody::Vote { granted } => ResponseBody::Vote { granted },
             ReplyBody::BeginEpoch => ResponseBody::BeginEpoch,
@@ -181,13 +181,13 @@ impl World {
             ReplyBody::Fetch(FetchReply::Diverging { epoch, end_offset }) => {
                 ResponseBody::Fetch(Fetched::Diverging { epoch, end_offset })
             }
-            _ => ResponseBody::Fetch(nothing),
+            _ => ResponseBody::Fetch(empty),
         };
 
         let from = node.raft.local().id;
         let response = Response { error: reply.error, epoch: reply.epoch, leader: reply.leader, body };
-        let asker = self.nodes.iter_mut().find(|node| node.raft.local().id == to).expect("a node");
-        asker.inbox.push_back((self.now + WAY_MS, Event::Response { from, correlation, response }));
+        let caller = self.nodes.iter_mut().find(|node| node.raft.local().id == to).expect("a node");
+        caller.inbox.push_back((self.now + WAY_MS, Event::Response { from, correlation, response }));
     }
 }
 
@@ -203,26 +203,26 @@ fn slowest(longest_sleep: [i64; 3]) -> i64 {
 }
 
 #[test]
-fn who_is_let_run_elects_as_fast_as_ever() {
+fn elections_are_fast_without_stalls() {
     assert!(slowest([1; 3]) < 4_000);
     assert!(slowest([1, 1, GONE_MS]) < 5_000);
 }
 
 #[test]
-fn threads_that_are_not_let_run_for_seconds_find_a_leader() {
+fn nodes_that_stall_for_seconds_elect_a_leader() {
     for (longest_sleep, bound) in [(2_000, 25_000), (4_000, 50_000), (8_000, 100_000)] {
         assert!(slowest([longest_sleep; 3]) < bound, "all starve");
     }
     assert!(slowest([1, 8_000, 8_000]) < 35_000, "the others starve");
-    assert!(slowest([1_000, 1_000, GONE_MS]) < 35_000, "one is gone, and the others' votes are split");
+    assert!(slowest([1_000, 1_000, GONE_MS]) < 35_000, "one is down, and the others' votes are split");
 }
 
 #[test]
-fn who_leads_threads_that_are_not_let_run_leads_on() {
+fn leadership_is_stable_despite_stalls() {
     for seed in 0..10 {
         let mut world = World::new(seed, [4_000; 3]);
         world.until_led();
-        let share = world.share_led();
-        assert!(share > 90, "seed {seed}: {share} percent");
+        let uptime = world.share_led();
+        assert!(uptime > 90, "seed {seed}: {uptime} percent");
     }
 }

@@ -36,7 +36,7 @@ fn tell(raft: &mut Raft, voter: Voter, log: &FakeLog) -> ErrorCode {
 }
 
 #[test]
-fn voters_can_be_written_down_when_all_have_told_of_themselves() {
+fn the_upgrade_requires_a_report_from_every_voter() {
     let mut log = FakeLog::default();
     let mut raft = leader(&mut log);
     assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unheard(2)));
@@ -53,21 +53,21 @@ fn voters_can_be_written_down_when_all_have_told_of_themselves() {
     assert_eq!(raft.voters_for_log(), Ok(all));
 
     assert_eq!(tell(&mut raft, voter(4), &log), ErrorCode::VoterNotFound);
-    let nameless = Voter { directory_id: Uuid::ZERO, ..voter(2) };
-    assert_eq!(tell(&mut raft, nameless, &log), ErrorCode::InvalidRequest);
+    let without_directory = Voter { directory_id: Uuid::ZERO, ..voter(2) };
+    assert_eq!(tell(&mut raft, without_directory, &log), ErrorCode::InvalidRequest);
 }
 
 #[test]
-fn a_voter_with_another_disk_tells_again_before_it_is_written_down() {
+fn a_voter_with_a_new_disk_must_report_again_before_the_upgrade() {
     let mut log = FakeLog::default();
     let mut raft = leader(&mut log);
     for id in [2, 3] {
         tell(&mut raft, voter(id), &log);
     }
 
-    let Request::Fetch(mut anew) = fetch(2, 5, 0, 0) else { panic!("a fetch") };
-    anew.replica.directory_id = dir(20);
-    ask(&mut raft, Request::Fetch(anew), NOW + 1, &log);
+    let Request::Fetch(mut from_new_disk) = fetch(2, 5, 0, 0) else { panic!("a fetch") };
+    from_new_disk.replica.directory_id = dir(20);
+    ask(&mut raft, Request::Fetch(from_new_disk), NOW + 1, &log);
     assert_eq!(raft.voters_for_log(), Err(UpgradeError::Unheard(2)));
 
     tell(&mut raft, Voter { directory_id: dir(20), ..voter(2) }, &log);
@@ -76,7 +76,7 @@ fn a_voter_with_another_disk_tells_again_before_it_is_written_down() {
 }
 
 #[test]
-fn voters_change_when_the_upgrade_is_committed() {
+fn voter_changes_are_allowed_once_the_upgrade_is_committed() {
     let mut log = FakeLog::default();
     let mut raft = leader(&mut log);
     let remove = |raft: &mut Raft, log: &FakeLog| {
@@ -109,16 +109,16 @@ fn told(error: ErrorCode) -> Vec<Voter> {
     let log = FakeLog::of(&[(4, 0)], 10);
     let mut raft = raft(2);
     let mut now = 0;
-    let mut told = Vec::new();
+    let mut reports = Vec::new();
     let leader = Leader { id: 1, endpoints: voter(1).endpoints };
     let begin = BeginEpoch { epoch: 5, leader: leader.clone(), voter: None };
     let mut sent = sends(&ask(&mut raft, Request::BeginEpoch(begin), now, &log));
 
     for _ in 0..16 {
-        let (from, correlation, request) = sent.pop().expect("it asks on");
+        let (from, correlation, request) = sent.pop().expect("another request");
         let (error, body) = match request {
             Request::UpdateVoter { voter, .. } => {
-                told.push(voter);
+                reports.push(voter);
                 (error, ResponseBody::UpdateVoter)
             }
             Request::Fetch(_) => {
@@ -133,14 +133,14 @@ fn told(error: ErrorCode) -> Vec<Voter> {
         now += 400;
         sent = [sends(&next), sends(&raft.handle(Event::Tick, now, &log))].concat();
     }
-    told
+    reports
 }
 
 #[test]
-fn a_configured_voter_tells_a_leader_until_it_knows() {
+fn a_static_voter_reports_until_the_leader_acknowledges() {
     assert_eq!(told(ErrorCode::None), [voter(2)]);
     assert_eq!(told(ErrorCode::UnsupportedVersion), [voter(2)], "an older release");
-    assert!(told(ErrorCode::RequestTimedOut).len() > 1, "it was not ready");
+    assert!(told(ErrorCode::RequestTimedOut).len() > 1, "retried");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Whether what was rendered would start. Each check is made before anything is touched, so that what runs
-//! goes on whatever is wrong.
+//! Checks that the rendered nodes would start. All checks run before anything is changed, so an invalid spec
+//! does not affect running nodes.
 
 pub mod configuration;
 pub mod pod_fields;

@@ -1,4 +1,4 @@
-//! Whether the API server knows the fields of `podOverrides` that this release does not know.
+//! Checks that the API server accepts the `podOverrides` fields that are unknown to this release.
 
 use crate::{
     cluster::{
@@ -12,10 +12,11 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use ottla_api::names;
 
-/// Asks the API server about the pools whose pods have such fields and are to be made or changed.
+/// Dry-runs one StatefulSet of each pool that has such fields and whose pods are about to be created or
+/// changed.
 ///
 /// # Errors
-/// When it cannot be asked.
+/// The dry run fails for another reason than an unknown field.
 pub async fn judge(
     cluster: &ValidatedCluster,
     workload: &Workload,
@@ -32,11 +33,13 @@ pub async fn judge(
         if pools.contains(&node.pool.as_str()) || present.is_some_and(|it| template(it) == template(set)) {
             continue;
         }
+
         pools.push(&node.pool);
         let tried = writer
             .try_out::<StatefulSet>(&cluster.namespace, &name, &unknown_fields::whole(set, newer))
             .await;
         let Err(error) = tried else { continue };
+
         let field = format!("spec.nodePools[{}].podOverrides", node.pool);
         return match undeclared(&error.to_string()) {
             Some(path) => {
@@ -46,10 +49,11 @@ pub async fn judge(
             None => Err(error),
         };
     }
+
     Ok(Ok(()))
 }
 
-/// The path within the template that the API server does not know.
+/// Extracts the unknown field's path within the pod template from the API server's error message.
 fn undeclared(message: &str) -> Option<&str> {
     let (before, _) = message.split_once(": field not declared in schema")?;
     before.rsplit_once(".spec.template").map(|(_, path)| path)

@@ -1,5 +1,5 @@
-//! Checks whether the objects exist that pods refer to by name. Without them a pod does not start. Found
-//! here, before anything restarts, the running ones go on.
+//! Checks that the objects that pods reference by name exist. A pod cannot start without them, so this runs
+//! before any node is restarted.
 
 use crate::cluster::{
     build::Workload,
@@ -18,10 +18,11 @@ use ottla_api::names;
 use serde::de::DeserializeOwned;
 use std::{collections::BTreeSet, fmt::Debug};
 
-/// Those of `workload`'s references that are not there, asked by name.
+/// Looks up each object that `workload` references, and returns the missing ones. An object that the operator
+/// has no permission to read is assumed to exist.
 ///
 /// # Errors
-/// When the API server cannot be asked. Where the operator may not ask, nothing is missing.
+/// A request to the API server fails.
 async fn missing(
     client: &Client,
     namespace: &str,
@@ -59,11 +60,11 @@ where
     Ok(permitted(api.get_metadata_opt(name).await)?.is_none_or(|found| found.is_some()))
 }
 
-/// What is missing stops a cluster from taking a spec that needs it: a node that is new, or that is asked to
-/// change. Where all is as before, it is a warning: what runs does not need it before its next start.
+/// A missing object blocks the spec if a new or changed node needs it. Otherwise it causes only a warning,
+/// because a running pod does not need it until its next start.
 ///
 /// # Errors
-/// The first reference that is missing, where a node is to be made or changed.
+/// The first missing reference of a node that is about to be created or changed.
 fn judge(
     cluster: &ValidatedCluster,
     workload: &Workload,
@@ -80,6 +81,7 @@ fn judge(
             return Err(Invalid::Missing { pool: node.pool.clone(), reference: first.clone() });
         }
     }
+
     let warning = |reference: &Reference| {
         format!(
             "{reference} no longer exists: running pods are not affected, but cannot restart until it is \
@@ -89,10 +91,11 @@ fn judge(
     Ok(missing.iter().map(warning).collect())
 }
 
-/// Looks for what pods refer to. Returns warnings about what is missing and not needed now.
+/// Checks the pods' references. Returns warnings about missing objects that are not needed right now.
 ///
 /// # Errors
-/// When the API server cannot be asked; within that, the first reference that a new or changed node lacks.
+/// The outer error is a failed API request. The inner error is the first missing reference of a new or
+/// changed node.
 pub async fn check(
     cluster: &ValidatedCluster,
     workload: &Workload,
@@ -123,6 +126,7 @@ mod tests {
         let render = |c: &ValidatedCluster| workload(c, &Observed::default(), &Addresses::default());
         let missing =
             |name: &str| BTreeSet::from([Reference { kind: Kind::ServiceAccount, name: name.into() }]);
+
         let error = judge(&old, &render(&old), &Observed::default(), &missing("old")).unwrap_err();
         assert_eq!(error.reason(), "ReferenceNotFound");
         assert!(error.to_string().contains("ServiceAccount old does not exist"), "{error}");

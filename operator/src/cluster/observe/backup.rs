@@ -96,7 +96,7 @@ async fn add_tenants(
     Ok(())
 }
 
-/// For the time until the watch has listed them, which it never does without the CRD or the permission.
+/// A fallback until the watch has listed the tenants, which it never does without the CRD or the permission.
 async fn list_tenants(key: &ClusterKey, client: &Client) -> Result<Vec<KafkaTenant>, kube::Error> {
     let api = Api::<DeserializeGuard<KafkaTenant>>::namespaced(client.clone(), &key.namespace);
     let all = match api.list(&ListParams::default()).await {

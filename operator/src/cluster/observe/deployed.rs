@@ -15,6 +15,7 @@ pub fn nodes(observed: &Observed) -> BTreeMap<i32, DeployedNode> {
     let pods = observed.pods.iter();
     let pods =
         pods.filter_map(|pod| Some((names::pool_and_id(pod)?.1.0, node(&pod.metadata, pod.spec.as_ref()?))));
+
     let mut all: BTreeMap<_, _> = templates.collect();
     all.extend(pods);
     all

@@ -1,5 +1,6 @@
-//! What each node last served with, as noted on its StatefulSet and on its ConfigMap. If one of the two is
-//! lost, it is made again from the other one, as it was, whatever change waits.
+//! The pod template and configuration with which each node was last ready, recorded on both its StatefulSet
+//! and its ConfigMap. If one of the two is deleted, it is restored from the other, without applying any
+//! pending change.
 
 use k8s_openapi::{
     api::{
@@ -14,33 +15,34 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-/// All annotations of an object have 256 KiB together. A node with a larger pod is made anew as it is asked
-/// for.
+/// An object's annotations are limited to 256 KiB in total. A node with a larger record is recreated from the
+/// current spec instead.
 pub const LONGEST: usize = 128 << 10;
-/// Annotations of a StatefulSet that say what it was rendered from.
+/// The annotations that identify the inputs from which a StatefulSet was rendered.
 const MARKS: [&str; 3] = [names::TEMPLATE, names::CONTENT, names::REQUEST];
 
-/// A node as it was.
+/// A snapshot of a node's StatefulSet and ConfigMap.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct LastServed {
-    /// What its StatefulSet was rendered from.
+    /// The annotations that identify the StatefulSet's inputs.
     marks: BTreeMap<String, String>,
-    /// Its StatefulSet, but for formatting, which happens once.
+    /// The StatefulSet's spec without the format step, which runs only once.
     set: StatefulSetSpec,
-    /// Fields of the pod's template that are not known here.
+    /// Pod template fields that are unknown to this release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     newer: Option<Value>,
-    /// Its ConfigMap.
+    /// The ConfigMap's data.
     config: BTreeMap<String, String>,
 }
 
 impl LastServed {
-    /// With this StatefulSet and that configuration.
+    /// Takes a snapshot of a StatefulSet and its configuration.
     pub fn of(set: &StatefulSet, config: &BTreeMap<String, String>) -> Option<Self> {
         let mark = |key: &str| Some((key.to_owned(), set.annotations().get(key)?.clone()));
         let mut spec = set.spec.clone()?;
         unformatted(&mut spec.template);
         spec.replicas = Some(1);
+
         Some(Self {
             marks: MARKS.into_iter().filter_map(mark).collect(),
             set: spec,
@@ -49,27 +51,28 @@ impl LastServed {
         })
     }
 
-    /// The same with fields of the pod's template that are not known here.
+    /// Adds the pod template fields that are unknown to this release.
     pub fn with_newer(self, newer: Option<Value>) -> Self {
         Self { newer, ..self }
     }
 
-    /// As noted among the annotations of an object.
+    /// Reads the snapshot from an object's annotations.
     pub fn noted(annotations: &BTreeMap<String, String>) -> Option<Self> {
         serde_json::from_str(annotations.get(names::FORMER)?).ok()
     }
 
-    /// Fields of the pod's template that are not known here.
+    /// Pod template fields that are unknown to this release.
     pub fn newer(&self) -> Option<&Value> {
         self.newer.as_ref()
     }
 
-    /// The data of its ConfigMap.
+    /// The ConfigMap's data.
     pub fn config(&self) -> &BTreeMap<String, String> {
         &self.config
     }
 
-    /// Its StatefulSet, with name, labels and owner from the `metadata` of another object of the node.
+    /// Rebuilds the StatefulSet, with name, labels and owner from the `metadata` of another object of the
+    /// node.
     pub fn stateful_set(&self, metadata: &ObjectMeta) -> StatefulSet {
         let mut metadata = alike(metadata);
         metadata.annotations.get_or_insert_default().extend(self.marks.clone());
@@ -81,11 +84,13 @@ impl LastServed {
     }
 }
 
-/// Takes out what formats a disk, unless every pod starts with an empty one.
+/// Removes the format init container and its annotation. Ephemeral pods keep them, because they always start
+/// with an empty volume.
 pub fn unformatted(template: &mut PodTemplateSpec) {
     if template.metadata.iter().flat_map(|it| &it.labels).any(|it| it.contains_key(names::EPHEMERAL)) {
         return;
     }
+
     if let Some(annotations) = template.metadata.as_mut().and_then(|it| it.annotations.as_mut()) {
         annotations.remove(names::FORMATS);
     }
@@ -96,7 +101,7 @@ pub fn unformatted(template: &mut PodTemplateSpec) {
     }
 }
 
-/// For another object of the same node.
+/// Copies the metadata that the objects of one node share.
 fn alike(metadata: &ObjectMeta) -> ObjectMeta {
     ObjectMeta {
         name: metadata.name.clone(),
@@ -108,14 +113,14 @@ fn alike(metadata: &ObjectMeta) -> ObjectMeta {
     }
 }
 
-/// What is noted among the annotations of an object.
+/// Extracts the annotations that store the snapshot.
 pub fn noted(annotations: &BTreeMap<String, String>) -> Option<BTreeMap<String, String>> {
     let entry = |key: &str| Some((key.to_owned(), annotations.get(key)?.clone()));
     Some([entry(names::SERVED)?, entry(names::FORMER)?].into())
 }
 
-/// The annotations in which a node's last service is noted: of its StatefulSet or of its ConfigMap, if the
-/// other one has none or an older one.
+/// The annotations with a node's latest snapshot. These are the StatefulSet's, unless it has no snapshot or
+/// an older one than the ConfigMap.
 pub fn newest<'a>(
     set: Option<&'a StatefulSet>,
     map: Option<&'a ConfigMap>,
@@ -132,19 +137,20 @@ pub fn named<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
     objects.iter().find(|object| object.meta().name.as_deref() == Some(name))
 }
 
-/// StatefulSets that are gone while their nodes' ConfigMaps are there, as they were.
+/// Rebuilds the StatefulSets that were deleted while their nodes' ConfigMaps still exist.
 pub fn lost_sets(owner: &str, maps: &[ConfigMap], sets: &[StatefulSet]) -> Vec<StatefulSet> {
     let own = maps.iter().filter(|map| map.owner_references().iter().any(|it| it.uid == owner));
     let lost = own.filter(|map| named(sets, &map.name_any()).is_none());
     lost.filter_map(|map| Some(LastServed::noted(map.annotations())?.stateful_set(&map.metadata))).collect()
 }
 
-/// The same of ConfigMaps.
+/// Rebuilds the ConfigMaps that were deleted while their nodes' StatefulSets still exist.
 pub fn lost_maps(owner: &str, sets: &[StatefulSet], maps: &[ConfigMap]) -> Vec<ConfigMap> {
     let own = sets.iter().filter(|set| set.owner_references().iter().any(|it| it.uid == owner));
     let lost = own.filter(|set| named(maps, &set.name_any()).is_none());
     lost.filter_map(|set| {
-        // One that has not served with what it has would not start with the configuration of another one.
+        // If the node was never ready with its current template, the snapshot's configuration belongs to
+        // another template, and the node would not start with it.
         let annotations = set.annotations();
         let is_current = annotations.get(names::SERVED) == annotations.get(names::TEMPLATE);
         let former = LastServed::noted(annotations).filter(|_| is_current)?;

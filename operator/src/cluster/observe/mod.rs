@@ -1,4 +1,5 @@
-//! Reads what is there: the objects of one cluster, by label, and what it takes to judge its claims.
+//! Reads the current state: one cluster's objects, selected by label, and the StorageClasses for checking its
+//! PVCs.
 
 pub mod backup;
 pub mod deployed;
@@ -36,41 +37,40 @@ use std::{
     fmt::Debug,
 };
 
-/// What is there of one cluster.
+/// The observed Kubernetes state of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
-    /// Claims of the cluster's nodes, kept ones of an earlier cluster of the name among them.
+    /// The nodes' PVCs, including those retained from an earlier cluster with the same name.
     pub claims: Vec<PersistentVolumeClaim>,
-    /// Names of claims that have the cluster's label and are not named after a node of it.
+    /// The names of PVCs that have the cluster's label but are not named after one of its nodes.
     pub foreign_claims: Vec<String>,
     /// The Services that the operator has rendered.
     pub services: Vec<Service>,
     /// The Services from before an adoption.
     pub inherited: InheritedServices,
-    /// Configuration of nodes; the record of topics is not among them.
+    /// The nodes' ConfigMaps. Excludes the ConfigMap that records the topics.
     pub config_maps: Vec<ConfigMap>,
     /// The ConfigMap with the last spec that passed all checks.
     pub last_valid_spec: Option<ConfigMap>,
     /// One per node.
     pub stateful_sets: Vec<StatefulSet>,
-    /// Those that are gone although nobody has let their nodes go, as they were.
+    /// StatefulSets that were deleted although their nodes were not removed, rebuilt from their snapshots.
     pub lost_sets: Vec<StatefulSet>,
-    /// One per node.
+    /// One PDB per node.
     pub budgets: Vec<PodDisruptionBudget>,
-    /// Of nodes and listeners.
+    /// The NetworkPolicies for nodes and listeners.
     pub policies: Vec<NetworkPolicy>,
-    /// Running or not.
+    /// All pods, running or not.
     pub pods: Vec<Pod>,
-    /// Why pods are not made or do not begin, by their names.
+    /// By pod name, why the pod cannot be created or started.
     pub pod_failures: BTreeMap<String, String>,
-    /// The storage classes, where a claim is not bound yet and the operator may read them; else not asked
-    /// for.
+    /// The StorageClasses. They are read only while a PVC is unbound, and if the operator has permission.
     pub storage_classes: Option<StorageClasses>,
     /// The Kubernetes nodes, if the operator has permission to read them.
     pub kube_nodes: Option<KubeNodes>,
-    /// Who gives pods their ids here.
+    /// How the pods' user and group IDs are assigned on this platform.
     pub pod_ids: PodIds,
-    /// When it was looked at.
+    /// The time of the observation.
     pub at: Timestamp,
 }
 
@@ -83,7 +83,7 @@ pub struct StorageClasses {
     pub has_default: bool,
 }
 
-/// Reads all of it.
+/// Reads the current state of a cluster.
 ///
 /// # Errors
 /// The first request that fails.
@@ -92,6 +92,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     let kube_nodes = context.kube_nodes.now().await;
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
     let name = cluster.metadata.name.as_deref().unwrap_or_default();
+
     let (claims, services, config_maps, stateful_sets, budgets, policies, pods) = futures::join!(
         list(client, namespace, name),
         list(client, namespace, name),
@@ -101,7 +102,8 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         list(client, namespace, name),
         list(client, namespace, name),
     );
-    // Of several that fail it is always the same one that is told of.
+
+    // Check the results in a fixed order, so that the reported error is deterministic.
     let claims = claims?;
     let mut services = services?;
     let mut config_maps = config_maps?;
@@ -110,9 +112,11 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     let budgets = budgets?;
     let policies = policies?;
     let pods = pods?;
+
     let is_own = |claim: &PersistentVolumeClaim| is_claim_of(cluster, claim);
     let (claims, foreign): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_own);
     let foreign_claims = foreign.iter().map(ResourceExt::name_any).collect();
+
     let unbound = |claim: &PersistentVolumeClaim| {
         claim.status.as_ref().and_then(|s| s.phase.as_deref()) != Some("Bound")
     };
@@ -120,6 +124,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         true => permitted(storage_classes(client).await)?,
         false => None,
     };
+
     let record = names::topic_record(name);
     let spec = names::last_valid_spec(name);
     let last_valid_spec = last_served::named(&config_maps, &spec).cloned();
@@ -127,6 +132,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         config_maps.into_iter().filter(|m| ![&record, &spec].contains(&&m.name_any())).collect();
     let owner = cluster.metadata.uid.as_deref().unwrap_or_default();
     let lost_sets = last_served::lost_sets(owner, &config_maps, &stateful_sets);
+
     let at = clock::now();
     let pod_failures = pod_events::read(client, namespace, &stateful_sets, &pods, at).await?;
     Ok(Observed {
@@ -167,11 +173,11 @@ where
     Ok(Api::namespaced(client.clone(), namespace).list(&parameters).await?.items)
 }
 
-/// None where the operator may not ask: what belongs to no namespace is out of reach of one that was given
-/// some namespaces and no more.
+/// Maps 403 Forbidden to `None`. An operator that is restricted to certain namespaces cannot read
+/// cluster-scoped resources.
 ///
 /// # Errors
-/// Any other.
+/// Any other error.
 pub fn permitted<T>(answer: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
     match answer {
         Ok(answer) => Ok(Some(answer)),
@@ -196,7 +202,7 @@ async fn storage_classes(client: &Client) -> Result<StorageClasses, kube::Error>
     Ok(StorageClasses { names, has_default })
 }
 
-/// Everything of a kind in `namespace`, or everywhere.
+/// The API for a resource kind in `namespace`, or in all namespaces.
 pub(crate) fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,

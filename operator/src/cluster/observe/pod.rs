@@ -1,4 +1,4 @@
-//! What a pod says of its node: whether the process runs, whether it is ready, what it waits for.
+//! Helpers that read a node's state from its pod: whether it is running, ready or blocked.
 
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -8,13 +8,13 @@ use k8s_openapi::api::{
 use kube::ResourceExt;
 use ottla_api::names;
 
-/// Its container; none before the machine has taken the pod.
+/// The status of the broker container, or `None` until the kubelet has picked up the pod.
 pub fn container(pod: &Pod) -> Option<&ContainerStatus> {
     let statuses = pod.status.as_ref()?.container_statuses.as_ref()?;
     statuses.iter().find(|it| it.name == names::BROKER_CONTAINER)
 }
 
-/// A container that does not come up by itself, and why: one word.
+/// A container that is failing to start, and the reason, such as `CrashLoopBackOff`.
 pub fn failing(pod: &Pod) -> Option<(&ContainerStatus, &str)> {
     const HOPELESS: [&str; 8] = [
         "CrashLoopBackOff",
@@ -26,6 +26,7 @@ pub fn failing(pod: &Pod) -> Option<(&ContainerStatus, &str)> {
         "CreateContainerError",
         "RunContainerError",
     ];
+
     let status = pod.status.as_ref()?;
     let init = status.init_container_statuses.iter().flatten();
     let mut containers = init.chain(status.container_statuses.iter().flatten());
@@ -37,13 +38,13 @@ pub fn failing(pod: &Pod) -> Option<(&ContainerStatus, &str)> {
     })
 }
 
-/// Whether it runs at this moment.
+/// Whether the broker container is running right now.
 pub fn runs(pod: &Pod) -> bool {
     running(pod).is_some()
 }
 
-/// What the pod waits for although its containers are ready: a gate that others open, such as a load balancer
-/// that does not send to it yet.
+/// The readiness gate that keeps the pod unready although its containers are ready, for example that of a
+/// load balancer that does not route to it yet.
 pub fn closed_gate(pod: &Pod) -> Option<&str> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
     let holds = |kind: &str| conditions.iter().any(|it| it.type_ == kind && it.status == "True");
@@ -52,7 +53,7 @@ pub fn closed_gate(pod: &Pod) -> Option<&str> {
     closed.filter(|_| holds("ContainersReady"))
 }
 
-/// Since when it does.
+/// When the running broker container was started.
 pub fn started(pod: &Pod) -> Option<Timestamp> {
     Some(running(pod)?.started_at.as_ref()?.0)
 }
@@ -61,19 +62,19 @@ fn running(pod: &Pod) -> Option<&ContainerStateRunning> {
     container(pod)?.state.as_ref()?.running.as_ref()
 }
 
-/// Whether the pod's condition `Ready` holds and it is not on its way out.
+/// Whether the pod is `Ready` and not terminating.
 pub fn is_ready(pod: &Pod) -> bool {
     readiness(pod).is_some()
 }
 
-/// Whether its process serves, or may be about to: Kubernetes starts one that has ended again at once, and
-/// only then makes it wait.
+/// Whether the process is running or may be about to. The kubelet restarts a terminated container
+/// immediately, and backs off only after that.
 pub fn is_running(pod: &Pod) -> bool {
     let state = container(pod).and_then(|it| it.state.as_ref());
     state.is_some_and(|it| it.running.is_some() || it.terminated.is_some()) || is_ready(pod)
 }
 
-/// Its condition `Ready`, where that holds and the pod is not on its way out.
+/// The pod's `Ready` condition, if it is true and the pod is not terminating.
 pub fn readiness(pod: &Pod) -> Option<&PodCondition> {
     let is_there = pod.metadata.deletion_timestamp.is_none();
     condition(pod, "Ready").filter(|it| is_there && it.status == "True")
@@ -103,19 +104,19 @@ pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
     found.filter(|it| !(is_ephemeral(pod) && it.reason.as_deref() == Some("SchedulingGated")))
 }
 
-/// Whether it was told to stop, and is still there.
+/// Whether the pod has been deleted but still exists.
 pub fn is_leaving(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-/// Whether there is a broker that clients are best sent to.
+/// Whether any broker is ready and selected by its Services.
 pub fn is_served(pods: &[Pod]) -> bool {
     let is_reached =
         |pod: &Pod| [names::BROKER, names::REACHED].iter().all(|key| pod.labels().contains_key(*key));
     pods.iter().any(|pod| is_reached(pod) && is_ready(pod))
 }
 
-/// Whether `set` starts its node with a role, by the role's label.
+/// Whether the pod template of `set` has this role label.
 pub fn starts(set: &StatefulSet, role: &str) -> bool {
     let labels = set.spec.as_ref().and_then(|s| s.template.metadata.as_ref()?.labels.as_ref());
     labels.is_some_and(|labels| labels.contains_key(role))

@@ -1,5 +1,5 @@
-//! Reads why a pod is not made, or does not start on its machine: a quota, a policy, a volume that cannot be
-//! attached. Kubernetes says so only in events.
+//! Reads why a pod cannot be created or started, such as a quota, an admission policy or a volume that cannot
+//! be attached. Kubernetes reports these only in events.
 
 use super::{permitted, pod};
 use futures::future::try_join_all;
@@ -13,15 +13,16 @@ use kube::{Api, Client, ResourceExt, api::ListParams};
 use ottla_api::names;
 use std::collections::BTreeMap;
 
-/// A pod whose containers have not begun by then is asked about.
+/// A pod's events are read if none of its containers has started after this long.
 const SOON: SignedDuration = SignedDuration::from_secs(5);
-/// Events about a set that are older than this are about an earlier pod. They still count after Kubernetes
-/// was asked to try again, because it does not tell every failure.
+/// Older events on a StatefulSet refer to an earlier pod. They still count after the operator has triggered a
+/// retry, because Kubernetes does not emit an event for every failure.
 const OLD: SignedDuration = SignedDuration::from_secs(60);
-/// Kubernetes tries again after up to a quarter of an hour; a changed set is looked at at once.
+/// How often the operator triggers a retry. Kubernetes itself backs off for up to 15 minutes, but reconciles
+/// a changed StatefulSet immediately.
 pub const AGAIN: SignedDuration = SignedDuration::from_secs(8);
 
-/// Why pods are missing or hang before their first container, by the names of the pods.
+/// By pod name, why the pod is missing or stuck before its first container starts.
 ///
 /// # Errors
 /// The first request that fails.
@@ -41,32 +42,34 @@ pub async fn read(
     Ok(try_join_all(heard).await?.into_iter().flatten().collect())
 }
 
-/// When Kubernetes was last asked to try again.
+/// When the operator last triggered a retry.
 pub fn tried(set: &StatefulSet) -> Option<Timestamp> {
     set.annotations().get(names::TRIED)?.parse().ok()
 }
 
-/// What keeps a pod.
+/// A query for the events that explain why a pod is blocked.
 #[derive(Debug)]
 struct Question {
     pod: String,
-    /// Whose events tell, as a field selector.
+    /// The field selector for the events.
     about: String,
-    /// Older ones do not count.
+    /// Older events are ignored.
     since: Option<Timestamp>,
 }
 
-/// About the pod of a set, where something may keep it.
+/// The query for a StatefulSet's pod, if that pod is missing or stuck.
 fn question(set: &StatefulSet, pods: &[Pod], at: Timestamp) -> Option<Question> {
     let name = names::pod(&set.name_any());
     if set.spec.as_ref()?.replicas == Some(0) {
         return None;
     }
+
     if is_missing(&name, pods) {
         let about = format!("regarding.kind=StatefulSet,regarding.name={}", set.name_any());
         let is_at_it = tried(set).is_some_and(|tried| at.duration_since(tried) < AGAIN * 3);
         return Some(Question { pod: name, about, since: (!is_at_it).then(|| at - OLD) });
     }
+
     let pod = pods.iter().find(|pod| pod.name_any() == name && hangs(pod, at))?;
     Some(Question { pod: name, about: format!("regarding.uid={}", pod.uid()?), since: None })
 }
@@ -76,18 +79,19 @@ pub fn is_missing(name: &str, pods: &[Pod]) -> bool {
     pods.iter().all(|pod| pod.name_any() != name)
 }
 
-/// Whether it has a machine, and none of its containers has begun there for some time.
+/// Whether the pod was scheduled a while ago, but none of its containers has started.
 fn hangs(pod: &Pod, at: Timestamp) -> bool {
     let Some(status) = &pod.status else { return false };
     let since = status.start_time.as_ref().map(|time| time.0);
     let mut all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
     let is_waiting = |it: &ContainerStatus| it.state.as_ref().is_none_or(|state| state.waiting.is_some());
+
     !pod::is_ready(pod)
         && since.is_some_and(|since| at.duration_since(since) >= SOON)
         && all.all(|it| it.restart_count == 0 && is_waiting(it))
 }
 
-/// The note of the newest event with these fields, if that is a failure from `since` on.
+/// The message of the newest event that matches `fields`, if it is a failure and not older than `since`.
 pub(super) async fn last_failure(
     events: &Api<Event>,
     fields: &str,
@@ -137,11 +141,13 @@ mod tests {
         assert_eq!(asked(|_| {}), None, "it is ready");
         let of_set = "regarding.kind=StatefulSet,regarding.name=demo-main-0";
         assert_eq!(asked(|there| there.pods.clear()).as_deref(), Some(of_set));
+
         let stopped = |there: &mut Observed| {
             there.pods.clear();
             there.stateful_sets[0].spec.as_mut().unwrap().replicas = Some(0);
         };
         assert_eq!(asked(stopped), None);
+
         let container = |state: &str| json!({"name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 0, "state": {state: {}}});
         let since = |second: u32, state: &str| {
             let began = format!("1970-01-01T00:01:{second:02}Z");
@@ -163,6 +169,7 @@ mod tests {
         };
         let refused = event("Warning", "FailedCreate", 1);
         let made = event("Normal", "SuccessfulCreate", 2);
+
         assert!(is_failure(&refused) && !is_failure(&made));
         assert!(last_seen(&refused) < last_seen(&made));
         assert!(!is_failure(&event("Warning", "Unhealthy", 1)), "it runs");

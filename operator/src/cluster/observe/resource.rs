@@ -46,11 +46,13 @@ pub async fn unparsed(
 ) -> Result<Option<Unparsed>, kube::Error> {
     let object = read(key, client).await?.filter(|it| it.metadata.generation == generation);
     let Some(object) = object else { return Ok(None) };
+
     let field = |path| object.data.pointer(path).unwrap_or(&Value::Null);
     let rollout = Rollout::deserialize(field("/spec/rollout"))
         .unwrap_or_else(|_| Rollout { paused: *field("/spec/rollout/paused") == true, ..Rollout::default() });
     let spec = json!({"nodePools": [], "listeners": [], "rollout": rollout});
     let spec = serde_json::from_value(spec).map_err(kube::Error::SerdeError)?;
+
     let status = status_of(&object);
     let has_valid_status = status.is_ok();
     let cluster = KafkaCluster { metadata: object.metadata, spec, status: status.unwrap_or_default() };

@@ -1,5 +1,5 @@
-//! Which claims of nodes that have gone for good are deleted: those whose pool has the deletion policy
-//! `Delete`, once the cluster's metadata knows nothing of the node any more.
+//! Selects the PVCs of removed nodes for deletion. A PVC is deleted if its pool has the deletion policy
+//! `Delete` and the cluster's metadata no longer references the node.
 
 use super::scale_down;
 use crate::cluster::{
@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use ottla_api::names;
 
-/// The claims to delete.
+/// The PVCs to delete.
 pub fn of_gone_nodes<'a>(
     cluster: &'a ValidatedCluster,
     observed: &'a Observed,
@@ -18,7 +18,7 @@ pub fn of_gone_nodes<'a>(
     answers: &'a KafkaState,
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
     let has_left = move |claim: &&PersistentVolumeClaim| {
-        // By its name: labels may have been changed by hand.
+        // Use the name, because the labels may have been edited.
         let Some((_, _, id)) = names::claimed(&cluster.name, &names::standard_name(*claim)) else {
             return false;
         };
@@ -28,14 +28,16 @@ pub fn of_gone_nodes<'a>(
     let is_to_go = |claim: &&PersistentVolumeClaim| {
         claim.owner_references().iter().any(|owner| owner.uid == cluster.owner.uid)
     };
+
     observed.claims.iter().filter(is_to_go).filter(has_left)
 }
 
-/// It is no broker, has no replica and no vote, as far as is known; what is not known keeps its claims.
+/// Whether the node is not a registered broker, hosts no replica and is not a voter. Returns false if any of
+/// this is unknown, so that the PVCs are kept.
 fn is_unknown(cluster: &ValidatedCluster, answers: &KafkaState, id: i32) -> bool {
     let Some(image) = &answers.image else { return false };
     let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
-    // A node alone is not asked who votes: it does.
+    // The quorum of a single-node cluster is not queried, because that node is the only voter.
     let has_no_vote = match &answers.quorum {
         Some(quorum) => quorum.voters.iter().all(|voter| voter.id != id),
         None => cluster.nodes.len() == 1,
@@ -70,6 +72,7 @@ mod tests {
             let gone = |scale_down: &scale_down::Plan, answers: &KafkaState| -> Vec<String> {
                 of_gone_nodes(&two, &observed, scale_down, answers).map(ResourceExt::name_any).collect()
             };
+
             let mut answers = KafkaState::default();
             let mut scale_down = scale_down::Plan::default();
             assert!(gone(&scale_down, &answers).is_empty(), "nothing is known");
@@ -79,6 +82,7 @@ mod tests {
 
             scale_down.held.insert(NodeId(2), "leaves".to_owned());
             assert!(gone(&scale_down, &answers).is_empty());
+
             scale_down.held.clear();
             let mut image = MetadataImage::default();
             let record = RegisterBrokerRecord { broker_id: 2, ..RegisterBrokerRecord::default() };
@@ -86,6 +90,7 @@ mod tests {
             assert!(
                 gone(&scale_down, &KafkaState { image: Some(Arc::new(image)), ..answers.clone() }).is_empty()
             );
+
             let directory = ottla_api::ids::Uuid::from_bytes([1; 16]);
             let voters = vec![Replica { id: 2, directory, caught_up_ms: 0, fetched_ms: 0 }];
             answers.quorum = Some(Quorum { voters, ..Quorum::default() });
@@ -104,6 +109,7 @@ mod tests {
         let mut observed = Observed { claims: crate::fixtures::claims(&sized(3)), ..Observed::default() };
         observed.claims[2].metadata.deletion_timestamp =
             Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(jiff::Timestamp::UNIX_EPOCH));
+
         assert!(validated(&sized(2), &observed).is_ok());
         let refused = validated(&sized(3), &observed).unwrap_err();
         assert_eq!(refused.to_string(), "PVC data-0-demo-main-2 is being deleted; waiting until it is gone");

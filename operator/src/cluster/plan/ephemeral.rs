@@ -48,6 +48,7 @@ pub fn waiting<'a>(observed: &'a Observed, workload: &Workload, restart: &restar
             && !restart.mend.contains_key(&node.id)
             && restart.restarts.iter().all(|it| it.node != node.id)
     };
+
     observed.pods.iter().filter(|it| pod::is_gated(it) && !pod::is_leaving(it) && stays(it)).collect()
 }
 
@@ -68,6 +69,7 @@ pub fn plan(
         let mut staying = started().filter(|it| !pod::is_leaving(it));
         (cluster.cluster_id, staying.find_map(|it| it.annotations().get(names::INITIAL_VOTERS).cloned()))
     };
+
     let can_join = has_majority(pods, voters);
     let released = waiting.iter().filter_map(|pod| {
         let initial = initial.as_deref().filter(|it| it.contains(&directory_id(pod).to_string()));

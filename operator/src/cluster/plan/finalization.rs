@@ -1,5 +1,5 @@
-//! Decides when `metadata.version` and the [`FEATURES`] are raised. That ends the way back to an older
-//! release, so all nodes run the newer one for a while before.
+//! Decides when to finalize `metadata.version` and the [`FEATURES`]. Finalizing prevents a rollback to an
+//! older release, so all nodes first run the new release for a while.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -11,20 +11,20 @@ use ottla_quorum::{
 };
 use std::time::Duration;
 
-/// A feature that is raised beside `metadata.version`.
+/// A feature that is finalized together with `metadata.version`.
 #[derive(Debug)]
 pub struct Feature {
-    /// Kafka's name of it.
+    /// The feature's name in Kafka.
     pub name: &'static str,
-    /// The reason of the event which tells that it is raised.
+    /// The reason of the event that reports the upgrade.
     pub reason: &'static str,
-    /// No level above this one is asked for, whatever the nodes know.
+    /// The highest level that the operator requests, even if the nodes support more.
     newest: i16,
-    /// Where the status says what it is to be.
+    /// The status field for the target level.
     field: fn(&mut FinalizationStatus) -> &mut Option<i32>,
 }
 
-/// In the order in which they are raised. Others stay as they are: level 0 may be somebody's choice.
+/// In upgrade order. Other features are left unchanged, because level 0 may be a deliberate choice.
 pub const FEATURES: [Feature; 4] = [
     Feature {
         name: TRANSACTION_VERSION,
@@ -52,32 +52,32 @@ pub const FEATURES: [Feature; 4] = [
     },
 ];
 
-/// What a cluster may be raised to.
+/// The feature levels that a cluster can be upgraded to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Levels {
-    /// What `metadata.version` is to be.
+    /// The target `metadata.version`.
     pub metadata: MetadataVersion,
-    /// Whether that is more than it is.
+    /// Whether the target is above the current version.
     pub is_metadata_newer: bool,
-    /// What each of the [`FEATURES`] is to be, if that is more than it is.
+    /// The target level of each of the [`FEATURES`], if it is above the current level.
     features: [Option<i16>; FEATURES.len()],
 }
 
 impl Levels {
-    /// The features that are to be raised, and to what.
+    /// The features to upgrade, with their target levels.
     pub fn raised(self) -> impl Iterator<Item = (Feature, i16)> {
         FEATURES.into_iter().zip(self.features).filter_map(|(feature, level)| Some((feature, level?)))
     }
 
-    /// Whether the status has announced all of this. It may name more: what has been raised since.
+    /// Whether the status has announced all these levels. It may also list features that were upgraded since.
     fn are_in(self, mut noted: FinalizationStatus) -> bool {
         noted.metadata_version == self.metadata.to_string()
             && self.raised().all(|(feature, level)| *(feature.field)(&mut noted) >= Some(level.into()))
     }
 }
 
-/// The newest levels that every node knows, and this operator, which reads the log too; none where they are
-/// finalised.
+/// The highest levels supported by every node and by this operator, which also reads the metadata log.
+/// Returns `None` if they are already finalized.
 pub fn possible(image: &MetadataImage) -> Option<Levels> {
     let current = image.features.metadata_version()?;
     let metadata = known_to_all(image, MetadataVersion::FEATURE).min(MetadataVersion::LATEST.level());
@@ -85,11 +85,12 @@ pub fn possible(image: &MetadataImage) -> Option<Levels> {
     let features = FEATURES.map(|Feature { name, newest, .. }| {
         Some(known_to_all(image, name).min(newest)).filter(|level| *level > image.features.level(name))
     });
+
     let levels = Levels { metadata: newer.unwrap_or(current), is_metadata_newer: newer.is_some(), features };
     (newer.is_some() || features.iter().any(Option::is_some)).then_some(levels)
 }
 
-/// A node that does not name a feature knows its level 0 alone.
+/// A node that does not list a feature supports only level 0.
 fn known_to_all(image: &MetadataImage, feature: &str) -> i16 {
     let newest = |features: &[FeatureRange]| {
         features.iter().find(|range| &*range.name == feature).map_or(0, |range| range.max)
@@ -99,8 +100,8 @@ fn known_to_all(image: &MetadataImage, feature: &str) -> i16 {
     brokers.chain(controllers).min().unwrap_or(0)
 }
 
-/// Since when it is possible and when it is done, and how long that is from now; never where the user wants
-/// it so.
+/// Returns the status, which says since when the upgrade has been possible and when it is due, and the time
+/// remaining. That is `None` if the user has disabled finalization.
 pub fn plan(
     levels: Levels,
     rollout: &Rollout,
@@ -110,6 +111,7 @@ pub fn plan(
     let since = noted.filter(|&it| levels.are_in(it.clone())).map_or(now, |it| it.since.0);
     let at = rollout.finalize_after().and_then(|after| since.checked_add(after).ok());
     let wait = at.map(|at| Duration::try_from(at.duration_since(now)).unwrap_or_default());
+
     let mut status = FinalizationStatus {
         metadata_version: levels.metadata.to_string(),
         transaction_version: None,
@@ -143,7 +145,8 @@ mod tests {
         Levels { metadata, is_metadata_newer: true, features: Default::default() }
     }
 
-    /// Brokers and controllers that know these levels of a feature, and the level that is finalised.
+    /// Registers brokers and controllers with these maximum levels of a feature, and sets its finalized
+    /// level.
     fn with(
         image: MetadataImage,
         feature: &'static str,
@@ -174,6 +177,7 @@ mod tests {
                 RegisterControllerRecord { controller_id: id, features: vec![feature], ..Default::default() };
             MetadataRecord::RegisterController(record)
         };
+
         let level = FeatureLevelRecord { name: name(), feature_level: finalized, ..Default::default() };
         let records = [MetadataRecord::FeatureLevel(level)].into_iter();
         let records =
@@ -206,16 +210,19 @@ mod tests {
             let levels = |brokers: &[i16], controllers: &[i16], finalized| {
                 possible(&with(image(&[], &[], 30), name, brokers, controllers, finalized))
             };
+
             let found = levels(&[newest, newest], &[newest], newest - 1).unwrap();
             assert!(!found.is_metadata_newer);
             assert_eq!(Vec::from_iter(found.raised().map(|(it, level)| (it.name, level))), [(name, newest)]);
             let status = json!(plan(found, &Rollout::default(), None, Timestamp::UNIX_EPOCH).0);
             assert_eq!(status[field], newest, "{status}");
+
             assert_eq!(levels(&[9], &[9], 0), Some(found), "this operator knows no more of {name}");
             assert_eq!(levels(&[newest, 0], &[newest], 0), None);
             assert_eq!(levels(&[newest, newest], &[0], 0), None);
             assert_eq!(levels(&[newest], &[newest], newest), None);
         }
+
         assert_eq!(possible(&image(&[30], &[30], 30)), None, "an older release does not name the features");
     }
 
@@ -228,6 +235,7 @@ mod tests {
             Levels { features: [Some(2), Some(1), None, None], ..of_metadata(MetadataVersion::LATEST) };
         let all = Levels { features: [Some(2), Some(1), Some(2), Some(1)], ..before };
         let [without, with] = [before, all].map(|levels| plan(levels, &Rollout::default(), None, now).0);
+
         assert_eq!(wait(all, &without), Some(Duration::from_hours(24)));
         let rest = Levels { is_metadata_newer: false, features: [None, None, None, Some(1)], ..all };
         assert_eq!(wait(rest, &with), Some(Duration::from_hours(1)), "those before it are raised already");
@@ -239,12 +247,15 @@ mod tests {
         let later = |hours| now + jiff::SignedDuration::from_hours(hours);
         let rollout = |after| serde_json::from_value::<Rollout>(json!({ "finalizeAfter": after })).unwrap();
         let newest = of_metadata(MetadataVersion::LATEST);
+
         let (status, wait) = plan(newest, &Rollout::default(), None, now);
         assert_eq!((status.since.0, wait), (now, Some(Duration::from_hours(24))));
         assert_eq!(plan(newest, &Rollout::default(), Some(&status), later(25)).1, Some(Duration::ZERO));
         assert_eq!(plan(newest, &rollout("30h"), Some(&status), later(25)).1, Some(Duration::from_hours(5)));
+
         let (kept, wait) = plan(newest, &rollout("never"), Some(&status), later(99));
         assert_eq!((kept.since.0, kept.at, wait), (now, None, None));
+
         let older = of_metadata(MetadataVersion::from_level(29).unwrap());
         assert_eq!(plan(older, &Rollout::default(), Some(&status), later(9)).0.since.0, later(9));
     }

@@ -1,5 +1,5 @@
-//! What happens now, and what waits. Every plan is a function of the spec, of what was observed and of what
-//! the brokers have answered; [`super::act`] carries it out.
+//! Decides which changes to make now and which to defer. Every plan is a pure function of the spec, the
+//! observed objects and the brokers' responses. [`super::act`] executes the plans.
 
 pub mod claims;
 pub mod dynamic_config;

@@ -1,9 +1,9 @@
-//! `spec.mode`: which StatefulSets are scaled down to pause a cluster, or up again to run it.
+//! Implements `spec.mode`: selects the StatefulSets to scale down to pause a cluster, or up to resume it.
 //!
-//! Only their number of replicas changes, so every node comes back with the template that it had. All brokers
-//! stop at once: one by one, the active controller would refuse them. Nodes that are only controllers stop
-//! last, so that somebody records that the brokers have gone. No permit is asked for, as nobody is left who
-//! would miss them.
+//! Only `replicas` changes, so every node resumes with its previous template. All brokers stop together,
+//! because the active controller would deny stopping them one by one. Dedicated controllers stop last, so
+//! that they can record the brokers' shutdown. No shutdown permit is requested, because the whole cluster is
+//! stopping.
 
 use crate::cluster::{
     observe::{Observed, pod},
@@ -18,18 +18,18 @@ use ottla_api::{
 };
 use std::collections::BTreeSet;
 
-/// A StatefulSet that is to have another number of pods.
+/// A change of a StatefulSet's replica count.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scale {
-    /// Its name.
+    /// The StatefulSet's name.
     pub name: String,
-    /// The very set that was looked at, and no successor of it.
+    /// Its UID, so that a recreated StatefulSet is not scaled by mistake.
     pub uid: String,
     /// 0 or 1.
     pub replicas: i32,
 }
 
-/// The sets to scale now. Those `written` in the same pass run by that.
+/// The StatefulSets to scale now. Those `written` in the same reconciliation are scaled up by that write.
 pub fn plan(cluster: &ValidatedCluster, observed: &Observed, written: &BTreeSet<NodeId>) -> Vec<Scale> {
     let sets = observed.stateful_sets.iter();
     match cluster.mode {
@@ -50,13 +50,13 @@ fn scale(set: &StatefulSet, replicas: i32) -> Option<Scale> {
     Some(Scale { name: set.name_any(), uid: set.uid()?, replicas })
 }
 
-/// How many pods a set is to have.
+/// The desired number of pods.
 pub fn replicas(set: &StatefulSet) -> i32 {
     set.spec.as_ref().and_then(|s| s.replicas).unwrap_or(1)
 }
 
-/// Whether some have been stopped: the rest follows from that, and who is left may have no majority to answer
-/// with.
+/// Whether any node has been scaled to zero. From then on, pausing continues without Kafka requests, because
+/// the remaining nodes may have no quorum.
 pub fn has_begun(observed: &Observed) -> bool {
     observed.stateful_sets.iter().any(|set| replicas(set) == 0)
 }
@@ -66,6 +66,7 @@ fn next_to_stop(observed: &Observed) -> Vec<&StatefulSet> {
         observed.stateful_sets.iter().partition(|set| pod::starts(set, names::BROKER));
     let running = |sets: &[&'_ StatefulSet]| sets.iter().any(|set| replicas(set) != 0);
     let is_stopping = |set: &&StatefulSet| replicas(set) == 0 && has_pod(set, observed);
+
     if running(&brokers) {
         return brokers.into_iter().filter(|set| replicas(set) != 0).collect();
     }
@@ -75,7 +76,7 @@ fn next_to_stop(observed: &Observed) -> Vec<&StatefulSet> {
     controllers.into_iter().filter(|set| replicas(set) != 0).collect()
 }
 
-/// One whose time to stop is over is not waited for: its machine does not answer.
+/// Ignores a pod whose grace period has expired, because its Kubernetes node is unresponsive.
 fn has_pod(set: &StatefulSet, observed: &Observed) -> bool {
     let name = names::pod(&set.name_any());
     let is_overdue = |pod: &Pod| pod.metadata.deletion_timestamp.as_ref().is_some_and(|t| t.0 < observed.at);
@@ -91,7 +92,7 @@ mod tests {
     };
     use serde_json::{Value, json};
 
-    /// Pools of (roles, replicas), all of whose nodes run; and what is asked of them.
+    /// A cluster with these (roles, replicas) pools and this `spec.mode`, whose nodes are all running.
     fn world(pools: &[(&[&str], i32)], mode: &str) -> (ValidatedCluster, Observed) {
         let pool = |(index, (roles, replicas)): (usize, &(&[&str], i32))| {
             let volumes = json!({"volumes": [{"id": 0, "size": "1Gi"}]});
@@ -103,6 +104,7 @@ mod tests {
             s["mode"] = json!(mode);
         });
         let cluster = validated(&asked, &Observed::default()).unwrap();
+
         let mut observed = Observed::default();
         for node in workload(&cluster, &Observed::default(), &Addresses::default()).nodes {
             let mut set = node.stateful_set;
@@ -117,7 +119,7 @@ mod tests {
         serde_json::from_value(json!({"metadata": {"name": names::pod(&set.name_any())}})).unwrap()
     }
 
-    /// Carries out what is planned, and has the pods gone afterwards.
+    /// Pauses the cluster step by step, and returns the StatefulSets that were stopped in each step.
     fn stopped_in_order(pools: &[(&[&str], i32)]) -> Vec<Vec<String>> {
         let (cluster, mut observed) = world(pools, "paused");
         let mut order = Vec::new();
@@ -127,18 +129,21 @@ mod tests {
                 assert!(observed.pods.is_empty(), "{order:?}");
                 return order;
             }
+
             for set in &mut observed.stateful_sets {
                 let scaled = steps.iter().find(|step| step.name == set.name_any());
                 if let Some(step) = scaled {
                     set.spec.as_mut().unwrap().replicas = Some(step.replicas);
                 }
             }
+
             let again = plan(&cluster, &observed, &BTreeSet::new());
             let scaled: BTreeSet<_> = steps.iter().map(|step| names::pod(&step.name)).collect();
             assert!(
                 again.is_empty() || observed.pods.len() == scaled.len(),
                 "nobody goes before those are gone"
             );
+
             observed.pods.retain(|pod| !scaled.contains(&pod.name_any()));
             order.push(steps.into_iter().map(|step| step.name).collect());
         }
@@ -170,8 +175,10 @@ mod tests {
         let until: k8s_openapi::apimachinery::pkg::apis::meta::v1::Time =
             serde_json::from_value(json!("2026-03-01T12:00:00Z")).unwrap();
         observed.pods[1].metadata.deletion_timestamp = Some(until.clone());
+
         observed.at = until.0;
         assert_eq!(steps(&observed), 0);
+
         observed.at = until.0 + jiff::SignedDuration::from_secs(1);
         assert_eq!(steps(&observed), 1);
     }
@@ -180,9 +187,11 @@ mod tests {
     fn who_was_stopped_starts_again_unless_it_is_written_anyway() {
         let (cluster, mut observed) = world(&[(&["broker", "controller"], 3)], "running");
         assert_eq!(plan(&cluster, &observed, &BTreeSet::new()), []);
+
         for (set, replicas) in observed.stateful_sets.iter_mut().zip([0, 0, 2]) {
             set.spec.as_mut().unwrap().replicas = Some(replicas);
         }
+
         let steps = plan(&cluster, &observed, &BTreeSet::from([NodeId(0)]));
         let one = |name: &str| Scale { name: name.into(), uid: format!("uid-{name}"), replicas: 1 };
         assert_eq!(steps, [one("demo-p0-1"), one("demo-p0-2")]);

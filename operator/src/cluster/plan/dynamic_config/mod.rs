@@ -1,5 +1,5 @@
-//! Decides what has to change in the configuration of running brokers. It compares what the spec asks for
-//! with what each broker has, and removes only what the spec has set before.
+//! Plans dynamic configuration changes by comparing the spec with each broker's current configuration. Resets
+//! only properties that were set from the spec earlier.
 
 use crate::{
     cluster::spec::{ValidatedCluster, configuration},
@@ -9,39 +9,39 @@ use ottla_api::{cluster::LiveStatus, ids::NodeId};
 use ottla_quorum::{MetadataImage, image::ConfigResource};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The logger above all others. It always has a level: where nobody asks for one, this.
+/// The root logger and its default level. It always has a level, so it is reset to this one.
 const ROOT: (&str, &str) = ("root", "INFO");
 
 /// Values by key.
 pub type Values = BTreeMap<String, String>;
 
-/// What running nodes are to have.
+/// The desired dynamic configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// All of them.
+    /// The cluster-wide defaults.
     pub all: Values,
-    /// Each by itself, over that.
+    /// The per-broker overrides.
     pub own: BTreeMap<NodeId, Values>,
-    /// Levels of loggers, the same on all nodes.
+    /// Log levels, which are the same on all nodes.
     pub loggers: Values,
 }
 
-/// What one running node has.
+/// The current dynamic configuration of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Present {
-    /// Set for all brokers, as far as this one knows.
+    /// The cluster-wide defaults, as this node sees them.
     pub all: Values,
-    /// Set for this one.
+    /// This broker's overrides.
     pub own: Values,
-    /// The levels of its loggers.
+    /// The node's log levels.
     pub loggers: Values,
 }
 
-/// Changes by what they are made to.
+/// Changes by config resource.
 pub type Changes = BTreeMap<ConfigResource, Vec<ConfigChange>>;
 
 impl Wanted {
-    /// What the spec asks for.
+    /// Reads the desired configuration from the spec.
     pub fn of(cluster: &ValidatedCluster) -> Self {
         Self {
             all: configuration::live(cluster),
@@ -50,7 +50,7 @@ impl Wanted {
         }
     }
 
-    /// What is remembered of it.
+    /// The property and logger names to record in the status.
     pub fn record(&self) -> LiveStatus {
         let keys: BTreeSet<_> = self.own.values().chain([&self.all]).flat_map(Values::keys).collect();
         LiveStatus {
@@ -61,7 +61,7 @@ impl Wanted {
 }
 
 impl Present {
-    /// What the metadata says about a broker; levels are no part of it.
+    /// Reads a broker's configuration from the metadata, which does not include log levels.
     pub fn in_image(image: &MetadataImage, id: NodeId) -> Self {
         let values = |of: &BTreeMap<ottla_wire::Str, ottla_wire::Str>| {
             of.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
@@ -72,7 +72,7 @@ impl Present {
     }
 }
 
-/// Both records, each name once.
+/// The union of two records.
 pub fn both(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
     let union = |left: &[String], right: &[String]| {
         left.iter().chain(right).collect::<BTreeSet<_>>().into_iter().cloned().collect()
@@ -80,28 +80,30 @@ pub fn both(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
     LiveStatus { config: union(&left.config, &right.config), loggers: union(&left.loggers, &right.loggers) }
 }
 
-/// What differs in the nodes that are `present`. A key in `record` is the spec's wherever it is set: what the
-/// spec does not say about it goes.
+/// Computes the changes for the nodes in `present`. The spec owns every property in `record`, both
+/// cluster-wide and per broker, so values that are not in the spec are deleted.
 pub fn plan(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeId, Present>) -> Changes {
     let is_ours = |key: &str| record.config.iter().any(|ours| ours == key);
     let mut changes: BTreeMap<ConfigResource, BTreeMap<String, Option<String>>> = BTreeMap::new();
     let mut differ = |resource, wanted, present, is_ours: &dyn Fn(&str) -> bool| {
         changes.entry(resource).or_default().extend(configs::changes(wanted, present, is_ours));
     };
+
     for (id, has) in present {
         differ(configs::loggers(id.0), &wanted.loggers, &has.loggers, &|_| false);
-        // A controller alone has levels and nothing else.
+        // A dedicated controller has only log levels.
         if let Some(own) = wanted.own.get(id) {
             differ(ConfigResource::default_broker(), &wanted.all, &has.all, &is_ours);
             differ(ConfigResource::broker(id.0), own, &has.own, &is_ours);
         }
     }
+
     changes.retain(|_, of_it| !of_it.is_empty());
     changes.into_iter().map(|(resource, of_it)| (resource, of_it.into_iter().collect())).collect()
 }
 
-/// Levels that are not asked for any more. A logger without one of its own shows that of the one above, so
-/// that nobody sees whether this has happened: it is done as long as they are in `record`.
+/// Resets the log levels that were removed from the spec. A logger without its own level reports its
+/// parent's, so a reset cannot be verified. It is repeated for as long as the logger is in `record`.
 pub fn given_back(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeId, Present>) -> Changes {
     let gone = record.loggers.iter().filter(|name| !wanted.loggers.contains_key(*name));
     let gone = gone.map(|name| (name.clone(), (name == ROOT.0).then(|| ROOT.1.to_owned())));
@@ -110,7 +112,7 @@ pub fn given_back(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeI
     all.map(|id| (configs::loggers(id.0), gone.clone())).collect()
 }
 
-/// Changes in words.
+/// Describes changes for logs and events.
 pub fn told(resource: &ConfigResource, changes: &[ConfigChange]) -> String {
     let one = |(key, value): &ConfigChange| match value {
         Some(value) => format!("{key}={value}"),

@@ -11,7 +11,7 @@ fn record(config: &[&str], loggers: &[&str]) -> LiveStatus {
     LiveStatus { config: names(config), loggers: names(loggers) }
 }
 
-/// Two brokers that have the same set for all, and `own` set for the second.
+/// Two brokers with the cluster-wide defaults `all`. The second has the overrides `own`.
 fn brokers(all: &[(&str, &str)], own: &[(&str, &str)]) -> BTreeMap<NodeId, Present> {
     let present = |own| Present { all: values(all), own: values(own), loggers: Values::new() };
     BTreeMap::from([(NodeId(0), present(&[])), (NodeId(1), present(own))])
@@ -76,7 +76,9 @@ fn levels_are_set_on_each_node_and_given_back() {
     has.get_mut(&NodeId(1)).unwrap().loggers = values(&[("root", "INFO"), ("ottla_broker.net", "INFO")]);
     let asked = Wanted { loggers: values(&[("ottla_broker.net", "DEBUG")]), ..Wanted::default() };
     let ours = record(&[], &["ottla_broker.api", "ottla_broker.net", "root"]);
+
     assert_eq!(words(&plan(&asked, &ours, &has)), ["loggers of node 1: ottla_broker.net=DEBUG"]);
+
     let back = "ottla_broker.api reset to its default, root=INFO";
     let expected = [format!("loggers of node 0: {back}"), format!("loggers of node 1: {back}")];
     assert_eq!(words(&given_back(&asked, &ours, &has)), expected);
@@ -96,6 +98,7 @@ fn the_metadata_says_what_brokers_have() {
         };
         image.apply(&MetadataRecord::Config(record)).unwrap();
     }
+
     let expected = brokers(&[("log.roll.ms", "5")], &[("num.io.threads", "4")]);
     for (id, present) in expected {
         assert_eq!(Present::in_image(&image, id), present);

@@ -1,38 +1,38 @@
-//! Which voter is added or removed now: a function of who shall vote and of the quorum as its leader
-//! describes it, at most one step at a time (KIP-853).
+//! Plans the next voter change (KIP-853), one at a time, from the desired voters and the leader's description
+//! of the quorum.
 //!
-//! A step is taken only where a majority of the voters *after* it has kept up with the leader, so that the
-//! change can be committed and nothing stands still. Additions come before removals, but for a voter whose
-//! disk was replaced: its id votes again only after its old directory is out.
+//! A change is made only if a majority of the *resulting* voters has caught up with the leader, so that it
+//! can be committed and the quorum does not stall. Additions come before removals, except for a voter whose
+//! disk was replaced: its old directory must be removed before its ID can be added again.
 
 use crate::kafka::quorum::{Quorum, Replica};
 use ottla_wire::Uuid;
 use std::{cmp::Reverse, collections::BTreeSet};
 
-/// What to do about the voters.
+/// The next action on the voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Plan {
-    /// Those that shall vote do, and no others.
+    /// The voters match the desired set.
     Settled,
-    /// One step.
+    /// Apply this change.
     Step(Step),
-    /// A step is due, and not yet possible, for this reason.
+    /// A change is needed but not yet possible, for this reason.
     Waits(String),
 }
 
 /// A change of one voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The node votes from now on.
+    /// Adds a voter.
     Add {
-        /// Its id.
+        /// The node ID.
         id: i32,
         /// The directory of its metadata log.
         directory: Uuid,
     },
-    /// The directory of the node votes no more.
+    /// Removes a voter.
     Remove {
-        /// Its id.
+        /// The node ID.
         id: i32,
         /// The directory of its metadata log.
         directory: Uuid,
@@ -48,6 +48,7 @@ pub fn plan(wanted: &BTreeSet<i32>, quorum: &Quorum) -> Plan {
     if to_add.is_empty() && to_remove.is_empty() && replaced.is_none() {
         return Plan::Settled;
     }
+
     if quorum.leader.is_none() {
         return Plan::Waits("there is no active controller; check the controller pods".to_owned());
     }
@@ -58,6 +59,7 @@ pub fn plan(wanted: &BTreeSet<i32>, quorum: &Quorum) -> Plan {
                 .to_owned(),
         );
     }
+
     if let Some(old) = replaced {
         return match quorum.has_caught_up(old) {
             true => Plan::Waits(format!(
@@ -68,6 +70,7 @@ pub fn plan(wanted: &BTreeSet<i32>, quorum: &Quorum) -> Plan {
             false => view.remove(old),
         };
     }
+
     if let Some(candidate) = to_add.iter().find_map(|id| view.candidate(*id)) {
         return view.add(candidate);
     }
@@ -76,6 +79,7 @@ pub fn plan(wanted: &BTreeSet<i32>, quorum: &Quorum) -> Plan {
             "controller {id} has not started as a controller yet, or has not caught up with the metadata log"
         ));
     }
+
     match view.first_to_go(to_remove) {
         Some(voter) => view.remove(voter),
         None => Plan::Settled,
@@ -91,7 +95,7 @@ impl<'a> View<'a> {
         self.quorum.voters.iter().find(|v| v.id == id)
     }
 
-    /// A voter's old directory, where the node is there again with another one.
+    /// The voter's old entry, if the node has rejoined with a different directory.
     fn replaced(&self, id: i32) -> Option<&'a Replica> {
         let voter = self.voter(id)?;
         let is_back = |o: &&Replica| o.id == id && o.directory != voter.directory && self.quorum.is_recent(o);
@@ -103,7 +107,8 @@ impl<'a> View<'a> {
         self.quorum.observers.iter().find(is_ready)
     }
 
-    /// Those that are gone anyway, then the highest id; the active controller, which hands over, last.
+    /// Prefers voters that have not caught up, then the highest ID. The active controller is last, because
+    /// removing it causes a leadership change.
     fn first_to_go(&self, mut voters: Vec<&'a Replica>) -> Option<&'a Replica> {
         voters
             .sort_by_key(|v| (Some(v.id) == self.quorum.leader, self.quorum.has_caught_up(v), Reverse(v.id)));

@@ -11,7 +11,7 @@ fn replica(id: i32, disk: u8, age_ms: i64) -> Replica {
     }
 }
 
-/// Of (id, age of what it has); each on disk id + 1. Node 0 leads.
+/// Builds a quorum from (ID, lag in ms) pairs. Each node is on disk ID + 1, and node 0 is the leader.
 fn quorum(voters: &[(i32, i64)], observers: &[(i32, i64)]) -> Quorum {
     let all = |list: &[(i32, i64)]| {
         list.iter().map(|(id, age)| replica(*id, u8::try_from(*id + 1).unwrap(), *age)).collect()
@@ -56,7 +56,7 @@ fn who_has_not_caught_up_is_not_added_and_the_next_one_is() {
 
 #[test]
 fn nobody_is_added_while_that_would_cost_the_majority() {
-    // Of four, three would have to be up: 0 and the new one are two.
+    // Four voters need three that are up, but only node 0 and the new one are.
     let found = quorum(&[(0, 0), (1, 60_000), (2, 60_000)], &[(3, 0)]);
     assert!(matches!(plan(&wanted(&[0, 1, 2, 3]), &found), Plan::Waits(_)));
 }
@@ -94,8 +94,10 @@ fn a_node_with_a_new_disk_loses_the_old_vote_first() {
     found.observers.push(replica(2, 77, 100));
     let all = wanted(&[0, 1, 2]);
     assert_eq!(plan(&all, &found), remove(2));
+
     found.voters[2] = replica(2, 3, 5_000);
     assert!(matches!(plan(&all, &found), Plan::Waits(_)), "its old disk was heard of a moment ago");
+
     found.voters.pop();
     assert_eq!(plan(&all, &found), Plan::Step(Step::Add { id: 2, directory: Uuid::from_bytes([77; 16]) }));
 }
@@ -113,8 +115,8 @@ fn a_restart_counts_on_the_others_alone() {
     assert_eq!(quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]).majority_without(2), (1, 2));
 }
 
-/// Whatever three to five nodes are up: steps lead to what is wanted where enough are up, and no step leaves
-/// a set without a live majority.
+/// For every combination of current, desired and running nodes out of five: the steps reach the desired
+/// voters if enough nodes are up, and no step leaves the voters without a live majority.
 #[test]
 fn every_way_of_being_up_is_safe() {
     for from in 0_u32..32 {
@@ -134,6 +136,7 @@ fn walk(from: u32, to: u32, up: u32) {
     if members(from & up).count() * 2 <= voters.len() {
         return;
     }
+
     for _ in 0..12 {
         let list: Vec<_> = voters.iter().map(|id| (*id, age(*id))).collect();
         let rest: Vec<_> = (0..5).filter(|id| !voters.contains(id)).map(|id| (id, age(id))).collect();
@@ -150,6 +153,7 @@ fn walk(from: u32, to: u32, up: u32) {
             Plan::Step(Step::Add { id, .. }) => assert!(voters.insert(id)),
             Plan::Step(Step::Remove { id, .. }) => assert!(voters.remove(&id)),
         }
+
         let live = voters.iter().filter(|id| age(**id) == 0).count();
         assert!(live * 2 > voters.len(), "{voters:?} with {up:b} up");
     }

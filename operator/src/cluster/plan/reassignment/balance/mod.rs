@@ -34,6 +34,7 @@ pub fn is_active(situation: &Situation<'_>, is_scaling: bool) -> bool {
         let load = situation.load.as_ref()?.partitions.get(topic)?.get(&index)?;
         Some(load.rate_in.saturating_mul(headed_for(partition) as u64) >= given.throttle)
     };
+
     given.record.balancing
         && given.balance.as_ref().is_some_and(|it| it.mode == BalanceMode::Auto)
         && !(is_scaling || situation.is_draining || situation.busy.is_some())
@@ -48,6 +49,7 @@ pub fn plan(
     is_scaling: bool,
 ) -> BalancePlan {
     let Some(settings) = &situation.given.balance else { return BalancePlan::default() };
+
     let was_active = is_active(situation, is_scaling);
     let is_running = was_active && (is_electing || !under_way.going.is_empty());
     let mut plan = BalancePlan { is_active: is_running, ..BalancePlan::default() };
@@ -57,6 +59,7 @@ pub fn plan(
         report::measuring(&mut status, settings);
         return BalancePlan { status: Some(status), ..plan };
     };
+
     let search = || BalanceSearch::new(model.clone(), settings.tolerance(), situation.given.throttle);
     let mut proposal = search();
     let goals = Vec::from_iter(
@@ -67,6 +70,7 @@ pub fn plan(
         // Moved replicas allow further leader changes.
         steps.extend(proposal.run(Goal::Traffic));
     }
+
     let going = if was_active { under_way.going.as_slice() } else { &[] };
     report::describe(&mut status, (&model, &proposal.model), &steps, going);
     let obstacle = obstacle(situation, under_way, is_scaling || is_electing);
@@ -74,6 +78,7 @@ pub fn plan(
         plan.begin = batch(search(), &goals, settings, &mut status);
         plan.is_active = !plan.begin.is_empty();
     }
+
     let (state, message) = match settings.mode {
         _ if plan.is_active => ("Moving", report::remaining(&status)),
         _ if steps.is_empty() => report::settled(&proposal, settings, situation.given.throttle),
@@ -104,6 +109,7 @@ fn obstacle(situation: &Situation<'_>, under_way: &UnderWay, is_scaling: bool) -
             Some(format!("partition {} is under-replicated", name(&topic.name, *index)))
         })
     };
+
     situation.waits().or_else(draining).or_else(scaling).or_else(unreachable).or_else(foreign).or_else(behind)
 }
 
@@ -117,9 +123,11 @@ fn batch(
     let budget = settings.max_moved_per_day.saturating_sub(status.moved_bytes.unsigned_abs());
     search.batch =
         Some(BatchLimits { room: Room::beside(0, std::iter::empty()), budget, taken: BTreeSet::new() });
+
     let before = search.model.clone();
     let steps = goals.iter().map(|it| search.run(*it)).find(|it| !it.is_empty()).unwrap_or_default();
     report::charge(status, &before, &steps);
+
     let as_move = |step: &BalanceStep| {
         let old = before.partitions.get(step.partition)?;
         let new = search.model.partitions.get(step.partition)?;

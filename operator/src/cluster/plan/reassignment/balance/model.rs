@@ -114,6 +114,7 @@ impl LoadModel {
             brokers: situation.takers().into_iter().map(broker).collect::<Option<_>>()?,
             racks: situation.image.cluster.brokers.iter().map(|(id, it)| (*id, it.rack.clone())).collect(),
         };
+
         for topic in situation.image.topics.iter() {
             let loads = load.partitions.get(&*topic.name);
             let is_fixed = settings.excludes(&topic.name);
@@ -128,6 +129,7 @@ impl LoadModel {
                 model.count(model.partitions.len() - 1, true);
             }
         }
+
         model.brokers.values_mut().for_each(BrokerModel::limit_headroom);
         Some(model)
     }
@@ -135,6 +137,7 @@ impl LoadModel {
     fn count(&mut self, number: usize, is_added: bool) {
         let Some(partition) = self.partitions.get(number) else { return };
         let change = if is_added { u64::saturating_add } else { u64::saturating_sub };
+
         for (place, id) in partition.replicas.iter().enumerate() {
             let Some(broker) = self.brokers.get_mut(id) else { continue };
             broker.disk = change(broker.disk, partition.load.size);

@@ -27,6 +27,7 @@ pub fn with_budget(situation: &Situation<'_>) -> BalanceStatus {
             .partition(&copy.topic, copy.partition)
             .is_some_and(|it| it.replicas.contains(&copy.broker))
     };
+
     let failed = spent.iter().flat_map(|it| &it.requested).filter(|it| !has_started(it));
     let moved_bytes =
         failed.fold(spent.map_or(0, |it| it.moved_bytes), |sum, it| sum.saturating_sub(it.bytes)).max(0);
@@ -53,6 +54,7 @@ pub fn charge(status: &mut BalanceStatus, model: &LoadModel, steps: &[BalanceSte
             bytes: signed(it.load.size),
         })
     });
+
     status.requested = requested.collect();
     status.moved_bytes = status.moved_bytes.saturating_add(copied_bytes(model, steps));
 }
@@ -79,11 +81,13 @@ pub fn describe(
     let going_bytes: u128 =
         before.partitions.iter().filter(is_going).map(|it| u128::from(it.load.size)).sum();
     let leader_changes = steps.iter().filter(|it| it.goal == Goal::Traffic).count();
+
     status.traffic_spread_percent = before.spread_percent(Goal::Traffic);
     status.disk_spread_percent = before.spread_percent(Goal::Disk);
     status.leader_changes = signed(leader_changes);
     status.replica_moves = signed(steps.len() - leader_changes + going.len());
     status.remaining_bytes = copied_bytes(before, steps).saturating_add(signed(going_bytes));
+
     let brokers = before.brokers.iter().zip(after.brokers.values()).map(|((id, old), new)| BrokerBalance {
         id: *id,
         traffic: signed(old.traffic),
@@ -130,6 +134,7 @@ pub fn settled(search: &BalanceSearch, settings: &BalanceSettings, throttle: u64
     if !problems.is_empty() {
         return ("Limited", problems.join(". Also, "));
     }
+
     let percent = settings.tolerance_percent;
     ("Balanced", format!("all brokers are within {percent}% of their share, or differ too little to matter"))
 }
@@ -147,6 +152,7 @@ fn specific_cause(
     let counted = held.filter(|it| goal == Goal::Disk || it.replicas.first() == Some(&fullest.id));
     let largest = counted.max_by_key(|it| goal.weight(it.load))?;
     let name = name(&largest.topic, largest.index);
+
     // Adding partitions cannot be undone, so it is advised only where no placement can help.
     if goal.weight(largest.load) as f64 > fullest.share * (1.0 + settings.tolerance()) {
         Some(format!("partition {name} dominates its broker; add partitions"))

@@ -23,22 +23,24 @@ pub async fn judge(
     observed: &Observed,
     writer: &Writer,
 ) -> Result<Result<(), Invalid>, WriteError> {
-    let mut pools: Vec<&str> = Vec::new();
+    let mut checked_pools: Vec<&str> = Vec::new();
     for (node, rendered) in cluster.nodes.iter().zip(&workload.nodes) {
         let Some(newer) = &rendered.newer else { continue };
         let set = &rendered.stateful_set;
         let name = rendered.stateful_set.name_any();
-        let present = observed.stateful_sets.iter().find(|it| it.name_any() == name);
+        let present = observed.stateful_sets.iter().find(|existing| existing.name_any() == name);
         let template = |set: &StatefulSet| set.annotations().get(names::TEMPLATE).cloned();
-        if pools.contains(&node.pool.as_str()) || present.is_some_and(|it| template(it) == template(set)) {
+        if checked_pools.contains(&node.pool.as_str())
+            || present.is_some_and(|existing| template(existing) == template(set))
+        {
             continue;
         }
 
-        pools.push(&node.pool);
-        let tried = writer
+        checked_pools.push(&node.pool);
+        let dry_run = writer
             .try_out::<StatefulSet>(&cluster.namespace, &name, &unknown_fields::whole(set, newer))
             .await;
-        let Err(error) = tried else { continue };
+        let Err(error) = dry_run else { continue };
 
         let field = format!("spec.nodePools[{}].podOverrides", node.pool);
         return match undeclared(&error.to_string()) {

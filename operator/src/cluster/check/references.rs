@@ -32,14 +32,14 @@ async fn missing(
     let mut missing = BTreeSet::new();
     for reference in templates.flat_map(references).collect::<BTreeSet<_>>() {
         let name = reference.name.as_str();
-        let is_there = match reference.kind {
+        let found = match reference.kind {
             Kind::PriorityClass => exists(&Api::<PriorityClass>::all(client.clone()), name).await,
             Kind::ServiceAccount => within::<ServiceAccount>(client, namespace, name).await,
             Kind::Secret => within::<Secret>(client, namespace, name).await,
             Kind::ConfigMap => within::<ConfigMap>(client, namespace, name).await,
             Kind::PersistentVolumeClaim => within::<PersistentVolumeClaim>(client, namespace, name).await,
         };
-        if !is_there? {
+        if !found? {
             missing.insert(reference);
         }
     }
@@ -73,11 +73,11 @@ fn judge(
 ) -> Result<Vec<String>, Invalid> {
     let set_of = |name: &str| observed.stateful_sets.iter().find(|s| s.name_any() == name);
     for (node, rendered) in cluster.nodes.iter().zip(&workload.nodes) {
-        let changes =
+        let is_changing =
             set_of(&node.name).is_none_or(|set| set.annotations().get(names::REQUEST) != Some(&node.request));
         let template = rendered.stateful_set.spec.as_ref().map(|s| &s.template);
-        let lacks = template.map(references).unwrap_or_default();
-        if let Some(first) = lacks.intersection(missing).next().filter(|_| changes) {
+        let required = template.map(references).unwrap_or_default();
+        if let Some(first) = required.intersection(missing).next().filter(|_| is_changing) {
             return Err(Invalid::Missing { pool: node.pool.clone(), reference: first.clone() });
         }
     }
@@ -116,7 +116,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_is_missing_stops_a_change_and_not_what_runs() {
+    fn a_missing_reference_blocks_changes_but_only_warns_for_running_nodes() {
         let with = |account: &str| {
             let cluster = cluster(|s| s["pods"] = json!({"serviceAccountName": account}));
             validated(&cluster, &Observed::default()).unwrap()

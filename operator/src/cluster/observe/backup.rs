@@ -39,7 +39,8 @@ pub async fn mismatched_ca(cluster: &KafkaCluster, client: &Client) -> Result<Op
     let key = ClusterKey::of(cluster);
     let api = Api::<Secret>::namespaced(client.clone(), &key.namespace);
     for name in export::ca_secrets(&key.name) {
-        let expected = exported.split(',').find_map(|it| it.strip_prefix(name.as_str())?.strip_prefix('='));
+        let expected =
+            exported.split(',').find_map(|entry| entry.strip_prefix(name.as_str())?.strip_prefix('='));
         // A cluster that is restored under another name gets CAs of its own.
         let Some(expected) = expected else { continue };
         if !api.get_opt(&name).await?.is_some_and(|secret| has_ca(&secret, expected)) {
@@ -51,7 +52,7 @@ pub async fn mismatched_ca(cluster: &KafkaCluster, client: &Client) -> Result<Op
 
 fn has_ca(secret: &Secret, expected: &str) -> bool {
     let bundles = CA_LINEAGE_KEYS.into_iter().filter_map(|key| certificates::text(secret, key));
-    bundles.flat_map(export::certificate_bodies).any(|it| fingerprint(it.as_bytes()) == expected)
+    bundles.flat_map(export::certificate_bodies).any(|body| fingerprint(body.as_bytes()) == expected)
 }
 
 async fn secret_versions(key: &ClusterKey, client: &Client) -> Result<ExportedVersions, kube::Error> {
@@ -60,7 +61,7 @@ async fn secret_versions(key: &ClusterKey, client: &Client) -> Result<ExportedVe
     let of_users = ListParams::default().labels(&format!("ottla.dev/user-of={}", key.name));
 
     let mut secrets = api.list_metadata(&of_cluster).await?.items;
-    secrets.retain(|it| export::is_ca_or_truststore(&key.name, &it.name_any()));
+    secrets.retain(|secret| export::is_ca_or_truststore(&key.name, &secret.name_any()));
     secrets.extend(api.list_metadata(&of_users).await?.items);
 
     let mut versions = ExportedVersions::default();
@@ -103,7 +104,11 @@ async fn list_tenants(key: &ClusterKey, client: &Client) -> Result<Vec<KafkaTena
         Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Vec::new(),
         listed => listed?.items,
     };
-    Ok(all.into_iter().filter_map(|it| it.0.ok()).filter(|it| it.spec.cluster == key.name).collect())
+    Ok(all
+        .into_iter()
+        .filter_map(|guard| guard.0.ok())
+        .filter(|tenant| tenant.spec.cluster == key.name)
+        .collect())
 }
 
 #[cfg(test)]

@@ -22,11 +22,11 @@ pub fn nodes(observed: &Observed) -> BTreeMap<i32, DeployedNode> {
 }
 
 fn node(metadata: &ObjectMeta, spec: &PodSpec) -> DeployedNode {
-    let container = spec.containers.iter().find(|it| it.name == names::BROKER_CONTAINER);
-    let has = |label: &str| metadata.labels.as_ref().is_some_and(|it| it.contains_key(label));
+    let container = spec.containers.iter().find(|container| container.name == names::BROKER_CONTAINER);
+    let has = |label: &str| metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label));
     let roles = [(names::BROKER, Role::Broker), (names::CONTROLLER, Role::Controller)];
     DeployedNode {
-        image: container.and_then(|it| it.image.clone()),
+        image: container.and_then(|container| container.image.clone()),
         roles: roles.into_iter().filter(|(label, _)| has(label)).map(|(_, role)| role).collect(),
     }
 }

@@ -84,14 +84,14 @@ impl DrillReader {
                 return Ok(Some(format!("Job {} has not started: {cause}", job.name_any())));
             }
         }
-        if cluster.spec.backup.as_ref().is_none_or(|it| it.drill.is_none()) {
+        if cluster.spec.backup.as_ref().is_none_or(|backup| backup.drill.is_none()) {
             return Ok(None);
         }
 
         // A rejected Job leaves only an event, which Kubernetes repeats with its retries.
         let name = names::drill(&cluster.name_any());
         let fields = format!("regarding.kind=CronJob,regarding.name={name}");
-        let since = cluster.creation_timestamp().map(|it| it.0);
+        let since = cluster.creation_timestamp().map(|time| time.0);
         let cause = last_failure(&self.events, &fields, since).await?;
         Ok(cause.map(|cause| format!("CronJob {name} cannot start a drill: {cause}")))
     }
@@ -106,7 +106,7 @@ impl DrillReader {
         let Some(pod) = pod.filter(is_pending) else {
             // A quota or a policy may have rejected the pod.
             let refusal = self.failure_event(job.uid()).await?;
-            let is_suspended = job.spec.as_ref().is_some_and(|it| it.suspend == Some(true));
+            let is_suspended = job.spec.as_ref().is_some_and(|spec| spec.suspend == Some(true));
             return Ok(refusal.or_else(|| is_suspended.then(|| "it is suspended".to_owned())));
         };
         if !is_overdue(&pod, self.now) {
@@ -120,7 +120,7 @@ impl DrillReader {
 
     async fn newest_pod(&self, job: &str) -> Result<Option<Pod>, kube::Error> {
         let selector = ListParams::default().labels(&format!("job-name={job}"));
-        Ok(self.pods.list(&selector).await?.items.into_iter().max_by_key(|it| it.creation_timestamp()))
+        Ok(self.pods.list(&selector).await?.items.into_iter().max_by_key(|pod| pod.creation_timestamp()))
     }
 
     async fn failure_event(&self, uid: Option<String>) -> Result<Option<String>, kube::Error> {
@@ -137,30 +137,37 @@ fn last_ended(jobs: &[Job], now: Timestamp) -> Option<(String, (Timestamp, &JobC
 
 fn end_of(job: &Job) -> Option<(Timestamp, &JobCondition)> {
     let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
-    let end = conditions.find(|it| matches!(&*it.type_, "Complete" | "Failed") && it.status == "True")?;
+    let end = conditions
+        .find(|condition| matches!(&*condition.type_, "Complete" | "Failed") && condition.status == "True")?;
     Some((end.last_transition_time.as_ref()?.0, end))
 }
 
 fn last_error(pod: &Pod) -> Option<&str> {
     let mut containers = pod.status.as_ref()?.container_statuses.iter().flatten();
-    let end = containers.find(|it| it.name == names::DRILL_CONTAINER)?.state.as_ref()?.terminated.as_ref()?;
+    let end = containers
+        .find(|container| container.name == names::DRILL_CONTAINER)?
+        .state
+        .as_ref()?
+        .terminated
+        .as_ref()?;
     // Such as OOMKilled, after which the log has only progress.
-    let reason = end.reason.as_deref().filter(|it| *it != "Error");
+    let reason = end.reason.as_deref().filter(|reason| *reason != "Error");
     reason.or_else(|| end.message.as_ref()?.trim().lines().last())
 }
 
 fn is_overdue(object: &impl ResourceExt, now: Timestamp) -> bool {
-    object.creation_timestamp().is_some_and(|it| now.duration_since(it.0).abs() >= START_TIMEOUT)
+    object.creation_timestamp().is_some_and(|created| now.duration_since(created.0).abs() >= START_TIMEOUT)
 }
 
 fn is_pending(pod: &Pod) -> bool {
-    pod.status.as_ref().and_then(|it| it.phase.as_deref()).is_none_or(|it| it == "Pending")
+    pod.status.as_ref().and_then(|status| status.phase.as_deref()).is_none_or(|phase| phase == "Pending")
 }
 
 fn pending_cause(pod: &Pod) -> Option<&str> {
     let status = pod.status.as_ref()?;
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
-    let waiting = containers.find_map(|it| it.state.as_ref()?.waiting.as_ref()?.message.as_deref());
+    let waiting =
+        containers.find_map(|container| container.state.as_ref()?.waiting.as_ref()?.message.as_deref());
     waiting.or_else(|| pod::condition(pod, "PodScheduled")?.message.as_deref())
 }
 
@@ -191,7 +198,7 @@ mod tests {
         });
 
         let cluster =
-            fixtures::cluster(|it| it["backup"] = json!({"store": "s", "drill": {"schedule": "@daily"}}));
+            fixtures::cluster(|spec| spec["backup"] = json!({"store": "s", "drill": {"schedule": "@daily"}}));
         read(&cluster, "a=b", &Client::new(service, "shop"), NOW.parse().unwrap()).await.unwrap()
     }
 

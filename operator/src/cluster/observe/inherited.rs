@@ -23,9 +23,9 @@ impl InheritedServices {
     /// Takes them out of the cluster's objects.
     pub(super) fn extract(cluster: &str, services: &mut Vec<Service>, maps: &mut Vec<ConfigMap>) -> Self {
         let name = Self::record_name(cluster);
-        let record = maps.iter().position(|it| it.name_any() == name).map(|index| maps.remove(index));
+        let record = maps.iter().position(|map| map.name_any() == name).map(|index| maps.remove(index));
 
-        let is_inherited = |it: &Service| it.annotations().contains_key(names::ADOPTED_BY);
+        let is_inherited = |service: &Service| service.annotations().contains_key(names::ADOPTED_BY);
         let (inherited, own) = std::mem::take(services).into_iter().partition(is_inherited);
         *services = own;
         Self { services: inherited, record }

@@ -87,16 +87,22 @@ impl LastServed {
 /// Removes the format init container and its annotation. Ephemeral pods keep them, because they always start
 /// with an empty volume.
 pub fn unformatted(template: &mut PodTemplateSpec) {
-    if template.metadata.iter().flat_map(|it| &it.labels).any(|it| it.contains_key(names::EPHEMERAL)) {
+    if template
+        .metadata
+        .iter()
+        .flat_map(|metadata| &metadata.labels)
+        .any(|labels| labels.contains_key(names::EPHEMERAL))
+    {
         return;
     }
 
-    if let Some(annotations) = template.metadata.as_mut().and_then(|it| it.annotations.as_mut()) {
+    if let Some(annotations) = template.metadata.as_mut().and_then(|metadata| metadata.annotations.as_mut()) {
         annotations.remove(names::FORMATS);
     }
     if let Some(spec) = &mut template.spec {
         let inits = spec.init_containers.take().unwrap_or_default();
-        let others: Vec<_> = inits.into_iter().filter(|it| it.name != names::FORMAT_CONTAINER).collect();
+        let others: Vec<_> =
+            inits.into_iter().filter(|container| container.name != names::FORMAT_CONTAINER).collect();
         spec.init_containers = Some(others).filter(|it| !it.is_empty());
     }
 }
@@ -125,11 +131,14 @@ pub fn newest<'a>(
     set: Option<&'a StatefulSet>,
     map: Option<&'a ConfigMap>,
 ) -> Option<&'a BTreeMap<String, String>> {
-    let has = set.and_then(|set| set.annotations().get(names::TEMPLATE));
+    let current_template = set.and_then(|set| set.annotations().get(names::TEMPLATE));
     let all = [set.map(ResourceExt::annotations), map.map(ResourceExt::annotations)];
-    let mut all = all.into_iter().flatten().filter(|it| it.contains_key(names::FORMER));
+    let mut all = all.into_iter().flatten().filter(|annotations| annotations.contains_key(names::FORMER));
     let first = all.next()?;
-    all.find(|it| first.get(names::SERVED) != has && it.get(names::SERVED) == has).or(Some(first))
+    all.find(|annotations| {
+        first.get(names::SERVED) != current_template && annotations.get(names::SERVED) == current_template
+    })
+    .or(Some(first))
 }
 
 /// The object with this name.
@@ -139,22 +148,22 @@ pub fn named<'a, K: Resource>(objects: &'a [K], name: &str) -> Option<&'a K> {
 
 /// Rebuilds the StatefulSets that were deleted while their nodes' ConfigMaps still exist.
 pub fn lost_sets(owner: &str, maps: &[ConfigMap], sets: &[StatefulSet]) -> Vec<StatefulSet> {
-    let own = maps.iter().filter(|map| map.owner_references().iter().any(|it| it.uid == owner));
+    let own = maps.iter().filter(|map| map.owner_references().iter().any(|reference| reference.uid == owner));
     let lost = own.filter(|map| named(sets, &map.name_any()).is_none());
     lost.filter_map(|map| Some(LastServed::noted(map.annotations())?.stateful_set(&map.metadata))).collect()
 }
 
 /// Rebuilds the ConfigMaps that were deleted while their nodes' StatefulSets still exist.
 pub fn lost_maps(owner: &str, sets: &[StatefulSet], maps: &[ConfigMap]) -> Vec<ConfigMap> {
-    let own = sets.iter().filter(|set| set.owner_references().iter().any(|it| it.uid == owner));
+    let own = sets.iter().filter(|set| set.owner_references().iter().any(|reference| reference.uid == owner));
     let lost = own.filter(|set| named(maps, &set.name_any()).is_none());
     lost.filter_map(|set| {
         // If the node was never ready with its current template, the snapshot's configuration belongs to
         // another template, and the node would not start with it.
         let annotations = set.annotations();
         let is_current = annotations.get(names::SERVED) == annotations.get(names::TEMPLATE);
-        let former = LastServed::noted(annotations).filter(|_| is_current)?;
-        Some(former.config_map(&set.metadata))
+        let snapshot = LastServed::noted(annotations).filter(|_| is_current)?;
+        Some(snapshot.config_map(&set.metadata))
     })
     .collect()
 }

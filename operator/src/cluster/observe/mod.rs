@@ -160,8 +160,8 @@ fn is_claim_of(cluster: &KafkaCluster, claim: &PersistentVolumeClaim) -> bool {
     let name = names::standard_name(claim);
     let Some((volume, pool, id)) = names::claimed(&cluster.name_any(), &name) else { return false };
     cluster.spec.adoption.as_ref().is_none_or(|adoption| {
-        let adopted = adoption.node(&pool, id.0).and_then(|it| it.volume(volume));
-        *adopted.map_or(&name, |it| &it.claim) == claim.name_any()
+        let adopted = adoption.node(&pool, id.0).and_then(|node| node.volume(volume));
+        *adopted.map_or(&name, |volume| &volume.claim) == claim.name_any()
     })
 }
 
@@ -178,9 +178,9 @@ where
 ///
 /// # Errors
 /// Any other error.
-pub fn permitted<T>(answer: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
-    match answer {
-        Ok(answer) => Ok(Some(answer)),
+pub fn permitted<T>(response: Result<T, kube::Error>) -> Result<Option<T>, kube::Error> {
+    match response {
+        Ok(response) => Ok(Some(response)),
         Err(kube::Error::Api(status)) if status.code == 403 => {
             tracing::debug!(
                 message = status.message,

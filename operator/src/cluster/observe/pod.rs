@@ -11,7 +11,7 @@ use ottla_api::names;
 /// The status of the broker container, or `None` until the kubelet has picked up the pod.
 pub fn container(pod: &Pod) -> Option<&ContainerStatus> {
     let statuses = pod.status.as_ref()?.container_statuses.as_ref()?;
-    statuses.iter().find(|it| it.name == names::BROKER_CONTAINER)
+    statuses.iter().find(|status| status.name == names::BROKER_CONTAINER)
 }
 
 /// A container that is failing to start, and the reason, such as `CrashLoopBackOff`.
@@ -32,9 +32,10 @@ pub fn failing(pod: &Pod) -> Option<(&ContainerStatus, &str)> {
     let mut containers = init.chain(status.container_statuses.iter().flatten());
     containers.find_map(|container| {
         let state = container.state.as_ref()?;
-        let waits = state.waiting.as_ref().and_then(|it| it.reason.as_deref());
-        let failed = state.terminated.as_ref().filter(|it| it.exit_code != 0).map(|_| "Failed");
-        Some((container, waits.filter(|reason| HOPELESS.contains(reason)).or(failed)?))
+        let waiting_reason = state.waiting.as_ref().and_then(|waiting| waiting.reason.as_deref());
+        let failed =
+            state.terminated.as_ref().filter(|terminated| terminated.exit_code != 0).map(|_| "Failed");
+        Some((container, waiting_reason.filter(|reason| HOPELESS.contains(reason)).or(failed)?))
     })
 }
 
@@ -47,10 +48,11 @@ pub fn runs(pod: &Pod) -> bool {
 /// load balancer that does not route to it yet.
 pub fn closed_gate(pod: &Pod) -> Option<&str> {
     let conditions = pod.status.as_ref()?.conditions.as_ref()?;
-    let holds = |kind: &str| conditions.iter().any(|it| it.type_ == kind && it.status == "True");
+    let is_true =
+        |kind: &str| conditions.iter().any(|condition| condition.type_ == kind && condition.status == "True");
     let gates = pod.spec.as_ref()?.readiness_gates.as_ref()?;
-    let closed = gates.iter().map(|gate| gate.condition_type.as_str()).find(|gate| !holds(gate));
-    closed.filter(|_| holds("ContainersReady"))
+    let pending = gates.iter().map(|gate| gate.condition_type.as_str()).find(|gate| !is_true(gate));
+    pending.filter(|_| is_true("ContainersReady"))
 }
 
 /// When the running broker container was started.
@@ -70,14 +72,14 @@ pub fn is_ready(pod: &Pod) -> bool {
 /// Whether the process is running or may be about to. The kubelet restarts a terminated container
 /// immediately, and backs off only after that.
 pub fn is_running(pod: &Pod) -> bool {
-    let state = container(pod).and_then(|it| it.state.as_ref());
-    state.is_some_and(|it| it.running.is_some() || it.terminated.is_some()) || is_ready(pod)
+    let state = container(pod).and_then(|status| status.state.as_ref());
+    state.is_some_and(|state| state.running.is_some() || state.terminated.is_some()) || is_ready(pod)
 }
 
 /// The pod's `Ready` condition, if it is true and the pod is not terminating.
 pub fn readiness(pod: &Pod) -> Option<&PodCondition> {
-    let is_there = pod.metadata.deletion_timestamp.is_none();
-    condition(pod, "Ready").filter(|it| is_there && it.status == "True")
+    let is_live = pod.metadata.deletion_timestamp.is_none();
+    condition(pod, "Ready").filter(|ready| is_live && ready.status == "True")
 }
 
 /// Whether the pod's data is in an `emptyDir`.
@@ -89,8 +91,8 @@ pub fn is_ephemeral(pod: &Pod) -> bool {
 pub fn is_gated(pod: &Pod) -> bool {
     pod.spec
         .iter()
-        .flat_map(|it| it.scheduling_gates.iter().flatten())
-        .any(|it| it.name == names::FORMAT_GATE)
+        .flat_map(|spec| spec.scheduling_gates.iter().flatten())
+        .any(|gate| gate.name == names::FORMAT_GATE)
 }
 
 /// Whether the pod has, or is about to get, an `emptyDir` with data.
@@ -100,8 +102,8 @@ pub fn may_hold_data(pod: &Pod) -> bool {
 
 /// One of the pod's conditions. The scheduling gate of an ephemeral pod is not a scheduling failure.
 pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    let found = pod.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == kind);
-    found.filter(|it| !(is_ephemeral(pod) && it.reason.as_deref() == Some("SchedulingGated")))
+    let found = pod.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == kind);
+    found.filter(|condition| !(is_ephemeral(pod) && condition.reason.as_deref() == Some("SchedulingGated")))
 }
 
 /// Whether the pod has been deleted but still exists.
@@ -111,9 +113,9 @@ pub fn is_leaving(pod: &Pod) -> bool {
 
 /// Whether any broker is ready and selected by its Services.
 pub fn is_served(pods: &[Pod]) -> bool {
-    let is_reached =
+    let is_in_service =
         |pod: &Pod| [names::BROKER, names::REACHED].iter().all(|key| pod.labels().contains_key(*key));
-    pods.iter().any(|pod| is_reached(pod) && is_ready(pod))
+    pods.iter().any(|pod| is_in_service(pod) && is_ready(pod))
 }
 
 /// Whether the pod template of `set` has this role label.

@@ -34,12 +34,12 @@ pub async fn read(
     at: Timestamp,
 ) -> Result<BTreeMap<String, String>, kube::Error> {
     let events = Api::namespaced(client.clone(), namespace);
-    let asked = sets.iter().filter_map(|set| question(set, pods, at));
-    let heard = asked.map(async |it| {
-        let words = last_failure(&events, &it.about, it.since).await;
-        words.map(|words| Some((it.pod, words?)))
+    let queries = sets.iter().filter_map(|set| question(set, pods, at));
+    let failures = queries.map(async |query| {
+        let message = last_failure(&events, &query.about, query.since).await;
+        message.map(|message| Some((query.pod, message?)))
     });
-    Ok(try_join_all(heard).await?.into_iter().flatten().collect())
+    Ok(try_join_all(failures).await?.into_iter().flatten().collect())
 }
 
 /// When the operator last triggered a retry.
@@ -65,9 +65,9 @@ fn question(set: &StatefulSet, pods: &[Pod], at: Timestamp) -> Option<Question> 
     }
 
     if is_missing(&name, pods) {
-        let about = format!("regarding.kind=StatefulSet,regarding.name={}", set.name_any());
-        let is_at_it = tried(set).is_some_and(|tried| at.duration_since(tried) < AGAIN * 3);
-        return Some(Question { pod: name, about, since: (!is_at_it).then(|| at - OLD) });
+        let selector = format!("regarding.kind=StatefulSet,regarding.name={}", set.name_any());
+        let is_retrying = tried(set).is_some_and(|tried| at.duration_since(tried) < AGAIN * 3);
+        return Some(Question { pod: name, about: selector, since: (!is_retrying).then(|| at - OLD) });
     }
 
     let pod = pods.iter().find(|pod| pod.name_any() == name && hangs(pod, at))?;
@@ -84,11 +84,12 @@ fn hangs(pod: &Pod, at: Timestamp) -> bool {
     let Some(status) = &pod.status else { return false };
     let since = status.start_time.as_ref().map(|time| time.0);
     let mut all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
-    let is_waiting = |it: &ContainerStatus| it.state.as_ref().is_none_or(|state| state.waiting.is_some());
+    let is_waiting =
+        |container: &ContainerStatus| container.state.as_ref().is_none_or(|state| state.waiting.is_some());
 
     !pod::is_ready(pod)
         && since.is_some_and(|since| at.duration_since(since) >= SOON)
-        && all.all(|it| it.restart_count == 0 && is_waiting(it))
+        && all.all(|container| container.restart_count == 0 && is_waiting(container))
 }
 
 /// The message of the newest event that matches `fields`, if it is a failure and not older than `since`.
@@ -123,28 +124,28 @@ mod tests {
     use serde_json::json;
 
     fn asked(change: impl FnOnce(&mut Observed)) -> Option<String> {
-        let mut there = volumes_there(&cluster(|_| {}));
-        change(&mut there);
+        let mut observed = volumes_there(&cluster(|_| {}));
+        change(&mut observed);
         let at = Timestamp::from_second(100).unwrap();
-        question(&there.stateful_sets[0], &there.pods, at).map(|it| it.about)
+        question(&observed.stateful_sets[0], &observed.pods, at).map(|query| query.about)
     }
 
     fn with_status(status: Value) -> Option<String> {
-        asked(|there| {
-            there.pods[0].metadata.uid = Some("u".to_owned());
-            there.pods[0].status = Some(serde_json::from_value(status).unwrap());
+        asked(|observed| {
+            observed.pods[0].metadata.uid = Some("u".to_owned());
+            observed.pods[0].status = Some(serde_json::from_value(status).unwrap());
         })
     }
 
     #[test]
-    fn pods_that_are_missing_or_hang_are_asked_about_and_no_others() {
+    fn queries_events_only_for_missing_or_stuck_pods() {
         assert_eq!(asked(|_| {}), None, "it is ready");
         let of_set = "regarding.kind=StatefulSet,regarding.name=demo-main-0";
-        assert_eq!(asked(|there| there.pods.clear()).as_deref(), Some(of_set));
+        assert_eq!(asked(|observed| observed.pods.clear()).as_deref(), Some(of_set));
 
-        let stopped = |there: &mut Observed| {
-            there.pods.clear();
-            there.stateful_sets[0].spec.as_mut().unwrap().replicas = Some(0);
+        let stopped = |observed: &mut Observed| {
+            observed.pods.clear();
+            observed.stateful_sets[0].spec.as_mut().unwrap().replicas = Some(0);
         };
         assert_eq!(asked(stopped), None);
 
@@ -154,12 +155,12 @@ mod tests {
             with_status(json!({"startTime": began, "containerStatuses": [container(state)]}))
         };
         assert_eq!(since(30, "waiting").as_deref(), Some("regarding.uid=u"));
-        assert_eq!(since(39, "waiting"), None, "it has just got its machine");
-        assert_eq!(since(30, "running"), None, "what it does it says itself");
+        assert_eq!(since(39, "waiting"), None, "it was just scheduled");
+        assert_eq!(since(30, "running"), None, "a running pod is not stuck");
     }
 
     #[test]
-    fn only_a_failure_that_nothing_has_followed_counts() {
+    fn a_failure_counts_only_if_it_is_the_latest_event() {
         let event = |type_: &str, reason: &str, second: u32| -> Event {
             let at = format!("1970-01-01T00:00:{second:02}Z");
             serde_json::from_value(
@@ -167,11 +168,11 @@ mod tests {
             )
             .unwrap()
         };
-        let refused = event("Warning", "FailedCreate", 1);
-        let made = event("Normal", "SuccessfulCreate", 2);
+        let failed = event("Warning", "FailedCreate", 1);
+        let created = event("Normal", "SuccessfulCreate", 2);
 
-        assert!(is_failure(&refused) && !is_failure(&made));
-        assert!(last_seen(&refused) < last_seen(&made));
+        assert!(is_failure(&failed) && !is_failure(&created));
+        assert!(last_seen(&failed) < last_seen(&created));
         assert!(!is_failure(&event("Warning", "Unhealthy", 1)), "it runs");
     }
 }

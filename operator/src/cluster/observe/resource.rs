@@ -44,7 +44,7 @@ pub async fn unparsed(
     generation: Option<i64>,
     client: &Client,
 ) -> Result<Option<Unparsed>, kube::Error> {
-    let object = read(key, client).await?.filter(|it| it.metadata.generation == generation);
+    let object = read(key, client).await?.filter(|object| object.metadata.generation == generation);
     let Some(object) = object else { return Ok(None) };
 
     let field = |path| object.data.pointer(path).unwrap_or(&Value::Null);

@@ -15,34 +15,34 @@ pub fn of_gone_nodes<'a>(
     cluster: &'a ValidatedCluster,
     observed: &'a Observed,
     scale_down: &'a scale_down::Plan,
-    answers: &'a KafkaState,
+    kafka_state: &'a KafkaState,
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
     let has_left = move |claim: &&PersistentVolumeClaim| {
         // Use the name, because the labels may have been edited.
         let Some((_, _, id)) = names::claimed(&cluster.name, &names::standard_name(*claim)) else {
             return false;
         };
-        let is_here = cluster.nodes.iter().any(|node| node.id == id) || scale_down.held.contains_key(&id);
-        !is_here && is_unknown(cluster, answers, id.0)
+        let is_member = cluster.nodes.iter().any(|node| node.id == id) || scale_down.held.contains_key(&id);
+        !is_member && is_unknown(cluster, kafka_state, id.0)
     };
-    let is_to_go = |claim: &&PersistentVolumeClaim| {
+    let is_owned = |claim: &&PersistentVolumeClaim| {
         claim.owner_references().iter().any(|owner| owner.uid == cluster.owner.uid)
     };
 
-    observed.claims.iter().filter(is_to_go).filter(has_left)
+    observed.claims.iter().filter(is_owned).filter(has_left)
 }
 
 /// Whether the node is not a registered broker, hosts no replica and is not a voter. Returns false if any of
 /// this is unknown, so that the PVCs are kept.
-fn is_unknown(cluster: &ValidatedCluster, answers: &KafkaState, id: i32) -> bool {
-    let Some(image) = &answers.image else { return false };
+fn is_unknown(cluster: &ValidatedCluster, kafka_state: &KafkaState, id: i32) -> bool {
+    let Some(image) = &kafka_state.image else { return false };
     let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
     // The quorum of a single-node cluster is not queried, because that node is the only voter.
-    let has_no_vote = match &answers.quorum {
+    let has_no_vote = match &kafka_state.quorum {
         Some(quorum) => quorum.voters.iter().all(|voter| voter.id != id),
         None => cluster.nodes.len() == 1,
     };
-    image.broker(id).is_none() && has_no_vote && !partitions.any(|it| it.replicas.contains(&id))
+    image.broker(id).is_none() && has_no_vote && !partitions.any(|partition| partition.replicas.contains(&id))
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn claims_go_with_their_node_where_the_policy_says_so_and_nothing_is_on_them() {
+    fn deletes_the_pvcs_of_a_removed_node_if_the_policy_allows_and_they_are_unused() {
         for (policy, expected) in [("Delete", vec!["data-0-demo-main-2"]), ("Retain", vec![])] {
             let sized = |replicas: i32| {
                 cluster(|s| {
@@ -69,37 +69,38 @@ mod tests {
             };
             let observed = Observed { claims: crate::fixtures::claims(&sized(3)), ..Observed::default() };
             let two = validated(&sized(2), &observed).unwrap();
-            let gone = |scale_down: &scale_down::Plan, answers: &KafkaState| -> Vec<String> {
-                of_gone_nodes(&two, &observed, scale_down, answers).map(ResourceExt::name_any).collect()
+            let deleted = |scale_down: &scale_down::Plan, kafka_state: &KafkaState| -> Vec<String> {
+                of_gone_nodes(&two, &observed, scale_down, kafka_state).map(ResourceExt::name_any).collect()
             };
 
             let mut answers = KafkaState::default();
             let mut scale_down = scale_down::Plan::default();
-            assert!(gone(&scale_down, &answers).is_empty(), "nothing is known");
+            assert!(deleted(&scale_down, &answers).is_empty(), "nothing is known");
             answers.quorum = Some(Quorum::default());
             answers.image = Some(Arc::new(MetadataImage::default()));
-            assert_eq!(gone(&scale_down, &answers), expected);
+            assert_eq!(deleted(&scale_down, &answers), expected);
 
             scale_down.held.insert(NodeId(2), "leaves".to_owned());
-            assert!(gone(&scale_down, &answers).is_empty());
+            assert!(deleted(&scale_down, &answers).is_empty());
 
             scale_down.held.clear();
             let mut image = MetadataImage::default();
             let record = RegisterBrokerRecord { broker_id: 2, ..RegisterBrokerRecord::default() };
             image.apply(&MetadataRecord::RegisterBroker(record)).unwrap();
             assert!(
-                gone(&scale_down, &KafkaState { image: Some(Arc::new(image)), ..answers.clone() }).is_empty()
+                deleted(&scale_down, &KafkaState { image: Some(Arc::new(image)), ..answers.clone() })
+                    .is_empty()
             );
 
             let directory = ottla_api::ids::Uuid::from_bytes([1; 16]);
             let voters = vec![Replica { id: 2, directory, caught_up_ms: 0, fetched_ms: 0 }];
             answers.quorum = Some(Quorum { voters, ..Quorum::default() });
-            assert!(gone(&scale_down, &answers).is_empty());
+            assert!(deleted(&scale_down, &answers).is_empty());
         }
     }
 
     #[test]
-    fn a_claim_on_its_way_out_is_waited_for_only_where_its_node_is_to_come_back() {
+    fn waits_for_a_terminating_pvc_only_if_its_node_is_added_again() {
         let sized = |replicas: i32| {
             cluster(|s| {
                 s["nodePools"][0]["replicas"] = json!(replicas);
@@ -111,7 +112,7 @@ mod tests {
             Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(jiff::Timestamp::UNIX_EPOCH));
 
         assert!(validated(&sized(2), &observed).is_ok());
-        let refused = validated(&sized(3), &observed).unwrap_err();
-        assert_eq!(refused.to_string(), "PVC data-0-demo-main-2 is being deleted; waiting until it is gone");
+        let error = validated(&sized(3), &observed).unwrap_err();
+        assert_eq!(error.to_string(), "PVC data-0-demo-main-2 is being deleted; waiting until it is gone");
     }
 }

@@ -39,17 +39,18 @@ pub fn waiting<'a>(observed: &'a Observed, workload: &Workload, restart: &restar
     let stays = |pod: &Pod| {
         let id = names::pool_and_id(pod).map(|(_, id)| id);
         // A node that is being removed may still have to hand over partitions.
-        let Some(node) = workload.nodes.iter().find(|it| Some(it.id) == id) else { return true };
+        let Some(node) = workload.nodes.iter().find(|node| Some(node.id) == id) else { return true };
         let set = match restart.write.contains(&node.id) {
             true => Some(&node.stateful_set),
             false => named(&observed.stateful_sets, &node.stateful_set.name_any()),
         };
-        set.is_some_and(|it| it.annotations().get(names::TEMPLATE) == pod.annotations().get(names::TEMPLATE))
-            && !restart.mend.contains_key(&node.id)
-            && restart.restarts.iter().all(|it| it.node != node.id)
+        set.is_some_and(|set| {
+            set.annotations().get(names::TEMPLATE) == pod.annotations().get(names::TEMPLATE)
+        }) && !restart.mend.contains_key(&node.id)
+            && restart.restarts.iter().all(|planned| planned.node != node.id)
     };
 
-    observed.pods.iter().filter(|it| pod::is_gated(it) && !pod::is_leaving(it) && stays(it)).collect()
+    observed.pods.iter().filter(|pod| pod::is_gated(pod) && !pod::is_leaving(pod) && stays(pod)).collect()
 }
 
 /// Plans for the `waiting` ones among all `pods`. `voters` is empty unless there is an active controller.
@@ -58,21 +59,21 @@ pub fn plan(
     pods: &[Pod],
     waiting: &[&Pod],
     voters: &[i32],
-    fresh: impl FnOnce() -> Uuid,
+    new_id: impl FnOnce() -> Uuid,
 ) -> Plan {
-    let started = || pods.iter().filter(|it| pod::may_hold_data(it));
+    let started = || pods.iter().filter(|pod| pod::may_hold_data(pod));
     let starts_empty = started().next().is_none();
     let (cluster_id, initial) = if starts_empty {
         let Some(initial) = initial_voters(cluster, waiting) else { return Plan::default() };
-        (fresh().into(), Some(initial))
+        (new_id().into(), Some(initial))
     } else {
-        let mut staying = started().filter(|it| !pod::is_leaving(it));
-        (cluster.cluster_id, staying.find_map(|it| it.annotations().get(names::INITIAL_VOTERS).cloned()))
+        let mut staying = started().filter(|pod| !pod::is_leaving(pod));
+        (cluster.cluster_id, staying.find_map(|pod| pod.annotations().get(names::INITIAL_VOTERS).cloned()))
     };
 
     let can_join = has_majority(pods, voters);
     let released = waiting.iter().filter_map(|pod| {
-        let initial = initial.as_deref().filter(|it| it.contains(&directory_id(pod).to_string()));
+        let initial = initial.as_deref().filter(|list| list.contains(&directory_id(pod).to_string()));
         (initial.is_some() || can_join).then(|| (pod.name_any(), release(pod, cluster_id, initial)))
     });
     Plan { starts_empty, patches: released.chain(started().filter_map(end_bootstrap)).collect() }
@@ -80,7 +81,7 @@ pub fn plan(
 
 /// Whether a majority of `voters` has pods that are past the gate and not being deleted.
 pub fn has_majority(pods: &[Pod], voters: &[i32]) -> bool {
-    let staying = pods.iter().filter(|it| pod::may_hold_data(it) && !pod::is_leaving(it));
+    let staying = pods.iter().filter(|pod| pod::may_hold_data(pod) && !pod::is_leaving(pod));
     staying.filter_map(names::pool_and_id).filter(|(_, id)| voters.contains(&id.0)).count() > voters.len() / 2
 }
 
@@ -89,7 +90,7 @@ pub fn has_majority(pods: &[Pod], voters: &[i32]) -> bool {
 fn initial_voters(cluster: &ValidatedCluster, waiting: &[&Pod]) -> Option<String> {
     let mut voters = Vec::new();
     for node in cluster.controllers() {
-        let pod = waiting.iter().find(|it| it.name_any() == names::pod(&node.name))?;
+        let pod = waiting.iter().find(|pod| pod.name_any() == names::pod(&node.name))?;
         if pod.labels().contains_key(names::CONTROLLER) {
             voters.push(format!("{}@{}:{}", node.id, cluster.voter_address(node), directory_id(pod)));
         }
@@ -104,9 +105,9 @@ fn directory_id(pod: &Pod) -> Uuid {
 
 /// The resource version keeps a delayed write from changing the decision.
 fn release(pod: &Pod, cluster_id: ClusterId, initial: Option<&str>) -> Value {
-    let gates = pod.spec.iter().flat_map(|it| it.scheduling_gates.iter().flatten());
-    let others: Vec<_> = gates.filter(|it| it.name != names::FORMAT_GATE).collect();
-    let option = initial.map_or_else(|| JOIN.to_owned(), |it| format!("--initial-controllers={it}"));
+    let gates = pod.spec.iter().flat_map(|spec| spec.scheduling_gates.iter().flatten());
+    let others: Vec<_> = gates.filter(|gate| gate.name != names::FORMAT_GATE).collect();
+    let option = initial.map_or_else(|| JOIN.to_owned(), |voters| format!("--initial-controllers={voters}"));
     json!({
         "metadata": {"resourceVersion": pod.resource_version(), "annotations": {
             names::CLUSTER_ID: cluster_id.to_string(),

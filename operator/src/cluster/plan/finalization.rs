@@ -30,25 +30,25 @@ pub const FEATURES: [Feature; 4] = [
         name: TRANSACTION_VERSION,
         reason: "TransactionVersionRaised",
         newest: 2,
-        field: |it| &mut it.transaction_version,
+        field: |status| &mut status.transaction_version,
     },
     Feature {
         name: GROUP_VERSION,
         reason: "GroupVersionRaised",
         newest: 1,
-        field: |it| &mut it.group_version,
+        field: |status| &mut status.group_version,
     },
     Feature {
         name: SHARE_VERSION,
         reason: "ShareVersionRaised",
         newest: 2,
-        field: |it| &mut it.share_version,
+        field: |status| &mut status.share_version,
     },
     Feature {
         name: STREAMS_VERSION,
         reason: "StreamsVersionRaised",
         newest: 1,
-        field: |it| &mut it.streams_version,
+        field: |status| &mut status.streams_version,
     },
 ];
 
@@ -70,9 +70,9 @@ impl Levels {
     }
 
     /// Whether the status has announced all these levels. It may also list features that were upgraded since.
-    fn are_in(self, mut noted: FinalizationStatus) -> bool {
-        noted.metadata_version == self.metadata.to_string()
-            && self.raised().all(|(feature, level)| *(feature.field)(&mut noted) >= Some(level.into()))
+    fn are_in(self, mut status: FinalizationStatus) -> bool {
+        status.metadata_version == self.metadata.to_string()
+            && self.raised().all(|(feature, level)| *(feature.field)(&mut status) >= Some(level.into()))
     }
 }
 
@@ -95,8 +95,8 @@ fn known_to_all(image: &MetadataImage, feature: &str) -> i16 {
     let newest = |features: &[FeatureRange]| {
         features.iter().find(|range| &*range.name == feature).map_or(0, |range| range.max)
     };
-    let brokers = image.cluster.brokers.values().map(|it| newest(&it.features));
-    let controllers = image.cluster.controllers.values().map(|it| newest(&it.features));
+    let brokers = image.cluster.brokers.values().map(|broker| newest(&broker.features));
+    let controllers = image.cluster.controllers.values().map(|controller| newest(&controller.features));
     brokers.chain(controllers).min().unwrap_or(0)
 }
 
@@ -105,10 +105,10 @@ fn known_to_all(image: &MetadataImage, feature: &str) -> i16 {
 pub fn plan(
     levels: Levels,
     rollout: &Rollout,
-    noted: Option<&FinalizationStatus>,
+    previous: Option<&FinalizationStatus>,
     now: Timestamp,
 ) -> (FinalizationStatus, Option<Duration>) {
-    let since = noted.filter(|&it| levels.are_in(it.clone())).map_or(now, |it| it.since.0);
+    let since = previous.filter(|&status| levels.are_in(status.clone())).map_or(now, |status| status.since.0);
     let at = rollout.finalize_after().and_then(|after| since.checked_add(after).ok());
     let wait = at.map(|at| Duration::try_from(at.duration_since(now)).unwrap_or_default());
 
@@ -189,18 +189,18 @@ mod tests {
     }
 
     #[test]
-    fn a_level_is_possible_once_every_node_knows_it() {
-        let level = |image| possible(&image).map(|it| it.metadata.level());
+    fn a_level_is_available_once_every_node_supports_it() {
+        let level = |image| possible(&image).map(|levels| levels.metadata.level());
         assert_eq!(level(image(&[30, 30], &[30], 29)), Some(30));
         assert_eq!(level(image(&[30, 28], &[30], 27)), Some(28));
         assert_eq!(level(image(&[30, 30], &[29], 29)), None);
         assert_eq!(level(image(&[30], &[], 30)), None);
         let latest = MetadataVersion::LATEST.level();
-        assert_eq!(level(image(&[99], &[99], latest)), None, "this operator does not know it");
+        assert_eq!(level(image(&[99], &[99], latest)), None, "this operator does not support it");
     }
 
     #[test]
-    fn each_feature_is_raised_once_every_node_knows_it_though_the_metadata_stays() {
+    fn features_are_upgraded_independently_of_the_metadata_version() {
         for (name, field, newest) in [
             (TRANSACTION_VERSION, "transactionVersion", 2),
             (GROUP_VERSION, "groupVersion", 1),
@@ -213,11 +213,18 @@ mod tests {
 
             let found = levels(&[newest, newest], &[newest], newest - 1).unwrap();
             assert!(!found.is_metadata_newer);
-            assert_eq!(Vec::from_iter(found.raised().map(|(it, level)| (it.name, level))), [(name, newest)]);
+            assert_eq!(
+                Vec::from_iter(found.raised().map(|(feature, level)| (feature.name, level))),
+                [(name, newest)]
+            );
             let status = json!(plan(found, &Rollout::default(), None, Timestamp::UNIX_EPOCH).0);
             assert_eq!(status[field], newest, "{status}");
 
-            assert_eq!(levels(&[9], &[9], 0), Some(found), "this operator knows no more of {name}");
+            assert_eq!(
+                levels(&[9], &[9], 0),
+                Some(found),
+                "this operator supports no higher level of {name}"
+            );
             assert_eq!(levels(&[newest, 0], &[newest], 0), None);
             assert_eq!(levels(&[newest, newest], &[0], 0), None);
             assert_eq!(levels(&[newest], &[newest], newest), None);
@@ -227,10 +234,10 @@ mod tests {
     }
 
     #[test]
-    fn a_release_that_brings_a_feature_gets_its_own_time() {
+    fn a_release_with_a_new_feature_restarts_the_delay() {
         let now: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
         let later = now + jiff::SignedDuration::from_hours(23);
-        let wait = |levels, noted| plan(levels, &Rollout::default(), Some(noted), later).1;
+        let wait = |levels, previous| plan(levels, &Rollout::default(), Some(previous), later).1;
         let before =
             Levels { features: [Some(2), Some(1), None, None], ..of_metadata(MetadataVersion::LATEST) };
         let all = Levels { features: [Some(2), Some(1), Some(2), Some(1)], ..before };
@@ -238,11 +245,11 @@ mod tests {
 
         assert_eq!(wait(all, &without), Some(Duration::from_hours(24)));
         let rest = Levels { is_metadata_newer: false, features: [None, None, None, Some(1)], ..all };
-        assert_eq!(wait(rest, &with), Some(Duration::from_hours(1)), "those before it are raised already");
+        assert_eq!(wait(rest, &with), Some(Duration::from_hours(1)), "the earlier features are finalized");
     }
 
     #[test]
-    fn its_time_counts_from_when_it_was_first_possible() {
+    fn the_delay_starts_when_the_upgrade_first_becomes_possible() {
         let now: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
         let later = |hours| now + jiff::SignedDuration::from_hours(hours);
         let rollout = |after| serde_json::from_value::<Rollout>(json!({ "finalizeAfter": after })).unwrap();

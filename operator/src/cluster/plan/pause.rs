@@ -99,11 +99,11 @@ mod tests {
             json!({"name": format!("p{index}"), "roles": roles, "replicas": replicas, "storage": volumes})
         };
         let pools: Value = pools.iter().enumerate().map(pool).collect();
-        let asked = cluster(|s| {
+        let resource = cluster(|s| {
             s["nodePools"] = pools;
             s["mode"] = json!(mode);
         });
-        let cluster = validated(&asked, &Observed::default()).unwrap();
+        let cluster = validated(&resource, &Observed::default()).unwrap();
 
         let mut observed = Observed::default();
         for node in workload(&cluster, &Observed::default(), &Addresses::default()).nodes {
@@ -141,7 +141,7 @@ mod tests {
             let scaled: BTreeSet<_> = steps.iter().map(|step| names::pod(&step.name)).collect();
             assert!(
                 again.is_empty() || observed.pods.len() == scaled.len(),
-                "nobody goes before those are gone"
+                "the next step waits until these pods have terminated"
             );
 
             observed.pods.retain(|pod| !scaled.contains(&pod.name_any()));
@@ -151,40 +151,43 @@ mod tests {
     }
 
     #[test]
-    fn brokers_stop_first_and_controllers_that_are_nothing_else_after_them() {
-        let both: &[&str] = &["broker", "controller"];
-        let apart: [(&[&str], i32); 2] = [(&["controller"], 3), (&["broker"], 2)];
+    fn brokers_stop_before_dedicated_controllers() {
+        let combined: &[&str] = &["broker", "controller"];
+        let dedicated: [(&[&str], i32); 2] = [(&["controller"], 3), (&["broker"], 2)];
         for (pools, expected) in [
-            (&[(both, 1)][..], vec![vec!["demo-p0-0"]]),
-            (&[(both, 3)][..], vec![vec!["demo-p0-0", "demo-p0-1", "demo-p0-2"]]),
+            (&[(combined, 1)][..], vec![vec!["demo-p0-0"]]),
+            (&[(combined, 3)][..], vec![vec!["demo-p0-0", "demo-p0-1", "demo-p0-2"]]),
             (
-                &[(&["controller"][..], 1), (both, 2)][..],
+                &[(&["controller"][..], 1), (combined, 2)][..],
                 vec![vec!["demo-p1-1", "demo-p1-2"], vec!["demo-p0-0"]],
             ),
-            (&apart[..], vec![vec!["demo-p1-3", "demo-p1-4"], vec!["demo-p0-0", "demo-p0-1", "demo-p0-2"]]),
+            (
+                &dedicated[..],
+                vec![vec!["demo-p1-3", "demo-p1-4"], vec!["demo-p0-0", "demo-p0-1", "demo-p0-2"]],
+            ),
         ] {
             assert_eq!(stopped_in_order(pools), expected);
         }
     }
 
     #[test]
-    fn a_pod_whose_machine_does_not_answer_is_not_waited_for() {
+    fn does_not_wait_for_a_pod_on_an_unresponsive_kubernetes_node() {
         let (cluster, mut observed) = world(&[(&["controller"], 1), (&["broker"], 1)], "paused");
         observed.stateful_sets[1].spec.as_mut().unwrap().replicas = Some(0);
         let steps = |observed: &Observed| plan(&cluster, observed, &BTreeSet::new()).len();
-        let until: k8s_openapi::apimachinery::pkg::apis::meta::v1::Time =
+        let deadline: k8s_openapi::apimachinery::pkg::apis::meta::v1::Time =
             serde_json::from_value(json!("2026-03-01T12:00:00Z")).unwrap();
-        observed.pods[1].metadata.deletion_timestamp = Some(until.clone());
+        observed.pods[1].metadata.deletion_timestamp = Some(deadline.clone());
 
-        observed.at = until.0;
+        observed.at = deadline.0;
         assert_eq!(steps(&observed), 0);
 
-        observed.at = until.0 + jiff::SignedDuration::from_secs(1);
+        observed.at = deadline.0 + jiff::SignedDuration::from_secs(1);
         assert_eq!(steps(&observed), 1);
     }
 
     #[test]
-    fn who_was_stopped_starts_again_unless_it_is_written_anyway() {
+    fn resuming_scales_up_the_sets_that_are_not_written_anyway() {
         let (cluster, mut observed) = world(&[(&["broker", "controller"], 3)], "running");
         assert_eq!(plan(&cluster, &observed, &BTreeSet::new()), []);
 

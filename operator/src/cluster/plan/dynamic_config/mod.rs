@@ -85,40 +85,40 @@ pub fn both(left: &LiveStatus, right: &LiveStatus) -> LiveStatus {
 pub fn plan(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeId, Present>) -> Changes {
     let is_ours = |key: &str| record.config.iter().any(|ours| ours == key);
     let mut changes: BTreeMap<ConfigResource, BTreeMap<String, Option<String>>> = BTreeMap::new();
-    let mut differ = |resource, wanted, present, is_ours: &dyn Fn(&str) -> bool| {
+    let mut add_diff = |resource, wanted, present, is_ours: &dyn Fn(&str) -> bool| {
         changes.entry(resource).or_default().extend(configs::changes(wanted, present, is_ours));
     };
 
-    for (id, has) in present {
-        differ(configs::loggers(id.0), &wanted.loggers, &has.loggers, &|_| false);
+    for (id, current) in present {
+        add_diff(configs::loggers(id.0), &wanted.loggers, &current.loggers, &|_| false);
         // A dedicated controller has only log levels.
         if let Some(own) = wanted.own.get(id) {
-            differ(ConfigResource::default_broker(), &wanted.all, &has.all, &is_ours);
-            differ(ConfigResource::broker(id.0), own, &has.own, &is_ours);
+            add_diff(ConfigResource::default_broker(), &wanted.all, &current.all, &is_ours);
+            add_diff(ConfigResource::broker(id.0), own, &current.own, &is_ours);
         }
     }
 
-    changes.retain(|_, of_it| !of_it.is_empty());
-    changes.into_iter().map(|(resource, of_it)| (resource, of_it.into_iter().collect())).collect()
+    changes.retain(|_, entries| !entries.is_empty());
+    changes.into_iter().map(|(resource, entries)| (resource, entries.into_iter().collect())).collect()
 }
 
 /// Resets the log levels that were removed from the spec. A logger without its own level reports its
 /// parent's, so a reset cannot be verified. It is repeated for as long as the logger is in `record`.
 pub fn given_back(wanted: &Wanted, record: &LiveStatus, present: &BTreeMap<NodeId, Present>) -> Changes {
-    let gone = record.loggers.iter().filter(|name| !wanted.loggers.contains_key(*name));
-    let gone = gone.map(|name| (name.clone(), (name == ROOT.0).then(|| ROOT.1.to_owned())));
-    let gone: Vec<_> = gone.collect();
-    let all = present.keys().filter(|_| !gone.is_empty());
-    all.map(|id| (configs::loggers(id.0), gone.clone())).collect()
+    let removed = record.loggers.iter().filter(|name| !wanted.loggers.contains_key(*name));
+    let removed = removed.map(|name| (name.clone(), (name == ROOT.0).then(|| ROOT.1.to_owned())));
+    let removed: Vec<_> = removed.collect();
+    let all = present.keys().filter(|_| !removed.is_empty());
+    all.map(|id| (configs::loggers(id.0), removed.clone())).collect()
 }
 
 /// Describes changes for logs and events.
 pub fn told(resource: &ConfigResource, changes: &[ConfigChange]) -> String {
-    let one = |(key, value): &ConfigChange| match value {
+    let describe = |(key, value): &ConfigChange| match value {
         Some(value) => format!("{key}={value}"),
         None => format!("{key} reset to its default"),
     };
-    format!("{}: {}", configs::words(resource), changes.iter().map(one).collect::<Vec<_>>().join(", "))
+    format!("{}: {}", configs::words(resource), changes.iter().map(describe).collect::<Vec<_>>().join(", "))
 }
 
 #[cfg(test)]

@@ -27,17 +27,17 @@ fn words(changes: &Changes) -> Vec<String> {
 }
 
 #[test]
-fn what_differs_is_set_and_what_was_ours_is_taken_away() {
+fn sets_changed_properties_and_resets_removed_ones() {
     let ours = record(&["log.retention.ms", "log.roll.ms", "num.io.threads"], &[]);
-    for (name, asked, has, expected) in [
+    for (name, desired, current, expected) in [
         (
-            "nothing is there",
+            "nothing is set yet",
             wanted(&[("log.retention.ms", "5")], &[("num.io.threads", "4")]),
             brokers(&[], &[]),
             vec!["all brokers: log.retention.ms=5", "broker 1: num.io.threads=4"],
         ),
         (
-            "all is there, and a key of somebody else's",
+            "up to date, with an unmanaged property",
             wanted(&[("log.retention.ms", "5")], &[("num.io.threads", "4")]),
             brokers(&[("log.retention.ms", "5"), ("log.segment.bytes", "7")], &[("num.io.threads", "4")]),
             vec![],
@@ -49,13 +49,13 @@ fn what_differs_is_set_and_what_was_ours_is_taken_away() {
             vec!["all brokers: log.retention.ms=5"],
         ),
         (
-            "a broker's own was set by hand over that of all",
+            "a manual override hides the cluster-wide default",
             wanted(&[("log.retention.ms", "5")], &[]),
             brokers(&[("log.retention.ms", "5")], &[("log.retention.ms", "6")]),
             vec!["broker 1: log.retention.ms reset to its default"],
         ),
         (
-            "taken out of the spec",
+            "removed from the spec",
             wanted(&[], &[]),
             brokers(&[("log.roll.ms", "5"), ("log.segment.bytes", "7")], &[("num.io.threads", "4")]),
             vec![
@@ -64,29 +64,29 @@ fn what_differs_is_set_and_what_was_ours_is_taken_away() {
             ],
         ),
     ] {
-        assert_eq!(words(&plan(&asked, &ours, &has)), expected, "{name}");
+        assert_eq!(words(&plan(&desired, &ours, &current)), expected, "{name}");
     }
 }
 
 #[test]
-fn levels_are_set_on_each_node_and_given_back() {
-    let mut has = brokers(&[], &[]);
+fn sets_and_resets_log_levels_on_each_node() {
+    let mut current = brokers(&[], &[]);
     let levels = values(&[("root", "INFO"), ("ottla_broker.net", "DEBUG")]);
-    has.get_mut(&NodeId(0)).unwrap().loggers = levels;
-    has.get_mut(&NodeId(1)).unwrap().loggers = values(&[("root", "INFO"), ("ottla_broker.net", "INFO")]);
-    let asked = Wanted { loggers: values(&[("ottla_broker.net", "DEBUG")]), ..Wanted::default() };
+    current.get_mut(&NodeId(0)).unwrap().loggers = levels;
+    current.get_mut(&NodeId(1)).unwrap().loggers = values(&[("root", "INFO"), ("ottla_broker.net", "INFO")]);
+    let desired = Wanted { loggers: values(&[("ottla_broker.net", "DEBUG")]), ..Wanted::default() };
     let ours = record(&[], &["ottla_broker.api", "ottla_broker.net", "root"]);
 
-    assert_eq!(words(&plan(&asked, &ours, &has)), ["loggers of node 1: ottla_broker.net=DEBUG"]);
+    assert_eq!(words(&plan(&desired, &ours, &current)), ["loggers of node 1: ottla_broker.net=DEBUG"]);
 
-    let back = "ottla_broker.api reset to its default, root=INFO";
-    let expected = [format!("loggers of node 0: {back}"), format!("loggers of node 1: {back}")];
-    assert_eq!(words(&given_back(&asked, &ours, &has)), expected);
-    assert!(given_back(&asked, &asked.record(), &has).is_empty());
+    let resets = "ottla_broker.api reset to its default, root=INFO";
+    let expected = [format!("loggers of node 0: {resets}"), format!("loggers of node 1: {resets}")];
+    assert_eq!(words(&given_back(&desired, &ours, &current)), expected);
+    assert!(given_back(&desired, &desired.record(), &current).is_empty());
 }
 
 #[test]
-fn the_metadata_says_what_brokers_have() {
+fn reads_broker_configuration_from_the_metadata() {
     let mut image = MetadataImage::empty("id".into());
     for (name, key, value) in [("", "log.roll.ms", "5"), ("1", "num.io.threads", "4")] {
         let record = ConfigRecord {
@@ -106,8 +106,8 @@ fn the_metadata_says_what_brokers_have() {
 }
 
 #[test]
-fn what_is_remembered_is_there_once() {
-    let asked = wanted(&[("b", "1"), ("a", "1")], &[("b", "2")]);
-    assert_eq!(asked.record(), record(&["a", "b"], &[]));
-    assert_eq!(both(&record(&["b", "c"], &["x"]), &asked.record()), record(&["a", "b", "c"], &["x"]));
+fn records_each_name_once() {
+    let desired = wanted(&[("b", "1"), ("a", "1")], &[("b", "2")]);
+    assert_eq!(desired.record(), record(&["a", "b"], &[]));
+    assert_eq!(both(&record(&["b", "c"], &["x"]), &desired.record()), record(&["a", "b", "c"], &["x"]));
 }

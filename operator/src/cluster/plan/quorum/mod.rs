@@ -123,19 +123,19 @@ impl<'a> View<'a> {
     }
 
     fn remove(&self, voter: &Replica) -> Plan {
-        let is_it = |v: &&Replica| v.id == voter.id && v.directory == voter.directory;
-        let others = self.quorum.voters.iter().filter(|v| !is_it(v));
+        let is_removed = |v: &&Replica| v.id == voter.id && v.directory == voter.directory;
+        let others = self.quorum.voters.iter().filter(|v| !is_removed(v));
         let up = others.filter(|v| self.quorum.has_caught_up(v)).count();
         let step = Step::Remove { id: voter.id, directory: voter.directory };
         let voters = self.quorum.voters.len() - 1;
         self.if_majority(step, up, voters, || format!("controller {} will be removed once", voter.id))
     }
 
-    fn if_majority(&self, step: Step, up: usize, voters: usize, what: impl Fn() -> String) -> Plan {
+    fn if_majority(&self, step: Step, up: usize, voters: usize, message_prefix: impl Fn() -> String) -> Plan {
         if voters > 0 && up > voters / 2 {
             return Plan::Step(step);
         }
-        Plan::Waits(format!("{} a majority of the other controllers has caught up", what()))
+        Plan::Waits(format!("{} a majority of the other controllers has caught up", message_prefix()))
     }
 }
 

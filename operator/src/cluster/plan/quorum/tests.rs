@@ -32,14 +32,14 @@ fn remove(id: i32) -> Plan {
 }
 
 #[test]
-fn nothing_is_done_where_the_voters_are_those_wanted() {
+fn does_nothing_if_the_voters_match() {
     assert_eq!(plan(&wanted(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 99_999)], &[(5, 0)])), Plan::Settled);
     let electing = Quorum { leader: None, ..quorum(&[(0, 0)], &[]) };
     assert_eq!(plan(&wanted(&[0]), &electing), Plan::Settled);
 }
 
 #[test]
-fn one_becomes_three_one_at_a_time() {
+fn scales_from_one_voter_to_three_one_at_a_time() {
     let all = wanted(&[0, 1, 2]);
     assert_eq!(plan(&all, &quorum(&[(0, 0)], &[(1, 100), (2, 100)])), add(1));
     assert_eq!(plan(&all, &quorum(&[(0, 0), (1, 100)], &[(2, 100)])), add(2));
@@ -47,7 +47,7 @@ fn one_becomes_three_one_at_a_time() {
 }
 
 #[test]
-fn who_has_not_caught_up_is_not_added_and_the_next_one_is() {
+fn skips_a_candidate_that_has_not_caught_up() {
     let all = wanted(&[0, 1, 2]);
     assert_eq!(plan(&all, &quorum(&[(0, 0)], &[(1, 60_000), (2, 0)])), add(2));
     let Plan::Waits(why) = plan(&all, &quorum(&[(0, 0)], &[(1, 60_000)])) else { panic!("waits") };
@@ -55,20 +55,20 @@ fn who_has_not_caught_up_is_not_added_and_the_next_one_is() {
 }
 
 #[test]
-fn nobody_is_added_while_that_would_cost_the_majority() {
+fn adds_no_voter_if_that_would_lose_the_majority() {
     // Four voters need three that are up, but only node 0 and the new one are.
     let found = quorum(&[(0, 0), (1, 60_000), (2, 60_000)], &[(3, 0)]);
     assert!(matches!(plan(&wanted(&[0, 1, 2, 3]), &found), Plan::Waits(_)));
 }
 
 #[test]
-fn three_become_one_and_the_leader_goes_last() {
+fn removes_the_leader_last() {
     assert_eq!(plan(&wanted(&[1]), &quorum(&[(0, 0), (1, 0), (2, 0)], &[])), remove(2));
     assert_eq!(plan(&wanted(&[1]), &quorum(&[(0, 0), (1, 0)], &[])), remove(0));
 }
 
 #[test]
-fn a_voter_that_is_gone_is_removed_first() {
+fn removes_an_unavailable_voter_first() {
     assert_eq!(
         plan(&wanted(&[0, 1, 2]), &quorum(&[(0, 0), (1, 0), (2, 0), (3, 60_000), (4, 0)], &[])),
         remove(3)
@@ -76,27 +76,27 @@ fn a_voter_that_is_gone_is_removed_first() {
 }
 
 #[test]
-fn nobody_is_removed_while_too_few_would_be_left() {
+fn removes_no_voter_if_that_would_lose_the_majority() {
     let found = quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]);
     assert!(matches!(plan(&wanted(&[0, 1]), &found), Plan::Waits(_)), "1 of 2 is no majority");
     assert_eq!(plan(&wanted(&[0, 2]), &found), remove(1));
 }
 
 #[test]
-fn others_are_added_before_the_old_ones_go() {
+fn adds_new_voters_before_removing_old_ones() {
     assert_eq!(plan(&wanted(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[(2, 0)])), add(2));
     assert!(matches!(plan(&wanted(&[0, 2]), &quorum(&[(0, 0), (1, 0)], &[])), Plan::Waits(_)));
 }
 
 #[test]
-fn a_node_with_a_new_disk_loses_the_old_vote_first() {
+fn removes_the_old_voter_entry_of_a_node_with_a_new_disk_first() {
     let mut found = quorum(&[(0, 0), (1, 0), (2, 60_000)], &[]);
     found.observers.push(replica(2, 77, 100));
     let all = wanted(&[0, 1, 2]);
     assert_eq!(plan(&all, &found), remove(2));
 
     found.voters[2] = replica(2, 3, 5_000);
-    assert!(matches!(plan(&all, &found), Plan::Waits(_)), "its old disk was heard of a moment ago");
+    assert!(matches!(plan(&all, &found), Plan::Waits(_)), "the old directory fetched recently");
 
     found.voters.pop();
     assert_eq!(plan(&all, &found), Plan::Step(Step::Add { id: 2, directory: Uuid::from_bytes([77; 16]) }));
@@ -110,7 +110,7 @@ fn static_voters_are_left_alone() {
 }
 
 #[test]
-fn a_restart_counts_on_the_others_alone() {
+fn the_majority_for_a_restart_excludes_the_restarting_node() {
     assert_eq!(quorum(&[(0, 0), (1, 0), (2, 0)], &[]).majority_without(0), (2, 2));
     assert_eq!(quorum(&[(0, 0), (1, 60_000), (2, 0)], &[]).majority_without(2), (1, 2));
 }
@@ -118,7 +118,7 @@ fn a_restart_counts_on_the_others_alone() {
 /// For every combination of current, desired and running nodes out of five: the steps reach the desired
 /// voters if enough nodes are up, and no step leaves the voters without a live majority.
 #[test]
-fn every_way_of_being_up_is_safe() {
+fn every_combination_of_running_nodes_is_safe() {
     for from in 0_u32..32 {
         for to in 1_u32..32 {
             for up in 0_u32..32 {

@@ -26,54 +26,50 @@ pub struct BalancePlan {
 /// Whether the reassignments in the operator's record are balancing steps that are still wanted. A copy
 /// keeps the partition's brokers from restarting, so it yields to everything else. `is_scaling` says that
 /// replicas are to move for another reason.
-pub fn is_active(situation: &Situation<'_>, is_scaling: bool) -> bool {
-    let given = &situation.given;
+pub fn is_active(inputs: &Situation<'_>, is_scaling: bool) -> bool {
+    let settings = &inputs.given;
     let is_too_fast = |name: &String| {
         let (topic, index) = parse_name(name)?;
-        let partition = situation.image.partition(topic, index).filter(|it| it.is_reassigning())?;
-        let load = situation.load.as_ref()?.partitions.get(topic)?.get(&index)?;
-        Some(load.rate_in.saturating_mul(headed_for(partition) as u64) >= given.throttle)
+        let partition =
+            inputs.image.partition(topic, index).filter(|partition| partition.is_reassigning())?;
+        let load = inputs.load.as_ref()?.partitions.get(topic)?.get(&index)?;
+        Some(load.rate_in.saturating_mul(headed_for(partition) as u64) >= settings.throttle)
     };
 
-    given.record.balancing
-        && given.balance.as_ref().is_some_and(|it| it.mode == BalanceMode::Auto)
-        && !(is_scaling || situation.is_draining || situation.busy.is_some())
-        && !given.record.partitions.iter().filter_map(is_too_fast).any(|it| it)
+    settings.record.balancing
+        && settings.balance.as_ref().is_some_and(|balance| balance.mode == BalanceMode::Auto)
+        && !(is_scaling || inputs.is_draining || inputs.busy.is_some())
+        && !settings.record.partitions.iter().filter_map(is_too_fast).any(|too_fast| too_fast)
 }
 
 /// Plans the balancing. `is_electing` says that moved partitions still wait for their preferred leaders.
-pub fn plan(
-    situation: &Situation<'_>,
-    under_way: &UnderWay,
-    is_electing: bool,
-    is_scaling: bool,
-) -> BalancePlan {
-    let Some(settings) = &situation.given.balance else { return BalancePlan::default() };
+pub fn plan(inputs: &Situation<'_>, ongoing: &UnderWay, is_electing: bool, is_scaling: bool) -> BalancePlan {
+    let Some(settings) = &inputs.given.balance else { return BalancePlan::default() };
 
-    let was_active = is_active(situation, is_scaling);
-    let is_running = was_active && (is_electing || !under_way.going.is_empty());
+    let was_active = is_active(inputs, is_scaling);
+    let is_running = was_active && (is_electing || !ongoing.going.is_empty());
     let mut plan = BalancePlan { is_active: is_running, ..BalancePlan::default() };
-    let mut status = report::with_budget(situation);
-    let model = situation.load.as_ref().and_then(|load| LoadModel::new(situation, settings, load));
+    let mut status = report::with_budget(inputs);
+    let model = inputs.load.as_ref().and_then(|load| LoadModel::new(inputs, settings, load));
     let Some(model) = model else {
         report::measuring(&mut status, settings);
         return BalancePlan { status: Some(status), ..plan };
     };
 
-    let search = || BalanceSearch::new(model.clone(), settings.tolerance(), situation.given.throttle);
+    let search = || BalanceSearch::new(model.clone(), settings.tolerance(), inputs.given.throttle);
     let mut proposal = search();
     let goals = Vec::from_iter(
-        [Goal::Traffic, Goal::Disk].into_iter().filter(|it| was_active || proposal.is_due(*it)),
+        [Goal::Traffic, Goal::Disk].into_iter().filter(|goal| was_active || proposal.is_due(*goal)),
     );
-    let mut steps: Vec<_> = goals.iter().flat_map(|it| proposal.run(*it)).collect();
-    if steps.iter().any(|it| it.goal == Goal::Disk) {
+    let mut steps: Vec<_> = goals.iter().flat_map(|goal| proposal.run(*goal)).collect();
+    if steps.iter().any(|step| step.goal == Goal::Disk) {
         // Moved replicas allow further leader changes.
         steps.extend(proposal.run(Goal::Traffic));
     }
 
-    let going = if was_active { under_way.going.as_slice() } else { &[] };
-    report::describe(&mut status, (&model, &proposal.model), &steps, going);
-    let obstacle = obstacle(situation, under_way, is_scaling || is_electing);
+    let in_progress = if was_active { ongoing.going.as_slice() } else { &[] };
+    report::describe(&mut status, (&model, &proposal.model), &steps, in_progress);
+    let obstacle = obstacle(inputs, ongoing, is_scaling || is_electing);
     if !is_running && !steps.is_empty() && settings.mode == BalanceMode::Auto && obstacle.is_none() {
         plan.begin = batch(search(), &goals, settings, &mut status);
         plan.is_active = !plan.begin.is_empty();
@@ -81,7 +77,7 @@ pub fn plan(
 
     let (state, message) = match settings.mode {
         _ if plan.is_active => ("Moving", report::remaining(&status)),
-        _ if steps.is_empty() => report::settled(&proposal, settings, situation.given.throttle),
+        _ if steps.is_empty() => report::settled(&proposal, settings, inputs.given.throttle),
         BalanceMode::Propose => ("Proposed", report::remaining(&status)),
         BalanceMode::Auto => ("Waiting", obstacle.unwrap_or_else(|| report::over_budget(&status, settings))),
     };
@@ -89,28 +85,31 @@ pub fn plan(
 }
 
 /// Why no step may start now.
-fn obstacle(situation: &Situation<'_>, under_way: &UnderWay, is_scaling: bool) -> Option<String> {
-    let draining = || situation.is_draining.then(|| "a Kubernetes node is being drained".to_owned());
+fn obstacle(inputs: &Situation<'_>, ongoing: &UnderWay, is_scaling: bool) -> Option<String> {
+    let draining = || inputs.is_draining.then(|| "a Kubernetes node is being drained".to_owned());
     let scaling = || {
-        let is_moving = is_scaling || !under_way.going.is_empty() || !under_way.obsolete.is_empty();
+        let is_moving = is_scaling || !ongoing.going.is_empty() || !ongoing.obsolete.is_empty();
         is_moving.then(|| "scaling or a replication factor change must finish first".to_owned())
     };
     let unreachable = || {
-        let (id, listener) = situation.unreachable.first_key_value()?;
+        let (id, listener) = inputs.unreachable.first_key_value()?;
         Some(format!("clients cannot reach broker {id} on listener {listener}"))
     };
     let foreign = || {
-        let partition = under_way.other.as_ref()?;
+        let partition = ongoing.other.as_ref()?;
         Some(format!("partition {partition} has a reassignment in progress that the operator did not start"))
     };
     let behind = || {
-        situation.image.topics.iter().find_map(|topic| {
-            let (index, _) = topic.partitions.iter().find(|(_, it)| it.isr.len() < it.replicas.len())?;
+        inputs.image.topics.iter().find_map(|topic| {
+            let (index, _) = topic
+                .partitions
+                .iter()
+                .find(|(_, partition)| partition.isr.len() < partition.replicas.len())?;
             Some(format!("partition {} is under-replicated", name(&topic.name, *index)))
         })
     };
 
-    situation.waits().or_else(draining).or_else(scaling).or_else(unreachable).or_else(foreign).or_else(behind)
+    inputs.waits().or_else(draining).or_else(scaling).or_else(unreachable).or_else(foreign).or_else(behind)
 }
 
 /// The steps that start now. Their bytes are charged to the budget in `status`.
@@ -125,7 +124,8 @@ fn batch(
         Some(BatchLimits { room: Room::beside(0, std::iter::empty()), budget, taken: BTreeSet::new() });
 
     let before = search.model.clone();
-    let steps = goals.iter().map(|it| search.run(*it)).find(|it| !it.is_empty()).unwrap_or_default();
+    let steps =
+        goals.iter().map(|goal| search.run(*goal)).find(|steps| !steps.is_empty()).unwrap_or_default();
     report::charge(status, &before, &steps);
 
     let as_move = |step: &BalanceStep| {

@@ -99,23 +99,29 @@ pub struct LoadModel {
 
 impl LoadModel {
     /// `None` if a broker has not been measured.
-    pub fn new(situation: &Situation<'_>, settings: &BalanceSettings, load: &ClusterLoad) -> Option<Self> {
+    pub fn new(inputs: &Situation<'_>, settings: &BalanceSettings, load: &ClusterLoad) -> Option<Self> {
         let broker = |id| {
             Some((
                 id,
                 BrokerModel {
-                    space: *load.space.get(&id).filter(|it| it.capacity > 0)?,
+                    space: *load.space.get(&id).filter(|space| space.capacity > 0)?,
                     ..BrokerModel::default()
                 },
             ))
         };
         let mut model = Self {
             partitions: Vec::new(),
-            brokers: situation.takers().into_iter().map(broker).collect::<Option<_>>()?,
-            racks: situation.image.cluster.brokers.iter().map(|(id, it)| (*id, it.rack.clone())).collect(),
+            brokers: inputs.takers().into_iter().map(broker).collect::<Option<_>>()?,
+            racks: inputs
+                .image
+                .cluster
+                .brokers
+                .iter()
+                .map(|(id, broker)| (*id, broker.rack.clone()))
+                .collect(),
         };
 
-        for topic in situation.image.topics.iter() {
+        for topic in inputs.image.topics.iter() {
             let loads = load.partitions.get(&*topic.name);
             let is_fixed = settings.excludes(&topic.name);
             for (index, partition) in &topic.partitions {
@@ -123,7 +129,7 @@ impl LoadModel {
                     topic: topic.name.clone(),
                     index: *index,
                     replicas: target_replicas(partition),
-                    load: loads.and_then(|it| it.get(index)).copied().unwrap_or_default(),
+                    load: loads.and_then(|loads| loads.get(index)).copied().unwrap_or_default(),
                     is_fixed,
                 });
                 model.count(model.partitions.len() - 1, true);
@@ -144,7 +150,7 @@ impl LoadModel {
             broker.traffic = change(broker.traffic, if place == 0 { partition.load.traffic() } else { 0 });
             match is_added {
                 true => broker.partitions.push(number),
-                false => broker.partitions.retain(|it| *it != number),
+                false => broker.partitions.retain(|other| *other != number),
             }
         }
     }
@@ -162,9 +168,9 @@ impl LoadModel {
 
     /// Each broker's load and what it weighs in the shares: all are equal for traffic.
     fn loads(&self, goal: Goal) -> impl Iterator<Item = (i32, u64, u64)> {
-        self.brokers.iter().map(move |(id, it)| match goal {
-            Goal::Traffic => (*id, it.traffic, 1),
-            Goal::Disk => (*id, it.disk, it.space.capacity.max(1)),
+        self.brokers.iter().map(move |(id, broker)| match goal {
+            Goal::Traffic => (*id, broker.traffic, 1),
+            Goal::Disk => (*id, broker.disk, broker.space.capacity.max(1)),
         })
     }
 

@@ -19,19 +19,20 @@ fn mebibytes(bytes: impl TryInto<i64>) -> String {
 }
 
 /// An empty status with what was moved today.
-pub fn with_budget(situation: &Situation<'_>) -> BalanceStatus {
-    let spent = situation.given.balance_status.as_ref().filter(|it| it.day == situation.today);
+pub fn with_budget(inputs: &Situation<'_>) -> BalanceStatus {
+    let spent = inputs.given.balance_status.as_ref().filter(|status| status.day == inputs.today);
     let has_started = |copy: &&RequestedCopy| {
-        situation
+        inputs
             .image
             .partition(&copy.topic, copy.partition)
-            .is_some_and(|it| it.replicas.contains(&copy.broker))
+            .is_some_and(|partition| partition.replicas.contains(&copy.broker))
     };
 
-    let failed = spent.iter().flat_map(|it| &it.requested).filter(|it| !has_started(it));
-    let moved_bytes =
-        failed.fold(spent.map_or(0, |it| it.moved_bytes), |sum, it| sum.saturating_sub(it.bytes)).max(0);
-    BalanceStatus { day: situation.today.clone(), moved_bytes, ..BalanceStatus::default() }
+    let failed = spent.iter().flat_map(|status| &status.requested).filter(|copy| !has_started(copy));
+    let moved_bytes = failed
+        .fold(spent.map_or(0, |status| status.moved_bytes), |sum, copy| sum.saturating_sub(copy.bytes))
+        .max(0);
+    BalanceStatus { day: inputs.today.clone(), moved_bytes, ..BalanceStatus::default() }
 }
 
 pub fn measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
@@ -45,13 +46,13 @@ pub fn measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
 
 /// Charges the copies of a batch to the budget.
 pub fn charge(status: &mut BalanceStatus, model: &LoadModel, steps: &[BalanceStep]) {
-    let requested = steps.iter().filter(|it| it.goal == Goal::Disk).filter_map(|step| {
-        let it = model.partitions.get(step.partition)?;
+    let requested = steps.iter().filter(|step| step.goal == Goal::Disk).filter_map(|step| {
+        let partition = model.partitions.get(step.partition)?;
         Some(RequestedCopy {
-            topic: it.topic.to_string(),
-            partition: it.index,
+            topic: partition.topic.to_string(),
+            partition: partition.index,
             broker: step.to,
-            bytes: signed(it.load.size),
+            bytes: signed(partition.load.size),
         })
     });
 
@@ -60,33 +61,38 @@ pub fn charge(status: &mut BalanceStatus, model: &LoadModel, steps: &[BalanceSte
 }
 
 fn copied_bytes(model: &LoadModel, steps: &[BalanceStep]) -> i64 {
-    let copies = steps.iter().filter(|it| it.goal == Goal::Disk);
+    let copies = steps.iter().filter(|step| step.goal == Goal::Disk);
     signed(
         copies
-            .filter_map(|it| model.partitions.get(it.partition))
-            .map(|it| u128::from(it.load.size))
+            .filter_map(|step| model.partitions.get(step.partition))
+            .map(|partition| u128::from(partition.load.size))
             .sum::<u128>(),
     )
 }
 
-/// Adds the loads and the proposal. `going` are the moves in progress.
+/// Adds the loads and the proposal. `in_progress` are the moves in progress.
 pub fn describe(
     status: &mut BalanceStatus,
     (before, after): (&LoadModel, &LoadModel),
     steps: &[BalanceStep],
-    going: &[Move],
+    in_progress: &[Move],
 ) {
-    let is_going =
-        |it: &&PartitionModel| going.iter().any(|one| one.partition == it.index && one.topic == it.topic);
-    let going_bytes: u128 =
-        before.partitions.iter().filter(is_going).map(|it| u128::from(it.load.size)).sum();
-    let leader_changes = steps.iter().filter(|it| it.goal == Goal::Traffic).count();
+    let is_in_progress = |partition: &&PartitionModel| {
+        in_progress.iter().any(|one| one.partition == partition.index && one.topic == partition.topic)
+    };
+    let in_progress_bytes: u128 = before
+        .partitions
+        .iter()
+        .filter(is_in_progress)
+        .map(|partition| u128::from(partition.load.size))
+        .sum();
+    let leader_changes = steps.iter().filter(|step| step.goal == Goal::Traffic).count();
 
     status.traffic_spread_percent = before.spread_percent(Goal::Traffic);
     status.disk_spread_percent = before.spread_percent(Goal::Disk);
     status.leader_changes = signed(leader_changes);
-    status.replica_moves = signed(steps.len() - leader_changes + going.len());
-    status.remaining_bytes = copied_bytes(before, steps).saturating_add(signed(going_bytes));
+    status.replica_moves = signed(steps.len() - leader_changes + in_progress.len());
+    status.remaining_bytes = copied_bytes(before, steps).saturating_add(signed(in_progress_bytes));
 
     let brokers = before.brokers.iter().zip(after.brokers.values()).map(|((id, old), new)| BrokerBalance {
         id: *id,
@@ -97,7 +103,7 @@ pub fn describe(
         capacity_bytes: signed(old.space.capacity),
     });
     status.brokers = brokers.collect();
-    status.steps = steps.iter().take(LISTED_STEPS).filter_map(|it| step(before, it)).collect();
+    status.steps = steps.iter().take(LISTED_STEPS).filter_map(|planned| step(before, planned)).collect();
 }
 
 fn step(model: &LoadModel, BalanceStep { goal, partition, from, to }: &BalanceStep) -> Option<String> {
@@ -148,9 +154,11 @@ fn specific_cause(
     let levels = model.levels(goal);
     let fullest = levels.first()?;
     let emptiest = levels.last()?;
-    let held = model.brokers.get(&fullest.id)?.partitions.iter().filter_map(|it| model.partitions.get(*it));
-    let counted = held.filter(|it| goal == Goal::Disk || it.replicas.first() == Some(&fullest.id));
-    let largest = counted.max_by_key(|it| goal.weight(it.load))?;
+    let hosted =
+        model.brokers.get(&fullest.id)?.partitions.iter().filter_map(|number| model.partitions.get(*number));
+    let counted =
+        hosted.filter(|partition| goal == Goal::Disk || partition.replicas.first() == Some(&fullest.id));
+    let largest = counted.max_by_key(|partition| goal.weight(partition.load))?;
     let name = name(&largest.topic, largest.index);
 
     // Adding partitions cannot be undone, so it is advised only where no placement can help.

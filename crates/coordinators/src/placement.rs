@@ -5,11 +5,11 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic that holds the states of transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
-/// The topic that holds what share groups have done with each partition.
+/// The topic that holds the delivery state of share groups.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
-/// The partition of `key` if there are `count`; `None` if there are none. Tools compute it too, so it must
-/// be as in Kafka: from the absolute value of Java's string hash.
+/// The partition of `key` among `count` partitions, or `None` if `count` is 0. External tools compute it too,
+/// so it must match Kafka, which uses the absolute value of Java's string hash.
 pub fn partition_of(key: &str, count: i32) -> Option<i32> {
     let hash = java_hash(key);
     let positive = if hash == i32::MIN { 0 } else { hash.abs() };

@@ -8,13 +8,13 @@ use ottla_wire::{DecodeError, DecodeFault, Decoder, Message};
 /// A record's key, and its value unless it is a tombstone.
 pub type KeyValue = (Bytes, Option<Bytes>);
 
-/// Why a record cannot be read.
+/// An error decoding a record.
 #[derive(Debug, thiserror::Error)]
 pub enum RecordError {
     /// The record has no key. No coordinator writes such a record.
     #[error("the record has no key")]
     NoKey,
-    /// Key or value do not match their schema.
+    /// The key or value does not match its schema.
     #[error(transparent)]
     Decode(#[from] DecodeError),
     /// Too short to have a type or a version.
@@ -22,12 +22,12 @@ pub enum RecordError {
     Prefix(#[from] DecodeFault),
 }
 
-/// Reads a key after its type.
+/// Decodes a key whose type prefix has been removed.
 pub(crate) fn decode_key<M: Message>(body: Bytes) -> Result<M, RecordError> {
     Ok(M::decode(&mut Decoder::new(body), *M::VERSIONS.start())?)
 }
 
-/// Reads a value with its version.
+/// Decodes a version-prefixed value.
 pub(crate) fn decode_value<M: Message>(value: Bytes) -> Result<M, RecordError> {
     let (version, body) = split_prefix(value)?;
     Ok(M::decode(&mut Decoder::new(body), version)?)

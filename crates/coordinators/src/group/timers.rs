@@ -1,4 +1,4 @@
-//! Deadlines by key, in their order. State machines keep these instead of a clock.
+//! A queue of deadlines by key. State machines use it instead of real timers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,14 +18,14 @@ impl<K: Ord + Clone> Timers<K> {
         self.by_deadline.insert((deadline, key));
     }
 
-    /// Forgets the deadline of `key`, if it has one.
+    /// Cancels the deadline of `key`, if it has one.
     pub fn cancel(&mut self, key: &K) {
         if let Some(old) = self.by_key.remove(key) {
             self.by_deadline.remove(&(old, key.clone()));
         }
     }
 
-    /// Gives `key` this deadline, or none.
+    /// Sets or cancels the deadline of `key`.
     pub fn set(&mut self, key: &K, deadline: Option<i64>) {
         match deadline {
             Some(deadline) if self.by_key.get(key) == Some(&deadline) => {}
@@ -44,11 +44,12 @@ impl<K: Ord + Clone> Timers<K> {
         self.by_deadline.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Takes the key with the earliest deadline, if that is not after `now`.
+    /// Removes and returns the key with the earliest deadline, if it is due.
     pub fn pop_due(&mut self, now: i64) -> Option<K> {
         if self.next()? > now {
             return None;
         }
+
         let (_, key) = self.by_deadline.pop_first()?;
         self.by_key.remove(&key);
         Some(key)
@@ -73,6 +74,7 @@ mod tests {
         timers.schedule("a", 20);
         timers.schedule("c", 7);
         timers.cancel(&"c");
+
         assert_eq!(timers.pop_due(4), None);
         assert_eq!(timers.pop_due(15), Some("b"));
         assert_eq!(timers.pop_due(15), None);

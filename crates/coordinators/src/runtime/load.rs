@@ -12,10 +12,10 @@ use crate::runtime::{StateLog, StateMachine};
 const COMMIT_MARKER: i16 = 1;
 const ABORT_MARKER: i16 = 0;
 
-/// The most bytes that a batch may have when decompressed. Those of a coordinator are far smaller.
+/// The limit for a decompressed batch. A coordinator's batches are far smaller.
 const MAX_BODY_BYTES: usize = 256 << 20;
 
-/// Why a partition cannot be loaded.
+/// An error loading a coordinator partition.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The log cannot be read.
@@ -50,7 +50,7 @@ pub enum LoadError {
     },
 }
 
-/// Replays the whole log, `buffer` bytes at a time. Returns the log's end offset. Waits for the disk.
+/// Replays the whole log, `buffer` bytes at a time, and returns the log end offset. Blocks on disk I/O.
 pub(super) fn replay(
     machine: &mut impl StateMachine,
     log: &dyn StateLog,
@@ -71,6 +71,7 @@ pub(super) fn replay(
             skipped += batch.bytes.len();
             Ok(())
         });
+
         replayed
             .and(if offset == before { Err(LoadError::Stuck { offset, end }) } else { Ok(()) })
             .inspect_err(|error| log.report_damage(before, skipped, error))?;
@@ -82,6 +83,7 @@ fn replay_batch<M: StateMachine>(machine: &mut M, batch: &Batch, now: Now) -> Re
     batch.verify_crc()?;
     let header = &batch.header;
     let body = decompress_bounded(header.compression()?, &batch.body(), MAX_BODY_BYTES)?;
+
     for record in RecordIter::new(header, body) {
         let record = record?;
         let read = if header.is_control() {

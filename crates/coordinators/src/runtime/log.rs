@@ -8,27 +8,29 @@ use ottla_wire::ErrorCode;
 
 /// The log that stores a state machine's records.
 pub trait StateLog: Send + Sync {
-    /// Appends a batch, which all in-sync replicas must get. Returns the offset after it. A batch that begins
-    /// a producer's transaction here needs a guard.
+    /// Appends a batch with `acks=all` semantics, and returns the new log end offset. The first batch of a
+    /// producer's transaction in this partition needs a verification guard.
     fn append(&self, batch: Bytes, guard: Option<Guard>) -> Result<i64, ErrorCode>;
 
-    /// Appends a transaction's marker. Returns the offset after it.
+    /// Appends a transaction marker, and returns the new log end offset.
     fn append_marker(&self, marker: Marker) -> Result<i64, ErrorCode>;
 
-    /// The high watermark: what this coordinator has written below it is replicated. `None` once another
-    /// coordinator may have written to the log: records below the high watermark may then be the other's.
+    /// The high watermark. This coordinator's records below it are replicated. Returns `None` once another
+    /// coordinator may have written to the log, because the records below the high watermark may then be that
+    /// coordinator's.
     fn committed(&self) -> Option<i64>;
 
-    /// Moves the log's start up to `offset`, which is replicated.
+    /// Advances the log start offset to `offset`, which must be replicated.
     fn delete_before(&self, offset: i64);
 
     /// The log's start offset and end offset.
     fn bounds(&self) -> (i64, i64);
 
-    /// Reads whole batches, beginning with the one that contains `offset`: about `max_bytes`, and at least
-    /// one batch. Waits for the disk.
+    /// Reads about `max_bytes` of whole batches, and at least one, starting with the batch that contains
+    /// `offset`. Blocks on disk I/O.
     fn read(&self, offset: i64, max_bytes: usize) -> std::io::Result<Bytes>;
 
-    /// Reports that the batch `skipped` bytes into the read from `offset` on cannot be replayed.
+    /// Reports a batch that cannot be replayed. It starts `skipped` bytes into the data that was read at
+    /// `offset`.
     fn report_damage(&self, offset: i64, skipped: usize, error: &dyn Display);
 }

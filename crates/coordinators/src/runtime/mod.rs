@@ -1,4 +1,4 @@
-//! Runs one [`StateMachine`] on its log. Decisions see all written records, but their responses wait until
+//! Runs one [`StateMachine`] on its log. Operations see all written records, but their responses wait until
 //! those records are replicated.
 //!
 //! A *position* counts the records that the state machine has applied since it was loaded. Records up to
@@ -32,7 +32,7 @@ pub use log::StateLog;
 pub use state_machine::{Answer, Job, Reply, Settings, StateMachine, WriteContext, Writer};
 use state_machine::{Author, Held};
 
-/// A batch grows beyond so many bytes only if one decision is larger.
+/// The batch size limit. It is exceeded only if a single operation's records are larger.
 const BATCH_BYTES: usize = 128 * 1024;
 
 #[derive(Debug, thiserror::Error)]
@@ -42,7 +42,7 @@ enum BatchBuildError {
     Compression(#[from] CompressionError),
 }
 
-/// Everything that a runtime begins with.
+/// The parameters for loading a runtime.
 pub struct Start<M: StateMachine> {
     /// The partition's log.
     pub log: Arc<dyn StateLog>,
@@ -56,7 +56,7 @@ pub struct Start<M: StateMachine> {
     pub epoch: i32,
 }
 
-/// A loaded machine, its records on their way, and what waits for them.
+/// A loaded state machine, its unreplicated records, and the responses and commands that wait for them.
 pub struct Runtime<M: StateMachine> {
     /// The state, including records that are not replicated yet.
     pub machine: M,
@@ -64,26 +64,27 @@ pub struct Runtime<M: StateMachine> {
     log: Arc<dyn StateLog>,
     commit_timeout_ms: i64,
     compression: Compression,
-    /// The end of what was loaded, until that is replicated.
+    /// The log end offset at load time. Cleared once the high watermark reaches it.
     loaded_end: Option<i64>,
     replicated: usize,
     appended: usize,
     open: Option<BatchBuilder>,
-    /// Batches that are not replicated: the log offset and the position after each.
+    /// The end offset and end position of each unreplicated batch.
     batches: VecDeque<(i64, usize)>,
-    /// With the position that each waits for, and its deadline.
+    /// Deferred responses, each with the position that it waits for and its deadline.
     answers: VecDeque<(usize, i64, Held)>,
     commands: VecDeque<(usize, M::Command)>,
-    /// A position at which the log needs nothing below an offset, and that offset.
+    /// A position and an offset: once the position is replicated, the log can be deleted below the offset.
     superseded: Option<(usize, i64)>,
 }
 
 impl<M: StateMachine> Runtime<M> {
-    /// Replays the log. Waits for the disk.
+    /// Replays the log. Blocks on disk I/O.
     pub fn load(start: Start<M>, now: Now) -> Result<Self, LoadError> {
         let Start { log, config, settings, image, epoch } = start;
         let mut machine = M::new(config, now);
         let end = replay(&mut machine, &*log, settings.load_buffer_bytes, now)?;
+
         let (author, runs, undos, answers, commands) = Default::default();
         Ok(Self {
             machine,
@@ -113,7 +114,7 @@ impl<M: StateMachine> Runtime<M> {
         })
     }
 
-    /// Whether clients may ask: all that former leaders wrote is replicated.
+    /// Whether requests can be served, which requires that all records from previous leaders are replicated.
     pub fn serves(&self) -> bool {
         self.loaded_end.is_none()
     }
@@ -130,10 +131,11 @@ impl<M: StateMachine> Runtime<M> {
         if self.serves() { answer.min(self.machine.next_deadline()) } else { answer }
     }
 
-    /// Lets the machine decide. The records wait in the open batch for [`Runtime::advance`].
+    /// Runs an operation on the state machine. Its records stay in the open batch until [`Runtime::advance`].
     pub fn decide(&mut self, now: Now, decision: impl FnOnce(&mut M, &mut WriteContext<M>)) {
         self.turn.now = now;
         decision(&mut self.machine, &mut self.turn);
+
         let position = self.replicated + self.turn.undos.len();
         let deadline = now.monotonic_ms.saturating_add(self.commit_timeout_ms);
         self.answers.extend(self.turn.answers.drain(..).map(|answer| (position, deadline, answer)));
@@ -141,13 +143,14 @@ impl<M: StateMachine> Runtime<M> {
         if std::mem::take(&mut self.turn.supersedes) {
             self.superseded = Some((position, self.log.bounds().1));
         }
+
         if let Err(error) = self.gather() {
             self.undo(error);
         }
     }
 
-    /// Decides what is due, appends the open batch, and answers what is replicated. Returns the commands that
-    /// may be carried out now; `None` once another coordinator may have written to the log.
+    /// Fires due timers, appends the open batch, and sends the responses whose records are replicated.
+    /// Returns the commands that can run now, or `None` once another coordinator may have written to the log.
     pub fn advance(&mut self, now: Now) -> Option<Vec<M::Command>> {
         let committed = self.log.committed()?;
         if self.loaded_end.take_if(|end| *end <= committed).is_some() {
@@ -156,9 +159,11 @@ impl<M: StateMachine> Runtime<M> {
         if self.serves() && self.machine.next_deadline() <= now.monotonic_ms {
             self.decide(now, M::on_deadline);
         }
+
         if let Err(error) = self.append() {
             self.undo(error);
         }
+
         let committed =
             if is_enforced(Invariant::AnswerReplicated) { self.log.committed()? } else { i64::MAX };
         self.turn.hold.take_if(|(_, until)| *until <= now.monotonic_ms);
@@ -166,8 +171,8 @@ impl<M: StateMachine> Runtime<M> {
         Some(self.release(if is_held { i64::MIN } else { committed }, now))
     }
 
-    /// Puts the records of the newest decision into the open batch. Those of a producer get a batch of their
-    /// own, which the partition may refuse for that producer alone.
+    /// Adds the last operation's records to the open batch. Transactional records get their own batch, so
+    /// that the partition can reject them without affecting other operations.
     fn gather(&mut self) -> Result<(), ErrorCode> {
         let author = std::mem::take(&mut self.turn.author);
         let runs = std::mem::take(&mut self.turn.runs);
@@ -175,21 +180,24 @@ impl<M: StateMachine> Runtime<M> {
             self.append()?;
             return self.log.append_marker(marker).map(|end| self.note_appended(end, 1));
         }
+
         for run in runs {
             let records: Result<Vec<KeyValue>, _> = run.into_iter().collect();
             let size = |(key, value): &KeyValue| key.len() + value.as_ref().map_or(0, bytes::Bytes::len);
             let more = records.as_ref().map_or(BATCH_BYTES, |records| records.iter().map(size).sum());
-            // What is too large for the log fails alone.
+            // Flush first, so that an oversized operation does not fail the others.
             let is_full = self.open.as_ref().is_some_and(|open| open.size_in_bytes() + more > BATCH_BYTES);
             if is_full || matches!(author, Author::Producer(_)) {
                 self.append()?;
             }
+
             let records = records.map_err(|error| {
                 tracing::error!(topic = M::TOPIC, %error, "failed to encode a coordinator record; \
                      the request fails with UNKNOWN_SERVER_ERROR. Check for an overlong group ID or other \
                      client-supplied name");
                 ErrorCode::UnknownServerError
             })?;
+
             let timestamp = self.turn.now.wall_ms;
             let records = records.into_iter().map(|(key, value)| Record {
                 timestamp,
@@ -206,6 +214,7 @@ impl<M: StateMachine> Runtime<M> {
             } else {
                 records.for_each(|record| self.open.get_or_insert_with(|| BatchBuilder::new(0)).push(record));
             }
+
             if more >= BATCH_BYTES {
                 self.append()?;
             }
@@ -226,6 +235,7 @@ impl<M: StateMachine> Runtime<M> {
                  the requests in it fail with UNKNOWN_SERVER_ERROR");
             ErrorCode::UnknownServerError
         })?;
+
         self.log.append(batch, guard).map(|end| self.note_appended(end, records))
     }
 
@@ -234,13 +244,15 @@ impl<M: StateMachine> Runtime<M> {
         self.batches.push_back((end, self.appended));
     }
 
-    /// Takes back all that the log does not have, newest first. Whoever decided on it gets the error.
+    /// Rolls back all records that were not appended, newest first, and fails the operations that depend on
+    /// them.
     fn undo(&mut self, error: ErrorCode) {
         for undo in self.turn.undos.split_off(self.appended - self.replicated).into_iter().rev() {
             if is_enforced(Invariant::UndoRefused) {
                 self.machine.undo(undo, self.turn.now);
             }
         }
+
         while let Some((_, _, answer)) = self.answers.pop_back_if(|(position, ..)| *position > self.appended)
         {
             answer(Err(error));
@@ -251,23 +263,26 @@ impl<M: StateMachine> Runtime<M> {
         self.superseded.take_if(|(position, _)| *position > self.appended);
     }
 
-    /// Lets go of what has waited for the high watermark, or has waited too long. The records of an answer
-    /// that comes too late stay: they may still be replicated.
+    /// Sends the responses that are replicated or timed out, and returns the commands that are ready. The
+    /// records of a timed-out response are kept, since they may still be replicated.
     fn release(&mut self, committed: i64, now: Now) -> Vec<M::Command> {
         while let Some((_, position)) = self.batches.pop_front_if(|(end, _)| *end <= committed) {
             self.turn.undos.drain(..position - self.replicated);
             self.replicated = position;
         }
+
         let replicated = self.replicated;
         if let Some((_, offset)) = self.superseded.take_if(|(position, _)| *position <= replicated) {
             self.log.delete_before(offset);
         }
+
         let is_over = |(position, deadline, _): &mut (usize, i64, Held)| {
             *position <= replicated || *deadline <= now.monotonic_ms
         };
         while let Some((position, _, answer)) = self.answers.pop_front_if(is_over) {
             answer(if position <= replicated { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) });
         }
+
         let due = self.commands.partition_point(|(position, _)| *position <= replicated);
         self.commands.drain(..due).map(|(_, command)| command).collect()
     }

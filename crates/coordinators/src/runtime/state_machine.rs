@@ -18,85 +18,86 @@ use crate::record::{KeyValue, RecordError};
 
 /// The state of one partition of a coordinator's topic. It reads no clock and does no I/O.
 ///
-/// The state reflects the whole log, including records that are not replicated yet. A decision is a
+/// The state reflects the whole log, including records that are not replicated yet. An operation is a
 /// function of the state and a [`WriteContext`].
 #[doc(alias = "CoordinatorShard")]
 pub trait StateMachine: Send + Sized + 'static {
     /// The topic that holds the state.
     const TOPIC: &str;
-    /// Its settings.
+    /// The state machine's settings.
     type Config: Clone + Send + Sync;
-    /// A change of the state.
+    /// A state change.
     type Record;
-    /// What takes a record back.
+    /// The information needed to roll back a record.
     type Undo: Send;
-    /// Work outside of the machine. Its result comes back as a [`Job`].
+    /// Work that runs outside the state machine. Its result is submitted as a [`Job`].
     type Command: Send;
 
-    /// An empty state.
+    /// Creates an empty state.
     fn new(config: Self::Config, now: Now) -> Self;
 
-    /// The record as the log has it.
+    /// Encodes a record's key and value.
     ///
     /// # Errors
     /// A string or an array is too long for the format.
     fn encode(record: &Self::Record) -> Result<KeyValue, EncodeError>;
 
-    /// Reads a record; `None` if it is of an unknown kind. The result does not keep the buffer alive.
+    /// Decodes a record, or returns `None` for an unknown type. The result does not keep the buffer alive.
     ///
     /// # Errors
-    /// Key or value of a known kind cannot be read.
+    /// The record has a known type, but its key or value is malformed.
     fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self::Record>, RecordError>;
 
-    /// The record that stands for the marker of a producer's transaction, if the state takes part in any.
+    /// The record that represents a transaction marker, or `None` if this state machine has no transactional
+    /// writes.
     fn marker(_producer_id: i64, _commit: bool) -> Option<Self::Record> {
         None
     }
 
-    /// Changes the state, in life and in a replay. `transaction` is the producer in whose transaction the
-    /// record lies. Compaction may have removed earlier records to which this one refers.
+    /// Applies a record, for a request or during replay. `transaction` is the producer ID of a transactional
+    /// record. Compaction may have removed earlier records that this one refers to.
     fn apply(&mut self, record: Self::Record, transaction: Option<i64>, now: Now) -> Self::Undo;
 
-    /// Takes back the newest record, which the log has refused.
+    /// Rolls back the newest record after a failed append.
     fn undo(&mut self, undo: Self::Undo, now: Now);
 
-    /// Learns that a command will not be carried out, because the log has refused a record that it waited
-    /// for. That may be another key's record. Called after the refused records are undone.
+    /// Called when a command is dropped because a record that it waited for could not be appended. That
+    /// record may belong to another key. The failed records have already been rolled back.
     fn on_command_dropped(&mut self, _command: Self::Command, _now: Now) {}
 
-    /// Begins to serve: the whole log is replayed and replicated.
+    /// Called once the whole log is replayed and replicated, before requests are served.
     fn on_loaded(&mut self, turn: &mut WriteContext<Self>);
 
     /// When [`StateMachine::on_deadline`] is due, on the monotonic clock.
     fn next_deadline(&self) -> i64;
 
-    /// Decides what is due.
+    /// Handles the timers that are due.
     fn on_deadline(&mut self, turn: &mut WriteContext<Self>);
 }
 
 /// The settings of the runtime.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
-    /// How long an answer waits for replication, in milliseconds.
+    /// How long a response waits for replication.
     pub commit_timeout_ms: i64,
-    /// How many bytes a load reads at a time.
+    /// The read size when loading the log.
     pub load_buffer_bytes: usize,
     /// The codec of the batches that are written.
     pub compression: Compression,
 }
 
-/// A producer in whose transaction a decision is written.
+/// The producer whose transaction an operation writes to.
 #[derive(Debug, Clone, Copy)]
 pub struct Writer {
-    /// Its id.
+    /// The producer ID.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
-    /// What the partition has asked for, if the transaction is not open there yet.
+    /// The partition's verification guard, if the transaction is not open there yet.
     pub guard: Option<Guard>,
 }
 
-/// Whose batch the records of a decision go into.
+/// The type of batch that an operation's records are written to.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) enum Author {
     #[default]
@@ -105,30 +106,30 @@ pub(super) enum Author {
     Marker(Marker),
 }
 
-/// A decision that waits for its turn.
+/// A queued operation.
 pub type Job<M> = Box<dyn FnOnce(&mut M, &mut WriteContext<M>) + Send>;
 
-/// An answer that leaves once it is known whether its records are replicated.
+/// Sends a deferred response, given the result of replicating its records.
 pub(super) type Held = Box<dyn FnOnce(Result<(), ErrorCode>) + Send>;
 
-/// Where the answer to a request goes. If it is dropped, the client is told to look for its coordinator.
+/// The sending half of a response channel. If it is dropped, the client gets `NOT_COORDINATOR`.
 #[derive(Debug)]
 pub struct Reply<T>(oneshot::Sender<Result<T, ErrorCode>>);
 
-/// The other end of a [`Reply`].
+/// The receiving half of a [`Reply`].
 #[derive(Debug)]
 pub struct Answer<T>(oneshot::Receiver<Result<T, ErrorCode>>);
 
 impl<T> Reply<T> {
-    /// Both ends.
+    /// Creates a response channel.
     pub fn new() -> (Self, Answer<T>) {
         let (sender, receiver) = oneshot::channel();
         (Self(sender), Answer(receiver))
     }
 
-    /// Answers at once. The answer must not rest on records that are not replicated.
+    /// Responds immediately. The response must not depend on unreplicated records.
     pub fn send(self, answer: Result<T, ErrorCode>) {
-        // The client may have left.
+        // The client may have disconnected.
         let _ = self.0.send(answer);
     }
 }
@@ -141,22 +142,22 @@ impl<T> Future for Answer<T> {
     }
 }
 
-/// A decision's inputs (time, epoch and metadata) and outputs (records, responses and commands).
+/// An operation's inputs (time, epoch and metadata) and outputs (records, responses and commands).
 pub struct WriteContext<M: StateMachine> {
-    /// The time of the decision.
+    /// The time of the operation.
     pub now: Now,
-    /// The leader epoch under which this coordinator began.
+    /// The leader epoch in which this coordinator was loaded.
     pub epoch: i32,
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
     pub(super) author: Author,
-    /// Runs of records. No batch ends within a run.
+    /// Groups of records. A group is never split across batches.
     pub(super) runs: Vec<Vec<Result<KeyValue, EncodeError>>>,
-    /// One for each record that is not replicated, oldest first.
+    /// The undo information of each unreplicated record, oldest first.
     pub(super) undos: VecDeque<M::Undo>,
     pub(super) answers: Vec<Held>,
     pub(super) commands: Vec<M::Command>,
     pub(super) supersedes: bool,
-    /// The nonce of a hold, and when it lapses on the monotonic clock.
+    /// The nonce of the current hold, and its expiry time on the monotonic clock.
     pub(super) hold: Option<(u64, i64)>,
 }
 
@@ -166,24 +167,24 @@ impl<M: StateMachine> WriteContext<M> {
         self.image.load_full()
     }
 
-    /// Writes a record and applies it. The records of a decision go into one batch.
+    /// Writes a record and applies it. An operation's records are appended in one batch.
     pub fn write(&mut self, machine: &mut M, record: M::Record) {
         let encoded = M::encode(&record);
         let undo = machine.apply(record, self.transaction(), self.now);
         self.push(encoded, undo);
     }
 
-    /// Puts this decision, which has written nothing yet, into a producer's transaction.
+    /// Makes this operation part of a producer's transaction. Must be called before its first write.
     pub fn in_transaction(&mut self, writer: Writer) {
         self.author = Author::Producer(writer);
     }
 
-    /// The producer in whose transaction this decision is.
+    /// The producer ID, if this operation is transactional.
     pub fn transaction(&self) -> Option<i64> {
         if let Author::Producer(writer) = self.author { Some(writer.producer_id) } else { None }
     }
 
-    /// Writes a transaction's marker and applies it. The decision writes nothing else.
+    /// Writes a transaction marker and applies it. The operation must not write anything else.
     pub fn end_transaction(&mut self, machine: &mut M, marker: Marker) {
         if let Some(record) = M::marker(marker.producer_id, marker.commit) {
             self.author = Author::Marker(marker);
@@ -191,44 +192,44 @@ impl<M: StateMachine> WriteContext<M> {
         }
     }
 
-    /// Writes a record whose change the machine has made already.
+    /// Writes a record that the state machine has already applied.
     pub fn write_applied(&mut self, record: &M::Record, undo: M::Undo) {
         self.push(M::encode(record), undo);
     }
 
-    /// Lets the records that follow go into another batch, for decisions too large for one.
+    /// Allows a batch boundary here, for operations that are too large for one batch.
     pub fn split(&mut self) {
         self.runs.push(Vec::new());
     }
 
-    /// Answers when all records up to this decision are replicated.
+    /// Responds once all records up to this operation are replicated.
     pub fn answer<T: Send + 'static>(&mut self, reply: Reply<T>, answer: Result<T, ErrorCode>) {
         self.answers.push(Box::new(move |replicated| reply.send(replicated.and(answer))));
     }
 
-    /// Has work done when all records up to this decision are replicated.
+    /// Schedules a command to run once all records up to this operation are replicated.
     pub fn command(&mut self, command: M::Command) {
         self.commands.push(command);
     }
 
-    /// Says that the records of this decision hold the whole state. Once they are replicated, the log drops
-    /// all before them.
+    /// Marks this operation's records as a full snapshot of the state. Once they are replicated, all earlier
+    /// records are deleted from the log.
     pub fn supersede(&mut self) {
         self.supersedes = true;
     }
 
-    /// Counts no further record as replicated, until [`Self::end_hold`] or for this long. Responses and
-    /// commands wait meanwhile. It replaces an earlier hold.
+    /// Holds back responses and commands by treating no further records as replicated, until
+    /// [`Self::end_hold`] is called or `duration_ms` elapses. Replaces any earlier hold.
     pub fn hold(&mut self, nonce: u64, duration_ms: i64) {
         self.hold = Some((nonce, self.now.monotonic_ms.saturating_add(duration_ms)));
     }
 
-    /// Ends a hold. Returns false if it has lapsed or was replaced.
+    /// Ends a hold. Returns `false` if it has expired or was replaced.
     pub fn end_hold(&mut self, nonce: u64) -> bool {
         self.hold.take_if(|(own, _)| *own == nonce).is_some()
     }
 
-    /// What lies between the replicated state and the machine's, oldest first.
+    /// The undo information of the unreplicated records, oldest first.
     pub fn unreplicated(&self) -> impl DoubleEndedIterator<Item = &M::Undo> {
         self.undos.iter()
     }

@@ -7,23 +7,23 @@ use super::partition::{Delivery, rejected, released};
 use super::{DeliveryState, Limits, RecordState, SharePartition, Span};
 use crate::group::Str;
 
-/// What a member says of a record.
+/// The acknowledgment type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Acknowledgement {
     /// There is no record at this offset.
     Gap,
-    /// It is processed.
+    /// The record was processed.
     Accept,
-    /// Another delivery may succeed.
+    /// The record should be redelivered.
     Release,
-    /// No delivery will.
+    /// The record cannot be processed, and should not be redelivered.
     Reject,
-    /// It is still being processed (KIP-1222).
+    /// The record is still being processed, so its lock is renewed (KIP-1222).
     Renew,
 }
 
 impl Acknowledgement {
-    /// From its number in Kafka's protocol.
+    /// Converts from the code in Kafka's protocol.
     pub fn from_code(code: i8) -> Option<Self> {
         [Self::Gap, Self::Accept, Self::Release, Self::Reject, Self::Renew]
             .get(usize::try_from(code).ok()?)
@@ -32,11 +32,11 @@ impl Acknowledgement {
 }
 
 impl SharePartition {
-    /// Takes all acknowledgements, which are sorted and do not overlap, or none. Those for offsets below the
-    /// start offset count for nothing.
+    /// Applies the acknowledgments atomically. They must be sorted and must not overlap. Offsets below the
+    /// start offset are ignored.
     ///
     /// # Errors
-    /// The member does not hold a record, or nobody has ever held it.
+    /// A record is not acquired by this member, or was never acquired.
     pub fn acknowledge(
         &mut self,
         member: &Str,
@@ -49,6 +49,7 @@ impl SharePartition {
             if span.last >= self.end() && self.end() > self.start {
                 return Err(ErrorCode::InvalidRequest);
             }
+
             for piece in self.records.pieces(span.first.max(self.start), span.last) {
                 let is_own = |it: &&Delivery| {
                     it.lock.as_ref().is_some_and(|(holder, _)| {
@@ -64,6 +65,7 @@ impl SharePartition {
                 );
             }
         }
+
         for span in held {
             let (delivery_state @ DeliveryState { deliveries, .. }, acknowledgement) = span.value;
             let next = match acknowledgement {
@@ -79,6 +81,7 @@ impl SharePartition {
             };
             self.decide(span.with(next));
         }
+
         self.pass_done();
         Ok(())
     }

@@ -4,8 +4,8 @@ use super::partition::Delivery;
 use super::{DeliveryState, Limits, RecordState, SharePartition, Span};
 use crate::group::Str;
 
-/// A batch of the log. Its value is whether it has records for the group: markers and aborted batches have
-/// none.
+/// The offset range of a log batch. The value is `false` for markers and aborted batches, which have no
+/// records to deliver.
 pub type Batch = Span<bool>;
 
 /// A member's request to acquire records.
@@ -13,11 +13,11 @@ pub type Batch = Span<bool>;
 pub struct AcquireRequest {
     /// The member.
     pub member: Str,
-    /// About how many records.
+    /// The approximate number of records to acquire.
     pub records: i64,
-    /// Not one more, even if that cuts a batch (KIP-1206).
+    /// Treat `records` as a strict limit, even if that splits a batch (KIP-1206).
     pub is_exact: bool,
-    /// Ranges of the answer end with the first batch that makes them so long.
+    /// Each acquired range ends with the first batch that brings it to this size.
     pub range_size: i64,
 }
 
@@ -28,7 +28,7 @@ impl SharePartition {
         (free.first < self.end() || self.room(limits) > 0).then_some(free.first)
     }
 
-    /// How many offsets from `from` on have so many free ones among them.
+    /// The number of offsets to read, starting at `from`, to find `records` available records.
     pub fn reach(&self, from: i64, records: i64) -> i64 {
         let taken = self.records.pieces(from, self.end()).filter(|it| deliveries_of(it.value).is_none());
         taken.fold(
@@ -37,8 +37,8 @@ impl SharePartition {
         )
     }
 
-    /// Gives a member what is free of the `batches` that the log has from `from` on. Returns the ranges, each
-    /// with its delivery count.
+    /// Acquires available records from `batches`, which were read starting at `from`. Returns the acquired
+    /// ranges with their delivery counts.
     pub fn acquire(
         &mut self,
         request: &AcquireRequest,
@@ -48,12 +48,14 @@ impl SharePartition {
         now: i64,
     ) -> Vec<Span<i16>> {
         self.skip_what_has_no_records(from, batches);
+
         let chosen = self.choose(request, batches, limits);
         for span in &chosen {
             let delivery_state = DeliveryState { deliveries: span.value, state: RecordState::Acquired };
             let lock = Some((request.member.clone(), now + i64::from(limits.lock_ms)));
             self.records.set(&span.with(Delivery { delivery_state, lock }));
         }
+
         self.skip_what_has_no_records(from, batches);
         chosen
     }
@@ -68,8 +70,8 @@ impl SharePartition {
         i64::from(limits.max_locks) - self.end().saturating_sub(self.start)
     }
 
-    /// Archives markers, aborted batches and what the cleaner has removed, so that no member has to. Stops at
-    /// the first record that was never delivered: what lies beyond is not in flight yet.
+    /// Archives markers, aborted batches and gaps left by compaction, so that members need not acknowledge
+    /// them. Stops at the first record that was never delivered, since later offsets are not in flight yet.
     fn skip_what_has_no_records(&mut self, from: i64, batches: &[Batch]) {
         let mut next = from;
         for batch in batches {
@@ -79,6 +81,7 @@ impl SharePartition {
             }
             next = next.max(batch.last.saturating_add(1));
         }
+
         self.pass_done();
     }
 
@@ -97,10 +100,12 @@ impl SharePartition {
         let window_end = self.start.saturating_add(limits.max_locks.into());
         let mut chosen = Vec::<Span<i16>>::new();
         let mut left = request.records;
+
         for batch in batches.iter().filter(|batch| batch.value) {
             if left <= 0 || batch.first >= end.max(window_end) {
                 break;
             }
+
             for piece in self.records.pieces(batch.first.max(self.start), batch.last) {
                 let Some(before) = deliveries_of(piece.value) else { continue };
                 let few = rationed(before, batch.size(), limits);
@@ -109,6 +114,7 @@ impl SharePartition {
                 if size <= 0 || (few.is_some() && !chosen.is_empty()) {
                     return chosen;
                 }
+
                 let span = Span {
                     first: piece.first,
                     last: piece.first + size - 1,
@@ -125,15 +131,15 @@ impl SharePartition {
     }
 }
 
-/// How often a record that is free was delivered.
+/// The delivery count of an available record, or `None` if it is not available.
 fn deliveries_of(record: Option<&Delivery>) -> Option<i16> {
     record.map_or(Some(0), |it| {
         (it.delivery_state.state == RecordState::Available).then_some(it.delivery_state.deliveries)
     })
 }
 
-/// Records that have failed often come alone, and ever fewer at a time: one bad record must not take its
-/// whole batch to the limit.
+/// Records that have failed repeatedly are delivered separately, in ever smaller groups, so that one poison
+/// record does not drive its whole batch to the delivery limit.
 fn rationed(deliveries: i16, batch_size: i64, limits: &Limits) -> Option<i64> {
     let halvings =
         u32::try_from(deliveries.saturating_sub((limits.deliveries.saturating_add(1) / 2).max(2))).ok()? + 1;

@@ -1,7 +1,7 @@
 //! The share coordinator: one partition of `__share_group_state` as a [`StateMachine`].
 //!
-//! A key's state is its newest snapshot and the updates after it. The topic is not compacted: now and then
-//! all states are written anew, and the log drops what lies before.
+//! A key's state is its latest snapshot plus the updates after it. The topic is not compacted. Instead, the
+//! coordinator periodically snapshots all keys and deletes the older records.
 
 use std::collections::BTreeMap;
 
@@ -18,23 +18,23 @@ use crate::placement::SHARE_STATE_TOPIC;
 use crate::record::{KeyValue, RecordError};
 use crate::runtime::{Settings, StateMachine, WriteContext};
 
-/// The state of one group in one partition.
+/// The persisted state of one share partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stored {
-    /// The group's epoch when the state began. Writers that have read an earlier state are fenced.
+    /// The group epoch at initialization. Writers that have read an earlier state are fenced.
     pub state_epoch: i32,
-    /// The epoch of the last leader that has read it.
+    /// The epoch of the last partition leader that read the state.
     pub leader_epoch: i32,
-    /// All records below are done; [`UNCHOSEN`] until a leader has chosen.
+    /// The start offset, below which delivery is complete. Unset (-1) until a leader has resolved it.
     pub start: i64,
-    /// How many records above it are done; -1 if that is unknown.
+    /// The number of records from the start offset on whose delivery is complete, or -1 if unknown.
     pub done: i32,
     /// The start offset of the initialization, by which a duplicate of that request is recognized.
     /// Unknown if Apache Kafka or an earlier release wrote the snapshot.
     pub(super) initial_start: Option<i64>,
     pub(super) delivery_states: Spans<DeliveryState>,
     pub(super) snapshot_epoch: i32,
-    /// Earlier leaders are fenced. This outlasts a state that begins anew.
+    /// The highest leader epoch seen, which fences earlier leaders. It survives reinitialization.
     pub(super) latest_leader: i32,
     /// Updates since the last snapshot.
     pub(super) updates: i32,
@@ -46,7 +46,7 @@ impl Stored {
         self.delivery_states.all()
     }
 
-    /// The initial start offset that a snapshot without our tagged field stands for.
+    /// The initial start offset to assume for a snapshot without our tagged field.
     pub(super) fn implied_initial_start(&self) -> Option<i64> {
         (self.delivery_states().is_empty() && self.done <= 0).then_some(self.start)
     }
@@ -59,18 +59,18 @@ impl Stored {
     }
 }
 
-/// See the module's documentation.
+/// The share coordinator's state for one `__share_group_state` partition.
 #[derive(Debug)]
 pub struct ShareState {
     config: ShareCoordinator,
     states: BTreeMap<Key, Stored>,
-    /// The records in the log.
+    /// The number of records in the log.
     records: usize,
     next_prune: i64,
 }
 
 impl ShareState {
-    /// The settings of its runtime.
+    /// The runtime settings for the share coordinator.
     pub fn settings(config: &ShareCoordinator) -> Settings {
         let load_buffer_bytes = usize::try_from(config.load_buffer_bytes).unwrap_or(0).max(1);
         Settings {
@@ -80,11 +80,11 @@ impl ShareState {
         }
     }
 
-    /// Handles InitializeShareGroupState: the state begins anew. A request with the same epoch and start
+    /// Handles InitializeShareGroupState, which resets the state. A request with the same epoch and start
     /// offset as the previous one is a duplicate, and changes nothing.
     ///
     /// # Errors
-    /// The partition does not exist, or has a later state.
+    /// The partition does not exist, or has a higher state epoch.
     pub fn initialise(
         &mut self,
         key: &Key,
@@ -96,9 +96,11 @@ impl ShareState {
         let old = self.states.get(key);
         check(old.is_none_or(|old| old.state_epoch <= state_epoch), ErrorCode::FencedStateEpoch)?;
         check_partition(key, turn)?;
+
         if old.is_some_and(|old| (old.state_epoch, old.initial_start) == (state_epoch, Some(start))) {
             return Ok(());
         }
+
         let snapshot_epoch = old.map_or(-1, |old| old.snapshot_epoch);
         let done = if start == UNCHOSEN { -1 } else { 0 };
         let state = Stored {
@@ -125,13 +127,14 @@ impl ShareState {
     ) -> Result<Stored, ErrorCode> {
         let state = self.for_leader(key, leader_epoch)?.clone();
         check_partition(key, turn)?;
+
         if state.leader_epoch != leader_epoch {
             self.change(key, Stored { leader_epoch, delivery_states: Spans::default(), ..state }, turn);
         }
         Ok(state)
     }
 
-    /// Handles WriteShareGroupState. An update that comes late takes nothing back.
+    /// Handles WriteShareGroupState. A delayed update never reverts progress.
     ///
     /// # Errors
     /// There is no state, or the writer is fenced.
@@ -146,6 +149,7 @@ impl ShareState {
         let state = self.for_leader(key, leader_epoch)?;
         check(state.state_epoch <= state_epoch, ErrorCode::FencedStateEpoch)?;
         check_partition(key, turn)?;
+
         let (start, done) = (update.start, update.done).max((state.start, state.done));
         let mut change = Stored { start, done, delivery_states: Spans::default(), ..*state };
         change.merge(&update.delivery_states);
@@ -161,7 +165,7 @@ impl ShareState {
         check_partition(key, turn).map(|()| self.states.get(key))
     }
 
-    /// For up to `limit` share partitions: the start offset plus the records above it that are done.
+    /// For up to `limit` share partitions, the start offset plus the number of completed records above it.
     pub fn progress(&self, limit: usize) -> Vec<(Key, i64)> {
         let known = self.states.iter().filter(|(_, it)| it.start != UNCHOSEN && it.done >= 0).take(limit);
         known.map(|(key, it)| (key.clone(), it.start.saturating_add(it.done.into()))).collect()
@@ -263,7 +267,7 @@ impl StateMachine for ShareState {
                 self.put(key, Some(Stored { latest_leader, ..state }))
             }
             StateRecord::Update(key, change) => {
-                // The snapshot of an update that has none was dropped, and a later one follows.
+                // An update without a snapshot is ignored: its snapshot was pruned, and a newer one follows.
                 let state = self.states.get(&key).cloned().map(|mut state| {
                     state.start = if change.start == UNCHOSEN { state.start } else { change.start };
                     state.leader_epoch = state.leader_epoch.max(change.leader_epoch);
@@ -289,7 +293,7 @@ impl StateMachine for ShareState {
         self.next_prune
     }
 
-    /// Writes all states anew if that frees more records than it takes.
+    /// Snapshots all keys if that frees more records than it writes.
     fn on_deadline(&mut self, turn: &mut WriteContext<Self>) {
         self.next_prune = turn.now.monotonic_ms + i64::from(self.config.prune_interval_ms);
         if self.records > 2 * self.states.len() {

@@ -1,4 +1,4 @@
-//! Which endpoint answers interactive queries for which partitions.
+//! Maps interactive query endpoints to the partitions that they serve.
 
 use ottla_quorum::MetadataImage;
 
@@ -6,19 +6,19 @@ use super::topology::inputs;
 use super::{Endpoint, Role, StreamsGroup, Task, by_subtopology};
 use crate::group::Str;
 
-/// The partitions whose state one member has.
+/// A member's endpoint, and the partitions whose state it hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Served {
-    /// Where its process answers.
+    /// The interactive query endpoint of the member's process.
     pub endpoint: Endpoint,
-    /// Those of its active tasks, by topic.
+    /// The partitions of active tasks, by topic.
     pub active: Vec<(Str, Vec<i32>)>,
-    /// Those of which it keeps copies.
+    /// The partitions of standby and warm-up tasks, by topic.
     pub standby: Vec<(Str, Vec<i32>)>,
 }
 
 impl StreamsGroup {
-    /// All members that have an endpoint.
+    /// Returns an entry for each member that has an endpoint.
     pub(super) fn served(&self, image: &MetadataImage) -> Vec<Served> {
         let with_endpoint =
             self.members.iter().filter_map(|(id, member)| Some((id, member.endpoint.clone()?)));
@@ -31,6 +31,7 @@ impl StreamsGroup {
                 standby: [of(Role::Standby), of(Role::Warmup)].concat(),
             }
         };
+
         with_endpoint.map(served).collect()
     }
 

@@ -16,72 +16,72 @@ use crate::group::Str;
 use crate::group::classic::Identity;
 use crate::group::modern::{Beat, JOIN_EPOCH, Limits, Refusal};
 
-/// A heartbeat, without the group's id. `None` stands for what has not changed since the last one.
+/// A StreamsGroupHeartbeat request, without the group ID. `None` means unchanged since the last heartbeat.
 #[derive(Debug, Clone, Default)]
 pub struct Heartbeat {
     /// The member's id.
     pub member_id: Str,
-    /// Its epoch, or that with which it joins or leaves.
+    /// The member epoch, or a special epoch to join or leave.
     pub epoch: i32,
     /// Set by static members.
     pub instance_id: Option<Str>,
-    /// Its client's rack.
+    /// The client's rack.
     pub rack_id: Option<Str>,
-    /// Its client's id.
+    /// The client ID.
     pub client_id: Str,
-    /// Its client's address.
+    /// The client's address.
     pub client_host: Str,
     /// Milliseconds.
     pub rebalance_timeout_ms: Option<i32>,
-    /// Sent when it joins.
+    /// The topology, which is sent when the member joins.
     pub topology: Option<Arc<Topology>>,
-    /// The tasks that it runs.
+    /// The tasks that the member owns.
     pub owned: Option<Tasks>,
-    /// Its process.
+    /// The ID of the member's process.
     pub process_id: Option<Str>,
-    /// Where that answers interactive queries.
+    /// The process's interactive query endpoint.
     pub endpoint: Option<Endpoint>,
-    /// Its `client.tag.*`.
+    /// The `client.tag.*` settings.
     pub tags: Option<BTreeMap<Str, Str>>,
-    /// What it has of each task's changelogs.
+    /// The changelog offsets that the member has reached, per task.
     pub offsets: Option<TaskOffsets>,
-    /// Where these end.
+    /// The changelog end offsets, per task.
     pub end_offsets: Option<TaskOffsets>,
-    /// The epoch of the endpoints that it knows.
+    /// The epoch of the endpoint information that the member has.
     pub endpoints_epoch: i32,
-    /// It asks all members to stop.
+    /// Whether the member requests a shutdown of the whole application.
     pub shuts_down: bool,
 }
 
-/// Something that a member should know, and that is no error.
+/// A non-error status in a heartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Status {
-    /// The group has a topology of this later epoch.
+    /// The group has a newer topology, with this epoch.
     StaleTopology(i32),
-    /// The assignor waits: for more members, or for the end of its rest.
+    /// The assignment is delayed by the initial rebalance delay or the assignment interval.
     Delayed,
-    /// The topics are not as the topology needs them.
+    /// The topics do not match the topology.
     Topics(Trouble),
-    /// This member has asked all to stop.
+    /// The member with this ID has requested an application shutdown.
     Shutdown(Str),
     /// The member lacks these tags of `streams.rack.aware.assignment.tags`.
     MissingTags(Vec<String>),
 }
 
-/// The answer to a heartbeat.
+/// The response to a heartbeat.
 #[derive(Debug, Clone)]
 pub struct Answer {
-    /// What all kinds of groups answer.
+    /// The fields that are common to all group types.
     pub beat: Beat<Task>,
     /// The group's settings; `None` for a member that leaves.
     pub limits: Option<Limits<Streams>>,
-    /// What the member should know.
+    /// The statuses to report to the member.
     pub statuses: Vec<Status>,
     /// The epoch of the endpoints.
     pub endpoints_epoch: i32,
-    /// The endpoints; `None` if the member knows them.
+    /// The endpoints, or `None` if the member is up to date.
     pub endpoints: Option<Vec<Served>>,
-    /// The internal topics that are to be made in the member's name.
+    /// The internal topics to create on behalf of the member.
     pub missing: Vec<TopicInfo>,
 }
 
@@ -90,7 +90,7 @@ impl Heartbeat {
         Identity { member_id: &self.member_id, instance_id: self.instance_id.as_ref() }
     }
 
-    /// The member as this heartbeat leaves it.
+    /// Returns the member with this heartbeat's updates.
     fn member(&self, old: &Member) -> Member {
         let endpoint = old.endpoint.as_ref().filter(|_| self.epoch != JOIN_EPOCH);
         Member {
@@ -108,10 +108,10 @@ impl Heartbeat {
 }
 
 impl StreamsGroup {
-    /// Whether the group takes a heartbeat. Nothing changes. Returns the topology over the topics.
+    /// Validates a heartbeat without changing the group. Returns the resolved topology.
     ///
     /// # Errors
-    /// The member is unknown or fenced, the group is full, or topology or tasks are wrong.
+    /// The member is unknown or fenced, the group is full, or the topology or tasks are invalid.
     pub fn admit(
         &self,
         request: &Heartbeat,
@@ -122,6 +122,7 @@ impl StreamsGroup {
         if request.epoch < JOIN_EPOCH {
             return Ok(Arc::default());
         }
+
         let invalid = |why: &str| Refusal(ErrorCode::InvalidRequest, why.to_owned());
         let topology = self.topology().or(request.topology.as_ref());
         let topology = topology.ok_or_else(|| invalid("The group has no topology. Rejoin the group."))?;
@@ -131,10 +132,12 @@ impl StreamsGroup {
                 "The topology differs from the group's topology. Use a new application.id for a changed topology.",
             ));
         }
+
         let layout = match &self.own.layout {
             Some((seen, layout)) if seen.is(image) => Arc::clone(layout),
             _ => Arc::new(Layout::of(topology, image)?),
         };
+
         let exists =
             |task: &&Task| layout.tasks.get(&task.id.0).is_some_and(|size| (0..*size).contains(&task.id.1));
         match request.owned.iter().flatten().find(|task| layout.trouble.is_none() && !exists(task)) {
@@ -153,23 +156,28 @@ impl StreamsGroup {
             self.own.delayed_until =
                 Some(step.now.monotonic_ms + i64::from(step.limits.own.initial_delay_ms));
         }
+
         if request.shuts_down {
             self.own.shut_down_by.get_or_insert_with(|| id.clone());
         }
+
         if request.epoch < JOIN_EPOCH {
             let beat = self.leave(&id, request.epoch, step);
             let (statuses, missing) = Default::default();
             return Answer { beat, limits: None, statuses, endpoints_epoch: 0, endpoints: None, missing };
         }
+
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
             self.take_over_instance(request.identity(), step);
         }
+
         let before = self.current(&id);
         let needs_tasks = self.needs_tasks(&request);
         self.take_in(&mut request, layout, step);
         self.assign_if_due(layout, step);
         self.reconcile(&id, request.owned.as_ref(), step);
+
         let mut beat = self.answer(&id, &before, needs_tasks, step);
         if beat.epoch != before.epoch && beat.assignment.is_some() {
             self.own.tasks_sent_with.insert(id.clone(), beat.epoch);
@@ -178,11 +186,13 @@ impl StreamsGroup {
             // The client gives up after two intervals.
             beat.interval_ms = step.limits.heartbeat_interval_ms;
         }
+
         if before.assigned != self.current(&id).assigned
             && self.members.get(&id).is_some_and(|it| it.endpoint.is_some())
         {
             self.own.endpoints_epoch = self.own.endpoints_epoch.wrapping_add(1);
         }
+
         let endpoints_epoch = self.own.endpoints_epoch;
         Answer {
             beat,
@@ -194,9 +204,9 @@ impl StreamsGroup {
         }
     }
 
-    /// Whether the response must have the member's tasks even if they do not change. Unlike Kafka, we send
-    /// them again to a member that may have missed a response. One that has only not started them yet gets
-    /// nothing, since it could take the old tasks for the result of a rebalance.
+    /// Whether the response must include the member's tasks even if they are unchanged. Unlike Kafka, we
+    /// resend them to a member that may have missed a response. We do not resend them to a member that merely
+    /// has not started them yet, since it could mistake the old tasks for the result of a rebalance.
     fn needs_tasks(&self, request: &Heartbeat) -> bool {
         let current = self.current(&request.member_id);
         let has_received =
@@ -205,16 +215,18 @@ impl StreamsGroup {
             owned.iter().any(|task| !current.assigned.contains_key(task))
                 || (owned.len() < current.assigned.len() && !has_received)
         };
+
         request.epoch == JOIN_EPOCH
             || request.epoch != current.epoch
             || request.owned.as_ref().is_some_and(differs)
     }
 
-    /// Stores what the heartbeat tells, and raises the epoch if the assignor must run.
+    /// Stores the heartbeat's updates, and bumps the group epoch if a new assignment is needed.
     fn take_in(&mut self, request: &mut Heartbeat, layout: &Arc<Layout>, step: &mut Step<'_>) {
         let id = request.member_id.clone();
         let old = self.members.get(&id).cloned();
         let new = request.member(&old.clone().unwrap_or_default());
+
         // A static member that restarts elsewhere keeps its tasks.
         let matters = |old: &Member| {
             request.instance_id.is_none()
@@ -223,13 +235,16 @@ impl StreamsGroup {
         };
         let has_changed = old.as_deref() != Some(&new);
         let is_due = has_changed && old.as_deref().is_none_or(matters);
+
         if has_changed {
             self.write(Entry::Member(id.clone(), Some(Arc::new(new))), step);
         }
+
         if self.topology().is_none() {
             self.write(Entry::Own(request.topology.take()), step);
         }
         self.own.layout = Some((step.image.into(), Arc::clone(layout)));
+
         if request.offsets.is_some() || request.end_offsets.is_some() {
             let progress = Arc::make_mut(self.own.progress.entry(id).or_default());
             progress.offsets =
@@ -237,6 +252,7 @@ impl StreamsGroup {
             progress.end_offsets =
                 request.end_offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.end_offsets));
         }
+
         let basis = self.basis(layout, &step.limits.own);
         if is_due
             || self.epoch.as_ref().is_none_or(|it| it.basis != basis)
@@ -253,6 +269,7 @@ impl StreamsGroup {
             ("rack.aware.assignment.tags", tags),
         ];
         let configs = configs.into_iter().filter(|(_, value)| !value.is_empty());
+
         Basis {
             validated_topology: self
                 .topology()
@@ -268,6 +285,7 @@ impl StreamsGroup {
         if self.own.delayed_until.is_some() || !self.is_assignor_due(step) {
             return;
         }
+
         let limits = &step.limits.own;
         let topology = self.topology();
         let tasks = layout.tasks.iter().flat_map(|(id, size)| {
@@ -283,6 +301,7 @@ impl StreamsGroup {
             previous: self.target(id),
             progress: self.progress(id),
         };
+
         let targets = assign(&Vec::from_iter(self.members.iter().map(candidate)), &Vec::from_iter(tasks));
         self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), step);
     }
@@ -292,6 +311,7 @@ impl StreamsGroup {
         let newest = self.topology().map(|it| it.epoch());
         let lacks: Vec<_> =
             limits.rack_tags().filter(|tag| !member.tags.contains_key(*tag)).map(str::to_owned).collect();
+
         let all = [
             newest.filter(|epoch| member.topology_epoch < *epoch).map(Status::StaleTopology),
             (self.target_epoch() < self.epoch()).then_some(Status::Delayed),

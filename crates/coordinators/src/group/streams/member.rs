@@ -1,4 +1,4 @@
-//! A member of a streams group, and the tasks that it may hold.
+//! Streams group members and tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,17 +10,17 @@ pub type TaskId = (Str, i32);
 pub type Tasks = BTreeSet<Task>;
 /// The sum of the changelog offsets of each task.
 pub type TaskOffsets = BTreeMap<TaskId, i64>;
-/// Host and port at which a process answers interactive queries.
+/// The host and port on which a process serves interactive queries.
 pub type Endpoint = (Str, u16);
 
-/// What a member does with a task.
+/// The role in which a member runs a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// It processes the records.
+    /// Processes records.
     Active,
-    /// It keeps a copy of the state.
+    /// Maintains a replica of the task's state.
     Standby,
-    /// It builds a copy, to take the task over. The assignor here gives nobody this role.
+    /// Restores the state in preparation for becoming active. Our assignor never assigns this role.
     Warmup,
 }
 
@@ -32,9 +32,9 @@ impl Role {
 /// A task in one role.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Task {
-    /// Which task.
+    /// The task ID.
     pub id: TaskId,
-    /// In which role.
+    /// The role.
     pub role: Role,
 }
 
@@ -44,39 +44,39 @@ impl Task {
     }
 }
 
-/// A thread of Kafka Streams.
+/// A member, which is one stream thread.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Member {
     /// Set for a static member.
     pub instance_id: Option<Str>,
-    /// Its client's rack.
+    /// The client's rack.
     pub rack_id: Option<Str>,
-    /// Its client's id.
+    /// The client ID.
     pub client_id: Str,
-    /// Its client's address, as Kafka prints it.
+    /// The client's address, in Kafka's format.
     pub client_host: Str,
-    /// How long it may take to give up tasks, in milliseconds.
+    /// The time limit for revoking tasks.
     pub rebalance_timeout_ms: i32,
     /// The epoch of the topology that it runs.
     pub topology_epoch: i32,
     /// Members of one process share their state on disk.
     pub process_id: Str,
-    /// Where its process answers interactive queries.
+    /// The process's interactive query endpoint.
     pub endpoint: Option<Endpoint>,
-    /// Its `client.tag.*`.
+    /// The `client.tag.*` settings.
     pub tags: BTreeMap<Str, Str>,
 }
 
-/// What a member has of each task's changelogs, and where these end.
+/// A member's changelog restoration progress, per task.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Progress {
-    /// What it has.
+    /// The changelog offsets that the member has reached.
     pub offsets: TaskOffsets,
-    /// Where they end.
+    /// The changelog end offsets.
     pub end_offsets: TaskOffsets,
 }
 
-/// Each subtopology once, with its partitions in this role.
+/// Groups the partitions of the tasks with this role by subtopology.
 pub fn by_subtopology<'a>(sorted: impl IntoIterator<Item = &'a Task>, role: Role) -> Vec<(Str, Vec<i32>)> {
     let mut all: Vec<(Str, Vec<i32>)> = Vec::new();
     for Task { id: (subtopology, partition), .. } in sorted.into_iter().filter(|task| task.role == role) {

@@ -1,7 +1,7 @@
 //! The streams group (KIP-1071), a kind of [`super::modern`] group that assigns the tasks of Kafka Streams.
 //!
-//! A task is active on one member at most. A process never holds a task twice, in whatever roles: it locks
-//! the task's directory. Nothing is assigned until the topics are as the topology needs them.
+//! A task is active on at most one member. A process never owns a task twice, even in different roles,
+//! because it locks the task's directory. Nothing is assigned until the topics match the topology.
 
 mod assignor;
 mod endpoints;
@@ -29,7 +29,7 @@ use super::modern::{self, Configs, Group, GroupState, Kind, Seen, Terms};
 /// The name of the only assignor.
 pub const ASSIGNOR: &str = "sticky";
 
-/// The kind.
+/// Marker type for streams groups.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Streams;
 
@@ -39,14 +39,14 @@ type Current = modern::Current<Task>;
 type Entry = modern::Entry<Streams>;
 type Step<'a> = modern::Step<'a, Streams>;
 
-/// What the epoch of a streams group rests on, beside its topics.
+/// The inputs that a streams group's epoch is based on, other than topic metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Basis {
-    /// The epoch of the topology if all its topics were there, or else -1.
+    /// The topology epoch if all required topics existed, or else -1.
     pub validated_topology: i32,
-    /// The configs that bear on the assignor.
+    /// The configs that affect the assignor.
     pub configs: BTreeMap<Str, Str>,
-    /// What a plugin of Apache Kafka has stored of the topology's description, and failed to store.
+    /// The topology epochs whose description an Apache Kafka plugin has stored, and has failed to store.
     pub described: (i32, i32),
 }
 
@@ -56,28 +56,28 @@ impl Default for Basis {
     }
 }
 
-/// What only streams groups keep.
+/// State specific to streams groups.
 #[derive(Debug, Clone, Default)]
 pub struct State {
     topology: Option<Arc<Topology>>,
-    // The rest is not written.
-    /// The topology over the topics that were seen last.
+    // The remaining fields are not persisted.
+    /// The cached resolved topology, and the topic metadata that it was resolved against.
     layout: Option<(Seen, Arc<Layout>)>,
-    /// Who holds each task, and in which role.
+    /// The owners of each task, in each role.
     holders: BTreeSet<(Task, Str)>,
     progress: BTreeMap<Str, Arc<Progress>>,
     /// For each member, the epoch that was sent in the same response as its current tasks, if there is one.
     /// A member that uses this epoch or a later one has received them.
     tasks_sent_with: BTreeMap<Str, i32>,
-    /// Rises when the endpoints of interactive queries serve other partitions.
+    /// Incremented when the mapping of interactive query endpoints to partitions changes.
     endpoints_epoch: i32,
-    /// Until when the first assignment waits for more members, on the monotonic clock.
+    /// The end of the initial rebalance delay, on the monotonic clock.
     delayed_until: Option<i64>,
-    /// The member that has asked for the end of the application.
+    /// The member that requested an application shutdown.
     shut_down_by: Option<Str>,
 }
 
-/// The settings that only streams groups have.
+/// Settings specific to streams groups.
 #[derive(Debug, Clone)]
 pub struct OwnLimits {
     /// `streams.initial.rebalance.delay.ms`.
@@ -94,7 +94,7 @@ pub struct OwnLimits {
 }
 
 impl OwnLimits {
-    /// Those in the node's configuration.
+    /// Reads the settings from the broker config.
     pub fn of(config: &StreamsGroups) -> Self {
         Self {
             initial_delay_ms: config.initial_rebalance_delay_ms,
@@ -153,6 +153,7 @@ impl Kind for Streams {
             state.progress.remove(id);
             state.tasks_sent_with.remove(id);
         }
+
         if old.and_then(|it| it.endpoint.as_ref()) != new.and_then(|it| it.endpoint.as_ref()) {
             state.endpoints_epoch = state.endpoints_epoch.wrapping_add(1);
         }
@@ -162,6 +163,7 @@ impl Kind for Streams {
         if new.epoch < old.epoch || !old.assigned.keys().eq(new.assigned.keys()) {
             state.tasks_sent_with.remove(id);
         }
+
         for task in old.held() {
             state.holders.remove(&(task.clone(), id.clone()));
         }
@@ -187,17 +189,17 @@ impl Kind for Streams {
 }
 
 impl StreamsGroup {
-    /// What its members run.
+    /// The group's topology.
     pub fn topology(&self) -> Option<&Arc<Topology>> {
         self.own.topology.as_ref()
     }
 
-    /// The topology over the topics, as the last heartbeat has found them.
+    /// The topology as resolved by the last heartbeat.
     pub fn layout(&self) -> Option<&Layout> {
         self.own.layout.as_ref().map(|(_, layout)| &**layout)
     }
 
-    /// How far a member has restored its tasks, by its last report to this coordinator.
+    /// The restoration progress that a member last reported to this coordinator.
     pub fn progress(&self, member_id: &Str) -> Arc<Progress> {
         self.own.progress.get(member_id).cloned().unwrap_or_default()
     }

@@ -26,7 +26,7 @@ use crate::group::modern::{GroupEpoch, Held, MemberState, TargetEpoch};
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key};
 
-/// The key and the value of a group's entry.
+/// Encodes an entry as a record key and value.
 ///
 /// # Errors
 /// A string or an array is too long for the format.
@@ -48,10 +48,11 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     }
 }
 
-/// Reads the group's id and its entry; `None` if the key is of another `kind`. The entry keeps `value` alive.
+/// Decodes a record into the group ID and entry. Returns `None` if `kind` is not a streams group record type.
+/// The entry keeps the `value` buffer alive.
 ///
 /// # Errors
-/// Key or value cannot be read.
+/// The key or value is malformed.
 pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
     let (group, entry) = match kind {
         EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
@@ -88,6 +89,7 @@ fn epoch_value(GroupEpoch { epoch, metadata_hash, basis }: &GroupEpoch<Basis>) -
         value: value.clone(),
         ..Default::default()
     };
+
     EpochValue {
         epoch: *epoch,
         metadata_hash: *metadata_hash,
@@ -186,6 +188,7 @@ fn current_value(current: &Current) -> CurrentValue {
         };
         by_subtopology(held.keys(), role).into_iter().map(ids).collect()
     };
+
     CurrentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
@@ -210,7 +213,7 @@ fn current(value: &CurrentValue) -> Current {
         for (role, ids) in
             Role::ALL.into_iter().zip(by_role).flat_map(|(role, all)| all.iter().map(move |it| (role, it)))
         {
-            // Kafka 4.1 has no epoch for each task.
+            // Kafka 4.1 does not store per-task assignment epochs.
             let otherwise = if role == Role::Active { value.member_epoch.max(0) } else { 0 };
             let epochs = ids
                 .assignment_epochs
@@ -228,6 +231,7 @@ fn current(value: &CurrentValue) -> Current {
         }
         held
     };
+
     Current {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,

@@ -11,34 +11,34 @@ use super::{Subtopology, TopicInfo, Topology};
 use crate::group::Str;
 use crate::group::modern::Refusal;
 
-/// Finding the sizes may take the square of this in steps.
+/// Resolving partition counts takes time quadratic in the number of subtopologies.
 const MOST_SUBTOPOLOGIES: usize = 2_000;
-/// The assignor holds them all in memory, and one record has those of a member.
+/// The assignor keeps all tasks in memory, and a member's tasks must fit into one record.
 const MOST_TASKS: i64 = 100_000;
-/// The size of an internal topic that the broker is to choose.
+/// The partition count of an internal topic that leaves the choice to the broker.
 const UNDECIDED: i32 = 0;
 
-/// Why a group cannot work yet. Members stay and wait.
+/// The reason why a group is not ready. Its members stay in the group and wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Trouble {
     /// Source topics do not exist.
     MissingSources(String),
-    /// Topics have other sizes than the topology needs.
+    /// Topics have different partition counts than the topology requires.
     WrongSizes(String),
     /// Internal topics do not exist yet.
     MissingInternal(String),
 }
 
-/// A topology over the topics of one moment.
+/// A topology resolved against one metadata image.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Layout {
-    /// The number of tasks of each subtopology; empty while there is trouble.
+    /// The number of tasks of each subtopology; empty while the group is not ready.
     pub tasks: BTreeMap<Str, i32>,
-    /// The partitions that each internal topic needs.
+    /// The required partition count of each internal topic.
     pub sizes: BTreeMap<Str, i32>,
-    /// The internal topics that are to be made, with their sizes.
+    /// The internal topics to create, with their partition counts.
     pub missing: Vec<TopicInfo>,
-    /// Why the group cannot work yet.
+    /// The reason why the group is not ready.
     pub trouble: Option<Trouble>,
 }
 
@@ -47,17 +47,17 @@ enum Fault {
     Lasting(String),
 }
 
-/// The sizes that are decided so far. A topic that exists has the size that it has.
+/// The partition counts resolved so far. For an existing topic, its actual count takes precedence.
 struct Sizes<'a> {
     image: &'a MetadataImage,
     decided: BTreeMap<Str, i32>,
 }
 
 impl Layout {
-    /// Lays the topology over the topics.
+    /// Resolves the topology against the existing topics.
     ///
     /// # Errors
-    /// No topics could make this topology work.
+    /// The topology is invalid, regardless of which topics exist.
     pub fn of(topology: &Topology, image: &MetadataImage) -> Result<Self, Refusal> {
         match check_shape(topology).and_then(|()| lay_out(topology, image)) {
             Ok(layout) => Ok(layout),
@@ -94,6 +94,7 @@ fn lay_out(topology: &Topology, image: &MetadataImage) -> Result<Layout, Fault> 
         let why = format!("Source topics {} are missing.", summary(absent.into_iter()));
         return Err(Fault::Passing(Trouble::MissingSources(why)));
     }
+
     sizes.decide_repartitions(&all)?;
     sizes.align_copartitions(&all)?;
     let tasks = sizes.count_tasks(&all)?;
@@ -101,6 +102,7 @@ fn lay_out(topology: &Topology, image: &MetadataImage) -> Result<Layout, Fault> 
     if missing.is_empty() {
         return Ok(Layout { tasks, sizes: sizes.decided, missing, trouble: None });
     }
+
     let why = format!("Internal topics are missing: {}", summary(missing.iter().map(|it| &it.name)));
     Ok(Layout { missing, trouble: Some(Trouble::MissingInternal(why)), ..Layout::default() })
 }
@@ -114,11 +116,13 @@ impl Sizes<'_> {
         self.existing(topic).or_else(|| self.decided.get(topic).copied())
     }
 
-    /// A repartition topic is as large as the largest input of its writer, unless the application says.
+    /// Unless the application sets a count, a repartition topic has as many partitions as the largest input
+    /// of the subtopology that writes it.
     fn decide_repartitions(&mut self, all: &[&Subtopology]) -> Result<(), Fault> {
         let read = || all.iter().flat_map(|it| &it.repartition_source_topics);
         let fixed = read().filter(|it| it.partitions != UNDECIDED);
         self.decided.extend(fixed.map(|it| (it.name.clone(), it.partitions)));
+
         let mut waiting = all.to_vec();
         while !waiting.is_empty() {
             let before = waiting.len();
@@ -131,6 +135,7 @@ impl Sizes<'_> {
                 ));
             }
         }
+
         let unwritten = read().find(|it| !self.decided.contains_key(&it.name));
         unwritten.map_or(Ok(()), |it| {
             Err(Fault::Lasting(format!(
@@ -141,7 +146,7 @@ impl Sizes<'_> {
         })
     }
 
-    /// Returns whether all that the subtopology writes has a size now.
+    /// Returns whether all sink topics of the subtopology now have a partition count.
     fn decide_sinks(&mut self, subtopology: &Subtopology) -> bool {
         let sources = subtopology.source_topics.iter().filter_map(|name| self.existing(name));
         let known = subtopology.repartition_source_topics.iter().filter_map(|it| self.decided.get(&it.name));
@@ -149,16 +154,19 @@ impl Sizes<'_> {
         let Some(size) = sources.chain(known.copied()).max() else {
             return sinks.all(|name| self.decided.contains_key(name));
         };
+
         for name in sinks {
             self.decided.entry(name.clone()).or_insert(size);
         }
         true
     }
 
-    /// Topics that are joined need the same size. Repartition topics follow the others.
+    /// Co-partitioned topics need equal partition counts. Repartition topics without a fixed count adopt that
+    /// of the others.
     fn align_copartitions(&mut self, all: &[&Subtopology]) -> Result<(), Fault> {
         let read = all.iter().flat_map(|it| &it.repartition_source_topics);
         let is_fixed: BTreeMap<&Str, bool> = read.map(|it| (&it.name, it.partitions != UNDECIDED)).collect();
+
         for joined in all.iter().flat_map(|it| copartitions(it)) {
             let joined: Vec<_> = joined?.into_iter().map(|name| (name, self.of(name).unwrap_or(0))).collect();
             let firm = joined.iter().filter(|(name, _)| is_fixed.get(name) != Some(&false));
@@ -171,6 +179,7 @@ impl Sizes<'_> {
                 );
                 return Err(Fault::Passing(Trouble::WrongSizes(why)));
             }
+
             let size = firm.first().or(joined.iter().map(|(_, size)| size).max()).copied().unwrap_or(0);
             let flexible = joined.iter().filter(|(name, _)| is_fixed.get(name) == Some(&false));
             self.decided.extend(flexible.map(|(name, _)| ((*name).clone(), size)));
@@ -178,7 +187,7 @@ impl Sizes<'_> {
         Ok(())
     }
 
-    /// A subtopology has a task for each partition of its largest input, and so have its changelogs.
+    /// A subtopology has one task, and one changelog partition, for each partition of its largest input.
     fn count_tasks(&mut self, all: &[&Subtopology]) -> Result<BTreeMap<Str, i32>, Fault> {
         let mut tasks = BTreeMap::new();
         for subtopology in all {
@@ -192,6 +201,7 @@ impl Sizes<'_> {
             self.decided.extend(subtopology.state_changelog_topics.iter().map(|it| (it.name.clone(), size)));
             tasks.insert(id.clone(), size);
         }
+
         if tasks.values().map(|size| i64::from(*size)).sum::<i64>() > MOST_TASKS {
             return Err(Fault::Lasting(format!(
                 "The topology has more than {MOST_TASKS} tasks. That exceeds the limit: split the \
@@ -222,7 +232,7 @@ impl Sizes<'_> {
     }
 }
 
-/// The sets of topics that a subtopology joins.
+/// The subtopology's sets of co-partitioned topics.
 fn copartitions(subtopology: &Subtopology) -> impl Iterator<Item = Result<BTreeSet<&Str>, Fault>> {
     let place = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
     subtopology.copartition_groups.iter().map(move |group| {
@@ -240,7 +250,7 @@ fn copartitions(subtopology: &Subtopology) -> impl Iterator<Item = Result<BTreeS
     })
 }
 
-/// The first three names, and how many follow.
+/// Formats the first three names, followed by the number of remaining names.
 fn summary<'a>(names: impl ExactSizeIterator<Item = &'a Str>) -> String {
     let more = names.len().saturating_sub(3);
     let first = names.take(3).map(|name| &**name).collect::<Vec<_>>().join(", ");

@@ -18,7 +18,7 @@ pub struct Topology {
 }
 
 impl Topology {
-    /// The topology that a member has sent, or that a record has.
+    /// Creates a topology from a heartbeat or a record.
     pub fn new(epoch: i32, mut subtopologies: Vec<Subtopology>) -> Self {
         subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
         let read =
@@ -27,7 +27,7 @@ impl Topology {
         Self { value: StreamsGroupTopologyValue { epoch, subtopologies, ..Default::default() }, readers }
     }
 
-    /// The application's own count of its versions.
+    /// The topology epoch, which the application sets.
     pub fn epoch(&self) -> i32 {
         self.value.epoch
     }
@@ -56,8 +56,8 @@ impl Topology {
         all.get(all.binary_search_by(|it| it.subtopology_id.cmp(id)).ok()?)
     }
 
-    /// In the order of a Java hash map. The sizes of repartition topics depend on the order, and must be
-    /// those that Apache Kafka has given them.
+    /// The subtopologies in the iteration order of a Java `HashMap`. The partition counts of repartition
+    /// topics depend on the order, and must match those that Apache Kafka computed.
     pub(super) fn in_kafkas_order(&self) -> Vec<&Subtopology> {
         let mut all: Vec<_> = self.subtopologies().iter().collect();
         let buckets = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);

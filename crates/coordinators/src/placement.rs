@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hashes_are_javas() {
+    fn hashes_match_java() {
         assert_eq!(java_hash(""), 0);
         assert_eq!(java_hash("hello"), 99_162_322);
         assert_eq!(java_hash("polygenelubricants"), i32::MIN);
@@ -33,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_lie_where_kafka_puts_them() {
+    fn groups_map_to_the_same_partitions_as_in_kafka() {
         assert_eq!(partition_of("hello", 50), Some(22));
         assert_eq!(partition_of("polygenelubricants", 50), Some(0));
         assert_eq!(partition_of("console-consumer-1", 50), Some(24));

@@ -60,7 +60,7 @@ pub(super) fn replay(
     let (mut offset, end) = log.bounds();
     while offset < end {
         let bytes = log.read(offset, buffer).map_err(|source| LoadError::Read { offset, source })?;
-        let before = offset;
+        let read_offset = offset;
         let mut skipped = 0;
         let replayed = batches(&bytes).try_for_each(|batch| {
             let batch = batch?;
@@ -73,8 +73,8 @@ pub(super) fn replay(
         });
 
         replayed
-            .and(if offset == before { Err(LoadError::Stuck { offset, end }) } else { Ok(()) })
-            .inspect_err(|error| log.report_damage(before, skipped, error))?;
+            .and(if offset == read_offset { Err(LoadError::Stuck { offset, end }) } else { Ok(()) })
+            .inspect_err(|error| log.report_damage(read_offset, skipped, error))?;
     }
     Ok(end)
 }
@@ -86,14 +86,14 @@ fn replay_batch<M: StateMachine>(machine: &mut M, batch: &Batch, now: Now) -> Re
 
     for record in RecordIter::new(header, body) {
         let record = record?;
-        let read = if header.is_control() {
+        let decoded = if header.is_control() {
             marker(record.key.as_ref()).and_then(|commit| M::marker(header.producer_id, commit))
         } else {
-            let read = record.key.ok_or(RecordError::NoKey).and_then(|key| M::decode(key, record.value));
-            read.map_err(|source| LoadError::Record { offset: record.offset, source })?
+            let decoded = record.key.ok_or(RecordError::NoKey).and_then(|key| M::decode(key, record.value));
+            decoded.map_err(|source| LoadError::Record { offset: record.offset, source })?
         };
-        if let Some(read) = read {
-            machine.apply(read, header.is_transactional().then_some(header.producer_id), now);
+        if let Some(decoded) = decoded {
+            machine.apply(decoded, header.is_transactional().then_some(header.producer_id), now);
         }
     }
     Ok(())

@@ -85,7 +85,7 @@ impl<M: StateMachine> Runtime<M> {
         let mut machine = M::new(config, now);
         let end = replay(&mut machine, &*log, settings.load_buffer_bytes, now)?;
 
-        let (author, runs, undos, answers, commands) = Default::default();
+        let (author, atomic_groups, undos, responses, commands) = Default::default();
         Ok(Self {
             machine,
             turn: WriteContext {
@@ -93,9 +93,9 @@ impl<M: StateMachine> Runtime<M> {
                 epoch,
                 image,
                 author,
-                runs,
+                runs: atomic_groups,
                 undos,
-                answers,
+                answers: responses,
                 commands,
                 supersedes: false,
                 hold: None,
@@ -126,19 +126,19 @@ impl<M: StateMachine> Runtime<M> {
 
     /// When [`Runtime::advance`] is due, on the monotonic clock.
     pub fn next_deadline(&self) -> i64 {
-        let answer = self.answers.front().map_or(i64::MAX, |(_, deadline, _)| *deadline);
-        let answer = self.turn.hold.map_or(answer, |(_, until)| answer.min(until));
-        if self.serves() { answer.min(self.machine.next_deadline()) } else { answer }
+        let earliest = self.answers.front().map_or(i64::MAX, |(_, deadline, _)| *deadline);
+        let earliest = self.turn.hold.map_or(earliest, |(_, until)| earliest.min(until));
+        if self.serves() { earliest.min(self.machine.next_deadline()) } else { earliest }
     }
 
     /// Runs an operation on the state machine. Its records stay in the open batch until [`Runtime::advance`].
-    pub fn decide(&mut self, now: Now, decision: impl FnOnce(&mut M, &mut WriteContext<M>)) {
+    pub fn decide(&mut self, now: Now, operation: impl FnOnce(&mut M, &mut WriteContext<M>)) {
         self.turn.now = now;
-        decision(&mut self.machine, &mut self.turn);
+        operation(&mut self.machine, &mut self.turn);
 
         let position = self.replicated + self.turn.undos.len();
         let deadline = now.monotonic_ms.saturating_add(self.commit_timeout_ms);
-        self.answers.extend(self.turn.answers.drain(..).map(|answer| (position, deadline, answer)));
+        self.answers.extend(self.turn.answers.drain(..).map(|response| (position, deadline, response)));
         self.commands.extend(self.turn.commands.drain(..).map(|command| (position, command)));
         if std::mem::take(&mut self.turn.supersedes) {
             self.superseded = Some((position, self.log.bounds().1));
@@ -184,9 +184,10 @@ impl<M: StateMachine> Runtime<M> {
         for run in runs {
             let records: Result<Vec<KeyValue>, _> = run.into_iter().collect();
             let size = |(key, value): &KeyValue| key.len() + value.as_ref().map_or(0, bytes::Bytes::len);
-            let more = records.as_ref().map_or(BATCH_BYTES, |records| records.iter().map(size).sum());
+            let run_bytes = records.as_ref().map_or(BATCH_BYTES, |records| records.iter().map(size).sum());
             // Flush first, so that an oversized operation does not fail the others.
-            let is_full = self.open.as_ref().is_some_and(|open| open.size_in_bytes() + more > BATCH_BYTES);
+            let is_full =
+                self.open.as_ref().is_some_and(|open| open.size_in_bytes() + run_bytes > BATCH_BYTES);
             if is_full || matches!(author, Author::Producer(_)) {
                 self.append()?;
             }
@@ -215,7 +216,7 @@ impl<M: StateMachine> Runtime<M> {
                 records.for_each(|record| self.open.get_or_insert_with(|| BatchBuilder::new(0)).push(record));
             }
 
-            if more >= BATCH_BYTES {
+            if run_bytes >= BATCH_BYTES {
                 self.append()?;
             }
         }
@@ -253,9 +254,9 @@ impl<M: StateMachine> Runtime<M> {
             }
         }
 
-        while let Some((_, _, answer)) = self.answers.pop_back_if(|(position, ..)| *position > self.appended)
+        while let Some((_, _, respond)) = self.answers.pop_back_if(|(position, ..)| *position > self.appended)
         {
-            answer(Err(error));
+            respond(Err(error));
         }
         while let Some((_, command)) = self.commands.pop_back_if(|(position, _)| *position > self.appended) {
             self.machine.on_command_dropped(command, self.turn.now);
@@ -276,11 +277,11 @@ impl<M: StateMachine> Runtime<M> {
             self.log.delete_before(offset);
         }
 
-        let is_over = |(position, deadline, _): &mut (usize, i64, Held)| {
+        let is_complete = |(position, deadline, _): &mut (usize, i64, Held)| {
             *position <= replicated || *deadline <= now.monotonic_ms
         };
-        while let Some((position, _, answer)) = self.answers.pop_front_if(is_over) {
-            answer(if position <= replicated { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) });
+        while let Some((position, _, respond)) = self.answers.pop_front_if(is_complete) {
+            respond(if position <= replicated { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) });
         }
 
         let due = self.commands.partition_point(|(position, _)| *position <= replicated);

@@ -66,13 +66,13 @@ pub trait StateMachine: Send + Sized + 'static {
     fn on_command_dropped(&mut self, _command: Self::Command, _now: Now) {}
 
     /// Called once the whole log is replayed and replicated, before requests are served.
-    fn on_loaded(&mut self, turn: &mut WriteContext<Self>);
+    fn on_loaded(&mut self, context: &mut WriteContext<Self>);
 
     /// When [`StateMachine::on_deadline`] is due, on the monotonic clock.
     fn next_deadline(&self) -> i64;
 
     /// Handles the timers that are due.
-    fn on_deadline(&mut self, turn: &mut WriteContext<Self>);
+    fn on_deadline(&mut self, context: &mut WriteContext<Self>);
 }
 
 /// The settings of the runtime.
@@ -128,9 +128,9 @@ impl<T> Reply<T> {
     }
 
     /// Responds immediately. The response must not depend on unreplicated records.
-    pub fn send(self, answer: Result<T, ErrorCode>) {
+    pub fn send(self, response: Result<T, ErrorCode>) {
         // The client may have disconnected.
-        let _ = self.0.send(answer);
+        let _ = self.0.send(response);
     }
 }
 
@@ -203,8 +203,8 @@ impl<M: StateMachine> WriteContext<M> {
     }
 
     /// Responds once all records up to this operation are replicated.
-    pub fn answer<T: Send + 'static>(&mut self, reply: Reply<T>, answer: Result<T, ErrorCode>) {
-        self.answers.push(Box::new(move |replicated| reply.send(replicated.and(answer))));
+    pub fn answer<T: Send + 'static>(&mut self, reply: Reply<T>, response: Result<T, ErrorCode>) {
+        self.answers.push(Box::new(move |replicated| reply.send(replicated.and(response))));
     }
 
     /// Schedules a command to run once all records up to this operation are replicated.
@@ -226,7 +226,7 @@ impl<M: StateMachine> WriteContext<M> {
 
     /// Ends a hold. Returns `false` if it has expired or was replaced.
     pub fn end_hold(&mut self, nonce: u64) -> bool {
-        self.hold.take_if(|(own, _)| *own == nonce).is_some()
+        self.hold.take_if(|(current, _)| *current == nonce).is_some()
     }
 
     /// The undo information of the unreplicated records, oldest first.
@@ -237,7 +237,7 @@ impl<M: StateMachine> WriteContext<M> {
     fn push(&mut self, encoded: Result<KeyValue, EncodeError>, undo: M::Undo) {
         self.undos.push_back(undo);
         match self.runs.last_mut() {
-            Some(run) => run.push(encoded),
+            Some(group) => group.push(encoded),
             None => self.runs.push(vec![encoded]),
         }
     }

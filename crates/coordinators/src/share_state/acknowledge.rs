@@ -44,29 +44,29 @@ impl SharePartition {
         limits: &Limits,
         now: i64,
     ) -> Result<(), ErrorCode> {
-        let mut held = Vec::new();
+        let mut validated = Vec::new();
         for span in acknowledgements.iter().filter(|span| span.last >= self.start) {
             if span.last >= self.end() && self.end() > self.start {
                 return Err(ErrorCode::InvalidRequest);
             }
 
             for piece in self.records.pieces(span.first.max(self.start), span.last) {
-                let is_own = |it: &&Delivery| {
-                    it.lock.as_ref().is_some_and(|(holder, _)| {
+                let is_acquired_by_member = |delivery: &&Delivery| {
+                    delivery.lock.as_ref().is_some_and(|(holder, _)| {
                         holder == member || !is_enforced(Invariant::AcknowledgeOwn)
                     })
                 };
                 let record = piece
                     .value
-                    .filter(is_own)
+                    .filter(is_acquired_by_member)
                     .filter(|_| limits.renews || span.value != Acknowledgement::Renew);
-                held.push(
+                validated.push(
                     piece.with((record.ok_or(ErrorCode::InvalidRecordState)?.delivery_state, span.value)),
                 );
             }
         }
 
-        for span in held {
+        for span in validated {
             let (delivery_state @ DeliveryState { deliveries, .. }, acknowledgement) = span.value;
             let next = match acknowledgement {
                 Acknowledgement::Gap => DeliveryState { deliveries, state: RecordState::Archived },

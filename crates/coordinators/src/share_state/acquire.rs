@@ -24,17 +24,18 @@ pub struct AcquireRequest {
 impl SharePartition {
     /// The first offset that can be acquired; `None` while too many records are in flight.
     pub fn next_offset(&self, limits: &Limits) -> Option<i64> {
-        let free = self.records.pieces(self.start, i64::MAX).find(|it| deliveries_of(it.value).is_some())?;
+        let free =
+            self.records.pieces(self.start, i64::MAX).find(|span| deliveries_of(span.value).is_some())?;
         (free.first < self.end() || self.room(limits) > 0).then_some(free.first)
     }
 
     /// The number of offsets to read, starting at `from`, to find `records` available records.
     pub fn reach(&self, from: i64, records: i64) -> i64 {
-        let taken = self.records.pieces(from, self.end()).filter(|it| deliveries_of(it.value).is_none());
-        taken.fold(
-            records,
-            |reach, span| if span.first - from < reach { reach.saturating_add(span.size()) } else { reach },
-        )
+        let unavailable =
+            self.records.pieces(from, self.end()).filter(|span| deliveries_of(span.value).is_none());
+        unavailable.fold(records, |count, span| {
+            if span.first - from < count { count.saturating_add(span.size()) } else { count }
+        })
     }
 
     /// Acquires available records from `batches`, which were read starting at `from`. Returns the acquired
@@ -89,7 +90,7 @@ impl SharePartition {
         let free = self
             .records
             .pieces(first.max(self.start), last)
-            .filter_map(|it| Some(it.with(deliveries_of(it.value)?)));
+            .filter_map(|piece| Some(piece.with(deliveries_of(piece.value)?)));
         for span in free.collect::<Vec<_>>() {
             self.decide(span.with(DeliveryState { deliveries: span.value, state: RecordState::Archived }));
         }
@@ -99,30 +100,30 @@ impl SharePartition {
         let end = self.end();
         let window_end = self.start.saturating_add(limits.max_locks.into());
         let mut chosen = Vec::<Span<i16>>::new();
-        let mut left = request.records;
+        let mut remaining = request.records;
 
         for batch in batches.iter().filter(|batch| batch.value) {
-            if left <= 0 || batch.first >= end.max(window_end) {
+            if remaining <= 0 || batch.first >= end.max(window_end) {
                 break;
             }
 
             for piece in self.records.pieces(batch.first.max(self.start), batch.last) {
-                let Some(before) = deliveries_of(piece.value) else { continue };
-                let few = rationed(before, batch.size(), limits);
-                let exact = request.is_exact.then(|| left.min(end.max(window_end) - piece.first));
-                let size = few.into_iter().chain(exact).fold(piece.size(), i64::min);
-                if size <= 0 || (few.is_some() && !chosen.is_empty()) {
+                let Some(deliveries) = deliveries_of(piece.value) else { continue };
+                let throttle = rationed(deliveries, batch.size(), limits);
+                let exact = request.is_exact.then(|| remaining.min(end.max(window_end) - piece.first));
+                let size = throttle.into_iter().chain(exact).fold(piece.size(), i64::min);
+                if size <= 0 || (throttle.is_some() && !chosen.is_empty()) {
                     return chosen;
                 }
 
                 let span = Span {
                     first: piece.first,
                     last: piece.first + size - 1,
-                    value: before.saturating_add(1),
+                    value: deliveries.saturating_add(1),
                 };
                 append(&mut chosen, span, if request.is_exact { i64::MAX } else { request.range_size });
-                left -= size;
-                if few.is_some() {
+                remaining -= size;
+                if throttle.is_some() {
                     return chosen;
                 }
             }
@@ -133,8 +134,9 @@ impl SharePartition {
 
 /// The delivery count of an available record, or `None` if it is not available.
 fn deliveries_of(record: Option<&Delivery>) -> Option<i16> {
-    record.map_or(Some(0), |it| {
-        (it.delivery_state.state == RecordState::Available).then_some(it.delivery_state.deliveries)
+    record.map_or(Some(0), |delivery| {
+        (delivery.delivery_state.state == RecordState::Available)
+            .then_some(delivery.delivery_state.deliveries)
     })
 }
 
@@ -148,9 +150,10 @@ fn rationed(deliveries: i16, batch_size: i64, limits: &Limits) -> Option<i64> {
 }
 
 fn append(ranges: &mut Vec<Span<i16>>, span: Span<i16>, range_size: i64) {
-    let goes_on =
-        |it: &&mut Span<i16>| it.last + 1 == span.first && it.value == span.value && it.size() < range_size;
-    match ranges.last_mut().filter(goes_on) {
+    let can_extend = |range: &&mut Span<i16>| {
+        range.last + 1 == span.first && range.value == span.value && range.size() < range_size
+    };
+    match ranges.last_mut().filter(can_extend) {
         Some(range) => range.last = span.last,
         None => ranges.push(span),
     }

@@ -90,28 +90,28 @@ impl ShareState {
         key: &Key,
         state_epoch: i32,
         start: i64,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<(), ErrorCode> {
         check(key.partition >= 0 && state_epoch >= 0, ErrorCode::InvalidRequest)?;
         let old = self.states.get(key);
         check(old.is_none_or(|old| old.state_epoch <= state_epoch), ErrorCode::FencedStateEpoch)?;
-        check_partition(key, turn)?;
+        check_partition(key, context)?;
 
         if old.is_some_and(|old| (old.state_epoch, old.initial_start) == (state_epoch, Some(start))) {
             return Ok(());
         }
 
         let snapshot_epoch = old.map_or(-1, |old| old.snapshot_epoch);
-        let done = if start == UNCHOSEN { -1 } else { 0 };
+        let completed = if start == UNCHOSEN { -1 } else { 0 };
         let state = Stored {
             state_epoch,
             start,
             initial_start: Some(start),
-            done,
+            done: completed,
             snapshot_epoch,
             ..Stored::default()
         };
-        self.snapshot(key, state, turn);
+        self.snapshot(key, state, context);
         Ok(())
     }
 
@@ -123,13 +123,13 @@ impl ShareState {
         &mut self,
         key: &Key,
         leader_epoch: i32,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<Stored, ErrorCode> {
         let state = self.for_leader(key, leader_epoch)?.clone();
-        check_partition(key, turn)?;
+        check_partition(key, context)?;
 
         if state.leader_epoch != leader_epoch {
-            self.change(key, Stored { leader_epoch, delivery_states: Spans::default(), ..state }, turn);
+            self.change(key, Stored { leader_epoch, delivery_states: Spans::default(), ..state }, context);
         }
         Ok(state)
     }
@@ -143,17 +143,17 @@ impl ShareState {
         key: &Key,
         (leader_epoch, state_epoch): (i32, i32),
         update: &Update,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<(), ErrorCode> {
         check(state_epoch >= 0, ErrorCode::InvalidRequest)?;
         let state = self.for_leader(key, leader_epoch)?;
         check(state.state_epoch <= state_epoch, ErrorCode::FencedStateEpoch)?;
-        check_partition(key, turn)?;
+        check_partition(key, context)?;
 
-        let (start, done) = (update.start, update.done).max((state.start, state.done));
-        let mut change = Stored { start, done, delivery_states: Spans::default(), ..*state };
+        let (start, completed) = (update.start, update.done).max((state.start, state.done));
+        let mut change = Stored { start, done: completed, delivery_states: Spans::default(), ..*state };
         change.merge(&update.delivery_states);
-        self.change(key, change, turn);
+        self.change(key, change, context);
         Ok(())
     }
 
@@ -161,34 +161,35 @@ impl ShareState {
     ///
     /// # Errors
     /// The partition does not exist.
-    pub fn summary(&self, key: &Key, turn: &WriteContext<Self>) -> Result<Option<&Stored>, ErrorCode> {
-        check_partition(key, turn).map(|()| self.states.get(key))
+    pub fn summary(&self, key: &Key, context: &WriteContext<Self>) -> Result<Option<&Stored>, ErrorCode> {
+        check_partition(key, context).map(|()| self.states.get(key))
     }
 
     /// For up to `limit` share partitions, the start offset plus the number of completed records above it.
     pub fn progress(&self, limit: usize) -> Vec<(Key, i64)> {
-        let known = self.states.iter().filter(|(_, it)| it.start != UNCHOSEN && it.done >= 0).take(limit);
-        known.map(|(key, it)| (key.clone(), it.start.saturating_add(it.done.into()))).collect()
+        let known =
+            self.states.iter().filter(|(_, state)| state.start != UNCHOSEN && state.done >= 0).take(limit);
+        known.map(|(key, state)| (key.clone(), state.start.saturating_add(state.done.into()))).collect()
     }
 
     /// Handles DeleteShareGroupState.
     ///
     /// # Errors
     /// The partition does not exist.
-    pub fn delete(&mut self, key: &Key, turn: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
-        if self.summary(key, turn)?.is_some() {
-            turn.write(self, StateRecord::Deleted(key.clone()));
+    pub fn delete(&mut self, key: &Key, context: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
+        if self.summary(key, context)?.is_some() {
+            context.write(self, StateRecord::Deleted(key.clone()));
         }
         Ok(())
     }
 
     /// Deletes the states of topics that no longer exist.
-    pub fn forget_deleted_topics(&mut self, turn: &mut WriteContext<Self>) {
-        let image = turn.image();
-        let gone = self.states.keys().filter(|key| image.topics.by_id(&key.topic_id).is_none());
-        for key in gone.cloned().collect::<Vec<_>>() {
-            turn.write(self, StateRecord::Deleted(key));
-            turn.split();
+    pub fn forget_deleted_topics(&mut self, context: &mut WriteContext<Self>) {
+        let image = context.image();
+        let deleted = self.states.keys().filter(|key| image.topics.by_id(&key.topic_id).is_none());
+        for key in deleted.cloned().collect::<Vec<_>>() {
+            context.write(self, StateRecord::Deleted(key));
+            context.split();
         }
     }
 
@@ -202,19 +203,19 @@ impl ShareState {
     }
 
     /// Writes the changed delivery states as an update, or writes a snapshot after many updates.
-    fn change(&mut self, key: &Key, mut change: Stored, turn: &mut WriteContext<Self>) {
+    fn change(&mut self, key: &Key, mut change: Stored, context: &mut WriteContext<Self>) {
         match self.states.get(key).filter(|state| state.updates >= self.config.updates_per_snapshot) {
             Some(state) => {
                 change.merge(state.delivery_states());
-                self.snapshot(key, change, turn);
+                self.snapshot(key, change, context);
             }
-            None => turn.write(self, StateRecord::Update(key.clone(), change)),
+            None => context.write(self, StateRecord::Update(key.clone(), change)),
         }
     }
 
-    fn snapshot(&mut self, key: &Key, state: Stored, turn: &mut WriteContext<Self>) {
+    fn snapshot(&mut self, key: &Key, state: Stored, context: &mut WriteContext<Self>) {
         let state = Stored { snapshot_epoch: state.snapshot_epoch.wrapping_add(1), updates: 0, ..state };
-        turn.write(self, StateRecord::Snapshot(key.clone(), state, turn.now.wall_ms));
+        context.write(self, StateRecord::Snapshot(key.clone(), state, context.now.wall_ms));
     }
 
     fn put(&mut self, key: Key, state: Option<Stored>) -> <Self as StateMachine>::Undo {
@@ -226,14 +227,17 @@ impl ShareState {
     }
 }
 
-fn check(holds: bool, otherwise: ErrorCode) -> Result<(), ErrorCode> {
-    if holds { Ok(()) } else { Err(otherwise) }
+fn check(condition: bool, error: ErrorCode) -> Result<(), ErrorCode> {
+    if condition { Ok(()) } else { Err(error) }
 }
 
-fn check_partition(key: &Key, turn: &WriteContext<ShareState>) -> Result<(), ErrorCode> {
+fn check_partition(key: &Key, context: &WriteContext<ShareState>) -> Result<(), ErrorCode> {
     check(key.partition >= 0, ErrorCode::InvalidRequest)?;
-    let exists =
-        turn.image().topics.by_id(&key.topic_id).is_some_and(|it| it.partitions.contains_key(&key.partition));
+    let exists = context
+        .image()
+        .topics
+        .by_id(&key.topic_id)
+        .is_some_and(|topic| topic.partitions.contains_key(&key.partition));
     check(exists, ErrorCode::UnknownTopicOrPartition)
 }
 
@@ -285,8 +289,8 @@ impl StateMachine for ShareState {
         self.put(key, old);
     }
 
-    fn on_loaded(&mut self, turn: &mut WriteContext<Self>) {
-        self.forget_deleted_topics(turn);
+    fn on_loaded(&mut self, context: &mut WriteContext<Self>) {
+        self.forget_deleted_topics(context);
     }
 
     fn next_deadline(&self) -> i64 {
@@ -294,15 +298,15 @@ impl StateMachine for ShareState {
     }
 
     /// Snapshots all keys if that frees more records than it writes.
-    fn on_deadline(&mut self, turn: &mut WriteContext<Self>) {
-        self.next_prune = turn.now.monotonic_ms + i64::from(self.config.prune_interval_ms);
+    fn on_deadline(&mut self, context: &mut WriteContext<Self>) {
+        self.next_prune = context.now.monotonic_ms + i64::from(self.config.prune_interval_ms);
         if self.records > 2 * self.states.len() {
             self.records = 0;
             for (key, state) in self.states.clone() {
-                self.snapshot(&key, state, turn);
-                turn.split();
+                self.snapshot(&key, state, context);
+                context.split();
             }
-            turn.supersede();
+            context.supersede();
         }
     }
 }

@@ -22,17 +22,17 @@ impl StreamsGroup {
     pub(super) fn served(&self, image: &MetadataImage) -> Vec<Served> {
         let with_endpoint =
             self.members.iter().filter_map(|(id, member)| Some((id, member.endpoint.clone()?)));
-        let served = |(id, endpoint)| {
+        let to_entry = |(id, endpoint)| {
             let current = self.current(id);
-            let of = |role| self.partitions(current.assigned.keys(), role, image);
+            let partitions_for = |role| self.partitions(current.assigned.keys(), role, image);
             Served {
                 endpoint,
-                active: of(Role::Active),
-                standby: [of(Role::Standby), of(Role::Warmup)].concat(),
+                active: partitions_for(Role::Active),
+                standby: [partitions_for(Role::Standby), partitions_for(Role::Warmup)].concat(),
             }
         };
 
-        with_endpoint.map(served).collect()
+        with_endpoint.map(to_entry).collect()
     }
 
     fn partitions<'a>(
@@ -41,15 +41,16 @@ impl StreamsGroup {
         role: Role,
         image: &MetadataImage,
     ) -> Vec<(Str, Vec<i32>)> {
-        let mut all = Vec::new();
+        let mut by_topic = Vec::new();
         for (id, partitions) in by_subtopology(tasks, role) {
-            let names = self.topology().and_then(|it| it.subtopology(&id)).into_iter().flat_map(inputs);
+            let names =
+                self.topology().and_then(|topology| topology.subtopology(&id)).into_iter().flat_map(inputs);
             for topic in names.filter_map(|name| image.topics.by_name(name)) {
-                let there: Vec<_> =
-                    partitions.iter().copied().filter(|it| topic.partitions.contains_key(it)).collect();
-                all.extend((!there.is_empty()).then(|| (topic.name.clone(), there)));
+                let existing: Vec<_> =
+                    partitions.iter().copied().filter(|index| topic.partitions.contains_key(index)).collect();
+                by_topic.extend((!existing.is_empty()).then(|| (topic.name.clone(), existing)));
             }
         }
-        all
+        by_topic
     }
 }

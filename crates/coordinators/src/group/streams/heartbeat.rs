@@ -99,7 +99,7 @@ impl Heartbeat {
             client_id: self.client_id.clone(),
             client_host: self.client_host.clone(),
             rebalance_timeout_ms: self.rebalance_timeout_ms.unwrap_or(old.rebalance_timeout_ms),
-            topology_epoch: self.topology.as_ref().map_or(old.topology_epoch, |it| it.epoch()),
+            topology_epoch: self.topology.as_ref().map_or(old.topology_epoch, |topology| topology.epoch()),
             process_id: self.process_id.as_ref().unwrap_or(&old.process_id).clone(),
             endpoint: self.endpoint.as_ref().or(endpoint).cloned(),
             tags: self.tags.as_ref().unwrap_or(&old.tags).clone(),
@@ -123,7 +123,7 @@ impl StreamsGroup {
             return Ok(Arc::default());
         }
 
-        let invalid = |why: &str| Refusal(ErrorCode::InvalidRequest, why.to_owned());
+        let invalid = |message: &str| Refusal(ErrorCode::InvalidRequest, message.to_owned());
         let topology = self.topology().or(request.topology.as_ref());
         let topology = topology.ok_or_else(|| invalid("The group has no topology. Rejoin the group."))?;
         if request.topology.as_ref().is_some_and(|sent| sent.epoch() >= topology.epoch() && sent != topology)
@@ -134,27 +134,32 @@ impl StreamsGroup {
         }
 
         let layout = match &self.own.layout {
-            Some((seen, layout)) if seen.is(image) => Arc::clone(layout),
+            Some((topics, layout)) if topics.is(image) => Arc::clone(layout),
             _ => Arc::new(Layout::of(topology, image)?),
         };
 
         let exists =
             |task: &&Task| layout.tasks.get(&task.id.0).is_some_and(|size| (0..*size).contains(&task.id.1));
         match request.owned.iter().flatten().find(|task| layout.trouble.is_none() && !exists(task)) {
-            Some(Task { id: (id, at), .. }) => Err(invalid(&format!(
-                "The member claims task {id}_{at}, which is not in the group's topology."
+            Some(Task { id: (id, partition), .. }) => Err(invalid(&format!(
+                "The member claims task {id}_{partition}, which is not in the group's topology."
             ))),
             None => Ok(layout),
         }
     }
 
     /// Handles a heartbeat that the group has admitted.
-    pub fn heartbeat(&mut self, mut request: Heartbeat, layout: &Arc<Layout>, step: &mut Step<'_>) -> Answer {
+    pub fn heartbeat(
+        &mut self,
+        mut request: Heartbeat,
+        layout: &Arc<Layout>,
+        context: &mut Step<'_>,
+    ) -> Answer {
         let id = request.member_id.clone();
         if self.members.is_empty() {
             self.own.shut_down_by = None;
             self.own.delayed_until =
-                Some(step.now.monotonic_ms + i64::from(step.limits.own.initial_delay_ms));
+                Some(context.now.monotonic_ms + i64::from(context.limits.own.initial_delay_ms));
         }
 
         if request.shuts_down {
@@ -162,44 +167,51 @@ impl StreamsGroup {
         }
 
         if request.epoch < JOIN_EPOCH {
-            let beat = self.leave(&id, request.epoch, step);
+            let common = self.leave(&id, request.epoch, context);
             let (statuses, missing) = Default::default();
-            return Answer { beat, limits: None, statuses, endpoints_epoch: 0, endpoints: None, missing };
+            return Answer {
+                beat: common,
+                limits: None,
+                statuses,
+                endpoints_epoch: 0,
+                endpoints: None,
+                missing,
+            };
         }
 
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
-            self.take_over_instance(request.identity(), step);
+            self.take_over_instance(request.identity(), context);
         }
 
         let before = self.current(&id);
         let needs_tasks = self.needs_tasks(&request);
-        self.take_in(&mut request, layout, step);
-        self.assign_if_due(layout, step);
-        self.reconcile(&id, request.owned.as_ref(), step);
+        self.take_in(&mut request, layout, context);
+        self.assign_if_due(layout, context);
+        self.reconcile(&id, request.owned.as_ref(), context);
 
-        let mut beat = self.answer(&id, &before, needs_tasks, step);
-        if beat.epoch != before.epoch && beat.assignment.is_some() {
-            self.own.tasks_sent_with.insert(id.clone(), beat.epoch);
+        let mut common = self.answer(&id, &before, needs_tasks, context);
+        if common.epoch != before.epoch && common.assignment.is_some() {
+            self.own.tasks_sent_with.insert(id.clone(), common.epoch);
         }
         if matches!(layout.trouble, Some(Trouble::MissingSources(_))) {
             // The client gives up after two intervals.
-            beat.interval_ms = step.limits.heartbeat_interval_ms;
+            common.interval_ms = context.limits.heartbeat_interval_ms;
         }
 
         if before.assigned != self.current(&id).assigned
-            && self.members.get(&id).is_some_and(|it| it.endpoint.is_some())
+            && self.members.get(&id).is_some_and(|member| member.endpoint.is_some())
         {
             self.own.endpoints_epoch = self.own.endpoints_epoch.wrapping_add(1);
         }
 
         let endpoints_epoch = self.own.endpoints_epoch;
         Answer {
-            beat,
-            limits: Some(step.limits.clone()),
-            statuses: self.statuses(&id, layout, &step.limits.own),
+            beat: common,
+            limits: Some(context.limits.clone()),
+            statuses: self.statuses(&id, layout, &context.limits.own),
             endpoints_epoch,
-            endpoints: (request.endpoints_epoch != endpoints_epoch).then(|| self.served(step.image)),
+            endpoints: (request.endpoints_epoch != endpoints_epoch).then(|| self.served(context.image)),
             missing: layout.missing.clone(),
         }
     }
@@ -210,7 +222,7 @@ impl StreamsGroup {
     fn needs_tasks(&self, request: &Heartbeat) -> bool {
         let current = self.current(&request.member_id);
         let has_received =
-            self.own.tasks_sent_with.get(&request.member_id).is_some_and(|it| *it <= request.epoch);
+            self.own.tasks_sent_with.get(&request.member_id).is_some_and(|epoch| *epoch <= request.epoch);
         let differs = |owned: &Tasks| {
             owned.iter().any(|task| !current.assigned.contains_key(task))
                 || (owned.len() < current.assigned.len() && !has_received)
@@ -222,28 +234,28 @@ impl StreamsGroup {
     }
 
     /// Stores the heartbeat's updates, and bumps the group epoch if a new assignment is needed.
-    fn take_in(&mut self, request: &mut Heartbeat, layout: &Arc<Layout>, step: &mut Step<'_>) {
+    fn take_in(&mut self, request: &mut Heartbeat, layout: &Arc<Layout>, context: &mut Step<'_>) {
         let id = request.member_id.clone();
         let old = self.members.get(&id).cloned();
         let new = request.member(&old.clone().unwrap_or_default());
 
         // A static member that restarts elsewhere keeps its tasks.
-        let matters = |old: &Member| {
+        let affects_assignment = |old: &Member| {
             request.instance_id.is_none()
                 || (old.topology_epoch, &old.rack_id, &old.tags, &old.process_id)
                     != (new.topology_epoch, &new.rack_id, &new.tags, &new.process_id)
         };
         let has_changed = old.as_deref() != Some(&new);
-        let is_due = has_changed && old.as_deref().is_none_or(matters);
+        let needs_rebalance = has_changed && old.as_deref().is_none_or(affects_assignment);
 
         if has_changed {
-            self.write(Entry::Member(id.clone(), Some(Arc::new(new))), step);
+            self.write(Entry::Member(id.clone(), Some(Arc::new(new))), context);
         }
 
         if self.topology().is_none() {
-            self.write(Entry::Own(request.topology.take()), step);
+            self.write(Entry::Own(request.topology.take()), context);
         }
-        self.own.layout = Some((step.image.into(), Arc::clone(layout)));
+        self.own.layout = Some((context.image.into(), Arc::clone(layout)));
 
         if request.offsets.is_some() || request.end_offsets.is_some() {
             let progress = Arc::make_mut(self.own.progress.entry(id).or_default());
@@ -253,12 +265,12 @@ impl StreamsGroup {
                 request.end_offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.end_offsets));
         }
 
-        let basis = self.basis(layout, &step.limits.own);
-        if is_due
-            || self.epoch.as_ref().is_none_or(|it| it.basis != basis)
-            || self.has_other_topics(step.image)
+        let basis = self.basis(layout, &context.limits.own);
+        if needs_rebalance
+            || self.epoch.as_ref().is_none_or(|epoch| epoch.basis != basis)
+            || self.has_other_topics(context.image)
         {
-            self.raise_epoch_on(basis, step);
+            self.raise_epoch_on(basis, context);
         }
     }
 
@@ -274,24 +286,24 @@ impl StreamsGroup {
             validated_topology: self
                 .topology()
                 .filter(|_| layout.trouble.is_none())
-                .map_or(-1, |it| it.epoch()),
+                .map_or(-1, |topology| topology.epoch()),
             configs: configs.map(|(key, value)| (Str::from_static(key), value.into())).collect(),
-            described: self.epoch.as_ref().map_or(Basis::default().described, |it| it.basis.described),
+            described: self.epoch.as_ref().map_or(Basis::default().described, |epoch| epoch.basis.described),
         }
     }
 
-    fn assign_if_due(&mut self, layout: &Layout, step: &mut Step<'_>) {
-        self.own.delayed_until.take_if(|until| *until <= step.now.monotonic_ms);
-        if self.own.delayed_until.is_some() || !self.is_assignor_due(step) {
+    fn assign_if_due(&mut self, layout: &Layout, context: &mut Step<'_>) {
+        self.own.delayed_until.take_if(|until| *until <= context.now.monotonic_ms);
+        if self.own.delayed_until.is_some() || !self.is_assignor_due(context) {
             return;
         }
 
-        let limits = &step.limits.own;
+        let limits = &context.limits.own;
         let topology = self.topology();
         let tasks = layout.tasks.iter().flat_map(|(id, size)| {
             let has_state = topology
-                .and_then(|it| it.subtopology(id))
-                .is_some_and(|it| !it.state_changelog_topics.is_empty());
+                .and_then(|topology| topology.subtopology(id))
+                .is_some_and(|subtopology| !subtopology.state_changelog_topics.is_empty());
             let standbys = if has_state { usize::try_from(limits.standby_replicas).unwrap_or(0) } else { 0 };
             (0..*size).map(move |partition| ((id.clone(), partition), standbys))
         });
@@ -303,13 +315,13 @@ impl StreamsGroup {
         };
 
         let targets = assign(&Vec::from_iter(self.members.iter().map(candidate)), &Vec::from_iter(tasks));
-        self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), step);
+        self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), context);
     }
 
     fn statuses(&self, id: &Str, layout: &Layout, limits: &OwnLimits) -> Vec<Status> {
         let member = self.members.get(id).cloned().unwrap_or_default();
-        let newest = self.topology().map(|it| it.epoch());
-        let lacks: Vec<_> =
+        let newest = self.topology().map(|topology| topology.epoch());
+        let missing_tags: Vec<_> =
             limits.rack_tags().filter(|tag| !member.tags.contains_key(*tag)).map(str::to_owned).collect();
 
         let all = [
@@ -317,7 +329,7 @@ impl StreamsGroup {
             (self.target_epoch() < self.epoch()).then_some(Status::Delayed),
             layout.trouble.clone().map(Status::Topics),
             self.own.shut_down_by.clone().map(Status::Shutdown),
-            (!lacks.is_empty()).then_some(Status::MissingTags(lacks)),
+            (!missing_tags.is_empty()).then_some(Status::MissingTags(missing_tags)),
         ];
         all.into_iter().flatten().collect()
     }

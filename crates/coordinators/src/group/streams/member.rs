@@ -78,12 +78,12 @@ pub struct Progress {
 
 /// Groups the partitions of the tasks with this role by subtopology.
 pub fn by_subtopology<'a>(sorted: impl IntoIterator<Item = &'a Task>, role: Role) -> Vec<(Str, Vec<i32>)> {
-    let mut all: Vec<(Str, Vec<i32>)> = Vec::new();
+    let mut grouped: Vec<(Str, Vec<i32>)> = Vec::new();
     for Task { id: (subtopology, partition), .. } in sorted.into_iter().filter(|task| task.role == role) {
-        match all.last_mut().filter(|(last, _)| last == subtopology) {
+        match grouped.last_mut().filter(|(last, _)| last == subtopology) {
             Some((_, partitions)) => partitions.push(*partition),
-            None => all.push((subtopology.clone(), vec![*partition])),
+            None => grouped.push((subtopology.clone(), vec![*partition])),
         }
     }
-    all
+    grouped
 }

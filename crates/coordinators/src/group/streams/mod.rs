@@ -128,7 +128,7 @@ impl Kind for Streams {
     }
 
     fn topics(state: &State) -> BTreeSet<&Str> {
-        state.topology.iter().flat_map(|it| it.required_topics()).collect()
+        state.topology.iter().flat_map(|topology| topology.required_topics()).collect()
     }
 
     fn may_consume(group: &StreamsGroup, topic: &Str) -> bool {
@@ -154,7 +154,8 @@ impl Kind for Streams {
             state.tasks_sent_with.remove(id);
         }
 
-        if old.and_then(|it| it.endpoint.as_ref()) != new.and_then(|it| it.endpoint.as_ref()) {
+        if old.and_then(|member| member.endpoint.as_ref()) != new.and_then(|member| member.endpoint.as_ref())
+        {
             state.endpoints_epoch = state.endpoints_epoch.wrapping_add(1);
         }
     }
@@ -182,7 +183,7 @@ impl Kind for Streams {
     }
 
     fn state(group: &StreamsGroup) -> Option<GroupState> {
-        let validated = group.epoch.as_ref().map(|it| it.basis.validated_topology);
+        let validated = group.epoch.as_ref().map(|epoch| epoch.basis.validated_topology);
         let is_ready = group.topology().is_some_and(|topology| Some(topology.epoch()) == validated);
         (!is_ready).then_some(GroupState::NotReady)
     }

@@ -33,18 +33,20 @@ use crate::record::{KeyValue, RecordError, decode_key};
 pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     let group_id = group.clone();
     match entry {
-        Entry::Epoch(it) => pair(&EpochKey { group_id }, it.as_ref().map(epoch_value)),
-        Entry::Member(id, it) => {
-            pair(&MemberKey { group_id, member_id: id.clone() }, it.as_deref().map(member_value))
+        Entry::Epoch(value) => pair(&EpochKey { group_id }, value.as_ref().map(epoch_value)),
+        Entry::Member(id, value) => {
+            pair(&MemberKey { group_id, member_id: id.clone() }, value.as_deref().map(member_value))
         }
-        Entry::TargetEpoch(it) => pair(&TargetEpochKey { group_id }, it.map(target_epoch_value)),
-        Entry::Target(id, it) => {
-            pair(&TargetKey { group_id, member_id: id.clone() }, it.as_deref().map(target_value))
+        Entry::TargetEpoch(value) => pair(&TargetEpochKey { group_id }, value.map(target_epoch_value)),
+        Entry::Target(id, value) => {
+            pair(&TargetKey { group_id, member_id: id.clone() }, value.as_deref().map(target_value))
         }
-        Entry::Current(id, it) => {
-            pair(&CurrentKey { group_id, member_id: id.clone() }, it.as_deref().map(current_value))
+        Entry::Current(id, value) => {
+            pair(&CurrentKey { group_id, member_id: id.clone() }, value.as_deref().map(current_value))
         }
-        Entry::Own(it) => pair(&TopologyKey { group_id }, it.as_ref().map(|it| it.value().clone())),
+        Entry::Own(value) => {
+            pair(&TopologyKey { group_id }, value.as_ref().map(|topology| topology.value().clone()))
+        }
     }
 }
 
@@ -105,16 +107,16 @@ fn epoch(value: &EpochValue) -> GroupEpoch<Basis> {
     let configs = value.last_assignment_configs.iter().flatten();
     let basis = Basis {
         validated_topology: value.validated_topology_epoch,
-        configs: configs.map(|it| (it.key.clone(), it.value.clone())).collect(),
+        configs: configs.map(|config| (config.key.clone(), config.value.clone())).collect(),
         described: (value.stored_description_topology_epoch, value.failed_description_topology_epoch),
     };
     GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis }
 }
 
-fn target_epoch_value(it: TargetEpoch) -> TargetEpochValue {
+fn target_epoch_value(target: TargetEpoch) -> TargetEpochValue {
     TargetEpochValue {
-        assignment_epoch: it.epoch,
-        assignment_timestamp: it.timestamp_ms,
+        assignment_epoch: target.epoch,
+        assignment_timestamp: target.timestamp_ms,
         ..Default::default()
     }
 }
@@ -153,8 +155,8 @@ fn member(value: &MemberValue) -> Member {
         rebalance_timeout_ms: value.rebalance_timeout_ms,
         topology_epoch: value.topology_epoch,
         process_id: value.process_id,
-        endpoint: value.user_endpoint.map(|it| (it.host, it.port)),
-        tags: value.client_tags.into_iter().map(|it| (it.key, it.value)).collect(),
+        endpoint: value.user_endpoint.map(|endpoint| (endpoint.host, endpoint.port)),
+        tags: value.client_tags.into_iter().map(|tag| (tag.key, tag.value)).collect(),
     }
 }
 
@@ -171,22 +173,23 @@ fn target(value: &TargetValue) -> Tasks {
         Role::ALL.into_iter().zip([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks])
     {
         for ids in all {
-            tasks
-                .extend(ids.partitions.iter().map(|at| Task { id: (ids.subtopology_id.clone(), *at), role }));
+            tasks.extend(
+                ids.partitions.iter().map(|index| Task { id: (ids.subtopology_id.clone(), *index), role }),
+            );
         }
     }
     tasks
 }
 
 fn current_value(current: &Current) -> CurrentValue {
-    let of = |held: &Held<Task>, role| {
-        let mut epochs = held.iter().filter(|(task, _)| task.role == role).map(|(_, epoch)| *epoch);
+    let task_ids = |assignment: &Held<Task>, role| {
+        let mut epochs = assignment.iter().filter(|(task, _)| task.role == role).map(|(_, epoch)| *epoch);
         let ids = |(subtopology_id, partitions): (Str, Vec<i32>)| {
             let assignment_epochs =
                 (role == Role::Active).then(|| epochs.by_ref().take(partitions.len()).collect());
             HeldIds { subtopology_id, partitions, assignment_epochs, ..Default::default() }
         };
-        by_subtopology(held.keys(), role).into_iter().map(ids).collect()
+        by_subtopology(assignment.keys(), role).into_iter().map(ids).collect()
     };
 
     CurrentValue {
@@ -197,39 +200,39 @@ fn current_value(current: &Current) -> CurrentValue {
             MemberState::Unrevoked => 2,
             MemberState::Unreleased => 3,
         },
-        active_tasks: of(&current.assigned, Role::Active),
-        standby_tasks: of(&current.assigned, Role::Standby),
-        warmup_tasks: of(&current.assigned, Role::Warmup),
-        active_tasks_pending_revocation: of(&current.revoking, Role::Active),
-        standby_tasks_pending_revocation: of(&current.revoking, Role::Standby),
-        warmup_tasks_pending_revocation: of(&current.revoking, Role::Warmup),
+        active_tasks: task_ids(&current.assigned, Role::Active),
+        standby_tasks: task_ids(&current.assigned, Role::Standby),
+        warmup_tasks: task_ids(&current.assigned, Role::Warmup),
+        active_tasks_pending_revocation: task_ids(&current.revoking, Role::Active),
+        standby_tasks_pending_revocation: task_ids(&current.revoking, Role::Standby),
+        warmup_tasks_pending_revocation: task_ids(&current.revoking, Role::Warmup),
         ..Default::default()
     }
 }
 
 fn current(value: &CurrentValue) -> Current {
-    let held = |by_role: [&Vec<HeldIds>; 3]| {
-        let mut held = Held::new();
+    let assignment = |by_role: [&Vec<HeldIds>; 3]| {
+        let mut assignment = Held::new();
         for (role, ids) in
-            Role::ALL.into_iter().zip(by_role).flat_map(|(role, all)| all.iter().map(move |it| (role, it)))
+            Role::ALL.into_iter().zip(by_role).flat_map(|(role, all)| all.iter().map(move |ids| (role, ids)))
         {
             // Kafka 4.1 does not store per-task assignment epochs.
-            let otherwise = if role == Role::Active { value.member_epoch.max(0) } else { 0 };
+            let default_epoch = if role == Role::Active { value.member_epoch.max(0) } else { 0 };
             let epochs = ids
                 .assignment_epochs
                 .iter()
                 .flatten()
                 .copied()
                 .filter(|_| role == Role::Active)
-                .chain(std::iter::repeat(otherwise));
-            held.extend(
+                .chain(std::iter::repeat(default_epoch));
+            assignment.extend(
                 ids.partitions
                     .iter()
-                    .map(|at| Task { id: (ids.subtopology_id.clone(), *at), role })
+                    .map(|index| Task { id: (ids.subtopology_id.clone(), *index), role })
                     .zip(epochs),
             );
         }
-        held
+        assignment
     };
 
     Current {
@@ -240,8 +243,8 @@ fn current(value: &CurrentValue) -> Current {
             3 => MemberState::Unreleased,
             _ => MemberState::Unrevoked,
         },
-        assigned: held([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks]),
-        revoking: held([
+        assigned: assignment([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks]),
+        revoking: assignment([
             &value.active_tasks_pending_revocation,
             &value.standby_tasks_pending_revocation,
             &value.warmup_tasks_pending_revocation,

@@ -61,50 +61,56 @@ impl Layout {
     pub fn of(topology: &Topology, image: &MetadataImage) -> Result<Self, Refusal> {
         match check_shape(topology).and_then(|()| lay_out(topology, image)) {
             Ok(layout) => Ok(layout),
-            Err(Fault::Passing(trouble)) => Ok(Self { trouble: Some(trouble), ..Self::default() }),
-            Err(Fault::Lasting(why)) => Err(Refusal(ErrorCode::StreamsInvalidTopology, why)),
+            Err(Fault::Passing(problem)) => Ok(Self { trouble: Some(problem), ..Self::default() }),
+            Err(Fault::Lasting(message)) => Err(Refusal(ErrorCode::StreamsInvalidTopology, message)),
         }
     }
 }
 
 fn check_shape(topology: &Topology) -> Result<(), Fault> {
-    let all = topology.subtopologies();
-    let why = if topology.epoch() < 0 {
+    let subtopologies = topology.subtopologies();
+    let message = if topology.epoch() < 0 {
         "The topology's epoch must not be negative.".to_owned()
-    } else if all.len() > MOST_SUBTOPOLOGIES {
+    } else if subtopologies.len() > MOST_SUBTOPOLOGIES {
         format!("The topology has more than {MOST_SUBTOPOLOGIES} subtopologies. Split the application.")
-    } else if all.windows(2).any(|pair| matches!(pair, [a, b] if a.subtopology_id == b.subtopology_id)) {
+    } else if subtopologies
+        .windows(2)
+        .any(|pair| matches!(pair, [a, b] if a.subtopology_id == b.subtopology_id))
+    {
         "Two subtopologies of the Streams topology have the same ID.".to_owned()
-    } else if let Some(topic) =
-        all.iter().flat_map(|it| &it.repartition_source_topics).find(|it| it.partitions < UNDECIDED)
+    } else if let Some(topic) = subtopologies
+        .iter()
+        .flat_map(|sub| &sub.repartition_source_topics)
+        .find(|topic| topic.partitions < UNDECIDED)
     {
         format!("Repartition topic {} has a negative number of partitions.", topic.name)
     } else {
         return Ok(());
     };
-    Err(Fault::Lasting(why))
+    Err(Fault::Lasting(message))
 }
 
 fn lay_out(topology: &Topology, image: &MetadataImage) -> Result<Layout, Fault> {
-    let all = topology.in_kafkas_order();
+    let subtopologies = topology.in_kafkas_order();
     let mut sizes = Sizes { image, decided: BTreeMap::new() };
-    let sources = all.iter().flat_map(|it| &it.source_topics);
+    let sources = subtopologies.iter().flat_map(|sub| &sub.source_topics);
     let absent: BTreeSet<_> = sources.filter(|name| sizes.existing(name).is_none()).collect();
     if !absent.is_empty() {
-        let why = format!("Source topics {} are missing.", summary(absent.into_iter()));
-        return Err(Fault::Passing(Trouble::MissingSources(why)));
+        let message = format!("Source topics {} are missing.", summary(absent.into_iter()));
+        return Err(Fault::Passing(Trouble::MissingSources(message)));
     }
 
-    sizes.decide_repartitions(&all)?;
-    sizes.align_copartitions(&all)?;
-    let tasks = sizes.count_tasks(&all)?;
-    let missing = sizes.missing(&all)?;
+    sizes.decide_repartitions(&subtopologies)?;
+    sizes.align_copartitions(&subtopologies)?;
+    let tasks = sizes.count_tasks(&subtopologies)?;
+    let missing = sizes.missing(&subtopologies)?;
     if missing.is_empty() {
         return Ok(Layout { tasks, sizes: sizes.decided, missing, trouble: None });
     }
 
-    let why = format!("Internal topics are missing: {}", summary(missing.iter().map(|it| &it.name)));
-    Ok(Layout { missing, trouble: Some(Trouble::MissingInternal(why)), ..Layout::default() })
+    let message =
+        format!("Internal topics are missing: {}", summary(missing.iter().map(|topic| &topic.name)));
+    Ok(Layout { missing, trouble: Some(Trouble::MissingInternal(message)), ..Layout::default() })
 }
 
 impl Sizes<'_> {
@@ -118,12 +124,12 @@ impl Sizes<'_> {
 
     /// Unless the application sets a count, a repartition topic has as many partitions as the largest input
     /// of the subtopology that writes it.
-    fn decide_repartitions(&mut self, all: &[&Subtopology]) -> Result<(), Fault> {
-        let read = || all.iter().flat_map(|it| &it.repartition_source_topics);
-        let fixed = read().filter(|it| it.partitions != UNDECIDED);
-        self.decided.extend(fixed.map(|it| (it.name.clone(), it.partitions)));
+    fn decide_repartitions(&mut self, subtopologies: &[&Subtopology]) -> Result<(), Fault> {
+        let repartition_topics = || subtopologies.iter().flat_map(|sub| &sub.repartition_source_topics);
+        let fixed = repartition_topics().filter(|topic| topic.partitions != UNDECIDED);
+        self.decided.extend(fixed.map(|topic| (topic.name.clone(), topic.partitions)));
 
-        let mut waiting = all.to_vec();
+        let mut waiting = subtopologies.to_vec();
         while !waiting.is_empty() {
             let before = waiting.len();
             waiting.retain(|subtopology| !self.decide_sinks(subtopology));
@@ -136,12 +142,12 @@ impl Sizes<'_> {
             }
         }
 
-        let unwritten = read().find(|it| !self.decided.contains_key(&it.name));
-        unwritten.map_or(Ok(()), |it| {
+        let unwritten = repartition_topics().find(|topic| !self.decided.contains_key(&topic.name));
+        unwritten.map_or(Ok(()), |topic| {
             Err(Fault::Lasting(format!(
                 "No subtopology writes to the repartition topic {}. Its partition count therefore cannot be \
                  determined: check the Streams topology.",
-                it.name
+                topic.name
             )))
         })
     }
@@ -149,7 +155,8 @@ impl Sizes<'_> {
     /// Returns whether all sink topics of the subtopology now have a partition count.
     fn decide_sinks(&mut self, subtopology: &Subtopology) -> bool {
         let sources = subtopology.source_topics.iter().filter_map(|name| self.existing(name));
-        let known = subtopology.repartition_source_topics.iter().filter_map(|it| self.decided.get(&it.name));
+        let known =
+            subtopology.repartition_source_topics.iter().filter_map(|topic| self.decided.get(&topic.name));
         let mut sinks = subtopology.repartition_sink_topics.iter();
         let Some(size) = sources.chain(known.copied()).max() else {
             return sinks.all(|name| self.decided.contains_key(name));
@@ -163,24 +170,26 @@ impl Sizes<'_> {
 
     /// Co-partitioned topics need equal partition counts. Repartition topics without a fixed count adopt that
     /// of the others.
-    fn align_copartitions(&mut self, all: &[&Subtopology]) -> Result<(), Fault> {
-        let read = all.iter().flat_map(|it| &it.repartition_source_topics);
-        let is_fixed: BTreeMap<&Str, bool> = read.map(|it| (&it.name, it.partitions != UNDECIDED)).collect();
+    fn align_copartitions(&mut self, subtopologies: &[&Subtopology]) -> Result<(), Fault> {
+        let repartition_topics = subtopologies.iter().flat_map(|sub| &sub.repartition_source_topics);
+        let is_fixed: BTreeMap<&Str, bool> =
+            repartition_topics.map(|topic| (&topic.name, topic.partitions != UNDECIDED)).collect();
 
-        for joined in all.iter().flat_map(|it| copartitions(it)) {
+        for joined in subtopologies.iter().flat_map(|sub| copartitions(sub)) {
             let joined: Vec<_> = joined?.into_iter().map(|name| (name, self.of(name).unwrap_or(0))).collect();
-            let firm = joined.iter().filter(|(name, _)| is_fixed.get(name) != Some(&false));
-            let firm: BTreeSet<i32> = firm.map(|(_, size)| *size).collect();
-            if firm.len() > 1 {
+            let fixed_counts = joined.iter().filter(|(name, _)| is_fixed.get(name) != Some(&false));
+            let fixed_counts: BTreeSet<i32> = fixed_counts.map(|(_, size)| *size).collect();
+            if fixed_counts.len() > 1 {
                 let sizes: Vec<_> = joined.iter().map(|(name, size)| format!("{name}={size}")).collect();
-                let why = format!(
+                let message = format!(
                     "Copartitioned topics must have the same number of partitions: {}",
                     sizes.join(", ")
                 );
-                return Err(Fault::Passing(Trouble::WrongSizes(why)));
+                return Err(Fault::Passing(Trouble::WrongSizes(message)));
             }
 
-            let size = firm.first().or(joined.iter().map(|(_, size)| size).max()).copied().unwrap_or(0);
+            let size =
+                fixed_counts.first().or(joined.iter().map(|(_, size)| size).max()).copied().unwrap_or(0);
             let flexible = joined.iter().filter(|(name, _)| is_fixed.get(name) == Some(&false));
             self.decided.extend(flexible.map(|(name, _)| ((*name).clone(), size)));
         }
@@ -188,17 +197,18 @@ impl Sizes<'_> {
     }
 
     /// A subtopology has one task, and one changelog partition, for each partition of its largest input.
-    fn count_tasks(&mut self, all: &[&Subtopology]) -> Result<BTreeMap<Str, i32>, Fault> {
+    fn count_tasks(&mut self, subtopologies: &[&Subtopology]) -> Result<BTreeMap<Str, i32>, Fault> {
         let mut tasks = BTreeMap::new();
-        for subtopology in all {
+        for subtopology in subtopologies {
             let id = &subtopology.subtopology_id;
-            let size = inputs(subtopology).filter_map(|it| self.of(it)).max();
+            let size = inputs(subtopology).filter_map(|name| self.of(name)).max();
             let size = size.ok_or_else(|| {
                 Fault::Lasting(format!(
                     "Subtopology {id} has no source topic. Every subtopology must read at least one topic."
                 ))
             })?;
-            self.decided.extend(subtopology.state_changelog_topics.iter().map(|it| (it.name.clone(), size)));
+            self.decided
+                .extend(subtopology.state_changelog_topics.iter().map(|topic| (topic.name.clone(), size)));
             tasks.insert(id.clone(), size);
         }
 
@@ -211,9 +221,10 @@ impl Sizes<'_> {
         Ok(tasks)
     }
 
-    fn missing(&self, all: &[&Subtopology]) -> Result<Vec<TopicInfo>, Fault> {
-        let internal =
-            all.iter().flat_map(|it| it.repartition_source_topics.iter().chain(&it.state_changelog_topics));
+    fn missing(&self, subtopologies: &[&Subtopology]) -> Result<Vec<TopicInfo>, Fault> {
+        let internal = subtopologies
+            .iter()
+            .flat_map(|sub| sub.repartition_source_topics.iter().chain(&sub.state_changelog_topics));
         let mut missing = BTreeMap::new();
         for topic in internal {
             let name = &topic.name;
@@ -222,9 +233,9 @@ impl Sizes<'_> {
                 None => drop(missing.insert(name, TopicInfo { partitions, ..topic.clone() })),
                 Some(found) if found == partitions => {}
                 Some(found) => {
-                    let why =
+                    let message =
                         format!("Topic {name} has {found} partitions, and the topology needs {partitions}.");
-                    return Err(Fault::Passing(Trouble::WrongSizes(why)));
+                    return Err(Fault::Passing(Trouble::WrongSizes(message)));
                 }
             }
         }
@@ -234,19 +245,19 @@ impl Sizes<'_> {
 
 /// The subtopology's sets of co-partitioned topics.
 fn copartitions(subtopology: &Subtopology) -> impl Iterator<Item = Result<BTreeSet<&Str>, Fault>> {
-    let place = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
+    let to_usize = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
     subtopology.copartition_groups.iter().map(move |group| {
-        let sources = group.source_topics.iter().map(|at| subtopology.source_topics.get(place(at)));
+        let sources = group.source_topics.iter().map(|index| subtopology.source_topics.get(to_usize(index)));
         let repartitions = group.repartition_source_topics.iter();
         let repartitions =
-            repartitions.map(|at| Some(&subtopology.repartition_source_topics.get(place(at))?.name));
-        let why = || {
+            repartitions.map(|index| Some(&subtopology.repartition_source_topics.get(to_usize(index))?.name));
+        let message = || {
             format!(
                 "The Streams topology is invalid: subtopology {} joins a topic that it does not read.",
                 subtopology.subtopology_id
             )
         };
-        sources.chain(repartitions).collect::<Option<_>>().ok_or_else(|| Fault::Lasting(why()))
+        sources.chain(repartitions).collect::<Option<_>>().ok_or_else(|| Fault::Lasting(message()))
     })
 }
 

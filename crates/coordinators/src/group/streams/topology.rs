@@ -21,9 +21,9 @@ impl Topology {
     /// Creates a topology from a heartbeat or a record.
     pub fn new(epoch: i32, mut subtopologies: Vec<Subtopology>) -> Self {
         subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
-        let read =
-            subtopologies.iter().flat_map(|it| inputs(it).map(move |topic| (topic, &it.subtopology_id)));
-        let readers = read.map(|(topic, id)| (topic.clone(), id.clone())).collect();
+        let input_topics =
+            subtopologies.iter().flat_map(|sub| inputs(sub).map(move |topic| (topic, &sub.subtopology_id)));
+        let readers = input_topics.map(|(topic, id)| (topic.clone(), id.clone())).collect();
         Self { value: StreamsGroupTopologyValue { epoch, subtopologies, ..Default::default() }, readers }
     }
 
@@ -39,7 +39,7 @@ impl Topology {
 
     /// The topics that must exist: inputs and changelogs.
     pub fn required_topics(&self) -> impl Iterator<Item = &Str> {
-        let changelogs = self.subtopologies().iter().flat_map(|it| &it.state_changelog_topics);
+        let changelogs = self.subtopologies().iter().flat_map(|sub| &sub.state_changelog_topics);
         self.readers.keys().chain(changelogs.map(|topic| &topic.name))
     }
 
@@ -53,7 +53,7 @@ impl Topology {
 
     pub(super) fn subtopology(&self, id: &Str) -> Option<&Subtopology> {
         let all = self.subtopologies();
-        all.get(all.binary_search_by(|it| it.subtopology_id.cmp(id)).ok()?)
+        all.get(all.binary_search_by(|sub| sub.subtopology_id.cmp(id)).ok()?)
     }
 
     /// The subtopologies in the iteration order of a Java `HashMap`. The partition counts of repartition
@@ -61,8 +61,8 @@ impl Topology {
     pub(super) fn in_kafkas_order(&self) -> Vec<&Subtopology> {
         let mut all: Vec<_> = self.subtopologies().iter().collect();
         let buckets = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);
-        all.sort_by_key(|it| {
-            let hash = java_hash(&it.subtopology_id).cast_unsigned();
+        all.sort_by_key(|subtopology| {
+            let hash = java_hash(&subtopology.subtopology_id).cast_unsigned();
             (hash ^ (hash >> 16)) as usize % buckets
         });
         all
@@ -71,5 +71,8 @@ impl Topology {
 
 /// The topics that a subtopology reads.
 pub(super) fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
-    subtopology.source_topics.iter().chain(subtopology.repartition_source_topics.iter().map(|it| &it.name))
+    subtopology
+        .source_topics
+        .iter()
+        .chain(subtopology.repartition_source_topics.iter().map(|topic| &topic.name))
 }

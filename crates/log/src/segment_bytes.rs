@@ -73,6 +73,7 @@ pub fn find_record(
     let codec = header.compression().map_err(|reason| reason.to_string())?;
     let unread = |cause| compression::decode_error(codec, cause, max_bytes).to_string();
     let mut records = RecordStream::new(compression::reader(codec, &body, max_bytes).map_err(unread)?);
+
     for _ in 0..header.record_count {
         let record = records.skim(u64::MAX).map_err(unread)?;
         let timestamp = TimestampMs(header.timestamp_of(record.timestamp_delta));

@@ -1,4 +1,4 @@
-//! Offsets, epochs, ids and times of a log as types of their own, and the values that all layers share.
+//! Newtypes for offsets, epochs, IDs and timestamps, and other values that all layers share.
 
 use std::fmt;
 
@@ -24,11 +24,11 @@ macro_rules! newtype {
 }
 
 newtype!(
-    /// Position of a record in a partition, from 0 on.
+    /// The zero-based position of a record in a partition.
     Offset(i64)
 );
 newtype!(
-    /// Count of leader changes of a partition; -1 where none is known.
+    /// A partition's leader epoch, or -1 if it is unknown.
     LeaderEpoch(i32)
 );
 newtype!(
@@ -47,10 +47,10 @@ newtype!(
 impl Offset {
     /// The first offset of a new partition.
     pub const ZERO: Self = Self(0);
-    /// Beyond every record.
+    /// An upper bound on all offsets.
     pub const MAX: Self = Self(i64::MAX);
 
-    /// The offset `delta` further, saturating.
+    /// Adds `delta`, saturating on overflow.
     #[must_use]
     pub fn plus(self, delta: i64) -> Self {
         Self(self.0.saturating_add(delta))
@@ -77,7 +77,7 @@ impl TimestampMs {
     pub const NONE: Self = Self(-1);
 }
 
-/// Who appends; decides what is checked.
+/// The source of an append, which determines how it is validated (Kafka's `AppendOrigin`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// A produce request: everything is checked.
@@ -88,12 +88,12 @@ pub enum Origin {
     Raft,
 }
 
-/// A record found by time.
+/// The result of an offset lookup by timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
-    /// Its timestamp.
+    /// The record's timestamp.
     pub timestamp: TimestampMs,
-    /// Its offset.
+    /// The record's offset.
     pub offset: Offset,
     /// Leader epoch of its batch.
     pub leader_epoch: LeaderEpoch,

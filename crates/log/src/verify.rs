@@ -42,6 +42,7 @@ pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<Verif
     let Some(start) = only.or(logs.first().copied()) else {
         return Err(LogError::Corrupt { path: dir.to_path_buf(), reason: "no segment found".into() });
     };
+
     let mut verified = Verified { offsets: start..start, ..Verified::default() };
     for base in logs.union(&indexes).copied().filter(|base| only.is_none_or(|only| only == *base)) {
         let end = logs.range(base.plus(1)..).next().copied().unwrap_or(Offset::MAX);
@@ -59,6 +60,7 @@ impl Verified {
         let path = dir.join(names::file_name(base, names::LOG));
         let corrupt = |reason: String| LogError::Corrupt { path: path.clone(), reason };
         let size = disk.len(&path).map_err(|e| LogError::io("stat", &path, e))?.unwrap_or_default();
+
         self.skip_to(base);
         if size == 0 {
             return if has_index_entries(disk, dir, base) {
@@ -67,6 +69,7 @@ impl Verified {
                 Ok(())
             };
         }
+
         let file = disk.open(&path, OpenMode::Read).map_err(|e| LogError::io("open", &path, e))?;
         let mut walk = HeaderWalk::new(path.clone(), file.clone(), 0, size);
         let mut order = OffsetOrder::new(offsets, base);
@@ -76,6 +79,7 @@ impl Verified {
             let checked = Batch::parse(&raw.into()).and_then(|whole| whole.verify_crc());
             checked.map_err(|error| corrupt(format!("at position {}: {error}", batch.position)))?;
             order.check(batch).map_err(|misplaced| corrupt(misplaced.to_string()))?;
+
             self.skip_to(Offset(batch.header.base_offset));
             self.offsets.end = Offset(batch.header.next_offset());
             self.records += i64::from(batch.header.record_count);

@@ -1,4 +1,4 @@
-//! Apache's own tool reads what we write: `DumpLogSegments`, deep iteration and index checks.
+//! Checks Ottla's segments with Apache Kafka's `DumpLogSegments`, using deep iteration and index checks.
 //!
 //! Needs Java, and `OTTLA_KAFKA_LIBS` set to the directory with Kafka's jars. `make test` provides both.
 
@@ -49,13 +49,15 @@ fn batch(i: i64, codec: Compression) -> Bytes {
             headers: vec![("h".into(), None), ("i".into(), Some(Bytes::from_static(b"1")))],
         });
     }
+
     let levels = CompressionLevels::default();
     builder
         .build_with(codec, |body| compress(codec, levels, body).map_err(|_| BatchError::Build("codec")))
         .unwrap()
 }
 
-/// Every codec, kept and rebuilt; both kinds of timestamps; a commit and an abort marker; several epochs.
+/// Writes every codec (as produced and recompressed), both timestamp types, a commit and an abort marker, and
+/// several epochs.
 fn fill(log: &mut Log) {
     let mut i = 0;
     for target in [
@@ -84,10 +86,11 @@ fn fill(log: &mut Log) {
             }
         }
     }
+
     fill_transactions(log);
 }
 
-/// One that is committed and one that is aborted.
+/// Writes one committed and one aborted transaction.
 fn fill_transactions(log: &mut Log) {
     let epoch = log.last_epoch().unwrap();
     for commit in [true, false] {
@@ -99,6 +102,7 @@ fn fill_transactions(log: &mut Log) {
             ..Record::default()
         });
         log.append_as_leader(data.build(), epoch, Origin::Client, NOW).unwrap();
+
         let mut marker =
             BatchBuilder::new(0).producer(7000 + i64::from(commit), 0, -1).transactional(true).control(true);
         let kind = i16::from(commit).to_be_bytes();
@@ -121,12 +125,14 @@ fn dump(libs: &Path, dir: &Path, extensions: &[&str], options: &[&str]) -> Strin
         .collect();
     files.sort();
     assert!(!files.is_empty(), "no {extensions:?} in {}", dir.display());
+
     let output = Command::new("java")
         .args(["-Xmx256M", "-cp", &format!("{}/*", libs.display()), "org.apache.kafka.tools.DumpLogSegments"])
         .args(options)
         .args(["--files", &files.join(",")])
         .output()
         .expect("java runs when OTTLA_KAFKA_LIBS is set");
+
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}\n{errors}");
@@ -176,17 +182,19 @@ fn apache_reads_our_segments() {
     ] {
         assert!(records.contains(sign), "{sign} does not occur");
     }
+
     let sane = dump(&libs, &path, &["index"], &["--index-sanity-check"]);
     assert!(sane.contains("passed sanity check"), "{sane}");
     let timed = dump(&libs, &path, &["index", "timeindex"], &[]);
     assert!(timed.contains("timestamp:"), "{timed}");
+
     let producers = dump(&libs, &path, &["snapshot"], &[]);
     assert!(producers.contains("producerId: 4000"), "{producers}");
     let aborted = dump(&libs, &path, &["txnindex"], &[]);
     assert!(aborted.contains("producerId: 7000"), "{aborted}");
 }
 
-/// The log's own lock is not needed here.
+/// Single-threaded log access without a lock.
 struct Alone(std::cell::RefCell<Log>);
 
 impl LogAccess for Alone {
@@ -218,7 +226,8 @@ fn apache_reads_what_the_cleaner_leaves() {
     let path = dir.path().join("topic-0");
     let compacted = LogConfig { compact: true, delete_retention_ms: 1000, ..config() };
     let mut log = open(&path, compacted, false);
-    // Of this one nothing is left but its producer's sequence.
+
+    // Compaction empties this batch, keeping only its producer's sequence number.
     let mut once = BatchBuilder::new(0).producer(4999, 0, 0);
     once.push(Record {
         timestamp: NOW.0,
@@ -234,9 +243,10 @@ fn apache_reads_what_the_cleaner_leaves() {
     fill_transactions(&mut log);
     log.roll(NOW).unwrap();
     log.append_as_leader(keyed(150, Compression::None), LeaderEpoch(1), Origin::Client, NOW).unwrap();
+
     let before = log.segment_count();
     let log = Alone(std::cell::RefCell::new(log));
-    // The first round sets the tombstones' horizon, the last one takes them.
+    // The first run sets the tombstones' delete horizon, and the last run removes them.
     for now in [NOW.0, NOW.0 + 500, NOW.0 + 1000] {
         let cleaning = {
             let log = log.0.borrow();
@@ -244,21 +254,24 @@ fn apache_reads_what_the_cleaner_leaves() {
             log.cleaning(&cleanable).unwrap()
         };
         cleaning.run(&Buffers::default(), &mut Unhurried, &log, TimestampMs(now)).unwrap();
+
         let records = dump(&libs, &path, &["log"], &["--deep-iteration", "--print-data-log"]);
         let listed = records.lines().filter(|line| line.contains("| offset:") && line.contains("key: key-"));
         let tombstones = records.lines().filter(|line| line.contains("valueSize: -1")).count();
         assert!(listed.count() < 60, "{}", records.get(..2000).unwrap_or(&records));
         // One tombstone is in the active segment.
         assert_eq!(tombstones > 1, now < NOW.0 + 1000, "at {now}");
-        // Other records of such a batch keep it.
+        // The horizon remains in batches that still have other records.
         assert!(records.contains("deleteHorizonMs: OptionalLong["), "at {now}");
         for sign in ["endTxnMarker: ABORT", "endTxnMarker: COMMIT", "count: 0 "] {
             assert!(records.contains(sign), "{sign} does not occur");
         }
     }
+
     let log = log.0.into_inner();
     assert!(log.segment_count() < before);
     log.close_clean(NOW).unwrap();
+
     let sane = dump(&libs, &path, &["index"], &["--index-sanity-check"]);
     assert!(sane.contains("passed sanity check"), "{sane}");
     dump(&libs, &path, &["index", "timeindex"], &[]);

@@ -1,15 +1,15 @@
-//! Directories written by Apache Kafka 4.3.1, opened as they are.
+//! Opens unmodified partition directories that Apache Kafka 4.3.1 wrote.
 //!
-//! `tests/fixtures/apache-4.3.1` holds one partition twice: `clean` after a clean stop, `killed` after kill
-//! -9, with preallocated indexes. Written by librdkafka: 60 records with each codec by an idempotent
-//! producer, then transactions (committed, aborted, committed) of 5 records each, then 5 more; 323 offsets
-//! with the markers. Topic settings: `segment.ms=60000`, `index.interval.bytes=300`,
+//! `tests/fixtures/apache-4.3.1` has two copies of one partition: `clean` after a clean shutdown, and
+//! `killed` after `kill -9`, with preallocated indexes. An idempotent librdkafka producer wrote 60 records
+//! per codec. Three transactions (committed, aborted, committed) of 5 records each and 5 more records follow,
+//! for 323 offsets including markers. Topic settings: `segment.ms=60000`, `index.interval.bytes=300`,
 //! `segment.index.bytes=4096`.
 //!
-//! `cleaned` is a log that Apache's cleaner has compacted: 34 records, each in a batch, in segments of 11,
-//! the last six of each written anew in the next. `cleanup.policy` was `compact` and became `delete`; then
-//! the node was killed, before it had noted any recovery point. `cleaner-offset-checkpoint` lay in the log
-//! directory.
+//! `cleaned` is a log that Apache's cleaner compacted: 34 single-record batches in segments of 11, where each
+//! segment overwrites the previous segment's last six keys. `cleanup.policy` was changed from `compact` to
+//! `delete`, and the broker was killed before it checkpointed a recovery point. `cleaner-offset-checkpoint`
+//! comes from the log directory.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// Timestamp of the first record; each has one second more than the one before.
+/// Timestamp of the first record. Records are one second apart.
 const T0: i64 = 1_700_000_000_000;
 const NOW: TimestampMs = TimestampMs(T0 + 400_000);
 const END: Offset = Offset(323);
@@ -45,7 +45,7 @@ fn config() -> LogConfig {
     }
 }
 
-/// A copy of a fixture: opening may repair.
+/// Copies a fixture, because opening a log may modify it.
 fn fixture(name: &str) -> (TempDir, PathBuf) {
     let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/apache-4.3.1").join(name);
     let dir = tempfile::tempdir().unwrap();
@@ -83,7 +83,7 @@ fn records(batch: &Batch) -> Vec<BatchRecord> {
     RecordIter::new(&batch.header, body).map(Result::unwrap).collect()
 }
 
-/// What the producers sent as the `n`th record.
+/// Checks that `record` matches the `n`th produced record.
 fn check_record(n: usize, record: &BatchRecord) {
     let text = |bytes: &Option<Bytes>| bytes.as_ref().map(|b| String::from_utf8(b.to_vec()).unwrap());
     assert_eq!(record.timestamp, T0 + 1000 * i64::try_from(n).unwrap());
@@ -104,6 +104,7 @@ fn check_content(log: &Log) {
         (log.start_offset(), log.end_offset(), log.last_epoch()),
         (Offset(0), END, Some(LeaderEpoch(0)))
     );
+
     let mut n = 0;
     let mut codecs = BTreeMap::new();
     for batch in read_all(log) {
@@ -122,6 +123,7 @@ fn check_content(log: &Log) {
             n += 1;
         }
     }
+
     assert_eq!(n, 320);
     assert_eq!(codecs.keys().copied().collect::<Vec<_>>(), Compression::ALL);
 }
@@ -132,8 +134,10 @@ fn both_directories_open_with_all_records() {
         let (_dir, path) = fixture(name);
         let log = open(&path, clean);
         check_content(&log);
+
         let found = log.view().offset_for_timestamp(TimestampMs(T0 + 150_500)).unwrap().unwrap();
         assert_eq!((found.timestamp.0, found.offset), (T0 + 151_000, Offset(151)));
+
         let aborted = log.aborted_transactions(Offset(0), END).unwrap();
         assert_eq!(aborted.len(), 1, "{name}");
         assert_eq!((aborted[0].first_offset, aborted[0].last_offset), (Offset(306), Offset(311)));
@@ -141,7 +145,7 @@ fn both_directories_open_with_all_records() {
     }
 }
 
-/// Everything that can be derived from the batches comes out as Apache wrote it, byte for byte.
+/// All files derived from the batches must match Apache's byte for byte.
 #[test]
 fn rebuilt_indexes_and_snapshots_equal_apaches() {
     let (_dir, path) = fixture("clean");
@@ -156,6 +160,7 @@ fn rebuilt_indexes_and_snapshots_equal_apaches() {
         }
     }
     assert_eq!(expected.len(), 13);
+
     let mut log = open(&path, false);
     log.flush(NOW).unwrap();
     for (name, content) in expected {
@@ -175,10 +180,12 @@ fn producer_snapshots_equal_apaches() {
                 fs::remove_file(entry.path()).unwrap();
             }
         }
+
         let mut log = open(&path, false);
         log.truncate_to(Offset(base), NOW).unwrap();
         log.close_clean(NOW).unwrap();
         let ours = fs::read(path.join(&name)).unwrap();
+
         // Entries are fixed-size; Apache's order is that of a hash map.
         let entries = |raw: &[u8]| {
             let mut entries: Vec<_> = raw[10..].chunks(46).map(<[u8]>::to_vec).collect();
@@ -195,10 +202,12 @@ fn an_idempotent_producer_of_apache_goes_on() {
     let mut log = open(&path, false);
     let all = read_all(&log);
     let last = all.last().unwrap();
+
     let mut sent = last.bytes.to_vec();
     ottla_wire::batch::patch_base_offset(&mut sent, 0).unwrap();
     let again = log.append_as_leader(sent.into(), LeaderEpoch(1), Origin::Client, NOW).unwrap();
     assert_eq!((again.duplicate, again.base_offset.0), (true, last.header.base_offset));
+
     let next = |sequence| {
         let mut builder =
             BatchBuilder::new(0).producer(last.header.producer_id, last.header.producer_epoch, sequence);
@@ -212,6 +221,7 @@ fn an_idempotent_producer_of_apache_goes_on() {
         .append_as_leader(next(last.header.last_sequence() + 1), LeaderEpoch(1), Origin::Client, NOW)
         .unwrap();
     assert_eq!(appended.base_offset, END);
+
     log.close_clean(NOW).unwrap();
     let log = open(&path, true);
     assert_eq!((log.end_offset(), log.last_epoch()), (Offset(324), Some(LeaderEpoch(1))));
@@ -227,8 +237,10 @@ fn what_apache_left_survives_power_cuts_on_our_side() {
         let mut builder = BatchBuilder::new(0);
         builder.push(Record { timestamp: NOW.0, ..Record::default() });
         log.append_as_leader(builder.build(), LeaderEpoch(1), Origin::Client, NOW).unwrap();
+
         drop(log);
         disk.cut_power(seed).unwrap();
+
         let mut log = open(&path, false);
         assert!(log.end_offset() >= END);
         log.truncate_to(END, NOW).unwrap();
@@ -236,7 +248,8 @@ fn what_apache_left_survives_power_cuts_on_our_side() {
     }
 }
 
-/// What Apache's cleaner left between segments is no damage, whatever the topic's policy is today.
+/// Gaps that Apache's cleaner left between segments are not corruption, regardless of the current cleanup
+/// policy.
 #[test]
 fn gaps_that_apaches_cleaner_made_end_no_log() {
     let open = |opening: Opening| {
@@ -246,17 +259,22 @@ fn gaps_that_apaches_cleaner_made_end_no_log() {
         drop(dir);
         (log.end_offset(), offsets)
     };
+
     let kept: Vec<i64> = (0..5).chain(11..16).chain(22..34).collect();
     let (_dir, path) = fixture("cleaned");
     let noted = OffsetCheckpoint::new(Arc::new(StdDisk), path.join(CLEANER_OFFSET)).read().unwrap();
     let cleaned_up_to = noted.get(&("orders".to_owned(), 0)).copied();
     assert_eq!(cleaned_up_to, Some(Offset(33)));
+
     let noted = Opening { cleaned_up_to, ..Opening::default() };
     assert_eq!(open(noted), (Offset(34), kept.clone()), "it was cleaned there");
+
     let alone = Opening { keep_gaps: true, ..Opening::default() };
     assert_eq!(open(alone), (Offset(34), kept.clone()), "nothing is noted, and there is no other replica");
+
     let flushed = Opening { recovery_point: Offset(8), ..Opening::default() };
     assert_eq!(open(flushed), (Offset(16), kept[..10].to_vec()), "below 8 everything had been on disk");
+
     let damaged = open(Opening::default());
     assert_eq!(
         damaged,
@@ -270,6 +288,7 @@ fn what_apache_wrote_is_not_taken_for_damage() {
     for name in ["clean", "killed", "cleaned"] {
         let (_dir, path) = fixture(name);
         assert_eq!(ottla_log::verify::verify(&StdDisk, &path, None).unwrap().damage, [""; 0], "{name}");
+
         let opening = Opening { clean: name == "clean", keep_gaps: true, ..Opening::default() };
         let mut log = Log::open(path, config(), Arc::new(StdDisk), opening, NOW).unwrap();
         assert!(log.take_lost_segments().is_empty(), "{name}");

@@ -1,8 +1,7 @@
-//! A log of many bytes, written and cleaned in turn as a broker does it: what is left equals a model, and
-//! memory stays within the map.
+//! Alternately writes and compacts a large log, as a broker does. The result must match a model, and memory
+//! use must stay close to the offset map's size.
 //!
-//! `OTTLA_COMPACTION_BYTES` says how much is written in all, in bytes; 24 MiB if it is not set. The figures
-//! are printed.
+//! `OTTLA_COMPACTION_BYTES` sets the total bytes written (default: 24 MiB). The test prints its measurements.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 #![allow(clippy::print_stdout, reason = "figures of a run")]
@@ -32,7 +31,7 @@ impl LogAccess for &Shared {
     }
 }
 
-/// The last offset of each key, -1 for none; the key is the index.
+/// The latest offset of each key, or -1, indexed by key.
 struct Model(Vec<i64>);
 
 fn value(key: usize, offset: i64) -> Vec<u8> {
@@ -55,7 +54,7 @@ fn write(log: &Shared, model: &mut Model, rng: &mut Rng) -> usize {
     log.append_as_leader(builder.build(), LeaderEpoch(0), Origin::Client, NOW).unwrap().size
 }
 
-/// Cleans if it is due, as a cleaner thread does.
+/// Compacts the log if it is due, as a cleaner thread does.
 fn clean(log: &Shared, checkpoint: &mut Offset, buffers: &Buffers, force: bool) -> Option<Cleaned> {
     let cleaning = {
         let log = log.0.lock();
@@ -65,16 +64,18 @@ fn clean(log: &Shared, checkpoint: &mut Offset, buffers: &Buffers, force: bool) 
         }
         log.cleaning(&cleanable).unwrap()
     };
+
     let cleaned: Result<_, CleanError> = cleaning.run(buffers, &mut Unhurried, &log, NOW);
     let cleaned = cleaned.unwrap();
     assert!(cleaned.end > *checkpoint && cleaned.map_bytes <= buffers.dedupe_bytes);
     assert_eq!(log.0.lock().cleaned_up_to(), Some(cleaned.end));
+
     *checkpoint = cleaned.end;
     log.0.lock().purge(TimestampMs(i64::MAX)).unwrap();
     Some(cleaned)
 }
 
-/// Every key is there with its last value; nothing below the checkpoint has a successor there.
+/// Checks that every key has its latest value. Returns the numbers of records and of superseded records.
 fn check(log: &Log, model: &Model) -> (usize, usize) {
     let mut found = vec![-1; model.0.len()];
     let mut records = 0;
@@ -91,6 +92,7 @@ fn check(log: &Log, model: &Model) -> (usize, usize) {
                 Bytes::from(raw)
             }
         };
+
         for batch in batches(&raw).map(Result::unwrap) {
             for record in RecordIter::new(&batch.header, batch.body()).map(Result::unwrap) {
                 let name = String::from_utf8(record.key.unwrap().to_vec()).unwrap();
@@ -105,6 +107,7 @@ fn check(log: &Log, model: &Model) -> (usize, usize) {
         }
         at = slice.next_offset;
     }
+
     assert_eq!(found, model.0, "the last record of each key");
     (records, superseded)
 }
@@ -138,8 +141,9 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
         let config = log.0.lock().config().clone();
         log.0.lock().update_config(LogConfig { segment_bytes: 1 << 20, ..config });
     }
+
     let mut model = Model(vec![-1; (total / VALUE_BYTES / 20).max(1)]);
-    // Room for half of the keys: what does not fit is left to the next round.
+    // The map fits half of the keys, so compaction needs several runs.
     let buffers = Buffers { dedupe_bytes: model.0.len() / 2 * 24, ..Buffers::default() };
     let mut rng = Rng::new(1);
     let mut written = 0;
@@ -149,8 +153,9 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
     let mut took = Duration::ZERO;
     let mut growth = 0;
     let mut next_look = 0;
+
     let mut round = |checkpoint: &mut Offset, force: bool| {
-        // Resets the peak of the memory in use (VmHWM).
+        // Reset the peak resident set size (VmHWM).
         let _ = std::fs::write("/proc/self/clear_refs", "5");
         let before = memory("VmRSS:");
         let began = Instant::now();
@@ -161,6 +166,7 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
         read += cleaned.bytes_read;
         true
     };
+
     while written < total {
         written += write(&log, &mut model, &mut rng);
         if written >= next_look {
@@ -168,8 +174,10 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
             next_look = written + total / 40;
         }
     }
+
     log.0.lock().roll(NOW).unwrap();
     while round(&mut checkpoint, true) {}
+
     let log = log.0.into_inner();
     let (left, superseded) = check(&log, &model);
     println!(
@@ -185,9 +193,11 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
         buffers.dedupe_bytes >> 10,
         growth >> 10,
     );
+
     assert_eq!(superseded, 0, "all was cleaned");
     let allowed = u64::try_from(buffers.dedupe_bytes).unwrap() + (12 << 20);
     assert!(growth < allowed, "{growth} bytes for a map of {}", buffers.dedupe_bytes);
+
     let recovery_point = log.recovery_point();
     drop(log);
     let began = Instant::now();

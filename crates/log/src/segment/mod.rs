@@ -1,9 +1,10 @@
 //! One segment: a file of batches, its two sparse indexes and its aborted transactions.
 //!
-//! Invariants: `size` is the end of the last whole batch; index entries point at batch starts below it; both
-//! indexes rise strictly. The log file is opened when it is used and stays open as long as
-//! [`crate::disk::OpenFiles`] allows. So does a transaction index until it is synced. The others are open
-//! only while they are used.
+//! Invariants: `size` is the end of the last complete batch, index entries point to batch starts below it,
+//! and both indexes are strictly increasing.
+//!
+//! The log file is opened on demand, and stays open as long as [`crate::disk::OpenFiles`] allows. The same
+//! applies to a transaction index until it is synced. The other indexes are open only during an operation.
 
 mod files;
 mod order;
@@ -37,10 +38,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// The size of a segment of which compaction has left one batch without records.
+/// The size of a segment that compaction has reduced to a single empty batch.
 pub(crate) const EMPTIED_SIZE: u64 = HEADER_LEN as u64;
 
-/// What an append tells the indexes about each batch.
+/// The batch metadata that the indexes need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchInfo {
     pub base_offset: Offset,
@@ -69,9 +70,9 @@ pub(crate) struct Segment {
     offset_index: IndexFile<OffsetEntry>,
     time_index: IndexFile<TimeEntry>,
     txn_index: TxnIndex,
-    /// `None` until it was asked for.
+    /// Loaded lazily.
     max_timestamp: Mutex<Option<MaxTimestamp>>,
-    /// Max timestamp of the first batch; `None` until it was asked for, or while there is none.
+    /// Max timestamp of the first batch. `None` until it is loaded, or while the segment is empty.
     first_timestamp: Mutex<Option<TimestampMs>>,
     bytes_since_index_entry: u64,
     created: TimestampMs,
@@ -80,7 +81,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// Makes the files of a new segment; leftovers under their names are emptied.
+    /// Creates the files of a new segment, truncating any leftovers with the same names.
     pub(crate) fn create(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -96,7 +97,7 @@ impl Segment {
         Ok(segment)
     }
 
-    /// Makes the files of a segment whose names end with `.cleaned`.
+    /// Creates a segment whose files have the `.cleaned` suffix.
     pub(crate) fn create_cleaned(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -116,6 +117,7 @@ impl Segment {
         let index = |extension| dir.join(names::file_name(base, extension) + suffix);
         let path = index(names::LOG);
         let file = disk.open(&path, OpenMode::Truncate).map_err(|e| LogError::io("create", &path, e))?;
+
         Ok(Self {
             base,
             disk: disk.clone(),
@@ -134,7 +136,7 @@ impl Segment {
         })
     }
 
-    /// A segment whose files are there; none is opened.
+    /// Wraps the files of an existing segment without opening them.
     pub(crate) fn existing(
         disk: &Arc<dyn Disk>,
         dir: &Path,
@@ -165,22 +167,22 @@ impl Segment {
         self.base
     }
 
-    /// Bytes of whole batches.
+    /// The total size of the complete batches, in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
-    /// When it was made or, after opening, when it was opened.
+    /// The creation time, or for an existing segment the time it was loaded.
     pub(crate) fn created(&self) -> TimestampMs {
         self.created
     }
 
-    /// The log file, opened if it is not.
+    /// Returns the log file, opening it if necessary.
     pub(crate) fn file(&self) -> Result<Arc<dyn DiskFile>, LogError> {
         self.file.get(&*self.disk, &self.path)
     }
 
-    /// The log file, unless getting it could wait for the disk.
+    /// Returns the log file only if that cannot block on disk I/O.
     pub(crate) fn file_if_open(&self) -> Option<Arc<dyn DiskFile>> {
         self.file.get_if_open()
     }
@@ -199,20 +201,19 @@ impl Segment {
         i32::try_from(offset.0.checked_sub(self.base.0)?).ok().filter(|relative| *relative >= 0)
     }
 
-    /// Whether an index has no room for another batch.
+    /// Whether either index has reached `segment.index.bytes`.
     pub(crate) fn indexes_are_full(&self, config: &LogConfig) -> Result<bool, LogError> {
         let room = usize::try_from(config.segment_index_bytes).unwrap_or(usize::MAX);
         let offsets_full = self.offset_index.len()? >= room / OffsetEntry::SIZE;
-        // The last time entry is kept free for closing the segment.
+        // The last time index slot is reserved for the entry that a roll adds.
         Ok(offsets_full || self.time_index.len()? >= (room / TimeEntry::SIZE).saturating_sub(1))
     }
 
-    /// Writes batches behind the last one and indexes them. `parts` are the bytes of `batches`, one after the
-    /// other.
+    /// Appends and indexes batches. `parts` contains the bytes of `batches`, in order.
     ///
     /// # Errors
-    /// With [`LogError::NoSpace`] the file is cut back and the segment unchanged; after any other error its
-    /// state is unknown.
+    /// After [`LogError::NoSpace`] the write is rolled back and the segment is unchanged. After any other
+    /// error its state is unknown.
     pub(crate) fn append(
         &mut self,
         parts: &[IoSlice<'_>],
@@ -223,23 +224,25 @@ impl Segment {
         let written = disk::append(&*file, &self.path, parts, self.size);
         self.file.set_unsynced();
         if let Err(error) = written {
-            // Without this a power cut could bring back whole batches that were cut off, after another leader
-            // has replaced them.
+            // Without this sync, a power loss could resurrect rolled-back batches after another leader's
+            // batches have replaced them.
             file.sync().map_err(|e| LogError::sync(self.path(), e))?;
             return Err(error);
         }
+
         for batch in batches {
             self.index_batch(batch, config)?;
         }
         Ok(())
     }
 
-    /// Counts a batch at the current end, adding index entries every `index.interval.bytes`.
+    /// Accounts for a batch at the current end, adding index entries every `index.interval.bytes`.
     fn index_batch(&mut self, batch: &BatchInfo, config: &LogConfig) -> Result<(), LogError> {
         let max = self.note_timestamp(batch)?;
         if self.size == 0 {
             *self.first_timestamp.get_mut() = Some(batch.max_timestamp);
         }
+
         if self.bytes_since_index_entry > u64::from(config.index_interval_bytes) {
             if let (Some(relative_offset), Ok(position)) =
                 (self.relative(batch.last_offset), i32::try_from(self.size))
@@ -249,6 +252,7 @@ impl Segment {
             self.push_time(max)?;
             self.bytes_since_index_entry = 0;
         }
+
         let size = u64::try_from(batch.size).unwrap_or_default();
         self.size += size;
         self.bytes_since_index_entry += size;
@@ -281,6 +285,7 @@ impl Segment {
         if let Some(max) = *slot {
             return Ok(max);
         }
+
         let last = match self.time_index.last() {
             Err(error) if error.is_unusable_index() => {
                 let max = self.scan_max_timestamp()?;
@@ -289,6 +294,7 @@ impl Segment {
             }
             other => other?,
         };
+
         let max = last.map_or(MaxTimestamp { timestamp: TimestampMs::NONE, offset: self.base }, |last| {
             MaxTimestamp {
                 timestamp: TimestampMs(last.timestamp),
@@ -299,7 +305,7 @@ impl Segment {
         Ok(max)
     }
 
-    /// Without the time index: from all headers.
+    /// Computes the largest timestamp from all batch headers, without the time index.
     fn scan_max_timestamp(&self) -> Result<MaxTimestamp, LogError> {
         let mut max = MaxTimestamp { timestamp: TimestampMs::NONE, offset: self.base };
         let mut walk = self.walk_from(0)?;
@@ -312,12 +318,13 @@ impl Segment {
         Ok(max)
     }
 
-    /// Time by which retention judges the segment: its largest timestamp or else its file's modification.
+    /// The timestamp that retention uses: the largest record timestamp, or else the file's modification time.
     pub(crate) fn retention_time(&self) -> Result<TimestampMs, LogError> {
         let max = self.max_timestamp()?.timestamp;
         if max >= TimestampMs(0) {
             return Ok(max);
         }
+
         self.disk.modified_ms(&self.path).map(TimestampMs).map_err(|e| LogError::io("stat", self.path(), e))
     }
 
@@ -330,8 +337,8 @@ impl Segment {
         Ok(slot.filter(|timestamp| *timestamp >= TimestampMs(0)))
     }
 
-    /// For a segment that becomes the active one: every append needs its first timestamp, and must not wait
-    /// for a read. An error occurs again in the append, and is reported there.
+    /// Called when a segment becomes active, because every append needs the first timestamp and must not
+    /// block on a read. Errors are ignored here: the append hits them again and reports them.
     pub(crate) fn preload_first_timestamp(&self) {
         let mut slot = self.first_timestamp.lock();
         if slot.is_none() && self.size > 0 {
@@ -339,7 +346,8 @@ impl Segment {
         }
     }
 
-    /// Adds the last time index entry, as for every segment that is not appended to any more.
+    /// Adds the final time index entry and writes the buffered entries. Called when appends to the segment
+    /// end.
     pub(crate) fn finish(&mut self) -> Result<(), LogError> {
         let max = self.max_timestamp()?;
         self.push_time(max)?;
@@ -351,12 +359,11 @@ impl Segment {
         self.file()?.set_len(self.size).map_err(|e| LogError::io("truncate", self.path(), e))
     }
 
-    /// The aborted transactions.
+    /// The index of aborted transactions.
     pub(crate) fn txn_index(&self) -> &TxnIndex {
         &self.txn_index
     }
 
-    /// The aborted transactions, to add one.
     pub(crate) fn txn_index_mut(&mut self) -> &mut TxnIndex {
         &mut self.txn_index
     }

@@ -43,6 +43,7 @@ impl OffsetOrder {
         if base < self.next || last < base || last >= self.segment.end {
             return Err(Box::new(Misplaced { batch, allowed: self.next..self.segment.end }));
         }
+
         (self.previous, self.next) = (Some((batch, self.next)), last.plus(1));
         Ok(())
     }

@@ -57,6 +57,7 @@ impl PrefixFiles {
                 digest.update(&chunk);
             }
         }
+
         Ok(u32::try_from(digest.finalize()).unwrap_or_default())
     }
 }
@@ -67,10 +68,12 @@ impl Segment {
         self.write_out_indexes()?;
         let last_batch =
             self.last_batch()?.ok_or_else(|| corrupt(&self.path, "segment has no last batch"))?;
+
         let mut index_sizes = [0; 3];
         for (size, path) in index_sizes.iter_mut().zip(self.index_paths()) {
             *size = self.disk.len(path).map_err(|e| LogError::io("stat", path, e))?.unwrap_or_default();
         }
+
         // Fails for a time index that a recovery must rebuild. `max_timestamp` would tolerate it.
         self.time_index.last()?;
         Ok(Prefix { base: self.base, last_batch, max_timestamp: self.max_timestamp()?, index_sizes })
@@ -108,10 +111,12 @@ impl Segment {
             self.txn_index.clear()?;
             return self.reset_indexes();
         };
+
         let [offsets, times, transactions] = prefix.index_sizes;
         self.offset_index.keep_bytes(offsets)?;
         self.time_index.keep_bytes(times)?;
         self.txn_index.keep_bytes(transactions)?;
+
         self.size = prefix.size();
         self.bytes_since_index_entry = self.size - self.checked_position(self.offset_index.last()?)?;
         *self.max_timestamp.get_mut() = Some(prefix.max_timestamp);

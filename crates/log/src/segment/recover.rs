@@ -1,4 +1,4 @@
-//! Reading a segment after an unclean stop: every batch is checked, the indexes are built anew.
+//! Segment recovery after an unclean shutdown: validates every batch and rebuilds the indexes.
 
 use super::scan::BatchAt;
 use super::{BatchInfo, MaxTimestamp, Prefix, Segment};
@@ -9,16 +9,16 @@ use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 use ottla_wire::batch::{BatchHeader, HEADER_LEN};
 
-/// Bytes read at once; larger batches are checked piece by piece.
+/// Bytes per read. Larger batches are checked in chunks.
 const CHUNK: usize = 256 * 1024;
 
-/// Where in a batch the part begins that the checksum covers.
+/// The position within a batch at which the checksummed data starts.
 const CRC_START: u64 = 21;
 
 /// Control batches larger than this are not read: markers are tiny.
 const MAX_CONTROL: usize = 64 * 1024;
 
-/// An undamaged batch.
+/// A valid batch found by the scan.
 #[derive(Debug)]
 pub(crate) struct Scanned {
     pub header: BatchHeader,
@@ -26,21 +26,21 @@ pub(crate) struct Scanned {
     pub control: Option<Bytes>,
 }
 
-/// What a scan found.
+/// The result of recovering a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recovered {
-    /// Offset after the last whole batch; the base offset if there is none.
+    /// The offset after the last valid batch, or the base offset if there is none.
     pub end: Offset,
-    /// Bytes that were cut off, and why.
+    /// The number of bytes truncated, and the reason.
     pub cut: Option<(u64, String)>,
 }
 
 impl Segment {
-    /// Checks all batches, cuts the file at the first bad one and rebuilds the indexes. `each` sees every
-    /// good batch. The batches and index entries of `skip` are kept unread.
+    /// Validates all batches, truncates the file at the first invalid one and rebuilds the indexes. Calls
+    /// `each` for every valid batch. The batches and index entries in `skip` are kept without being read.
     ///
     /// # Errors
-    /// I/O errors, and those of `each`.
+    /// I/O errors, and errors returned by `each`.
     pub(crate) fn recover(
         &mut self,
         config: &LogConfig,
@@ -50,6 +50,7 @@ impl Segment {
     ) -> Result<Recovered, LogError> {
         let file_len = self.file()?.len().map_err(|e| LogError::io("stat", self.path(), e))?;
         self.rewind_to(skip)?;
+
         let mut scan = Scan { position: self.size, end: file_len, chunk: Vec::new(), chunk_at: 0 };
         let mut last = skip.map_or(self.base, Prefix::end).plus(-1);
         let reason = loop {
@@ -63,22 +64,26 @@ impl Segment {
             } else {
                 None
             };
+
             self.index_batch(&info(&batch.header), config)?;
             each(self, &Scanned { header: batch.header, control })?;
             last = Offset(batch.header.last_offset());
         };
+
         let lost = file_len - self.size;
         if !truncate {
             self.size = file_len;
         } else if lost > 0 {
             let file = self.file()?;
             file.set_len(self.size).map_err(|e| LogError::io("truncate", self.path(), e))?;
-            // Another power cut could bring back what was cut off, among newer batches.
+            // Otherwise another power loss could resurrect the truncated data among newer batches.
             file.sync().map_err(|e| LogError::sync(self.path(), e))?;
         }
+
         self.size_at_open = self.size_at_open.min(self.size);
         self.file.set_unsynced();
         self.finish_rebuilt()?;
+
         let cut = reason.map(|reason| (lost, reason));
         Ok(Recovered { end: last.plus(1), cut })
     }
@@ -87,10 +92,12 @@ impl Segment {
     pub(crate) fn rebuild_indexes(&mut self, config: &LogConfig) -> Result<(), LogError> {
         let size = self.size;
         self.reset_indexes()?;
+
         let mut walk = super::HeaderWalk::new(self.path().to_owned(), self.file()?, 0, size);
         while let Some(batch) = walk.next()? {
             self.index_batch(&info(&batch.header), config)?;
         }
+
         self.finish_rebuilt()
     }
 
@@ -115,7 +122,7 @@ impl Segment {
 }
 
 pub(crate) fn info(header: &BatchHeader) -> BatchInfo {
-    // A batch that a cleaner emptied still has the largest timestamp of records that are gone.
+    // A batch that compaction emptied still carries the max timestamp of its removed records.
     let max_timestamp = if header.record_count == 0 { TimestampMs::NONE.0 } else { header.max_timestamp };
     BatchInfo {
         base_offset: Offset(header.base_offset),
@@ -125,7 +132,7 @@ pub(crate) fn info(header: &BatchHeader) -> BatchInfo {
     }
 }
 
-/// Reads the file from front to end, once, in large pieces.
+/// Reads the file sequentially in large chunks.
 struct Scan {
     position: u64,
     end: u64,
@@ -134,11 +141,12 @@ struct Scan {
 }
 
 impl Scan {
-    /// The next batch if it is whole; the inner error says why it is not.
+    /// The next valid batch. The inner error is the reason a batch is invalid.
     fn next(&mut self, segment: &Segment, last: Offset) -> Result<Result<Option<BatchAt>, String>, LogError> {
         if self.position == self.end {
             return Ok(Ok(None));
         }
+
         let head = self.bytes(segment, self.position, HEADER_LEN)?;
         let header = match BatchHeader::parse(head) {
             Ok(header) => header,
@@ -148,6 +156,7 @@ impl Scan {
         if let Some(reason) = self.fault(segment, &batch, last) {
             return Ok(Err(reason));
         }
+
         let crc = self.crc(segment, self.position + CRC_START, batch.end())?;
         if crc != header.crc {
             return Ok(Err(format!(
@@ -155,11 +164,12 @@ impl Scan {
                 header.crc
             )));
         }
+
         self.position = batch.end();
         Ok(Ok(Some(batch)))
     }
 
-    /// Why a batch with this header cannot be valid here.
+    /// The reason the header is invalid at this position, if it is.
     fn fault(&self, segment: &Segment, batch: &BatchAt, last: Offset) -> Option<String> {
         let header = &batch.header;
         if batch.end() > self.end {
@@ -208,6 +218,7 @@ impl Scan {
             self.chunk.truncate(read.map_err(|e| LogError::io("read", segment.path(), e))?);
             self.chunk_at = at;
         }
+
         let from = usize::try_from(at - self.chunk_at).unwrap_or(usize::MAX);
         let rest = self.chunk.get(from..).unwrap_or_default();
         Ok(rest.get(..len).unwrap_or(rest))

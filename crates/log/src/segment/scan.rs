@@ -1,4 +1,4 @@
-//! Walking over the batch headers of a segment's file.
+//! Iterates over the batch headers of a segment file.
 
 use super::Segment;
 use crate::disk::DiskFile;
@@ -8,16 +8,16 @@ use ottla_wire::batch::{BatchHeader, HEADER_LEN};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Bytes read at once while walking: several small batches, little wasted on large ones.
+/// Bytes per read. Covers several small batches, and wastes little on large ones.
 const WINDOW: usize = 4096;
 
-/// The same for a walk over a whole response. Small reads far apart would defeat the kernel's readahead.
+/// Bytes per read for a walk over a whole response. Small, scattered reads would defeat kernel readahead.
 const LONG_WINDOW: usize = 128 << 10;
 
 /// A search from an index entry ends within this many reads. A longer walk is a scan of the segment.
 const SEARCH_READS: usize = 3;
 
-/// A batch and where it lies.
+/// A batch header and its file position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchAt {
     pub header: BatchHeader,
@@ -25,13 +25,13 @@ pub(crate) struct BatchAt {
 }
 
 impl BatchAt {
-    /// Position after it.
+    /// The position after the batch.
     pub(crate) fn end(&self) -> u64 {
         self.position + u64::try_from(self.header.size_in_bytes()).unwrap_or_default()
     }
 }
 
-/// Headers one after the other, up to an end that is a batch's end or the file's.
+/// A cursor over batch headers. `end` must be a batch boundary or the end of the file.
 #[derive(Debug)]
 pub(crate) struct HeaderWalk {
     path: PathBuf,
@@ -61,7 +61,7 @@ impl HeaderWalk {
         }
     }
 
-    /// Reads in larger pieces if the walk will go far, up to `position`.
+    /// Hints that the walk will reach `position`, so that a long walk uses larger reads.
     pub(crate) fn expect_to_reach(&mut self, position: u64) {
         let ahead = usize::try_from(position.saturating_sub(self.position)).unwrap_or(usize::MAX);
         self.window_size = Some(ahead.saturating_add(HEADER_LEN).clamp(WINDOW, LONG_WINDOW));
@@ -72,6 +72,7 @@ impl HeaderWalk {
         if self.position >= self.end {
             return Ok(None);
         }
+
         self.fill()?;
         let at = usize::try_from(self.position - self.window_at).unwrap_or(usize::MAX);
         let header = BatchHeader::parse(self.window.get(at..).unwrap_or_default());
@@ -83,12 +84,13 @@ impl HeaderWalk {
         if batch.end() > self.end {
             return Err(corrupt("batch extends past the end of the segment".into()));
         }
+
         self.position = batch.end();
         self.last_batch_size = batch.header.size_in_bytes();
         Ok(Some(batch))
     }
 
-    /// The next batch that `wanted` takes.
+    /// The next batch that matches `predicate`.
     pub(crate) fn find(&mut self, wanted: impl Fn(&BatchAt) -> bool) -> Result<Option<BatchAt>, LogError> {
         while let Some(batch) = self.next()? {
             if wanted(&batch) {
@@ -98,7 +100,7 @@ impl HeaderWalk {
         Ok(None)
     }
 
-    /// Makes the window hold the header at the position.
+    /// Ensures that the window contains the header at the current position.
     fn fill(&mut self) -> Result<(), LogError> {
         let window_end = self.window_at + u64::try_from(self.window.len()).unwrap_or_default();
         let header_end = self.position + HEADER_LEN as u64;
@@ -120,7 +122,7 @@ impl HeaderWalk {
 }
 
 impl Segment {
-    /// Headers from a position that is a batch's start.
+    /// Walks the headers from `position`, which must be the start of a batch.
     pub(crate) fn walk_from(&self, position: u64) -> Result<HeaderWalk, LogError> {
         Ok(HeaderWalk::new(self.path().to_owned(), self.file()?, position, self.size))
     }

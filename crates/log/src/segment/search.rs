@@ -1,4 +1,4 @@
-//! Finding batches in a segment by offset, position or time; cutting it.
+//! Searches a segment by offset or timestamp, and truncates it.
 
 use super::scan::BatchAt;
 use super::view::checked_position;
@@ -30,6 +30,7 @@ impl Segment {
             Err(error) if error.is_unusable_index() => None,
             other => other?,
         };
+
         let known = entry.map_or(self.base, |entry| self.base.plus(i64::from(entry.relative_offset())));
         self.view()?
             .walk_before(known.max(from))?
@@ -40,8 +41,8 @@ impl Segment {
         checked_position(entry, self.size, &self.path)
     }
 
-    /// Reads the batches after the last index entry, so that appending can go on: the indexes do not have
-    /// their largest timestamp, nor how many bytes they are.
+    /// Prepares the segment for further appends. Scans the batches after the last index entry, because the
+    /// indexes record neither their largest timestamp nor their size.
     pub(crate) fn resume(&mut self) -> Result<(), LogError> {
         let last_entry = self.offset_index.last()?;
         let mut walk = self.walk_from(self.checked_position(last_entry)?)?;
@@ -54,25 +55,28 @@ impl Segment {
                 };
             }
         }
+
         *self.max_timestamp.get_mut() = Some(max);
         self.bytes_since_index_entry = self.size - self.checked_position(last_entry)?;
         Ok(())
     }
 
-    /// Cuts off everything from the batch on that holds `offset`; returns the offset that now ends the
-    /// segment.
+    /// Truncates the segment at the batch that contains `offset`. Returns the new end offset.
     pub(crate) fn truncate_to(&mut self, offset: Offset, now: TimestampMs) -> Result<Offset, LogError> {
         self.outdate_snapshots();
         let Some(cut) = self.find(offset)? else { return Ok(offset) };
         let end = offset.min(Offset(cut.header.base_offset)).max(self.base);
+
         self.file()?.set_len(cut.position).map_err(|e| LogError::io("truncate", self.path(), e))?;
         self.size = cut.position;
         self.size_at_open = self.size_at_open.min(self.size);
         self.file.set_unsynced();
+
         let below = |entry: &dyn Fn() -> i32| self.base.plus(i64::from(entry())) < end;
         self.offset_index.truncate_where(|entry| below(&|| entry.relative_offset))?;
         self.time_index.truncate_where(|entry| below(&|| entry.relative_offset))?;
         self.txn_index.truncate_to(end)?;
+
         *self.max_timestamp.get_mut() = None;
         if self.size == 0 {
             *self.first_timestamp.get_mut() = None;

@@ -3,8 +3,8 @@ use crate::index::{OffsetEntry, TimeEntry};
 use ottla_wire::batch::{BatchBuilder, Record};
 
 impl Segment {
-    /// Both indexes hold what the batches in the file ask for; time entries that closing added may lie
-    /// between.
+    /// Checks both indexes against the batches in the file. The time index may have extra entries from
+    /// earlier closes.
     pub(crate) fn check_indexes(&self, config: &LogConfig) {
         let mut offsets = Vec::new();
         let mut times = Vec::new();
@@ -12,6 +12,7 @@ impl Segment {
         let mut max = MaxTimestamp { timestamp: TimestampMs::NONE, offset: self.base };
         let mut walk = self.walk_from(0).unwrap();
         let mut all = Vec::new();
+
         while let Some(batch) = walk.next().unwrap() {
             let last = Offset(batch.header.last_offset());
             if batch.header.max_timestamp > max.timestamp.0 {
@@ -29,6 +30,7 @@ impl Segment {
             since += u64::try_from(batch.header.size_in_bytes()).unwrap();
         }
         times.dedup();
+
         let base = self.base;
         assert_eq!(self.offset_index.all(), offsets, "offset index of {base}");
         let actual = self.time_index.all();
@@ -71,6 +73,7 @@ fn random_damage_never_panics_and_leaves_a_readable_segment() {
         }
         segment.finish().unwrap();
         drop(segment);
+
         for entry in std::fs::read_dir(dir.path()).unwrap() {
             let path = entry.unwrap().path();
             let mut raw = std::fs::read(&path).unwrap();
@@ -82,6 +85,7 @@ fn random_damage_never_panics_and_leaves_a_readable_segment() {
             }
             std::fs::write(&path, raw).unwrap();
         }
+
         let log = dir.path().join(names::file_name(Offset(5), names::LOG));
         let size = disk.len(&log).unwrap().unwrap();
         let mut segment = Segment::existing(&disk, dir.path(), Offset(5), size, TimestampMs(0));
@@ -90,6 +94,7 @@ fn random_damage_never_panics_and_leaves_a_readable_segment() {
             let _ = segment.find_time(TimestampMs(offset), Offset(5));
         }
         let _ = (segment.last_batch(), segment.max_timestamp(), segment.txn_index().read());
+
         let recovered = segment.recover(&config, None, true, |_, _| Ok(())).unwrap();
         segment.check_indexes(&config);
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Finding batches in a segment, without its log's lock if need be.
+//! Searches a segment for batches, without needing the log's lock.
 
 use super::{BatchAt, HeaderWalk, Misplaced, OffsetOrder, Segment};
 use crate::disk::DiskFile;
@@ -34,8 +34,8 @@ impl From<Damage> for LogError {
     }
 }
 
-/// A segment's files and size as they were at one moment. Batches that are appended later are not seen.
-/// Batches that are cut off or removed later look damaged or missing.
+/// A snapshot of a segment's files and size. Later appends are invisible. Batches that are truncated or
+/// deleted later appear corrupt or missing.
 #[derive(Debug)]
 pub(crate) struct SegmentView {
     base: Offset,
@@ -48,7 +48,7 @@ pub(crate) struct SegmentView {
 }
 
 impl Segment {
-    /// Opens files that are not open, and reads little or nothing.
+    /// Takes a view. Opens files if necessary, but reads little or nothing.
     pub(crate) fn view(&self) -> Result<SegmentView, LogError> {
         let index = unless_damaged(self.offset_index.view())?;
         Ok(SegmentView {
@@ -63,12 +63,10 @@ impl Segment {
 }
 
 impl SegmentView {
-    /// Base offset.
     pub(crate) fn base(&self) -> Offset {
         self.base
     }
 
-    /// Bytes of the segment.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
@@ -84,7 +82,8 @@ impl SegmentView {
         self.walk_from((position, self.size), below)?.find(|batch| batch.end() > position)
     }
 
-    /// Checks the header at `position`, which is that of `offset`, and whole batches up to `crcs_end`.
+    /// Checks the header at `position`, where `offset` starts, and the CRCs of the batches that end by
+    /// `crcs_end`.
     pub(crate) fn first_damage(
         &self,
         mut position: u64,
@@ -97,7 +96,8 @@ impl SegmentView {
                 Err(LogError::Corrupt { reason, .. }) => break reason,
                 other => other.ok()??,
             };
-            // A damaged length must not decide how much is allocated.
+
+            // A corrupt length must not cause a huge allocation.
             let size = Some(batch.header.size_in_bytes()).filter(|size| *size <= LARGEST_CHECKED);
             let mut raw = vec![0; size.filter(|_| batch.end() <= crcs_end)?];
             self.file.read_at(&mut raw, position).ok()?;
@@ -106,10 +106,11 @@ impl SegmentView {
             }
             (position, offset) = (batch.end(), Offset(batch.header.next_offset()));
         };
+
         Some(Damage { position, offset, hidden: offset..offset, path: self.path.clone(), reason })
     }
 
-    /// Bytes that this process did not write itself.
+    /// The size of the prefix that already existed when the segment was opened.
     pub(crate) fn size_at_open(&self) -> u64 {
         self.size_at_open
     }
@@ -122,6 +123,7 @@ impl SegmentView {
         // The index puts this batch below `offset`. If its header agrees, it is the reference for the rest.
         let is_reference = first.position > 0 && first.header.last_offset() < offset.0;
         let start = if is_reference { self.base.max(Offset(first.header.base_offset)) } else { self.base };
+
         let mut order = OffsetOrder::new(self.base..end, start);
         let mut batch = first;
         let misplaced = loop {
@@ -130,22 +132,24 @@ impl SegmentView {
                 Ok(()) if batch.position >= until => return None,
                 Ok(()) => {}
             }
-            // Skips over a large batch instead of reading on.
+            // Seek past a large batch instead of reading through it.
             let is_large = batch.header.size_in_bytes() > LARGEST_READ_THROUGH;
             walk.expect_to_reach(if is_large { 0 } else { until });
             batch = walk.next().ok()??;
         };
+
         let Misplaced { batch, allowed } = &*misplaced;
         let is_start_known = batch.position == 0 || batch.position > first.position;
         let offset = if is_start_known { allowed.start } else { offset };
         let is_hidden = is_start_known && batch.header.base_offset < offset.0;
         let count = if is_hidden { i64::from(batch.header.last_offset_delta) + 1 } else { 0 };
+
         let path = self.path.clone();
         let reason = misplaced.to_string();
         Some(Damage { position: batch.position, offset, hidden: offset..offset.plus(count), path, reason })
     }
 
-    /// Headers from a batch on that is at or before the one with `offset`.
+    /// Walks the headers, starting at or before the batch that contains `offset`.
     pub(crate) fn walk_before(&self, offset: Offset) -> Result<HeaderWalk, LogError> {
         let relative = offset.0.saturating_sub(self.base.0);
         let last =
@@ -154,8 +158,8 @@ impl SegmentView {
         self.walk_from(near, |entry| i64::from(entry.relative_offset) <= relative)
     }
 
-    /// Headers from the batch of the last index entry on for which `before` is true. The search begins at
-    /// `near`, a fraction of the index.
+    /// Walks the headers from the last index entry that satisfies `before`. The index search starts at the
+    /// fraction `near`.
     fn walk_from(
         &self,
         near: (u64, u64),
@@ -168,7 +172,7 @@ impl SegmentView {
     }
 }
 
-/// Position of an index entry's batch; of the first one without an entry.
+/// The position of an index entry's batch, or 0 without an entry. Fails if it exceeds `size`.
 pub(super) fn checked_position(entry: Option<OffsetEntry>, size: u64, path: &Path) -> Result<u64, LogError> {
     let position = entry.map_or(0, |entry| u64::try_from(entry.position).unwrap_or(u64::MAX));
     if position > size {

@@ -1,10 +1,10 @@
-//! What a file or a directory may look like after the power was lost.
+//! Models the possible states of files and directories after a power loss.
 //!
-//! Of the changes to a directory some first part survives, as on a journalling file system.
+//! A prefix of each directory's changes survives, as on a journaling file system.
 //!
-//! Pages of a file, 4 KiB each, are written back one by one, in any order, each as it was after any of the
-//! changes to it; a page that was being written may be torn between its sectors of 512 bytes. The file has
-//! one of the lengths that it had in the meantime, and parts that were not written back are zero.
+//! A file's 4 KiB pages are written back independently and in any order, so each page may reflect any of its
+//! versions. A page may also be torn at 512-byte sector boundaries. The file has any length that it had since
+//! the last sync, and unwritten ranges are zero.
 
 use super::Rng;
 
@@ -14,19 +14,19 @@ const SECTORS_PER_PAGE: usize = 8;
 /// A change that is not durable yet.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// Bytes from a position on.
+    /// A positional write.
     Write {
-        /// Where.
+        /// The file position.
         at: usize,
-        /// What.
+        /// The data written.
         bytes: Vec<u8>,
     },
-    /// Cut, or extended with zeros.
+    /// A truncation, or an extension with zeros.
     SetLen(usize),
 }
 
 impl Change {
-    /// Makes the change.
+    /// Applies the change to `content`.
     pub fn apply(&self, content: &mut Vec<u8>) {
         match self {
             Self::SetLen(len) => content.resize(*len, 0),
@@ -42,15 +42,17 @@ impl Change {
     }
 }
 
-/// One of the contents that a crash may leave, given the durable content and the changes since.
+/// Picks a possible post-crash content, given the durable content and the unsynced changes.
 #[must_use]
 pub fn crashed(durable: &[u8], changes: &[Change], rng: &mut Rng) -> Vec<u8> {
     if changes.is_empty() || rng.one_in(5) {
         return durable.to_vec();
     }
+
     let versions = lengths(durable, changes);
     let longest = versions.iter().copied().max().unwrap_or_default();
     let chosen = choose(longest.div_ceil(SECTOR), changes.len(), rng);
+
     let mut image = vec![0; longest];
     let mut content = durable.to_vec();
     keep_sectors(&mut image, &content, &chosen, 0);
@@ -58,13 +60,14 @@ pub fn crashed(durable: &[u8], changes: &[Change], rng: &mut Rng) -> Vec<u8> {
         change.apply(&mut content);
         keep_sectors(&mut image, &content, &chosen, version);
     }
-    // The newest length is likely: writing back data and length go together.
+
+    // Favor the latest length, because data and length are usually written back together.
     let at = if rng.one_in(2) { changes.len() } else { rng.below(changes.len() + 1) };
     image.truncate(versions.get(at).copied().unwrap_or_default());
     image
 }
 
-/// Those of the changes to names that a crash may leave: in each directory some first part of them.
+/// Picks the directory changes that survive a crash: a random prefix per directory.
 pub fn surviving<'a, T, D: PartialEq>(
     changes: &'a [T],
     dir: impl Fn(&'a T) -> D,
@@ -78,9 +81,11 @@ pub fn surviving<'a, T, D: PartialEq>(
             None => left.push((dir, 1)),
         }
     }
+
     for (_, count) in &mut left {
         *count = if rng.one_in(3) { *count } else { rng.below(*count + 1) };
     }
+
     let mut survives = |change: &&'a T| {
         let dir = dir(change);
         let Some((_, count)) = left.iter_mut().find(|(known, _)| *known == dir) else { return false };
@@ -91,7 +96,7 @@ pub fn surviving<'a, T, D: PartialEq>(
     changes.iter().filter(|change| survives(change)).collect()
 }
 
-/// Lengths after none, one, two, … of the changes.
+/// The file length before any change and after each change.
 fn lengths(durable: &[u8], changes: &[Change]) -> Vec<usize> {
     let mut len = durable.len();
     let mut all = vec![len];
@@ -105,7 +110,7 @@ fn lengths(durable: &[u8], changes: &[Change]) -> Vec<usize> {
     all
 }
 
-/// For each sector, after how many changes it was written back.
+/// Picks for each sector the number of changes that had been applied when it was written back.
 fn choose(sectors: usize, changes: usize, rng: &mut Rng) -> Vec<usize> {
     let mut chosen = Vec::with_capacity(sectors);
     let mostly_new = rng.one_in(2);

@@ -1,15 +1,15 @@
-//! Switches that break a rule, so that crash tests and simulations can prove that they notice.
+//! Fault injection: disables an invariant, to prove that crash tests and simulations detect the violation.
 
-/// A rule that can be broken, in tests only.
+/// An invariant that tests can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// A recovery cuts off what is damaged.
+    /// Recovery truncates corrupt data.
     CutDamaged,
-    /// A truncation also moves back the end of the last cleaning.
+    /// Truncation also lowers the cleaner offset.
     ForgetCleaned,
-    /// A snapshot of producers has their open transactions.
+    /// Producer snapshots include open transactions.
     SnapshotTransactions,
-    /// A recovery lists the aborted transactions of a segment anew.
+    /// Recovery rebuilds a segment's index of aborted transactions.
     ReplayAborted,
 }
 
@@ -18,7 +18,7 @@ thread_local! {
     static BROKEN: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether the rule is kept. Always, outside of tests.
+/// Whether the invariant is enforced. Always `true` outside of tests.
 #[cfg_attr(not(any(test, feature = "testing")), expect(unused_variables, reason = "no rule is ever broken"))]
 pub(crate) fn keeps(rule: Rule) -> bool {
     #[cfg(any(test, feature = "testing"))]
@@ -31,7 +31,7 @@ pub(crate) fn keeps(rule: Rule) -> bool {
     }
 }
 
-/// Runs `f` with the rule broken on this thread.
+/// Runs `f` with the invariant disabled on this thread.
 #[cfg(any(test, feature = "testing"))]
 pub fn breaking<T>(rule: Rule, f: impl FnOnce() -> T) -> T {
     struct Restore;
@@ -40,6 +40,7 @@ pub fn breaking<T>(rule: Rule, f: impl FnOnce() -> T) -> T {
             BROKEN.set(None);
         }
     }
+
     BROKEN.set(Some(rule));
     let _restore = Restore;
     f()

@@ -1,4 +1,5 @@
-//! A disk that loses power, for this crate's tests and others' (feature `testing`).
+//! Fault injection for tests, including simulated power loss. Other crates enable it with the `testing`
+//! feature.
 
 #[cfg(any(test, feature = "testing"))]
 mod crash;

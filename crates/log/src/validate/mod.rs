@@ -1,8 +1,8 @@
-//! What a leader checks and sets in a batch before it appends it.
+//! Validates a batch on the leader, and sets its header fields before the append.
 //!
-//! A batch is rebuilt only if it needs another codec, or its inner offsets are not 0, 1, 2, … Otherwise only
-//! header fields change. Its records are then walked over once, without allocation and, if they are
-//! compressed, without holding them in memory.
+//! A batch is rebuilt only if it needs another codec or its offset deltas are not consecutive. Otherwise only
+//! header fields change, and the records are scanned once without allocation. Compressed records are streamed
+//! instead of being held in memory.
 
 mod rebuild;
 mod records;
@@ -19,11 +19,10 @@ use ottla_wire::batch::{
 };
 use records::RecordRules;
 
-/// The smallest length that a batch can have in any version of the format, without base offset and length
-/// field.
+/// The minimum batch length in any format version, excluding the base offset and the length field.
 const LEAST_BODY: usize = 14;
 
-/// What a batch is checked against, and what is set in its header.
+/// The configuration to validate against, and the values to set in the header.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Terms<'a> {
     pub config: &'a LogConfig,
@@ -44,29 +43,33 @@ pub(crate) struct Valid {
 pub(crate) fn validate(records: &Bytes, terms: &Terms<'_>) -> Result<Valid, AppendError> {
     let batch = only_batch(records)?;
     let source = check_batch(&batch, terms)?;
+
     let body = batch.body();
     let mut rules = RecordRules::new(&batch.header, terms);
     rules.walk(source, &body, terms.config.max_decompressed_bytes)?;
     let walked = rules.finish()?;
+
     let target = match terms.config.compression_type {
         CompressionType::Producer => source,
-        // Control records stay as the coordinator wrote them.
+        // Control batches are never recompressed.
         CompressionType::Fixed(_) if batch.header.is_control() => source,
         CompressionType::Fixed(codec) => codec,
     };
     if target != source || !walked.offsets_in_order {
         return rebuild::rebuild(&batch, source, target, walked.max_timestamp, terms);
     }
+
     Ok(Valid { header: in_place(&batch.header, source, walked.max_timestamp, body.len(), terms), body })
 }
 
-/// The one batch of a request. As in Kafka, an incomplete batch does not count.
+/// Extracts the request's single batch. As in Kafka, a partial batch is ignored.
 fn only_batch(records: &Bytes) -> Result<Batch, AppendError> {
     let size = next_size(records)?
         .ok_or(AppendError::NotOneBatch("the request contains no complete record batch"))?;
     if matches!(records.get(MAGIC_OFFSET), Some(0 | 1)) {
         return Err(AppendError::NotOneBatch("only record batches with magic version 2 are allowed"));
     }
+
     let batch = Batch::parse(records).map_err(|reason| AppendError::Corrupt(reason.to_string()))?;
     if next_size(records.get(size..).unwrap_or_default())?.is_some() {
         return Err(AppendError::NotOneBatch("exactly one record batch is allowed per partition"));
@@ -74,7 +77,7 @@ fn only_batch(records: &Bytes) -> Result<Batch, AppendError> {
     Ok(batch)
 }
 
-/// The size of the batch at the start, if all of it is there.
+/// The size of the first batch, if it is complete.
 fn next_size(records: &[u8]) -> Result<Option<usize>, AppendError> {
     let Some((head, _)) = records.split_first_chunk::<LOG_OVERHEAD>() else { return Ok(None) };
     let [.., a, b, c, d] = *head;
@@ -83,6 +86,7 @@ fn next_size(records: &[u8]) -> Result<Option<usize>, AppendError> {
     let Some(body) = body else {
         return Err(AppendError::Corrupt(format!("invalid record batch size of {length} bytes")));
     };
+
     match records.get(MAGIC_OFFSET) {
         None => Ok(None),
         Some(0..=2) => Ok(Some(LOG_OVERHEAD + body).filter(|size| *size <= records.len())),
@@ -90,7 +94,7 @@ fn next_size(records: &[u8]) -> Result<Option<usize>, AppendError> {
     }
 }
 
-/// The checks that need the header and the checksum only; returns the codec.
+/// Validates the header and the checksum. Returns the codec.
 fn check_batch(batch: &Batch, terms: &Terms<'_>) -> Result<Compression, AppendError> {
     let header = &batch.header;
     match terms.origin {
@@ -108,6 +112,7 @@ fn check_batch(batch: &Batch, terms: &Terms<'_>) -> Result<Compression, AppendEr
         }
         _ => {}
     }
+
     check_size(batch.bytes.len(), terms)?;
     batch.verify_crc().map_err(|reason| AppendError::Corrupt(reason.to_string()))?;
     check_offsets(header, terms.origin)?;
@@ -119,7 +124,7 @@ pub(crate) fn check_size(size: usize, terms: &Terms<'_>) -> Result<(), AppendErr
     if size > max { Err(AppendError::TooLarge { size, max }) } else { Ok(()) }
 }
 
-/// The largest size of a batch, in bytes. Batches of the metadata quorum have no limit.
+/// The maximum batch size in bytes. Batches of the metadata quorum have no limit.
 fn largest(terms: &Terms<'_>) -> usize {
     match terms.origin {
         Origin::Raft => usize::MAX,
@@ -151,6 +156,7 @@ fn check_offsets(header: &BatchHeader, origin: Origin) -> Result<(), AppendError
             header.record_count
         )));
     }
+
     if origin != Origin::Client {
         return Ok(());
     }
@@ -182,9 +188,11 @@ fn in_place(
         TimestampType::LogAppendTime => terms.now.0,
     };
     header.set_attributes(compression, terms.config.timestamp_type);
+
     if header.max_timestamp != before.max_timestamp || header.attributes != before.attributes {
         header.crc = header.crc_changed_from(before, body_len);
     }
+
     debug_assert_eq!(header.size_in_bytes(), HEADER_LEN + body_len);
     header
 }

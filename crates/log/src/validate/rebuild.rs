@@ -24,6 +24,7 @@ pub(super) fn rebuild(
         ErrorKind::FileTooLarge => too_large(),
         _ => refused(source, cause, max),
     };
+
     let mut records = RecordStream::new(compression::reader(source, &before, max).map_err(failed)?);
     let mut packer = Packer::new(target, terms.config.compression_levels, most);
     let mut times = Times::of(&batch.header);
@@ -34,6 +35,7 @@ pub(super) fn rebuild(
         CompressionError::TooLarge(_) => too_large(),
         other => AppendError::invalid(other.to_string()),
     })?;
+
     let mut header = in_place(&batch.header, target, max_timestamp, before.len(), terms);
     header.base_timestamp = times.base.unwrap_or(NO_TIMESTAMP);
     let length = HEADER_LEN - LOG_OVERHEAD + body.len();
@@ -42,7 +44,7 @@ pub(super) fn rebuild(
     Ok(Valid { header, body: body.into() })
 }
 
-/// Computes the new timestamp deltas, which count from the timestamp of the first record.
+/// Rebases timestamp deltas on the first record's timestamp.
 struct Times<'a> {
     before: &'a BatchHeader,
     base: Option<i64>,

@@ -1,4 +1,4 @@
-//! The rules for single records, applied while walking over a body once.
+//! Validates the individual records of a batch in a single pass.
 
 use super::Terms;
 use crate::compression::{self, CompressionError};
@@ -11,10 +11,10 @@ use ottla_wire::batch::{
 };
 use std::io;
 
-/// Record errors that are reported at most, so that a bad batch cannot make a giant answer.
+/// The maximum number of record errors reported, so that a bad batch cannot cause a huge response.
 const MAX_ERRORS: usize = 1000;
 
-/// What a walk over all records of a batch found.
+/// A summary of a batch's records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Walked {
     pub max_timestamp: i64,
@@ -48,7 +48,7 @@ impl<'a> RecordRules<'a> {
         }
     }
 
-    /// Walks over the whole body, in memory or through its codec.
+    /// Validates all records in the body, decompressing it as a stream if necessary.
     pub(super) fn walk(&mut self, codec: Compression, body: &[u8], max: usize) -> Result<(), AppendError> {
         if codec == Compression::None {
             self.walk_plain(body)
@@ -82,12 +82,14 @@ impl<'a> RecordRules<'a> {
         if record.offset_delta != self.index {
             self.walked.offsets_in_order = false;
         }
+
         let timestamp = self.header.timestamp_of(record.timestamp_delta);
         if self.config.compact && !record.has_key {
             self.refuse("Compacted topic cannot accept message without key.".to_owned());
         } else {
             self.check_timestamp(timestamp);
         }
+
         self.walked.max_timestamp = self.walked.max_timestamp.max(timestamp);
         self.index += 1;
     }
@@ -119,7 +121,7 @@ impl<'a> RecordRules<'a> {
         }
     }
 
-    /// The outcome, once all records were seen.
+    /// The result, after all records were checked.
     pub(super) fn finish(self) -> Result<Walked, AppendError> {
         if self.error_count == 0 {
             return Ok(self.walked);
@@ -127,6 +129,7 @@ impl<'a> RecordRules<'a> {
         if self.invalid_timestamp {
             return Err(AppendError::InvalidTimestamp { record_errors: self.errors });
         }
+
         let shown: Vec<_> = self.errors.iter().take(3).map(|e| e.message.as_str()).collect();
         let message =
             format!("{} records in the batch are invalid, starting with: {shown:?}", self.error_count);
@@ -138,11 +141,12 @@ fn leftover() -> AppendError {
     AppendError::invalid("unexpected bytes after the last record")
 }
 
-/// A body that cannot be decompressed is corrupt; one whose records make no sense is invalid.
+/// Maps a read error: a body that cannot be decompressed is corrupt, and malformed records are invalid.
 pub(super) fn refused(codec: Compression, source: io::Error, max: usize) -> AppendError {
     if let Some(reason) = source.get_ref().and_then(|inner| inner.downcast_ref::<BatchError>()) {
         return AppendError::invalid(reason.to_string());
     }
+
     match compression::decode_error(codec, source, max) {
         CompressionError::TooLarge(max) => AppendError::TooLarge { size: max.saturating_add(1), max },
         other => AppendError::Corrupt(other.to_string()),

@@ -65,6 +65,7 @@ fn the_brokers_view_of_time_is_set_with_a_valid_checksum() {
             (NOW.0, config.timestamp_type)
         );
     }
+
     let mut lying = builder().build().to_vec();
     patch_max_timestamp(&mut lying, TimestampType::CreateTime, 999_999).unwrap();
     let batch = join(&validate(&lying.into(), &terms(&LogConfig::default())).unwrap());
@@ -79,6 +80,7 @@ fn another_codec_rebuilds_with_equal_records() {
                 LogConfig { compression_type: CompressionType::Fixed(target), ..LogConfig::default() };
             let batch = join(&validate(&compressed(source), &terms(&config)).unwrap());
             assert_eq!(batch.header.compression(), Ok(target));
+
             let body = compression::decompress_bounded(target, &batch.body(), 1 << 20).unwrap();
             let records: Vec<_> = RecordIter::new(&batch.header, body).map(Result::unwrap).collect();
             assert_eq!(
@@ -90,7 +92,7 @@ fn another_codec_rebuilds_with_equal_records() {
     }
 }
 
-/// CVE-2026-114349 of Apache Kafka: some kilobytes that become megabytes, or hundreds of them.
+/// Apache Kafka's CVE-2026-114349: a few kilobytes can decompress to hundreds of megabytes.
 #[test]
 fn a_batch_that_is_written_anew_takes_no_memory_for_what_it_decompresses_to() {
     let mut builder = BatchBuilder::new(0);
@@ -98,12 +100,14 @@ fn a_batch_that_is_written_anew_takes_no_memory_for_what_it_decompresses_to() {
     builder.push(record(true, 20));
     let compress = |body: &[u8]| compression::compress(Compression::Zstd, CompressionLevels::default(), body);
     let raw = builder.build_with(Compression::Zstd, compress).unwrap();
+
     for target in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::None] {
         let config = LogConfig {
             compression_type: CompressionType::Fixed(target),
             max_message_bytes: 8 << 20,
             ..LogConfig::default()
         };
+
         let mut outcome = None;
         let used = allocation_counter::measure(|| outcome = Some(validate(&raw, &terms(&config))));
         assert!(used.bytes_max < 40 << 20, "{target:?}: {used:?}");
@@ -130,6 +134,7 @@ fn wrong_inner_offsets_are_rewritten() {
     for delta in [1, 0, 2] {
         builder.push_at(delta, 10, None, Some(b"v"), &[]);
     }
+
     let batch = join(&validate(&builder.build(), &terms(&LogConfig::default())).unwrap());
     let offsets: Vec<_> = batch.records().unwrap().map(|r| r.unwrap().offset).collect();
     assert_eq!(offsets, [77, 78, 79]);
@@ -145,14 +150,17 @@ fn each_broken_rule_has_kafkas_error() {
         header.seal(&good[HEADER_LEN..]);
         Bytes::from([&header.to_bytes()[..], &good[HEADER_LEN..]].concat())
     };
+
     assert_eq!(code(&Bytes::new(), &default), 87);
     assert_eq!(code(&[&good[..], &good[..]].concat().into(), &default), 87, "two batches");
     assert_eq!(code(&good.slice(..good.len() - 1), &default), 87, "cut off");
+
     let mut bad = good.to_vec();
     bad[100] ^= 1;
     assert_eq!(code(&bad.clone().into(), &default), 2, "checksum");
     bad[16] = 1;
     assert_eq!(code(&bad.into(), &default), 87, "magic 1");
+
     assert_eq!(code(&header(&|h| h.base_offset = 3), &default), 87);
     assert_eq!(code(&header(&|h| h.record_count = 0), &default), 87);
     assert_eq!(code(&header(&|h| h.record_count = -1), &default), 87);
@@ -170,11 +178,13 @@ fn each_broken_rule_has_kafkas_error() {
     assert_eq!(code(&header(&|h| h.attributes |= 0x20), &default), 87, "control");
     assert_eq!(code(&header(&|h| h.producer_id = 3), &default), 87, "no sequence");
     assert_eq!(code(&header(&|h| h.attributes |= 5), &default), 76, "codec 5");
+
     let append_time = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..LogConfig::default() };
     let says_append_time = header(&|h| h.attributes |= 8);
     assert_eq!(code(&says_append_time, &append_time), 32, "append time set by the producer");
-    // As in Kafka: in a topic with the producers' timestamps the batch's timestamp type is corrected.
+    // As in Kafka, a `CreateTime` topic corrects the batch's timestamp type.
     assert!(validate(&says_append_time, &terms(&default)).is_ok());
+
     let small = LogConfig { max_message_bytes: 100, ..LogConfig::default() };
     assert_eq!(code(&good, &small), 10);
     assert!(
@@ -194,6 +204,7 @@ fn records_at_fault_are_named() {
         let indexes: Vec<_> = error.record_errors().iter().map(|e| e.batch_index).collect();
         assert_eq!((error.code(), indexes), (87, vec![1, 3]));
     }
+
     let narrow =
         LogConfig { timestamp_before_max_ms: 100, timestamp_after_max_ms: 50, ..LogConfig::default() };
     let mut builder = BatchBuilder::new(0);
@@ -202,6 +213,7 @@ fn records_at_fault_are_named() {
     let error = validate(&builder.build(), &terms(&narrow)).unwrap_err();
     let indexes: Vec<_> = error.record_errors().iter().map(|e| e.batch_index).collect();
     assert_eq!((error.code(), indexes), (32, vec![0, 4]));
+
     let append_time = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..narrow };
     let mut builder = BatchBuilder::new(0);
     builder.push(record(true, 1));
@@ -218,6 +230,7 @@ fn a_bomb_is_refused_and_damaged_bodies_never_panic() {
         let bomb = builder.clone().build_with(codec, compress).unwrap();
         assert_eq!(code(&bomb, &config), 10, "{codec:?}");
     }
+
     let mut state = 5u64;
     for codec in Compression::ALL {
         let good = compressed(codec);

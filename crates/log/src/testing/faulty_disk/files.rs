@@ -1,4 +1,4 @@
-//! The operations of a faulty disk. Each goes to the real files first, if there are any, and then to the
+//! The file operations of the faulty disk. Each is applied to the real files, if any, and then to the
 //! journal.
 
 use std::fs::File;
@@ -15,9 +15,9 @@ use super::{DiskState, FaultyDisk};
 use crate::disk::{Disk, DiskFile, DiskTree, OpenMode, Space, StdDisk};
 use crate::testing::crash::Change;
 
-/// In memory: the modification time, in ms, of files for which none was set.
+/// The default modification time of in-memory files, in milliseconds.
 const MODIFIED_MS: i64 = 1_700_000_000_000;
-/// In memory: the bytes of the disk.
+/// The capacity of an in-memory disk, in bytes.
 const SIZE: u64 = 1 << 40;
 
 impl FaultyDisk {
@@ -25,34 +25,36 @@ impl FaultyDisk {
         self.root.as_ref().map(|_| StdDisk)
     }
 
-    /// The state, unless the disk is broken at `path`.
+    /// Locks the state. Fails if the disk is broken at `path`.
     fn at(&self, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {
         let state = self.state.lock();
         state.check(path).map(|()| state)
     }
 
-    /// As [`Self::at`], and counts a change.
+    /// Locks the state like `lock_for`, and counts one change.
     fn changing(&self, path: &Path) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = self.at(path)?;
         state.one_more_change().map(|()| state)
     }
 
-    /// Takes in a real directory that somebody else has made.
+    /// Adds a real directory to the journal if it was created outside this disk.
     fn adopt(&self, journal: &mut Journal, dir: Option<&Path>) {
         if let Some(dir) = dir.filter(|dir| self.root.is_some() && dir.is_dir()) {
             journal.create_dirs(dir, true);
         }
     }
 
-    /// Nothing is really synced: the journal decides what survives, and tests are quick.
+    /// Skips the real fsync to keep tests fast. The journal decides what survives.
     fn sync(&self, path: &Path, durable: impl FnOnce(&mut Journal)) -> io::Result<()> {
         let syncs = Arc::clone(&self.state.lock().syncs);
         let _may_end = syncs.read();
+
         let mut state = self.changing(path)?;
         state.synced += 1;
         if state.sync_fails {
             return Err(io::Error::other("sync failed"));
         }
+
         durable(&mut state.journal);
         let time = state.sync_time;
         drop(state);
@@ -66,6 +68,7 @@ impl Disk for FaultyDisk {
         let creates = matches!(mode, OpenMode::Create | OpenMode::Truncate);
         let journal = &mut if creates { self.changing(path) } else { self.at(path) }?.journal;
         let real = self.real().map(|real| real.open(path, mode)).transpose()?;
+
         self.adopt(journal, path.parent());
         let inode = match journal.found(path) {
             Err(_) if creates || real.is_some() => journal.create_file(path)?,
@@ -74,6 +77,7 @@ impl Disk for FaultyDisk {
         if mode == OpenMode::Truncate {
             inode.content.lock().change(Change::SetLen(0));
         }
+
         Ok(Arc::new(FaultyFile { real, inode, path: path.to_path_buf(), disk: self.clone() }))
     }
 
@@ -105,9 +109,10 @@ impl Disk for FaultyDisk {
             // A real directory may need another block.
             return Err(ErrorKind::StorageFull.into());
         }
+
         real.rename(from, to)?;
         self.adopt(&mut state.journal, to.parent());
-        // What somebody else has made is not in the journal.
+        // Files created outside this disk are not in the journal.
         drop(state.journal.rename(from, to));
         Ok(())
     }
@@ -186,7 +191,7 @@ struct FaultyFile {
     disk: FaultyDisk,
 }
 
-/// Stands for the system's file, which these files do not have.
+/// A placeholder OS file for in-memory files.
 fn no_file() -> &'static Arc<File> {
     static NONE: OnceLock<Arc<File>> = OnceLock::new();
     NONE.get_or_init(|| Arc::new(File::open("/dev/null").expect("every system has it")))
@@ -201,6 +206,7 @@ impl DiskFile for FaultyFile {
         if let Some(real) = &self.real {
             return real.records(position, len);
         }
+
         let content = self.inode.content.lock();
         let from = usize::try_from(position).map_err(io::Error::other)?;
         let bytes = content.bytes.get(from..from.saturating_add(len));
@@ -212,6 +218,7 @@ impl DiskFile for FaultyFile {
         let whole = bytes.len();
         let written = self.disk.changing(&self.path)?.room(whole);
         bytes.truncate(written);
+
         self.real.iter().try_for_each(|real| real.write_at(&[IoSlice::new(&bytes)], offset))?;
         let at = usize::try_from(offset).map_err(io::Error::other)?;
         self.inode.content.lock().change(Change::Write { at, bytes });
@@ -223,6 +230,7 @@ impl DiskFile for FaultyFile {
         if let Some(real) = &self.real {
             return real.read_at(buffer, offset);
         }
+
         let content = self.inode.content.lock();
         let from = usize::try_from(offset).map_err(io::Error::other)?;
         io::Read::read(&mut content.bytes.get(from..).unwrap_or_default(), buffer)
@@ -241,6 +249,7 @@ impl DiskFile for FaultyFile {
         if state.space_left.is_some_and(|left| left < wanted) {
             return Err(ErrorKind::StorageFull.into());
         }
+
         state.room(wanted);
         self.real.iter().try_for_each(|real| real.reserve(len))
     }

@@ -1,4 +1,4 @@
-//! Names and contents as they are, as they are durable, and the changes in between.
+//! Tracks the current and the durable state of directory entries and file contents, and the unsynced changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -18,17 +18,17 @@ pub(super) struct Journal {
     made: u64,
 }
 
-/// The entries of all directories, by the directory's number and the name. A renamed directory keeps its
-/// number, and so its entries.
+/// All directory entries, keyed by the directory's inode number and the name. A renamed directory keeps its
+/// number, and therefore its entries.
 type Names = BTreeMap<Entry, Arc<Inode>>;
 type Entry = (u64, String);
 
-/// The number of the root directory.
+/// The inode number of the root directory.
 const TOP: u64 = 0;
 
 #[derive(Debug)]
 pub(super) struct Inode {
-    /// Counts up with every file and directory that is created.
+    /// The inode number, assigned in creation order.
     pub(super) number: u64,
     pub(super) is_dir: bool,
     pub(super) content: Mutex<Content>,
@@ -86,7 +86,7 @@ impl NameChange {
     }
 }
 
-/// The parts of a path, from the top.
+/// The components of a path, starting at the root.
 fn parts(path: &Path) -> impl Iterator<Item = String> {
     path.components().filter_map(|part| match part {
         Component::Normal(name) => Some(name.to_string_lossy().into_owned()),
@@ -99,7 +99,7 @@ fn within(names: &Names, dir: u64) -> impl Iterator<Item = (&Entry, &Arc<Inode>)
     names.range((dir, String::new())..).take_while(move |(entry, _)| entry.0 == dir)
 }
 
-/// Everything in a directory and below it.
+/// All entries under a directory, recursively.
 fn below(names: &Names, dir: u64) -> Vec<(Entry, Arc<Inode>)> {
     let mut found = Vec::new();
     let mut dirs = vec![dir];
@@ -121,7 +121,7 @@ impl Journal {
         Ok(within(&self.names, self.found(dir)?.number).map(|((_, name), _)| name.clone()).collect())
     }
 
-    /// Everything below a directory, each directory before what is in it.
+    /// All paths under a directory, with parents before their children.
     pub(super) fn walk(&self, dir: &Path) -> io::Result<Vec<(PathBuf, Arc<Inode>)>> {
         let mut all = Vec::new();
         for path in self.list(dir)?.into_iter().map(|name| dir.join(name)) {
@@ -137,7 +137,7 @@ impl Journal {
         Ok(self.create(entry, false, false))
     }
 
-    /// Makes the directories that are missing. Those that `were_there` are durable.
+    /// Creates the missing directories. With `is_durable`, they need no sync.
     pub(super) fn create_dirs(&mut self, dir: &Path, were_there: bool) {
         let mut above = TOP;
         for part in parts(dir) {
@@ -159,11 +159,12 @@ impl Journal {
         }
     }
 
-    /// Removes a directory for good.
+    /// Removes a directory recursively and durably.
     pub(super) fn remove_dir(&mut self, dir: &Path) {
         let Ok(inode) = self.found(dir) else { return };
         let mut gone: BTreeSet<u64> = below(&self.names, inode.number).iter().map(|it| it.1.number).collect();
         gone.insert(inode.number);
+
         let stays =
             |entry: &Entry, inode: &Arc<Inode>| !gone.contains(&entry.0) && !gone.contains(&inode.number);
         self.names.retain(|entry, inode| stays(entry, inode));
@@ -174,7 +175,7 @@ impl Journal {
         });
     }
 
-    /// Makes the names durable that changed in directories of which `within` is true.
+    /// Makes the pending changes durable in the directories that match `within`.
     pub(super) fn sync_names(&mut self, within: impl Fn(u64) -> bool) {
         for change in std::mem::take(&mut self.name_changes) {
             if within(change.dir()) {
@@ -185,29 +186,30 @@ impl Journal {
         }
     }
 
-    /// Makes a directory durable, and all that is below it.
+    /// Makes a directory and everything under it durable.
     pub(super) fn sync_tree(&mut self, dir: u64) {
         let all = below(&self.names, dir);
         all.iter().for_each(|(_, inode)| inode.content.lock().sync());
         self.sync_names(|changed| changed == dir || all.iter().any(|(_, inode)| inode.number == changed));
     }
 
-    /// Makes everything durable as it is now.
+    /// Makes the current state durable.
     pub(super) fn settle(&mut self) {
         self.names.values().for_each(|inode| inode.content.lock().sync());
         self.durable_names = self.names.clone();
         self.name_changes.clear();
     }
 
-    /// Goes to one of the states that a power cut may leave.
+    /// Moves to a random state that a power loss could leave.
     pub(super) fn cut_power(&mut self, seed: u64) {
         let mut rng = Rng::new(seed);
         let mut names = self.durable_names.clone();
         for change in surviving(&self.name_changes, NameChange::dir, &mut rng) {
             change.apply(&mut names);
         }
-        // Leaves out what was in a directory that is gone.
+        // Drop the contents of lost directories.
         let names: Names = below(&names, TOP).into_iter().collect();
+
         let mut inodes: Vec<_> = names.values().filter(|inode| !inode.is_dir).cloned().collect();
         inodes.sort_by_key(|inode| inode.number);
         inodes.dedup_by_key(|inode| inode.number);
@@ -219,15 +221,17 @@ impl Journal {
                 content.changes.clear();
             }
         }
+
         self.durable_names = names.clone();
         self.names = names;
         self.name_changes.clear();
     }
 
-    /// Where a path leads: the directory and the name in it.
+    /// Resolves a path to its parent's inode number and its file name.
     fn entry(&self, path: &Path) -> io::Result<Entry> {
         let mut parts: Vec<String> = parts(path).collect();
         let name = parts.pop().ok_or(ErrorKind::InvalidInput)?;
+
         let mut dir = TOP;
         for part in parts {
             dir =
@@ -239,6 +243,7 @@ impl Journal {
     fn create(&mut self, entry: Entry, is_dir: bool, is_durable: bool) -> Arc<Inode> {
         self.made += 1;
         let inode = Arc::new(Inode { number: self.made, is_dir, content: Mutex::default() });
+
         let change = NameChange::Create(entry, Arc::clone(&inode));
         if is_durable {
             change.apply(&mut self.names);

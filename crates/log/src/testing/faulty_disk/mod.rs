@@ -1,4 +1,4 @@
-//! A disk that fails on request, and remembers what of it would survive a power cut.
+//! A disk with fault injection that tracks which data would survive a power loss.
 
 mod files;
 mod journal;
@@ -16,11 +16,11 @@ use parking_lot::{Mutex, RwLock};
 use super::crash::Change;
 use journal::Journal;
 
-/// A [`Disk`](crate::disk::Disk) in memory, or over a real directory whose files can be read as any others.
-/// [`FaultyDisk::cut_power`] treats what was not synced as a crash may: pages are lost or torn in any order,
-/// and the latest changes of names in each directory are lost first.
+/// A [`Disk`](crate::disk::Disk) in memory or backed by a real directory. [`FaultyDisk::cut_power`] simulates
+/// a power loss: unsynced pages are lost or torn in any order, and each directory loses a suffix of its
+/// unsynced changes.
 ///
-/// Clones are the same disk. So after the death of a process the next one still finds what was not synced.
+/// Clones share their state, so unsynced data survives a simulated process crash, as in the page cache.
 #[derive(Clone, Debug, Default)]
 pub struct FaultyDisk {
     /// The real directory, if there is one.
@@ -51,7 +51,7 @@ impl FaultyDisk {
     /// A disk over the files in `root`, which all count as durable.
     ///
     /// # Errors
-    /// The system's.
+    /// When `root` cannot be read.
     pub fn new(root: &Path) -> io::Result<Self> {
         let mut state = DiskState::default();
         load(root, &mut state.journal)?;
@@ -59,69 +59,68 @@ impl FaultyDisk {
         Ok(Self { root: Some(root.to_path_buf()), state: Arc::new(Mutex::new(state)) })
     }
 
-    /// Lets writes fail with a full disk after so many more bytes.
+    /// Makes writes fail with `StorageFull` after `bytes` more bytes. `None` removes the limit.
     pub fn set_space_left(&self, bytes: Option<usize>) {
         self.state.lock().space_left = bytes;
     }
 
-    /// Lets every sync of a file fail, or succeed again.
+    /// Sets whether file syncs fail.
     pub fn set_sync_fails(&self, fails: bool) {
         self.state.lock().sync_fails = fails;
     }
 
-    /// Lets each sync of a file or a tree return only `time` after its data is durable.
+    /// Delays the return of each file or tree sync by `time`, after its data has become durable.
     pub fn set_sync_time(&self, time: Duration) {
         self.state.lock().sync_time = time;
     }
 
-    /// How many syncs there have been, of files, of directories and of whole trees.
+    /// The total number of file, directory and tree syncs.
     pub fn syncs(&self) -> u64 {
         self.state.lock().synced
     }
 
-    /// How many bytes all reads of files have asked for.
+    /// The total number of bytes requested by file reads.
     pub fn bytes_read(&self) -> u64 {
         self.state.lock().bytes_read
     }
 
-    /// Runs `act` while all syncs of files and trees are held up.
+    /// Runs `action` while all file and tree syncs are blocked.
     pub fn while_syncs_wait<R>(&self, act: impl FnOnce() -> R) -> R {
         let syncs = Arc::clone(&self.state.lock().syncs);
         let _waiting = syncs.write();
         act()
     }
 
-    /// How many syncs [`FaultyDisk::while_syncs_wait`] holds up.
+    /// The number of syncs that [`FaultyDisk::while_syncs_wait`] is blocking.
     pub fn syncs_kept_waiting(&self) -> usize {
         // The disk itself and `while_syncs_wait` have one reference each.
         Arc::strong_count(&self.state.lock().syncs).saturating_sub(2)
     }
 
-    /// Lets everything below a directory fail, reads too, as a disk does that has died.
+    /// Makes all operations under `dir` fail, including reads, as on a failed disk.
     pub fn set_broken(&self, dir: Option<&Path>) {
         self.state.lock().broken = dir.map(Path::to_path_buf);
     }
 
-    /// Lets everything that changes a file or a name fail after so many more changes, as if the power were
-    /// gone.
+    /// Makes all modifications fail after `changes` more of them, as if power were lost.
     pub fn set_changes_left(&self, changes: Option<usize>) {
         self.state.lock().changes_left = changes;
     }
 
-    /// Makes everything durable as it is now.
+    /// Makes the current state durable.
     pub fn settle(&self) {
         self.state.lock().journal.settle();
     }
 
-    /// Puts the disk into one of the states that losing power now may leave, chosen by `seed`. Everything
-    /// that used this disk must be dropped before.
+    /// Simulates a power loss, with the outcome chosen by `seed`. Drop all users of this disk first.
     ///
     /// # Errors
-    /// The system's, while real files are written anew.
+    /// When the real files cannot be rewritten.
     pub fn cut_power(&self, seed: u64) -> io::Result<()> {
         let journal = &mut self.state.lock().journal;
         let before = self.root.as_ref().map(|root| journal.walk(root)).transpose()?;
         journal.cut_power(seed);
+
         let (Some(root), Some(before)) = (&self.root, before) else { return Ok(()) };
         for (path, inode) in before.into_iter().rev() {
             match inode.is_dir {
@@ -130,13 +129,14 @@ impl FaultyDisk {
                 true => {}
             }
         }
+
         journal.walk(root)?.into_iter().try_for_each(|(path, inode)| match inode.is_dir {
             true => fs::create_dir_all(path),
             false => fs::write(path, &inode.content.lock().bytes),
         })
     }
 
-    /// The directory that has the files.
+    /// The backing directory, or `/` for an in-memory disk.
     #[must_use]
     pub fn root(&self) -> &Path {
         self.root.as_deref().unwrap_or(Path::new("/"))
@@ -162,7 +162,7 @@ impl DiskState {
         }
     }
 
-    /// How much of a write there is room for.
+    /// Consumes up to `len` bytes of free space, and returns how many were available.
     fn room(&mut self, len: usize) -> usize {
         match &mut self.space_left {
             None => len,

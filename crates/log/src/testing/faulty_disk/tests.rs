@@ -30,6 +30,7 @@ fn synced_files_with_synced_names_survive_and_others_may_not() {
         write(&disk, "kept", &[1; 10_000]).sync().unwrap();
         disk.sync_dir(dir()).unwrap();
         write(&disk, "other", &[2; 10_000]);
+
         disk.cut_power(seed).unwrap();
         assert_eq!(disk.read(&dir().join("kept")).unwrap(), [1; 10_000]);
         match disk.read(&dir().join("other")) {
@@ -38,6 +39,7 @@ fn synced_files_with_synced_names_survive_and_others_may_not() {
             Ok(_) => torn += 1,
         }
     }
+
     assert!(lost > 10 && torn > 10 && whole > 10, "{lost} {torn} {whole}");
 }
 
@@ -51,6 +53,7 @@ fn replaced_files_are_old_or_new() {
         disk.sync_dir(dir()).unwrap();
         write(&disk, "f.tmp", b"new").sync().unwrap();
         disk.rename(&dir().join("f.tmp"), &dir().join("f")).unwrap();
+
         disk.cut_power(seed).unwrap();
         match &*disk.read(&dir().join("f")).unwrap() {
             b"old" => old += 1,
@@ -58,6 +61,7 @@ fn replaced_files_are_old_or_new() {
             other => panic!("{other:?}"),
         }
     }
+
     assert!(old > 10 && new > 10, "{old} {new}");
 }
 
@@ -71,12 +75,14 @@ fn a_directory_whose_name_is_lost_takes_its_files_along() {
         disk.create_dir_all(&inner).unwrap();
         write(&disk, "a/b/f", b"content").sync().unwrap();
         disk.sync_dir(&inner).unwrap();
+
         disk.cut_power(seed).unwrap();
         match disk.read(&inner.join("f")) {
             Ok(content) => there += usize::from(content == b"content"),
             Err(_) => lost += 1,
         }
     }
+
     assert!(lost > 10 && there > 10, "{lost} {there}");
 }
 
@@ -86,6 +92,7 @@ fn a_renamed_directory_keeps_what_is_in_it() {
     disk.create_dir_all(&dir().join("a")).unwrap();
     write(&disk, "a/f", b"content").sync().unwrap();
     disk.settle();
+
     disk.rename(&dir().join("a"), &dir().join("b")).unwrap();
     assert_eq!(disk.list(dir()).unwrap(), ["b"]);
     disk.sync_dir(dir()).unwrap();
@@ -98,6 +105,7 @@ fn a_full_disk_takes_a_part() {
     let disk = disk();
     let file = disk.open(&dir().join("f"), OpenMode::Create).unwrap();
     disk.set_space_left(Some(3));
+
     let error = file.write_at(&[IoSlice::new(b"hello")], 0).unwrap_err();
     assert_eq!((error.kind(), file.len().unwrap()), (ErrorKind::StorageFull, 3));
 }
@@ -111,14 +119,17 @@ fn what_was_not_synced_in_a_renamed_directory_is_lost_with_it_alone() {
         write(&disk, "a/f", b"old");
         disk.rename(&dir().join("a"), &dir().join("old")).unwrap();
         disk.sync_dir(dir()).unwrap();
+
         disk.create_dir_all(&dir().join("a")).unwrap();
         write(&disk, "a/f", b"new").sync().unwrap();
         disk.sync_dir(&dir().join("a")).unwrap();
         disk.sync_dir(dir()).unwrap();
+
         disk.cut_power(seed).unwrap();
         assert_eq!(disk.read(&dir().join("a/f")).unwrap(), b"new");
         lost += usize::from(disk.read(&dir().join("old/f")).is_err());
     }
+
     assert!(lost > 10, "{lost}");
 }
 
@@ -136,9 +147,11 @@ fn real_files_are_what_a_power_cut_leaves_in_memory() {
                 .write_at(&[IoSlice::new(&[7; 9_000])], 0)
                 .unwrap();
             disk.rename(&made, &renamed).unwrap();
+
             disk.cut_power(seed).unwrap();
             [&made, &renamed].map(|dir| (disk.list(dir).ok(), disk.read(&dir.join("f")).ok()))
         });
+
         assert_eq!(left[0], left[1], "{seed}");
     }
 }

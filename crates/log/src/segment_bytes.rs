@@ -24,7 +24,8 @@ pub fn thin_offset_index(index: &[u8], spacing: i32) -> Vec<u8> {
 /// The position of an indexed batch that ends below `offset`, or 0. `base` is the segment's base offset.
 #[must_use]
 pub fn position_before(index: &[u8], base: Offset, offset: Offset) -> u64 {
-    let below = entries::<OffsetEntry>(index).take_while(|it| base.plus(it.relative_offset.into()) < offset);
+    let below =
+        entries::<OffsetEntry>(index).take_while(|entry| base.plus(entry.relative_offset.into()) < offset);
     below.last().and_then(|entry| u64::try_from(entry.position).ok()).unwrap_or(0)
 }
 
@@ -40,9 +41,10 @@ pub fn offset_before_time(index: &[u8], base: Offset, at: TimestampMs) -> Offset
 pub fn aborted_transactions(index: &[u8]) -> Option<Vec<AbortedTxn>> {
     let mut all: Vec<_> = index.chunks(txn::ENTRY_LEN).map(txn::decode).collect::<Option<_>>()?;
     // An Apache Kafka follower can store the start of a transaction that follows the marker.
-    all.iter_mut().for_each(|it| it.last_stable_offset = it.last_stable_offset.min(it.last_offset.plus(1)));
-    let is_sane = |it: &AbortedTxn| (Offset::ZERO..=it.last_offset).contains(&it.first_offset);
-    (all.iter().all(is_sane) && all.is_sorted_by_key(|it| it.last_offset)).then_some(all)
+    all.iter_mut()
+        .for_each(|txn| txn.last_stable_offset = txn.last_stable_offset.min(txn.last_offset.plus(1)));
+    let is_sane = |txn: &AbortedTxn| (Offset::ZERO..=txn.last_offset).contains(&txn.first_offset);
+    (all.iter().all(is_sane) && all.is_sorted_by_key(|txn| txn.last_offset)).then_some(all)
 }
 
 /// The entries of a leader epoch checkpoint, or `None` if it is damaged.
@@ -66,19 +68,20 @@ pub fn find_record(
     batch: &Batch,
     from: Offset,
     max_bytes: usize,
-    fits: impl Fn(TimestampMs) -> bool,
+    matches: impl Fn(TimestampMs) -> bool,
 ) -> Result<Option<TimestampOffset>, String> {
     let header = &batch.header;
     let body = batch.body();
     let codec = header.compression().map_err(|reason| reason.to_string())?;
-    let unread = |cause| compression::decode_error(codec, cause, max_bytes).to_string();
-    let mut records = RecordStream::new(compression::reader(codec, &body, max_bytes).map_err(unread)?);
+    let describe_error = |cause| compression::decode_error(codec, cause, max_bytes).to_string();
+    let mut records =
+        RecordStream::new(compression::reader(codec, &body, max_bytes).map_err(describe_error)?);
 
     for _ in 0..header.record_count {
-        let record = records.skim(u64::MAX).map_err(unread)?;
+        let record = records.skim(u64::MAX).map_err(describe_error)?;
         let timestamp = TimestampMs(header.timestamp_of(record.timestamp_delta));
         let offset = Offset(header.base_offset).plus(record.offset_delta.into());
-        if fits(timestamp) && offset >= from {
+        if matches(timestamp) && offset >= from {
             let leader_epoch = LeaderEpoch(header.partition_leader_epoch);
             return Ok(Some(TimestampOffset { timestamp, offset, leader_epoch }));
         }

@@ -35,8 +35,8 @@ fn config() -> LogConfig {
 }
 
 fn open(dir: &Path, config: LogConfig, clean: bool) -> Log {
-    let opening = Opening { clean, ..Opening::default() };
-    Log::open(dir.to_path_buf(), config, Arc::new(StdDisk), opening, NOW).unwrap()
+    let options = Opening { clean, ..Opening::default() };
+    Log::open(dir.to_path_buf(), config, Arc::new(StdDisk), options, NOW).unwrap()
 }
 
 fn batch(i: i64, codec: Compression) -> Bytes {
@@ -136,7 +136,7 @@ fn dump(libs: &Path, dir: &Path, extensions: &[&str], options: &[&str]) -> Strin
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}\n{errors}");
-    for sign in [
+    for symptom in [
         "Exception",
         "Found timestamp mismatch",
         "indexed offsets are not found",
@@ -147,7 +147,7 @@ fn dump(libs: &Path, dir: &Path, extensions: &[&str], options: &[&str]) -> Strin
         "isvalid: false",
         "missing",
     ] {
-        assert!(!text.contains(sign) && !errors.contains(sign), "{sign}: {text}\n{errors}");
+        assert!(!text.contains(symptom) && !errors.contains(symptom), "{symptom}: {text}\n{errors}");
     }
     text
 }
@@ -170,7 +170,7 @@ fn apache_reads_our_segments() {
     }
     let listed = records.lines().filter(|line| line.trim_start().starts_with("| offset:")).count();
     assert_eq!(i64::try_from(listed).unwrap(), end, "{}", records.get(..2000).unwrap_or(&records));
-    for sign in [
+    for expected in [
         "compresscodec: gzip",
         "compresscodec: snappy",
         "compresscodec: lz4",
@@ -180,7 +180,7 @@ fn apache_reads_our_segments() {
         "LogAppendTime",
         "CreateTime",
     ] {
-        assert!(records.contains(sign), "{sign} does not occur");
+        assert!(records.contains(expected), "{expected} does not occur");
     }
 
     let sane = dump(&libs, &path, &["index"], &["--index-sanity-check"]);
@@ -220,7 +220,7 @@ fn keyed(i: i64, codec: Compression) -> Bytes {
 
 #[test]
 #[ignore = "needs Java, and Kafka's jars in OTTLA_KAFKA_LIBS"]
-fn apache_reads_what_the_cleaner_leaves() {
+fn apache_reads_compacted_segments() {
     let libs = libs();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("topic-0");
@@ -263,8 +263,8 @@ fn apache_reads_what_the_cleaner_leaves() {
         assert_eq!(tombstones > 1, now < NOW.0 + 1000, "at {now}");
         // The horizon remains in batches that still have other records.
         assert!(records.contains("deleteHorizonMs: OptionalLong["), "at {now}");
-        for sign in ["endTxnMarker: ABORT", "endTxnMarker: COMMIT", "count: 0 "] {
-            assert!(records.contains(sign), "{sign} does not occur");
+        for expected in ["endTxnMarker: ABORT", "endTxnMarker: COMMIT", "count: 0 "] {
+            assert!(records.contains(expected), "{expected} does not occur");
         }
     }
 

@@ -59,8 +59,8 @@ fn fixture(name: &str) -> (TempDir, PathBuf) {
 }
 
 fn open(dir: &Path, clean: bool) -> Log {
-    let opening = Opening { clean, ..Opening::default() };
-    Log::open(dir.to_path_buf(), config(), Arc::new(StdDisk), opening, NOW).unwrap()
+    let options = Opening { clean, ..Opening::default() };
+    Log::open(dir.to_path_buf(), config(), Arc::new(StdDisk), options, NOW).unwrap()
 }
 
 fn read_all(log: &Log) -> Vec<Batch> {
@@ -197,7 +197,7 @@ fn producer_snapshots_equal_apaches() {
 }
 
 #[test]
-fn an_idempotent_producer_of_apache_goes_on() {
+fn idempotent_producer_continues_on_a_log_written_by_apache() {
     let (_dir, path) = fixture("killed");
     let mut log = open(&path, false);
     let all = read_all(&log);
@@ -205,8 +205,8 @@ fn an_idempotent_producer_of_apache_goes_on() {
 
     let mut sent = last.bytes.to_vec();
     ottla_wire::batch::patch_base_offset(&mut sent, 0).unwrap();
-    let again = log.append_as_leader(sent.into(), LeaderEpoch(1), Origin::Client, NOW).unwrap();
-    assert_eq!((again.duplicate, again.base_offset.0), (true, last.header.base_offset));
+    let retry = log.append_as_leader(sent.into(), LeaderEpoch(1), Origin::Client, NOW).unwrap();
+    assert_eq!((retry.duplicate, retry.base_offset.0), (true, last.header.base_offset));
 
     let next = |sequence| {
         let mut builder =
@@ -228,7 +228,7 @@ fn an_idempotent_producer_of_apache_goes_on() {
 }
 
 #[test]
-fn what_apache_left_survives_power_cuts_on_our_side() {
+fn records_written_by_apache_survive_a_power_loss() {
     for seed in 0..20 {
         let (dir, path) = fixture("killed");
         let disk = FaultyDisk::new(dir.path()).unwrap();
@@ -251,10 +251,10 @@ fn what_apache_left_survives_power_cuts_on_our_side() {
 /// Gaps that Apache's cleaner left between segments are not corruption, regardless of the current cleanup
 /// policy.
 #[test]
-fn gaps_that_apaches_cleaner_made_end_no_log() {
-    let open = |opening: Opening| {
+fn gaps_left_by_apaches_cleaner_do_not_truncate_the_log() {
+    let open = |options: Opening| {
         let (dir, path) = fixture("cleaned");
-        let log = Log::open(path, config(), Arc::new(StdDisk), opening, NOW).unwrap();
+        let log = Log::open(path, config(), Arc::new(StdDisk), options, NOW).unwrap();
         let offsets: Vec<i64> = read_all(&log).iter().map(|batch| batch.header.base_offset).collect();
         drop(dir);
         (log.end_offset(), offsets)
@@ -262,35 +262,31 @@ fn gaps_that_apaches_cleaner_made_end_no_log() {
 
     let kept: Vec<i64> = (0..5).chain(11..16).chain(22..34).collect();
     let (_dir, path) = fixture("cleaned");
-    let noted = OffsetCheckpoint::new(Arc::new(StdDisk), path.join(CLEANER_OFFSET)).read().unwrap();
-    let cleaned_up_to = noted.get(&("orders".to_owned(), 0)).copied();
+    let checkpointed = OffsetCheckpoint::new(Arc::new(StdDisk), path.join(CLEANER_OFFSET)).read().unwrap();
+    let cleaned_up_to = checkpointed.get(&("orders".to_owned(), 0)).copied();
     assert_eq!(cleaned_up_to, Some(Offset(33)));
 
-    let noted = Opening { cleaned_up_to, ..Opening::default() };
-    assert_eq!(open(noted), (Offset(34), kept.clone()), "it was cleaned there");
+    let checkpointed = Opening { cleaned_up_to, ..Opening::default() };
+    assert_eq!(open(checkpointed), (Offset(34), kept.clone()), "compaction explains the gaps");
 
-    let alone = Opening { keep_gaps: true, ..Opening::default() };
-    assert_eq!(open(alone), (Offset(34), kept.clone()), "nothing is noted, and there is no other replica");
+    let only_replica = Opening { keep_gaps: true, ..Opening::default() };
+    assert_eq!(open(only_replica), (Offset(34), kept.clone()), "no checkpoint and no other replica");
 
     let flushed = Opening { recovery_point: Offset(8), ..Opening::default() };
-    assert_eq!(open(flushed), (Offset(16), kept[..10].to_vec()), "below 8 everything had been on disk");
+    assert_eq!(open(flushed), (Offset(16), kept[..10].to_vec()), "offsets below 8 were durable");
 
     let damaged = open(Opening::default());
-    assert_eq!(
-        damaged,
-        (Offset(5), kept[..5].to_vec()),
-        "the end of a segment was lost, as far as anybody knows"
-    );
+    assert_eq!(damaged, (Offset(5), kept[..5].to_vec()), "an unexplained gap counts as data loss");
 }
 
 #[test]
-fn what_apache_wrote_is_not_taken_for_damage() {
+fn logs_written_by_apache_are_not_reported_as_corrupt() {
     for name in ["clean", "killed", "cleaned"] {
         let (_dir, path) = fixture(name);
         assert_eq!(ottla_log::verify::verify(&StdDisk, &path, None).unwrap().damage, [""; 0], "{name}");
 
-        let opening = Opening { clean: name == "clean", keep_gaps: true, ..Opening::default() };
-        let mut log = Log::open(path, config(), Arc::new(StdDisk), opening, NOW).unwrap();
+        let options = Opening { clean: name == "clean", keep_gaps: true, ..Opening::default() };
+        let mut log = Log::open(path, config(), Arc::new(StdDisk), options, NOW).unwrap();
         assert!(log.take_lost_segments().is_empty(), "{name}");
         for offset in (0..log.end_offset().0).map(Offset) {
             log.view().check_offsets(offset, 1 << 20).unwrap();

@@ -4,7 +4,7 @@
 //! `OTTLA_COMPACTION_BYTES` sets the total bytes written (default: 24 MiB). The test prints its measurements.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
-#![allow(clippy::print_stdout, reason = "figures of a run")]
+#![allow(clippy::print_stdout, reason = "prints measurements")]
 
 use bytes::Bytes;
 use ottla_log::cleaner::{Buffers, CleanError, Cleaned, LogAccess, Unhurried};
@@ -118,7 +118,7 @@ fn memory(field: &str) -> u64 {
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
 }
 
-fn open(dir: &Path, opening: Opening) -> Log {
+fn open(dir: &Path, options: Opening) -> Log {
     let config = LogConfig {
         compact: true,
         delete: false,
@@ -126,7 +126,7 @@ fn open(dir: &Path, opening: Opening) -> Log {
         file_delete_delay_ms: 0,
         ..LogConfig::default()
     };
-    Log::open(dir.to_path_buf(), config, Arc::new(StdDisk), opening, NOW).unwrap()
+    Log::open(dir.to_path_buf(), config, Arc::new(StdDisk), options, NOW).unwrap()
 }
 
 #[test]
@@ -150,9 +150,9 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
     let mut checkpoint = Offset::ZERO;
     let mut rounds = 0;
     let mut read = 0;
-    let mut took = Duration::ZERO;
+    let mut elapsed = Duration::ZERO;
     let mut growth = 0;
-    let mut next_look = 0;
+    let mut next_check = 0;
 
     let mut round = |checkpoint: &mut Offset, force: bool| {
         // Reset the peak resident set size (VmHWM).
@@ -160,7 +160,7 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
         let before = memory("VmRSS:");
         let began = Instant::now();
         let Some(cleaned) = clean(&log, checkpoint, &buffers, force) else { return false };
-        took += began.elapsed();
+        elapsed += began.elapsed();
         growth = growth.max(memory("VmHWM:").saturating_sub(before));
         rounds += 1;
         read += cleaned.bytes_read;
@@ -169,9 +169,9 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
 
     while written < total {
         written += write(&log, &mut model, &mut rng);
-        if written >= next_look {
+        if written >= next_check {
             while round(&mut checkpoint, false) {}
-            next_look = written + total / 40;
+            next_check = written + total / 40;
         }
     }
 
@@ -179,22 +179,22 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
     while round(&mut checkpoint, true) {}
 
     let log = log.0.into_inner();
-    let (left, superseded) = check(&log, &model);
+    let (retained, superseded) = check(&log, &model);
     println!(
-        "{} MiB written, {} MiB left in {} segments; {left} records of {} keys, {superseded} superseded; \
+        "{} MiB written, {} MiB left in {} segments; {retained} records of {} keys, {superseded} superseded; \
          {rounds} rounds read {} MiB in {:.1} s ({:.0} MiB/s); a map of {} KiB, memory grew by {} KiB",
         written >> 20,
         log.size() >> 20,
         log.segment_count(),
         model.0.len(),
         read >> 20,
-        took.as_secs_f64(),
-        (read >> 20) as f64 / took.as_secs_f64(),
+        elapsed.as_secs_f64(),
+        (read >> 20) as f64 / elapsed.as_secs_f64(),
         buffers.dedupe_bytes >> 10,
         growth >> 10,
     );
 
-    assert_eq!(superseded, 0, "all was cleaned");
+    assert_eq!(superseded, 0, "the log is fully compacted");
     let allowed = u64::try_from(buffers.dedupe_bytes).unwrap() + (12 << 20);
     assert!(growth < allowed, "{growth} bytes for a map of {}", buffers.dedupe_bytes);
 
@@ -203,5 +203,5 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
     let began = Instant::now();
     let log = open(&path, Opening { recovery_point, ..Opening::default() });
     println!("opened again in {} ms", began.elapsed().as_millis());
-    assert_eq!(check(&log, &model), (left, 0));
+    assert_eq!(check(&log, &model), (retained, 0));
 }

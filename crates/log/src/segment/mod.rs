@@ -114,8 +114,8 @@ impl Segment {
         suffix: &str,
         now: TimestampMs,
     ) -> Result<Self, LogError> {
-        let index = |extension| dir.join(names::file_name(base, extension) + suffix);
-        let path = index(names::LOG);
+        let file_path = |extension| dir.join(names::file_name(base, extension) + suffix);
+        let path = file_path(names::LOG);
         let file = disk.open(&path, OpenMode::Truncate).map_err(|e| LogError::io("create", &path, e))?;
 
         Ok(Self {
@@ -124,9 +124,9 @@ impl Segment {
             file: FileSlot::made(&**disk, file),
             size: 0,
             size_at_open: 0,
-            offset_index: IndexFile::create(disk.clone(), index(names::INDEX))?,
-            time_index: IndexFile::create(disk.clone(), index(names::TIME_INDEX))?,
-            txn_index: TxnIndex::new(disk.clone(), index(names::TXN_INDEX)),
+            offset_index: IndexFile::create(disk.clone(), file_path(names::INDEX))?,
+            time_index: IndexFile::create(disk.clone(), file_path(names::TIME_INDEX))?,
+            txn_index: TxnIndex::new(disk.clone(), file_path(names::TXN_INDEX)),
             max_timestamp: Mutex::new(Some(MaxTimestamp { timestamp: TimestampMs::NONE, offset: base })),
             first_timestamp: Mutex::new(None),
             bytes_since_index_entry: 0,
@@ -144,17 +144,17 @@ impl Segment {
         size: u64,
         now: TimestampMs,
     ) -> Self {
-        let index = |extension| dir.join(names::file_name(base, extension));
+        let file_path = |extension| dir.join(names::file_name(base, extension));
         Self {
             base,
             disk: disk.clone(),
-            path: index(names::LOG).into(),
+            path: file_path(names::LOG).into(),
             file: Arc::default(),
             size,
             size_at_open: size,
-            offset_index: IndexFile::existing(disk.clone(), index(names::INDEX)),
-            time_index: IndexFile::existing(disk.clone(), index(names::TIME_INDEX)),
-            txn_index: TxnIndex::new(disk.clone(), index(names::TXN_INDEX)),
+            offset_index: IndexFile::existing(disk.clone(), file_path(names::INDEX)),
+            time_index: IndexFile::existing(disk.clone(), file_path(names::TIME_INDEX)),
+            txn_index: TxnIndex::new(disk.clone(), file_path(names::TXN_INDEX)),
             max_timestamp: Mutex::new(None),
             first_timestamp: Mutex::new(None),
             bytes_since_index_entry: 0,
@@ -203,10 +203,10 @@ impl Segment {
 
     /// Whether either index has reached `segment.index.bytes`.
     pub(crate) fn indexes_are_full(&self, config: &LogConfig) -> Result<bool, LogError> {
-        let room = usize::try_from(config.segment_index_bytes).unwrap_or(usize::MAX);
-        let offsets_full = self.offset_index.len()? >= room / OffsetEntry::SIZE;
+        let max_bytes = usize::try_from(config.segment_index_bytes).unwrap_or(usize::MAX);
+        let offsets_full = self.offset_index.len()? >= max_bytes / OffsetEntry::SIZE;
         // The last time index slot is reserved for the entry that a roll adds.
-        Ok(offsets_full || self.time_index.len()? >= (room / TimeEntry::SIZE).saturating_sub(1))
+        Ok(offsets_full || self.time_index.len()? >= (max_bytes / TimeEntry::SIZE).saturating_sub(1))
     }
 
     /// Appends and indexes batches. `parts` contains the bytes of `batches`, in order.

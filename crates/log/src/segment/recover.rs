@@ -84,8 +84,8 @@ impl Segment {
         self.file.set_unsynced();
         self.finish_rebuilt()?;
 
-        let cut = reason.map(|reason| (lost, reason));
-        Ok(Recovered { end: last.plus(1), cut })
+        let truncation = reason.map(|reason| (lost, reason));
+        Ok(Recovered { end: last.plus(1), cut: truncation })
     }
 
     /// Rebuilds damaged indexes from the batches' headers, without checking the batches.
@@ -196,12 +196,12 @@ impl Scan {
         let mut at = from;
         while at < to {
             let want = usize::try_from(to - at).unwrap_or(CHUNK).min(CHUNK);
-            let piece = self.bytes(segment, at, want)?;
-            if piece.is_empty() {
+            let bytes = self.bytes(segment, at, want)?;
+            if bytes.is_empty() {
                 break;
             }
-            digest.update(piece);
-            at += u64::try_from(piece.len()).unwrap_or_default();
+            digest.update(bytes);
+            at += u64::try_from(bytes.len()).unwrap_or_default();
         }
         Ok(u32::try_from(digest.finalize()).unwrap_or_default())
     }

@@ -91,9 +91,9 @@ impl HeaderWalk {
     }
 
     /// The next batch that matches `predicate`.
-    pub(crate) fn find(&mut self, wanted: impl Fn(&BatchAt) -> bool) -> Result<Option<BatchAt>, LogError> {
+    pub(crate) fn find(&mut self, predicate: impl Fn(&BatchAt) -> bool) -> Result<Option<BatchAt>, LogError> {
         while let Some(batch) = self.next()? {
-            if wanted(&batch) {
+            if predicate(&batch) {
                 return Ok(Some(batch));
             }
         }

@@ -31,9 +31,9 @@ impl Segment {
             other => other?,
         };
 
-        let known = entry.map_or(self.base, |entry| self.base.plus(i64::from(entry.relative_offset())));
+        let indexed = entry.map_or(self.base, |entry| self.base.plus(i64::from(entry.relative_offset())));
         self.view()?
-            .walk_before(known.max(from))?
+            .walk_before(indexed.max(from))?
             .find(|batch| batch.header.max_timestamp >= at.0 && batch.header.last_offset() >= from.0)
     }
 
@@ -64,11 +64,11 @@ impl Segment {
     /// Truncates the segment at the batch that contains `offset`. Returns the new end offset.
     pub(crate) fn truncate_to(&mut self, offset: Offset, now: TimestampMs) -> Result<Offset, LogError> {
         self.outdate_snapshots();
-        let Some(cut) = self.find(offset)? else { return Ok(offset) };
-        let end = offset.min(Offset(cut.header.base_offset)).max(self.base);
+        let Some(first_removed) = self.find(offset)? else { return Ok(offset) };
+        let end = offset.min(Offset(first_removed.header.base_offset)).max(self.base);
 
-        self.file()?.set_len(cut.position).map_err(|e| LogError::io("truncate", self.path(), e))?;
-        self.size = cut.position;
+        self.file()?.set_len(first_removed.position).map_err(|e| LogError::io("truncate", self.path(), e))?;
+        self.size = first_removed.position;
         self.size_at_open = self.size_at_open.min(self.size);
         self.file.set_unsynced();
 

@@ -73,22 +73,22 @@ pub fn surviving<'a, T, D: PartialEq>(
     dir: impl Fn(&'a T) -> D,
     rng: &mut Rng,
 ) -> Vec<&'a T> {
-    let mut left: Vec<(D, usize)> = Vec::new();
+    let mut counts: Vec<(D, usize)> = Vec::new();
     for change in changes {
         let dir = dir(change);
-        match left.iter_mut().find(|(known, _)| *known == dir) {
+        match counts.iter_mut().find(|(known, _)| *known == dir) {
             Some((_, count)) => *count += 1,
-            None => left.push((dir, 1)),
+            None => counts.push((dir, 1)),
         }
     }
 
-    for (_, count) in &mut left {
+    for (_, count) in &mut counts {
         *count = if rng.one_in(3) { *count } else { rng.below(*count + 1) };
     }
 
     let mut survives = |change: &&'a T| {
         let dir = dir(change);
-        let Some((_, count)) = left.iter_mut().find(|(known, _)| *known == dir) else { return false };
+        let Some((_, count)) = counts.iter_mut().find(|(known, _)| *known == dir) else { return false };
         let survives = *count > 0;
         *count = count.saturating_sub(1);
         survives

@@ -40,26 +40,26 @@ pub(crate) struct Valid {
 }
 
 /// Checks the records of one append, which must be exactly one batch.
-pub(crate) fn validate(records: &Bytes, terms: &Terms<'_>) -> Result<Valid, AppendError> {
+pub(crate) fn validate(records: &Bytes, context: &Terms<'_>) -> Result<Valid, AppendError> {
     let batch = only_batch(records)?;
-    let source = check_batch(&batch, terms)?;
+    let source = check_batch(&batch, context)?;
 
     let body = batch.body();
-    let mut rules = RecordRules::new(&batch.header, terms);
-    rules.walk(source, &body, terms.config.max_decompressed_bytes)?;
-    let walked = rules.finish()?;
+    let mut rules = RecordRules::new(&batch.header, context);
+    rules.walk(source, &body, context.config.max_decompressed_bytes)?;
+    let summary = rules.finish()?;
 
-    let target = match terms.config.compression_type {
+    let target = match context.config.compression_type {
         CompressionType::Producer => source,
         // Control batches are never recompressed.
         CompressionType::Fixed(_) if batch.header.is_control() => source,
         CompressionType::Fixed(codec) => codec,
     };
-    if target != source || !walked.offsets_in_order {
-        return rebuild::rebuild(&batch, source, target, walked.max_timestamp, terms);
+    if target != source || !summary.offsets_in_order {
+        return rebuild::rebuild(&batch, source, target, summary.max_timestamp, context);
     }
 
-    Ok(Valid { header: in_place(&batch.header, source, walked.max_timestamp, body.len(), terms), body })
+    Ok(Valid { header: in_place(&batch.header, source, summary.max_timestamp, body.len(), context), body })
 }
 
 /// Extracts the request's single batch. As in Kafka, a partial batch is ignored.
@@ -95,16 +95,16 @@ fn next_size(records: &[u8]) -> Result<Option<usize>, AppendError> {
 }
 
 /// Validates the header and the checksum. Returns the codec.
-fn check_batch(batch: &Batch, terms: &Terms<'_>) -> Result<Compression, AppendError> {
+fn check_batch(batch: &Batch, context: &Terms<'_>) -> Result<Compression, AppendError> {
     let header = &batch.header;
-    match terms.origin {
+    match context.origin {
         Origin::Client if header.base_offset != 0 => {
             return Err(AppendError::invalid(format!(
                 "base offset of the record batch should be 0, but it is {}",
                 header.base_offset
             )));
         }
-        Origin::Raft if header.partition_leader_epoch != terms.leader_epoch.0 => {
+        Origin::Raft if header.partition_leader_epoch != context.leader_epoch.0 => {
             return Err(AppendError::invalid(
                 "internal error: a metadata batch lacks the quorum leader's current epoch; report this \
                  bug",
@@ -113,22 +113,22 @@ fn check_batch(batch: &Batch, terms: &Terms<'_>) -> Result<Compression, AppendEr
         _ => {}
     }
 
-    check_size(batch.bytes.len(), terms)?;
+    check_size(batch.bytes.len(), context)?;
     batch.verify_crc().map_err(|reason| AppendError::Corrupt(reason.to_string()))?;
-    check_offsets(header, terms.origin)?;
+    check_offsets(header, context.origin)?;
     header.compression().map_err(|reason| AppendError::UnsupportedCompression(reason.to_string()))
 }
 
-pub(crate) fn check_size(size: usize, terms: &Terms<'_>) -> Result<(), AppendError> {
-    let max = largest(terms);
+pub(crate) fn check_size(size: usize, context: &Terms<'_>) -> Result<(), AppendError> {
+    let max = largest(context);
     if size > max { Err(AppendError::TooLarge { size, max }) } else { Ok(()) }
 }
 
 /// The maximum batch size in bytes. Batches of the metadata quorum have no limit.
-fn largest(terms: &Terms<'_>) -> usize {
-    match terms.origin {
+fn largest(context: &Terms<'_>) -> usize {
+    match context.origin {
         Origin::Raft => usize::MAX,
-        _ => usize::try_from(terms.config.max_message_bytes).unwrap_or(usize::MAX),
+        _ => usize::try_from(context.config.max_message_bytes).unwrap_or(usize::MAX),
     }
 }
 
@@ -174,23 +174,23 @@ fn check_offsets(header: &BatchHeader, origin: Origin) -> Result<(), AppendError
 
 /// The header to be stored with the unchanged body. The new checksum is computed without reading the body.
 fn in_place(
-    before: &BatchHeader,
+    original: &BatchHeader,
     compression: Compression,
     max_timestamp: i64,
     body_len: usize,
-    terms: &Terms<'_>,
+    context: &Terms<'_>,
 ) -> BatchHeader {
-    let mut header = *before;
-    header.base_offset = terms.base_offset.0;
-    header.partition_leader_epoch = terms.leader_epoch.0;
-    header.max_timestamp = match terms.config.timestamp_type {
+    let mut header = *original;
+    header.base_offset = context.base_offset.0;
+    header.partition_leader_epoch = context.leader_epoch.0;
+    header.max_timestamp = match context.config.timestamp_type {
         TimestampType::CreateTime => max_timestamp,
-        TimestampType::LogAppendTime => terms.now.0,
+        TimestampType::LogAppendTime => context.now.0,
     };
-    header.set_attributes(compression, terms.config.timestamp_type);
+    header.set_attributes(compression, context.config.timestamp_type);
 
-    if header.max_timestamp != before.max_timestamp || header.attributes != before.attributes {
-        header.crc = header.crc_changed_from(before, body_len);
+    if header.max_timestamp != original.max_timestamp || header.attributes != original.attributes {
+        header.crc = header.crc_changed_from(original, body_len);
     }
 
     debug_assert_eq!(header.size_in_bytes(), HEADER_LEN + body_len);

@@ -14,30 +14,31 @@ pub(super) fn rebuild(
     source: Compression,
     target: Compression,
     max_timestamp: i64,
-    terms: &Terms<'_>,
+    context: &Terms<'_>,
 ) -> Result<Valid, AppendError> {
-    let max = terms.config.max_decompressed_bytes;
-    let before = batch.body();
-    let most = largest(terms).saturating_sub(HEADER_LEN);
-    let too_large = || AppendError::TooLarge { size: largest(terms).saturating_add(1), max: largest(terms) };
-    let failed = |cause: io::Error| match cause.kind() {
+    let max = context.config.max_decompressed_bytes;
+    let old_body = batch.body();
+    let max_body_len = largest(context).saturating_sub(HEADER_LEN);
+    let too_large =
+        || AppendError::TooLarge { size: largest(context).saturating_add(1), max: largest(context) };
+    let map_error = |cause: io::Error| match cause.kind() {
         ErrorKind::FileTooLarge => too_large(),
         _ => refused(source, cause, max),
     };
 
-    let mut records = RecordStream::new(compression::reader(source, &before, max).map_err(failed)?);
-    let mut packer = Packer::new(target, terms.config.compression_levels, most);
-    let mut times = Times::of(&batch.header);
+    let mut records = RecordStream::new(compression::reader(source, &old_body, max).map_err(map_error)?);
+    let mut compressor = Packer::new(target, context.config.compression_levels, max_body_len);
+    let mut rebaser = Times::of(&batch.header);
     for delta in 0..batch.header.record_count {
-        records.copy(delta, |before| times.delta(before), &mut packer).map_err(failed)?;
+        records.copy(delta, |old_delta| rebaser.delta(old_delta), &mut compressor).map_err(map_error)?;
     }
-    let body = packer.finish().map_err(|reason| match reason {
+    let body = compressor.finish().map_err(|reason| match reason {
         CompressionError::TooLarge(_) => too_large(),
         other => AppendError::invalid(other.to_string()),
     })?;
 
-    let mut header = in_place(&batch.header, target, max_timestamp, before.len(), terms);
-    header.base_timestamp = times.base.unwrap_or(NO_TIMESTAMP);
+    let mut header = in_place(&batch.header, target, max_timestamp, old_body.len(), context);
+    header.base_timestamp = rebaser.base.unwrap_or(NO_TIMESTAMP);
     let length = HEADER_LEN - LOG_OVERHEAD + body.len();
     header.batch_length = i32::try_from(length).map_err(|_| too_large())?;
     header.seal(&body);
@@ -51,12 +52,12 @@ struct Times<'a> {
 }
 
 impl<'a> Times<'a> {
-    fn of(before: &'a BatchHeader) -> Self {
-        Self { before, base: None }
+    fn of(original: &'a BatchHeader) -> Self {
+        Self { before: original, base: None }
     }
 
-    fn delta(&mut self, before: i64) -> i64 {
-        let timestamp = self.before.timestamp_of(before);
+    fn delta(&mut self, old_delta: i64) -> i64 {
+        let timestamp = self.before.timestamp_of(old_delta);
         timestamp.wrapping_sub(*self.base.get_or_insert(timestamp))
     }
 }

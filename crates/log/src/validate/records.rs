@@ -35,11 +35,11 @@ pub(super) struct RecordRules<'a> {
 }
 
 impl<'a> RecordRules<'a> {
-    pub(super) fn new(header: &'a BatchHeader, terms: &Terms<'a>) -> Self {
+    pub(super) fn new(header: &'a BatchHeader, context: &Terms<'a>) -> Self {
         Self {
             header,
-            config: terms.config,
-            now: terms.now,
+            config: context.config,
+            now: context.now,
             index: 0,
             walked: Walked { max_timestamp: NO_TIMESTAMP, offsets_in_order: true },
             invalid_timestamp: false,
@@ -68,13 +68,13 @@ impl<'a> RecordRules<'a> {
     }
 
     fn walk_compressed(&mut self, codec: Compression, body: &[u8], max: usize) -> Result<(), AppendError> {
-        let refused = |source| refused(codec, source, max);
-        let mut stream = RecordStream::new(compression::reader(codec, body, max).map_err(refused)?);
+        let map_error = |source| map_error(codec, source, max);
+        let mut stream = RecordStream::new(compression::reader(codec, body, max).map_err(map_error)?);
         for _ in 0..self.header.record_count {
-            let meta = stream.skim(self.config.max_decompressed_message_bytes).map_err(refused)?;
+            let meta = stream.skim(self.config.max_decompressed_message_bytes).map_err(map_error)?;
             self.see(meta);
         }
-        if stream.at_end().map_err(refused)? { Ok(()) } else { Err(leftover()) }
+        if stream.at_end().map_err(map_error)? { Ok(()) } else { Err(leftover()) }
     }
 
     #[inline]

@@ -43,7 +43,7 @@ fn code(records: &Bytes, config: &LogConfig) -> i16 {
 }
 
 #[test]
-fn the_producers_batch_is_kept_and_only_its_header_set() {
+fn keeps_the_body_and_sets_only_header_fields() {
     for codec in Compression::ALL {
         let raw = compressed(codec);
         let valid = validate(&raw, &terms(&LogConfig::default())).unwrap();
@@ -56,7 +56,7 @@ fn the_producers_batch_is_kept_and_only_its_header_set() {
 }
 
 #[test]
-fn the_brokers_view_of_time_is_set_with_a_valid_checksum() {
+fn sets_the_max_timestamp_and_updates_the_checksum() {
     let config = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..LogConfig::default() };
     for codec in Compression::ALL {
         let batch = join(&validate(&compressed(codec), &terms(&config)).unwrap());
@@ -66,10 +66,10 @@ fn the_brokers_view_of_time_is_set_with_a_valid_checksum() {
         );
     }
 
-    let mut lying = builder().build().to_vec();
-    patch_max_timestamp(&mut lying, TimestampType::CreateTime, 999_999).unwrap();
-    let batch = join(&validate(&lying.into(), &terms(&LogConfig::default())).unwrap());
-    assert_eq!(batch.header.max_timestamp, 30, "the producer's max timestamp is not believed");
+    let mut wrong_max = builder().build().to_vec();
+    patch_max_timestamp(&mut wrong_max, TimestampType::CreateTime, 999_999).unwrap();
+    let batch = join(&validate(&wrong_max.into(), &terms(&LogConfig::default())).unwrap());
+    assert_eq!(batch.header.max_timestamp, 30, "the producer's max timestamp is not trusted");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn another_codec_rebuilds_with_equal_records() {
 
 /// Apache Kafka's CVE-2026-114349: a few kilobytes can decompress to hundreds of megabytes.
 #[test]
-fn a_batch_that_is_written_anew_takes_no_memory_for_what_it_decompresses_to() {
+fn recompression_does_not_buffer_the_decompressed_body() {
     let mut builder = BatchBuilder::new(0);
     builder.push(Record { timestamp: 10, value: Some(vec![0; 100 << 20].into()), ..Record::default() });
     builder.push(record(true, 20));
@@ -113,7 +113,7 @@ fn a_batch_that_is_written_anew_takes_no_memory_for_what_it_decompresses_to() {
         assert!(used.bytes_max < 40 << 20, "{target:?}: {used:?}");
         match outcome.unwrap() {
             Ok(valid) => assert_eq!(join(&valid).header.record_count, 2, "{target:?}"),
-            Err(refused) => assert_eq!((target, refused.code()), (Compression::None, 10)),
+            Err(error) => assert_eq!((target, error.code()), (Compression::None, 10)),
         }
     }
 }
@@ -122,8 +122,7 @@ fn a_batch_that_is_written_anew_takes_no_memory_for_what_it_decompresses_to() {
 fn a_compressed_record_is_at_most_as_large_as_configured() {
     let config = LogConfig { max_decompressed_message_bytes: 100, ..LogConfig::default() };
     for codec in Compression::ALL {
-        let outcome =
-            validate(&compressed(codec), &terms(&config)).map(|_| ()).map_err(|refused| refused.code());
+        let outcome = validate(&compressed(codec), &terms(&config)).map(|_| ()).map_err(|error| error.code());
         assert_eq!(outcome, if codec == Compression::None { Ok(()) } else { Err(87) }, "{codec:?}");
     }
 }
@@ -141,7 +140,7 @@ fn wrong_inner_offsets_are_rewritten() {
 }
 
 #[test]
-fn each_broken_rule_has_kafkas_error() {
+fn each_violation_returns_kafkas_error_code() {
     let default = LogConfig::default();
     let good = builder().build();
     let header = |change: &dyn Fn(&mut BatchHeader)| {
@@ -153,7 +152,7 @@ fn each_broken_rule_has_kafkas_error() {
 
     assert_eq!(code(&Bytes::new(), &default), 87);
     assert_eq!(code(&[&good[..], &good[..]].concat().into(), &default), 87, "two batches");
-    assert_eq!(code(&good.slice(..good.len() - 1), &default), 87, "cut off");
+    assert_eq!(code(&good.slice(..good.len() - 1), &default), 87, "truncated");
 
     let mut bad = good.to_vec();
     bad[100] ^= 1;
@@ -180,10 +179,10 @@ fn each_broken_rule_has_kafkas_error() {
     assert_eq!(code(&header(&|h| h.attributes |= 5), &default), 76, "codec 5");
 
     let append_time = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..LogConfig::default() };
-    let says_append_time = header(&|h| h.attributes |= 8);
-    assert_eq!(code(&says_append_time, &append_time), 32, "append time set by the producer");
+    let with_append_time = header(&|h| h.attributes |= 8);
+    assert_eq!(code(&with_append_time, &append_time), 32, "append time set by the producer");
     // As in Kafka, a `CreateTime` topic corrects the batch's timestamp type.
-    assert!(validate(&says_append_time, &terms(&default)).is_ok());
+    assert!(validate(&with_append_time, &terms(&default)).is_ok());
 
     let small = LogConfig { max_message_bytes: 100, ..LogConfig::default() };
     assert_eq!(code(&good, &small), 10);
@@ -194,7 +193,7 @@ fn each_broken_rule_has_kafkas_error() {
 }
 
 #[test]
-fn records_at_fault_are_named() {
+fn reports_the_indexes_of_invalid_records() {
     let compact = LogConfig { compact: true, ..LogConfig::default() };
     for codec in Compression::ALL {
         let mut builder = BatchBuilder::new(0);
@@ -221,7 +220,7 @@ fn records_at_fault_are_named() {
 }
 
 #[test]
-fn a_bomb_is_refused_and_damaged_bodies_never_panic() {
+fn rejects_a_decompression_bomb_and_never_panics_on_corrupt_bodies() {
     let mut builder = BatchBuilder::new(0);
     builder.push(Record { timestamp: 1, value: Some(vec![0; 8 << 20].into()), ..Record::default() });
     let config = LogConfig { max_decompressed_bytes: 1 << 20, ..LogConfig::default() };

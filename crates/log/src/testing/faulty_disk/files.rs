@@ -47,7 +47,7 @@ impl FaultyDisk {
     /// Skips the real fsync to keep tests fast. The journal decides what survives.
     fn sync(&self, path: &Path, durable: impl FnOnce(&mut Journal)) -> io::Result<()> {
         let syncs = Arc::clone(&self.state.lock().syncs);
-        let _may_end = syncs.read();
+        let _gate = syncs.read();
 
         let mut state = self.changing(path)?;
         state.synced += 1;
@@ -84,7 +84,7 @@ impl Disk for FaultyDisk {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         let journal = &mut self.at(dir)?.journal;
         if let Some(real) = self.real() {
-            self.adopt(journal, dir.ancestors().find(|above| above.exists()));
+            self.adopt(journal, dir.ancestors().find(|ancestor| ancestor.exists()));
             real.create_dir_all(dir)?;
         }
         journal.create_dirs(dir, false);
@@ -98,8 +98,10 @@ impl Disk for FaultyDisk {
 
     fn len(&self, path: &Path) -> io::Result<Option<u64>> {
         let found = self.at(path)?.journal.found(path).ok();
-        self.real()
-            .map_or_else(|| Ok(found.map(|it| it.content.lock().bytes.len() as u64)), |real| real.len(path))
+        self.real().map_or_else(
+            || Ok(found.map(|inode| inode.content.lock().bytes.len() as u64)),
+            |real| real.len(path),
+        )
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -194,7 +196,7 @@ struct FaultyFile {
 /// A placeholder OS file for in-memory files.
 fn no_file() -> &'static Arc<File> {
     static NONE: OnceLock<Arc<File>> = OnceLock::new();
-    NONE.get_or_init(|| Arc::new(File::open("/dev/null").expect("every system has it")))
+    NONE.get_or_init(|| Arc::new(File::open("/dev/null").expect("/dev/null exists")))
 }
 
 impl DiskFile for FaultyFile {
@@ -215,14 +217,14 @@ impl DiskFile for FaultyFile {
 
     fn write_at(&self, parts: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         let mut bytes = parts.iter().map(|part| &**part).collect::<Vec<_>>().concat();
-        let whole = bytes.len();
-        let written = self.disk.changing(&self.path)?.room(whole);
+        let requested = bytes.len();
+        let written = self.disk.changing(&self.path)?.room(requested);
         bytes.truncate(written);
 
         self.real.iter().try_for_each(|real| real.write_at(&[IoSlice::new(&bytes)], offset))?;
         let at = usize::try_from(offset).map_err(io::Error::other)?;
         self.inode.content.lock().change(Change::Write { at, bytes });
-        if written < whole { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if written < requested { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {

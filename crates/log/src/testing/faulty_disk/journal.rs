@@ -138,12 +138,12 @@ impl Journal {
     }
 
     /// Creates the missing directories. With `is_durable`, they need no sync.
-    pub(super) fn create_dirs(&mut self, dir: &Path, were_there: bool) {
-        let mut above = TOP;
+    pub(super) fn create_dirs(&mut self, dir: &Path, is_durable: bool) {
+        let mut parent = TOP;
         for part in parts(dir) {
-            let entry = (above, part);
+            let entry = (parent, part);
             let known = self.names.get(&entry).map(|inode| inode.number);
-            above = known.unwrap_or_else(|| self.create(entry, true, were_there).number);
+            parent = known.unwrap_or_else(|| self.create(entry, true, is_durable).number);
         }
     }
 
@@ -162,16 +162,18 @@ impl Journal {
     /// Removes a directory recursively and durably.
     pub(super) fn remove_dir(&mut self, dir: &Path) {
         let Ok(inode) = self.found(dir) else { return };
-        let mut gone: BTreeSet<u64> = below(&self.names, inode.number).iter().map(|it| it.1.number).collect();
-        gone.insert(inode.number);
+        let mut removed: BTreeSet<u64> =
+            below(&self.names, inode.number).iter().map(|child| child.1.number).collect();
+        removed.insert(inode.number);
 
-        let stays =
-            |entry: &Entry, inode: &Arc<Inode>| !gone.contains(&entry.0) && !gone.contains(&inode.number);
-        self.names.retain(|entry, inode| stays(entry, inode));
-        self.durable_names.retain(|entry, inode| stays(entry, inode));
+        let is_retained = |entry: &Entry, inode: &Arc<Inode>| {
+            !removed.contains(&entry.0) && !removed.contains(&inode.number)
+        };
+        self.names.retain(|entry, inode| is_retained(entry, inode));
+        self.durable_names.retain(|entry, inode| is_retained(entry, inode));
         self.name_changes.retain(|change| match change {
-            NameChange::Create(entry, inode) => stays(entry, inode),
-            other => !gone.contains(&other.dir()),
+            NameChange::Create(entry, inode) => is_retained(entry, inode),
+            other => !removed.contains(&other.dir()),
         });
     }
 

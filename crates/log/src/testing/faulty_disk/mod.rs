@@ -85,10 +85,10 @@ impl FaultyDisk {
     }
 
     /// Runs `action` while all file and tree syncs are blocked.
-    pub fn while_syncs_wait<R>(&self, act: impl FnOnce() -> R) -> R {
+    pub fn while_syncs_wait<R>(&self, action: impl FnOnce() -> R) -> R {
         let syncs = Arc::clone(&self.state.lock().syncs);
         let _waiting = syncs.write();
-        act()
+        action()
     }
 
     /// The number of syncs that [`FaultyDisk::while_syncs_wait`] is blocking.
@@ -167,9 +167,9 @@ impl DiskState {
         match &mut self.space_left {
             None => len,
             Some(left) => {
-                let room = len.min(*left);
-                *left -= room;
-                room
+                let granted = len.min(*left);
+                *left -= granted;
+                granted
             }
         }
     }

@@ -21,10 +21,10 @@ fn write(disk: &FaultyDisk, name: &str, bytes: &[u8]) -> Arc<dyn DiskFile> {
 }
 
 #[test]
-fn synced_files_with_synced_names_survive_and_others_may_not() {
+fn only_synced_files_in_synced_directories_always_survive() {
     let mut lost = 0;
     let mut torn = 0;
-    let mut whole = 0;
+    let mut intact = 0;
     for seed in 0..200 {
         let disk = disk();
         write(&disk, "kept", &[1; 10_000]).sync().unwrap();
@@ -35,12 +35,12 @@ fn synced_files_with_synced_names_survive_and_others_may_not() {
         assert_eq!(disk.read(&dir().join("kept")).unwrap(), [1; 10_000]);
         match disk.read(&dir().join("other")) {
             Err(_) => lost += 1,
-            Ok(content) if content == [2; 10_000] => whole += 1,
+            Ok(content) if content == [2; 10_000] => intact += 1,
             Ok(_) => torn += 1,
         }
     }
 
-    assert!(lost > 10 && torn > 10 && whole > 10, "{lost} {torn} {whole}");
+    assert!(lost > 10 && torn > 10 && intact > 10, "{lost} {torn} {intact}");
 }
 
 #[test]
@@ -66,9 +66,9 @@ fn replaced_files_are_old_or_new() {
 }
 
 #[test]
-fn a_directory_whose_name_is_lost_takes_its_files_along() {
+fn losing_a_directory_entry_loses_its_files() {
     let mut lost = 0;
-    let mut there = 0;
+    let mut survived = 0;
     for seed in 0..100 {
         let disk = disk();
         let inner = dir().join("a/b");
@@ -78,16 +78,16 @@ fn a_directory_whose_name_is_lost_takes_its_files_along() {
 
         disk.cut_power(seed).unwrap();
         match disk.read(&inner.join("f")) {
-            Ok(content) => there += usize::from(content == b"content"),
+            Ok(content) => survived += usize::from(content == b"content"),
             Err(_) => lost += 1,
         }
     }
 
-    assert!(lost > 10 && there > 10, "{lost} {there}");
+    assert!(lost > 10 && survived > 10, "{lost} {survived}");
 }
 
 #[test]
-fn a_renamed_directory_keeps_what_is_in_it() {
+fn renamed_directory_keeps_its_contents() {
     let disk = disk();
     disk.create_dir_all(&dir().join("a")).unwrap();
     write(&disk, "a/f", b"content").sync().unwrap();
@@ -101,7 +101,7 @@ fn a_renamed_directory_keeps_what_is_in_it() {
 }
 
 #[test]
-fn a_full_disk_takes_a_part() {
+fn full_disk_causes_a_partial_write() {
     let disk = disk();
     let file = disk.open(&dir().join("f"), OpenMode::Create).unwrap();
     disk.set_space_left(Some(3));
@@ -111,7 +111,7 @@ fn a_full_disk_takes_a_part() {
 }
 
 #[test]
-fn what_was_not_synced_in_a_renamed_directory_is_lost_with_it_alone() {
+fn unsynced_changes_in_a_renamed_directory_do_not_affect_its_replacement() {
     let mut lost = 0;
     for seed in 0..100 {
         let disk = disk();
@@ -134,24 +134,24 @@ fn what_was_not_synced_in_a_renamed_directory_is_lost_with_it_alone() {
 }
 
 #[test]
-fn real_files_are_what_a_power_cut_leaves_in_memory() {
+fn real_and_in_memory_disks_agree_after_a_power_loss() {
     for seed in 0..50 {
         let root = tempfile::tempdir().unwrap();
-        let made = root.path().join("a/b");
+        let created = root.path().join("a/b");
         let renamed = root.path().join("a/c");
-        let left = [FaultyDisk::in_memory(), FaultyDisk::new(root.path()).unwrap()].map(|disk| {
-            disk.create_dir_all(&made).unwrap();
+        let outcomes = [FaultyDisk::in_memory(), FaultyDisk::new(root.path()).unwrap()].map(|disk| {
+            disk.create_dir_all(&created).unwrap();
             disk.settle();
-            disk.open(&made.join("f"), OpenMode::Create)
+            disk.open(&created.join("f"), OpenMode::Create)
                 .unwrap()
                 .write_at(&[IoSlice::new(&[7; 9_000])], 0)
                 .unwrap();
-            disk.rename(&made, &renamed).unwrap();
+            disk.rename(&created, &renamed).unwrap();
 
             disk.cut_power(seed).unwrap();
-            [&made, &renamed].map(|dir| (disk.list(dir).ok(), disk.read(&dir.join("f")).ok()))
+            [&created, &renamed].map(|dir| (disk.list(dir).ok(), disk.read(&dir.join("f")).ok()))
         });
 
-        assert_eq!(left[0], left[1], "{seed}");
+        assert_eq!(outcomes[0], outcomes[1], "{seed}");
     }
 }

@@ -2,8 +2,7 @@
 //!
 //! Lines end with LF, CR or CRLF. `#` and `!` start a comment line. An odd number of trailing backslashes
 //! continues a line, dropping the next line's leading whitespace. The key ends at the first unescaped `=`,
-//! `:` or whitespace. `\t`, `
-//! `, `\r`, `\f` and `\uXXXX` are escapes.
+//! `:` or whitespace. `\t`, `\n`, `\r`, `\f` and `\uXXXX` are escapes.
 //!
 //! Text is read as UTF-8. A line that is not valid UTF-8 is read as Latin-1, as in Java, so that comments in
 //! any encoding are harmless. The file is limited to [`MAX_FILE_BYTES`], and the output to twice its size.

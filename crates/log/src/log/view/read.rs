@@ -140,14 +140,14 @@ impl LogView {
 
     /// The batch that holds `offset` or the first one above it, and its segment.
     fn locate(&self, offset: Offset, files: FileAccess) -> Result<Option<(&Segment, Place)>, ReadError> {
-        if let Some(place) = self.tail.find(offset).filter(|location| location.base_offset < self.end) {
-            return Ok(self.active.as_ref().map(|active| (active, place)));
+        if let Some(location) = self.tail.find(offset).filter(|location| location.base_offset < self.end) {
+            return Ok(self.active.as_ref().map(|active| (active, location)));
         }
 
         files.check()?;
         for segment in self.segments_from(offset) {
-            if let Some(place) = unless_outdated(segment, self.locate_in(segment, offset))? {
-                return Ok(Some((segment, place)));
+            if let Some(location) = unless_outdated(segment, self.locate_in(segment, offset))? {
+                return Ok(Some((segment, location)));
             }
         }
         Ok(None)

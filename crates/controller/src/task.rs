@@ -1,5 +1,5 @@
-//! The thread that owns the quorum. It takes jobs and messages from other nodes, syncs once for all that
-//! wait, then publishes the image and sends answers and messages.
+//! The controller thread, which owns the quorum. It processes a batch of jobs and messages from other nodes,
+//! syncs the log once, publishes the image, and then sends the responses and outbound requests.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,22 +19,21 @@ use tokio::sync::{oneshot, watch};
 use crate::ControllerError;
 use crate::state::{Controller, Job};
 
-/// The most messages that share a sync.
+/// The maximum number of messages per sync.
 const MAX_BATCH: usize = 128;
-/// Pause between two checks of retention, in ms. The thread never waits longer for messages.
+/// The interval between retention checks, and the longest time that the thread blocks on its queue.
 const HOUSEKEEPING_MS: i64 = 10_000;
-/// If the thread stands still for so many ms, that is logged.
+/// A stall of at least this length is logged.
 const SLOW_MS: i64 = 1000;
-/// How long a leader that stops waits until the others have heard of it.
+/// How long a stopping leader waits for the other voters to acknowledge its resignation.
 const FAREWELL: Duration = Duration::from_millis(500);
 
 /// A message to the thread.
 pub(super) enum Message {
-    /// A job.
     Run(Job),
-    /// A request of another node to the quorum.
+    /// A quorum request from another node.
     Asked(QuorumRequest, oneshot::Sender<QuorumResponse>),
-    /// The result of a request to another node.
+    /// The response to an outbound request, or its failure.
     Answered(Inbound),
     /// Closes the log and ends the thread.
     Stop(Stop),
@@ -46,7 +45,7 @@ pub(super) type Stop = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
 /// The quorum's leader, as far as this node knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// Node id.
+    /// The leader's node ID.
     pub id: Option<i32>,
     /// The leader's epoch.
     pub epoch: i32,
@@ -72,9 +71,11 @@ impl Publisher {
             self.current.store(Arc::clone(&image));
             self.changes.send_replace(image);
         }
+
         if self.stale_security.load().is_some() && controller.quorum.has_caught_up() {
             self.stale_security.store(None);
         }
+
         let leadership = Leadership {
             id: controller.quorum.leader_id(),
             epoch: controller.quorum.epoch(),
@@ -89,15 +90,15 @@ impl Publisher {
     }
 }
 
-/// The connections to other nodes in the quorum. The result of a request arrives as [`Message::Answered`].
+/// The connections to the other quorum nodes. The result of a request arrives as [`Message::Response`].
 pub(super) trait NetworkChannel {
-    /// Sends a request. The quorum has at most one in progress to each node.
+    /// Sends a request. The quorum has at most one in flight per node.
     fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest);
 
-    /// Notes that a request has ended.
+    /// Records that a request has completed or failed.
     fn answered(&mut self);
 
-    /// The number of requests in progress.
+    /// The number of requests that have not completed yet.
     fn in_flight(&self) -> usize;
 }
 
@@ -122,15 +123,17 @@ impl<N: NetworkChannel> Task<N> {
         task
     }
 
-    /// Runs until it is told to stop, until all handles are dropped, or until the log fails.
+    /// Runs until a stop message arrives, all handles are dropped, or the log fails.
     pub(super) fn run(mut self, messages: &Receiver<Message>) {
         loop {
             let patience = self.patience();
             let waits_from = clock::monotonic();
             let received = messages.recv_timeout(patience);
+
             let patience = i64::try_from(patience.as_millis()).unwrap_or(i64::MAX);
             let late = clock::monotonic().since(waits_from).saturating_sub(patience);
             self.stood_still(late, "was paused, possibly by CPU starvation");
+
             let asked = match received {
                 Ok(first) => self.step(Some(first), messages),
                 Err(RecvTimeoutError::Timeout) => self.step(None, messages),
@@ -146,6 +149,7 @@ impl<N: NetworkChannel> Task<N> {
                     return;
                 }
             };
+
             if let Some(stopped) = asked {
                 stopped(self.stop(messages));
                 return;
@@ -153,8 +157,8 @@ impl<N: NetworkChannel> Task<N> {
         }
     }
 
-    /// Handles messages, does what is due, and publishes the results. Returns who wants the thread to stop,
-    /// if anybody does.
+    /// Processes messages, runs due timers, and publishes the results. Returns the callback if a stop was
+    /// requested.
     pub(super) fn step(
         &mut self,
         first: Option<Message>,
@@ -173,7 +177,7 @@ impl<N: NetworkChannel> Task<N> {
         Duration::from_millis(due.clamp(0, HOUSEKEEPING_MS).unsigned_abs())
     }
 
-    /// Handles all messages that wait. Returns who wants the thread to stop, if anybody does.
+    /// Processes up to `MAX_BATCH` queued messages. Returns the callback if a stop was requested.
     fn take(&mut self, first: Message, messages: &Receiver<Message>) -> Result<Option<Stop>, QuorumError> {
         let mut next = Some(first);
         let mut taken = 0;
@@ -187,6 +191,7 @@ impl<N: NetworkChannel> Task<N> {
                 }
                 Message::Stop(done) => return Ok(Some(done)),
             }
+
             taken += 1;
             if taken < MAX_BATCH {
                 next = messages.try_recv().ok();
@@ -200,15 +205,17 @@ impl<N: NetworkChannel> Task<N> {
         request: QuorumRequest,
         caller: oneshot::Sender<QuorumResponse>,
     ) -> Result<(), QuorumError> {
-        // Callers that have gone need no answer.
+        // Forget callers that are no longer waiting for a response.
         self.callers.retain(|_, caller| !caller.is_closed());
+
         let token = Token(self.next_token);
         self.next_token += 1;
         self.callers.insert(token, caller);
         self.timed(|task| task.controller.receive(Inbound::Request { token, request }, now()))
     }
 
-    /// Does something that may wait for the disk. That time does not count for the quorum.
+    /// Runs work that may block on the disk, and records its duration as a stall so that it does not trigger
+    /// quorum timeouts.
     fn timed<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
         let began = clock::monotonic();
         let result = work(self);
@@ -226,11 +233,12 @@ impl<N: NetworkChannel> Task<N> {
         }
     }
 
-    /// Publishes the image and sends all answers and messages. The image comes first, so that clients find
-    /// their changes in it.
+    /// Publishes the image, then sends all responses and requests. In this order, clients can read their own
+    /// writes.
     pub(super) fn publish(&mut self) {
         self.publisher.publish(&self.controller);
         self.controller.settle();
+
         for outbound in self.controller.take_outbound() {
             match outbound {
                 Outbound::Request { to, correlation, request } => self.network.send(to, correlation, request),
@@ -244,26 +252,28 @@ impl<N: NetworkChannel> Task<N> {
         }
     }
 
-    /// Ends the thread. A leader gives up its leadership, and waits until the others know. They can then
-    /// elect a new leader at once.
+    /// Closes the quorum. A leader first resigns and waits for the other voters to acknowledge that, so that
+    /// they can elect a new leader immediately.
     fn stop(mut self, messages: &Receiver<Message>) -> Result<(), ControllerError> {
         let led = self.controller.quorum.is_leader();
         self.controller.resign(now())?;
         self.publish();
+
         let until = Instant::now() + FAREWELL;
         while led && self.network.in_flight() > 0 {
             let Ok(message) = messages.recv_timeout(until.saturating_duration_since(Instant::now())) else {
                 break;
             };
-            // Requests that arrive now learn that this node is not the active controller.
+            // Requests that arrive now fail with `NOT_CONTROLLER`.
             drop(self.take(message, messages)?);
             self.publish();
         }
+
         self.controller.quorum.close(now().wall)?;
         Ok(())
     }
 
-    /// Writes snapshots, and applies retention from time to time. After a failure it tries again later.
+    /// Writes a snapshot when one is due, and periodically applies retention. Failures are retried later.
     fn keep_house(&mut self) {
         let Now { wall, monotonic } = now();
         let quorum = &mut self.controller.quorum;
@@ -275,6 +285,7 @@ impl<N: NetworkChannel> Task<N> {
             Err(error) => tracing::warn!(%error,
                 "failed to write a metadata snapshot; retrying later. Check the disk of the metadata log"),
         }
+
         if monotonic < self.clean_due {
             return;
         }
@@ -289,7 +300,7 @@ impl<N: NetworkChannel> Task<N> {
     }
 }
 
-/// The time on both clocks.
+/// The current wall-clock and monotonic time.
 pub(super) fn now() -> Now {
     Now { wall: clock::now().0, monotonic: clock::monotonic_ms() }
 }

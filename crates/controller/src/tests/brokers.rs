@@ -1,4 +1,4 @@
-//! Sessions, registration, heartbeats and fencing, with time given.
+//! Broker sessions, registration, heartbeats and fencing, with a manual clock.
 
 use ottla_config::Config;
 use ottla_quorum::MetadataRecord;
@@ -17,7 +17,7 @@ use crate::metadata::leader_preference::ServingTimes;
 use crate::metadata::view::View;
 use crate::upkeep::Upkeep;
 
-/// A controller without a log: an image, what it knows of brokers, and the time.
+/// A controller without a log: only an image, the broker sessions and a manual clock.
 pub(super) struct Controller {
     pub(super) image: MetadataImage,
     pub(super) brokers: Brokers,
@@ -25,15 +25,15 @@ pub(super) struct Controller {
     pub(super) config: Config,
     pub(super) now: i64,
     pub(super) next_offset: i64,
-    /// When brokers came back. With `minds_returned` off, decisions ignore it.
+    /// The brokers' recovery times. Decisions ignore them unless `uses_uptimes` is set.
     pub(super) returned: ReturnedBrokers,
     pub(super) minds_returned: bool,
-    /// A deliberate fault: it says whether a record of a decision is written.
+    /// Fault injection: given a record and all records of its decision, returns whether to apply it.
     pub(super) keeps: fn(&MetadataRecord, &[MetadataRecord]) -> bool,
 }
 
 impl Controller {
-    /// Active brokers with epochs from 11 on. The controller has heard from none of them.
+    /// Starts with active brokers whose epoch is their ID plus 10. None has sent a heartbeat yet.
     pub(super) fn new(ids: &[i32], overrides: &[(&str, &str)]) -> Self {
         let config = Config::from_overrides(overrides).expect("valid");
         let image = cluster(ids);
@@ -41,6 +41,7 @@ impl Controller {
         let mut brokers = Brokers::new(session);
         brokers.activate(&image, 0);
         let upkeep = Upkeep::new(&config.elections, 0);
+
         Self {
             image,
             brokers,
@@ -54,7 +55,7 @@ impl Controller {
         }
     }
 
-    /// Finalises eligible leader replicas.
+    /// Enables eligible leader replicas.
     pub(super) fn with_elr(mut self) -> Self {
         let name = ELIGIBLE_LEADER_REPLICAS.into();
         self.write(&[FeatureLevelRecord { name, feature_level: 1, ..Default::default() }.into()]);
@@ -70,7 +71,7 @@ impl Controller {
         self.next_offset += i64::try_from(records.len()).expect("few");
     }
 
-    /// Topic `n` with one partition of these replicas, all in sync.
+    /// Creates the topic `t{n}` with one partition on these replicas, all in sync.
     pub(super) fn topic(&mut self, n: u8, replicas: &[i32]) {
         self.write(&topic(&format!("t{n}"), n, replicas));
     }
@@ -89,7 +90,6 @@ impl Controller {
         }
     }
 
-    /// How long the brokers have served, as decisions see it.
     pub(super) fn service(&self) -> ServingTimes {
         if self.minds_returned {
             ServingTimes::new(&self.returned, self.now)
@@ -103,7 +103,7 @@ impl Controller {
         self.decide(|view, brokers, next| decisions::register_broker(view, brokers, request, 4, next, now))
     }
 
-    /// The broker starts again, in another run. `previous_epoch` is all that it can show for its last one.
+    /// Registers a new incarnation of the broker, which reports `previous_epoch` as its last clean shutdown.
     pub(super) fn restart(
         &mut self,
         id: i32,
@@ -124,7 +124,7 @@ impl Controller {
         self.decide(|view, brokers, next| heartbeat::heartbeat(view, brokers, request, next, now))
     }
 
-    /// An ordinary heartbeat of a broker that has all metadata.
+    /// Sends a normal heartbeat from a broker that is caught up.
     pub(super) fn beat(&mut self, id: i32) -> BrokerHeartbeatResponse {
         let request = self.beat_of(id);
         self.heartbeat(&request).expect("registered")
@@ -163,7 +163,7 @@ impl Controller {
         }
     }
 
-    /// Time passes, as the controller's thread sees it.
+    /// Advances the clock in steps, running the periodic tasks as the controller thread would.
     pub(super) fn pass(&mut self, millis: i64) {
         let until = self.now + millis;
         while self.now < until {
@@ -172,7 +172,7 @@ impl Controller {
         }
     }
 
-    /// Time passes, with heartbeats of these brokers, which stay what they are.
+    /// Advances the clock while these brokers send heartbeats. Fenced brokers stay fenced.
     pub(super) fn live(&mut self, millis: i64, ids: &[i32]) {
         self.beat_every(1000, millis, ids);
     }
@@ -204,16 +204,19 @@ fn a_broker_is_fenced_when_it_was_silent_for_longer_than_its_session() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
     controller.brokers.fetches(1);
+
     for _ in 0..9 {
         controller.pass(1000);
         controller.beat(2);
         controller.beat(3);
     }
     assert!(controller.is_active(1), "the session has just ended and is not over");
+
     controller.pass(1);
     assert!(!controller.is_active(1));
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
     assert!(controller.is_active(2) && controller.is_active(3));
+
     controller.pass(20_000);
     assert_eq!(controller.state(1).0, NO_LEADER, "in the end nobody is left");
 }
@@ -222,9 +225,11 @@ fn a_broker_is_fenced_when_it_was_silent_for_longer_than_its_session() {
 fn while_the_controller_stands_still_nobody_loses_a_session() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.pass(5000);
+
     controller.now += 60_000;
     controller.run_upkeep();
     assert!(controller.is_active(1) && controller.is_active(2));
+
     controller.pass(5000);
     assert!(!controller.is_active(1), "what was silent before stays counted");
 }
@@ -241,7 +246,7 @@ fn a_session_is_as_long_as_configured() {
     }
 }
 
-/// Three brokers, each heard of every so many milliseconds.
+/// Three brokers that have been sending a heartbeat every `interval` ms.
 fn with_habits(every: i64) -> Controller {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.beat_every(every, 10_000, &[1, 2, 3]);
@@ -253,9 +258,11 @@ fn silence_is_judged_by_a_brokers_own_habits() {
     for (every, strange) in [(500, 2500), (1000, 4000), (2000, 8000)] {
         let mut controller = with_habits(every);
         let heard = controller.now;
+
         while controller.is_active(3) {
             controller.beat_every(every, every, &[1, 2]);
         }
+
         let silent = controller.now - heard;
         assert!(
             (strange..=strange + every + 250).contains(&silent),
@@ -302,6 +309,7 @@ fn who_does_not_even_fetch_from_a_new_active_controller_is_silent() {
         if fetches {
             controller.brokers.fetches(3);
         }
+
         controller.beat_every(500, silent - 1000, &[1, 2]);
         assert!(controller.is_active(3));
         controller.beat_every(500, 1000, &[1, 2]);
@@ -325,14 +333,17 @@ fn a_registered_broker_is_unfenced_once_it_knows_its_registration() {
     let mut controller = Controller::new(&[1], &[]);
     let epoch = controller.restart(4, 1, -1).expect("new");
     assert_eq!(epoch, 1000, "the epoch is the offset at which its records begin");
+
     let mut request = controller.beat_of(4);
     request.current_metadata_offset = epoch - 1;
     let behind = controller.heartbeat(&request).expect("registered");
     assert_eq!((behind.is_caught_up, behind.is_fenced), (false, true));
+
     request.current_metadata_offset = epoch;
     request.want_fence = true;
     let waiting = controller.heartbeat(&request).expect("registered");
     assert_eq!((waiting.is_caught_up, waiting.is_fenced), (true, true), "it does not want to yet");
+
     request.want_fence = false;
     let ready = controller.heartbeat(&request).expect("registered");
     assert_eq!((ready.is_caught_up, ready.is_fenced), (true, false));
@@ -366,6 +377,7 @@ fn a_broker_that_is_known_to_be_gone_can_register_at_once() {
     controller.topic(1, &[1, 2]);
     controller.beat(1);
     controller.brokers.end(1);
+
     let epoch = controller.restart(1, 2, -1).expect("nobody else has the id");
     assert_eq!(controller.state(1), (2, vec![2], vec![]), "what it led it leads no more");
     assert_eq!(controller.epoch(1), epoch);
@@ -377,10 +389,12 @@ fn registering_again_in_the_same_run_amends_the_registration() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.beat(1);
+
     let mut broker = registration(1, 1);
     broker.endpoints[0].port = 19092;
     let request = broker.request(controller.image.cluster_id.clone());
     assert_eq!(controller.register(&request), Ok(11), "the epoch stays");
+
     let amended = controller.image.broker(1).expect("registered");
     assert_eq!((amended.endpoints[0].port, amended.fenced), (19092, false));
     assert_eq!(controller.state(1), (1, vec![1, 2], vec![]));
@@ -396,6 +410,7 @@ fn registrations_that_do_not_fit_are_refused_with_kafkas_codes() {
         change(&mut request);
         request
     };
+
     let before = controller.image.clone();
     for (request, code) in [
         (changed(|it| it.cluster_id = "another".into()), E::InconsistentClusterId),
@@ -414,6 +429,7 @@ fn registrations_that_do_not_fit_are_refused_with_kafkas_codes() {
         assert_eq!(controller.image, before);
     }
     assert!(controller.register(&good()).is_ok());
+
     let mut controller = Controller::new(&[1], &[]).with_elr();
     let older = changed(|it| it.features.retain(|feature| &*feature.name != ELIGIBLE_LEADER_REPLICAS));
     assert_eq!(
@@ -431,6 +447,7 @@ fn a_stopping_broker_gives_its_leadership_away_before_it_may_go() {
     for id in [1, 2, 3] {
         controller.beat(id);
     }
+
     let mut wish = controller.beat_of(1);
     wish.want_shut_down = true;
     let first = controller.heartbeat(&wish).expect("registered");
@@ -438,11 +455,13 @@ fn a_stopping_broker_gives_its_leadership_away_before_it_may_go() {
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
     let moved = controller.next_offset - 1;
     assert!(!controller.heartbeat(&wish).expect("registered").should_shut_down, "nobody knows yet");
+
     controller.beat(2);
     let mut behind = controller.beat_of(3);
     behind.current_metadata_offset = moved - 1;
     controller.heartbeat(&behind).expect("registered");
     assert!(!controller.heartbeat(&wish).expect("registered").should_shut_down, "3 does not know");
+
     controller.beat(3);
     let last = controller.heartbeat(&wish).expect("registered");
     assert_eq!((last.should_shut_down, last.is_fenced), (true, true));
@@ -466,9 +485,11 @@ fn a_shutdown_that_another_controller_began_goes_on() {
     controller.topic(1, &[1, 2]);
     controller.beat(1);
     controller.beat(2);
+
     let mut wish = controller.beat_of(1);
     wish.want_shut_down = true;
     controller.heartbeat(&wish).expect("registered");
+
     controller.brokers.activate(&controller.image, 0);
     assert!(controller.heartbeat(&wish).expect("registered").should_shut_down, "it leads nothing");
 }
@@ -483,10 +504,12 @@ fn what_lies_in_a_failed_directory_is_led_by_others() {
     controller.beat(4);
     controller.topic(1, &[4, 1]);
     controller.topic(2, &[4, 2]);
+
     let mut report = controller.beat_of(4);
     report.offline_log_dirs = vec![uuid(77)];
     controller.heartbeat(&report).expect("registered");
     assert_eq!(controller.state(1).0, 4, "it lies elsewhere");
+
     report.offline_log_dirs = vec![directory(4), uuid(77)];
     controller.heartbeat(&report).expect("registered");
     assert_eq!(controller.state(1).0, 4, "a broker without any directory says nothing more");
@@ -502,16 +525,19 @@ fn a_stalled_directory_leaves_only_the_isrs_that_have_another_replica() {
     controller.topic(3, &[1, 3]);
     controller.fence(3);
     controller.unfence(3);
+
     let report = |controller: &mut Controller, id, stalled| {
         let mut request = controller.beat_of(id);
         request.unknown_tagged_fields = stalled_directories::encode(&[uuid(77), stalled]);
         assert!(!controller.heartbeat(&request).expect("registered").is_fenced);
         [1, 2, 3].map(|topic| controller.state(topic)).map(|(leader, isr, _)| (leader, isr))
     };
+
     let unchanged = [(1, vec![1, 2]), (2, vec![2, 1]), (1, vec![1])];
     assert_eq!(report(&mut controller, 1, directory(2)), unchanged, "the directory is another broker's");
     let moved = [(2, vec![2]), (2, vec![2]), (1, vec![1])];
     assert_eq!(report(&mut controller, 1, directory(1)), moved);
+
     let offset = controller.next_offset;
     assert_eq!(report(&mut controller, 1, directory(1)), moved);
     assert_eq!(report(&mut controller, 2, directory(2)), moved);
@@ -542,6 +568,7 @@ fn cordoned_directories_are_noted_once() {
     controller.heartbeat(&report).expect("registered");
     let broker = controller.image.broker(1).expect("registered").clone();
     assert!(!broker.takes_partitions());
+
     let offset = controller.next_offset;
     controller.heartbeat(&report).expect("registered");
     assert_eq!(controller.next_offset, offset, "nothing new");
@@ -554,6 +581,7 @@ fn an_unregistered_broker_is_gone_and_in_no_isr() {
     let unregister = |controller: &mut Controller, id| {
         controller.decide(|view, brokers, _| decisions::unregister_broker(view, brokers, id))
     };
+
     assert_eq!(unregister(&mut controller, 1), Ok(()));
     assert!(controller.image.broker(1).is_none());
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
@@ -564,16 +592,19 @@ fn an_unregistered_broker_is_gone_and_in_no_isr() {
 fn replicas_below_min_isr_stay_eligible_until_they_stop_uncleanly() {
     let mut controller = Controller::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2, 3]);
+
     controller.fence(3);
     assert_eq!(controller.state(1), (1, vec![1, 2], vec![]), "enough are in sync");
     controller.fence(2);
     assert_eq!(controller.state(1), (1, vec![1], vec![2]));
     controller.fence(1);
     assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![1, 2]));
+
     controller.unfence(3);
     assert_eq!(controller.state(1).0, NO_LEADER, "3 may lack acked records");
     controller.unfence(2);
     assert_eq!(controller.state(1), (2, vec![2], vec![1]));
+
     let mut one = registration(1, 2);
     one.previous_epoch = -1;
     controller.brokers.end(1);
@@ -588,11 +619,13 @@ fn the_last_known_leader_comes_back_with_what_it_has() {
     controller.topic(1, &[1, 2]);
     controller.fence(2);
     controller.fence(1);
+
     for id in [1, 2] {
         let request = registration(id, 2).request(controller.image.cluster_id.clone());
         controller.register(&request).expect("gone before");
     }
     assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![]));
+
     controller.unfence(2);
     assert_eq!(controller.state(1).0, NO_LEADER);
     controller.unfence(1);
@@ -607,6 +640,7 @@ fn an_orderly_stopped_member_of_the_elr_stays_eligible() {
     let mut controller = Controller::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2]);
     controller.fence(2);
+
     let mut request = registration(2, 2).request(controller.image.cluster_id.clone());
     request.previous_broker_epoch = controller.epoch(2);
     controller.register(&request).expect("gone before");
@@ -629,6 +663,7 @@ fn leadership_goes_back_to_the_preferred_replica_now_and_then() {
             ..Default::default()
         };
         controller.write(&[grown.into()]);
+
         controller.live(59_000, &[1, 2]);
         assert_eq!(controller.state(1).0, 2);
         controller.live(2000, &[1, 2]);
@@ -652,6 +687,7 @@ fn a_partition_without_leader_gets_any_now_and_then_where_configured() {
             ..Default::default()
         };
         controller.write(&[config.into()]);
+
         controller.live(59_000, &[1, 2]);
         assert_eq!(controller.state(1).0, NO_LEADER);
         controller.live(2000, &[1, 2]);
@@ -667,6 +703,7 @@ fn where_configured_for_all_any_replica_leads_before_nobody_does() {
         controller.fence(2);
         controller.unfence(2);
         assert_eq!(controller.state(1), (1, vec![1], vec![]));
+
         controller.fence(1);
         assert_eq!(controller.state(1).0, leader);
     }

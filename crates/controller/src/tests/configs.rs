@@ -1,4 +1,4 @@
-//! Which config changes are stored, and which are refused.
+//! Normalization and validation of config changes.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ fn pairs(configs: &[(&str, &str)]) -> BTreeMap<String, String> {
     configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-/// The whole of a topic's configs in place of what there is.
+/// Replaces all of the topic's configs with AlterConfigs.
 fn replace(image: &mut MetadataImage, configs: &[(&str, &str)]) -> ErrorCode {
     let configs = configs.iter().map(|(name, value)| AlterableConfig {
         name: (*name).into(),
@@ -42,12 +42,13 @@ fn replace(image: &mut MetadataImage, configs: &[(&str, &str)]) -> ErrorCode {
         ..Default::default()
     };
     let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let decision = alter_configs(image, &request, &Config::default_single_node());
     apply(image, &decision.records);
     ErrorCode::try_from(decision.response.responses[0].error_code).expect("a code")
 }
 
-/// Apache's controller reads `" 1"` as no number.
+/// Apache Kafka's controller cannot parse `" 1"` as a number.
 #[test]
 fn what_was_understood_is_stored() {
     let asked = [
@@ -62,13 +63,16 @@ fn what_was_understood_is_stored() {
         ("preallocate", "true"),
         ("compression.type", "zstd"),
     ]);
+
     let mut image = with_topic(&[1], &[1]);
     let changes = asked.map(|(key, value)| (key, SET, Some(value)));
     assert_eq!(alter(&mut image, TOPIC, "t", &changes).0, ErrorCode::None);
     assert_eq!(of_topic(&image), understood);
+
     let mut image = with_topic(&[1], &[1]);
     assert_eq!(replace(&mut image, &asked), ErrorCode::None);
     assert_eq!(of_topic(&image), understood);
+
     let changed = alter(&mut image, BROKER, "", &[("log.cleanup.policy", SET, Some("compact,compact"))]);
     assert_eq!(changed.0, ErrorCode::None);
     assert_eq!(
@@ -77,7 +81,7 @@ fn what_was_understood_is_stored() {
     );
 }
 
-/// Configs as Kafka 3 has left them, with keys that Kafka 4 does not know and a value that it refuses.
+/// Kafka 3 may have stored properties that Kafka 4 has removed, and values that it rejects.
 #[test]
 fn a_topic_of_an_older_kafka_can_be_changed() {
     let old = [("message.format.version", "3.0-IV1"), ("segment.bytes", "1000")];
@@ -92,12 +96,15 @@ fn a_topic_of_an_older_kafka_can_be_changed() {
         })
     });
     apply(&mut image, &records);
+
     let set = |value| [("retention.ms", SET, Some(value))];
     assert_eq!(alter(&mut image, TOPIC, "t", &set("5")), (ErrorCode::None, None));
     assert_eq!(replace(&mut image, &[old[0], old[1], ("retention.ms", "6")]), ErrorCode::None);
     assert_eq!(of_topic(&image), pairs(&[old[0], old[1], ("retention.ms", "6")]));
+
     let again = [("message.format.version", SET, Some("2.8"))];
     assert_eq!(alter(&mut image, TOPIC, "t", &again).0, ErrorCode::InvalidConfig);
+
     let gone = [("message.format.version", DELETE, None), ("segment.bytes", SET, Some("1048576"))];
     assert_eq!(alter(&mut image, TOPIC, "t", &gone), (ErrorCode::None, None));
     assert_eq!(of_topic(&image), pairs(&[("segment.bytes", "1048576"), ("retention.ms", "6")]));
@@ -114,10 +121,12 @@ fn removing_remote_storage_enable_requires_consent_to_delete() {
         ..Default::default()
     };
     apply(&mut image, &[MetadataRecord::Config(tiered)]);
+
     let remove = ("remote.storage.enable", DELETE, None);
     assert_eq!(alter(&mut image, TOPIC, "t", &[remove]).0, ErrorCode::InvalidConfig);
     assert_eq!(replace(&mut image, &[("retention.ms", "5")]), ErrorCode::InvalidConfig);
     assert_eq!(of_topic(&image), pairs(&[("remote.storage.enable", "true")]));
+
     let consent = ("remote.log.delete.on.disable", SET, Some("true"));
     assert_eq!(alter(&mut image, TOPIC, "t", &[remove, consent]), (ErrorCode::None, None));
 }

@@ -49,6 +49,7 @@ fn ask(
     };
     let feature_updates = updates.iter().map(update).collect();
     let request = UpdateFeaturesRequest { feature_updates, validate_only, ..Default::default() };
+
     let decision = update_features(&controller.image, &request, 1, &controller.config, voting);
     Outcome {
         code: ErrorCode::try_from(decision.response.error_code).expect("a code"),
@@ -63,6 +64,7 @@ fn a_feature_is_raised_when_all_nodes_serve_the_level() {
     let mut old = registration(2, 1).request("cluster".into());
     old.features.iter_mut().for_each(|feature| feature.max_supported_version = 28);
     controller.register(&old).expect("serves what is finalised");
+
     assert_eq!(ask(&controller, &[(METADATA, 28, UPGRADE)], false, &voting()).code, ErrorCode::None);
     let asked = ask(&controller, &[(METADATA, 29, UPGRADE)], false, &voting());
     assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
@@ -78,8 +80,7 @@ fn a_voter_that_has_not_registered_may_not_serve_the_level() {
     assert!(asked.message.contains("Controller 7 has not registered"), "{}", asked.message);
 }
 
-/// Records of partitions have no place for eligible leader replicas before 4.0-IV1: once they were kept,
-/// nothing could be written.
+/// Partition records have no ELR fields before 4.0-IV1, so enabling ELR earlier would make them unwritable.
 #[test]
 fn a_feature_is_not_raised_before_what_it_needs() {
     let elr = (ELIGIBLE_LEADER_REPLICAS, 1, UPGRADE);
@@ -98,24 +99,26 @@ fn a_feature_is_not_raised_before_what_it_needs() {
     assert_eq!(ask(&controller_at(23), &[elr], false, &voting()).code, ErrorCode::None);
 }
 
-/// Kafka refuses the same, as the records of 4.0-IV1 cannot be expressed below it, whatever else is
-/// finalised.
+/// Kafka also rejects this, regardless of other features, because earlier versions cannot represent the
+/// records of 4.0-IV1.
 #[test]
 fn what_a_feature_needs_is_not_taken_from_it() {
     let mut controller = controller_at(25);
     controller.write(&[finalised(ELIGIBLE_LEADER_REPLICAS, 1)]);
+
     let asked = ask(&controller, &[(METADATA, 22, SAFE_DOWNGRADE)], false, &voting());
     assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
     assert_eq!(ask(&controller, &[(METADATA, 24, SAFE_DOWNGRADE)], false, &voting()).code, ErrorCode::None);
 }
 
-/// A cluster can have come there by an earlier release of ours. It lives on without eligible leader replicas,
-/// and gets out.
+/// An earlier Ottla release allowed this state. The cluster keeps running with ELR disabled, and must be able
+/// to reach a valid state.
 #[test]
 fn what_should_not_have_been_finalised_is_mended_by_either_feature() {
     let mut controller = controller_at(20);
     controller.write(&[finalised(ELIGIBLE_LEADER_REPLICAS, 1)]);
     assert!(!controller.image.features.keeps_eligible_leader_replicas());
+
     for update in
         [(METADATA, 21, UPGRADE), (METADATA, 25, UPGRADE), (ELIGIBLE_LEADER_REPLICAS, 0, SAFE_DOWNGRADE)]
     {
@@ -132,8 +135,10 @@ fn kraft_version_is_raised_when_the_quorum_can_write_its_voters_down() {
         assert!(asked.records.is_empty(), "it is no record of the metadata");
         (asked.code, asked.message)
     };
+
     assert_eq!(raise(Ok(()), 1, UPGRADE).0, ErrorCode::None);
     assert_eq!(raise(Err("x".into()), 0, UPGRADE).0, ErrorCode::None, "nothing changes");
+
     let (code, message) = raise(Err("controller 3 is away".into()), 1, UPGRADE);
     assert_eq!(code, ErrorCode::InvalidUpdateVersion);
     assert!(

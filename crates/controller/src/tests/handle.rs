@@ -1,4 +1,4 @@
-//! The handle over a real log: answers after commits, images in order, restarts.
+//! `ControllerHandle` with a real log: responses after commits, image updates and restarts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ fn uuid(n: u8) -> Uuid {
     Uuid::from_bytes([n; 16])
 }
 
-/// A formatted directory with dynamic voters: this node.
+/// Formats the directory for a dynamic quorum with this node as the only voter.
 fn format(dir: &Path) {
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 9093 };
     let voters = VoterSet::of_one(Voter::standalone(1, uuid(5), vec![endpoint]));
@@ -59,12 +59,13 @@ async fn join(handle: &ControllerHandle, incarnation: u8) -> i64 {
     };
     let request = broker.request("4L6g3nShT-eMCtK--X86sw".into());
     let epoch = handle.broker_registration(request, 4).await.broker_epoch;
+
     let answer = beat(handle, 1, epoch, false).await;
     assert!(!answer.is_fenced, "{answer:?}");
     epoch
 }
 
-/// A heartbeat of a broker that has all metadata.
+/// Sends a heartbeat from a broker that is caught up.
 async fn beat(handle: &ControllerHandle, id: i32, epoch: i64, stop: bool) -> BrokerHeartbeatResponse {
     let request = BrokerHeartbeatRequest {
         broker_id: id,
@@ -98,15 +99,19 @@ async fn what_was_answered_is_in_the_image_and_survives() {
     let handle = start(dir.path(), 1, &[]);
     let epoch = join(&handle, 1).await;
     assert_eq!(handle.image().broker(1).map(|broker| broker.epoch), Some(epoch));
+
     let response = handle.create_topics(topics(&["a", "b"]), Unlimited).await;
     assert!(response.topics.iter().all(|topic| topic.error_code == 0), "{response:?}");
     assert_eq!(handle.image().topics.len(), 2);
+
     let delete =
         DeleteTopicsRequest { topic_names: vec!["b".into()], timeout_ms: 5000, ..Default::default() };
     assert_eq!(handle.delete_topics(delete, Unlimited).await.responses[0].error_code, 0);
+
     let first = producer_ids(&handle, epoch).await;
     assert!(!beat(&handle, 1, epoch, true).await.should_shut_down, "it leads");
     assert!(beat(&handle, 1, epoch, true).await.should_shut_down);
+
     handle.stop().await.expect("closed");
     assert_ne!(producer_ids(&handle, epoch).await.error_code, 0, "it has stopped");
     handle.stopped().await;
@@ -126,6 +131,7 @@ async fn many_askers_are_all_answered_and_see_their_own_writes() {
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
     join(&handle, 1).await;
+
     let askers = (0..200).map(|n| {
         let handle = handle.clone();
         tokio::spawn(async move {
@@ -139,6 +145,7 @@ async fn many_askers_are_all_answered_and_see_their_own_writes() {
         asker.await.expect("answered");
     }
     assert_eq!(handle.image().topics.len(), 200);
+
     let mut changes = handle.image_changes();
     assert_eq!(changes.borrow_and_update().topics.len(), 200);
     handle.create_topics(topics(&["one-more"]), Unlimited).await;
@@ -151,6 +158,7 @@ async fn the_quorum_is_described() {
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
     join(&handle, 1).await;
+
     let asked = |topic: &str| DescribeQuorumRequest {
         topics: vec![TopicData {
             topic_name: Str::from(topic),
@@ -159,6 +167,7 @@ async fn the_quorum_is_described() {
         }],
         ..Default::default()
     };
+
     let response = handle.describe_quorum(asked("__cluster_metadata")).await;
     let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.leader_id, partition.leader_epoch), (0, 1, 1));
@@ -166,6 +175,7 @@ async fn the_quorum_is_described() {
     assert_eq!((voter.replica_id, voter.replica_directory_id), (1, uuid(5)));
     assert_eq!(voter.log_end_offset, partition.high_watermark);
     assert_eq!(response.nodes[0].listeners.len(), 1);
+
     let other = handle.describe_quorum(asked("x")).await;
     assert_eq!(other.topics[0].partitions[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
 }
@@ -177,6 +187,7 @@ async fn deletion_can_be_switched_off() {
     let handle = start(dir.path(), 1, &[("delete.topic.enable", "false")]);
     join(&handle, 1).await;
     handle.create_topics(topics(&["a"]), Unlimited).await;
+
     let delete =
         DeleteTopicsRequest { topic_names: vec!["a".into()], timeout_ms: 5000, ..Default::default() };
     let response = handle.delete_topics(delete, Unlimited).await;
@@ -190,6 +201,7 @@ async fn other_brokers_register_beat_and_get_what_they_ask_for() {
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
     let own = join(&handle, 1).await;
+
     let other = BrokerRegistration {
         id: 2,
         incarnation_id: uuid(7),
@@ -202,18 +214,22 @@ async fn other_brokers_register_beat_and_get_what_they_ask_for() {
     let registered = handle.broker_registration(request.clone(), 4).await;
     assert_eq!(registered.error_code, 0);
     let epoch = registered.broker_epoch;
+
     let strange = BrokerRegistrationRequest { cluster_id: "another".into(), ..request };
     let refused = handle.broker_registration(strange, 4).await;
     assert_eq!(refused.error_code, ErrorCode::InconsistentClusterId.code());
+
     let answer = beat(&handle, 2, epoch, false).await;
     assert_eq!((answer.error_code, answer.is_fenced, answer.is_caught_up), (0, false, true));
     assert!(handle.image().active_broker(2).is_some());
     let answer = beat(&handle, 2, epoch - 1, false).await;
     assert_eq!(answer.error_code, ErrorCode::StaleBrokerEpoch.code());
+
     let ids = AllocateProducerIdsRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
     let block = handle.allocate_producer_ids_for(ids).await;
     assert_eq!((block.error_code, block.producer_id_start, block.producer_id_len), (0, 0, 1000));
     assert_eq!(producer_ids(&handle, own).await.producer_id_start, 1000);
+
     assert_eq!(handle.elect_leaders(ElectLeadersRequest::default()).await.error_code, 0);
     let nothing = AlterPartitionRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
     assert_eq!(handle.alter_partition(nothing, 3).await.error_code, 0);
@@ -222,12 +238,15 @@ async fn other_brokers_register_beat_and_get_what_they_ask_for() {
     assert!(handle.list_partition_reassignments(&Default::default()).topics.is_empty());
     let nothing = AssignReplicasToDirsRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
     assert_eq!(handle.assign_replicas_to_dirs(nothing).await.error_code, 0);
+
     let controller = ControllerRegistrationRequest { controller_id: 2, ..Default::default() };
     assert_eq!(handle.controller_registration(controller).await.error_code, 0);
     assert!(handle.image().cluster.controllers.contains_key(&2));
+
     assert!(!handle.broker_gone(2, epoch, 0).await.expect("registered"), "it was heard of since");
     assert!(handle.broker_gone(2, epoch, i64::MAX).await.expect("registered"));
     assert!(handle.image().active_broker(2).is_none());
+
     let gone = UnregisterBrokerRequest { broker_id: 2, ..Default::default() };
     assert_eq!(handle.unregister_broker(gone.clone()).await.error_code, 0);
     let again = handle.unregister_broker(gone).await;
@@ -241,6 +260,7 @@ async fn the_only_node_may_always_stop() {
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
     join(&handle, 1).await;
+
     let verdict = handle.ask_restart_permit(1, 1).await.expect("running");
     assert!(matches!(verdict, permits::Verdict::Granted { .. }), "{verdict:?}");
     handle.return_restart_permit(1).await.expect("running");

@@ -1,4 +1,4 @@
-//! Leader choice when one failure follows another. The tests set the time.
+//! Leader selection after consecutive broker failures, with a manual clock.
 
 use ottla_quorum::image::PartitionImage;
 use ottla_quorum::returned::ReturnedBrokers;
@@ -11,18 +11,19 @@ use crate::metadata::leader_preference::ServingTimes;
 use crate::metadata::view::View;
 use crate::partitions::elections;
 
-/// Longer than any client takes to try again.
+/// Longer than any client's reconnect backoff, in ms.
 const LONG: i64 = 12_000;
 
 impl Controller {
-    /// Whether leadership went past a replica in sync that had just come back. It must not go to one while
-    /// another is there that clients have found.
+    /// Returns whether the election skipped an in-sync replica that had just recovered. Panics if it chose
+    /// such a replica although clients were connected to another candidate.
     pub(super) fn passes_over(&self, before: &PartitionImage, after: &PartitionImage) -> bool {
         let service = ServingTimes::new(&self.returned, self.now);
         let given_back = after.preferred_leader() == Some(after.leader) && self.is_active(before.leader);
         if before.leader == after.leader || after.leader < 0 || given_back {
             return false;
         }
+
         let view = View::new(&self.image, &self.config);
         let may_lead = |id: &i32| self.is_active(*id) && view.has_log(*id, after);
         let others: Vec<i32> = after.isr.iter().copied().filter(may_lead).collect();
@@ -30,14 +31,16 @@ impl Controller {
             let wait = service.still_sought(after.leader, *other);
             assert!(wait == 0, "{wait} ms too early, as {other} could lead: {before:?} became {after:?}");
         }
+
         others.iter().any(|other| service.still_sought(*other, after.leader) > 0)
     }
 
-    /// The broker dies. After so many ms it is back and in sync.
+    /// Crashes the broker, and brings it back into the ISR after `millis`.
     fn fails_for(&mut self, id: i32, millis: i64) {
         self.fence(id);
         self.brokers.end(id);
         self.now += millis;
+
         let incarnation = u8::try_from(self.now % 250 + 2).expect("small");
         self.restart(id, incarnation, -1).expect("registered");
         self.beat(id);
@@ -60,6 +63,7 @@ fn who_has_just_come_back_does_not_lead_while_another_can() {
     let mut controller = cluster();
     controller.fails_for(1, 2_000);
     assert_eq!(controller.leader(), 2);
+
     controller.now += 300;
     controller.fence(2);
     assert_eq!(controller.leader(), 3, "1 is the first replica, and clients still look for it");
@@ -71,6 +75,7 @@ fn a_broker_that_was_only_paused_leads_again_at_once() {
     controller.fence(1);
     controller.beat(1);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
+
     controller.fence(2);
     assert_eq!(controller.leader(), 1);
 }
@@ -80,6 +85,7 @@ fn a_broker_that_was_passed_over_gets_its_partitions_once_clients_have_found_it(
     let mut controller = cluster();
     controller.fails_for(1, 500);
     controller.live(1_000, &[1, 2, 3]);
+
     controller.fence(2);
     controller.live(5_000, &[1, 3]);
     assert_eq!(controller.leader(), 3);
@@ -103,6 +109,7 @@ fn of_those_that_have_come_back_the_earlier_one_leads_and_anybody_before_nobody(
     controller.now += 3_000;
     controller.fails_for(2, 500);
     assert_eq!(controller.leader(), 3);
+
     controller.now += 300;
     controller.fence(3);
     assert_eq!(controller.leader(), 1, "it has served for longer than 2");
@@ -122,21 +129,24 @@ fn who_was_told_to_stop_leads_again_at_once() {
     let stopped = controller.heartbeat(&request).expect("registered");
     assert!(stopped.should_shut_down && !controller.is_active(1));
     assert_eq!(controller.leader(), 2);
+
     controller.now += 2_000;
     let epoch = controller.epoch(1);
     controller.restart(1, 9, epoch).expect("registered");
     controller.beat(1);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
+
     assert_eq!(elect(&mut controller, 30_000), (0, ErrorCode::None));
     assert_eq!(controller.leader(), 1);
 }
 
-/// How long an election of preferred leaders waits, and what becomes of it.
+/// Requests a preferred leader election. Returns its delay in ms and its result.
 fn elect(controller: &mut Controller, timeout_ms: i32) -> (i64, ErrorCode) {
     let request = ElectLeadersRequest { topic_partitions: None, timeout_ms, ..Default::default() };
     let view = View::new(&controller.image, &controller.config).served(controller.service());
     let patience = elections::patience(&view, &request);
     controller.now += patience;
+
     let response =
         controller.decide(|view, _, _| Ok(elections::elect_leaders(view, &request))).expect("decided");
     let result = response.replica_election_results.first().and_then(|topic| topic.partition_result.first());
@@ -149,6 +159,7 @@ fn leadership_is_given_back_when_clients_have_found_who_gets_it() {
     controller.fails_for(1, 2_000);
     assert_eq!(elect(&mut controller, 3_000), (0, ErrorCode::PreferredLeaderNotAvailable), "no time to wait");
     assert_eq!(controller.leader(), 2);
+
     let (waited, error) = elect(&mut controller, 30_000);
     assert!((5_000..LONG).contains(&waited), "{waited} ms");
     assert_eq!((error, controller.leader()), (ErrorCode::None, 1));
@@ -163,6 +174,7 @@ fn the_controllers_own_balancing_looks_again_when_it_can_be_done() {
         controller.live(millis, &[1, 2, 3]);
         controller.leader()
     };
+
     assert_eq!(leader_after(&mut controller, 5_000), 2, "it has looked, and left it");
     assert_eq!(leader_after(&mut controller, LONG), 1, "long before the next interval is over");
 }

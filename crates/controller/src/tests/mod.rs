@@ -1,4 +1,4 @@
-//! Decisions on images, without a log.
+//! Shared helpers, and tests that apply the controller's decisions to an image without a log.
 
 mod brokers;
 mod configs;
@@ -38,7 +38,7 @@ pub(super) fn apply(image: &mut MetadataImage, records: &[MetadataRecord]) {
     }
 }
 
-/// Registers a broker with a controller that has heard from no broker.
+/// Registers a broker with a controller that has no sessions.
 pub(super) fn register_broker(
     image: &MetadataImage,
     broker: &BrokerRegistration,
@@ -82,7 +82,7 @@ fn controlled_shutdown(image: &MetadataImage, id: i32, epoch: i64) -> Result<Dec
     change(decisions::controlled_shutdown, image, id, epoch)
 }
 
-/// The one log directory of a broker.
+/// A broker's only log directory.
 pub(super) fn directory(broker: i32) -> Uuid {
     uuid(u8::try_from(broker + 8).expect("a small id"))
 }
@@ -103,11 +103,12 @@ pub(super) fn registration(id: i32, incarnation: u8) -> BrokerRegistration {
     }
 }
 
-/// A cluster at the newest level with these brokers, active.
+/// A cluster at the latest `metadata.version` with these active brokers.
 pub(super) fn cluster(brokers: &[i32]) -> MetadataImage {
     let mut image = MetadataImage::empty("cluster".into());
     let records: Vec<_> = bootstrap::Bootstrap::default().records.into_iter().map(|r| r.record).collect();
     apply(&mut image, &records);
+
     for id in brokers {
         let registered = register_broker(&image, &registration(*id, 1), i64::from(*id) + 10);
         apply(&mut image, &registered.records);
@@ -117,7 +118,7 @@ pub(super) fn cluster(brokers: &[i32]) -> MetadataImage {
     image
 }
 
-/// A topic with one partition of these replicas, all in sync.
+/// The records for a topic with one partition on these replicas, all in sync.
 pub(super) fn topic(name: &str, id: u8, replicas: &[i32]) -> [MetadataRecord; 2] {
     let partition = PartitionRecord {
         topic_id: uuid(id),
@@ -150,11 +151,14 @@ fn a_broker_is_fenced_until_it_is_ready() {
     let image = cluster(&[]);
     let registered = register_broker(&image, &registration(1, 1), 42);
     assert_eq!(registered.response, 42, "the epoch is the offset of the record");
+
     let mut image = image;
     apply(&mut image, &registered.records);
     assert!(image.active_broker(1).is_none());
+
     let stale = unfence_broker(&image, 1, 41).expect_err("an older incarnation");
     assert!(matches!(stale, ControllerError::Refused(ErrorCode::StaleBrokerEpoch)));
+
     let unfenced = unfence_broker(&image, 1, 42).expect("its epoch");
     apply(&mut image, &unfenced.records);
     assert!(image.active_broker(1).is_some());
@@ -167,9 +171,11 @@ fn shutdown_and_restart_bump_the_leader_epoch_and_keep_the_last_in_sync_replica(
     let leaving = controlled_shutdown(&image, 1, 11).expect("registered");
     apply(&mut image, &leaving.records);
     assert_eq!(leader_and_isr(&image), (NO_LEADER, 1, vec![1]));
+
     let fenced = fence_broker(&image, 1, 11).expect("registered");
     assert_eq!(fenced.records.len(), 1, "it leads nothing any more");
     apply(&mut image, &fenced.records);
+
     let back = register_broker(&image, &registration(1, 2), 50);
     assert_eq!(back.records.len(), 1, "nothing to take from an orderly stopped broker");
     apply(&mut image, &back.records);
@@ -184,6 +190,7 @@ fn a_crashed_broker_loses_its_leadership_when_it_comes_back() {
     let back = register_broker(&image, &registration(1, 2), 50);
     apply(&mut image, &back.records);
     assert_eq!(leader_and_isr(&image), (NO_LEADER, 1, vec![1]));
+
     let unfenced = unfence_broker(&image, 1, 50).expect("registered");
     apply(&mut image, &unfenced.records);
     assert_eq!(leader_and_isr(&image), (1, 2, vec![1]));
@@ -195,6 +202,7 @@ fn another_replica_takes_over() {
     let fenced = fence_broker(&image, 1, 11).expect("registered");
     apply(&mut image, &fenced.records);
     assert_eq!(leader_and_isr(&image), (2, 1, vec![2, 3]));
+
     let fenced = fence_broker(&image, 3, 13).expect("registered");
     apply(&mut image, &fenced.records);
     assert_eq!(leader_and_isr(&image), (2, 1, vec![2]), "the leader stays, and so does its epoch");
@@ -209,6 +217,7 @@ fn producer_ids_are_given_once() {
     let second = producer_ids::allocate(&View::new(&image, &config), 1, 11).expect("registered");
     assert_eq!((first.response.first, first.response.len), (0, 1000));
     assert_eq!((second.response.first, second.response.len), (1000, 1000));
+
     let view = View::new(&image, &config);
     assert!(producer_ids::allocate(&view, 2, 12).is_err(), "not registered");
     assert!(producer_ids::allocate(&view, 1, 10).is_err(), "another epoch");
@@ -234,6 +243,7 @@ pub(super) fn alter(
         ..Default::default()
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let decision = incremental_alter_configs(image, &request, &config);
     apply(image, &decision.records);
     let response = &decision.response.responses[0];
@@ -250,10 +260,12 @@ fn topic_configs_are_set_appended_subtracted_and_unset() {
     let ok = (ErrorCode::None, None);
     assert_eq!(alter(&mut image, 2, "t", &[("retention.ms", 0, Some("5"))]), ok);
     assert_eq!(topic_config(&image, "retention.ms").as_deref(), Some("5"));
+
     assert_eq!(alter(&mut image, 2, "t", &[("cleanup.policy", 2, Some("compact"))]), ok);
     assert_eq!(topic_config(&image, "cleanup.policy").as_deref(), Some("delete,compact"));
     assert_eq!(alter(&mut image, 2, "t", &[("cleanup.policy", 3, Some("delete"))]), ok);
     assert_eq!(topic_config(&image, "cleanup.policy").as_deref(), Some("compact"));
+
     assert_eq!(alter(&mut image, 2, "t", &[("retention.ms", 1, None), ("cleanup.policy", 1, None)]), ok);
     assert_eq!(image.configs.iter().count(), 0);
 }
@@ -279,12 +291,14 @@ fn bad_changes_are_refused_with_kafkas_codes_and_change_nothing() {
         (4, "1", ("log.cleaner.threads", 0, Some("x")), ErrorCode::InvalidRequest),
         (3, "x", ("a", 0, Some("2")), ErrorCode::InvalidRequest),
     ];
+
     for (kind, name, change, code) in cases {
         let (got, message) = alter(&mut image, kind, name, &[change]);
         assert_eq!(got, code, "{kind} {name} {change:?}: {message:?}");
         assert!(message.is_some_and(|message| !message.is_empty()));
         assert_eq!(image, before);
     }
+
     let twice = [("retention.ms", 0, Some("5")), ("retention.ms", 0, Some("6"))];
     assert_eq!(alter(&mut image, 2, "t", &twice).0, ErrorCode::InvalidRequest);
 }

@@ -1,4 +1,4 @@
-//! Changes of partitions, compared with Kafka's answers, and as single rules.
+//! Compares partition changes with the results recorded from Apache Kafka.
 
 use ottla_config::Config;
 use ottla_quorum::image::{LeaderRecoveryState, MetadataImage, PartitionImage, TopicImage, directory_id};
@@ -12,7 +12,7 @@ use super::apply;
 use crate::metadata::view::{Rules, View};
 use crate::partitions::change::{Election, PartitionChange};
 
-/// What Kafka answered, see `kafka/README.md`.
+/// One case per line. See `kafka/README.md`.
 const ANSWERS: &str = include_str!("kafka/partition_changes.txt");
 
 fn directory(id: i32) -> Uuid {
@@ -46,6 +46,7 @@ fn case(line: &str) -> Case<'_> {
     let parts: Vec<Vec<&str>> = line.split('|').map(|part| part.split_whitespace().collect()).collect();
     let [world, was, change, becomes] = parts.as_slice() else { panic!("{line}") };
     let number = |text: &str| text.parse::<i16>().expect("a number");
+
     let mut image = MetadataImage::empty("cluster".into());
     let feature = |name: &str, level: i16| FeatureLevelRecord {
         name: Str::from(name),
@@ -54,6 +55,7 @@ fn case(line: &str) -> Case<'_> {
     };
     apply(&mut image, &[feature("metadata.version", number(world[0])).into()]);
     apply(&mut image, &[feature(features::ELIGIBLE_LEADER_REPLICAS, number(world[1])).into()]);
+
     let active = ids(world[4]);
     for id in 1..=6 {
         let record = RegisterBrokerRecord {
@@ -65,6 +67,7 @@ fn case(line: &str) -> Case<'_> {
         };
         apply(&mut image, &[record.into()]);
     }
+
     let replicas = ids(was[0]);
     let migrating = number(world[0]) < 17;
     let at = |id: &i32| if migrating { directory_id::MIGRATING } else { directory(*id) };
@@ -81,6 +84,7 @@ fn case(line: &str) -> Case<'_> {
         partition_epoch: 9,
         replicas,
     };
+
     let topic_id = Uuid::from_bytes([7; 16]);
     let record = (becomes[0] != "nothing").then(|| PartitionChangeRecord {
         topic_id,
@@ -96,6 +100,7 @@ fn case(line: &str) -> Case<'_> {
         last_known_elr: unless_same(becomes[8], ids),
         ..Default::default()
     });
+
     let min_isr = world[2].parse::<usize>().expect("a number").min(partition.replicas.len());
     let election = match world[3] {
         "PREFERRED" => Election::Preferred,
@@ -113,6 +118,7 @@ impl Case<'_> {
         let view = View::new(&self.image, &config);
         let change = PartitionChange::of(&view, &self.topic, 3, &self.partition, self.rules);
         let change = change.election(self.election);
+
         let one = || self.change[1].parse().expect("an id");
         let change = match self.change[0] {
             "leave" => change.leaving(one()),
@@ -137,6 +143,7 @@ fn a_change_leads_to_what_kafka_says() {
         assert_eq!(case.decided(), case.record, "{line}");
         nothing += usize::from(case.record.is_none());
     }
+
     let all = ANSWERS.lines().count();
     assert!(all >= 1000 && nothing < all / 2, "{nothing} of {all} changes are none");
 }
@@ -149,6 +156,7 @@ fn records_of_every_kind_fit_the_partition_that_they_were_made_for() {
         let level = image.metadata_version().expect("a level");
         let made = TopicRecord { name: "t".into(), topic_id: topic.id, ..Default::default() };
         apply(&mut image, &[made.into(), partition.to_record(topic.id, 3, level).into()]);
+
         let record = MetadataRecord::PartitionChange(record);
         let bytes = record.encode(level).expect("the level can express it");
         assert_eq!(MetadataRecord::decode(bytes).expect("ours"), record);

@@ -1,5 +1,4 @@
-//! What leaders, administrators and brokers ask for about partitions: ISRs, reassignments, elections, log
-//! directories.
+//! ISR changes, reassignments, leader elections and log directory assignments.
 
 use ottla_quorum::image::NO_LEADER;
 use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -23,7 +22,7 @@ fn code(code: i16) -> ErrorCode {
     ErrorCode::try_from(code).expect("a code")
 }
 
-/// The request of a leader for this ISR, with the epochs that it knows.
+/// The leader's AlterPartition request for this ISR, with the current epochs.
 fn wish(controller: &Controller, n: u8, isr: &[i32]) -> AlterPartitionRequest {
     let partition = controller.image.partition(&format!("t{n}"), 0).expect("made");
     let member =
@@ -36,6 +35,7 @@ fn wish(controller: &Controller, n: u8, isr: &[i32]) -> AlterPartitionRequest {
         ..Default::default()
     };
     let topic = TopicData { topic_id: uuid(n), partitions: vec![asked], ..Default::default() };
+
     AlterPartitionRequest {
         broker_id: partition.leader,
         broker_epoch: controller.epoch(partition.leader),
@@ -44,7 +44,7 @@ fn wish(controller: &Controller, n: u8, isr: &[i32]) -> AlterPartitionRequest {
     }
 }
 
-/// The partition's answer.
+/// Handles the request and returns the first partition's error code.
 pub(super) fn alter(controller: &mut Controller, request: &AlterPartitionRequest) -> ErrorCode {
     let answer = controller.decide(|view, _, _| alter_partition::alter_partition(view, request, 3));
     match answer {
@@ -62,6 +62,7 @@ pub(super) fn set_isr(controller: &mut Controller, n: u8, isr: &[i32]) -> ErrorC
 fn a_leader_shrinks_and_grows_its_isr() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
+
     let request = wish(&controller, 1, &[1, 3]);
     let answer = controller
         .decide(|view, _, _| alter_partition::alter_partition(view, &request, 3))
@@ -69,8 +70,10 @@ fn a_leader_shrinks_and_grows_its_isr() {
     let partition = &answer.topics[0].partitions[0];
     assert_eq!((partition.leader_id, partition.leader_epoch, partition.partition_epoch), (1, 0, 1));
     assert_eq!(partition.isr, [1, 3]);
+
     assert_eq!(set_isr(&mut controller, 1, &[1, 3, 2]), ErrorCode::None);
     assert_eq!(controller.state(1), (1, vec![1, 3, 2], vec![]));
+
     let offset = controller.next_offset;
     assert_eq!(set_isr(&mut controller, 1, &[1, 3, 2]), ErrorCode::None);
     assert_eq!(controller.next_offset, offset, "nothing changes");
@@ -82,6 +85,7 @@ fn an_old_leader_names_members_without_epochs() {
     controller.topic(1, &[1, 2]);
     let mut request = wish(&controller, 1, &[]);
     request.topics[0].partitions[0].new_isr = vec![1];
+
     let answer = controller.decide(|view, _, _| alter_partition::alter_partition(view, &request, 2));
     assert_eq!(answer.expect("registered").topics[0].partitions[0].isr, [1]);
 }
@@ -109,10 +113,12 @@ fn isrs_that_must_not_be_are_refused_with_kafkas_codes() {
         (|it| it.topics[0].partitions[0].leader_recovery_state = 7, E::InvalidRequest),
         (|it| it.topics[0].partitions[0].new_isr_with_epochs[1].broker_epoch -= 1, E::IneligibleReplica),
     ];
+
     let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2, 3]);
     controller.fence(1);
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
+
     for (spoil, expected) in cases {
         let mut request = wish(&controller, 1, &[2, 3]);
         spoil(&mut request);
@@ -120,6 +126,7 @@ fn isrs_that_must_not_be_are_refused_with_kafkas_codes() {
         assert_eq!(alter(&mut controller, &request), expected, "{request:?}");
         assert_eq!(controller.image, before);
     }
+
     assert_eq!(set_isr(&mut controller, 1, &[2, 3, 1]), E::IneligibleReplica, "1 is fenced");
 }
 
@@ -128,8 +135,10 @@ fn a_late_copy_of_a_refused_request_adds_no_replica() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.fence(2);
+
     let request = wish(&controller, 1, &[1, 2]);
     assert_eq!(alter(&mut controller, &request), ErrorCode::IneligibleReplica);
+
     controller.heartbeat(&controller.beat_of(2)).expect("registered");
     assert_eq!(alter(&mut controller, &request), ErrorCode::InvalidUpdateVersion);
     assert_eq!(controller.state(1), (1, vec![1], vec![]));
@@ -141,6 +150,7 @@ fn a_broker_that_is_about_to_stop_joins_no_isr() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[2]);
+
     let mut stop = controller.beat_of(2);
     stop.want_shut_down = true;
     controller.heartbeat(&stop).expect("registered");
@@ -155,6 +165,7 @@ fn one_request_changes_a_partition_once() {
     let mut request = wish(&controller, 1, &[1, 2]);
     let again = request.topics[0].clone();
     request.topics.push(again);
+
     let answer = controller
         .decide(|view, _, _| alter_partition::alter_partition(view, &request, 3))
         .expect("registered");
@@ -169,6 +180,7 @@ fn whoever_leads_uncleanly_recovers_before_others_join() {
     assert_eq!(set_isr(&mut controller, 1, &[1]), ErrorCode::None);
     controller.fence(1);
     assert_eq!(controller.state(1), (2, vec![2], vec![]));
+
     controller.unfence(1);
     let mut request = wish(&controller, 1, &[2, 1]);
     request.topics[0].partitions[0].leader_recovery_state = 1;
@@ -200,11 +212,12 @@ fn reassign(controller: &mut Controller, n: u8, target: Option<&[i32]>, other_fa
         topics: vec![topic],
         ..Default::default()
     };
+
     let answer = controller.decide(|view, _, _| Ok(reassignment::alter_reassignments(view, &request)));
     code(answer.expect("decided").responses[0].partitions[0].error_code)
 }
 
-/// Replicas, added and removed ones.
+/// The partition's replicas, adding replicas and removing replicas.
 fn assignment(controller: &Controller, n: u8) -> (Vec<i32>, Vec<i32>, Vec<i32>) {
     let partition = controller.image.partition(&format!("t{n}"), 0).expect("made");
     (partition.replicas.clone(), partition.adding_replicas.clone(), partition.removing_replicas.clone())
@@ -214,11 +227,14 @@ fn assignment(controller: &Controller, n: u8) -> (Vec<i32>, Vec<i32>, Vec<i32>) 
 fn a_reassignment_ends_when_what_it_adds_is_in_sync() {
     let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2]);
+
     assert_eq!(reassign(&mut controller, 1, Some(&[3, 4]), false), ErrorCode::None);
     assert_eq!(assignment(&controller, 1), (vec![3, 4, 1, 2], vec![3, 4], vec![1, 2]));
     assert_eq!(controller.state(1), (1, vec![1, 2], vec![]));
+
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
     assert_eq!(assignment(&controller, 1).1, [3, 4], "4 is not there yet");
+
     let epoch = controller.image.partition("t1", 0).map(|it| it.leader_epoch);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3, 4]), ErrorCode::NewLeaderElected);
     assert_eq!(assignment(&controller, 1), (vec![3, 4], vec![], vec![]));
@@ -232,6 +248,7 @@ fn a_reassignment_ends_when_what_it_adds_is_in_sync() {
 fn a_leader_that_stays_learns_of_the_end_by_a_new_epoch() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2]);
+
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 3]), false), ErrorCode::None);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
     assert_eq!(controller.state(1), (1, vec![1, 3], vec![]));
@@ -243,11 +260,13 @@ fn a_reassignment_is_cancelled_without_losing_anything() {
     let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2]);
     assert_eq!(reassign(&mut controller, 1, None, false), ErrorCode::NoReassignmentInProgress);
+
     reassign(&mut controller, 1, Some(&[3, 4]), false);
     set_isr(&mut controller, 1, &[1, 2, 3]);
     assert_eq!(reassign(&mut controller, 1, None, false), ErrorCode::None);
     assert_eq!(assignment(&controller, 1), (vec![1, 2], vec![], vec![]));
     assert_eq!(controller.state(1), (1, vec![1, 2], vec![]));
+
     reassign(&mut controller, 1, Some(&[3, 4]), false);
     set_isr(&mut controller, 1, &[1, 3]);
     controller.fence(1);
@@ -265,9 +284,11 @@ fn whom_a_partition_without_a_leader_waits_for_stays_its_replica() {
     controller.fence(1);
     controller.fence(3);
     assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![3]));
+
     for target in [Some(&[2, 4][..]), None] {
         assert_eq!(reassign(&mut controller, 1, target, false), ErrorCode::InvalidReplicaAssignment);
     }
+
     assert_eq!(reassign(&mut controller, 1, Some(&[2, 3]), false), ErrorCode::None);
     controller.unfence(3);
     assert_eq!(controller.state(1), (3, vec![3], vec![]));
@@ -278,6 +299,7 @@ fn another_target_counts_from_where_the_first_began() {
     let mut controller = Controller::new(&[1, 2, 3, 4, 5], &[]);
     controller.topic(1, &[1, 2]);
     reassign(&mut controller, 1, Some(&[3, 4]), false);
+
     assert_eq!(reassign(&mut controller, 1, Some(&[3, 5]), false), ErrorCode::None);
     assert_eq!(assignment(&controller, 1), (vec![3, 5, 1, 2], vec![3, 5], vec![1, 2]));
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2]), false), ErrorCode::None);
@@ -291,13 +313,16 @@ fn the_replication_factor_changes_only_where_that_is_allowed() {
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2, 3]), false), ErrorCode::InvalidReplicationFactor);
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2, 3]), true), ErrorCode::None);
     assert_eq!(assignment(&controller, 1), (vec![1, 2, 3], vec![3], vec![]));
+
     assert_eq!(
         reassign(&mut controller, 1, Some(&[1, 2]), false),
         ErrorCode::InvalidReplicationFactor,
         "it is on its way to three"
     );
+
     set_isr(&mut controller, 1, &[1, 2, 3]);
     assert_eq!(assignment(&controller, 1), (vec![1, 2, 3], vec![], vec![]));
+
     set_isr(&mut controller, 1, &[1]);
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2]), true), ErrorCode::None);
     assert_eq!(assignment(&controller, 1).2, [3], "a smaller one waits for all that stay");
@@ -325,6 +350,7 @@ fn what_moves_is_listed() {
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[1, 2]);
     reassign(&mut controller, 2, Some(&[1, 3]), false);
+
     let list = |controller: &Controller, topics: Option<&[&str]>| {
         let topic = |name: &&str| list_partition_reassignments_request::ListPartitionReassignmentsTopics {
             name: (*name).into(),
@@ -335,6 +361,7 @@ fn what_moves_is_listed() {
         let request = ListPartitionReassignmentsRequest { topics, ..Default::default() };
         reassignment::list_reassignments(&controller.image, &request).topics
     };
+
     let all = list(&controller, None);
     assert_eq!(all, list(&controller, Some(&["t1", "t2", "t3"])));
     assert_eq!((all.len(), &*all[0].name), (1, "t2"));
@@ -352,6 +379,7 @@ fn elect(
         |name: &&str| TopicPartitions { topic: (*name).into(), partitions: vec![0], ..Default::default() };
     let topic_partitions = topics.map(|names| names.iter().map(topic).collect());
     let request = ElectLeadersRequest { election_type, topic_partitions, ..Default::default() };
+
     let answer = controller.decide(|view, _, _| Ok(elections::elect_leaders(view, &request)));
     let mut results = Vec::new();
     for topic in answer.expect("decided").replica_election_results {
@@ -370,11 +398,13 @@ fn leaders_are_elected_on_demand() {
     controller.topic(2, &[1, 2]);
     controller.fence(1);
     assert_eq!(elect(&mut controller, 0, Some(&["t1"])), [("t1".into(), 0, E::PreferredLeaderNotAvailable)]);
+
     controller.restart(1, 9, -1).expect("registered");
     controller.beat(1);
     set_isr(&mut controller, 1, &[2, 1]);
     let early = elect(&mut controller, 0, Some(&["t1"]));
     assert_eq!(early, [("t1".into(), 0, E::PreferredLeaderNotAvailable)], "clients still look for it");
+
     controller.now += 11_000;
     assert_eq!(
         elect(&mut controller, 0, Some(&["t1", "t1", "t2", "t9"])),
@@ -387,6 +417,7 @@ fn leaders_are_elected_on_demand() {
     );
     assert_eq!(controller.state(1).0, 1);
     assert_eq!(controller.image.partition("t1", 0).map(|it| it.leader_epoch), Some(2), "elected once");
+
     assert_eq!(elect(&mut controller, 0, Some(&["t1"])), [("t1".into(), 0, E::ElectionNotNeeded)]);
     assert_eq!(elect(&mut controller, 0, None).len(), 1, "those without need are not told");
     assert!(elect(&mut controller, 9, None).is_empty());
@@ -400,6 +431,7 @@ fn an_unclean_election_on_demand_takes_whom_it_can_get() {
     controller.fence(2);
     controller.fence(1);
     assert_eq!(elect(&mut controller, 1, Some(&["t1"])), [("t1".into(), 0, E::EligibleLeadersNotAvailable)]);
+
     controller.unfence(2);
     assert_eq!(controller.state(1), (NO_LEADER, vec![1], vec![]));
     assert_eq!(elect(&mut controller, 1, Some(&["t1"])), [("t1".into(), 0, E::None)]);
@@ -413,6 +445,7 @@ fn brokers_say_in_which_directories_their_replicas_lie() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[2]);
+
     let assign = |controller: &mut Controller, n: u8, index: i32, to: Uuid| {
         let partition =
             assign_replicas_to_dirs_request::PartitionData { partition_index: index, ..Default::default() };
@@ -432,18 +465,22 @@ fn brokers_say_in_which_directories_their_replicas_lie() {
             directories: vec![place],
             ..Default::default()
         };
+
         let answer = controller.decide(|view, _, _| directories::assign_replicas(view, &request));
         code(answer.expect("registered").directories[0].topics[0].partitions[0].error_code)
     };
+
     assert_eq!(assign(&mut controller, 9, 0, directory(1)), E::UnknownTopicId);
     assert_eq!(assign(&mut controller, 1, 3, directory(1)), E::UnknownTopicOrPartition);
     assert_eq!(assign(&mut controller, 2, 0, directory(1)), E::NotLeaderOrFollower);
     assert_eq!(assign(&mut controller, 1, 0, directory(1)), E::None);
     assert_eq!(controller.state(1).0, 1);
+
     assert_eq!(assign(&mut controller, 1, 0, uuid(88)), E::None);
     let partition = controller.image.partition("t1", 0).expect("made");
     assert_eq!(partition.directories, [uuid(88), directory(2)]);
     assert_eq!((partition.leader, &*partition.isr), (2, &[2][..]), "that directory is not online");
+
     controller.topic(3, &[1]);
     assert_eq!(assign(&mut controller, 3, 0, uuid(88)), E::None);
     assert_eq!(controller.state(3).0, -1);
@@ -465,6 +502,7 @@ fn set_min_isr(controller: &mut Controller, kind: i8, name: &str, value: Option<
         ..Default::default()
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let config = controller.config.clone();
     let answer =
         controller.decide(|view, _, _| Ok(configs::incremental_alter_configs(view.image, &request, &config)));
@@ -483,6 +521,7 @@ fn another_min_isr_clears_the_elr_that_the_last_one_made() {
         controller.fence(2);
         let eligible = if kept { vec![2] } else { vec![] };
         assert_eq!(controller.state(1).2, eligible);
+
         assert_eq!(set_min_isr(&mut controller, 2, "t1", Some("1")), ErrorCode::None);
         assert_eq!((controller.state(1).2, controller.state(2).2), (vec![], eligible));
         assert_eq!(set_min_isr(&mut controller, 4, "", Some("1")), ErrorCode::None);
@@ -490,7 +529,7 @@ fn another_min_isr_clears_the_elr_that_the_last_one_made() {
     }
 }
 
-/// If no replica is in sync, no other replica can have everything.
+/// With an empty ISR, only the ELR members are known to have all acknowledged records.
 #[test]
 fn another_min_isr_takes_no_partition_its_last_clean_leader() {
     for (min_isr, eligible) in [("1", vec![1]), ("2", vec![1, 2])] {
@@ -500,8 +539,10 @@ fn another_min_isr_takes_no_partition_its_last_clean_leader() {
         controller.fence(2);
         controller.fence(1);
         assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![1, 2]));
+
         assert_eq!(set_min_isr(&mut controller, 2, "t1", Some(min_isr)), ErrorCode::None);
         assert_eq!(controller.state(1), (NO_LEADER, vec![], eligible.clone()), "who led last, at least");
+
         controller.unfence(1);
         let left = eligible.into_iter().filter(|id| *id != 1).collect();
         assert_eq!(controller.state(1), (1, vec![1], left));
@@ -512,10 +553,12 @@ fn another_min_isr_takes_no_partition_its_last_clean_leader() {
 fn with_the_elr_min_isr_is_the_whole_clusters() {
     let mut controller = Controller::new(&[1], &[]);
     assert_eq!(set_min_isr(&mut controller, 4, "1", Some("1")), ErrorCode::None);
+
     let mut controller = controller.with_elr();
     assert_eq!(set_min_isr(&mut controller, 4, "1", Some("1")), ErrorCode::InvalidConfig);
     assert_eq!(set_min_isr(&mut controller, 4, "", Some("2")), ErrorCode::None);
     assert_eq!(set_min_isr(&mut controller, 4, "", None), ErrorCode::InvalidConfig);
+
     let replaced = alter_configs_request::AlterConfigsResource {
         resource_type: 4,
         resource_name: "".into(),
@@ -538,8 +581,10 @@ fn before_the_elr_is_kept_min_isr_becomes_the_clusters() {
         ..Default::default()
     };
     controller.write(&[own.into()]);
+
     let records = elr::prepared(&controller.image, &controller.config);
     controller.write(&records);
+
     let value = |configs: &std::collections::BTreeMap<ottla_wire::Str, ottla_wire::Str>| {
         configs.get("min.insync.replicas").map(ToString::to_string)
     };

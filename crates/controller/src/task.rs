@@ -82,9 +82,9 @@ impl Publisher {
             address: controller.quorum.leader_address(),
             is_active_here: controller.is_active(),
         };
-        self.leadership.send_if_modified(|known| {
-            let changed = *known != leadership;
-            *known = leadership;
+        self.leadership.send_if_modified(|published| {
+            let changed = *published != leadership;
+            *published = leadership;
             changed
         });
     }
@@ -117,8 +117,15 @@ impl<N: NetworkChannel> Task<N> {
     /// Publishes the first image and sends the first messages.
     pub(super) fn begin(controller: Controller, publisher: Publisher, network: N) -> Self {
         let callers = HashMap::new();
-        let clean_due = clock::monotonic_ms() + HOUSEKEEPING_MS;
-        let mut task = Self { controller, publisher, network, callers, next_token: 0, clean_due };
+        let next_retention_check_ms = clock::monotonic_ms() + HOUSEKEEPING_MS;
+        let mut task = Self {
+            controller,
+            publisher,
+            network,
+            callers,
+            next_token: 0,
+            clean_due: next_retention_check_ms,
+        };
         task.publish();
         task
     }
@@ -126,32 +133,32 @@ impl<N: NetworkChannel> Task<N> {
     /// Runs until a stop message arrives, all handles are dropped, or the log fails.
     pub(super) fn run(mut self, messages: &Receiver<Message>) {
         loop {
-            let patience = self.patience();
-            let waits_from = clock::monotonic();
-            let received = messages.recv_timeout(patience);
+            let timeout = self.patience();
+            let wait_start = clock::monotonic();
+            let received = messages.recv_timeout(timeout);
 
-            let patience = i64::try_from(patience.as_millis()).unwrap_or(i64::MAX);
-            let late = clock::monotonic().since(waits_from).saturating_sub(patience);
+            let timeout = i64::try_from(timeout.as_millis()).unwrap_or(i64::MAX);
+            let late = clock::monotonic().since(wait_start).saturating_sub(timeout);
             self.stood_still(late, "was paused, possibly by CPU starvation");
 
-            let asked = match received {
+            let stop_request = match received {
                 Ok(first) => self.step(Some(first), messages),
                 Err(RecvTimeoutError::Timeout) => self.step(None, messages),
                 Err(RecvTimeoutError::Disconnected) => {
-                    let nobody: Stop = Box::new(|_| ());
-                    self.step(None, messages).map(|_| Some(nobody))
+                    let no_op: Stop = Box::new(|_| ());
+                    self.step(None, messages).map(|_| Some(no_op))
                 }
             };
-            let asked = match asked {
-                Ok(asked) => asked,
+            let stop_request = match stop_request {
+                Ok(stop_request) => stop_request,
                 Err(error) => {
                     tracing::error!(%error, "metadata log failed; stopping the controller");
                     return;
                 }
             };
 
-            if let Some(stopped) = asked {
-                stopped(self.stop(messages));
+            if let Some(callback) = stop_request {
+                callback(self.stop(messages));
                 return;
             }
         }
@@ -164,11 +171,11 @@ impl<N: NetworkChannel> Task<N> {
         first: Option<Message>,
         messages: &Receiver<Message>,
     ) -> Result<Option<Stop>, QuorumError> {
-        let asked = first.map_or(Ok(None), |first| self.take(first, messages))?;
+        let stop_request = first.map_or(Ok(None), |first| self.take(first, messages))?;
         self.timed(|task| task.controller.turn(now()))?;
         self.publish();
         self.timed(Self::keep_house);
-        Ok(asked)
+        Ok(stop_request)
     }
 
     /// How long to wait for messages.
@@ -180,7 +187,7 @@ impl<N: NetworkChannel> Task<N> {
     /// Processes up to `MAX_BATCH` queued messages. Returns the callback if a stop was requested.
     fn take(&mut self, first: Message, messages: &Receiver<Message>) -> Result<Option<Stop>, QuorumError> {
         let mut next = Some(first);
-        let mut taken = 0;
+        let mut processed = 0;
         while let Some(message) = next.take() {
             match message {
                 Message::Run(job) => self.controller.run(job, now()),
@@ -192,8 +199,8 @@ impl<N: NetworkChannel> Task<N> {
                 Message::Stop(done) => return Ok(Some(done)),
             }
 
-            taken += 1;
-            if taken < MAX_BATCH {
+            processed += 1;
+            if processed < MAX_BATCH {
                 next = messages.try_recv().ok();
             }
         }
@@ -217,19 +224,19 @@ impl<N: NetworkChannel> Task<N> {
     /// Runs work that may block on the disk, and records its duration as a stall so that it does not trigger
     /// quorum timeouts.
     fn timed<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
-        let began = clock::monotonic();
+        let start = clock::monotonic();
         let result = work(self);
         self.stood_still(
-            clock::monotonic().since(began),
+            clock::monotonic().since(start),
             "was blocked by slow disk I/O; check the disk of the metadata log",
         );
         result
     }
 
-    fn stood_still(&mut self, ms: i64, why: &str) {
+    fn stood_still(&mut self, ms: i64, reason: &str) {
         self.controller.stood_still(ms);
         if ms >= SLOW_MS {
-            tracing::warn!(ms, "the controller's thread {why}");
+            tracing::warn!(ms, "the controller's thread {reason}");
         }
     }
 
@@ -255,13 +262,14 @@ impl<N: NetworkChannel> Task<N> {
     /// Closes the quorum. A leader first resigns and waits for the other voters to acknowledge that, so that
     /// they can elect a new leader immediately.
     fn stop(mut self, messages: &Receiver<Message>) -> Result<(), ControllerError> {
-        let led = self.controller.quorum.is_leader();
+        let was_leader = self.controller.quorum.is_leader();
         self.controller.resign(now())?;
         self.publish();
 
-        let until = Instant::now() + FAREWELL;
-        while led && self.network.in_flight() > 0 {
-            let Ok(message) = messages.recv_timeout(until.saturating_duration_since(Instant::now())) else {
+        let deadline = Instant::now() + FAREWELL;
+        while was_leader && self.network.in_flight() > 0 {
+            let Ok(message) = messages.recv_timeout(deadline.saturating_duration_since(Instant::now()))
+            else {
                 break;
             };
             // Requests that arrive now fail with `NOT_CONTROLLER`.

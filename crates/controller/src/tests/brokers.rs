@@ -40,12 +40,12 @@ impl Controller {
         let session = i64::try_from(config.quorum.session_timeout.as_millis()).expect("short");
         let mut brokers = Brokers::new(session);
         brokers.activate(&image, 0);
-        let upkeep = Upkeep::new(&config.elections, 0);
+        let schedule = Upkeep::new(&config.elections, 0);
 
         Self {
             image,
             brokers,
-            upkeep,
+            upkeep: schedule,
             config,
             now: 0,
             next_offset: 1000,
@@ -65,7 +65,7 @@ impl Controller {
     pub(super) fn write(&mut self, records: &[MetadataRecord]) {
         for record in records.iter().filter(|it| (self.keeps)(it, records)) {
             let applied = self.returned.apply(record, &mut self.image);
-            applied.expect("decisions fit the image they were made on");
+            applied.expect("the record is valid for the image");
         }
         self.returned.batch_ends(self.now);
         self.next_offset += i64::try_from(records.len()).expect("few");
@@ -155,11 +155,11 @@ impl Controller {
 
     pub(super) fn run_upkeep(&mut self) {
         self.upkeep.limit_skew(&self.image, &self.service(), self.now);
-        for duty in self.upkeep.due(&mut self.brokers, self.now) {
-            let records = duty.records(&View::new(&self.image, &self.config).served(self.service()));
+        for task in self.upkeep.due(&mut self.brokers, self.now) {
+            let records = task.records(&View::new(&self.image, &self.config).served(self.service()));
             self.write(&records);
             let view = View::new(&self.image, &self.config).served(self.service());
-            self.upkeep.done(duty, records.len(), &view, &mut self.brokers, self.now);
+            self.upkeep.done(task, records.len(), &view, &mut self.brokers, self.now);
         }
     }
 
@@ -177,14 +177,14 @@ impl Controller {
         self.beat_every(1000, millis, ids);
     }
 
-    pub(super) fn beat_every(&mut self, every: i64, millis: i64, ids: &[i32]) {
-        for _ in 0..millis / every {
+    pub(super) fn beat_every(&mut self, interval: i64, millis: i64, ids: &[i32]) {
+        for _ in 0..millis / interval {
             for id in ids {
                 let want_fence = !self.is_active(*id);
                 let request = BrokerHeartbeatRequest { want_fence, ..self.beat_of(*id) };
                 self.heartbeat(&request).expect("registered");
             }
-            self.pass(every);
+            self.pass(interval);
         }
     }
 
@@ -194,13 +194,13 @@ impl Controller {
 
     /// Leader, ISR and ELR of the topic's partition.
     pub(super) fn state(&self, n: u8) -> (i32, Vec<i32>, Vec<i32>) {
-        let partition = self.image.partition(&format!("t{n}"), 0).expect("made");
+        let partition = self.image.partition(&format!("t{n}"), 0).expect("the partition exists");
         (partition.leader, partition.isr.clone(), partition.elr.clone())
     }
 }
 
 #[test]
-fn a_broker_is_fenced_when_it_was_silent_for_longer_than_its_session() {
+fn fences_a_broker_when_its_session_expires() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
     controller.brokers.fetches(1);
@@ -210,7 +210,7 @@ fn a_broker_is_fenced_when_it_was_silent_for_longer_than_its_session() {
         controller.beat(2);
         controller.beat(3);
     }
-    assert!(controller.is_active(1), "the session has just ended and is not over");
+    assert!(controller.is_active(1), "the timeout is reached but not exceeded");
 
     controller.pass(1);
     assert!(!controller.is_active(1));
@@ -218,11 +218,11 @@ fn a_broker_is_fenced_when_it_was_silent_for_longer_than_its_session() {
     assert!(controller.is_active(2) && controller.is_active(3));
 
     controller.pass(20_000);
-    assert_eq!(controller.state(1).0, NO_LEADER, "in the end nobody is left");
+    assert_eq!(controller.state(1).0, NO_LEADER, "all brokers are eventually fenced");
 }
 
 #[test]
-fn while_the_controller_stands_still_nobody_loses_a_session() {
+fn sessions_do_not_expire_during_a_controller_stall() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.pass(5000);
 
@@ -231,11 +231,11 @@ fn while_the_controller_stands_still_nobody_loses_a_session() {
     assert!(controller.is_active(1) && controller.is_active(2));
 
     controller.pass(5000);
-    assert!(!controller.is_active(1), "what was silent before stays counted");
+    assert!(!controller.is_active(1), "time before the stall still counts");
 }
 
 #[test]
-fn a_session_is_as_long_as_configured() {
+fn uses_the_configured_session_timeout() {
     for (configured, ms) in [("5000", 5000), ("20000", 20_000)] {
         let mut controller = Controller::new(&[1], &[("broker.session.timeout.ms", configured)]);
         controller.beat(1);
@@ -247,25 +247,25 @@ fn a_session_is_as_long_as_configured() {
 }
 
 /// Three brokers that have been sending a heartbeat every `interval` ms.
-fn with_habits(every: i64) -> Controller {
+fn with_habits(interval: i64) -> Controller {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
-    controller.beat_every(every, 10_000, &[1, 2, 3]);
+    controller.beat_every(interval, 10_000, &[1, 2, 3]);
     controller
 }
 
 #[test]
-fn silence_is_judged_by_a_brokers_own_habits() {
-    for (every, strange) in [(500, 2500), (1000, 4000), (2000, 8000)] {
+fn early_fencing_timeout_scales_with_the_heartbeat_interval() {
+    for (every, timeout) in [(500, 2500), (1000, 4000), (2000, 8000)] {
         let mut controller = with_habits(every);
-        let heard = controller.now;
+        let last_contact = controller.now;
 
         while controller.is_active(3) {
             controller.beat_every(every, every, &[1, 2]);
         }
 
-        let silent = controller.now - heard;
+        let silent = controller.now - last_contact;
         assert!(
-            (strange..=strange + every + 250).contains(&silent),
+            (timeout..=timeout + every + 250).contains(&silent),
             "every {every} ms: fenced after {silent}"
         );
         assert!(controller.is_active(1) && controller.is_active(2));
@@ -273,7 +273,7 @@ fn silence_is_judged_by_a_brokers_own_habits() {
 }
 
 #[test]
-fn heartbeats_in_a_hurry_are_no_habit() {
+fn rapid_heartbeats_do_not_shorten_the_early_fencing_timeout() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.beat_every(2000, 10_000, &[1, 2, 3]);
     controller.beat_every(20, 2000, &[3]);
@@ -282,16 +282,16 @@ fn heartbeats_in_a_hurry_are_no_habit() {
 }
 
 #[test]
-fn when_most_fall_silent_at_once_it_is_the_controller_that_cannot_hear() {
+fn does_not_fence_early_when_most_brokers_miss_heartbeats() {
     let mut controller = with_habits(500);
     controller.beat_every(500, 8500, &[1]);
     assert!(controller.is_active(2) && controller.is_active(3));
     controller.beat_every(500, 1000, &[1]);
-    assert!(!controller.is_active(2) && !controller.is_active(3), "a session ends all the same");
+    assert!(!controller.is_active(2) && !controller.is_active(3), "sessions still expire");
 }
 
 #[test]
-fn a_short_standstill_of_the_controller_makes_nobody_strange() {
+fn short_controller_stalls_do_not_cause_early_fencing() {
     let mut controller = with_habits(500);
     for _ in 0..10 {
         controller.now += 2400;
@@ -302,7 +302,7 @@ fn a_short_standstill_of_the_controller_makes_nobody_strange() {
 }
 
 #[test]
-fn who_does_not_even_fetch_from_a_new_active_controller_is_silent() {
+fn fences_a_broker_early_if_it_does_not_fetch_after_failover() {
     for (fetches, silent) in [(false, 3000), (true, 9500)] {
         let mut controller = with_habits(500);
         controller.brokers.activate(&controller.image, controller.now);
@@ -318,7 +318,7 @@ fn who_does_not_even_fetch_from_a_new_active_controller_is_silent() {
 }
 
 #[test]
-fn a_new_active_controller_gives_everybody_a_whole_session() {
+fn failover_restarts_the_session_timeout() {
     let mut controller = Controller::new(&[1], &[]);
     controller.pass(8000);
     controller.brokers.activate(&controller.image, controller.now);
@@ -329,7 +329,7 @@ fn a_new_active_controller_gives_everybody_a_whole_session() {
 }
 
 #[test]
-fn a_registered_broker_is_unfenced_once_it_knows_its_registration() {
+fn unfences_a_broker_once_it_has_caught_up_to_its_registration() {
     let mut controller = Controller::new(&[1], &[]);
     let epoch = controller.restart(4, 1, -1).expect("new");
     assert_eq!(epoch, 1000, "the epoch is the offset at which its records begin");
@@ -342,7 +342,7 @@ fn a_registered_broker_is_unfenced_once_it_knows_its_registration() {
     request.current_metadata_offset = epoch;
     request.want_fence = true;
     let waiting = controller.heartbeat(&request).expect("registered");
-    assert_eq!((waiting.is_caught_up, waiting.is_fenced), (true, true), "it does not want to yet");
+    assert_eq!((waiting.is_caught_up, waiting.is_fenced), (true, true), "want_fence is still set");
 
     request.want_fence = false;
     let ready = controller.heartbeat(&request).expect("registered");
@@ -351,7 +351,7 @@ fn a_registered_broker_is_unfenced_once_it_knows_its_registration() {
 }
 
 #[test]
-fn an_old_incarnations_heartbeat_is_refused() {
+fn rejects_a_heartbeat_with_a_stale_epoch() {
     let mut controller = Controller::new(&[1], &[]);
     let mut request = controller.beat_of(1);
     request.broker_epoch -= 1;
@@ -361,31 +361,31 @@ fn an_old_incarnations_heartbeat_is_refused() {
 }
 
 #[test]
-fn a_second_process_under_a_live_brokers_id_is_refused_until_the_session_is_over() {
+fn rejects_a_duplicate_registration_until_the_session_expires() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.beat(1);
     controller.pass(2000);
     assert_eq!(controller.restart(1, 2, -1), Err(ErrorCode::DuplicateBrokerRegistration));
     controller.pass(8000);
     assert!(controller.restart(1, 2, -1).is_ok());
-    assert!(controller.restart(2, 2, -1).is_ok(), "this controller has never heard of the first one");
+    assert!(controller.restart(2, 2, -1).is_ok(), "the old incarnation never sent a heartbeat");
 }
 
 #[test]
-fn a_broker_that_is_known_to_be_gone_can_register_at_once() {
+fn a_broker_can_register_immediately_after_its_session_ends() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.beat(1);
     controller.brokers.end(1);
 
-    let epoch = controller.restart(1, 2, -1).expect("nobody else has the id");
-    assert_eq!(controller.state(1), (2, vec![2], vec![]), "what it led it leads no more");
+    let epoch = controller.restart(1, 2, -1).expect("the ID is free");
+    assert_eq!(controller.state(1), (2, vec![2], vec![]), "broker 1 lost its leadership");
     assert_eq!(controller.epoch(1), epoch);
     assert!(!controller.is_active(1));
 }
 
 #[test]
-fn registering_again_in_the_same_run_amends_the_registration() {
+fn registering_the_same_incarnation_amends_the_registration() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.beat(1);
@@ -401,7 +401,7 @@ fn registering_again_in_the_same_run_amends_the_registration() {
 }
 
 #[test]
-fn registrations_that_do_not_fit_are_refused_with_kafkas_codes() {
+fn rejects_invalid_registrations_with_kafkas_error_codes() {
     use ErrorCode as E;
     let mut controller = Controller::new(&[1, 2], &[]);
     let good = || registration(5, 1).request("cluster".into());
@@ -435,67 +435,67 @@ fn registrations_that_do_not_fit_are_refused_with_kafkas_codes() {
     assert_eq!(
         controller.register(&older),
         Err(E::UnsupportedVersion),
-        "it does not serve what is finalised"
+        "the broker does not support a finalized feature"
     );
     assert!(controller.register(&good()).is_ok());
 }
 
 #[test]
-fn a_stopping_broker_gives_its_leadership_away_before_it_may_go() {
+fn controlled_shutdown_waits_until_all_brokers_see_the_new_leaders() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
     for id in [1, 2, 3] {
         controller.beat(id);
     }
 
-    let mut wish = controller.beat_of(1);
-    wish.want_shut_down = true;
-    let first = controller.heartbeat(&wish).expect("registered");
+    let mut shutdown = controller.beat_of(1);
+    shutdown.want_shut_down = true;
+    let first = controller.heartbeat(&shutdown).expect("registered");
     assert_eq!((first.should_shut_down, first.is_fenced), (false, false));
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
     let moved = controller.next_offset - 1;
-    assert!(!controller.heartbeat(&wish).expect("registered").should_shut_down, "nobody knows yet");
+    assert!(!controller.heartbeat(&shutdown).expect("registered").should_shut_down, "2 and 3 lag");
 
     controller.beat(2);
     let mut behind = controller.beat_of(3);
     behind.current_metadata_offset = moved - 1;
     controller.heartbeat(&behind).expect("registered");
-    assert!(!controller.heartbeat(&wish).expect("registered").should_shut_down, "3 does not know");
+    assert!(!controller.heartbeat(&shutdown).expect("registered").should_shut_down, "3 still lags");
 
     controller.beat(3);
-    let last = controller.heartbeat(&wish).expect("registered");
+    let last = controller.heartbeat(&shutdown).expect("registered");
     assert_eq!((last.should_shut_down, last.is_fenced), (true, true));
     assert!(!controller.is_active(1));
-    assert!(controller.restart(1, 2, 11).is_ok(), "its session ended when it was told to go");
+    assert!(controller.restart(1, 2, 11).is_ok(), "the shutdown ended its session");
 }
 
 #[test]
-fn a_broker_that_leads_nothing_may_stop_at_once() {
+fn a_broker_without_leaderships_shuts_down_immediately() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[2, 1]);
-    let mut wish = controller.beat_of(1);
-    wish.want_shut_down = true;
-    assert!(controller.heartbeat(&wish).expect("registered").should_shut_down);
+    let mut shutdown = controller.beat_of(1);
+    shutdown.want_shut_down = true;
+    assert!(controller.heartbeat(&shutdown).expect("registered").should_shut_down);
     assert_eq!(controller.state(1), (2, vec![2], vec![]));
 }
 
 #[test]
-fn a_shutdown_that_another_controller_began_goes_on() {
+fn controlled_shutdown_continues_after_failover() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.beat(1);
     controller.beat(2);
 
-    let mut wish = controller.beat_of(1);
-    wish.want_shut_down = true;
-    controller.heartbeat(&wish).expect("registered");
+    let mut shutdown = controller.beat_of(1);
+    shutdown.want_shut_down = true;
+    controller.heartbeat(&shutdown).expect("registered");
 
     controller.brokers.activate(&controller.image, 0);
-    assert!(controller.heartbeat(&wish).expect("registered").should_shut_down, "it leads nothing");
+    assert!(controller.heartbeat(&shutdown).expect("registered").should_shut_down, "it leads nothing");
 }
 
 #[test]
-fn what_lies_in_a_failed_directory_is_led_by_others() {
+fn an_offline_directory_does_not_affect_replicas_in_other_directories() {
     let mut controller = Controller::new(&[1, 2], &[]);
     let mut broker = registration(4, 1);
     broker.log_dirs.push(uuid(77));
@@ -508,13 +508,13 @@ fn what_lies_in_a_failed_directory_is_led_by_others() {
     let mut report = controller.beat_of(4);
     report.offline_log_dirs = vec![uuid(77)];
     controller.heartbeat(&report).expect("registered");
-    assert_eq!(controller.state(1).0, 4, "it lies elsewhere");
+    assert_eq!(controller.state(1).0, 4, "the replica is in another directory");
 
     report.offline_log_dirs = vec![directory(4), uuid(77)];
     controller.heartbeat(&report).expect("registered");
-    assert_eq!(controller.state(1).0, 4, "a broker without any directory says nothing more");
-    let kept = controller.image.broker(4).expect("registered").log_dirs.clone();
-    assert_eq!(kept, [directory(4)]);
+    assert_eq!(controller.state(1).0, 4, "a report that all directories failed is ignored");
+    let online = controller.image.broker(4).expect("registered").log_dirs.clone();
+    assert_eq!(online, [directory(4)]);
 }
 
 #[test]
@@ -561,7 +561,7 @@ fn a_stall_report_and_its_withdrawal_are_confirmed_with_the_offset_of_the_handov
 }
 
 #[test]
-fn cordoned_directories_are_noted_once() {
+fn records_cordoned_directories_once() {
     let mut controller = Controller::new(&[1], &[]);
     let mut report = controller.beat_of(1);
     report.cordoned_log_dirs = Some(vec![directory(1)]);
@@ -575,7 +575,7 @@ fn cordoned_directories_are_noted_once() {
 }
 
 #[test]
-fn an_unregistered_broker_is_gone_and_in_no_isr() {
+fn unregistering_removes_the_broker_from_the_image_and_all_isrs() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
     let unregister = |controller: &mut Controller, id| {
@@ -605,16 +605,16 @@ fn replicas_below_min_isr_stay_eligible_until_they_stop_uncleanly() {
     controller.unfence(2);
     assert_eq!(controller.state(1), (2, vec![2], vec![1]));
 
-    let mut one = registration(1, 2);
-    one.previous_epoch = -1;
+    let mut broker = registration(1, 2);
+    broker.previous_epoch = -1;
     controller.brokers.end(1);
-    let request = one.request(controller.image.cluster_id.clone());
-    controller.register(&request).expect("gone before");
-    assert_eq!(controller.state(1), (2, vec![2], vec![]), "what it wrote last may be gone");
+    let request = broker.request(controller.image.cluster_id.clone());
+    controller.register(&request).expect("no live session");
+    assert_eq!(controller.state(1), (2, vec![2], vec![]), "broker 1 may have lost records");
 }
 
 #[test]
-fn the_last_known_leader_comes_back_with_what_it_has() {
+fn elects_the_last_known_leader_when_the_isr_and_elr_are_empty() {
     let mut controller = Controller::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2]);
     controller.fence(2);
@@ -622,33 +622,33 @@ fn the_last_known_leader_comes_back_with_what_it_has() {
 
     for id in [1, 2] {
         let request = registration(id, 2).request(controller.image.cluster_id.clone());
-        controller.register(&request).expect("gone before");
+        controller.register(&request).expect("no live session");
     }
     assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![]));
 
     controller.unfence(2);
     assert_eq!(controller.state(1).0, NO_LEADER);
     controller.unfence(1);
-    let partition = controller.image.partition("t1", 0).expect("made").clone();
+    let partition = controller.image.partition("t1", 0).expect("the partition exists").clone();
     assert_eq!((partition.leader, &*partition.isr), (1, &[1][..]));
     assert_eq!(partition.leader_recovery_state.value(), 1, "it recovers first");
     assert!(partition.last_known_elr.is_empty());
 }
 
 #[test]
-fn an_orderly_stopped_member_of_the_elr_stays_eligible() {
+fn an_elr_member_stays_eligible_after_a_clean_shutdown() {
     let mut controller = Controller::new(&[1, 2], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2]);
     controller.fence(2);
 
     let mut request = registration(2, 2).request(controller.image.cluster_id.clone());
     request.previous_broker_epoch = controller.epoch(2);
-    controller.register(&request).expect("gone before");
+    controller.register(&request).expect("no live session");
     assert_eq!(controller.state(1), (1, vec![1], vec![2]));
 }
 
 #[test]
-fn leadership_goes_back_to_the_preferred_replica_now_and_then() {
+fn periodically_elects_the_preferred_leader_if_enabled() {
     for (enabled, leader) in [("true", 1), ("false", 2)] {
         let settings =
             [("auto.leader.rebalance.enable", enabled), ("leader.imbalance.check.interval.seconds", "60")];
@@ -656,13 +656,13 @@ fn leadership_goes_back_to_the_preferred_replica_now_and_then() {
         controller.topic(1, &[1, 2]);
         controller.fence(1);
         controller.unfence(1);
-        let grown = ottla_wire::records::metadata::PartitionChangeRecord {
+        let isr_expansion = ottla_wire::records::metadata::PartitionChangeRecord {
             topic_id: uuid(1),
             partition_id: 0,
             isr: Some(vec![1, 2]),
             ..Default::default()
         };
-        controller.write(&[grown.into()]);
+        controller.write(&[isr_expansion.into()]);
 
         controller.live(59_000, &[1, 2]);
         assert_eq!(controller.state(1).0, 2);
@@ -672,7 +672,7 @@ fn leadership_goes_back_to_the_preferred_replica_now_and_then() {
 }
 
 #[test]
-fn a_partition_without_leader_gets_any_now_and_then_where_configured() {
+fn periodically_elects_an_unclean_leader_if_enabled() {
     for (enabled, leader) in [("true", 2), ("false", NO_LEADER)] {
         let mut controller = Controller::new(&[1, 2], &[("unclean.leader.election.interval.ms", "60000")]);
         controller.topic(1, &[1, 2]);
@@ -696,7 +696,7 @@ fn a_partition_without_leader_gets_any_now_and_then_where_configured() {
 }
 
 #[test]
-fn where_configured_for_all_any_replica_leads_before_nobody_does() {
+fn fencing_the_last_isr_member_triggers_an_unclean_election_if_enabled() {
     for (enabled, leader) in [("true", 2), ("false", NO_LEADER)] {
         let mut controller = Controller::new(&[1, 2], &[("unclean.leader.election.enable", enabled)]);
         controller.topic(1, &[1, 2]);

@@ -50,14 +50,14 @@ fn replace(image: &mut MetadataImage, configs: &[(&str, &str)]) -> ErrorCode {
 
 /// Apache Kafka's controller cannot parse `" 1"` as a number.
 #[test]
-fn what_was_understood_is_stored() {
-    let asked = [
+fn stores_normalized_values() {
+    let requested = [
         ("min.insync.replicas", " 1"),
         ("cleanup.policy", "compact, compact ,delete"),
         ("preallocate", "TRUE"),
         ("compression.type", "zstd\n"),
     ];
-    let understood = pairs(&[
+    let normalized = pairs(&[
         ("min.insync.replicas", "1"),
         ("cleanup.policy", "compact,delete"),
         ("preallocate", "true"),
@@ -65,13 +65,13 @@ fn what_was_understood_is_stored() {
     ]);
 
     let mut image = with_topic(&[1], &[1]);
-    let changes = asked.map(|(key, value)| (key, SET, Some(value)));
+    let changes = requested.map(|(key, value)| (key, SET, Some(value)));
     assert_eq!(alter(&mut image, TOPIC, "t", &changes).0, ErrorCode::None);
-    assert_eq!(of_topic(&image), understood);
+    assert_eq!(of_topic(&image), normalized);
 
     let mut image = with_topic(&[1], &[1]);
-    assert_eq!(replace(&mut image, &asked), ErrorCode::None);
-    assert_eq!(of_topic(&image), understood);
+    assert_eq!(replace(&mut image, &requested), ErrorCode::None);
+    assert_eq!(of_topic(&image), normalized);
 
     let changed = alter(&mut image, BROKER, "", &[("log.cleanup.policy", SET, Some("compact,compact"))]);
     assert_eq!(changed.0, ErrorCode::None);
@@ -83,7 +83,7 @@ fn what_was_understood_is_stored() {
 
 /// Kafka 3 may have stored properties that Kafka 4 has removed, and values that it rejects.
 #[test]
-fn a_topic_of_an_older_kafka_can_be_changed() {
+fn alters_a_topic_with_configs_from_an_older_kafka() {
     let old = [("message.format.version", "3.0-IV1"), ("segment.bytes", "1000")];
     let mut image = with_topic(&[1], &[1]);
     let records = old.map(|(key, value)| {
@@ -102,16 +102,16 @@ fn a_topic_of_an_older_kafka_can_be_changed() {
     assert_eq!(replace(&mut image, &[old[0], old[1], ("retention.ms", "6")]), ErrorCode::None);
     assert_eq!(of_topic(&image), pairs(&[old[0], old[1], ("retention.ms", "6")]));
 
-    let again = [("message.format.version", SET, Some("2.8"))];
-    assert_eq!(alter(&mut image, TOPIC, "t", &again).0, ErrorCode::InvalidConfig);
+    let set_removed = [("message.format.version", SET, Some("2.8"))];
+    assert_eq!(alter(&mut image, TOPIC, "t", &set_removed).0, ErrorCode::InvalidConfig);
 
-    let gone = [("message.format.version", DELETE, None), ("segment.bytes", SET, Some("1048576"))];
-    assert_eq!(alter(&mut image, TOPIC, "t", &gone), (ErrorCode::None, None));
+    let cleanup = [("message.format.version", DELETE, None), ("segment.bytes", SET, Some("1048576"))];
+    assert_eq!(alter(&mut image, TOPIC, "t", &cleanup), (ErrorCode::None, None));
     assert_eq!(of_topic(&image), pairs(&[("segment.bytes", "1048576"), ("retention.ms", "6")]));
 }
 
 #[test]
-fn removing_remote_storage_enable_requires_consent_to_delete() {
+fn removing_remote_storage_enable_requires_delete_on_disable() {
     let mut image = with_topic(&[1], &[1]);
     let tiered = ConfigRecord {
         resource_type: TOPIC,
@@ -127,6 +127,6 @@ fn removing_remote_storage_enable_requires_consent_to_delete() {
     assert_eq!(replace(&mut image, &[("retention.ms", "5")]), ErrorCode::InvalidConfig);
     assert_eq!(of_topic(&image), pairs(&[("remote.storage.enable", "true")]));
 
-    let consent = ("remote.log.delete.on.disable", SET, Some("true"));
-    assert_eq!(alter(&mut image, TOPIC, "t", &[remove, consent]), (ErrorCode::None, None));
+    let delete_on_disable = ("remote.log.delete.on.disable", SET, Some("true"));
+    assert_eq!(alter(&mut image, TOPIC, "t", &[remove, delete_on_disable]), (ErrorCode::None, None));
 }

@@ -39,7 +39,7 @@ fn ask(
     controller: &Controller,
     updates: &[(&str, i16, i8)],
     validate_only: bool,
-    voting: &Voting,
+    quorum: &Voting,
 ) -> Outcome {
     let update = |(feature, level, upgrade_type): &(&str, i16, i8)| FeatureUpdateKey {
         feature: (*feature).into(),
@@ -50,7 +50,7 @@ fn ask(
     let feature_updates = updates.iter().map(update).collect();
     let request = UpdateFeaturesRequest { feature_updates, validate_only, ..Default::default() };
 
-    let decision = update_features(&controller.image, &request, 1, &controller.config, voting);
+    let decision = update_features(&controller.image, &request, 1, &controller.config, quorum);
     Outcome {
         code: ErrorCode::try_from(decision.response.error_code).expect("a code"),
         message: decision.response.error_message.unwrap_or_default().to_string(),
@@ -59,42 +59,42 @@ fn ask(
 }
 
 #[test]
-fn a_feature_is_raised_when_all_nodes_serve_the_level() {
+fn upgrades_a_feature_only_if_all_nodes_support_the_level() {
     let mut controller = controller_at(25);
     let mut old = registration(2, 1).request("cluster".into());
     old.features.iter_mut().for_each(|feature| feature.max_supported_version = 28);
-    controller.register(&old).expect("serves what is finalised");
+    controller.register(&old).expect("supports the finalized levels");
 
     assert_eq!(ask(&controller, &[(METADATA, 28, UPGRADE)], false, &voting()).code, ErrorCode::None);
-    let asked = ask(&controller, &[(METADATA, 29, UPGRADE)], false, &voting());
-    assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
-    assert!(asked.message.contains("Broker 2 only supports levels 7 to 28."), "{}", asked.message);
+    let outcome = ask(&controller, &[(METADATA, 29, UPGRADE)], false, &voting());
+    assert_eq!(outcome.code, ErrorCode::InvalidUpdateVersion);
+    assert!(outcome.message.contains("Broker 2 only supports levels 7 to 28."), "{}", outcome.message);
 }
 
 #[test]
-fn a_voter_that_has_not_registered_may_not_serve_the_level() {
+fn an_unregistered_voter_blocks_upgrades() {
     let controller = controller_at(25);
-    let voting = Voting { voters: vec![7], ..voting() };
-    let asked = ask(&controller, &[(METADATA, 26, UPGRADE)], false, &voting);
-    assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
-    assert!(asked.message.contains("Controller 7 has not registered"), "{}", asked.message);
+    let quorum = Voting { voters: vec![7], ..voting() };
+    let outcome = ask(&controller, &[(METADATA, 26, UPGRADE)], false, &quorum);
+    assert_eq!(outcome.code, ErrorCode::InvalidUpdateVersion);
+    assert!(outcome.message.contains("Controller 7 has not registered"), "{}", outcome.message);
 }
 
 /// Partition records have no ELR fields before 4.0-IV1, so enabling ELR earlier would make them unwritable.
 #[test]
-fn a_feature_is_not_raised_before_what_it_needs() {
+fn rejects_an_upgrade_with_an_unmet_dependency() {
     let elr = (ELIGIBLE_LEADER_REPLICAS, 1, UPGRADE);
     for validate_only in [true, false] {
-        let asked = ask(&controller_at(22), &[elr], validate_only, &voting());
-        assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
-        assert!(asked.records.is_empty());
+        let outcome = ask(&controller_at(22), &[elr], validate_only, &voting());
+        assert_eq!(outcome.code, ErrorCode::InvalidUpdateVersion);
+        assert!(outcome.records.is_empty());
         let reason = "Invalid update version 1 for feature eligible.leader.replicas.version. \
              eligible.leader.replicas.version=1 needs metadata.version=23 (4.0-IV1) or higher, not metadata.version=22 (4.0-IV0).";
-        assert!(asked.message.ends_with(reason), "{}", asked.message);
+        assert!(outcome.message.ends_with(reason), "{}", outcome.message);
 
-        let asked = ask(&controller_at(22), &[elr, (METADATA, 23, UPGRADE)], validate_only, &voting());
-        assert_eq!(asked.code, ErrorCode::None, "both at once: {}", asked.message);
-        assert_eq!(asked.records.is_empty(), validate_only);
+        let outcome = ask(&controller_at(22), &[elr, (METADATA, 23, UPGRADE)], validate_only, &voting());
+        assert_eq!(outcome.code, ErrorCode::None, "both at once: {}", outcome.message);
+        assert_eq!(outcome.records.is_empty(), validate_only);
     }
     assert_eq!(ask(&controller_at(23), &[elr], false, &voting()).code, ErrorCode::None);
 }
@@ -102,19 +102,19 @@ fn a_feature_is_not_raised_before_what_it_needs() {
 /// Kafka also rejects this, regardless of other features, because earlier versions cannot represent the
 /// records of 4.0-IV1.
 #[test]
-fn what_a_feature_needs_is_not_taken_from_it() {
+fn rejects_a_downgrade_that_breaks_a_dependency() {
     let mut controller = controller_at(25);
     controller.write(&[finalised(ELIGIBLE_LEADER_REPLICAS, 1)]);
 
-    let asked = ask(&controller, &[(METADATA, 22, SAFE_DOWNGRADE)], false, &voting());
-    assert_eq!(asked.code, ErrorCode::InvalidUpdateVersion);
+    let outcome = ask(&controller, &[(METADATA, 22, SAFE_DOWNGRADE)], false, &voting());
+    assert_eq!(outcome.code, ErrorCode::InvalidUpdateVersion);
     assert_eq!(ask(&controller, &[(METADATA, 24, SAFE_DOWNGRADE)], false, &voting()).code, ErrorCode::None);
 }
 
 /// An earlier Ottla release allowed this state. The cluster keeps running with ELR disabled, and must be able
 /// to reach a valid state.
 #[test]
-fn what_should_not_have_been_finalised_is_mended_by_either_feature() {
+fn an_existing_unmet_dependency_can_be_fixed_through_either_feature() {
     let mut controller = controller_at(20);
     controller.write(&[finalised(ELIGIBLE_LEADER_REPLICAS, 1)]);
     assert!(!controller.image.features.keeps_eligible_leader_replicas());
@@ -127,13 +127,13 @@ fn what_should_not_have_been_finalised_is_mended_by_either_feature() {
 }
 
 #[test]
-fn kraft_version_is_raised_when_the_quorum_can_write_its_voters_down() {
+fn upgrades_kraft_version_only_if_the_voter_set_can_be_written() {
     let controller = controller_at(25);
     let raise = |upgrade, level, kind| {
-        let asked =
+        let outcome =
             ask(&controller, &[("kraft.version", level, kind)], false, &Voting { upgrade, ..voting() });
-        assert!(asked.records.is_empty(), "it is no record of the metadata");
-        (asked.code, asked.message)
+        assert!(outcome.records.is_empty(), "kraft.version is not a metadata record");
+        (outcome.code, outcome.message)
     };
 
     assert_eq!(raise(Ok(()), 1, UPGRADE).0, ErrorCode::None);

@@ -60,8 +60,8 @@ async fn join(handle: &ControllerHandle, incarnation: u8) -> i64 {
     let request = broker.request("4L6g3nShT-eMCtK--X86sw".into());
     let epoch = handle.broker_registration(request, 4).await.broker_epoch;
 
-    let answer = beat(handle, 1, epoch, false).await;
-    assert!(!answer.is_fenced, "{answer:?}");
+    let response = beat(handle, 1, epoch, false).await;
+    assert!(!response.is_fenced, "{response:?}");
     epoch
 }
 
@@ -93,7 +93,7 @@ fn topics(names: &[&str]) -> CreateTopicsRequest {
 }
 
 #[tokio::test]
-async fn what_was_answered_is_in_the_image_and_survives() {
+async fn acknowledged_changes_are_in_the_image_and_survive_a_restart() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
@@ -109,7 +109,7 @@ async fn what_was_answered_is_in_the_image_and_survives() {
     assert_eq!(handle.delete_topics(delete, Unlimited).await.responses[0].error_code, 0);
 
     let first = producer_ids(&handle, epoch).await;
-    assert!(!beat(&handle, 1, epoch, true).await.should_shut_down, "it leads");
+    assert!(!beat(&handle, 1, epoch, true).await.should_shut_down, "it had leaderships");
     assert!(beat(&handle, 1, epoch, true).await.should_shut_down);
 
     handle.stop().await.expect("closed");
@@ -119,20 +119,20 @@ async fn what_was_answered_is_in_the_image_and_survives() {
     let handle = start(dir.path(), 2, &[]);
     assert_eq!(handle.image().topics.len(), 1);
     let epoch = join(&handle, 2).await;
-    let partition = handle.image().partition("a", 1).cloned().expect("made before");
+    let partition = handle.image().partition("a", 1).cloned().expect("the partition exists");
     assert_eq!((partition.leader, partition.leader_epoch), (1, 2));
     let second = producer_ids(&handle, epoch).await;
     assert_eq!((first.producer_id_start, second.producer_id_start), (0, 1000));
 }
 
 #[tokio::test]
-async fn many_askers_are_all_answered_and_see_their_own_writes() {
+async fn concurrent_clients_read_their_own_writes() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
     join(&handle, 1).await;
 
-    let askers = (0..200).map(|n| {
+    let clients = (0..200).map(|n| {
         let handle = handle.clone();
         tokio::spawn(async move {
             let name = format!("topic-{n}");
@@ -141,8 +141,8 @@ async fn many_askers_are_all_answered_and_see_their_own_writes() {
             assert!(handle.image().topics.by_name(&name).is_some());
         })
     });
-    for asker in askers.collect::<Vec<_>>() {
-        asker.await.expect("answered");
+    for client in clients.collect::<Vec<_>>() {
+        client.await.expect("the client succeeds");
     }
     assert_eq!(handle.image().topics.len(), 200);
 
@@ -153,13 +153,13 @@ async fn many_askers_are_all_answered_and_see_their_own_writes() {
 }
 
 #[tokio::test]
-async fn the_quorum_is_described() {
+async fn describes_the_quorum() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
     join(&handle, 1).await;
 
-    let asked = |topic: &str| DescribeQuorumRequest {
+    let request = |topic: &str| DescribeQuorumRequest {
         topics: vec![TopicData {
             topic_name: Str::from(topic),
             partitions: vec![PartitionData::default()],
@@ -168,7 +168,7 @@ async fn the_quorum_is_described() {
         ..Default::default()
     };
 
-    let response = handle.describe_quorum(asked("__cluster_metadata")).await;
+    let response = handle.describe_quorum(request("__cluster_metadata")).await;
     let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.error_code, partition.leader_id, partition.leader_epoch), (0, 1, 1));
     let voter = &partition.current_voters[0];
@@ -176,12 +176,12 @@ async fn the_quorum_is_described() {
     assert_eq!(voter.log_end_offset, partition.high_watermark);
     assert_eq!(response.nodes[0].listeners.len(), 1);
 
-    let other = handle.describe_quorum(asked("x")).await;
+    let other = handle.describe_quorum(request("x")).await;
     assert_eq!(other.topics[0].partitions[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
 }
 
 #[tokio::test]
-async fn deletion_can_be_switched_off() {
+async fn topic_deletion_can_be_disabled() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[("delete.topic.enable", "false")]);
@@ -196,11 +196,11 @@ async fn deletion_can_be_switched_off() {
 }
 
 #[tokio::test]
-async fn other_brokers_register_beat_and_get_what_they_ask_for() {
+async fn handles_all_requests_from_another_broker() {
     let dir = tempfile::tempdir().expect("temporary directory");
     format(dir.path());
     let handle = start(dir.path(), 1, &[]);
-    let own = join(&handle, 1).await;
+    let local_epoch = join(&handle, 1).await;
 
     let other = BrokerRegistration {
         id: 2,
@@ -215,41 +215,41 @@ async fn other_brokers_register_beat_and_get_what_they_ask_for() {
     assert_eq!(registered.error_code, 0);
     let epoch = registered.broker_epoch;
 
-    let strange = BrokerRegistrationRequest { cluster_id: "another".into(), ..request };
-    let refused = handle.broker_registration(strange, 4).await;
-    assert_eq!(refused.error_code, ErrorCode::InconsistentClusterId.code());
+    let wrong_cluster = BrokerRegistrationRequest { cluster_id: "another".into(), ..request };
+    let rejected = handle.broker_registration(wrong_cluster, 4).await;
+    assert_eq!(rejected.error_code, ErrorCode::InconsistentClusterId.code());
 
-    let answer = beat(&handle, 2, epoch, false).await;
-    assert_eq!((answer.error_code, answer.is_fenced, answer.is_caught_up), (0, false, true));
+    let response = beat(&handle, 2, epoch, false).await;
+    assert_eq!((response.error_code, response.is_fenced, response.is_caught_up), (0, false, true));
     assert!(handle.image().active_broker(2).is_some());
-    let answer = beat(&handle, 2, epoch - 1, false).await;
-    assert_eq!(answer.error_code, ErrorCode::StaleBrokerEpoch.code());
+    let response = beat(&handle, 2, epoch - 1, false).await;
+    assert_eq!(response.error_code, ErrorCode::StaleBrokerEpoch.code());
 
     let ids = AllocateProducerIdsRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
     let block = handle.allocate_producer_ids_for(ids).await;
     assert_eq!((block.error_code, block.producer_id_start, block.producer_id_len), (0, 0, 1000));
-    assert_eq!(producer_ids(&handle, own).await.producer_id_start, 1000);
+    assert_eq!(producer_ids(&handle, local_epoch).await.producer_id_start, 1000);
 
     assert_eq!(handle.elect_leaders(ElectLeadersRequest::default()).await.error_code, 0);
-    let nothing = AlterPartitionRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
-    assert_eq!(handle.alter_partition(nothing, 3).await.error_code, 0);
-    let nothing = AlterPartitionReassignmentsRequest::default();
-    assert_eq!(handle.alter_partition_reassignments(nothing).await.error_code, 0);
+    let empty = AlterPartitionRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
+    assert_eq!(handle.alter_partition(empty, 3).await.error_code, 0);
+    let empty = AlterPartitionReassignmentsRequest::default();
+    assert_eq!(handle.alter_partition_reassignments(empty).await.error_code, 0);
     assert!(handle.list_partition_reassignments(&Default::default()).topics.is_empty());
-    let nothing = AssignReplicasToDirsRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
-    assert_eq!(handle.assign_replicas_to_dirs(nothing).await.error_code, 0);
+    let empty = AssignReplicasToDirsRequest { broker_id: 2, broker_epoch: epoch, ..Default::default() };
+    assert_eq!(handle.assign_replicas_to_dirs(empty).await.error_code, 0);
 
     let controller = ControllerRegistrationRequest { controller_id: 2, ..Default::default() };
     assert_eq!(handle.controller_registration(controller).await.error_code, 0);
     assert!(handle.image().cluster.controllers.contains_key(&2));
 
-    assert!(!handle.broker_gone(2, epoch, 0).await.expect("registered"), "it was heard of since");
+    assert!(!handle.broker_gone(2, epoch, 0).await.expect("registered"), "it has been in contact since");
     assert!(handle.broker_gone(2, epoch, i64::MAX).await.expect("registered"));
     assert!(handle.image().active_broker(2).is_none());
 
-    let gone = UnregisterBrokerRequest { broker_id: 2, ..Default::default() };
-    assert_eq!(handle.unregister_broker(gone.clone()).await.error_code, 0);
-    let again = handle.unregister_broker(gone).await;
+    let unregister = UnregisterBrokerRequest { broker_id: 2, ..Default::default() };
+    assert_eq!(handle.unregister_broker(unregister.clone()).await.error_code, 0);
+    let again = handle.unregister_broker(unregister).await;
     assert_eq!(again.error_code, ErrorCode::BrokerIdNotRegistered.code());
     handle.stop().await.expect("stopped");
 }
@@ -261,8 +261,8 @@ async fn the_only_node_may_always_stop() {
     let handle = start(dir.path(), 1, &[]);
     join(&handle, 1).await;
 
-    let verdict = handle.ask_restart_permit(1, 1).await.expect("running");
-    assert!(matches!(verdict, permits::Verdict::Granted { .. }), "{verdict:?}");
+    let decision = handle.ask_restart_permit(1, 1).await.expect("running");
+    assert!(matches!(decision, permits::Verdict::Granted { .. }), "{decision:?}");
     handle.return_restart_permit(1).await.expect("running");
     handle.stop().await.expect("stopped");
 }

@@ -18,9 +18,10 @@ impl Controller {
     /// Returns whether the election skipped an in-sync replica that had just recovered. Panics if it chose
     /// such a replica although clients were connected to another candidate.
     pub(super) fn passes_over(&self, before: &PartitionImage, after: &PartitionImage) -> bool {
-        let service = ServingTimes::new(&self.returned, self.now);
-        let given_back = after.preferred_leader() == Some(after.leader) && self.is_active(before.leader);
-        if before.leader == after.leader || after.leader < 0 || given_back {
+        let uptimes = ServingTimes::new(&self.returned, self.now);
+        let is_preferred_election =
+            after.preferred_leader() == Some(after.leader) && self.is_active(before.leader);
+        if before.leader == after.leader || after.leader < 0 || is_preferred_election {
             return false;
         }
 
@@ -28,11 +29,11 @@ impl Controller {
         let may_lead = |id: &i32| self.is_active(*id) && view.has_log(*id, after);
         let others: Vec<i32> = after.isr.iter().copied().filter(may_lead).collect();
         for other in &others {
-            let wait = service.still_sought(after.leader, *other);
+            let wait = uptimes.still_sought(after.leader, *other);
             assert!(wait == 0, "{wait} ms too early, as {other} could lead: {before:?} became {after:?}");
         }
 
-        others.iter().any(|other| service.still_sought(*other, after.leader) > 0)
+        others.iter().any(|other| uptimes.still_sought(*other, after.leader) > 0)
     }
 
     /// Crashes the broker, and brings it back into the ISR after `millis`.
@@ -59,14 +60,14 @@ fn cluster() -> Controller {
 }
 
 #[test]
-fn who_has_just_come_back_does_not_lead_while_another_can() {
+fn skips_a_just_recovered_broker_if_another_can_lead() {
     let mut controller = cluster();
     controller.fails_for(1, 2_000);
     assert_eq!(controller.leader(), 2);
 
     controller.now += 300;
     controller.fence(2);
-    assert_eq!(controller.leader(), 3, "1 is the first replica, and clients still look for it");
+    assert_eq!(controller.leader(), 3, "1 is the first replica, but clients have not reconnected to it");
 }
 
 #[test]
@@ -81,7 +82,7 @@ fn a_broker_that_was_only_paused_leads_again_at_once() {
 }
 
 #[test]
-fn a_broker_that_was_passed_over_gets_its_partitions_once_clients_have_found_it() {
+fn a_skipped_broker_regains_leadership_after_the_reconnect_window() {
     let mut controller = cluster();
     controller.fails_for(1, 500);
     controller.live(1_000, &[1, 2, 3]);
@@ -94,7 +95,7 @@ fn a_broker_that_was_passed_over_gets_its_partitions_once_clients_have_found_it(
 }
 
 #[test]
-fn who_has_served_for_long_leads_in_the_order_of_the_replicas() {
+fn elects_in_replica_order_after_the_reconnect_window() {
     let mut controller = cluster();
     controller.fails_for(1, 2_000);
     controller.now += LONG;
@@ -103,7 +104,7 @@ fn who_has_served_for_long_leads_in_the_order_of_the_replicas() {
 }
 
 #[test]
-fn of_those_that_have_come_back_the_earlier_one_leads_and_anybody_before_nobody() {
+fn prefers_the_longest_uptime_but_elects_any_recovered_broker_if_necessary() {
     let mut controller = cluster();
     controller.fails_for(1, 500);
     controller.now += 3_000;
@@ -112,13 +113,13 @@ fn of_those_that_have_come_back_the_earlier_one_leads_and_anybody_before_nobody(
 
     controller.now += 300;
     controller.fence(3);
-    assert_eq!(controller.leader(), 1, "it has served for longer than 2");
+    assert_eq!(controller.leader(), 1, "1 has been up longer than 2");
     controller.fence(1);
     assert_eq!(controller.leader(), 2);
 }
 
 #[test]
-fn who_was_told_to_stop_leads_again_at_once() {
+fn a_broker_can_lead_immediately_after_a_graceful_restart() {
     let mut controller = cluster();
     let request = BrokerHeartbeatRequest { want_shut_down: true, ..controller.beat_of(1) };
     for _ in 0..2 {
@@ -144,17 +145,17 @@ fn who_was_told_to_stop_leads_again_at_once() {
 fn elect(controller: &mut Controller, timeout_ms: i32) -> (i64, ErrorCode) {
     let request = ElectLeadersRequest { topic_partitions: None, timeout_ms, ..Default::default() };
     let view = View::new(&controller.image, &controller.config).served(controller.service());
-    let patience = elections::patience(&view, &request);
-    controller.now += patience;
+    let delay = elections::patience(&view, &request);
+    controller.now += delay;
 
     let response =
         controller.decide(|view, _, _| Ok(elections::elect_leaders(view, &request))).expect("decided");
     let result = response.replica_election_results.first().and_then(|topic| topic.partition_result.first());
-    (patience, ErrorCode::try_from(result.expect("there is one").error_code).expect("a code"))
+    (delay, ErrorCode::try_from(result.expect("there is one").error_code).expect("a code"))
 }
 
 #[test]
-fn leadership_is_given_back_when_clients_have_found_who_gets_it() {
+fn preferred_election_waits_for_the_reconnect_window() {
     let mut controller = cluster();
     controller.fails_for(1, 2_000);
     assert_eq!(elect(&mut controller, 3_000), (0, ErrorCode::PreferredLeaderNotAvailable), "no time to wait");
@@ -166,7 +167,7 @@ fn leadership_is_given_back_when_clients_have_found_who_gets_it() {
 }
 
 #[test]
-fn the_controllers_own_balancing_looks_again_when_it_can_be_done() {
+fn auto_rebalance_retries_after_the_reconnect_window() {
     let mut controller = cluster();
     controller.live(298_000, &[1, 2, 3]);
     controller.fails_for(1, 500);
@@ -175,13 +176,13 @@ fn the_controllers_own_balancing_looks_again_when_it_can_be_done() {
         controller.leader()
     };
 
-    assert_eq!(leader_after(&mut controller, 5_000), 2, "it has looked, and left it");
+    assert_eq!(leader_after(&mut controller, 5_000), 2, "the rebalance was deferred");
     assert_eq!(leader_after(&mut controller, LONG), 1, "long before the next interval is over");
 }
 
 #[test]
-fn the_choice_is_the_first_of_those_that_are_found_as_well_as_any() {
-    let service = ServingTimes::new(&ReturnedBrokers::default(), 0);
-    assert_eq!(service.first_found([3, 1, 2].into_iter()), Some(3));
-    assert_eq!(service.first_found(std::iter::empty()), None);
+fn equal_uptimes_select_the_first_candidate() {
+    let uptimes = ServingTimes::new(&ReturnedBrokers::default(), 0);
+    assert_eq!(uptimes.first_found([3, 1, 2].into_iter()), Some(3));
+    assert_eq!(uptimes.first_found(std::iter::empty()), None);
 }

@@ -34,7 +34,7 @@ pub(super) fn uuid(n: u8) -> Uuid {
 
 pub(super) fn apply(image: &mut MetadataImage, records: &[MetadataRecord]) {
     for record in records {
-        image.apply(record).expect("decisions fit the image they were made on");
+        image.apply(record).expect("the record is valid for the image");
     }
 }
 
@@ -142,7 +142,7 @@ pub(super) fn with_topic(brokers: &[i32], replicas: &[i32]) -> MetadataImage {
 }
 
 fn leader_and_isr(image: &MetadataImage) -> (i32, i32, Vec<i32>) {
-    let partition = image.partition("t", 0).expect("made before");
+    let partition = image.partition("t", 0).expect("the partition exists");
     (partition.leader, partition.leader_epoch, partition.isr.clone())
 }
 
@@ -176,19 +176,19 @@ fn shutdown_and_restart_bump_the_leader_epoch_and_keep_the_last_in_sync_replica(
     assert_eq!(fenced.records.len(), 1, "it leads nothing any more");
     apply(&mut image, &fenced.records);
 
-    let back = register_broker(&image, &registration(1, 2), 50);
-    assert_eq!(back.records.len(), 1, "nothing to take from an orderly stopped broker");
-    apply(&mut image, &back.records);
+    let registered = register_broker(&image, &registration(1, 2), 50);
+    assert_eq!(registered.records.len(), 1, "no partition changes after a graceful shutdown");
+    apply(&mut image, &registered.records);
     let unfenced = unfence_broker(&image, 1, 50).expect("registered");
     apply(&mut image, &unfenced.records);
     assert_eq!(leader_and_isr(&image), (1, 2, vec![1]));
 }
 
 #[test]
-fn a_crashed_broker_loses_its_leadership_when_it_comes_back() {
+fn a_crashed_broker_loses_its_leadership_when_it_registers_again() {
     let mut image = with_topic(&[1], &[1]);
-    let back = register_broker(&image, &registration(1, 2), 50);
-    apply(&mut image, &back.records);
+    let registered = register_broker(&image, &registration(1, 2), 50);
+    apply(&mut image, &registered.records);
     assert_eq!(leader_and_isr(&image), (NO_LEADER, 1, vec![1]));
 
     let unfenced = unfence_broker(&image, 1, 50).expect("registered");
@@ -197,7 +197,7 @@ fn a_crashed_broker_loses_its_leadership_when_it_comes_back() {
 }
 
 #[test]
-fn another_replica_takes_over() {
+fn fencing_the_leader_elects_another_replica() {
     let mut image = with_topic(&[1, 2, 3], &[1, 2, 3]);
     let fenced = fence_broker(&image, 1, 11).expect("registered");
     apply(&mut image, &fenced.records);
@@ -209,7 +209,7 @@ fn another_replica_takes_over() {
 }
 
 #[test]
-fn producer_ids_are_given_once() {
+fn producer_id_blocks_do_not_overlap() {
     let mut image = cluster(&[1]);
     let config = Config::default_single_node();
     let first = producer_ids::allocate(&View::new(&image, &config), 1, 11).expect("registered");
@@ -271,7 +271,7 @@ fn topic_configs_are_set_appended_subtracted_and_unset() {
 }
 
 #[test]
-fn bad_changes_are_refused_with_kafkas_codes_and_change_nothing() {
+fn rejects_invalid_config_changes_with_kafkas_error_codes() {
     let mut image = with_topic(&[1], &[1]);
     let before = image.clone();
     type Change<'a> = (&'a str, i8, Option<&'a str>);
@@ -299,12 +299,12 @@ fn bad_changes_are_refused_with_kafkas_codes_and_change_nothing() {
         assert_eq!(image, before);
     }
 
-    let twice = [("retention.ms", 0, Some("5")), ("retention.ms", 0, Some("6"))];
-    assert_eq!(alter(&mut image, 2, "t", &twice).0, ErrorCode::InvalidRequest);
+    let duplicates = [("retention.ms", 0, Some("5")), ("retention.ms", 0, Some("6"))];
+    assert_eq!(alter(&mut image, 2, "t", &duplicates).0, ErrorCode::InvalidRequest);
 }
 
 #[test]
-fn broker_configs_are_kept_by_broker_and_for_all() {
+fn stores_per_broker_and_cluster_wide_configs() {
     let mut image = with_topic(&[1], &[1]);
     let ok = (ErrorCode::None, None);
     assert_eq!(alter(&mut image, 4, "1", &[("log.cleaner.threads", 0, Some("2"))]), ok);

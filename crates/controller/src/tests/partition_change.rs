@@ -44,7 +44,7 @@ struct Case<'a> {
 
 fn case(line: &str) -> Case<'_> {
     let parts: Vec<Vec<&str>> = line.split('|').map(|part| part.split_whitespace().collect()).collect();
-    let [world, was, change, becomes] = parts.as_slice() else { panic!("{line}") };
+    let [cluster, before, change, expected] = parts.as_slice() else { panic!("{line}") };
     let number = |text: &str| text.parse::<i16>().expect("a number");
 
     let mut image = MetadataImage::empty("cluster".into());
@@ -53,10 +53,10 @@ fn case(line: &str) -> Case<'_> {
         feature_level: level,
         ..Default::default()
     };
-    apply(&mut image, &[feature("metadata.version", number(world[0])).into()]);
-    apply(&mut image, &[feature(features::ELIGIBLE_LEADER_REPLICAS, number(world[1])).into()]);
+    apply(&mut image, &[feature("metadata.version", number(cluster[0])).into()]);
+    apply(&mut image, &[feature(features::ELIGIBLE_LEADER_REPLICAS, number(cluster[1])).into()]);
 
-    let active = ids(world[4]);
+    let active = ids(cluster[4]);
     for id in 1..=6 {
         let record = RegisterBrokerRecord {
             broker_id: id,
@@ -68,48 +68,48 @@ fn case(line: &str) -> Case<'_> {
         apply(&mut image, &[record.into()]);
     }
 
-    let replicas = ids(was[0]);
-    let migrating = number(world[0]) < 17;
-    let at = |id: &i32| if migrating { directory_id::MIGRATING } else { directory(*id) };
+    let replicas = ids(before[0]);
+    let migrating = number(cluster[0]) < 17;
+    let directory_of = |id: &i32| if migrating { directory_id::MIGRATING } else { directory(*id) };
     let partition = PartitionImage {
-        directories: replicas.iter().map(at).collect(),
-        adding_replicas: ids(was[1]),
-        removing_replicas: ids(was[2]),
-        isr: ids(was[3]),
-        elr: ids(was[4]),
-        last_known_elr: ids(was[5]),
-        leader: was[6].parse().expect("an id"),
-        leader_recovery_state: LeaderRecoveryState::from_value(was[7].parse().expect("0 or 1")),
+        directories: replicas.iter().map(directory_of).collect(),
+        adding_replicas: ids(before[1]),
+        removing_replicas: ids(before[2]),
+        isr: ids(before[3]),
+        elr: ids(before[4]),
+        last_known_elr: ids(before[5]),
+        leader: before[6].parse().expect("an id"),
+        leader_recovery_state: LeaderRecoveryState::from_value(before[7].parse().expect("0 or 1")),
         leader_epoch: 5,
         partition_epoch: 9,
         replicas,
     };
 
     let topic_id = Uuid::from_bytes([7; 16]);
-    let record = (becomes[0] != "nothing").then(|| PartitionChangeRecord {
+    let record = (expected[0] != "nothing").then(|| PartitionChangeRecord {
         topic_id,
         partition_id: 3,
-        leader: becomes[0].parse().expect("an id"),
-        isr: unless_same(becomes[1], ids),
-        replicas: unless_same(becomes[2], ids),
-        removing_replicas: unless_same(becomes[3], ids),
-        adding_replicas: unless_same(becomes[4], ids),
-        leader_recovery_state: becomes[5].parse().expect("a state"),
-        directories: unless_same(becomes[6], |text| ids(text).into_iter().map(directory).collect()),
-        eligible_leader_replicas: unless_same(becomes[7], ids),
-        last_known_elr: unless_same(becomes[8], ids),
+        leader: expected[0].parse().expect("an id"),
+        isr: unless_same(expected[1], ids),
+        replicas: unless_same(expected[2], ids),
+        removing_replicas: unless_same(expected[3], ids),
+        adding_replicas: unless_same(expected[4], ids),
+        leader_recovery_state: expected[5].parse().expect("a state"),
+        directories: unless_same(expected[6], |text| ids(text).into_iter().map(directory).collect()),
+        eligible_leader_replicas: unless_same(expected[7], ids),
+        last_known_elr: unless_same(expected[8], ids),
         ..Default::default()
     });
 
-    let min_isr = world[2].parse::<usize>().expect("a number").min(partition.replicas.len());
-    let election = match world[3] {
+    let min_isr = cluster[2].parse::<usize>().expect("a number").min(partition.replicas.len());
+    let election = match cluster[3] {
         "PREFERRED" => Election::Preferred,
         "ONLINE" => Election::Online,
         _ => Election::Unclean,
     };
     let topic = TopicImage { id: topic_id, name: "t".into(), partitions: Default::default() };
-    let rules = Rules { min_isr, unclean: false };
-    Case { image, topic, partition, rules, election, change: change.clone(), record }
+    let election_config = Rules { min_isr, unclean: false };
+    Case { image, topic, partition, rules: election_config, election, change: change.clone(), record }
 }
 
 impl Case<'_> {
@@ -119,16 +119,16 @@ impl Case<'_> {
         let change = PartitionChange::of(&view, &self.topic, 3, &self.partition, self.rules);
         let change = change.election(self.election);
 
-        let one = || self.change[1].parse().expect("an id");
+        let broker_id = || self.change[1].parse().expect("an id");
         let change = match self.change[0] {
-            "leave" => change.leaving(one()),
-            "unclean" => change.unclean_shutdown(one()),
-            "join" => change.joining(one()),
+            "leave" => change.leaving(broker_id()),
+            "unclean" => change.unclean_shutdown(broker_id()),
+            "join" => change.joining(broker_id()),
             "isr" => change
                 .isr(ids(self.change[1]))
                 .recovery_state(LeaderRecoveryState::from_value(self.change[2].parse().expect("a state"))),
             "replicas" => change.replicas(ids(self.change[1]), ids(self.change[2]), ids(self.change[3])),
-            "move" => change.directory(one(), directory(self.change[2].parse().expect("a number"))),
+            "move" => change.directory(broker_id(), directory(self.change[2].parse().expect("a number"))),
             _ => change,
         };
         change.record()
@@ -136,30 +136,30 @@ impl Case<'_> {
 }
 
 #[test]
-fn a_change_leads_to_what_kafka_says() {
-    let mut nothing = 0;
+fn builds_the_same_records_as_kafka() {
+    let mut no_ops = 0;
     for line in ANSWERS.lines() {
         let case = case(line);
         assert_eq!(case.decided(), case.record, "{line}");
-        nothing += usize::from(case.record.is_none());
+        no_ops += usize::from(case.record.is_none());
     }
 
     let all = ANSWERS.lines().count();
-    assert!(all >= 1000 && nothing < all / 2, "{nothing} of {all} changes are none");
+    assert!(all >= 1000 && no_ops < all / 2, "{no_ops} of {all} changes are no-ops");
 }
 
 #[test]
-fn records_of_every_kind_fit_the_partition_that_they_were_made_for() {
+fn change_records_round_trip_and_apply_to_their_partition() {
     for line in ANSWERS.lines() {
         let Case { mut image, topic, partition, record, .. } = case(line);
         let Some(record) = record else { continue };
         let level = image.metadata_version().expect("a level");
-        let made = TopicRecord { name: "t".into(), topic_id: topic.id, ..Default::default() };
-        apply(&mut image, &[made.into(), partition.to_record(topic.id, 3, level).into()]);
+        let topic_record = TopicRecord { name: "t".into(), topic_id: topic.id, ..Default::default() };
+        apply(&mut image, &[topic_record.into(), partition.to_record(topic.id, 3, level).into()]);
 
         let record = MetadataRecord::PartitionChange(record);
         let bytes = record.encode(level).expect("the level can express it");
-        assert_eq!(MetadataRecord::decode(bytes).expect("ours"), record);
+        assert_eq!(MetadataRecord::decode(bytes).expect("decodes"), record);
         apply(&mut image, &[record]);
     }
 }

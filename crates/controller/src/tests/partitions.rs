@@ -24,17 +24,17 @@ fn code(code: i16) -> ErrorCode {
 
 /// The leader's AlterPartition request for this ISR, with the current epochs.
 fn wish(controller: &Controller, n: u8, isr: &[i32]) -> AlterPartitionRequest {
-    let partition = controller.image.partition(&format!("t{n}"), 0).expect("made");
+    let partition = controller.image.partition(&format!("t{n}"), 0).expect("exists");
     let member =
         |id: &i32| BrokerState { broker_id: *id, broker_epoch: controller.epoch(*id), ..Default::default() };
-    let asked = PartitionData {
+    let requested = PartitionData {
         partition_index: 0,
         leader_epoch: partition.leader_epoch,
         partition_epoch: partition.partition_epoch,
         new_isr_with_epochs: isr.iter().map(member).collect(),
         ..Default::default()
     };
-    let topic = TopicData { topic_id: uuid(n), partitions: vec![asked], ..Default::default() };
+    let topic = TopicData { topic_id: uuid(n), partitions: vec![requested], ..Default::default() };
 
     AlterPartitionRequest {
         broker_id: partition.leader,
@@ -46,8 +46,8 @@ fn wish(controller: &Controller, n: u8, isr: &[i32]) -> AlterPartitionRequest {
 
 /// Handles the request and returns the first partition's error code.
 pub(super) fn alter(controller: &mut Controller, request: &AlterPartitionRequest) -> ErrorCode {
-    let answer = controller.decide(|view, _, _| alter_partition::alter_partition(view, request, 3));
-    match answer {
+    let result = controller.decide(|view, _, _| alter_partition::alter_partition(view, request, 3));
+    match result {
         Ok(response) => code(response.topics[0].partitions[0].error_code),
         Err(code) => code,
     }
@@ -59,15 +59,15 @@ pub(super) fn set_isr(controller: &mut Controller, n: u8, isr: &[i32]) -> ErrorC
 }
 
 #[test]
-fn a_leader_shrinks_and_grows_its_isr() {
+fn a_leader_shrinks_and_expands_its_isr() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2, 3]);
 
     let request = wish(&controller, 1, &[1, 3]);
-    let answer = controller
+    let response = controller
         .decide(|view, _, _| alter_partition::alter_partition(view, &request, 3))
         .expect("registered");
-    let partition = &answer.topics[0].partitions[0];
+    let partition = &response.topics[0].partitions[0];
     assert_eq!((partition.leader_id, partition.leader_epoch, partition.partition_epoch), (1, 0, 1));
     assert_eq!(partition.isr, [1, 3]);
 
@@ -80,18 +80,18 @@ fn a_leader_shrinks_and_grows_its_isr() {
 }
 
 #[test]
-fn an_old_leader_names_members_without_epochs() {
+fn accepts_an_isr_without_broker_epochs_in_version_2() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     let mut request = wish(&controller, 1, &[]);
     request.topics[0].partitions[0].new_isr = vec![1];
 
-    let answer = controller.decide(|view, _, _| alter_partition::alter_partition(view, &request, 2));
-    assert_eq!(answer.expect("registered").topics[0].partitions[0].isr, [1]);
+    let response = controller.decide(|view, _, _| alter_partition::alter_partition(view, &request, 2));
+    assert_eq!(response.expect("registered").topics[0].partitions[0].isr, [1]);
 }
 
 #[test]
-fn isrs_that_must_not_be_are_refused_with_kafkas_codes() {
+fn rejects_invalid_isr_changes_with_kafkas_error_codes() {
     use ErrorCode as E;
     type Spoil = fn(&mut AlterPartitionRequest);
     let cases: Vec<(Spoil, E)> = vec![
@@ -119,9 +119,9 @@ fn isrs_that_must_not_be_are_refused_with_kafkas_codes() {
     controller.fence(1);
     assert_eq!(controller.state(1), (2, vec![2, 3], vec![]));
 
-    for (spoil, expected) in cases {
+    for (mutate, expected) in cases {
         let mut request = wish(&controller, 1, &[2, 3]);
-        spoil(&mut request);
+        mutate(&mut request);
         let before = controller.image.clone();
         assert_eq!(alter(&mut controller, &request), expected, "{request:?}");
         assert_eq!(controller.image, before);
@@ -131,7 +131,7 @@ fn isrs_that_must_not_be_are_refused_with_kafkas_codes() {
 }
 
 #[test]
-fn a_late_copy_of_a_refused_request_adds_no_replica() {
+fn a_delayed_duplicate_of_a_rejected_request_does_not_expand_the_isr() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.fence(2);
@@ -146,7 +146,7 @@ fn a_late_copy_of_a_refused_request_adds_no_replica() {
 }
 
 #[test]
-fn a_broker_that_is_about_to_stop_joins_no_isr() {
+fn a_broker_in_controlled_shutdown_cannot_join_an_isr() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[2]);
@@ -166,15 +166,15 @@ fn one_request_changes_a_partition_once() {
     let again = request.topics[0].clone();
     request.topics.push(again);
 
-    let answer = controller
+    let response = controller
         .decide(|view, _, _| alter_partition::alter_partition(view, &request, 3))
         .expect("registered");
-    let codes: Vec<_> = answer.topics.iter().map(|topic| code(topic.partitions[0].error_code)).collect();
+    let codes: Vec<_> = response.topics.iter().map(|topic| code(topic.partitions[0].error_code)).collect();
     assert_eq!(codes, [ErrorCode::None, ErrorCode::InvalidUpdateVersion]);
 }
 
 #[test]
-fn whoever_leads_uncleanly_recovers_before_others_join() {
+fn an_unclean_leader_must_recover_before_expanding_the_isr() {
     let mut controller = Controller::new(&[1, 2], &[("unclean.leader.election.enable", "true")]);
     controller.topic(1, &[1, 2]);
     assert_eq!(set_isr(&mut controller, 1, &[1]), ErrorCode::None);
@@ -190,7 +190,7 @@ fn whoever_leads_uncleanly_recovers_before_others_join() {
 }
 
 #[test]
-fn members_of_the_elr_leave_it_when_enough_are_in_sync() {
+fn clears_the_elr_when_the_isr_reaches_min_isr() {
     let mut controller = Controller::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
     controller.topic(1, &[1, 2, 3]);
     assert_eq!(set_isr(&mut controller, 1, &[1]), ErrorCode::None);
@@ -199,7 +199,12 @@ fn members_of_the_elr_leave_it_when_enough_are_in_sync() {
     assert_eq!(controller.state(1), (1, vec![1, 3], vec![]));
 }
 
-fn reassign(controller: &mut Controller, n: u8, target: Option<&[i32]>, other_factor: bool) -> ErrorCode {
+fn reassign(
+    controller: &mut Controller,
+    n: u8,
+    target: Option<&[i32]>,
+    allow_factor_change: bool,
+) -> ErrorCode {
     let partition = ReassignablePartition {
         partition_index: 0,
         replicas: target.map(<[i32]>::to_vec),
@@ -208,23 +213,23 @@ fn reassign(controller: &mut Controller, n: u8, target: Option<&[i32]>, other_fa
     let topic =
         ReassignableTopic { name: format!("t{n}").into(), partitions: vec![partition], ..Default::default() };
     let request = AlterPartitionReassignmentsRequest {
-        allow_replication_factor_change: other_factor,
+        allow_replication_factor_change: allow_factor_change,
         topics: vec![topic],
         ..Default::default()
     };
 
-    let answer = controller.decide(|view, _, _| Ok(reassignment::alter_reassignments(view, &request)));
-    code(answer.expect("decided").responses[0].partitions[0].error_code)
+    let response = controller.decide(|view, _, _| Ok(reassignment::alter_reassignments(view, &request)));
+    code(response.expect("decided").responses[0].partitions[0].error_code)
 }
 
 /// The partition's replicas, adding replicas and removing replicas.
 fn assignment(controller: &Controller, n: u8) -> (Vec<i32>, Vec<i32>, Vec<i32>) {
-    let partition = controller.image.partition(&format!("t{n}"), 0).expect("made");
+    let partition = controller.image.partition(&format!("t{n}"), 0).expect("exists");
     (partition.replicas.clone(), partition.adding_replicas.clone(), partition.removing_replicas.clone())
 }
 
 #[test]
-fn a_reassignment_ends_when_what_it_adds_is_in_sync() {
+fn a_reassignment_completes_when_the_adding_replicas_are_in_sync() {
     let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2]);
 
@@ -233,19 +238,19 @@ fn a_reassignment_ends_when_what_it_adds_is_in_sync() {
     assert_eq!(controller.state(1), (1, vec![1, 2], vec![]));
 
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
-    assert_eq!(assignment(&controller, 1).1, [3, 4], "4 is not there yet");
+    assert_eq!(assignment(&controller, 1).1, [3, 4], "4 is not in sync yet");
 
     let epoch = controller.image.partition("t1", 0).map(|it| it.leader_epoch);
     assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3, 4]), ErrorCode::NewLeaderElected);
     assert_eq!(assignment(&controller, 1), (vec![3, 4], vec![], vec![]));
     assert_eq!(controller.state(1), (3, vec![3, 4], vec![]));
-    let partition = controller.image.partition("t1", 0).expect("made").clone();
+    let partition = controller.image.partition("t1", 0).expect("exists").clone();
     assert_eq!(Some(partition.leader_epoch), epoch.map(|epoch| epoch + 1));
     assert_eq!(partition.directories, [directory(3), directory(4)]);
 }
 
 #[test]
-fn a_leader_that_stays_learns_of_the_end_by_a_new_epoch() {
+fn completing_a_reassignment_bumps_the_epoch_of_an_unchanged_leader() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2]);
 
@@ -256,7 +261,7 @@ fn a_leader_that_stays_learns_of_the_end_by_a_new_epoch() {
 }
 
 #[test]
-fn a_reassignment_is_cancelled_without_losing_anything() {
+fn cancels_a_reassignment_only_if_no_records_are_lost() {
     let mut controller = Controller::new(&[1, 2, 3, 4], &[]);
     controller.topic(1, &[1, 2]);
     assert_eq!(reassign(&mut controller, 1, None, false), ErrorCode::NoReassignmentInProgress);
@@ -272,11 +277,11 @@ fn a_reassignment_is_cancelled_without_losing_anything() {
     controller.fence(1);
     assert_eq!(controller.state(1), (3, vec![3], vec![]));
     assert_eq!(reassign(&mut controller, 1, None, false), ErrorCode::InvalidReplicaAssignment);
-    assert_eq!(controller.state(1), (3, vec![3], vec![]), "only 3 has everything");
+    assert_eq!(controller.state(1), (3, vec![3], vec![]), "only 3 has all records");
 }
 
 #[test]
-fn whom_a_partition_without_a_leader_waits_for_stays_its_replica() {
+fn a_reassignment_cannot_remove_the_last_elr_member_of_an_offline_partition() {
     let mut controller = Controller::new(&[1, 2, 3, 4], &[]).with_elr();
     controller.topic(1, &[1, 2]);
     reassign(&mut controller, 1, Some(&[3, 4]), false);
@@ -295,7 +300,7 @@ fn whom_a_partition_without_a_leader_waits_for_stays_its_replica() {
 }
 
 #[test]
-fn another_target_counts_from_where_the_first_began() {
+fn a_new_target_is_computed_against_the_original_replicas() {
     let mut controller = Controller::new(&[1, 2, 3, 4, 5], &[]);
     controller.topic(1, &[1, 2]);
     reassign(&mut controller, 1, Some(&[3, 4]), false);
@@ -303,7 +308,7 @@ fn another_target_counts_from_where_the_first_began() {
     assert_eq!(reassign(&mut controller, 1, Some(&[3, 5]), false), ErrorCode::None);
     assert_eq!(assignment(&controller, 1), (vec![3, 5, 1, 2], vec![3, 5], vec![1, 2]));
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2]), false), ErrorCode::None);
-    assert_eq!(assignment(&controller, 1), (vec![1, 2], vec![], vec![]), "back is the same as to cancel");
+    assert_eq!(assignment(&controller, 1), (vec![1, 2], vec![], vec![]), "equivalent to canceling");
 }
 
 #[test]
@@ -317,7 +322,7 @@ fn the_replication_factor_changes_only_where_that_is_allowed() {
     assert_eq!(
         reassign(&mut controller, 1, Some(&[1, 2]), false),
         ErrorCode::InvalidReplicationFactor,
-        "it is on its way to three"
+        "the ongoing reassignment has three target replicas"
     );
 
     set_isr(&mut controller, 1, &[1, 2, 3]);
@@ -325,13 +330,13 @@ fn the_replication_factor_changes_only_where_that_is_allowed() {
 
     set_isr(&mut controller, 1, &[1]);
     assert_eq!(reassign(&mut controller, 1, Some(&[1, 2]), true), ErrorCode::None);
-    assert_eq!(assignment(&controller, 1).2, [3], "a smaller one waits for all that stay");
+    assert_eq!(assignment(&controller, 1).2, [3], "a decrease waits for all target replicas");
     set_isr(&mut controller, 1, &[1, 2]);
     assert_eq!(assignment(&controller, 1), (vec![1, 2], vec![], vec![]));
 }
 
 #[test]
-fn targets_that_cannot_be_are_refused() {
+fn rejects_invalid_target_replicas() {
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1]);
     for target in [&[][..], &[9], &[1, 1], &[2, 2]] {
@@ -345,7 +350,7 @@ fn targets_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn what_moves_is_listed() {
+fn lists_ongoing_reassignments() {
     let mut controller = Controller::new(&[1, 2, 3], &[]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[1, 2]);
@@ -380,9 +385,9 @@ fn elect(
     let topic_partitions = topics.map(|names| names.iter().map(topic).collect());
     let request = ElectLeadersRequest { election_type, topic_partitions, ..Default::default() };
 
-    let answer = controller.decide(|view, _, _| Ok(elections::elect_leaders(view, &request)));
+    let response = controller.decide(|view, _, _| Ok(elections::elect_leaders(view, &request)));
     let mut results = Vec::new();
-    for topic in answer.expect("decided").replica_election_results {
+    for topic in response.expect("decided").replica_election_results {
         for partition in &topic.partition_result {
             results.push((topic.topic.to_string(), partition.partition_id, code(partition.error_code)));
         }
@@ -403,7 +408,7 @@ fn leaders_are_elected_on_demand() {
     controller.beat(1);
     set_isr(&mut controller, 1, &[2, 1]);
     let early = elect(&mut controller, 0, Some(&["t1"]));
-    assert_eq!(early, [("t1".into(), 0, E::PreferredLeaderNotAvailable)], "clients still look for it");
+    assert_eq!(early, [("t1".into(), 0, E::PreferredLeaderNotAvailable)], "inside the reconnect window");
 
     controller.now += 11_000;
     assert_eq!(
@@ -419,12 +424,12 @@ fn leaders_are_elected_on_demand() {
     assert_eq!(controller.image.partition("t1", 0).map(|it| it.leader_epoch), Some(2), "elected once");
 
     assert_eq!(elect(&mut controller, 0, Some(&["t1"])), [("t1".into(), 0, E::ElectionNotNeeded)]);
-    assert_eq!(elect(&mut controller, 0, None).len(), 1, "those without need are not told");
+    assert_eq!(elect(&mut controller, 0, None).len(), 1, "ELECTION_NOT_NEEDED results are omitted");
     assert!(elect(&mut controller, 9, None).is_empty());
 }
 
 #[test]
-fn an_unclean_election_on_demand_takes_whom_it_can_get() {
+fn a_requested_unclean_election_elects_any_live_replica() {
     use ErrorCode as E;
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
@@ -440,7 +445,7 @@ fn an_unclean_election_on_demand_takes_whom_it_can_get() {
 }
 
 #[test]
-fn brokers_say_in_which_directories_their_replicas_lie() {
+fn assigns_replicas_to_directories() {
     use ErrorCode as E;
     let mut controller = Controller::new(&[1, 2], &[]);
     controller.topic(1, &[1, 2]);
@@ -454,7 +459,7 @@ fn brokers_say_in_which_directories_their_replicas_lie() {
             partitions: vec![partition],
             ..Default::default()
         };
-        let place = assign_replicas_to_dirs_request::DirectoryData {
+        let directory_data = assign_replicas_to_dirs_request::DirectoryData {
             id: to,
             topics: vec![topic],
             ..Default::default()
@@ -462,12 +467,12 @@ fn brokers_say_in_which_directories_their_replicas_lie() {
         let request = AssignReplicasToDirsRequest {
             broker_id: 1,
             broker_epoch: controller.epoch(1),
-            directories: vec![place],
+            directories: vec![directory_data],
             ..Default::default()
         };
 
-        let answer = controller.decide(|view, _, _| directories::assign_replicas(view, &request));
-        code(answer.expect("registered").directories[0].topics[0].partitions[0].error_code)
+        let response = controller.decide(|view, _, _| directories::assign_replicas(view, &request));
+        code(response.expect("registered").directories[0].topics[0].partitions[0].error_code)
     };
 
     assert_eq!(assign(&mut controller, 9, 0, directory(1)), E::UnknownTopicId);
@@ -477,7 +482,7 @@ fn brokers_say_in_which_directories_their_replicas_lie() {
     assert_eq!(controller.state(1).0, 1);
 
     assert_eq!(assign(&mut controller, 1, 0, uuid(88)), E::None);
-    let partition = controller.image.partition("t1", 0).expect("made");
+    let partition = controller.image.partition("t1", 0).expect("exists");
     assert_eq!(partition.directories, [uuid(88), directory(2)]);
     assert_eq!((partition.leader, &*partition.isr), (2, &[2][..]), "that directory is not online");
 
@@ -485,7 +490,7 @@ fn brokers_say_in_which_directories_their_replicas_lie() {
     assert_eq!(assign(&mut controller, 3, 0, uuid(88)), E::None);
     assert_eq!(controller.state(3).0, -1);
     assert_eq!(assign(&mut controller, 3, 0, directory(1)), E::None);
-    assert_eq!(controller.state(3).0, 1, "it is there after all, and nobody else leads");
+    assert_eq!(controller.state(3).0, 1, "the only replica is online again");
 }
 
 fn set_min_isr(controller: &mut Controller, kind: i8, name: &str, value: Option<&str>) -> ErrorCode {
@@ -504,22 +509,22 @@ fn set_min_isr(controller: &mut Controller, kind: i8, name: &str, value: Option<
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
 
     let config = controller.config.clone();
-    let answer =
+    let response =
         controller.decide(|view, _, _| Ok(configs::incremental_alter_configs(view.image, &request, &config)));
-    code(answer.expect("decided").responses[0].error_code)
+    code(response.expect("decided").responses[0].error_code)
 }
 
 #[test]
-fn another_min_isr_clears_the_elr_that_the_last_one_made() {
-    for kept in [false, true] {
+fn changing_min_isr_clears_the_elr() {
+    for elr_enabled in [false, true] {
         let mut controller = Controller::new(&[1, 2], &[("min.insync.replicas", "2")]);
-        if kept {
+        if elr_enabled {
             controller = controller.with_elr();
         }
         controller.topic(1, &[1, 2]);
         controller.topic(2, &[1, 2]);
         controller.fence(2);
-        let eligible = if kept { vec![2] } else { vec![] };
+        let eligible = if elr_enabled { vec![2] } else { vec![] };
         assert_eq!(controller.state(1).2, eligible);
 
         assert_eq!(set_min_isr(&mut controller, 2, "t1", Some("1")), ErrorCode::None);
@@ -531,7 +536,7 @@ fn another_min_isr_clears_the_elr_that_the_last_one_made() {
 
 /// With an empty ISR, only the ELR members are known to have all acknowledged records.
 #[test]
-fn another_min_isr_takes_no_partition_its_last_clean_leader() {
+fn changing_min_isr_keeps_a_clean_candidate_for_an_offline_partition() {
     for (min_isr, eligible) in [("1", vec![1]), ("2", vec![1, 2])] {
         let mut controller = Controller::new(&[1, 2, 3], &[("min.insync.replicas", "2")]).with_elr();
         controller.topic(1, &[1, 2]);
@@ -541,16 +546,16 @@ fn another_min_isr_takes_no_partition_its_last_clean_leader() {
         assert_eq!(controller.state(1), (NO_LEADER, vec![], vec![1, 2]));
 
         assert_eq!(set_min_isr(&mut controller, 2, "t1", Some(min_isr)), ErrorCode::None);
-        assert_eq!(controller.state(1), (NO_LEADER, vec![], eligible.clone()), "who led last, at least");
+        assert_eq!(controller.state(1), (NO_LEADER, vec![], eligible.clone()), "includes the last leader");
 
         controller.unfence(1);
-        let left = eligible.into_iter().filter(|id| *id != 1).collect();
-        assert_eq!(controller.state(1), (1, vec![1], left));
+        let remaining = eligible.into_iter().filter(|id| *id != 1).collect();
+        assert_eq!(controller.state(1), (1, vec![1], remaining));
     }
 }
 
 #[test]
-fn with_the_elr_min_isr_is_the_whole_clusters() {
+fn min_isr_must_be_cluster_wide_while_elr_is_enabled() {
     let mut controller = Controller::new(&[1], &[]);
     assert_eq!(set_min_isr(&mut controller, 4, "1", Some("1")), ErrorCode::None);
 
@@ -566,21 +571,21 @@ fn with_the_elr_min_isr_is_the_whole_clusters() {
         ..Default::default()
     };
     let request = AlterConfigsRequest { resources: vec![replaced], ..Default::default() };
-    let answer = legacy_alter::alter_configs(&controller.image, &request, &controller.config);
-    assert_eq!(code(answer.response.responses[0].error_code), ErrorCode::InvalidConfig);
+    let decision = legacy_alter::alter_configs(&controller.image, &request, &controller.config);
+    assert_eq!(code(decision.response.responses[0].error_code), ErrorCode::InvalidConfig);
 }
 
 #[test]
-fn before_the_elr_is_kept_min_isr_becomes_the_clusters() {
+fn enabling_elr_makes_min_isr_cluster_wide() {
     let mut controller = Controller::new(&[1], &[("min.insync.replicas", "2")]);
-    let own = ottla_wire::records::metadata::ConfigRecord {
+    let broker_override = ottla_wire::records::metadata::ConfigRecord {
         resource_type: 4,
         resource_name: "1".into(),
         name: "min.insync.replicas".into(),
         value: Some("3".into()),
         ..Default::default()
     };
-    controller.write(&[own.into()]);
+    controller.write(&[broker_override.into()]);
 
     let records = elr::prepared(&controller.image, &controller.config);
     controller.write(&records);

@@ -68,7 +68,7 @@ impl<'a> RecordRules<'a> {
     }
 
     fn walk_compressed(&mut self, codec: Compression, body: &[u8], max: usize) -> Result<(), AppendError> {
-        let map_error = |source| map_error(codec, source, max);
+        let map_error = |source| refused(codec, source, max);
         let mut stream = RecordStream::new(compression::reader(codec, body, max).map_err(map_error)?);
         for _ in 0..self.header.record_count {
             let meta = stream.skim(self.config.max_decompressed_message_bytes).map_err(map_error)?;

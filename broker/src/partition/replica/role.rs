@@ -1,17 +1,15 @@
-//! What this broker is to a partition.
+//! This broker's replication role for a partition.
 
 use super::arrivals::Arrivals;
 use super::replicas::Replicas;
 
-/// What this broker is to a partition.
 #[derive(Debug, Default)]
 pub(super) enum Role {
-    /// Its only replica, or nothing yet.
+    /// The partition's only replica, or no role has been assigned yet.
     #[default]
     Alone,
     /// The leader of several replicas.
     Leading(Replicas, Arrivals),
-    /// A follower.
     Following(Arrivals),
 }
 

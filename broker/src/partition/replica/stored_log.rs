@@ -44,7 +44,7 @@ impl StoredLog {
     }
 
     /// # Errors
-    /// The directory was fenced.
+    /// The directory is offline.
     pub(super) fn check_online(&self) -> Result<(), PartitionError> {
         if self.is_offline() {
             return Err(PartitionError::Storage("log directory is offline".into()));
@@ -55,7 +55,7 @@ impl StoredLog {
     /// The published view.
     ///
     /// # Errors
-    /// The directory was fenced, or the partition is closed.
+    /// The directory is offline, or the partition is closed.
     pub(super) fn view(&self) -> Result<Arc<LogView>, PartitionError> {
         self.check_online()?;
         self.view.read().clone().ok_or(PartitionError::NotLeader)
@@ -83,14 +83,14 @@ impl StoredLog {
     /// Locks the log for reading.
     ///
     /// # Errors
-    /// The directory was fenced, or the partition is closed.
+    /// The directory is offline, or the partition is closed.
     pub(super) fn read(&self) -> Result<MappedRwLockReadGuard<'_, Log>, PartitionError> {
         let log = self.lock_shared();
         self.check_online()?;
         RwLockReadGuard::try_map(log, Option::as_ref).map_err(|_| PartitionError::NotLeader)
     }
 
-    /// Runs `look` with the log locked for reading; `None` once the partition is closed.
+    /// Runs `read` under the log's read lock. Returns `None` once the partition is closed.
     pub(super) fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
         self.lock_shared().as_ref().map(look)
     }
@@ -113,14 +113,14 @@ impl StoredLog {
         self.log.is_locked()
     }
 
-    /// Puts `copy`, which lies in `target`, in the place of `log`, whose lock is held. Returns the original.
+    /// Replaces the locked `log` with `copy`, which is stored in `target`. Returns the original.
     pub(super) fn replace(&self, log: &mut Log, copy: Log, target: &Arc<LogDirectory>) -> Log {
         let original = std::mem::replace(log, copy);
         self.directory.store(Arc::clone(target));
         original
     }
 
-    /// Takes the log out, and withdraws its view.
+    /// Detaches the log and clears the published view.
     pub(super) fn close(&self) -> Option<Log> {
         let log = self.write().take();
         self.view.write().take();

@@ -144,6 +144,7 @@ impl Partition {
         if log.config().tiering.is_none() && !log.config().delete_remote_on_disable {
             return;
         }
+
         let segments = self.tier.segments.swap(log.segment_count(), Ordering::Relaxed);
         if self.tier.tier.get().is_none() {
             self.mark_due(PeriodicTask::AttachTier);
@@ -357,6 +358,7 @@ impl Partition {
         if self.check_leader(-1).is_err() || log.generation() != lineage.generation {
             return Ok(None);
         }
+
         let readable = self.bounds.readable(&log.view());
         Ok(Some(LeaderView {
             lineage,

@@ -1,4 +1,4 @@
-//! A leader's part in transactions: it has their first batches verified, and appends their markers.
+//! The partition leader's side of transactions: verifying first batches and appending markers.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use super::{Partition, RequiredAcks};
 use crate::partition::ProduceError;
 
 impl Partition {
-    /// Appends a marker as with acks=all; the caller waits with [`Partition::wait_committed_under`]. It may
-    /// use the room that a full disk keeps for coordinators.
+    /// Appends a marker with acks=all. The caller then awaits [`Partition::wait_committed_under`]. Markers
+    /// may use the disk space reserved for coordinators.
     ///
     /// # Errors
     /// As [`Partition::append`]; also if the producer's or the coordinator's epoch is outdated.
@@ -44,13 +44,14 @@ impl Partition {
         self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
     }
 
-    /// To be called before a batch of a transaction is appended. With a guard, the caller asks the
-    /// coordinator and then presents the guard to [`Partition::append_verified`]. `None`: the transaction is
-    /// open here already. `bumps_epoch` says that the request follows version 2 of transactions.
+    /// Starts verifying a transactional batch. If it returns a guard, the caller checks with the coordinator
+    /// and then passes the guard to [`Partition::append_verified`]. `None` means that the transaction is
+    /// already open in this partition. `bumps_epoch` is true for transaction version 2.
+    ///
     /// It waits for the log's lock, so requests call it through [`Partition::run_when_unlocked`].
     ///
     /// # Errors
-    /// This broker does not lead, or the log knows a higher epoch of the producer.
+    /// This broker is not the leader, or the producer epoch is stale.
     pub fn begin_verification(
         &self,
         producer_id: i64,
@@ -59,19 +60,21 @@ impl Partition {
         bumps_epoch: bool,
         now: TimestampMs,
     ) -> Result<Option<Guard>, ProduceError> {
-        // Before the lock, too: a follower that cuts the log holds it for long.
+        // Also check before locking, because a follower's truncation can hold the lock for a long time.
         self.check_may_append(&self.leadership_state.leadership(), RequiredAcks::Leader)?;
+
         let log = self.log.read().map_err(|_| ProduceError::NotLeader)?;
         let leadership = self.leadership_state.leadership();
         self.check_may_append(&leadership, RequiredAcks::Leader)?;
         if log.is_in_transaction(producer_id, producer_epoch).map_err(ProduceError::Append)? {
             return Ok(None);
         }
+
         let batch = FirstBatch { producer_id, producer_epoch, sequence: first_sequence, bumps_epoch };
         Ok(Some(self.guards.lock().issue(batch, leadership.epoch, now)))
     }
 
-    /// As [`Partition::append`], but a batch begins a transaction only with a guard that still holds.
+    /// Like [`Partition::append`], but a batch needs a valid guard to begin a transaction.
     ///
     /// # Errors
     /// As [`Partition::append`]; also if the transaction is neither open here nor verified.
@@ -87,8 +90,8 @@ impl Partition {
         self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
     }
 
-    /// No coordinator could be asked about this batch, and its producer will send it again. Until then its
-    /// later batches are told to try again, too, instead of being out of order.
+    /// Records that no coordinator was available to verify this batch. Until the producer resends it, its
+    /// later batches also get a retriable error instead of an out-of-order error.
     pub fn note_unverified(&self, batch: &BatchHeader, now: TimestampMs) {
         let outcome = Err::<(), _>(ProduceError::Unverified);
         self.refusals.lock().note(batch, &outcome, self.leadership_state.leadership().epoch, now);

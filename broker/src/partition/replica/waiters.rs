@@ -13,20 +13,20 @@ use super::Isolation;
 /// does not slow down appends.
 const MAX_UNSEEN_CHANGES: usize = 1024;
 
-/// A long poll. Partitions add the bytes that become readable; it wakes up when there are enough, or at any
-/// event that may change the answer otherwise.
+/// A long poll. It wakes once its partitions have reported enough readable bytes, or at any other event that
+/// may change the response.
 #[derive(Debug)]
 pub struct Waiter {
     missing: AtomicUsize,
     wake: Notify,
 }
 
-/// Why somebody who waits for a partition may have to look again.
+/// An event that may complete a waiting fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WakeUp {
-    /// So many more bytes can be read.
+    /// This many more bytes are readable.
     Bytes(usize),
-    /// Leadership, existence, log start or health changed: look again.
+    /// The partition's leadership, existence, log start offset or health changed.
     Changed,
 }
 
@@ -36,12 +36,12 @@ impl Waiter {
         Self { missing: AtomicUsize::new(missing.max(1)), wake: Notify::new() }
     }
 
-    /// Returns once there is enough to look again.
+    /// Waits until the fetch should read again.
     pub async fn woken(&self) {
         self.wake.notified().await;
     }
 
-    /// Has the poll look again, for a reason that no log knows.
+    /// Wakes the poll for a reason unrelated to any log.
     pub fn wake(&self) {
         self.wake.notify_one();
     }
@@ -51,7 +51,7 @@ impl Waiter {
         self.tell(WakeUp::Bytes(bytes));
     }
 
-    /// Tells what happened; `false` when the waiter needs to hear no more.
+    /// Delivers an event. Returns whether the waiter is still waiting.
     fn tell(&self, what: WakeUp) -> bool {
         let enough = match what {
             WakeUp::Changed => true,
@@ -61,6 +61,7 @@ impl Waiter {
                 before.is_ok_and(|before| before <= bytes)
             }
         };
+
         if enough {
             self.wake.notify_one();
         }
@@ -102,7 +103,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Has the next change reported again. Returns false if the subscription has ended.
+    /// Enables reporting of the next change. Returns false if the subscription has ended.
     pub fn rearm(&self) -> bool {
         self.unseen.swap(0, Ordering::AcqRel) <= MAX_UNSEEN_CHANGES
     }
@@ -113,6 +114,7 @@ impl Subscription {
         if unseen == 0 && is_enforced(Invariant::MarkFetchSessions) {
             self.feed.changed.lock().push(self.id);
         }
+
         let continues = unseen < MAX_UNSEEN_CHANGES;
         // A poll that still waits for its `min_bytes` must subscribe again.
         let wakeup = if continues { wakeup } else { Some(WakeUp::Changed) };
@@ -123,7 +125,7 @@ impl Subscription {
     }
 }
 
-/// Those who wait for a partition, by how far they may read.
+/// A partition's waiting fetches, by isolation level.
 #[derive(Debug, Default)]
 pub(super) struct Waiters {
     /// They read up to the high watermark.
@@ -156,11 +158,11 @@ impl Waiters {
     }
 }
 
-/// Waiters of one kind; those that gave up are forgotten along the way.
+/// The waiters of one isolation level. Dropped waiters are removed lazily.
 #[derive(Debug, Default)]
 pub(super) struct WaitList {
     list: Mutex<Waiting>,
-    /// Changes with `list` locked.
+    /// Modified only while `list` is locked.
     told: AtomicU64,
 }
 
@@ -186,13 +188,12 @@ fn push_weak<T>(list: &mut Vec<Weak<T>>, entry: Weak<T>) {
 }
 
 impl WaitList {
-    /// Whoever looks at the partition remembers this before, for [`Self::add`].
+    /// Readers get this before they read the partition, and pass it to [`Self::add`].
     pub(super) fn told(&self) -> WakeupCount {
         WakeupCount(self.told.load(Ordering::Acquire))
     }
 
-    /// Adds somebody who looked at the partition after `since`; `false` if the others were told something in
-    /// between.
+    /// Registers a waiter that read the partition after `since`. Returns `false` if it has missed a wakeup.
     pub(super) fn add(&self, waiter: Weak<Waiter>, since: WakeupCount) -> bool {
         let mut list = self.list.lock();
         push_weak(&mut list.waiters, waiter);
@@ -231,8 +232,10 @@ mod tests {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(100));
         assert!(waiters.add(Arc::downgrade(&waiter), waiters.told()));
+
         waiters.tell(WakeUp::Bytes(60));
         assert!(waiter.woken().now_or_never().is_none());
+
         waiters.tell(WakeUp::Bytes(40));
         assert!(waiter.woken().now_or_never().is_some());
     }
@@ -242,6 +245,7 @@ mod tests {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(usize::MAX));
         assert!(waiters.add(Arc::downgrade(&waiter), waiters.told()));
+
         waiters.tell(WakeUp::Changed);
         assert!(waiter.woken().now_or_never().is_some());
     }
@@ -251,9 +255,11 @@ mod tests {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(1));
         let since = waiters.told();
+
         waiters.tell(WakeUp::Bytes(1));
         assert!(!waiters.add(Arc::downgrade(&waiter), since));
         assert!(waiter.woken().now_or_never().is_none());
+
         waiters.tell(WakeUp::Bytes(1));
         assert!(waiter.woken().now_or_never().is_some(), "it is among them nevertheless");
     }
@@ -265,6 +271,7 @@ mod tests {
         let subscription = waiters.subscribe(&feed, 7);
         let waiter = Arc::new(Waiter::new(usize::MAX));
         assert!(feed.watch(Arc::downgrade(&waiter), feed.take().0));
+
         for (changes, continues) in [(MAX_UNSEEN_CHANGES, true), (MAX_UNSEEN_CHANGES + 1, false)] {
             (0..changes).for_each(|_| waiters.tell(WakeUp::Bytes(1)));
             assert_eq!((feed.take().1, subscription.rearm()), (vec![7], continues));

@@ -1,4 +1,4 @@
-//! A leader and its followers.
+//! Tests of the leader's ISR and high watermark tracking.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ fn leadership(isr: &[i32], min_isr: usize, partition_epoch: i32) -> Leadership {
     }
 }
 
-/// Brokers 1 to 4, each registered under its hundredfold.
+/// Brokers 1 to 4, each with a broker epoch of 100 times its ID.
 fn cluster() -> MetadataImage {
     let mut image = MetadataImage::empty("cluster".into());
     for id in 1..=4 {
@@ -48,7 +48,7 @@ fn fence(image: &mut MetadataImage, id: i32) {
     set_fenced(image, id, 1);
 }
 
-/// 1 fences, -1 ends it.
+/// 1 fences the broker, and -1 unfences it.
 fn set_fenced(image: &mut MetadataImage, id: i32, fenced: i8) {
     let record = BrokerRegistrationChangeRecord {
         broker_id: id,
@@ -59,7 +59,7 @@ fn set_fenced(image: &mut MetadataImage, id: i32, fenced: i8) {
     image.apply(&MetadataRecord::from(record)).unwrap();
 }
 
-/// A leader whose log went from 100, where it was elected, to 110.
+/// A leader that was elected at offset 100 and whose log now ends at 110.
 struct World {
     image: MetadataImage,
     replicas: Replicas,
@@ -98,7 +98,7 @@ impl World {
         self.replicas.try_idle(&fetch, session, self.end)
     }
 
-    /// The high watermark, moved as far as it may.
+    /// Advances the high watermark as far as possible, and returns it.
     fn high_watermark(&mut self) -> i64 {
         let own = LeaderEnd { log: self.end, safe: self.end };
         let at = self.replicas.high_watermark(own, self.now, LAG, &self.image.cluster);
@@ -148,14 +148,17 @@ fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_
         let session = LastFetchTime::default();
         world.fetch(2, 110).unwrap();
         assert!(world.try_idle(2, 110, &session));
+
         session.set(Millis(lags_from));
         (world.end, world.now) = (Offset(120), Millis(lags_from));
         assert!(world.shrink().is_none(), "between the write and its announcement");
+
         world.replicas.appended();
         session.set(Millis(lags_from + 50));
         world.replicas.appended();
         world.now = Millis(lags_from + LAG);
         assert!(world.shrink().is_none());
+
         world.now = world.now.plus(1);
         assert_eq!(members(&world.shrink().unwrap()), [1]);
     }
@@ -169,9 +172,11 @@ fn a_replica_that_takes_nothing_of_what_it_is_sent_is_not_waited_for() {
             world.fetch(replica, 110).unwrap();
         }
         assert_eq!(world.high_watermark(), 110);
+
         world.end = Offset(120);
         world.fetch(3, 120).unwrap();
         assert_eq!(world.fetch(2, 110).unwrap(), None);
+
         let mut proposal = None;
         for round in 1..=3 {
             world.now = world.now.plus(600);
@@ -182,13 +187,16 @@ fn a_replica_that_takes_nothing_of_what_it_is_sent_is_not_waited_for() {
                 world.replicas.sent_again(2);
             }
         }
+
         assert_eq!(proposal.as_ref().map(members), leaves.then(|| vec![1, 3]));
         assert_eq!(world.high_watermark(), 110 + 3 * progress, "it still counts");
+
         let Some(proposal) = proposal else { continue };
         let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 3] };
         assert_eq!(world.replicas.answered(proposal.version, accepted), None);
         world.replicas.update(&leadership(&[1, 3], 2, 8), world.now);
         assert_eq!(world.high_watermark(), 120);
+
         assert_eq!(world.fetch(2, 110).unwrap(), None);
         let back = world.fetch(2, 120).unwrap().expect("it takes again what it is sent");
         assert_eq!(members(&back), [1, 3, 2]);
@@ -208,8 +216,10 @@ fn a_leaders_own_end_counts_as_far_as_it_is_on_disk() {
 fn below_the_minimum_in_sync_nothing_moves() {
     let mut world = World::new(&[1], 2);
     assert_eq!(world.high_watermark(), 95);
+
     let proposal = world.fetch(2, 110).unwrap().expect("it has caught up");
     assert_eq!(world.high_watermark(), 95, "asked for is not in sync yet");
+
     let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2] };
     assert_eq!(world.replicas.answered(proposal.version, accepted), None);
     assert_eq!(world.high_watermark(), 110);
@@ -239,8 +249,10 @@ fn a_refused_replica_is_taken_back_and_proposed_again() {
     let first = world.fetch(3, 110).unwrap().expect("a proposal");
     assert_eq!(world.replicas.answered(first.version, Answer::Refused), None);
     assert_eq!(world.replicas.maximal_isr_len(), 2);
+
     let second = world.fetch(3, 110).unwrap().expect("again");
     assert!(second.version > first.version);
+
     assert_eq!(world.replicas.answered(first.version, Answer::Refused), None);
     assert_eq!(world.replicas.maximal_isr_len(), 3, "an answer to an older one tells nothing");
 }
@@ -249,10 +261,12 @@ fn a_refused_replica_is_taken_back_and_proposed_again() {
 fn an_answer_to_an_earlier_leadership_tells_nothing() {
     let mut world = World::new(&[1, 2], 1);
     let earlier = world.fetch(3, 110).unwrap().expect("a proposal");
+
     let again = Leadership { epoch: 6, ..leadership(&[1, 2], 1, 9) };
     world.replicas = Replicas::new(1, &again, Offset(110), world.now);
     let now = world.fetch(3, 110).unwrap().expect("a proposal");
     assert_ne!(earlier.version, now.version);
+
     assert_eq!(world.replicas.answered(earlier.version, Answer::Refused), None);
     assert_eq!(world.replicas.maximal_isr_len(), 3, "it may be accepted yet");
 }
@@ -265,6 +279,7 @@ fn an_answer_that_may_come_again_is_asked_again_and_one_overtaken_waits_for_the_
     assert_eq!(world.replicas.answered(proposal.version, Answer::Overtaken), None);
     assert_eq!(world.fetch(3, 110).unwrap(), None, "still pending");
     assert_eq!(world.replicas.maximal_isr_len(), 3);
+
     world.replicas.update(&leadership(&[1, 2], 1, 7), world.now);
     assert_eq!(world.replicas.maximal_isr_len(), 3, "the metadata says nothing newer");
     world.replicas.update(&leadership(&[1, 2], 1, 8), world.now);
@@ -278,6 +293,7 @@ fn metadata_that_is_older_than_an_answer_undoes_nothing() {
     let proposal = world.fetch(3, 110).unwrap().expect("a proposal");
     let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2, 3] };
     world.replicas.answered(proposal.version, accepted);
+
     world.replicas.update(&leadership(&[1, 2], 1, 7), world.now);
     assert_eq!(world.replicas.isr(), [1, 2, 3]);
 }
@@ -315,16 +331,19 @@ fn a_replica_that_comes_back_after_a_moment_is_not_waited_for_until_it_has_caugh
     for replica in [2, 3] {
         world.fetch(replica, 110).unwrap();
     }
+
     world.replicas.update(&leadership(&[1, 2], 1, 8), world.now);
     (world.now, world.end) = (Millis(5_000), Offset(900));
     world.fetch(2, 900).unwrap();
     assert_eq!(world.high_watermark(), 900);
+
     for (fetched, end) in [(110, 950), (899, 990)] {
         assert_eq!(world.fetch(3, fetched).unwrap(), None);
         world.end = Offset(end);
         world.fetch(2, end).unwrap();
         assert_eq!(world.high_watermark(), end, "it has all of the five seconds to fetch yet");
     }
+
     world.end = Offset(1000);
     assert_eq!(world.fetch(3, 989).unwrap(), None);
     assert_eq!(members(&world.fetch(3, 1000).unwrap().expect("it has everything")), [1, 2, 3]);
@@ -338,9 +357,11 @@ fn what_a_replica_fetched_while_it_stopped_does_not_count_when_it_is_back() {
     for replica in [2, 3] {
         world.fetch(replica, 110).unwrap();
     }
+
     (world.now, world.end) = (Millis(5_000), Offset(900));
     world.fetch(2, 900).unwrap();
     assert_eq!(world.high_watermark(), 900);
+
     set_fenced(&mut world.image, 3, -1);
     assert_eq!(world.fetch(3, 110).unwrap(), None);
     world.end = Offset(950);
@@ -354,12 +375,13 @@ fn two_replicas_that_cannot_take_the_same_record_are_both_left_behind() {
     let mut world = World::new(&[1, 2, 3], 1);
     let mut isr = vec![1, 2, 3];
     let mut epoch = 7;
+
     for turn in 0..40 {
         world.now = Millis(turn * 250);
         for replica in [2, 3] {
             let asked = world.fetch(replica, 105).unwrap();
             world.replicas.sent_again(replica);
-            // The controller grants whatever it is asked for.
+            // The controller accepts every proposal.
             if let Some(proposal) = asked {
                 epoch += 1;
                 isr = members(&proposal);
@@ -367,6 +389,7 @@ fn two_replicas_that_cannot_take_the_same_record_are_both_left_behind() {
             }
         }
     }
+
     assert_eq!(isr, [1]);
     assert_eq!(world.high_watermark(), 110);
 }
@@ -378,33 +401,38 @@ fn who_lags_too_long_leaves_and_who_keeps_up_stays() {
     world.fetch(3, 100).unwrap();
     world.now = Millis(LAG);
     assert_eq!(world.shrink(), None, "not longer than allowed");
+
     world.fetch(3, 105).unwrap();
     world.now = Millis(LAG + 1);
     let proposal = world.shrink().expect("3 is behind, 2 has everything");
     assert_eq!(members(&proposal), [1, 2]);
     assert_eq!(world.high_watermark(), 105, "it counts until the controller has agreed");
+
     let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2] };
     world.replicas.answered(proposal.version, accepted);
     assert_eq!(world.high_watermark(), 105, "the metadata may bring another minimum with it");
+
     world.replicas.update(&leadership(&[1, 2], 1, 8), world.now);
     assert_eq!(world.high_watermark(), 110);
 }
 
-/// The controller takes it for eligible by a minimum that the leader has not heard of.
+/// The controller may keep the replica eligible because of a new minimum that the leader has not seen yet.
 #[test]
 fn nothing_is_acknowledged_without_who_left_until_the_minimum_is_known_by_which_it_did() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 105).unwrap();
     world.now = Millis(LAG + 1);
     let proposal = world.shrink().expect("it is behind");
+
     let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1] };
     world.replicas.answered(proposal.version, accepted);
     assert_eq!(world.high_watermark(), 105);
+
     world.replicas.update(&leadership(&[1], 2, 8), world.now);
     assert_eq!(world.high_watermark(), 105, "two have to be in sync");
 }
 
-/// It fetches all the time, but each time something was appended meanwhile.
+/// The follower never reaches the log end, because records are appended between its fetches.
 #[test]
 fn a_follower_under_steady_load_keeps_up() {
     let mut world = World::new(&[1, 2], 1);
@@ -433,6 +461,7 @@ fn the_low_watermark_is_that_of_the_living() {
     let low = |world: &World| world.replicas.low_watermark(Offset(50), &world.image.cluster);
     world.fetch(3, 110).unwrap();
     assert_eq!(low(&world), None, "2 has not told");
+
     fence(&mut world.image, 2);
     assert_eq!(low(&world), Some(Offset(3)));
 }
@@ -442,6 +471,7 @@ fn consumers_are_sent_to_members_that_have_the_offset() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 105).unwrap();
     world.fetch(3, 99).unwrap();
+
     let at = |offset| world.replicas.readable_at(Offset(offset), Millis(10));
     assert_eq!(at(104), [(2, Offset(105), 10)]);
     assert_eq!(at(106), []);
@@ -453,6 +483,7 @@ fn a_new_assignment_forgets_who_left_and_knows_who_came() {
     let mut world = World::new(&[1, 2], 1);
     let moved = Leadership { replicas: vec![1, 2, 4], ..leadership(&[1, 2], 1, 8) };
     world.replicas.update(&moved, world.now);
+
     assert_eq!(world.fetch(3, 110), Err(FollowerError::Unknown));
     assert_eq!(members(&world.fetch(4, 110).unwrap().expect("a proposal")), [1, 2, 4]);
 }
@@ -473,6 +504,7 @@ fn a_session_that_has_forgotten_the_partition_keeps_no_follower_in_sync() {
         world.fetch(*replica, 110).unwrap();
         assert!(world.try_idle(*replica, 110, session));
     }
+
     world.replicas.forgotten_by(&sessions[0].1);
     (world.end, world.now) = (Offset(120), Millis(2 * LAG));
     sessions.iter().for_each(|(_, session)| session.set(world.now));

@@ -12,17 +12,17 @@ use super::{FutureReplica, Move, MoveError, is_noted};
 use crate::partition::directory::partition_dir::{self, FUTURE};
 use crate::partition::{LogDirectory, Partition, ReplicaManager, TopicPartition};
 
-/// Longest name of a directory, in bytes.
+/// Maximum length of a directory name, in bytes.
 const LONGEST_NAME: usize = 255;
-/// Places noted at most for partitions that are not here.
+/// Maximum number of preferred directories remembered for partitions that this broker does not host.
 const MOST_PREFERRED: usize = 10_000;
 
 impl ReplicaManager {
-    /// Moves a partition to the directory at `path`. Ends a move to another directory. A partition that is
-    /// not here will be made there if it ever is. Does file I/O.
+    /// Starts moving a partition to the log directory at `path`, and cancels any move to another one. If this
+    /// broker does not host the partition, `path` becomes its preferred directory. Does file I/O.
     ///
     /// # Errors
-    /// As Kafka's for AlterReplicaLogDirs; nothing has begun then.
+    /// Kafka's errors for AlterReplicaLogDirs. No move was started.
     pub fn move_to(
         &self,
         image: &MetadataImage,
@@ -34,6 +34,7 @@ impl ReplicaManager {
         if future_name(name, &"0".repeat(32)).len() > LONGEST_NAME {
             return Err(MoveError::NameTooLong);
         }
+
         let known =
             self.directories().iter().find(|it| [it.path(), &it.absolute_path()].contains(&Path::new(path)));
         let target = known.ok_or(MoveError::NoSuchDirectory)?;
@@ -43,6 +44,7 @@ impl ReplicaManager {
         if target.is_cordoned() {
             return Err(MoveError::Cordoned);
         }
+
         let Some(partition) = self.get(name) else { return Err(self.prefer(image, name, target)) };
         if ottla_backup::state::is_downloading(image, &name.topic) && !partition.lies_in(target) {
             return Err(MoveError::Storage("the topic is being restored; move it after its download".into()));
@@ -50,28 +52,32 @@ impl ReplicaManager {
         if partition.directory().is_offline() {
             return Err(MoveError::Storage("the partition is offline".into()));
         }
+
         match self.moves.get(name) {
             Some(moving) if Arc::ptr_eq(&moving.target, target) => return Ok(()),
             Some(_) => self.end_move(name, now).iter().for_each(|directory| directory.sync_entries()),
             None => {}
         }
+
         if Arc::ptr_eq(&partition.directory(), target) {
             return Ok(());
         }
         self.begin_move(image, &partition, target, now)
     }
 
-    /// Notes where a partition that is not here is to be made.
+    /// Records the preferred directory of a partition that is not hosted here. Returns the client's error.
     fn prefer(&self, image: &MetadataImage, name: &TopicPartition, target: &Arc<LogDirectory>) -> MoveError {
         let state = image.partition(&name.topic, name.partition);
         let here = state.is_some_and(|state| state.replicas.contains(&self.config.node_id));
         if here && self.directories().iter().any(|directory| directory.is_offline()) {
             return MoveError::Storage("the partition is offline".into());
         }
+
         let mut preferred = self.moves.preferred.lock();
         if preferred.len() < MOST_PREFERRED || preferred.contains_key(name) {
             preferred.insert(name.clone(), Arc::clone(target));
         }
+
         if state.is_some() { MoveError::NotHere } else { MoveError::UnknownPartition }
     }
 
@@ -86,6 +92,7 @@ impl ReplicaManager {
         if !self.forget_older(target, name) {
             return Err(MoveError::Storage("failed to write checkpoint files".into()));
         }
+
         let config = partition.look(|log| log.config().clone()).ok_or(MoveError::NotHere)?;
         let opening = Opening { log_start_offset: partition.log_start_offset(), ..Opening::default() };
         let path = target.path().join(future_name(name, &partition_dir::unique()));
@@ -95,23 +102,26 @@ impl ReplicaManager {
             MoveError::Storage(error.to_string())
         })?;
         info!(partition = %name, from = %partition.directory().path().display(), to = %target.path().display(), "started moving partition to another log directory");
+
         let noted = is_noted(image, self.config.node_id, partition, target);
         target.took();
         partition.pause_cleaning(true);
         let clean = partition.cleaned_up_to();
         let moving = Move::new(Arc::clone(partition), Arc::clone(target), copy, clean, noted);
         self.moves.all.lock().insert(name.clone(), moving);
-        // Deleted meanwhile.
+
+        // The partition may have been deleted concurrently.
         if self.get(name).is_none_or(|hosted| !Arc::ptr_eq(&hosted, partition)) {
             self.end_move(name, now);
             return Err(MoveError::NotHere);
         }
+
         self.moves.wake();
         Ok(())
     }
 
-    /// Ends the move of a partition and has its copy removed. Returns the directory to sync, so that the
-    /// copy's new name is durable.
+    /// Cancels a partition's move and schedules its copy for deletion. Returns the directory that must be
+    /// synced to make the copy's rename durable.
     pub(in crate::partition::replica_manager) fn end_move(
         &self,
         name: &TopicPartition,
@@ -120,17 +130,19 @@ impl ReplicaManager {
         let moving = self.moves.all.lock().remove(name)?;
         let copy = moving.take_copy()?;
         info!(partition = %name, to = %moving.target.path().display(), "canceled log directory move");
+
         moving.target.gave();
         moving.partition.pause_cleaning(false);
-        // The controller may have been told of the new place.
+        // The target may already have been reported to the controller.
         self.moves.placements.notify_one();
+
         if moving.target.is_offline() {
             return None;
         }
         self.retire(copy, &moving.target, name, now).then(|| Arc::clone(&moving.target))
     }
 
-    /// Forgets moves whose target has failed, until the next start.
+    /// Drops the moves whose target directory has failed, until the next restart.
     pub(in crate::partition::replica_manager) fn forget_impossible_moves(&self) {
         for moving in self.moves.all().iter().filter(|moving| moving.target.is_offline()) {
             drop(self.end_move(moving.partition.name(), TimestampMs::default()));
@@ -139,7 +151,7 @@ impl ReplicaManager {
         self.moves.placements.notify_one();
     }
 
-    /// What is being filled.
+    /// The future replicas of all running moves.
     pub fn future_replicas(&self) -> Vec<FutureReplica> {
         let described = |moving: &Arc<Move>| FutureReplica {
             partition: Arc::clone(&moving.partition),
@@ -150,7 +162,7 @@ impl ReplicaManager {
         self.moves.all().iter().map(described).collect()
     }
 
-    /// Returns when the controller may have to be told of places although the metadata is the same.
+    /// Waits until directory assignments may need reporting to the controller without a metadata change.
     pub async fn places_changed(&self) {
         self.moves.placements.notified().await;
     }

@@ -15,37 +15,35 @@ use crate::partition::replica_manager::checkpoints::Kind;
 use crate::partition::{LogDirectory, ReplicaManager};
 use crate::storage::Writer;
 
-/// How long to wait where a directory has failed or is full, in ms.
+/// Backoff while a directory is offline or full.
 const LONG_MS: i64 = 1_000;
 
-/// What came of a step.
+/// The outcome of one step of a move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::partition::replica_manager) enum Step {
-    /// The next may follow.
+    /// Run the next step immediately.
     Goes,
-    /// The next is to follow in so many ms.
+    /// Run the next step after this many milliseconds.
     Rest(i64),
-    /// There is none.
+    /// The move has ended.
     Done,
 }
 
-/// Why a step failed.
 #[derive(Debug)]
 pub(super) enum Fault {
-    /// The original's files.
+    /// An error in the original's files.
     Source(LogError),
-    /// The copy's files.
+    /// An error in the copy's files.
     Target(LogError),
-    /// What the original has makes no sense.
+    /// The copy rejected a batch from the original as invalid.
     Refused(AppendError),
-    /// The target is full, up to what is kept back.
+    /// Only the reserved space is left on the target disk.
     NoRoom,
     /// A checkpoint cannot be written now.
     Unnoted,
 }
 
 impl Fault {
-    /// Whether it is only that the target is full.
     fn is_no_room(&self) -> bool {
         match self {
             Self::NoRoom => true,
@@ -56,7 +54,7 @@ impl Fault {
 }
 
 impl ReplicaManager {
-    /// Does one step of a move that was taken, and gives the move back. Waits for disks.
+    /// Runs one step of a claimed move, then releases the claim. Blocks on disk I/O.
     pub(in crate::partition::replica_manager) fn advance(
         &self,
         moving: &Arc<Move>,
@@ -64,13 +62,13 @@ impl ReplicaManager {
         at: Millis,
     ) {
         if let Step::Rest(ms) = self.step(moving, now, at) {
-            // The rest begins when the step has ended, however long that took.
+            // Measure the backoff from the end of the step, which may have been slow.
             moving.rests_until.store(self.context().now().plus(ms).0, Ordering::Release);
         }
         moving.taken.store(false, Ordering::Release);
     }
 
-    /// Does one step of a move. Waits for disks.
+    /// Runs one step of a move. Blocks on disk I/O.
     pub(in crate::partition::replica_manager) fn step(
         &self,
         moving: &Arc<Move>,
@@ -84,6 +82,7 @@ impl ReplicaManager {
         if !moving.is_possible() || moving.failed.load(Ordering::Acquire) {
             return Step::Rest(LONG_MS);
         }
+
         let next = work.progress.next(&self.facts(moving, &work, at));
         let done = match next {
             Next::Fit => self.fit(moving, &mut work, now),
@@ -95,11 +94,13 @@ impl ReplicaManager {
             Next::Swap => self.swap(moving, &mut work, now),
             Next::Rest(why) => Ok(self.rest(moving, &mut work, why)),
         };
+
         if let Some(copy) = &work.copy {
             moving.metrics.note(copy);
         }
         let no_room = matches!(&done, Err(fault) if fault.is_no_room());
         moving.waits_for_room.store(no_room, Ordering::Release);
+
         done.unwrap_or_else(|fault| {
             if judge(moving, fault) {
                 self.moves.counts.failed();
@@ -134,7 +135,7 @@ impl ReplicaManager {
         Step::Rest(rest)
     }
 
-    /// Cuts the copy back to what is a part of the original, and has that noted on disk.
+    /// Truncates the copy to its common prefix with the original, and checkpoints the truncation.
     fn fit(&self, moving: &Move, work: &mut Work, now: TimestampMs) -> Result<Step, Fault> {
         let Some(copy) = work.copy.as_mut() else { return Ok(Step::Done) };
         if let Some(offset) = moving.partition.misfit(copy) {
@@ -142,6 +143,7 @@ impl ReplicaManager {
             work.progress.fitted(false);
             let original = moving.partition.look(|it| (it.config().clone(), it.remote_prefix()));
             let Some((config, prefix)) = original else { return Ok(Step::Rest(LONG_MS)) };
+
             copy.update_config(config);
             match prefix.map_err(Fault::Source)?.filter(|it| offset <= it.offsets.end) {
                 Some(prefix) => copy.restart_after(&prefix, now).map_err(Fault::Target)?,
@@ -149,12 +151,14 @@ impl ReplicaManager {
             }
             moving.metrics.note(copy);
         }
+
         if work.unnoted_cut {
             let noted = [Kind::RecoveryPoint, Kind::HighWatermark]
                 .map(|kind| self.checkpoint_in(&moving.target, kind));
             noted.into_iter().collect::<Result<(), _>>().map_err(|_| Fault::Unnoted)?;
             work.unnoted_cut = false;
         }
+
         work.progress.fitted(true);
         Ok(Step::Goes)
     }
@@ -172,6 +176,7 @@ impl ReplicaManager {
             let slice = original.read(from, self.context().piece, original.end_offset(), true);
             slice.map(|slice| (slice, original.start_offset(), original.end_offset()))
         });
+
         let Some(read) = read else { return Ok(Step::Rest(LONG_MS)) };
         let (slice, start, end) = match read {
             Err(ReadError::OffsetOutOfRange { .. }) => {
@@ -180,21 +185,24 @@ impl ReplicaManager {
             }
             other => other.map_err(source)?,
         };
+
         let reached = slice.next_offset >= end;
         let bytes = append(copy, &moving.target, slice, now)?;
         self.context().quotas.moves.record(bytes, at);
         self.moves.counts.copied(bytes);
+
         copy.advance_start_offset(start.min(copy.end_offset())).map_err(Fault::Target)?;
         copy.drop_below_start(now).map_err(Fault::Target)?;
         copy.purge(now).map_err(Fault::Target)?;
         if copy.should_flush(now) {
             copy.flush(now).map_err(Fault::Target)?;
         }
+
         Ok(if work.progress.copied(reached) { Step::Goes } else { Step::Rest(10) })
     }
 }
 
-/// Appends what was read of the original; returns how many bytes that was.
+/// Appends a slice of the original to the copy, and returns its size in bytes.
 pub(super) fn append(
     copy: &mut Log,
     target: &LogDirectory,
@@ -207,16 +215,19 @@ pub(super) fn append(
         .records
         .read()
         .map_err(|error| Fault::Source(LogError::Io { action: "read", path: dir, source: error }))?;
+
     if bytes.is_empty() {
         return Ok(0);
     }
     if !target.file_system().take(bytes.len(), Writer::Client) {
         return Err(Fault::NoRoom);
     }
-    // The log start lies within a batch.
+
+    // The log start offset is inside the first batch.
     if first < copy.end_offset() && copy.start_offset() == copy.end_offset() {
         copy.truncate_fully_and_start_at(first, now).map_err(Fault::Target)?;
     }
+
     let size = bytes.len();
     match copy.append_as_follower(bytes, now) {
         Ok(_) => Ok(size),
@@ -232,14 +243,14 @@ pub(super) fn source(error: ReadError) -> Fault {
     }
 }
 
-/// Decides what a failed step means: a full disk passes, any other error of a disk fences its directory.
-/// Returns whether the move stands still from now on.
+/// Handles a failed step. A full disk is temporary, and any other disk error takes its directory offline.
+/// Returns whether this error has permanently stalled the move.
 fn judge(moving: &Move, fault: Fault) -> bool {
     let name = moving.partition.name();
     match fault {
-        // The copy failed: the next start looks at what is on its disk.
+        // The copy's files are left for the next startup to recover.
         Fault::Target(error) => moving.target.judge(name, &error),
-        // A damaged batch is no reason to stop reading all others.
+        // One corrupt batch must not take the whole directory offline.
         Fault::Source(error @ LogError::Corrupt { .. }) => return give_up(moving, &error.to_string()),
         Fault::Source(error) => moving.partition.judge(&error),
         Fault::Refused(error) => return give_up(moving, &error.to_string()),

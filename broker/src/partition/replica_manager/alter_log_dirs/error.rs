@@ -17,10 +17,10 @@ pub enum MoveError {
     /// The target or the partition's own directory is offline, or the copy cannot be made.
     #[error("storage error: {0}")]
     Storage(String),
-    /// It exists, and is not here. If it is ever made here, then in that directory.
+    /// The partition exists, but not on this broker. The target is remembered as its preferred directory.
     #[error("this broker has no replica of the partition")]
     NotHere,
-    /// It does not exist. If it is ever made here, then in that directory.
+    /// The partition does not exist. The target is remembered as its preferred directory.
     #[error("no such partition")]
     UnknownPartition,
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::Move;
 use crate::partition::ReplicaManager;
 
-/// What became of moves since the node was started.
+/// Cumulative counters since the node started.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) copied: AtomicU64,
@@ -61,6 +61,7 @@ impl ReplicaManager {
         let lag = |moving: &Arc<Move>| {
             moving.partition.log_end_offset().0 - moving.metrics.end.load(Ordering::Acquire)
         };
+
         let counts = &self.moves.counts;
         MoveMetrics {
             partitions: all.len(),

@@ -4,12 +4,12 @@
 //! directory while the *original* keeps serving. `progress` chooses the next step, `copy` fills the copy,
 //! `swap` replaces the original, and `restart` resumes moves at startup. A `BackgroundTask` runs the steps:
 //!
-//! 1. *Fit*: truncate the copy to its common prefix with the original, by leader epoch. This is repeated
+//! 1. *Align*: truncate the copy to its common prefix with the original, by leader epoch. This is repeated
 //!    whenever the original is truncated. The copy's checkpoints are lowered on disk before the next append.
 //! 2. *Copy*: append up to 1 MiB of unchanged batches, within
 //!    `replica.alter.log.dirs.io.max.bytes.per.second`, and follow the log start offset. A full disk pauses
 //!    the move.
-//! 3. *Ask*: once the copy has caught up, report the new directory to the controller
+//! 3. *Assign*: once the copy has caught up, report the new directory to the controller
 //!    ([`ReplicaManager::misplaced`], AssignReplicasToDirs). Copying continues until the metadata confirms
 //!    it.
 //! 4. *Swap*: flush the copy. Then block flushes and appends, copy the last batches, and flush again if less
@@ -65,52 +65,51 @@ pub use error::MoveError;
 pub use metrics::MoveMetrics;
 pub(super) use restart::{Resumed, current, resumed};
 
-/// A copy as it is described.
+/// A future replica, as reported by DescribeLogDirs.
 #[derive(Debug)]
 pub struct FutureReplica {
     /// The partition that moves.
     pub partition: Arc<Partition>,
-    /// Where to.
+    /// The target log directory.
     pub directory: Arc<LogDirectory>,
-    /// Bytes that it has.
+    /// The copy's size in bytes.
     pub size: u64,
-    /// Where it ends.
+    /// The copy's log end offset.
     pub end: Offset,
 }
 
-/// All moves, and where partitions are to be made that are not here.
+/// The running moves, and the preferred directories of partitions that this broker does not host yet.
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     all: Mutex<BTreeMap<TopicPartition, Arc<Move>>>,
     preferred: Mutex<HashMap<TopicPartition, Arc<LogDirectory>>>,
-    /// Partitions of which a start has left a copy where it is.
+    /// Partitions whose copy was found at startup and left untouched.
     left: HashSet<TopicPartition>,
-    /// One alteration at a time.
+    /// Serializes requests to start or cancel moves.
     altering: Mutex<()>,
-    /// Something may go on.
+    /// Signals that a move may be able to make progress.
     pub(super) changed: watch::Sender<()>,
-    /// The controller is to be told of places.
+    /// Signals that directory assignments need reporting to the controller.
     pub(super) placements: Notify,
     counts: metrics::Counts,
 }
 
-/// One partition on its way.
+/// One running move.
 #[derive(Debug)]
 pub(super) struct Move {
     partition: Arc<Partition>,
     target: Arc<LogDirectory>,
-    /// Up to where the original was clean before the first batch was copied. No cleaning begins while it
-    /// moves.
+    /// The original's cleaner offset before the first batch was copied. No cleaning begins during a move.
     clean_before: Option<Offset>,
-    /// Whether the metadata has the partition in the target.
+    /// Whether the metadata assigns the partition to the target.
     noted: AtomicBool,
-    /// Whether the controller is to be told so.
+    /// Whether the target should be reported to the controller.
     asked: AtomicBool,
     /// The original cannot be copied.
     failed: AtomicBool,
     /// The target is full.
     waits_for_room: AtomicBool,
-    /// Somebody works at it.
+    /// Whether a worker is running a step.
     taken: AtomicBool,
     /// In ms of the monotonic clock.
     rests_until: AtomicI64,
@@ -131,7 +130,7 @@ struct Work {
     /// Taken out when the move is over.
     copy: Option<Log>,
     progress: MoveProgress,
-    /// A cut of the copy is not noted on disk.
+    /// The copy's last truncation has not been checkpointed yet.
     unnoted_cut: bool,
 }
 
@@ -145,6 +144,7 @@ impl Move {
     ) -> Arc<Self> {
         let metrics = CopyMetrics::default();
         metrics.note(&copy);
+
         Arc::new(Self {
             partition,
             target,
@@ -164,27 +164,25 @@ impl Move {
         })
     }
 
-    /// The offset up to which the copy is on disk, or where it begins, as its checkpoints have it.
+    /// The recovery point to checkpoint for the copy.
     pub(super) fn recovery_point(&self) -> Offset {
         Offset(self.metrics.recovery_point.load(Ordering::Acquire))
     }
 
-    /// What of the copy is below the high watermark.
+    /// The partition's high watermark, capped at the copy's end offset.
     pub(super) fn high_watermark(&self) -> Offset {
         self.partition.high_watermark().min(Offset(self.metrics.end.load(Ordering::Acquire)))
     }
 
-    /// The partition that moves.
     pub(super) fn partition(&self) -> &Arc<Partition> {
         &self.partition
     }
 
-    /// Where to.
     pub(super) fn target(&self) -> &Arc<LogDirectory> {
         &self.target
     }
 
-    /// Ends all work at the copy and gives it away.
+    /// Detaches the copy, which stops all further steps.
     pub(super) fn take_copy(&self) -> Option<Log> {
         self.work.lock().copy.take()
     }
@@ -204,23 +202,25 @@ impl CopyMetrics {
 }
 
 impl Moves {
-    /// None, where a start has left copies of these.
+    /// Creates an empty registry. `preserved` lists the partitions whose copies were left untouched at
+    /// startup.
     pub(super) fn leaving(left: HashSet<TopicPartition>) -> Self {
         Self { left, ..Self::default() }
     }
 
-    /// Whether a start has left a copy of the partition, whose original may lie where nothing can be read.
+    /// Whether startup left a copy of the partition untouched, because the original may be in an unreadable
+    /// directory.
     pub(super) fn is_left(&self, name: &TopicPartition) -> bool {
         self.left.contains(name)
     }
 
-    /// Every move, by the partition's name.
+    /// All moves, ordered by partition name.
     pub(super) fn all(&self) -> Vec<Arc<Move>> {
         self.all.lock().values().cloned().collect()
     }
 
-    /// Takes the first move, by name, that nobody works at and that does not rest. If there is none, returns
-    /// when the first rest ends.
+    /// Claims the first move that is neither claimed nor backing off. If there is none, returns the time at
+    /// which the earliest backoff ends.
     pub(super) fn take_one(&self, now: Millis) -> Result<Arc<Move>, Option<Millis>> {
         let mut soonest: Option<Millis> = None;
         for moving in self.all.lock().values() {
@@ -238,7 +238,7 @@ impl Moves {
         self.all.lock().get(name).cloned()
     }
 
-    /// The directory that the controller is to note for a partition; it has `noted` now.
+    /// The directory to report to the controller, for a partition that the metadata has in `assigned`.
     pub(super) fn place_of(&self, partition: &Partition, noted: Uuid) -> Uuid {
         let target = self.get(partition.name()).filter(|moving| {
             let accepted = moving.target.id() == noted;
@@ -247,7 +247,7 @@ impl Moves {
         target.map_or_else(|| partition.directory().id(), |moving| moving.target.id())
     }
 
-    /// Where a partition is to be made, if somebody said so; it counts once.
+    /// Removes and returns the partition's preferred directory, if it has one that is online.
     pub(super) fn take_preferred(&self, name: &TopicPartition) -> Option<Arc<LogDirectory>> {
         let mut preferred = self.preferred.lock();
         if preferred.is_empty() {
@@ -256,7 +256,7 @@ impl Moves {
         preferred.remove(name).filter(|directory| !directory.is_offline())
     }
 
-    /// Takes over what newer metadata says of the places.
+    /// Applies the directory assignments of a new metadata image.
     pub(super) fn note_places(&self, image: &MetadataImage, node_id: i32) {
         let all = self.all();
         for moving in &all {
@@ -265,12 +265,13 @@ impl Moves {
                 moving.rests_until.store(i64::MIN, Ordering::Release);
             }
         }
+
         if !all.is_empty() {
             self.wake();
         }
     }
 
-    /// Goes on with a move that a start has found.
+    /// Resumes a move that was found at startup.
     pub(super) fn resume(
         &self,
         image: &MetadataImage,
@@ -282,7 +283,8 @@ impl Moves {
         let noted = is_noted(image, node_id, partition, &target);
         target.took();
         partition.pause_cleaning(true);
-        // How clean the original was when its copy was begun is not known any more.
+
+        // The original's cleaner offset from the start of the move is no longer known.
         let moving = Move::new(Arc::clone(partition), target, *copy, None, noted);
         self.all.lock().insert(partition.name().clone(), moving);
     }
@@ -292,7 +294,7 @@ impl Moves {
     }
 }
 
-/// Whether the metadata has a partition in `target`, or knows nothing of directories.
+/// Whether the metadata assigns the partition to `target`, or does not track its directory.
 fn is_noted(image: &MetadataImage, node_id: i32, partition: &Partition, target: &LogDirectory) -> bool {
     let name = partition.name();
     let state = image.partition(&name.topic, name.partition);

@@ -1,63 +1,58 @@
 //! Chooses the next step of a move. Pure: it uses no log and no clock.
 
-/// How far a move is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct MoveProgress {
-    /// The copy is a part of the original, unless that was cut since.
+    /// The copy is a prefix of the original, unless the original was truncated since.
     fits: bool,
-    /// It had everything when it was last looked: what is missing is little.
+    /// The last chunk reached the original's end, so little is left to copy.
     is_close: bool,
-    /// The controller is to be told.
+    /// The new directory assignment has been requested.
     asked: bool,
     rests: u32,
 }
 
-/// What is so now.
+/// The observed state from which the next step is chosen.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Facts {
-    /// The original was cut since the copy was made to fit.
+    /// The original was truncated since the copy was last aligned.
     pub(super) cut: bool,
     /// The copy ends before the original.
     pub(super) behind: bool,
-    /// More was copied than may be.
+    /// The I/O quota is exceeded.
     pub(super) throttled: bool,
-    /// The metadata has the partition in the target.
+    /// The metadata assigns the partition to the target.
     pub(super) noted: bool,
     /// The original is being cleaned.
     pub(super) cleaned: bool,
 }
 
-/// What to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    /// Cut the copy back to what fits.
+    /// Truncate the copy to its common prefix with the original.
     Fit,
-    /// Copy a piece.
+    /// Copy one chunk.
     Copy,
-    /// Have the controller told.
+    /// Report the new directory to the controller.
     Ask,
-    /// Put the copy in the original's place.
+    /// Replace the original with the copy.
     Swap,
-    /// Wait.
     Rest(Why),
 }
 
-/// What is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Why {
-    /// The rate.
+    /// The I/O quota is exceeded.
     Throttled,
-    /// The metadata.
+    /// The metadata has not confirmed the assignment yet.
     Controller,
-    /// A cleaning that ends.
+    /// A running cleaning must finish first.
     Cleaning,
 }
 
-/// Longest rest while the controller is waited for, in ms.
+/// Maximum backoff while waiting for the controller.
 const LONGEST_MS: i64 = 1_000;
 
 impl MoveProgress {
-    /// What to do now.
     pub(super) fn next(&self, facts: &Facts) -> Next {
         if !self.fits || facts.cut {
             return Next::Fit;
@@ -65,6 +60,7 @@ impl MoveProgress {
         if facts.behind && !self.is_close {
             return if facts.throttled { Next::Rest(Why::Throttled) } else { Next::Copy };
         }
+
         match (facts.noted, self.asked) {
             (true, _) if facts.cleaned => Next::Rest(Why::Cleaning),
             (true, _) => Next::Swap,
@@ -74,28 +70,29 @@ impl MoveProgress {
         }
     }
 
-    /// The copy fits now, or is not known to.
+    /// Records whether the copy is known to be a prefix of the original.
     pub(super) fn fitted(&mut self, fits: bool) {
         self.fits = fits;
         self.is_close &= fits;
     }
 
-    /// A piece was copied; whether it `reached` the end that there was. Says whether to go on at once.
+    /// Records a copied chunk. Returns whether to continue immediately.
     pub(super) fn copied(&mut self, reached: bool) -> bool {
         self.is_close = reached;
         !(reached && self.asked)
     }
 
-    /// The controller is being told.
+    /// Records that the assignment was requested, and resets the backoff.
     pub(super) fn ask(&mut self) {
         (self.asked, self.rests) = (true, 0);
     }
 
-    /// How long to wait, in ms, and whether to ask again then.
+    /// Returns the backoff in ms, and whether to resend the assignment request.
     pub(super) fn rest(&mut self, why: Why) -> (i64, bool) {
         if why != Why::Controller {
             return (50, false);
         }
+
         let rest = (10_i64 << self.rests.min(10)).min(LONGEST_MS);
         self.rests = self.rests.saturating_add(1);
         (rest, rest == LONGEST_MS)
@@ -113,11 +110,13 @@ mod tests {
         let mut progress = MoveProgress::default();
         let mut facts = Facts { behind: true, ..Facts::default() };
         assert_eq!(progress.next(&facts), Next::Fit);
+
         progress.fitted(true);
         assert_eq!(progress.next(&facts), Next::Copy);
         assert!(progress.copied(false));
         facts.throttled = true;
         assert_eq!(progress.next(&facts), Next::Rest(Why::Throttled));
+
         facts = Facts { behind: false, ..Facts::default() };
         assert_eq!(progress.next(&facts), Next::Ask);
         progress.ask();
@@ -125,6 +124,7 @@ mod tests {
         facts.behind = true;
         assert_eq!(progress.next(&facts), Next::Copy, "what comes meanwhile");
         assert!(!progress.copied(true), "and then it rests");
+
         facts = Facts { noted: true, cleaned: true, behind: true, ..Facts::default() };
         assert_eq!(progress.next(&facts), Next::Rest(Why::Cleaning));
         facts.cleaned = false;
@@ -143,8 +143,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever happened before: only what fits is copied to, and swapped in where the controller agrees
-        /// and nobody cleans.
+        /// In every state, only an aligned copy is appended to. A swap also needs a confirmed assignment and
+        /// no running cleaning.
         #[test]
         fn nothing_is_swapped_that_may_not_be(bits in any::<[bool; 8]>()) {
             let [fits, is_close, asked, cut, behind, throttled, noted, cleaned] = bits;

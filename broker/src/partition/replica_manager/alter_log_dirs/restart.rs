@@ -11,8 +11,8 @@ use crate::partition::directory::found::{Found, Noted};
 use crate::partition::directory::partition_dir;
 use crate::partition::{LogDirectory, TopicPartition};
 
-/// Which of the directories has the partition; the one that the metadata names comes first. A copy without an
-/// original gets the partition's name if all directories can be read.
+/// Claims the partition's log and returns the index of its directory, preferring the one in the metadata. A
+/// copy without an original is promoted if all directories are readable.
 pub(in crate::partition::replica_manager) fn current(
     found: &mut [Found],
     name: &TopicPartition,
@@ -26,12 +26,14 @@ pub(in crate::partition::replica_manager) fn current(
     {
         return Some(at);
     }
+
     let other = found.iter_mut().position(|found| found.take(name, topic_id));
     if other.is_some() || !all_at_hand {
         return other;
     }
-    // The copy in the directory that the metadata names, or else any other copy: the original is gone,
-    // because both directories failed in the middle of the move.
+
+    // Promote the copy in the assigned directory, or else any other. The original is gone, because both
+    // directories failed during the move.
     let named = named?;
     let copy = (0..found.len()).find(|at| found.get(*at).is_some_and(|found| found.has_copy(name, topic_id)));
     let there = found.get(named).is_some_and(|found| found.has_copy(name, topic_id)).then_some(named);
@@ -39,7 +41,7 @@ pub(in crate::partition::replica_manager) fn current(
     found.get_mut(at)?.promote(name, topic_id).then_some(at)
 }
 
-/// A copy that is to be filled further.
+/// The copy of an interrupted move that will be resumed.
 #[derive(Debug)]
 pub(in crate::partition::replica_manager) struct Resumed {
     directory: Arc<LogDirectory>,
@@ -47,8 +49,8 @@ pub(in crate::partition::replica_manager) struct Resumed {
     noted: Noted,
 }
 
-/// The copy of a partition whose original lies in the directory at `current`. The one in the directory that
-/// the metadata names comes first; any other copy is removed.
+/// Claims the copy of a partition whose original is in the directory with index `current`. Prefers the copy
+/// in the assigned directory, and removes all others.
 pub(in crate::partition::replica_manager) fn resumed(
     found: &mut [Found],
     name: &TopicPartition,
@@ -63,6 +65,7 @@ pub(in crate::partition::replica_manager) fn resumed(
         let rank = (at == current, Some(directory.id()) != assigned);
         copies.push((rank, Resumed { noted: found.noted(name, false), directory, path }));
     }
+
     copies.sort_by_key(|(rank, _)| *rank);
     let mut copies = copies.into_iter();
     let first = copies.next();
@@ -70,6 +73,7 @@ pub(in crate::partition::replica_manager) fn resumed(
         Some((rank, copy)) if !rank.0 => (Some(copy), None),
         other => (None, other),
     };
+
     for (_, copy) in others.into_iter().chain(copies) {
         partition_dir::remove(&**copy.directory.disk(), &copy.path);
     }
@@ -77,11 +81,12 @@ pub(in crate::partition::replica_manager) fn resumed(
 }
 
 impl Found {
-    /// Gives a copy the partition's name; whether it is there under it now.
+    /// Renames a copy to the partition's name. Returns whether that succeeded.
     fn promote(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
         let Some(from) = self.take_copy(name, topic_id) else { return false };
         let disk = self.directory.disk();
         let to = self.directory.path().join(name.to_string());
+
         match disk.rename(&from, &to).and_then(|()| disk.sync_dir(self.directory.path())) {
             Ok(()) => {
                 info!(partition = %name, directory = %self.directory.path().display(), "completed an interrupted log directory move");
@@ -101,7 +106,7 @@ impl Found {
 }
 
 impl Resumed {
-    /// Opens the copy; `None` if that fails, which is logged or has fenced its directory.
+    /// Opens the copy. On failure, logs a full disk or takes the directory offline, and returns `None`.
     pub(in crate::partition::replica_manager) fn open(
         self,
         name: &TopicPartition,
@@ -113,6 +118,7 @@ impl Resumed {
         if directory.is_offline() {
             return None;
         }
+
         match partition_dir::open_at(&directory, path, topic_id, config, noted.opening, now) {
             Ok(log) => Some((directory, Box::new(log))),
             Err(error @ LogError::NoSpace { .. }) => {

@@ -14,20 +14,24 @@ use crate::partition::replica_manager::checkpoints::Kind;
 use crate::partition::{LogDirectory, ReplicaManager};
 
 impl ReplicaManager {
-    /// Puts the copy in the original's place, unless more is missing than one piece, or the original was cut
-    /// or begins after it.
+    /// Replaces the original with the copy, unless the copy is more than one chunk behind, or the original
+    /// was truncated or starts after the copy's end.
     pub(super) fn swap(&self, moving: &Arc<Move>, work: &mut Work, now: TimestampMs) -> Result<Step, Fault> {
         let Some(copy) = work.copy.as_mut() else { return Ok(Step::Done) };
-        // Before the partition is locked, so that little is left to flush while it is.
+        // Flush before locking the partition, so that little is left to flush under the lock.
         copy.flush(now).map_err(Fault::Target)?;
         moving.metrics.note(copy);
-        // Clients may have been told the log start: it must not be lost with the original's directory.
+
+        // Clients may have seen the log start offset, so it must survive the loss of the original's
+        // directory.
         if moving.partition.log_start_offset() > Offset::ZERO {
             self.checkpoint_in(&moving.target, Kind::LogStart).map_err(|_| Fault::Unnoted)?;
         }
+
         let source = moving.partition.directory();
         let piece = self.context().piece;
         let Some(original) = exchange(moving, work, piece, now)? else { return Ok(Step::Goes) };
+
         let partition = &moving.partition;
         moving.target.sync_entries();
         source.gave();
@@ -36,9 +40,10 @@ impl ReplicaManager {
         self.remove_later(original, now);
         self.moves.counts.completed();
         info!(partition = %partition.name(), to = %moving.target.path().display(), "moved");
-        // A retry that the source directory owed would no longer find the partition.
+
+        // A pending checkpoint retry for the source directory would no longer find the partition.
         self.note_cuts_of([Arc::clone(partition)]);
-        // Nothing depends on these: they only forget the original a little earlier.
+        // Best effort: these writes only drop the original's checkpoint entries a little earlier.
         for kind in [Kind::RecoveryPoint, Kind::HighWatermark, Kind::Cleaner] {
             drop(self.checkpoint_in(&moving.target, kind));
             drop(self.checkpoint_in(&source, kind));
@@ -47,7 +52,7 @@ impl ReplicaManager {
     }
 }
 
-/// Exchanges the two logs while nothing is appended. Returns the original then.
+/// Exchanges the two logs while appends are blocked. Returns the original if they were exchanged.
 fn exchange(moving: &Move, work: &mut Work, piece: usize, now: TimestampMs) -> Result<Option<Log>, Fault> {
     let Some(copy) = work.copy.take() else { return Ok(None) };
     let partition = &moving.partition;
@@ -55,22 +60,25 @@ fn exchange(moving: &Move, work: &mut Work, piece: usize, now: TimestampMs) -> R
         if partition.outdates_copy() && is_enforced(Invariant::Fit) {
             return Ok(false);
         }
+
         let is_ready = prepare(moving, copy, original, piece, now)?;
         if is_ready {
             rename(moving, copy, original)?;
         }
         Ok(is_ready)
     });
+
     if exchanged.as_ref().is_ok_and(|exchanged| *exchanged) {
         return Ok(Some(unused));
     }
+
     work.copy = Some(unused);
     work.progress.copied(false);
     exchanged.map(|_| None)
 }
 
-/// Copies the last batches, and flushes the copy if less of it is on disk than of the original. False if more
-/// than one piece is missing, or if the original begins after the copy's end.
+/// Copies the last batches, and flushes the copy if its recovery point is behind the original's. Returns
+/// false if more than one chunk is missing, or if the original starts after the copy's end.
 fn prepare(
     moving: &Move,
     copy: &mut Log,
@@ -78,10 +86,11 @@ fn prepare(
     piece: usize,
     now: TimestampMs,
 ) -> Result<bool, Fault> {
-    // Records were deleted beyond the copy's end since the last piece: the copy is made to fit first.
+    // Records beyond the copy's end were deleted since the last chunk, so the copy must be aligned first.
     if copy.end_offset() < original.local_start_offset() {
         return Ok(false);
     }
+
     if copy.end_offset() < original.end_offset() && is_enforced(Invariant::CatchUp) {
         let slice = original.read(copy.end_offset(), piece, original.end_offset(), true).map_err(source)?;
         append(copy, &moving.target, slice, now)?;
@@ -89,26 +98,29 @@ fn prepare(
     if copy.end_offset() != original.end_offset() && is_enforced(Invariant::CatchUp) {
         return Ok(false);
     }
+
     if copy.recovery_point() < original.recovery_point() {
         copy.flush(now).map_err(Fault::Target)?;
     }
     copy.succeed(original).map_err(Fault::Target)?;
-    // A cleaning that ended since has not cleaned what had been copied before.
+    // A cleaning that finished during the move did not compact the records that were already copied.
     copy.set_cleaned_up_to(moving.clean_before.min(original.cleaned_up_to()));
     Ok(true)
 }
 
-/// Renames the original for deletion, durably, and gives its name to the copy. If that fails, the original
-/// gets its name back, or its directory is fenced.
+/// Durably renames the original for deletion, and gives its name to the copy. On failure, restores the
+/// original's name, or takes its directory offline if that fails too.
 fn rename(moving: &Move, copy: &mut Log, original: &mut Log) -> Result<(), Fault> {
     let name = moving.partition.name().to_string();
     let source = moving.partition.directory();
     let old = original.dir().to_owned();
     let aside = partition_dir::deleted_path(&old, &partition_dir::unique());
+
     original.rename(&aside).map_err(Fault::Source)?;
     let moved = sync(&source)
         .map_err(Fault::Source)
         .and_then(|()| copy.rename(&moving.target.path().join(&name)).map_err(Fault::Target));
+
     if moved.is_err()
         && let Err(error) = original.rename(&old).and_then(|()| sync(&source))
     {

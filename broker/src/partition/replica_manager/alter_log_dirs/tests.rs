@@ -1,4 +1,4 @@
-//! Moves over disks that fail and lose power.
+//! Tests of log directory moves, including disk failures and power loss.
 
 use std::fs;
 use std::path::PathBuf;
@@ -47,7 +47,7 @@ fn id(directory: usize) -> Uuid {
 }
 
 impl Fixture {
-    /// `t-0` lies in `d0`.
+    /// Creates `t-0` in `d0`.
     fn new(overrides: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let paths: Vec<String> =
@@ -56,6 +56,7 @@ impl Fixture {
         let text = paths.join(",");
         let all = [&[("log.dirs", &*text), ("log.segment.bytes", "1048576")], overrides].concat();
         let config = Arc::new(Config::from_overrides(&all).unwrap());
+
         let mut image = MetadataImage::empty("cluster".into());
         image.apply(&TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() }.into()).unwrap();
         let record = PartitionRecord {
@@ -69,6 +70,7 @@ impl Fixture {
             ..Default::default()
         };
         image.apply(&record.into()).unwrap();
+
         let disk = FaultyDisk::new(dir.path()).unwrap();
         let partitions = load(&dir, &disk, &config, &image);
         Self { dir, disk, config, image, partitions, expected: Vec::new() }
@@ -82,13 +84,14 @@ impl Fixture {
         self.partitions.get(&name()).unwrap()
     }
 
-    /// One record more; on disk with `flush.messages=1`. Whether it counts then.
+    /// Appends one record, and flushes it with `flush.messages=1`. Returns whether that succeeded.
     fn append(&mut self) -> bool {
         let partition = self.partition();
         let value = format!("{}-{}", self.expected.len(), "x".repeat(400));
         let sequence = i32::try_from(self.expected.len()).unwrap();
         let mut batch = BatchBuilder::new(0).producer(PRODUCER, 0, sequence);
         batch.push(Record { timestamp: NOW.0, value: Some(Bytes::from(value.clone())), ..Record::default() });
+
         if partition.append(batch.build(), Origin::Client, RequiredAcks::All, NOW).is_err() {
             return false;
         }
@@ -105,7 +108,7 @@ impl Fixture {
         Some(self.partitions.step(&moving, NOW, ottla_common::clock::monotonic()))
     }
 
-    /// As the controller does it.
+    /// Applies the reported directory assignments to the metadata, as the controller would.
     fn note_places(&mut self) {
         for (topic_id, partition_id, directory) in self.partitions.misplaced(&self.image) {
             let old = self.image.clone();
@@ -124,8 +127,8 @@ impl Fixture {
         self.partitions.apply(&old, &self.image, NOW);
     }
 
-    /// Steps until there is no move, with the controller's help; an append every so often. Whether it came to
-    /// an end.
+    /// Runs the move and confirms its assignment, with an append every `append_every` steps. Returns whether
+    /// the move finished.
     fn finish(&mut self, append_every: usize) -> bool {
         for at in 0..300 {
             if self.step().is_none() {
@@ -139,7 +142,7 @@ impl Fixture {
         false
     }
 
-    /// What the partition has.
+    /// The values of all records in the partition.
     fn values(&self) -> Vec<String> {
         values(&self.partition())
     }
@@ -197,7 +200,8 @@ fn load(
         let file_system = FileSystem::new(Arc::clone(&disk), &path, Some(0));
         LogDirectory::new(path, id(at), disk, file_system, Arc::clone(&failures))
     });
-    // What is to be flushed the tests flush themselves.
+
+    // Background flushes are dropped, because the tests flush explicitly.
     let quotas = crate::quota::ReplicationQuotas::new(&config.replication);
     let context = BrokerContext::new(NODE, 30_000, Arc::clone(&image.cluster))
         .with_background(drop)
@@ -219,6 +223,7 @@ fn values(partition: &Partition) -> Vec<String> {
                 bytes.into()
             }
         };
+
         for batch in batches(&bytes) {
             let batch = batch.unwrap();
             batch.verify_crc().unwrap();
@@ -238,11 +243,13 @@ fn a_partition_moves_while_it_is_written_to() {
     for _ in 0..50 {
         assert!(fixture.append());
     }
+
     fixture.move_to(1).unwrap();
     assert!(fixture.names(1)[0].starts_with("t-0.") && fixture.names(1)[0].ends_with("-future"));
     assert!(fixture.partition().is_cleaning_paused());
     let described = &fixture.partitions.future_replicas()[0];
     assert_eq!((described.end, described.directory.id()), (Offset::ZERO, id(1)));
+
     assert!(fixture.finish(3));
     assert!(fixture.lies_in(1) && !fixture.partition().is_cleaning_paused());
     assert!(fixture.append());
@@ -256,12 +263,14 @@ fn a_partition_moves_while_it_is_written_to() {
     let hosted: Vec<_> =
         fixture.partitions.directories().iter().map(|directory| directory.hosted()).collect();
     assert_eq!(hosted, [0, 1, 0]);
+
     fixture
         .partitions
         .directories()
         .iter()
         .for_each(|it| fixture.partitions.remove_deleted(it, TimestampMs(i64::MAX)));
     assert_eq!(fixture.names(0), Vec::<String>::new());
+
     fixture.stop_and_start();
     assert!(fixture.lies_in(1));
     assert_eq!(fixture.values(), fixture.expected);
@@ -273,12 +282,14 @@ fn the_controller_is_told_before_anything_is_swapped() {
     fixture.append();
     fixture.move_to(1).unwrap();
     assert!(fixture.partitions.misplaced(&fixture.image).is_empty());
+
     for _ in 0..20 {
         fixture.step();
         fixture.append();
     }
     assert!(fixture.lies_in(0));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(1))]);
+
     fixture.note_places();
     assert!(fixture.partitions.misplaced(&fixture.image).is_empty(), "it does not go back while it moves");
     assert!(fixture.finish(0) && fixture.lies_in(1));
@@ -292,6 +303,7 @@ fn a_move_back_ends_it_and_another_target_replaces_it() {
     fixture.move_to(1).unwrap();
     (0..5).for_each(|_| _ = fixture.step());
     fixture.note_places();
+
     fixture.move_to(0).unwrap();
     assert!(fixture.step().is_none() && fixture.lies_in(0) && !fixture.partition().is_cleaning_paused());
     assert!(fixture.names(1)[0].ends_with("-delete"));
@@ -314,10 +326,12 @@ fn what_is_deleted_in_the_middle_leaves_nothing() {
     fixture.append();
     fixture.move_to(1).unwrap();
     fixture.step();
+
     let old = fixture.image.clone();
     fixture.image.apply(&RemoveTopicRecord { topic_id: TOPIC, ..Default::default() }.into()).unwrap();
     fixture.partitions.apply(&old, &fixture.image, NOW);
     assert!(fixture.partitions.moves.all().is_empty());
+
     fixture
         .partitions
         .directories()
@@ -335,15 +349,18 @@ fn a_move_goes_on_after_a_start() {
         (0..2).for_each(|_| _ = fixture.step());
         let copied = fixture.partitions.future_replicas()[0].end;
         assert!(copied > Offset::ZERO && copied < fixture.partition().log_end_offset());
+
         if clean {
             fixture.stop_and_start();
         } else {
             fixture.reload();
         }
+
         assert!(fixture.lies_in(0) && fixture.partition().is_cleaning_paused());
         assert_eq!(fixture.partitions.future_replicas()[0].end, copied);
         assert!(fixture.finish(5) && fixture.lies_in(1));
         assert_eq!(fixture.values(), fixture.expected);
+
         fixture.stop_and_start();
         assert_eq!(fixture.values(), fixture.expected);
     }
@@ -361,6 +378,7 @@ fn what_is_refused_is_refused_as_by_kafka() {
     assert_eq!(refused(&name(), "/nowhere"), ErrorCode::LogDirNotFound);
     assert_eq!(refused(&TopicPartition::new("u", 0), &fixture.path(1)), ErrorCode::UnknownTopicOrPartition);
     assert_eq!(refused(&TopicPartition::new("u", 0), "/nowhere"), ErrorCode::LogDirNotFound);
+
     let elsewhere = PartitionRecord {
         topic_id: TOPIC,
         partition_id: 1,
@@ -373,9 +391,11 @@ fn what_is_refused_is_refused_as_by_kafka() {
     let old = fixture.image.clone();
     fixture.image.apply(&elsewhere.into()).unwrap();
     fixture.partitions.apply(&old, &fixture.image, NOW);
+
     let second = TopicPartition::new("t", 1);
     let moved = fixture.partitions.move_to(&fixture.image, &second, &fixture.path(2), NOW);
     assert_eq!(moved.unwrap_err().code(), ErrorCode::ReplicaNotAvailable);
+
     let replicas = Some(vec![2, NODE]);
     let directories = Some(vec![id(0), Uuid::ZERO]);
     fixture.apply(PartitionChangeRecord { partition_id: 1, replicas, directories, ..Default::default() });
@@ -394,15 +414,18 @@ fn a_target_that_fails_ends_the_move_until_the_next_start() {
     fixture.move_to(1).unwrap();
     (0..5).for_each(|_| _ = fixture.step());
     fixture.note_places();
+
     fixture.disk.set_broken(Some(&PathBuf::from(fixture.path(1))));
     (0..3).for_each(|_| _ = fixture.step());
     assert!(fixture.partitions.directories()[1].is_offline());
     fixture.partitions.directories_failed();
     assert!(fixture.step().is_none());
+
     let metrics = fixture.partitions.move_metrics();
     assert_eq!((metrics.partitions, metrics.failed, metrics.completed), (0, 1, 0), "{metrics:?}");
     assert!(fixture.append() && fixture.lies_in(0));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
+
     fixture.note_places();
     fixture.disk.set_broken(None);
     fixture.stop_and_start();
@@ -417,11 +440,13 @@ fn where_the_original_fails_the_controller_learns_where_it_lies() {
     fixture.move_to(1).unwrap();
     (0..5).for_each(|_| _ = fixture.step());
     fixture.note_places();
+
     fixture.partitions.directories()[0].fence("test");
     fixture.partitions.directories_failed();
     assert_eq!(fixture.step(), Some(Step::Rest(1_000)));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
-    // A start that cannot read it either does not take the copy for the partition, nor begins anew.
+
+    // If the directory is still unreadable at startup, the copy is not promoted and no empty log is created.
     let image = fixture.image.clone();
     fixture.disk.set_broken(Some(&PathBuf::from(fixture.path(0))));
     fixture.reload();
@@ -429,6 +454,7 @@ fn where_the_original_fails_the_controller_learns_where_it_lies() {
     fixture.apply(leader_change);
     assert!(fixture.partitions.get(&name()).is_none());
     assert_eq!(fixture.names(1).len(), 1);
+
     fixture.disk.set_broken(None);
     fixture.image = image;
     fixture.reload();
@@ -442,12 +468,14 @@ fn a_full_target_makes_the_move_wait() {
     fixture.append();
     fixture.move_to(1).unwrap();
     fixture.step();
+
     fixture.disk.set_space_left(Some(100));
     assert!(matches!(fixture.step(), Some(Step::Rest(_))));
     assert!(!fixture.partitions.directories()[1].is_offline());
     let metrics = fixture.partitions.move_metrics();
     assert_eq!((metrics.partitions, metrics.waiting, metrics.completed), (1, 1, 0), "{metrics:?}");
     assert!(metrics.left_bytes > 0 && metrics.max_lag > 0, "{metrics:?}");
+
     fixture.disk.set_space_left(None);
     assert!(fixture.finish(2) && fixture.lies_in(1));
     assert_eq!(fixture.values(), fixture.expected);
@@ -463,16 +491,18 @@ fn a_cleaning_comes_to_its_end_before_the_swap() {
     let partition = fixture.partition();
     let cleanable = partition.cleanable(NOW).unwrap().unwrap();
     let cleaning = partition.begin_cleaning(&cleanable).unwrap().unwrap();
+
     fixture.move_to(1).unwrap();
     assert!(!fixture.finish(0) && fixture.lies_in(0));
     assert!(partition.begin_cleaning(&cleanable).unwrap().is_none(), "none begins");
+
     drop(cleaning);
     partition.end_cleaning();
     assert!(fixture.finish(0) && fixture.lies_in(1));
     assert!(partition.begin_cleaning(&cleanable).unwrap().is_some());
 }
 
-/// What was copied before had what the cleaning took away.
+/// The copy may still contain records that a later cleaning removed from the original.
 #[test]
 fn a_copy_is_as_clean_as_its_original_was_when_the_move_began() {
     let mut fixture = Fixture::new(&[("log.cleanup.policy", "compact")]);
@@ -496,14 +526,17 @@ fn a_copy_is_as_clean_as_its_original_was_when_the_move_began() {
         cleaning.run(&Buffers::default(), &mut Unhurried, &&*partition, NOW).unwrap();
         partition.end_cleaning();
     };
+
     write(&fixture, 0..5);
     end(&fixture, begin(&fixture));
     write(&fixture, 5..9);
     let cleaning = begin(&fixture);
+
     fixture.move_to(1).unwrap();
     assert!(!fixture.finish(0), "it waits for the cleaning");
     end(&fixture, cleaning);
     assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(9)));
+
     assert!(fixture.finish(0) && fixture.lies_in(1));
     assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(5)));
     fixture.reload();
@@ -516,12 +549,15 @@ fn the_log_start_goes_along() {
     (0..20).for_each(|_| _ = fixture.append());
     fixture.move_to(1).unwrap();
     (0..2).for_each(|_| _ = fixture.step());
+
     fixture.partition().delete_records(Some(Offset(7))).unwrap();
     assert!(fixture.finish(0) && fixture.lies_in(1));
     assert_eq!(fixture.partition().log_start_offset(), Offset(7));
+
     fixture.reload();
     assert_eq!(fixture.partition().log_start_offset(), Offset(7), "after a crash, too");
     assert_eq!(fixture.values(), fixture.expected[7..]);
+
     fixture.partition().delete_records(Some(Offset(20))).unwrap();
     fixture.move_to(2).unwrap();
     assert!(fixture.finish(0) && fixture.lies_in(2));
@@ -531,8 +567,8 @@ fn the_log_start_goes_along() {
     );
 }
 
-/// As of seed 1795321531675892 of the simulation: between the last piece and the swap, of which Kafka's mover
-/// is told that its offset is out of range.
+/// Found by simulation seed 1795321531675892. The deletion happens between the last chunk and the swap, where
+/// Kafka's mover would get an out-of-range error.
 #[test]
 fn records_that_are_deleted_before_the_copy_has_them_do_not_end_a_move() {
     let mut fixture = Fixture::new(&[]);
@@ -540,9 +576,11 @@ fn records_that_are_deleted_before_the_copy_has_them_do_not_end_a_move() {
     fixture.move_to(1).unwrap();
     (0..3).for_each(|_| _ = fixture.step());
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(1))], "the copy has everything");
+
     (0..5).for_each(|_| _ = fixture.append());
     fixture.partition().delete_records(Some(Offset(6))).unwrap();
     fixture.note_places();
+
     assert!(fixture.finish(0) && fixture.lies_in(1));
     assert!(fixture.append());
     assert_eq!(fixture.values(), fixture.expected[6..]);
@@ -566,6 +604,7 @@ fn a_followers_copy_is_cut_with_its_original() {
         ..Default::default()
     });
     fixture.apply(PartitionChangeRecord { leader: 2, ..Default::default() });
+
     let partition = fixture.partition();
     let follow = |epoch: i32, from: i64, to: i64| {
         for at in from..to {
@@ -574,26 +613,31 @@ fn a_followers_copy_is_cut_with_its_original() {
             partition.append_as_follower(epoch, Offset(at), records, bounds, NOW).unwrap();
         }
     };
+
     follow(1, 0, 10);
     fixture.move_to(1).unwrap();
     (0..4).for_each(|_| _ = fixture.step());
     assert_eq!(fixture.partitions.future_replicas()[0].end, Offset(10));
+
     partition.truncate_to_leader(1, (LeaderEpoch(1), Offset(6)), NOW).unwrap();
     fixture.partitions.note_cuts();
     fixture.apply(PartitionChangeRecord { leader: 2, ..Default::default() });
     follow(2, 6, 20);
     fixture.note_places();
-    // Cut between a piece and the swap, and filled again to the same end.
+
+    // Truncate between a chunk and the swap, then refill to the same end offset.
     for _ in 0..2 {
         fixture.step();
     }
     partition.truncate_to_leader(2, (LeaderEpoch(2), Offset(15)), NOW).unwrap();
     fixture.partitions.note_cuts();
     follow(2, 15, 20);
+
     assert!(fixture.finish(0) && fixture.lies_in(1));
     let expected: Vec<_> = (0..20).map(|at| format!("{}-{at}", if at < 6 { 1 } else { 2 })).collect();
     assert_eq!(fixture.values(), expected);
     assert_eq!(partition.end_offset_for_epoch(LeaderEpoch(1)), Some((LeaderEpoch(1), Offset(6))));
+
     follow(2, 20, 22);
     fixture.reload();
     assert_eq!(fixture.values().len(), 22);
@@ -608,12 +652,14 @@ fn after_a_move_back_that_the_controller_has_not_heard_of_nothing_is_made_anew()
         fixture.step();
         fixture.note_places();
     }
+
     fixture.move_to(0).unwrap();
     fs::rename(fixture.path(0), fixture.path(9)).unwrap();
     fixture.reload();
     assert!(fixture.partitions.get(&name()).is_none(), "it may lie where nothing can be read");
     fixture.apply(PartitionChangeRecord { leader: NODE, ..Default::default() });
     assert!(fixture.partitions.get(&name()).is_none());
+
     fs::rename(fixture.path(9), fixture.path(0)).unwrap();
     fixture.reload();
     assert_eq!(fixture.values(), fixture.expected);
@@ -648,24 +694,27 @@ fn where_two_logs_have_the_name_the_metadata_decides() {
     assert!(fixture.finish(0));
     fixture.append();
     fixture.partitions.close(1, 1, NOW);
-    // Apache Kafka gives the copy its name first: a crash leaves both.
+
+    // Apache Kafka renames the copy first, so a crash can leave two logs with the partition's name.
     let aside = PathBuf::from(fixture.path(0)).join(&fixture.names(0)[0]);
     fs::rename(aside, PathBuf::from(fixture.path(0)).join("t-0")).unwrap();
     fixture.disk = FaultyDisk::new(fixture.dir.path()).unwrap();
     fixture.reload();
+
     assert!(fixture.lies_in(1));
     assert_eq!(fixture.values(), fixture.expected);
     assert!(fixture.names(0)[0].ends_with("-stray"), "nothing is thrown away unseen");
 }
 
-/// Power is lost after so many changes to the disk, with these appends in between: what was committed is
-/// there after the start, once, and the move comes to its end.
+/// Cuts the power after `changes` disk operations of a move. After the restart, each committed record must
+/// exist exactly once, and the move must complete. Returns whether it had finished before the power loss.
 fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every: usize) -> bool {
     let mut fixture = Fixture::new(overrides);
     (0..10).for_each(|_| assert!(fixture.append()));
     fixture.partition().flush(NOW).unwrap();
     fixture.partitions.directories().iter().for_each(|it| fixture.partitions.sync_new(it));
     fixture.partitions.checkpoint_all().unwrap();
+
     let durable = fixture.partition().leadership().flushed;
     let mut committed = 10;
     fixture.disk.set_changes_left(Some(changes));
@@ -684,6 +733,7 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
             committed = committed.max(usize::try_from(fixture.partition().high_watermark().0).unwrap());
         }
     }
+
     let image = fixture.image.clone();
     fixture.partitions = Fixture::new(&[]).partitions;
     fixture.disk.set_changes_left(None);
@@ -692,11 +742,13 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
     fixture.image = image;
     let files: Vec<_> = (0..3).flat_map(|directory| fixture.files(directory)).collect();
     fixture.reload();
+
     let found = fixture.values();
     assert!(found.len() >= committed, "{} of {committed} are left of {files:#?}", found.len());
     assert_eq!(found, fixture.expected[..found.len()]);
     let named = |directory| fixture.names(directory).iter().filter(|name| *name == "t-0").count();
     assert_eq!((0..3).map(named).sum::<usize>(), 1, "there is one log");
+
     fixture.expected.truncate(found.len());
     fixture.note_places();
     if fixture.lies_in(0) && fixture.step().is_none() {
@@ -751,11 +803,13 @@ fn as_many_move_at_a_time_as_configured() {
             fixture.image.apply(&record.into()).unwrap();
             fixture.partitions.apply(&old, &fixture.image, NOW);
         }
+
         for index in 0..4 {
             let name = TopicPartition::new("t", index);
             fixture.partitions.move_to(&fixture.image, &name, &fixture.path(1), NOW).unwrap();
         }
-        // With the metadata's consent: every move comes to wait for a sync.
+
+        // Confirm the assignments, so that every move runs until it blocks on a sync.
         for moving in fixture.partitions.moves.all() {
             moving.noted.store(true, Ordering::Release);
             let partition = Arc::clone(moving.partition());
@@ -763,6 +817,7 @@ fn as_many_move_at_a_time_as_configured() {
             batch.push(Record { value: Some(Bytes::from("x")), ..Record::default() });
             partition.append(batch.build(), Origin::Client, RequiredAcks::All, NOW).unwrap();
         }
+
         let taken = || {
             let all = fixture.partitions.moves.all();
             all.iter().filter(|moving| moving.taken.load(Ordering::Acquire)).count()
@@ -783,6 +838,7 @@ fn as_many_move_at_a_time_as_configured() {
             std::thread::sleep(Duration::from_millis(100));
             assert_eq!(taken(), wanted);
         });
+
         tracker.close();
         runtime.block_on(async {
             let over = async {

@@ -23,7 +23,7 @@ impl Role {
 
     pub(super) fn arrivals(&mut self) -> Option<&mut Arrivals> {
         match self {
-            Self::Leading(_, arrivals) | Self::Following(arrivals) => Some(arrivals),
+            Self::Leading(_, uncommitted) | Self::Following(uncommitted) => Some(uncommitted),
             Self::Alone => None,
         }
     }

@@ -91,8 +91,8 @@ impl StoredLog {
     }
 
     /// Runs `read` under the log's read lock. Returns `None` once the partition is closed.
-    pub(super) fn look<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
-        self.lock_shared().as_ref().map(look)
+    pub(super) fn look<R>(&self, read: impl FnOnce(&Log) -> R) -> Option<R> {
+        self.lock_shared().as_ref().map(read)
     }
 
     fn lock_shared(&self) -> RwLockReadGuard<'_, Option<Log>> {

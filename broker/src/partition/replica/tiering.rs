@@ -275,7 +275,7 @@ impl Partition {
         let Some(backup) = backup else {
             return if local.is_some() { Ok(local) } else { self.find_restored_max_timestamp().await };
         };
-        match backup.max_timestamp().filter(|max| local.is_none_or(|it| it.timestamp <= *max)) {
+        match backup.max_timestamp().filter(|max| local.is_none_or(|found| found.timestamp <= *max)) {
             Some(max) => Ok(backup.find_timestamp(max).await?.or(local)),
             None => Ok(local),
         }
@@ -334,13 +334,17 @@ impl Partition {
             return Ok(0);
         }
         let log = self.log.read()?;
-        if log.config().tiering.is_none_or(|it| it.is_copy_disabled) {
+        if log.config().tiering.is_none_or(|tiering| tiering.is_copy_disabled) {
             return Ok(0);
         }
 
         let mut closed = log.local_segments(offsets.start)?;
         closed.pop();
-        Ok(closed.iter().filter(|it| offsets.contains(&it.offsets.end.plus(-1))).map(|it| it.size).sum())
+        Ok(closed
+            .iter()
+            .filter(|segment| offsets.contains(&segment.offsets.end.plus(-1)))
+            .map(|segment| segment.size)
+            .sum())
     }
 
     /// What a leader plans with. `None` unless this broker leads the same log. Waits for the disk.

@@ -36,12 +36,15 @@ impl Partition {
         is_current: &dyn Fn(i32) -> bool,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        let standing = if marker.has_own_epoch() { Standing::BumpingMarker } else { Standing::Trusted };
-        let claim = Claim::Marker { standing, is_current };
+        let status = if marker.has_own_epoch() { Standing::BumpingMarker } else { Standing::Trusted };
+        let txn_check = Claim::Marker { standing: status, is_current };
         let records = marker.batch(now);
         let origin = Origin::Coordinator;
         let acks = RequiredAcks::All;
-        self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
+        self.append_as_leader(
+            &LeaderAppend { records, origin, acks, claim: txn_check, now },
+            AppendMode::MayBlock,
+        )
     }
 
     /// Starts verifying a transactional batch. If it returns a guard, the caller checks with the coordinator
@@ -86,8 +89,11 @@ impl Partition {
         guard: Option<Guard>,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        let claim = Verification::Passed(guard).into();
-        self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
+        let txn_check = Verification::Passed(guard).into();
+        self.append_as_leader(
+            &LeaderAppend { records, origin, acks, claim: txn_check, now },
+            AppendMode::MayBlock,
+        )
     }
 
     /// Records that no coordinator was available to verify this batch. Until the producer resends it, its

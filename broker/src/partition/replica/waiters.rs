@@ -52,12 +52,12 @@ impl Waiter {
     }
 
     /// Delivers an event. Returns whether the waiter is still waiting.
-    fn tell(&self, what: WakeUp) -> bool {
-        let enough = match what {
+    fn tell(&self, event: WakeUp) -> bool {
+        let enough = match event {
             WakeUp::Changed => true,
             WakeUp::Bytes(bytes) => {
-                let taken = |missing: usize| Some(missing.saturating_sub(bytes));
-                let before = self.missing.fetch_update(Ordering::AcqRel, Ordering::Acquire, taken);
+                let subtract = |missing: usize| Some(missing.saturating_sub(bytes));
+                let before = self.missing.fetch_update(Ordering::AcqRel, Ordering::Acquire, subtract);
                 before.is_ok_and(|before| before <= bytes)
             }
         };
@@ -118,8 +118,8 @@ impl Subscription {
         let continues = unseen < MAX_UNSEEN_CHANGES;
         // A poll that still waits for its `min_bytes` must subscribe again.
         let wakeup = if continues { wakeup } else { Some(WakeUp::Changed) };
-        if let Some(what) = wakeup.filter(|_| is_enforced(Invariant::WakeFetchSessions)) {
-            self.feed.polls.tell(what);
+        if let Some(event) = wakeup.filter(|_| is_enforced(Invariant::WakeFetchSessions)) {
+            self.feed.polls.tell(event);
         }
         continues
     }
@@ -145,10 +145,10 @@ impl Waiters {
         }
     }
 
-    pub(super) fn tell_all(&self, what: WakeUp) {
-        self.uncommitted.tell(what);
-        self.committed.tell(what);
-        self.followers.tell(what);
+    pub(super) fn tell_all(&self, event: WakeUp) {
+        self.uncommitted.tell(event);
+        self.committed.tell(event);
+        self.followers.tell(event);
     }
 
     pub(super) fn mark_all(&self) {
@@ -174,14 +174,15 @@ struct Waiting {
 
 impl Waiting {
     fn report(&mut self, wakeup: Option<WakeUp>) {
-        self.subscriptions.retain(|it| it.upgrade().is_some_and(|it| it.report(wakeup)));
+        self.subscriptions
+            .retain(|weak| weak.upgrade().is_some_and(|subscription| subscription.report(wakeup)));
     }
 }
 
 /// Adds an entry. Dropped entries are removed when the list is full, in amortized constant time.
 fn push_weak<T>(list: &mut Vec<Weak<T>>, entry: Weak<T>) {
     if list.len() == list.capacity() {
-        list.retain(|it| it.strong_count() > 0);
+        list.retain(|weak| weak.strong_count() > 0);
         list.reserve(list.len());
     }
     list.push(entry);
@@ -211,12 +212,12 @@ impl WaitList {
         self.list.lock().report(None);
     }
 
-    pub(super) fn tell(&self, what: WakeUp) {
+    pub(super) fn tell(&self, event: WakeUp) {
         let mut list = self.list.lock();
-        list.report(Some(what));
+        list.report(Some(event));
         self.told.fetch_add(1, Ordering::Release);
         if !list.waiters.is_empty() {
-            list.waiters.retain(|waiter| waiter.upgrade().is_some_and(|waiter| waiter.tell(what)));
+            list.waiters.retain(|waiter| waiter.upgrade().is_some_and(|waiter| waiter.tell(event)));
         }
     }
 }
@@ -228,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wakes_when_enough_has_come() {
+    fn wakes_when_min_bytes_are_available() {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(100));
         assert!(waiters.add(Arc::downgrade(&waiter), waiters.told()));
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn wakes_at_a_change_at_once() {
+    fn wakes_immediately_on_a_change() {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(usize::MAX));
         assert!(waiters.add(Arc::downgrade(&waiter), waiters.told()));
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn who_missed_something_is_told_so() {
+    fn registration_reports_a_missed_wakeup() {
         let waiters = WaitList::default();
         let waiter = Arc::new(Waiter::new(1));
         let since = waiters.told();
@@ -261,7 +262,7 @@ mod tests {
         assert!(waiter.woken().now_or_never().is_none());
 
         waiters.tell(WakeUp::Bytes(1));
-        assert!(waiter.woken().now_or_never().is_some(), "it is among them nevertheless");
+        assert!(waiter.woken().now_or_never().is_some(), "the waiter was still registered");
     }
 
     #[test]
@@ -281,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_gave_up_are_swept() {
+    fn dropped_waiters_are_removed() {
         let waiters = WaitList::default();
         for _ in 0..1000 {
             waiters.add(Arc::downgrade(&Arc::new(Waiter::new(1))), waiters.told());

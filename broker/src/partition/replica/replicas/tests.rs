@@ -116,9 +116,9 @@ fn members(proposal: &Proposal) -> Vec<i32> {
 }
 
 #[test]
-fn the_high_watermark_is_where_the_slowest_in_sync_is() {
+fn the_high_watermark_follows_the_slowest_in_sync_replica() {
     let mut world = World::new(&[1, 2, 3], 2);
-    assert_eq!(world.high_watermark(), 95, "nobody has told yet");
+    assert_eq!(world.high_watermark(), 95, "no follower has fetched yet");
     world.fetch(2, 110).unwrap();
     assert_eq!(world.high_watermark(), 95);
     world.fetch(3, 104).unwrap();
@@ -165,7 +165,7 @@ fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_
 }
 
 #[test]
-fn a_replica_that_takes_nothing_of_what_it_is_sent_is_not_waited_for() {
+fn a_stuck_follower_is_removed_from_the_isr() {
     for (sent, progress, leaves) in [(true, 0, true), (false, 0, false), (true, 1, false)] {
         let mut world = World::new(&[1, 2, 3], 2);
         for replica in [2, 3] {
@@ -198,13 +198,13 @@ fn a_replica_that_takes_nothing_of_what_it_is_sent_is_not_waited_for() {
         assert_eq!(world.high_watermark(), 120);
 
         assert_eq!(world.fetch(2, 110).unwrap(), None);
-        let back = world.fetch(2, 120).unwrap().expect("it takes again what it is sent");
-        assert_eq!(members(&back), [1, 3, 2]);
+        let expansion = world.fetch(2, 120).unwrap().expect("the follower has recovered");
+        assert_eq!(members(&expansion), [1, 3, 2]);
     }
 }
 
 #[test]
-fn a_leaders_own_end_counts_as_far_as_it_is_on_disk() {
+fn the_leaders_flushed_offset_limits_the_high_watermark() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
     let own = LeaderEnd { log: Offset(110), safe: Offset(101) };
@@ -213,12 +213,12 @@ fn a_leaders_own_end_counts_as_far_as_it_is_on_disk() {
 }
 
 #[test]
-fn below_the_minimum_in_sync_nothing_moves() {
+fn the_high_watermark_does_not_advance_below_min_isr() {
     let mut world = World::new(&[1], 2);
     assert_eq!(world.high_watermark(), 95);
 
     let proposal = world.fetch(2, 110).unwrap().expect("it has caught up");
-    assert_eq!(world.high_watermark(), 95, "asked for is not in sync yet");
+    assert_eq!(world.high_watermark(), 95, "a pending member does not count toward the minimum");
 
     let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2] };
     assert_eq!(world.replicas.answered(proposal.version, accepted), None);
@@ -226,17 +226,17 @@ fn below_the_minimum_in_sync_nothing_moves() {
 }
 
 #[test]
-fn who_has_caught_up_to_the_leaders_beginning_is_proposed_once() {
+fn a_follower_at_the_epoch_start_offset_is_proposed_once() {
     let mut world = World::new(&[1, 2], 1);
-    assert_eq!(world.fetch(3, 98).unwrap(), None, "below where this leader began");
-    let proposal = world.fetch(3, 100).unwrap().expect("caught up to the high watermark and the beginning");
+    assert_eq!(world.fetch(3, 98).unwrap(), None, "below the epoch start offset");
+    let proposal = world.fetch(3, 100).unwrap().expect("caught up to the high watermark and the epoch start");
     assert_eq!(proposal.isr, [(1, -1), (2, -1), (3, 300)]);
     assert_eq!((proposal.leader_epoch, proposal.partition_epoch), (5, 7));
     assert_eq!(world.fetch(3, 110).unwrap(), None, "one at a time");
 }
 
 #[test]
-fn who_is_asked_for_holds_the_high_watermark_back_at_once() {
+fn a_pending_isr_member_limits_the_high_watermark() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
     world.fetch(3, 100).unwrap().expect("a proposal");
@@ -244,7 +244,7 @@ fn who_is_asked_for_holds_the_high_watermark_back_at_once() {
 }
 
 #[test]
-fn a_refused_replica_is_taken_back_and_proposed_again() {
+fn a_rejected_expansion_is_rolled_back_and_proposed_again() {
     let mut world = World::new(&[1, 2], 1);
     let first = world.fetch(3, 110).unwrap().expect("a proposal");
     assert_eq!(world.replicas.answered(first.version, Answer::Refused), None);
@@ -254,25 +254,25 @@ fn a_refused_replica_is_taken_back_and_proposed_again() {
     assert!(second.version > first.version);
 
     assert_eq!(world.replicas.answered(first.version, Answer::Refused), None);
-    assert_eq!(world.replicas.maximal_isr_len(), 3, "an answer to an older one tells nothing");
+    assert_eq!(world.replicas.maximal_isr_len(), 3, "a response to an older proposal is ignored");
 }
 
 #[test]
-fn an_answer_to_an_earlier_leadership_tells_nothing() {
+fn ignores_a_response_from_an_earlier_leader_epoch() {
     let mut world = World::new(&[1, 2], 1);
     let earlier = world.fetch(3, 110).unwrap().expect("a proposal");
 
-    let again = Leadership { epoch: 6, ..leadership(&[1, 2], 1, 9) };
-    world.replicas = Replicas::new(1, &again, Offset(110), world.now);
-    let now = world.fetch(3, 110).unwrap().expect("a proposal");
-    assert_ne!(earlier.version, now.version);
+    let reelected = Leadership { epoch: 6, ..leadership(&[1, 2], 1, 9) };
+    world.replicas = Replicas::new(1, &reelected, Offset(110), world.now);
+    let current = world.fetch(3, 110).unwrap().expect("a proposal");
+    assert_ne!(earlier.version, current.version);
 
     assert_eq!(world.replicas.answered(earlier.version, Answer::Refused), None);
     assert_eq!(world.replicas.maximal_isr_len(), 3, "it may be accepted yet");
 }
 
 #[test]
-fn an_answer_that_may_come_again_is_asked_again_and_one_overtaken_waits_for_the_metadata() {
+fn a_retriable_proposal_is_resent_and_a_stale_one_waits_for_metadata() {
     let mut world = World::new(&[1, 2], 1);
     let proposal = world.fetch(3, 110).unwrap().expect("a proposal");
     assert_eq!(world.replicas.answered(proposal.version, Answer::Again), Some(proposal.clone()));
@@ -281,14 +281,14 @@ fn an_answer_that_may_come_again_is_asked_again_and_one_overtaken_waits_for_the_
     assert_eq!(world.replicas.maximal_isr_len(), 3);
 
     world.replicas.update(&leadership(&[1, 2], 1, 7), world.now);
-    assert_eq!(world.replicas.maximal_isr_len(), 3, "the metadata says nothing newer");
+    assert_eq!(world.replicas.maximal_isr_len(), 3, "the metadata is not newer");
     world.replicas.update(&leadership(&[1, 2], 1, 8), world.now);
     assert_eq!(world.replicas.maximal_isr_len(), 2);
     assert!(world.fetch(3, 110).unwrap().is_some());
 }
 
 #[test]
-fn metadata_that_is_older_than_an_answer_undoes_nothing() {
+fn stale_metadata_does_not_revert_an_accepted_isr() {
     let mut world = World::new(&[1, 2], 1);
     let proposal = world.fetch(3, 110).unwrap().expect("a proposal");
     let accepted = Answer::Accepted { leader_epoch: 5, partition_epoch: 8, isr: vec![1, 2, 3] };
@@ -299,7 +299,7 @@ fn metadata_that_is_older_than_an_answer_undoes_nothing() {
 }
 
 #[test]
-fn a_broker_that_may_not_join_is_neither_proposed_nor_waited_for() {
+fn an_ineligible_broker_is_neither_proposed_nor_waited_for() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
     fence(&mut world.image, 3);
@@ -307,19 +307,19 @@ fn a_broker_that_may_not_join_is_neither_proposed_nor_waited_for() {
     assert_eq!(world.high_watermark(), 110);
 
     let mut world = World::new(&[1, 2], 1);
-    assert_eq!(world.fetch_as(3, 299, 110).unwrap(), None, "an earlier start of it");
+    assert_eq!(world.fetch_as(3, 299, 110).unwrap(), None, "stale broker epoch");
 }
 
 #[test]
-fn a_replica_outside_that_keeps_up_is_waited_for() {
+fn a_caught_up_replica_outside_the_isr_limits_the_high_watermark() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 110).unwrap();
     assert_eq!(world.fetch(3, 99).unwrap(), None);
-    assert_eq!(world.high_watermark(), 110, "behind for all that is known");
+    assert_eq!(world.high_watermark(), 110, "replica 3 has never caught up");
 
     let mut world = World::new(&[1, 2], 1);
     world.end = Offset(99);
-    assert_eq!(world.fetch(3, 99).unwrap(), None, "not at the leader's beginning yet");
+    assert_eq!(world.fetch(3, 99).unwrap(), None, "not at the epoch start offset yet");
     world.end = Offset(110);
     world.fetch(2, 110).unwrap();
     assert_eq!(world.high_watermark(), 99, "it was caught up a moment ago");
@@ -341,7 +341,7 @@ fn a_replica_that_comes_back_after_a_moment_is_not_waited_for_until_it_has_caugh
         assert_eq!(world.fetch(3, fetched).unwrap(), None);
         world.end = Offset(end);
         world.fetch(2, end).unwrap();
-        assert_eq!(world.high_watermark(), end, "it has all of the five seconds to fetch yet");
+        assert_eq!(world.high_watermark(), end, "replica 3 is still catching up");
     }
 
     world.end = Offset(1000);
@@ -350,7 +350,7 @@ fn a_replica_that_comes_back_after_a_moment_is_not_waited_for_until_it_has_caugh
 }
 
 #[test]
-fn what_a_replica_fetched_while_it_stopped_does_not_count_when_it_is_back() {
+fn fetches_while_fenced_do_not_count_after_unfencing() {
     let mut world = World::new(&[1, 2, 3], 1);
     fence(&mut world.image, 3);
     world.replicas.update(&leadership(&[1, 2], 1, 8), world.now);
@@ -371,18 +371,18 @@ fn what_a_replica_fetched_while_it_stopped_does_not_count_when_it_is_back() {
 
 /// Their disks are full, or the next batch is damaged.
 #[test]
-fn two_replicas_that_cannot_take_the_same_record_are_both_left_behind() {
+fn two_followers_stuck_at_the_same_offset_both_leave_the_isr() {
     let mut world = World::new(&[1, 2, 3], 1);
     let mut isr = vec![1, 2, 3];
     let mut epoch = 7;
 
-    for turn in 0..40 {
-        world.now = Millis(turn * 250);
+    for round in 0..40 {
+        world.now = Millis(round * 250);
         for replica in [2, 3] {
-            let asked = world.fetch(replica, 105).unwrap();
+            let proposed = world.fetch(replica, 105).unwrap();
             world.replicas.sent_again(replica);
             // The controller accepts every proposal.
-            if let Some(proposal) = asked {
+            if let Some(proposal) = proposed {
                 epoch += 1;
                 isr = members(&proposal);
                 world.replicas.update(&leadership(&isr, 1, epoch), world.now);
@@ -395,7 +395,7 @@ fn two_replicas_that_cannot_take_the_same_record_are_both_left_behind() {
 }
 
 #[test]
-fn who_lags_too_long_leaves_and_who_keeps_up_stays() {
+fn shrinking_removes_only_lagging_followers() {
     let mut world = World::new(&[1, 2, 3], 1);
     world.fetch(2, 110).unwrap();
     world.fetch(3, 100).unwrap();
@@ -418,7 +418,7 @@ fn who_lags_too_long_leaves_and_who_keeps_up_stays() {
 
 /// The controller may keep the replica eligible because of a new minimum that the leader has not seen yet.
 #[test]
-fn nothing_is_acknowledged_without_who_left_until_the_minimum_is_known_by_which_it_did() {
+fn a_removed_replica_limits_the_high_watermark_until_the_metadata_arrives() {
     let mut world = World::new(&[1, 2], 1);
     world.fetch(2, 105).unwrap();
     world.now = Millis(LAG + 1);
@@ -447,7 +447,7 @@ fn a_follower_under_steady_load_keeps_up() {
 }
 
 #[test]
-fn strangers_and_earlier_starts_are_refused() {
+fn rejects_unknown_replicas_and_stale_broker_epochs() {
     let mut world = World::new(&[1, 2, 3], 1);
     assert_eq!(world.fetch(4, 110), Err(FollowerError::Unknown));
     world.fetch_as(2, 200, 110).unwrap();
@@ -456,11 +456,11 @@ fn strangers_and_earlier_starts_are_refused() {
 }
 
 #[test]
-fn the_low_watermark_is_that_of_the_living() {
+fn the_low_watermark_ignores_fenced_brokers() {
     let mut world = World::new(&[1, 2, 3], 1);
     let low = |world: &World| world.replicas.low_watermark(Offset(50), &world.image.cluster);
     world.fetch(3, 110).unwrap();
-    assert_eq!(low(&world), None, "2 has not told");
+    assert_eq!(low(&world), None, "2 has not fetched");
 
     fence(&mut world.image, 2);
     assert_eq!(low(&world), Some(Offset(3)));
@@ -479,7 +479,7 @@ fn consumers_are_sent_to_members_that_have_the_offset() {
 }
 
 #[test]
-fn a_new_assignment_forgets_who_left_and_knows_who_came() {
+fn a_reassignment_updates_the_set_of_followers() {
     let mut world = World::new(&[1, 2], 1);
     let moved = Leadership { replicas: vec![1, 2, 4], ..leadership(&[1, 2], 1, 8) };
     world.replicas.update(&moved, world.now);
@@ -489,7 +489,7 @@ fn a_new_assignment_forgets_who_left_and_knows_who_came() {
 }
 
 #[test]
-fn a_cluster_of_others_is_no_reason_to_wait() {
+fn isr_members_count_even_if_their_brokers_are_unregistered() {
     let mut world = World::new(&[1, 2], 1);
     world.image.cluster = Arc::default();
     world.fetch(2, 108).unwrap();

@@ -35,9 +35,11 @@ impl ReplicaManager {
             return Err(MoveError::NameTooLong);
         }
 
-        let known =
-            self.directories().iter().find(|it| [it.path(), &it.absolute_path()].contains(&Path::new(path)));
-        let target = known.ok_or(MoveError::NoSuchDirectory)?;
+        let matching = self
+            .directories()
+            .iter()
+            .find(|directory| [directory.path(), &directory.absolute_path()].contains(&Path::new(path)));
+        let target = matching.ok_or(MoveError::NoSuchDirectory)?;
         if target.is_offline() {
             return Err(MoveError::Storage("log directory is offline".into()));
         }
@@ -68,8 +70,8 @@ impl ReplicaManager {
     /// Records the preferred directory of a partition that is not hosted here. Returns the client's error.
     fn prefer(&self, image: &MetadataImage, name: &TopicPartition, target: &Arc<LogDirectory>) -> MoveError {
         let state = image.partition(&name.topic, name.partition);
-        let here = state.is_some_and(|state| state.replicas.contains(&self.config.node_id));
-        if here && self.directories().iter().any(|directory| directory.is_offline()) {
+        let is_replica = state.is_some_and(|state| state.replicas.contains(&self.config.node_id));
+        if is_replica && self.directories().iter().any(|directory| directory.is_offline()) {
             return MoveError::Storage("the partition is offline".into());
         }
 
@@ -103,11 +105,11 @@ impl ReplicaManager {
         })?;
         info!(partition = %name, from = %partition.directory().path().display(), to = %target.path().display(), "started moving partition to another log directory");
 
-        let noted = is_noted(image, self.config.node_id, partition, target);
+        let is_confirmed = is_noted(image, self.config.node_id, partition, target);
         target.took();
         partition.pause_cleaning(true);
-        let clean = partition.cleaned_up_to();
-        let moving = Move::new(Arc::clone(partition), Arc::clone(target), copy, clean, noted);
+        let cleaned_up_to = partition.cleaned_up_to();
+        let moving = Move::new(Arc::clone(partition), Arc::clone(target), copy, cleaned_up_to, is_confirmed);
         self.moves.all.lock().insert(name.clone(), moving);
 
         // The partition may have been deleted concurrently.
@@ -153,13 +155,13 @@ impl ReplicaManager {
 
     /// The future replicas of all running moves.
     pub fn future_replicas(&self) -> Vec<FutureReplica> {
-        let described = |moving: &Arc<Move>| FutureReplica {
+        let describe = |moving: &Arc<Move>| FutureReplica {
             partition: Arc::clone(&moving.partition),
             directory: Arc::clone(&moving.target),
             size: moving.metrics.size.load(Ordering::Acquire),
             end: Offset(moving.metrics.end.load(Ordering::Acquire)),
         };
-        self.moves.all().iter().map(described).collect()
+        self.moves.all().iter().map(describe).collect()
     }
 
     /// Waits until directory assignments may need reporting to the controller without a metadata change.

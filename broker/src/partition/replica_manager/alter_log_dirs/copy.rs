@@ -75,42 +75,42 @@ impl ReplicaManager {
         now: TimestampMs,
         at: Millis,
     ) -> Step {
-        let mut work = moving.work.lock();
-        if work.copy.is_none() {
+        let mut state = moving.work.lock();
+        if state.copy.is_none() {
             return Step::Done;
         }
         if !moving.is_possible() || moving.failed.load(Ordering::Acquire) {
             return Step::Rest(LONG_MS);
         }
 
-        let next = work.progress.next(&self.facts(moving, &work, at));
-        let done = match next {
-            Next::Fit => self.fit(moving, &mut work, now),
-            Next::Copy => self.copy_piece(moving, &mut work, now, at),
+        let next = state.progress.next(&self.facts(moving, &state, at));
+        let result = match next {
+            Next::Fit => self.fit(moving, &mut state, now),
+            Next::Copy => self.copy_piece(moving, &mut state, now, at),
             Next::Ask => {
-                work.progress.ask();
+                state.progress.ask();
                 self.ask(moving)
             }
-            Next::Swap => self.swap(moving, &mut work, now),
-            Next::Rest(why) => Ok(self.rest(moving, &mut work, why)),
+            Next::Swap => self.swap(moving, &mut state, now),
+            Next::Rest(reason) => Ok(self.rest(moving, &mut state, reason)),
         };
 
-        if let Some(copy) = &work.copy {
+        if let Some(copy) = &state.copy {
             moving.metrics.note(copy);
         }
-        let no_room = matches!(&done, Err(fault) if fault.is_no_room());
-        moving.waits_for_room.store(no_room, Ordering::Release);
+        let is_full = matches!(&result, Err(error) if error.is_no_room());
+        moving.waits_for_room.store(is_full, Ordering::Release);
 
-        done.unwrap_or_else(|fault| {
-            if judge(moving, fault) {
+        result.unwrap_or_else(|error| {
+            if judge(moving, error) {
                 self.moves.counts.failed();
             }
             Step::Rest(LONG_MS)
         })
     }
 
-    fn facts(&self, moving: &Move, work: &Work, at: Millis) -> Facts {
-        let end = work.copy.as_ref().map_or(Offset::ZERO, Log::end_offset);
+    fn facts(&self, moving: &Move, state: &Work, at: Millis) -> Facts {
+        let end = state.copy.as_ref().map_or(Offset::ZERO, Log::end_offset);
         Facts {
             cut: is_enforced(Invariant::Fit) && moving.partition.outdates_copy(),
             behind: end < moving.partition.log_end_offset(),
@@ -127,50 +127,50 @@ impl ReplicaManager {
         Ok(Step::Goes)
     }
 
-    fn rest(&self, moving: &Move, work: &mut Work, why: Why) -> Step {
-        let (rest, again) = work.progress.rest(why);
-        if again && moving.asked.load(Ordering::Acquire) {
+    fn rest(&self, moving: &Move, state: &mut Work, reason: Why) -> Step {
+        let (backoff_ms, should_resend) = state.progress.rest(reason);
+        if should_resend && moving.asked.load(Ordering::Acquire) {
             self.moves.placements.notify_one();
         }
-        Step::Rest(rest)
+        Step::Rest(backoff_ms)
     }
 
     /// Truncates the copy to its common prefix with the original, and checkpoints the truncation.
-    fn fit(&self, moving: &Move, work: &mut Work, now: TimestampMs) -> Result<Step, Fault> {
-        let Some(copy) = work.copy.as_mut() else { return Ok(Step::Done) };
+    fn fit(&self, moving: &Move, state: &mut Work, now: TimestampMs) -> Result<Step, Fault> {
+        let Some(copy) = state.copy.as_mut() else { return Ok(Step::Done) };
         if let Some(offset) = moving.partition.misfit(copy) {
-            work.unnoted_cut = true;
-            work.progress.fitted(false);
-            let original = moving.partition.look(|it| (it.config().clone(), it.remote_prefix()));
+            state.unnoted_cut = true;
+            state.progress.fitted(false);
+            let original = moving.partition.look(|log| (log.config().clone(), log.remote_prefix()));
             let Some((config, prefix)) = original else { return Ok(Step::Rest(LONG_MS)) };
 
             copy.update_config(config);
-            match prefix.map_err(Fault::Source)?.filter(|it| offset <= it.offsets.end) {
+            match prefix.map_err(Fault::Source)?.filter(|remote| offset <= remote.offsets.end) {
                 Some(prefix) => copy.restart_after(&prefix, now).map_err(Fault::Target)?,
                 None => copy.cut_to(offset, now).map_err(Fault::Target)?,
             }
             moving.metrics.note(copy);
         }
 
-        if work.unnoted_cut {
-            let noted = [Kind::RecoveryPoint, Kind::HighWatermark]
+        if state.unnoted_cut {
+            let results = [Kind::RecoveryPoint, Kind::HighWatermark]
                 .map(|kind| self.checkpoint_in(&moving.target, kind));
-            noted.into_iter().collect::<Result<(), _>>().map_err(|_| Fault::Unnoted)?;
-            work.unnoted_cut = false;
+            results.into_iter().collect::<Result<(), _>>().map_err(|_| Fault::Unnoted)?;
+            state.unnoted_cut = false;
         }
 
-        work.progress.fitted(true);
+        state.progress.fitted(true);
         Ok(Step::Goes)
     }
 
     fn copy_piece(
         &self,
         moving: &Move,
-        work: &mut Work,
+        state: &mut Work,
         now: TimestampMs,
         at: Millis,
     ) -> Result<Step, Fault> {
-        let Some(copy) = work.copy.as_mut() else { return Ok(Step::Done) };
+        let Some(copy) = state.copy.as_mut() else { return Ok(Step::Done) };
         let from = copy.end_offset();
         let read = moving.partition.look(|original| {
             let slice = original.read(from, self.context().piece, original.end_offset(), true);
@@ -180,13 +180,13 @@ impl ReplicaManager {
         let Some(read) = read else { return Ok(Step::Rest(LONG_MS)) };
         let (slice, start, end) = match read {
             Err(ReadError::OffsetOutOfRange { .. }) => {
-                work.progress.fitted(false);
+                state.progress.fitted(false);
                 return Ok(Step::Goes);
             }
             other => other.map_err(source)?,
         };
 
-        let reached = slice.next_offset >= end;
+        let reached_end = slice.next_offset >= end;
         let bytes = append(copy, &moving.target, slice, now)?;
         self.context().quotas.moves.record(bytes, at);
         self.moves.counts.copied(bytes);
@@ -198,7 +198,7 @@ impl ReplicaManager {
             copy.flush(now).map_err(Fault::Target)?;
         }
 
-        Ok(if work.progress.copied(reached) { Step::Goes } else { Step::Rest(10) })
+        Ok(if state.progress.copied(reached_end) { Step::Goes } else { Step::Rest(10) })
     }
 }
 
@@ -245,9 +245,9 @@ pub(super) fn source(error: ReadError) -> Fault {
 
 /// Handles a failed step. A full disk is temporary, and any other disk error takes its directory offline.
 /// Returns whether this error has permanently stalled the move.
-fn judge(moving: &Move, fault: Fault) -> bool {
+fn judge(moving: &Move, failure: Fault) -> bool {
     let name = moving.partition.name();
-    match fault {
+    match failure {
         // The copy's files are left for the next startup to recover.
         Fault::Target(error) => moving.target.judge(name, &error),
         // One corrupt batch must not take the whole directory offline.

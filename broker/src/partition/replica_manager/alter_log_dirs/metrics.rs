@@ -53,8 +53,8 @@ impl ReplicaManager {
     /// Returns the current metrics of log directory moves.
     pub fn move_metrics(&self) -> MoveMetrics {
         let all = self.moves.all();
-        let count = |which: fn(&Move) -> bool| all.iter().filter(|moving| which(moving)).count();
-        let left = |moving: &Arc<Move>| {
+        let count = |predicate: fn(&Move) -> bool| all.iter().filter(|moving| predicate(moving)).count();
+        let remaining = |moving: &Arc<Move>| {
             let copied = moving.metrics.size.load(Ordering::Acquire);
             moving.partition.size().saturating_sub(copied)
         };
@@ -67,7 +67,7 @@ impl ReplicaManager {
             partitions: all.len(),
             waiting: count(|moving| moving.waits_for_room.load(Ordering::Acquire)),
             standing: count(|moving| moving.failed.load(Ordering::Acquire)),
-            left_bytes: all.iter().map(left).sum(),
+            left_bytes: all.iter().map(remaining).sum(),
             max_lag: all.iter().map(lag).max().unwrap_or_default().max(0),
             copied_bytes: counts.copied.load(Ordering::Relaxed),
             completed: counts.completed.load(Ordering::Relaxed),

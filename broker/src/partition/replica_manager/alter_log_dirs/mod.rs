@@ -140,7 +140,7 @@ impl Move {
         target: Arc<LogDirectory>,
         copy: Log,
         clean_before: Option<Offset>,
-        noted: bool,
+        is_confirmed: bool,
     ) -> Arc<Self> {
         let metrics = CopyMetrics::default();
         metrics.note(&copy);
@@ -149,7 +149,7 @@ impl Move {
             partition,
             target,
             clean_before,
-            noted: noted.into(),
+            noted: is_confirmed.into(),
             asked: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             waits_for_room: AtomicBool::new(false),
@@ -204,8 +204,8 @@ impl CopyMetrics {
 impl Moves {
     /// Creates an empty registry. `preserved` lists the partitions whose copies were left untouched at
     /// startup.
-    pub(super) fn leaving(left: HashSet<TopicPartition>) -> Self {
-        Self { left, ..Self::default() }
+    pub(super) fn leaving(preserved: HashSet<TopicPartition>) -> Self {
+        Self { left: preserved, ..Self::default() }
     }
 
     /// Whether startup left a copy of the partition untouched, because the original may be in an unreadable
@@ -239,9 +239,9 @@ impl Moves {
     }
 
     /// The directory to report to the controller, for a partition that the metadata has in `assigned`.
-    pub(super) fn place_of(&self, partition: &Partition, noted: Uuid) -> Uuid {
+    pub(super) fn place_of(&self, partition: &Partition, assigned: Uuid) -> Uuid {
         let target = self.get(partition.name()).filter(|moving| {
-            let accepted = moving.target.id() == noted;
+            let accepted = moving.target.id() == assigned;
             moving.is_possible() && (accepted || moving.asked.load(Ordering::Acquire))
         });
         target.map_or_else(|| partition.directory().id(), |moving| moving.target.id())
@@ -260,8 +260,8 @@ impl Moves {
     pub(super) fn note_places(&self, image: &MetadataImage, node_id: i32) {
         let all = self.all();
         for moving in &all {
-            let noted = is_noted(image, node_id, &moving.partition, &moving.target);
-            if moving.noted.swap(noted, Ordering::AcqRel) != noted {
+            let is_confirmed = is_noted(image, node_id, &moving.partition, &moving.target);
+            if moving.noted.swap(is_confirmed, Ordering::AcqRel) != is_confirmed {
                 moving.rests_until.store(i64::MIN, Ordering::Release);
             }
         }
@@ -280,12 +280,12 @@ impl Moves {
         (target, copy): (Arc<LogDirectory>, Box<Log>),
     ) {
         info!(partition = %partition.name(), to = %target.path().display(), "resumed log directory move");
-        let noted = is_noted(image, node_id, partition, &target);
+        let is_confirmed = is_noted(image, node_id, partition, &target);
         target.took();
         partition.pause_cleaning(true);
 
         // The original's cleaner offset from the start of the move is no longer known.
-        let moving = Move::new(Arc::clone(partition), target, *copy, None, noted);
+        let moving = Move::new(Arc::clone(partition), target, *copy, None, is_confirmed);
         self.all.lock().insert(partition.name().clone(), moving);
     }
 
@@ -298,5 +298,5 @@ impl Moves {
 fn is_noted(image: &MetadataImage, node_id: i32, partition: &Partition, target: &LogDirectory) -> bool {
     let name = partition.name();
     let state = image.partition(&name.topic, name.partition);
-    state.is_some_and(|state| state.directory_of(node_id).is_none_or(|noted| noted == target.id()))
+    state.is_some_and(|state| state.directory_of(node_id).is_none_or(|assigned| assigned == target.id()))
 }

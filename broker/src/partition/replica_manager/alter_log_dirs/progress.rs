@@ -53,33 +53,33 @@ pub(super) enum Why {
 const LONGEST_MS: i64 = 1_000;
 
 impl MoveProgress {
-    pub(super) fn next(&self, facts: &Facts) -> Next {
-        if !self.fits || facts.cut {
+    pub(super) fn next(&self, conditions: &Facts) -> Next {
+        if !self.fits || conditions.cut {
             return Next::Fit;
         }
-        if facts.behind && !self.is_close {
-            return if facts.throttled { Next::Rest(Why::Throttled) } else { Next::Copy };
+        if conditions.behind && !self.is_close {
+            return if conditions.throttled { Next::Rest(Why::Throttled) } else { Next::Copy };
         }
 
-        match (facts.noted, self.asked) {
-            (true, _) if facts.cleaned => Next::Rest(Why::Cleaning),
+        match (conditions.noted, self.asked) {
+            (true, _) if conditions.cleaned => Next::Rest(Why::Cleaning),
             (true, _) => Next::Swap,
             (false, false) => Next::Ask,
-            (false, true) if facts.behind && !facts.throttled => Next::Copy,
+            (false, true) if conditions.behind && !conditions.throttled => Next::Copy,
             (false, true) => Next::Rest(Why::Controller),
         }
     }
 
     /// Records whether the copy is known to be a prefix of the original.
-    pub(super) fn fitted(&mut self, fits: bool) {
-        self.fits = fits;
-        self.is_close &= fits;
+    pub(super) fn fitted(&mut self, is_aligned: bool) {
+        self.fits = is_aligned;
+        self.is_close &= is_aligned;
     }
 
     /// Records a copied chunk. Returns whether to continue immediately.
-    pub(super) fn copied(&mut self, reached: bool) -> bool {
-        self.is_close = reached;
-        !(reached && self.asked)
+    pub(super) fn copied(&mut self, reached_end: bool) -> bool {
+        self.is_close = reached_end;
+        !(reached_end && self.asked)
     }
 
     /// Records that the assignment was requested, and resets the backoff.
@@ -88,14 +88,14 @@ impl MoveProgress {
     }
 
     /// Returns the backoff in ms, and whether to resend the assignment request.
-    pub(super) fn rest(&mut self, why: Why) -> (i64, bool) {
-        if why != Why::Controller {
+    pub(super) fn rest(&mut self, reason: Why) -> (i64, bool) {
+        if reason != Why::Controller {
             return (50, false);
         }
 
-        let rest = (10_i64 << self.rests.min(10)).min(LONGEST_MS);
+        let backoff_ms = (10_i64 << self.rests.min(10)).min(LONGEST_MS);
         self.rests = self.rests.saturating_add(1);
-        (rest, rest == LONGEST_MS)
+        (backoff_ms, backoff_ms == LONGEST_MS)
     }
 }
 
@@ -106,59 +106,59 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_fits_copies_asks_and_swaps() {
+    fn a_move_aligns_copies_assigns_and_swaps() {
         let mut progress = MoveProgress::default();
-        let mut facts = Facts { behind: true, ..Facts::default() };
-        assert_eq!(progress.next(&facts), Next::Fit);
+        let mut conditions = Facts { behind: true, ..Facts::default() };
+        assert_eq!(progress.next(&conditions), Next::Fit);
 
         progress.fitted(true);
-        assert_eq!(progress.next(&facts), Next::Copy);
+        assert_eq!(progress.next(&conditions), Next::Copy);
         assert!(progress.copied(false));
-        facts.throttled = true;
-        assert_eq!(progress.next(&facts), Next::Rest(Why::Throttled));
+        conditions.throttled = true;
+        assert_eq!(progress.next(&conditions), Next::Rest(Why::Throttled));
 
-        facts = Facts { behind: false, ..Facts::default() };
-        assert_eq!(progress.next(&facts), Next::Ask);
+        conditions = Facts { behind: false, ..Facts::default() };
+        assert_eq!(progress.next(&conditions), Next::Ask);
         progress.ask();
-        assert_eq!(progress.next(&facts), Next::Rest(Why::Controller));
-        facts.behind = true;
-        assert_eq!(progress.next(&facts), Next::Copy, "what comes meanwhile");
-        assert!(!progress.copied(true), "and then it rests");
+        assert_eq!(progress.next(&conditions), Next::Rest(Why::Controller));
+        conditions.behind = true;
+        assert_eq!(progress.next(&conditions), Next::Copy, "new records are still copied");
+        assert!(!progress.copied(true), "the move backs off once it has caught up");
 
-        facts = Facts { noted: true, cleaned: true, behind: true, ..Facts::default() };
-        assert_eq!(progress.next(&facts), Next::Rest(Why::Cleaning));
-        facts.cleaned = false;
-        assert_eq!(progress.next(&facts), Next::Swap, "the last of it goes with the swap");
+        conditions = Facts { noted: true, cleaned: true, behind: true, ..Facts::default() };
+        assert_eq!(progress.next(&conditions), Next::Rest(Why::Cleaning));
+        conditions.cleaned = false;
+        assert_eq!(progress.next(&conditions), Next::Swap, "the swap copies the remainder");
         progress.copied(false);
-        assert_eq!(progress.next(&facts), Next::Copy, "it was too much");
+        assert_eq!(progress.next(&conditions), Next::Copy, "the remainder exceeded one chunk");
     }
 
     #[test]
-    fn the_controller_is_asked_again_when_it_is_silent() {
+    fn resends_an_unconfirmed_assignment() {
         let mut progress = MoveProgress::default();
         progress.ask();
-        let rests: Vec<_> = (0..9).map(|_| progress.rest(Why::Controller)).collect();
-        assert_eq!(rests.first(), Some(&(10, false)));
-        assert_eq!(rests.last(), Some(&(LONGEST_MS, true)));
+        let backoffs: Vec<_> = (0..9).map(|_| progress.rest(Why::Controller)).collect();
+        assert_eq!(backoffs.first(), Some(&(10, false)));
+        assert_eq!(backoffs.last(), Some(&(LONGEST_MS, true)));
     }
 
     proptest! {
         /// In every state, only an aligned copy is appended to. A swap also needs a confirmed assignment and
         /// no running cleaning.
         #[test]
-        fn nothing_is_swapped_that_may_not_be(bits in any::<[bool; 8]>()) {
-            let [fits, is_close, asked, cut, behind, throttled, noted, cleaned] = bits;
-            let progress = MoveProgress { fits, is_close, asked, rests: 0 };
-            let next = progress.next(&Facts { cut, behind, throttled, noted, cleaned });
-            prop_assert_eq!(next == Next::Fit, !fits || cut);
+        fn every_action_meets_its_preconditions(bits in any::<[bool; 8]>()) {
+            let [is_aligned, is_close, is_requested, truncated, behind, throttled, confirmed, cleaning] = bits;
+            let progress = MoveProgress { fits: is_aligned, is_close, asked: is_requested, rests: 0 };
+            let next = progress.next(&Facts { cut: truncated, behind, throttled, noted: confirmed, cleaned: cleaning });
+            prop_assert_eq!(next == Next::Fit, !is_aligned || truncated);
             if next == Next::Swap {
-                prop_assert!(noted && !cleaned && (is_close || !behind));
+                prop_assert!(confirmed && !cleaning && (is_close || !behind));
             }
             if next == Next::Copy {
                 prop_assert!(behind && !throttled);
             }
             if next == Next::Ask {
-                prop_assert!(!noted && !asked && (is_close || !behind));
+                prop_assert!(!confirmed && !is_requested && (is_close || !behind));
             }
         }
     }

@@ -14,31 +14,33 @@ use crate::partition::{LogDirectory, TopicPartition};
 /// Claims the partition's log and returns the index of its directory, preferring the one in the metadata. A
 /// copy without an original is promoted if all directories are readable.
 pub(in crate::partition::replica_manager) fn current(
-    found: &mut [Found],
+    scans: &mut [Found],
     name: &TopicPartition,
     topic_id: Uuid,
     assigned: Option<Uuid>,
-    all_at_hand: bool,
+    all_readable: bool,
 ) -> Option<usize> {
-    let named = found.iter().position(|found| Some(found.directory.id()) == assigned);
-    if let Some(at) = named
-        && found.get_mut(at).is_some_and(|found| found.take(name, topic_id))
+    let assigned_index = scans.iter().position(|scan| Some(scan.directory.id()) == assigned);
+    if let Some(index) = assigned_index
+        && scans.get_mut(index).is_some_and(|scan| scan.take(name, topic_id))
     {
-        return Some(at);
+        return Some(index);
     }
 
-    let other = found.iter_mut().position(|found| found.take(name, topic_id));
-    if other.is_some() || !all_at_hand {
+    let other = scans.iter_mut().position(|scan| scan.take(name, topic_id));
+    if other.is_some() || !all_readable {
         return other;
     }
 
     // Promote the copy in the assigned directory, or else any other. The original is gone, because both
     // directories failed during the move.
-    let named = named?;
-    let copy = (0..found.len()).find(|at| found.get(*at).is_some_and(|found| found.has_copy(name, topic_id)));
-    let there = found.get(named).is_some_and(|found| found.has_copy(name, topic_id)).then_some(named);
-    let at = there.or(copy)?;
-    found.get_mut(at)?.promote(name, topic_id).then_some(at)
+    let assigned_index = assigned_index?;
+    let copy =
+        (0..scans.len()).find(|index| scans.get(*index).is_some_and(|scan| scan.has_copy(name, topic_id)));
+    let assigned_copy =
+        scans.get(assigned_index).is_some_and(|scan| scan.has_copy(name, topic_id)).then_some(assigned_index);
+    let index = assigned_copy.or(copy)?;
+    scans.get_mut(index)?.promote(name, topic_id).then_some(index)
 }
 
 /// The copy of an interrupted move that will be resumed.
@@ -59,10 +61,10 @@ pub(in crate::partition::replica_manager) fn resumed(
     assigned: Option<Uuid>,
 ) -> Option<Resumed> {
     let mut copies = Vec::new();
-    for (at, found) in found.iter_mut().enumerate() {
+    for (index, found) in found.iter_mut().enumerate() {
         let Some(path) = found.take_copy(name, topic_id) else { continue };
         let directory = Arc::clone(&found.directory);
-        let rank = (at == current, Some(directory.id()) != assigned);
+        let rank = (index == current, Some(directory.id()) != assigned);
         copies.push((rank, Resumed { noted: found.noted(name, false), directory, path }));
     }
 
@@ -114,12 +116,12 @@ impl Resumed {
         config: LogConfig,
         now: TimestampMs,
     ) -> Option<(Arc<LogDirectory>, Box<Log>)> {
-        let Self { directory, path, noted } = self;
+        let Self { directory, path, noted: checkpointed } = self;
         if directory.is_offline() {
             return None;
         }
 
-        match partition_dir::open_at(&directory, path, topic_id, config, noted.opening, now) {
+        match partition_dir::open_at(&directory, path, topic_id, config, checkpointed.opening, now) {
             Ok(log) => Some((directory, Box::new(log))),
             Err(error @ LogError::NoSpace { .. }) => {
                 warn!(partition = %name, %error, "failed to resume log directory move: the disk is full. \

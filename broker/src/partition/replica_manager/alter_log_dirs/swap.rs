@@ -16,8 +16,8 @@ use crate::partition::{LogDirectory, ReplicaManager};
 impl ReplicaManager {
     /// Replaces the original with the copy, unless the copy is more than one chunk behind, or the original
     /// was truncated or starts after the copy's end.
-    pub(super) fn swap(&self, moving: &Arc<Move>, work: &mut Work, now: TimestampMs) -> Result<Step, Fault> {
-        let Some(copy) = work.copy.as_mut() else { return Ok(Step::Done) };
+    pub(super) fn swap(&self, moving: &Arc<Move>, state: &mut Work, now: TimestampMs) -> Result<Step, Fault> {
+        let Some(copy) = state.copy.as_mut() else { return Ok(Step::Done) };
         // Flush before locking the partition, so that little is left to flush under the lock.
         copy.flush(now).map_err(Fault::Target)?;
         moving.metrics.note(copy);
@@ -29,8 +29,8 @@ impl ReplicaManager {
         }
 
         let source = moving.partition.directory();
-        let piece = self.context().piece;
-        let Some(original) = exchange(moving, work, piece, now)? else { return Ok(Step::Goes) };
+        let chunk_bytes = self.context().piece;
+        let Some(original) = exchange(moving, state, chunk_bytes, now)? else { return Ok(Step::Goes) };
 
         let partition = &moving.partition;
         moving.target.sync_entries();
@@ -53,15 +53,20 @@ impl ReplicaManager {
 }
 
 /// Exchanges the two logs while appends are blocked. Returns the original if they were exchanged.
-fn exchange(moving: &Move, work: &mut Work, piece: usize, now: TimestampMs) -> Result<Option<Log>, Fault> {
-    let Some(copy) = work.copy.take() else { return Ok(None) };
+fn exchange(
+    moving: &Move,
+    state: &mut Work,
+    chunk_bytes: usize,
+    now: TimestampMs,
+) -> Result<Option<Log>, Fault> {
+    let Some(copy) = state.copy.take() else { return Ok(None) };
     let partition = &moving.partition;
     let (unused, exchanged) = partition.exchange_log(copy, &moving.target, |copy, original| {
         if partition.outdates_copy() && is_enforced(Invariant::Fit) {
             return Ok(false);
         }
 
-        let is_ready = prepare(moving, copy, original, piece, now)?;
+        let is_ready = prepare(moving, copy, original, chunk_bytes, now)?;
         if is_ready {
             rename(moving, copy, original)?;
         }
@@ -72,8 +77,8 @@ fn exchange(moving: &Move, work: &mut Work, piece: usize, now: TimestampMs) -> R
         return Ok(Some(unused));
     }
 
-    work.copy = Some(unused);
-    work.progress.copied(false);
+    state.copy = Some(unused);
+    state.progress.copied(false);
     exchanged.map(|_| None)
 }
 
@@ -83,7 +88,7 @@ fn prepare(
     moving: &Move,
     copy: &mut Log,
     original: &Log,
-    piece: usize,
+    chunk_bytes: usize,
     now: TimestampMs,
 ) -> Result<bool, Fault> {
     // Records beyond the copy's end were deleted since the last chunk, so the copy must be aligned first.
@@ -92,7 +97,8 @@ fn prepare(
     }
 
     if copy.end_offset() < original.end_offset() && is_enforced(Invariant::CatchUp) {
-        let slice = original.read(copy.end_offset(), piece, original.end_offset(), true).map_err(source)?;
+        let slice =
+            original.read(copy.end_offset(), chunk_bytes, original.end_offset(), true).map_err(source)?;
         append(copy, &moving.target, slice, now)?;
     }
     if copy.end_offset() != original.end_offset() && is_enforced(Invariant::CatchUp) {
@@ -114,9 +120,9 @@ fn rename(moving: &Move, copy: &mut Log, original: &mut Log) -> Result<(), Fault
     let name = moving.partition.name().to_string();
     let source = moving.partition.directory();
     let old = original.dir().to_owned();
-    let aside = partition_dir::deleted_path(&old, &partition_dir::unique());
+    let deleted = partition_dir::deleted_path(&old, &partition_dir::unique());
 
-    original.rename(&aside).map_err(Fault::Source)?;
+    original.rename(&deleted).map_err(Fault::Source)?;
     let moved = sync(&source)
         .map_err(Fault::Source)
         .and_then(|()| copy.rename(&moving.target.path().join(&name)).map_err(Fault::Target));

@@ -247,8 +247,8 @@ fn a_partition_moves_while_it_is_written_to() {
     fixture.move_to(1).unwrap();
     assert!(fixture.names(1)[0].starts_with("t-0.") && fixture.names(1)[0].ends_with("-future"));
     assert!(fixture.partition().is_cleaning_paused());
-    let described = &fixture.partitions.future_replicas()[0];
-    assert_eq!((described.end, described.directory.id()), (Offset::ZERO, id(1)));
+    let future = &fixture.partitions.future_replicas()[0];
+    assert_eq!((future.end, future.directory.id()), (Offset::ZERO, id(1)));
 
     assert!(fixture.finish(3));
     assert!(fixture.lies_in(1) && !fixture.partition().is_cleaning_paused());
@@ -268,7 +268,7 @@ fn a_partition_moves_while_it_is_written_to() {
         .partitions
         .directories()
         .iter()
-        .for_each(|it| fixture.partitions.remove_deleted(it, TimestampMs(i64::MAX)));
+        .for_each(|directory| fixture.partitions.remove_deleted(directory, TimestampMs(i64::MAX)));
     assert_eq!(fixture.names(0), Vec::<String>::new());
 
     fixture.stop_and_start();
@@ -277,7 +277,7 @@ fn a_partition_moves_while_it_is_written_to() {
 }
 
 #[test]
-fn the_controller_is_told_before_anything_is_swapped() {
+fn the_assignment_is_confirmed_before_the_swap() {
     let mut fixture = Fixture::new(&[]);
     fixture.append();
     fixture.move_to(1).unwrap();
@@ -291,13 +291,13 @@ fn the_controller_is_told_before_anything_is_swapped() {
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(1))]);
 
     fixture.note_places();
-    assert!(fixture.partitions.misplaced(&fixture.image).is_empty(), "it does not go back while it moves");
+    assert!(fixture.partitions.misplaced(&fixture.image).is_empty(), "the assignment is not reverted");
     assert!(fixture.finish(0) && fixture.lies_in(1));
     assert_eq!(fixture.values(), fixture.expected);
 }
 
 #[test]
-fn a_move_back_ends_it_and_another_target_replaces_it() {
+fn moving_back_cancels_a_move_and_a_new_target_replaces_it() {
     let mut fixture = Fixture::new(&[]);
     fixture.append();
     fixture.move_to(1).unwrap();
@@ -307,7 +307,7 @@ fn a_move_back_ends_it_and_another_target_replaces_it() {
     fixture.move_to(0).unwrap();
     assert!(fixture.step().is_none() && fixture.lies_in(0) && !fixture.partition().is_cleaning_paused());
     assert!(fixture.names(1)[0].ends_with("-delete"));
-    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))], "the controller was told");
+    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))], "reverts the assignment");
     fixture.note_places();
 
     fixture.move_to(1).unwrap();
@@ -321,7 +321,7 @@ fn a_move_back_ends_it_and_another_target_replaces_it() {
 }
 
 #[test]
-fn what_is_deleted_in_the_middle_leaves_nothing() {
+fn deleting_the_topic_during_a_move_removes_both_logs() {
     let mut fixture = Fixture::new(&[]);
     fixture.append();
     fixture.move_to(1).unwrap();
@@ -336,12 +336,12 @@ fn what_is_deleted_in_the_middle_leaves_nothing() {
         .partitions
         .directories()
         .iter()
-        .for_each(|it| fixture.partitions.remove_deleted(it, TimestampMs(i64::MAX)));
+        .for_each(|directory| fixture.partitions.remove_deleted(directory, TimestampMs(i64::MAX)));
     assert_eq!((fixture.names(0), fixture.names(1)), (vec![], vec![]));
 }
 
 #[test]
-fn a_move_goes_on_after_a_start() {
+fn a_move_resumes_after_a_restart() {
     for clean in [true, false] {
         let mut fixture = Fixture::new(&[]);
         (0..3_000).for_each(|_| _ = fixture.append());
@@ -367,17 +367,20 @@ fn a_move_goes_on_after_a_start() {
 }
 
 #[test]
-fn what_is_refused_is_refused_as_by_kafka() {
+fn rejects_invalid_moves_with_kafkas_error_codes() {
     let mut fixture = Fixture::new(&[]);
-    let refused = |name: &TopicPartition, path: &str| {
+    let error_code = |name: &TopicPartition, path: &str| {
         let moved = fixture.partitions.move_to(&fixture.image, name, path, NOW);
-        moved.expect_err("it is refused").code()
+        moved.expect_err("the move is rejected").code()
     };
     let long = TopicPartition::new("x".repeat(215), 0);
-    assert_eq!(refused(&long, &fixture.path(1)), ErrorCode::InvalidTopicException);
-    assert_eq!(refused(&name(), "/nowhere"), ErrorCode::LogDirNotFound);
-    assert_eq!(refused(&TopicPartition::new("u", 0), &fixture.path(1)), ErrorCode::UnknownTopicOrPartition);
-    assert_eq!(refused(&TopicPartition::new("u", 0), "/nowhere"), ErrorCode::LogDirNotFound);
+    assert_eq!(error_code(&long, &fixture.path(1)), ErrorCode::InvalidTopicException);
+    assert_eq!(error_code(&name(), "/nowhere"), ErrorCode::LogDirNotFound);
+    assert_eq!(
+        error_code(&TopicPartition::new("u", 0), &fixture.path(1)),
+        ErrorCode::UnknownTopicOrPartition
+    );
+    assert_eq!(error_code(&TopicPartition::new("u", 0), "/nowhere"), ErrorCode::LogDirNotFound);
 
     let elsewhere = PartitionRecord {
         topic_id: TOPIC,
@@ -399,7 +402,7 @@ fn what_is_refused_is_refused_as_by_kafka() {
     let replicas = Some(vec![2, NODE]);
     let directories = Some(vec![id(0), Uuid::ZERO]);
     fixture.apply(PartitionChangeRecord { partition_id: 1, replicas, directories, ..Default::default() });
-    assert_eq!(fixture.partitions.get(&second).unwrap().directory().id(), id(2), "as was asked for");
+    assert_eq!(fixture.partitions.get(&second).unwrap().directory().id(), id(2), "the preferred directory");
 
     fixture.partitions.directories()[1].fence("test");
     assert_eq!(fixture.move_to(1).unwrap_err().code(), ErrorCode::KafkaStorageError);
@@ -434,7 +437,7 @@ fn a_target_that_fails_ends_the_move_until_the_next_start() {
 }
 
 #[test]
-fn where_the_original_fails_the_controller_learns_where_it_lies() {
+fn a_source_failure_reports_the_actual_directory() {
     let mut fixture = Fixture::new(&[]);
     fixture.append();
     fixture.move_to(1).unwrap();
@@ -485,7 +488,7 @@ fn a_full_target_makes_the_move_wait() {
 }
 
 #[test]
-fn a_cleaning_comes_to_its_end_before_the_swap() {
+fn the_swap_waits_for_a_running_cleaning() {
     let mut fixture = Fixture::new(&[("log.cleanup.policy", "compact")]);
     fixture.append();
     let partition = fixture.partition();
@@ -494,7 +497,7 @@ fn a_cleaning_comes_to_its_end_before_the_swap() {
 
     fixture.move_to(1).unwrap();
     assert!(!fixture.finish(0) && fixture.lies_in(0));
-    assert!(partition.begin_cleaning(&cleanable).unwrap().is_none(), "none begins");
+    assert!(partition.begin_cleaning(&cleanable).unwrap().is_none(), "no new cleaning begins");
 
     drop(cleaning);
     partition.end_cleaning();
@@ -540,11 +543,11 @@ fn a_copy_is_as_clean_as_its_original_was_when_the_move_began() {
     assert!(fixture.finish(0) && fixture.lies_in(1));
     assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(5)));
     fixture.reload();
-    assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(5)), "noted where it lies now");
+    assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(5)), "checkpointed in the target");
 }
 
 #[test]
-fn the_log_start_goes_along() {
+fn a_move_preserves_the_log_start_offset() {
     let mut fixture = Fixture::new(&[]);
     (0..20).for_each(|_| _ = fixture.append());
     fixture.move_to(1).unwrap();
@@ -595,7 +598,7 @@ fn replicated(base: i64, epoch: i32, value: &str) -> Bytes {
 }
 
 #[test]
-fn a_followers_copy_is_cut_with_its_original() {
+fn a_followers_copy_is_truncated_with_its_original() {
     let mut fixture = Fixture::new(&[]);
     let replicas = Some(vec![NODE, 2]);
     fixture.apply(PartitionChangeRecord {
@@ -644,7 +647,7 @@ fn a_followers_copy_is_cut_with_its_original() {
 }
 
 #[test]
-fn after_a_move_back_that_the_controller_has_not_heard_of_nothing_is_made_anew() {
+fn no_empty_log_is_created_after_an_unreported_cancellation() {
     let mut fixture = Fixture::new(&[]);
     (0..5).for_each(|_| assert!(fixture.append()));
     fixture.move_to(1).unwrap();
@@ -656,7 +659,7 @@ fn after_a_move_back_that_the_controller_has_not_heard_of_nothing_is_made_anew()
     fixture.move_to(0).unwrap();
     fs::rename(fixture.path(0), fixture.path(9)).unwrap();
     fixture.reload();
-    assert!(fixture.partitions.get(&name()).is_none(), "it may lie where nothing can be read");
+    assert!(fixture.partitions.get(&name()).is_none(), "the log may be in the unreadable directory");
     fixture.apply(PartitionChangeRecord { leader: NODE, ..Default::default() });
     assert!(fixture.partitions.get(&name()).is_none());
 
@@ -683,11 +686,11 @@ fn a_replica_whose_disk_was_replaced_during_a_move_is_created_once_another_leads
 
     fixture.apply(PartitionChangeRecord { leader: 2, isr: Some(vec![2]), ..Default::default() });
     assert!(fixture.partitions.get(&name()).is_some());
-    assert!(fixture.names(1).iter().any(|it| it.ends_with("-stray")), "the copy is kept");
+    assert!(fixture.names(1).iter().any(|entry| entry.ends_with("-stray")), "the copy is kept");
 }
 
 #[test]
-fn where_two_logs_have_the_name_the_metadata_decides() {
+fn the_metadata_chooses_between_duplicate_logs() {
     let mut fixture = Fixture::new(&[]);
     fixture.append();
     fixture.move_to(1).unwrap();
@@ -703,7 +706,7 @@ fn where_two_logs_have_the_name_the_metadata_decides() {
 
     assert!(fixture.lies_in(1));
     assert_eq!(fixture.values(), fixture.expected);
-    assert!(fixture.names(0)[0].ends_with("-stray"), "nothing is thrown away unseen");
+    assert!(fixture.names(0)[0].ends_with("-stray"), "the other log is kept");
 }
 
 /// Cuts the power after `changes` disk operations of a move. After the restart, each committed record must
@@ -712,19 +715,19 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
     let mut fixture = Fixture::new(overrides);
     (0..10).for_each(|_| assert!(fixture.append()));
     fixture.partition().flush(NOW).unwrap();
-    fixture.partitions.directories().iter().for_each(|it| fixture.partitions.sync_new(it));
+    fixture.partitions.directories().iter().for_each(|directory| fixture.partitions.sync_new(directory));
     fixture.partitions.checkpoint_all().unwrap();
 
     let durable = fixture.partition().leadership().flushed;
     let mut committed = 10;
     fixture.disk.set_changes_left(Some(changes));
     let began = fixture.move_to(1).is_ok();
-    let mut over = false;
+    let mut finished = false;
     for at in 0..60 {
         if !began || fixture.partitions.directories().iter().any(|directory| directory.is_offline()) {
             break;
         }
-        over = fixture.step().is_none();
+        finished = fixture.step().is_none();
         fixture.note_places();
         if at % append_every == 0 {
             fixture.append();
@@ -756,17 +759,17 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
     }
     assert!(fixture.finish(4) && fixture.lies_in(1));
     assert_eq!(fixture.values(), fixture.expected);
-    over
+    finished
 }
 
 #[test]
-fn a_power_cut_at_any_step_leaves_one_log_with_all_that_was_committed() {
-    let asked = std::env::var("OTTLA_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
+fn power_loss_at_any_step_leaves_one_log_with_all_committed_records() {
+    let fixed_seed = std::env::var("OTTLA_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
     for (overrides, append_every) in [(DURABLE, 1), (DURABLE, 7), (&[], 3)] {
-        let mut over = false;
+        let mut finished = false;
         for changes in 0..400 {
-            let seeds = asked.map_or(vec![0, 1, 2], |seed| vec![seed]);
-            over = seeds.into_iter().all(|seed| {
+            let seeds = fixed_seed.map_or(vec![0, 1, 2], |seed| vec![seed]);
+            finished = seeds.into_iter().all(|seed| {
                 std::panic::catch_unwind(|| power_cut(overrides, changes, seed, append_every)).unwrap_or_else(
                     |panic| {
                         eprintln!(
@@ -776,16 +779,16 @@ fn a_power_cut_at_any_step_leaves_one_log_with_all_that_was_committed() {
                     },
                 )
             });
-            if over {
+            if finished {
                 break;
             }
         }
-        assert!(over, "the last of them came to its end");
+        assert!(finished, "the last run finished its move");
     }
 }
 
 #[test]
-fn as_many_move_at_a_time_as_configured() {
+fn concurrent_moves_match_the_configured_thread_count() {
     for threads in ["1", "2"] {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
         let mut fixture = Fixture::new(&[("num.replica.alter.log.dirs.threads", threads)]);
@@ -818,7 +821,7 @@ fn as_many_move_at_a_time_as_configured() {
             partition.append(batch.build(), Origin::Client, RequiredAcks::All, NOW).unwrap();
         }
 
-        let taken = || {
+        let claimed = || {
             let all = fixture.partitions.moves.all();
             all.iter().filter(|moving| moving.taken.load(Ordering::Acquire)).count()
         };
@@ -832,21 +835,21 @@ fn as_many_move_at_a_time_as_configured() {
             movers.for_each(|mover| mover.spawn(&stopping, &tracker));
             let wanted = threads.parse::<usize>().unwrap();
             let began = Instant::now();
-            while taken() < wanted && began.elapsed() < Duration::from_secs(20) {
+            while claimed() < wanted && began.elapsed() < Duration::from_secs(20) {
                 std::thread::sleep(Duration::from_millis(5));
             }
             std::thread::sleep(Duration::from_millis(100));
-            assert_eq!(taken(), wanted);
+            assert_eq!(claimed(), wanted);
         });
 
         tracker.close();
         runtime.block_on(async {
-            let over = async {
+            let finished = async {
                 while !fixture.partitions.moves.all().is_empty() {
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
             };
-            tokio::time::timeout(Duration::from_secs(20), over).await.unwrap();
+            tokio::time::timeout(Duration::from_secs(20), finished).await.unwrap();
             stopping.cancel();
             tracker.wait().await;
         });

@@ -116,13 +116,16 @@ pub fn resolve(
         }
     };
     let Some(store) = store else { return Ok(()) };
+
     check_service_accounts(cluster, &store)?;
     cluster.nodes.iter().try_for_each(|node| check_config(cluster, resource, node, objection))?;
     choice.metadata_partitions.into_iter().try_for_each(|count| check_partitions(cluster, count))?;
+
     for node in &mut cluster.nodes {
         // A changed store counts as a changed spec, so its rolling restart starts by itself.
         node.request = digest(&json!([node.request, node.is_broker().then_some(&store)]));
     }
+
     take_over(cluster, resource);
     cluster.store = Some(store);
     Ok(())
@@ -136,13 +139,16 @@ fn accepted(
     let requested = choice.requested.clone()?;
     let location = |store: &AppliedStore| store.location(cluster.cluster_id);
     let to = requested.as_ref().map_or_else(|| "no store".to_owned(), location);
+
     let mut recorded =
         choice.applied.as_ref().map_or_else(|| choice.on_claims.clone(), |it| vec![location(it)]);
     if recorded.is_empty() && requested.is_some() && choice.is_in_use {
         recorded.push("an unrecorded one".to_owned());
     }
+
     let from = recorded.first().filter(|_| !recorded.contains(&to)).cloned();
     let Some((from, obstacle)) = from.zip(choice.obstacle.clone()) else { return Ok(requested) };
+
     let id = digest(&json!([from, to]));
     match resource.annotations().get(names::STORE_CHANGE) == Some(&id)
         || Bug::StoreChangeUnchecked.is_injected()
@@ -181,6 +187,7 @@ pub(super) fn check_config(
     let common =
         cluster.config.iter().map(|(key, value)| (format!("spec.config[{key}]"), &**key, Some(&**value)));
     let own = enforcement::of_node(&resource.spec, node).into_iter().map(|it| (it.field, it.key, it.value));
+
     common.chain(own).try_for_each(|(field, key, value)| {
         let key = enforcement::normalized(key);
         let value = value.filter(|it| !it.contains("${")).map(str::trim);
@@ -240,6 +247,7 @@ fn check_partitions(cluster: &ValidatedCluster, count: usize) -> Result<(), Inva
 /// The property is dynamic, so it is reset when the annotation is removed.
 fn take_over(cluster: &mut ValidatedCluster, resource: &KafkaCluster) {
     let Some(value) = resource.annotations().get(names::STORE_TAKEOVER) else { return };
+
     let advice = match value.parse::<u64>() {
         Ok(claim) => {
             cluster.config.insert(TAKEOVER.to_owned(), claim.to_string());

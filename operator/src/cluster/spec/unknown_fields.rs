@@ -1,16 +1,16 @@
-//! Fields of a pod that Kubernetes may know and this release does not. They are kept as the user wrote them,
-//! and put into the StatefulSet when it is sent. Before anything restarts,
-//! [`crate::cluster::check::pod_fields`] asks the API server whether it knows them.
+//! Handles pod fields that Kubernetes may know but this release does not. They are kept verbatim, and merged
+//! into the StatefulSet's JSON when it is applied. Before any restart, [`crate::cluster::check::pod_fields`]
+//! validates them with the API server.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use serde_json::{Map, Value, json};
 
-/// By any of these the API server tells the items of a list apart.
+/// The keys by which the API server identifies list items.
 const IDENTITY: [&str; 7] =
     ["name", "mountPath", "devicePath", "containerPort", "protocol", "topologyKey", "ip"];
 
-/// What of `given` is not in `understood`: the same tree, with nothing else in it. Items of lists keep their
-/// places and what they are known by.
+/// The part of `input` that is missing from `recognized`, as a tree of the same shape. List items keep their
+/// positions and merge keys.
 pub fn unknown(given: &Value, understood: &Value) -> Option<Value> {
     match (given, understood) {
         (Value::Object(given), Value::Object(understood)) => {
@@ -43,7 +43,7 @@ fn identity(item: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
     IDENTITY.into_iter().filter_map(|key| Some((key, item.get(key)?)))
 }
 
-/// Puts what [`unknown`] has found into `target`.
+/// Merges previously extracted unknown fields into `target`.
 pub fn add(target: &mut Value, rest: &Value) {
     match (target, rest) {
         (Value::Object(target), Value::Object(rest)) => {
@@ -63,7 +63,7 @@ pub fn add(target: &mut Value, rest: &Value) {
     }
 }
 
-/// A set as it is sent.
+/// The StatefulSet as JSON, with the unknown fields merged into its pod template.
 pub fn whole(set: &StatefulSet, newer: &Value) -> Value {
     let mut whole = json!(set);
     if let Some(template) = whole.pointer_mut("/spec/template") {
@@ -89,7 +89,7 @@ mod tests {
     use kube::ResourceExt;
     use ottla_api::names;
 
-    /// With `overrides` on a pool of two: the cluster, and what it is rendered to.
+    /// A two-node cluster with these `podOverrides`, and its workload.
     fn rendered(overrides: &Value) -> (ValidatedCluster, Workload) {
         let asked = cluster(|s| {
             s["nodePools"][0]["podOverrides"] = overrides.clone();
@@ -113,6 +113,7 @@ mod tests {
                 ],
             }
         }));
+
         let sent = workload.nodes[0].sent().unwrap();
         let spec = &sent["spec"]["template"]["spec"];
         let known = &workload.nodes[0].stateful_set;
@@ -122,6 +123,7 @@ mod tests {
         );
         assert_eq!(spec["tolerations"][1]["since"]["days"], 1);
         assert_eq!(spec["tolerations"][0], json!({"operator": "Exists"}));
+
         let container = |name: &str| {
             let all = spec["containers"].as_array().unwrap();
             all.iter().find(|it| it["name"] == name).unwrap()
@@ -132,6 +134,7 @@ mod tests {
         let mounts = container("broker")["volumeMounts"].as_array().unwrap();
         let lazy: Vec<_> = mounts.iter().filter(|it| it["lazy"] == true).map(|it| &it["mountPath"]).collect();
         assert_eq!(lazy, ["/var/lib/ottla/0"]);
+
         assert_eq!(
             serde_json::from_value::<StatefulSet>(sent.clone()).unwrap(),
             *known,
@@ -144,6 +147,7 @@ mod tests {
         let template = |overrides: Value| {
             rendered(&overrides).1.nodes[0].stateful_set.annotations()[names::TEMPLATE].clone()
         };
+
         let plain = template(json!({}));
         assert_ne!(template(json!({"spec": {"newField": 1}})), plain);
         assert_ne!(template(json!({"spec": {"newField": 1}})), template(json!({"spec": {"newField": 2}})));
@@ -166,6 +170,7 @@ mod tests {
                 200 => (200, json!({"metadata": {}})),
                 _ => (code, json!({"kind": "Status", "status": "Failure", "message": refusal, "code": code})),
             });
+
             let found = judge(&cluster, &workload, &Observed::default(), &writer).await.unwrap();
             assert_eq!(found.map_err(|it| it.to_string()), expected.map_err(str::to_owned));
             assert_eq!(steps(&asked).len(), 1);

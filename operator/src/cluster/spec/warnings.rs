@@ -1,15 +1,17 @@
-//! What works and is not advisable, as far as the spec alone says so.
+//! Warnings about valid but inadvisable controller counts.
 
 use super::Node;
 
-/// Above this, each change of metadata waits for more acknowledgements than a further failure is worth.
+/// With more voters, the extra acknowledgments for each metadata change cost more than the added fault
+/// tolerance is worth.
 const MANY_VOTERS: usize = 7;
 
-/// The warnings about a cluster of these nodes, each with the field.
+/// The warnings for a cluster with these nodes. Each starts with the spec field.
 pub fn of(nodes: &[Node]) -> Vec<String> {
     let brokers = nodes.iter().filter(|n| n.is_broker()).count();
     let voters = nodes.iter().filter(|n| n.is_controller()).count();
     let survives = voters.saturating_sub(1) / 2;
+
     let mut warnings = Vec::new();
     if voters == 1 && brokers > 1 {
         warnings.push(
@@ -39,5 +41,6 @@ pub fn of(nodes: &[Node]) -> Vec<String> {
             voters / 2 + 1
         ));
     }
+
     warnings
 }

@@ -43,11 +43,13 @@ pub async fn report(
     if cluster.backup.stores().next().is_none() {
         return Vec::new();
     }
+
     let health = context.clusters.reading(&cluster.key(), |it| it.backup.clone()).flatten();
     let restore = health.as_ref().map(|it| it.restore.clone()).or_else(|| previous?.restore.clone());
     let restore = restore.unwrap_or_default();
     let is_requested = cluster.backup.restore.is_some();
     let mut verdicts = Vec::from_iter(restored(&restore, is_requested, health.as_ref()));
+
     for (type_, reason, note) in restore_events(previous.and_then(|it| it.restore.as_ref()), &restore) {
         event(context, &found.resource.object_ref(&()), type_, reason, note).await;
     }
@@ -59,6 +61,7 @@ pub async fn report(
         let known = previous.and_then(|it| it.backup.clone()).filter(|it| it.location == location);
         let backup = status.backup.insert(ClusterBackupStatus { location, ..known.unwrap_or_default() });
         status.warnings.extend(earlier_backups::warning(found, &backup.location, context).await);
+
         if cluster.mode == Mode::Paused {
             // The reports of stopping brokers must not replace the result of the last point.
             let progress = context.clusters.reading(&cluster.key(), |it| it.last_point.clone()).flatten();
@@ -80,15 +83,18 @@ pub async fn report(
                 verdicts.push((type_, health.maintenance_problem));
             }
         }
+
         if let Ok(state) = observe::backup::export_state(found.resource, &backup.location, context).await {
             state.clone_into(&mut backup.secrets);
         }
+
         let drilled = match scheduled {
             Ok(()) => drill::result(found, backup, context).await,
             Err(error) => error.refusal().map(|it| Err((drill::NOT_SCHEDULED, it))),
         };
         verdicts.extend(drilled.map(|it| (ConditionType::DrillSucceeded, it.err())));
     }
+
     let mut all = Vec::new();
     for (type_, problem) in verdicts {
         all.push(reporting::about(found.resource, type_, problem, context).await);
@@ -132,6 +138,7 @@ fn is_rolled_out(found: &Findings<'_>, store: &AppliedStore) -> bool {
         let mut lines = wanted.iter().map(|(key, value)| properties::line(key, value));
         Some(is_current && pod::is_ready(pod) && lines.all(|line| file.lines().any(|it| it == line)))
     };
+
     found.cluster.brokers().all(|node| has_store(node) == Some(true))
 }
 

@@ -16,10 +16,12 @@ pub fn cluster_id(found: &Findings<'_>) -> Option<String> {
 /// starting empty.
 pub fn quorum_lost(found: &Findings<'_>) -> Option<Outcome> {
     let advice = advice(found)?;
+
     let pods = &found.observed.pods;
     // Not while the initial voters start one after the other, or while all pods are being deleted.
     let has_survivor = pods.iter().any(|it| pod::is_running(it) && !pod::is_leaving(it));
     let is_lost = !found.voters.is_empty() && !ephemeral::has_majority(pods, &found.voters);
+
     let message = format!(
         "too many controllers have lost their ephemeral volumes, so the quorum cannot recover. {advice}"
     );

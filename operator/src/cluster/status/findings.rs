@@ -1,4 +1,4 @@
-//! All that a pass has found out about a cluster, and the status that follows from it.
+//! Collects the results of a reconciliation, and builds the cluster's status from them.
 
 use super::health::Trouble;
 use crate::cluster::{
@@ -18,21 +18,21 @@ use ottla_api::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a pass has found out. [`super::outcome`] makes the conditions out of it.
+/// The inputs and results of one reconciliation. [`super::outcome`] derives the conditions from them.
 pub struct Findings<'a> {
-    /// The resource, with the status that was written last.
+    /// The resource, with its most recently written status.
     pub resource: &'a KafkaCluster,
-    /// What it asks for.
+    /// The desired state.
     pub cluster: &'a ValidatedCluster,
-    /// What was there when the pass began.
+    /// The objects observed at the start of the reconciliation.
     pub observed: &'a Observed,
-    /// What the pass has done.
+    /// The results of the actions taken.
     pub done: &'a Done,
-    /// The nodes that are asked for and those on their way out, by id.
+    /// The desired nodes and the nodes being removed, sorted by ID.
     pub nodes: Vec<NodeStatus>,
-    /// Ids of the voters. Where nobody has told them in this pass: those that were known last.
+    /// The voter IDs. If the quorum did not report them in this reconciliation, the last known IDs.
     pub voters: Vec<i32>,
-    /// What the metadata says against a cluster whose pods are all ready.
+    /// A problem that the metadata shows although all pods are ready.
     pub trouble: Option<Trouble>,
     /// Why `cluster` is the last valid spec, and not the current one.
     pub rejection: Option<Rejection>,
@@ -58,13 +58,14 @@ impl Rejection {
         if last.state != State::Ready {
             message += &format!(", with {}: {}", last.reason, last.message);
         }
+
         let is_ready = matches!(last.state, State::Ready | State::ReadyProgressing | State::ReadyDegraded);
         Outcome::degraded(self.reason, message, is_ready)
     }
 }
 
 impl<'a> Findings<'a> {
-    /// Without what the metadata says.
+    /// Collects the findings, except for the metadata health check.
     pub fn new(
         resource: &'a KafkaCluster,
         cluster: &'a ValidatedCluster,
@@ -74,12 +75,13 @@ impl<'a> Findings<'a> {
         let told: BTreeSet<i32> = done.voters.iter().flatten().copied().collect();
         let known = || resource.status.as_ref().map(|it| it.voters.clone()).unwrap_or_default();
         let voters = if told.is_empty() { known() } else { told.into_iter().collect() };
+
         let nodes = nodes(cluster, observed, done);
         Self { resource, cluster, observed, done, nodes, voters, trouble: None, rejection: None }
     }
 
-    /// How many voters serve and how many a majority is, where too few serve. Their quorum may still answer
-    /// for some seconds.
+    /// If too few voters are ready, returns the ready count and the required majority. The quorum may still
+    /// respond for a few seconds.
     pub fn minority(&self) -> Option<(usize, usize)> {
         let serves = |id: &&i32| self.nodes.iter().any(|node| node.id == **id && node.ready);
         let serving = self.voters.iter().filter(serves).count();
@@ -87,22 +89,24 @@ impl<'a> Findings<'a> {
         (self.voters.len() > 1 && serving < majority).then_some((serving, majority))
     }
 
-    /// The conditions that were written last.
+    /// The most recently written conditions.
     pub fn conditions(&self) -> &'a [Condition] {
         self.resource.status.as_ref().map(|it| it.conditions.as_slice()).unwrap_or_default()
     }
 
-    /// The status without its conditions, and without the `metadata.version` that is to come.
+    /// Builds the status, except for the conditions and the pending `metadata.version`.
     pub fn status(&self) -> KafkaClusterStatus {
         let Self { cluster, observed, done, .. } = self;
         let mut warnings = cluster.warnings.clone();
         warnings.extend(rack_warning(cluster, &observed.pods));
         warnings.extend(quorum_warning(&self.voters, &observed.pods));
         warnings.extend(done.secured.warnings.iter().cloned());
+
         let listener = |it| listener(cluster, it, observed, &done.addresses);
         let size = cluster.replication_defaults;
         let waits =
             cluster.mode == Mode::Paused || done.restart.awaits_scaling || done.restart.to_come.is_some();
+
         KafkaClusterStatus {
             replication_defaults: Some(ReplicationDefaults { pending: size.pending && waits, ..size }),
             observed_generation: None,
@@ -148,9 +152,11 @@ fn nodes(cluster: &ValidatedCluster, observed: &Observed, done: &Done) -> Vec<No
             pending: pending.cloned(),
         }
     };
+
     let asked = cluster.nodes.iter().map(|n| status(n.id, &n.name, &n.pool, done.restart.pending.get(&n.id)));
     let held = done.leaving.iter().filter_map(|n| Some((n, done.scale_down.held.get(&n.id)?)));
     let leaving = held.map(|(n, why)| status(n.id, &n.name, &n.pool, Some(why)));
+
     let mut all: Vec<_> = asked.chain(leaving).collect();
     all.sort_by_key(|n| n.id);
     all
@@ -162,6 +168,7 @@ fn quorum_warning(voters: &[i32], pods: &[Pod]) -> Option<String> {
     for host in pods.iter().filter(votes).filter_map(|pod| pod.spec.as_ref()?.node_name.as_ref()) {
         *counts.entry(host).or_default() += 1;
     }
+
     let all = voters.len();
     let (host, count) = counts.into_iter().find(|(_, count)| all > 1 && *count > all / 2)?;
     Some(format!(
@@ -174,6 +181,7 @@ fn rack_warning(cluster: &ValidatedCluster, pods: &[Pod]) -> Option<String> {
     let is_placed = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
     let mut brokers = pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).filter(is_placed);
     let pod = brokers.find(|p| !p.labels().contains_key(label))?;
+
     Some(format!(
         "spec.rack: pod {} has no label {label}, so its broker has no rack; either its Kubernetes node \
          lacks the label, or Kubernetes is older than 1.35",

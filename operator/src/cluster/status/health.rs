@@ -1,5 +1,5 @@
-//! What the metadata says against a cluster whose pods are all ready. A pod speaks for its own process; the
-//! controllers know whether the others hear of it.
+//! Checks the metadata for problems in a cluster whose pods are all ready. Readiness covers only a pod's own
+//! process, whereas the controllers know whether the rest of the cluster can reach it.
 
 use super::{Findings, outcome};
 use crate::{cluster::spec::ValidatedCluster, context::Context};
@@ -11,20 +11,20 @@ use ottla_api::{
 use ottla_quorum::MetadataImage;
 use tokio::time::Instant;
 
-/// A cluster that does not serve although its pods are ready.
+/// A problem that affects a cluster although all its pods are ready.
 #[derive(Clone, Debug)]
 pub enum Trouble {
-    /// It lasts, and users are to know.
+    /// The problem has lasted long enough to be reported.
     Lasting(Outcome),
-    /// It may pass by itself.
+    /// The problem may resolve by itself.
     Passing {
-        /// What was told last. An operator that has just begun does not take that back before it knows
-        /// better.
+        /// The previously reported problem. A newly started operator keeps reporting it until it knows that
+        /// the problem is gone.
         told_before: Option<Outcome>,
     },
 }
 
-/// Looks at the metadata where nothing else is wrong, and remembers since when something is.
+/// Checks the metadata of an otherwise ready cluster, and tracks how long a problem has lasted.
 pub fn trouble(found: &Findings<'_>, context: &Context) -> Option<Trouble> {
     let key = found.cluster.key();
     let serves = outcome(found).state == State::Ready;
@@ -33,6 +33,7 @@ pub fn trouble(found: &Findings<'_>, context: &Context) -> Option<Trouble> {
         context.clusters.update(&key, |state| state.troubles.clear(ConditionType::Ready));
         return None;
     };
+
     let lasts = context
         .clusters
         .update(&key, |state| state.troubles.lasts((ConditionType::Ready, worst.reason), Instant::now()));
@@ -44,7 +45,7 @@ pub fn trouble(found: &Findings<'_>, context: &Context) -> Option<Trouble> {
 
 const REASONS: [&str; 3] = ["ControllersUnreachable", "BrokerFenced", "PartitionsOffline"];
 
-/// The trouble that these conditions tell of.
+/// The health problem that these conditions report.
 fn told(conditions: &[Condition]) -> Option<Outcome> {
     // `Degraded` may list other outages too.
     let ready = conditions::of(ConditionType::Ready, conditions)?;
@@ -52,7 +53,7 @@ fn told(conditions: &[Condition]) -> Option<Outcome> {
     Some(Outcome::degraded(reason, ready.message.clone(), true))
 }
 
-/// The worst that there is; `image` is the cluster's metadata, where it is known.
+/// The most severe problem. `image` is the cluster's metadata, if available.
 fn worst(cluster: &ValidatedCluster, image: Option<&MetadataImage>) -> Option<Outcome> {
     match image {
         None => Some(unreachable(cluster)),
@@ -75,6 +76,7 @@ fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outco
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let mut all = partitions.filter(|(_, (_, partition))| partition.leader < 0);
     let (topic, (index, partition)) = all.next()?;
+
     let fix = match cluster.has_ephemeral_brokers() {
         true => "to continue with an out-of-sync replica, see docs/operations/ephemeral-storage.md",
         false => "repair or restore the volume",
@@ -92,6 +94,7 @@ fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outco
 fn fenced(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outcome> {
     let is_fenced = |id: i32| image.broker(id).is_some_and(|it| it.fenced);
     let node = cluster.nodes.iter().find(|node| node.is_broker() && is_fenced(node.id.0))?;
+
     let message = format!(
         "pod {} is ready, but the controllers get no heartbeats from its broker and have fenced it; check \
          its Kubernetes node and its network path to the controllers",
@@ -121,6 +124,7 @@ mod tests {
             PartitionRecord { partition_id: 0, topic_id, leader, replicas, isr, ..Default::default() };
         let topic = TopicRecord { name: "orders".into(), topic_id, ..Default::default() };
         let broker = RegisterBrokerRecord { broker_id: 0, fenced, ..Default::default() };
+
         for record in [broker.into(), topic.into(), partition.into()] {
             image.apply(&record).unwrap();
         }
@@ -131,10 +135,12 @@ mod tests {
     fn what_the_pods_do_not_say_is_told() {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
         let reason = |image: Option<&MetadataImage>| worst(&cluster, image).map(|it| it.reason);
+
         assert_eq!(reason(Some(&image(0, false))), None);
         assert_eq!(reason(None), Some("ControllersUnreachable"));
         assert_eq!(reason(Some(&image(0, true))), Some("BrokerFenced"));
         assert_eq!(reason(Some(&image(-1, false))), Some("PartitionsOffline"));
+
         let told = worst(&cluster, Some(&image(-1, false))).unwrap();
         assert!(
             told.message.contains("1 partition(s) have no leader; for orders-0, only nodes [0]"),
@@ -146,6 +152,7 @@ mod tests {
     fn what_was_told_is_found_again() {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
         let conditions = |it: &Outcome| it.conditions(&[], None, jiff::Timestamp::UNIX_EPOCH);
+
         for image in [None, Some(image(0, true)), Some(image(-1, false))] {
             let trouble = worst(&cluster, image.as_ref()).unwrap();
             assert_eq!(told(&conditions(&trouble)), Some(trouble));

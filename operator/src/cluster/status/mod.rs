@@ -1,5 +1,5 @@
-//! What users are told of a pass: [`outcome`] makes one outcome out of all [`Findings`], the conditions and
-//! events follow from that. Nothing in a status changes by itself.
+//! Reports the result of a reconciliation. [`outcome`] reduces the [`Findings`] to one outcome, from which
+//! the conditions and events are derived. The status has no fields that change merely with time.
 
 mod backup;
 mod drill;
@@ -32,21 +32,20 @@ use ottla_api::{
 };
 use std::time::Duration;
 
-/// Looked at again without a change, to mend what no watch tells.
+/// The resync period, which corrects drift that no watch reports.
 const RESYNC: Duration = Duration::from_secs(300);
 /// A resync takes about 14 API requests. With many clusters, the period grows by this much for each of them,
 /// up to [`MAX_RESYNC`], so that all resyncs together stay near one request per second.
 const RESYNC_PER_CLUSTER: Duration = Duration::from_secs(12);
 const MAX_RESYNC: Duration = Duration::from_secs(3600);
-/// Looked at again while a changed spec waits for its turn, as what it waits for is not all in the API
-/// server.
+/// The requeue delay during a rollout, which also waits for state that is not in the API server.
 const ROLLING: Duration = Duration::from_secs(2);
-/// Looked at again for what somebody has configured by hand, where no news of it come by themselves.
+/// The interval of polling for manual config changes, when the operator is not notified of them.
 const CONFIGURED: Duration = Duration::from_secs(8);
-/// The topics' turn, once the watch has shown them the status just written.
+/// The delay before topics are reconciled, so that their watch sees the new status first.
 const TOPICS_AFTER: Duration = Duration::from_millis(500);
 
-/// Writes what a pass came to. Returns when the cluster is to be looked at again.
+/// Writes the status and events of a reconciliation, and returns the requeue delay.
 ///
 /// # Errors
 /// When the status cannot be written.
@@ -56,12 +55,14 @@ pub async fn tell(
     context: &Context,
 ) -> Result<Duration, WriteError> {
     tell_news(&found, context).await;
+
     found.trouble = health::trouble(&found, context);
     let outcome = outcome(&found);
     let mut status = found.status();
     let reported = found.rejection.as_ref().map_or_else(|| outcome.clone(), |it| it.outcome(&outcome));
     let is_settled = reported.state == State::Ready && found.done.restart.to_come.is_none();
     let finalizes = raise_features(&found, &mut status, is_settled, context).await;
+
     let unreachable = unreachable(&status, &found);
     let lacks = found.done.not_in_effect();
     let mut about = vec![
@@ -71,23 +72,28 @@ pub async fn tell(
     if let Some(rejection) = &found.rejection {
         about.iter_mut().for_each(|it| it.observed_generation = rejection.last_valid);
     }
+
     about.push(volumes.condition);
     about.extend(transactions::condition(&found, context).await);
     about.extend(tiering::conditions(&found, context).await);
     status.tiered_storage = tiering::status(&found, context);
     about.extend(Box::pin(backup::report(&found, &mut status, context)).await);
+
     let image = context.metadata.image(&found.cluster.key());
     status.warnings.extend(replication::min_isr_warning(&found, image.as_deref()));
     status.warnings.extend(tiering::missing_store_warning(&found, image.as_deref()));
     status.warnings.extend(tiering::broker_warning(&found, context));
+
     let outages = outage::find(&found, image.as_deref(), unreachable);
     let (degraded, grace_left) = outage::report(&found, &outages, &reported, context).await;
     about.extend(degraded);
     about.extend(image.and_then(|image| replication::condition(&found, &image)));
+
     reporting::write(found.resource, status, &reported, about, context).await?;
     if outcome.state != State::Progressing {
         context.triggers.call(found.cluster.key(), TOPICS_AFTER);
     }
+
     let opens = match &found.done.restart.held {
         Some(Held::Closed { wait, .. }) => Some(*wait),
         _ => None,
@@ -96,13 +102,14 @@ pub async fn tell(
     Ok(due.chain(grace_left).fold(again(&found, &outcome, resync(context)), Duration::min))
 }
 
-/// Events about what has been done.
+/// Publishes events for the changes that were made.
 async fn tell_news(found: &Findings<'_>, context: &Context) {
     let object = found.resource.object_ref(&());
     let done = found.done;
     let authority = done.authority.iter().map(|it| (EventType::Warning, "AdminAuthorityReplaced", it));
     let addresses = done.told.news.iter().map(|it| (EventType::Normal, "AddressChanged", it));
     let configured = done.configured.news.iter().map(|it| (EventType::Normal, "ConfigurationChanged", it));
+
     let before = protections::before(found.resource);
     let staged = done
         .secured
@@ -119,6 +126,7 @@ async fn tell_news(found: &Findings<'_>, context: &Context) {
         })
         .collect();
     let staged = staged.iter().map(|it| (EventType::Normal, "ProtectionChanged", it));
+
     for (type_, reason, news) in authority.chain(addresses).chain(configured).chain(staged) {
         report::event(context, &object, type_, reason, news.clone()).await;
     }
@@ -129,7 +137,7 @@ fn resync(context: &Context) -> Duration {
     (RESYNC_PER_CLUSTER * clusters).clamp(RESYNC, MAX_RESYNC)
 }
 
-/// When to look again, if nothing else calls for it.
+/// The delay until the next reconciliation, unless a watch triggers one earlier.
 fn again(found: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration {
     let done = found.done;
     match outcome.state {
@@ -142,9 +150,9 @@ fn again(found: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration 
         {
             ROLLING
         }
-        // They do not know yet that they have no majority.
+        // The controllers have not noticed yet that they lost the majority.
         _ if done.voters.is_some() && found.minority().is_some() => ROLLING,
-        // The voters could not be asked for, so nobody knows whether all is done.
+        // The voters could not be queried, so a quorum change may still be pending.
         _ if done.voters.is_none() && found.cluster.nodes.len() > 1 => reporting::UNDER_WAY,
         // No watch reports a new permission or CRD.
         _ if matches!(done.addresses.routes.reason(), Some("RouteForbidden" | "GatewayApiMissing")) => {
@@ -156,7 +164,8 @@ fn again(found: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration 
     }
 }
 
-/// Ends the way back to an older release where its time has come; else how long that is.
+/// Finalizes the feature levels when that is due, which rules out a rollback to an older release. Otherwise
+/// returns the remaining wait.
 async fn raise_features(
     found: &Findings<'_>,
     status: &mut KafkaClusterStatus,
@@ -169,11 +178,12 @@ async fn raise_features(
         let object = found.resource.object_ref(&());
         report::event(context, &object, EventType::Normal, reason, note).await;
     }
+
     status.finalization = done.status;
     done.wait
 }
 
-/// What keeps clients from reaching all brokers on all listeners: reason and message.
+/// The reason and message if clients cannot reach every broker on every listener.
 fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'static str, String)> {
     let pending = status.listeners.iter().filter(|it| !it.pending.is_empty());
     let pending: Vec<_> =
@@ -181,6 +191,7 @@ fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'s
     if !pending.is_empty() {
         return Some((found.done.addresses.routes.reason().unwrap_or("AddressPending"), pending.join("; ")));
     }
+
     let untold = |(id, why): (&NodeId, &String)| {
         format!("failed to update the advertised listeners of node {id}: {why}; will retry")
     };
@@ -188,6 +199,7 @@ fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'s
     if !untold.is_empty() {
         return Some(("BrokerUnreached", untold.join("; ")));
     }
+
     if let Some(id) = found.done.told.ending.first() {
         let message = format!(
             "node {id} presents a certificate that expires within two weeks, and has not loaded the \
@@ -195,6 +207,7 @@ fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'s
         );
         return Some(("CertificateEnding", message));
     }
+
     let uncertified = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
     let uncertified: Vec<_> = found.done.told.uncertified.iter().map(uncertified).collect();
     (!uncertified.is_empty()).then(|| ("CertificatePending", uncertified.join("; ")))

@@ -1,4 +1,4 @@
-//! What keeps single nodes from serving: their claims, their pods, their containers.
+//! Diagnoses why individual nodes are not ready, from their PVCs, pods and containers.
 
 use super::Findings;
 use crate::cluster::{
@@ -9,21 +9,22 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use ottla_api::{conditions::Outcome, names};
 
-/// No machine takes a pod.
+/// The condition reason for a pod that cannot be scheduled.
 pub const UNSCHEDULABLE: &str = "PodUnschedulable";
 
-/// The first node's claim that has no volume, where that does not mend itself.
+/// Reports the first unbound PVC that will not become bound without intervention.
 pub fn volume_not_bound(found: &Findings<'_>) -> Option<Outcome> {
     let Observed { claims, storage_classes, .. } = found.observed;
     started(found).find_map(|node| claim_problem(node, claims, storage_classes.as_ref()))
 }
 
-/// The first node that does not serve, and how many others do not. Nodes that are away to take a change are
-/// waited for: the others serve meanwhile.
+/// Reports the first node that is not ready, and how many others are not. Nodes that are down for a rolling
+/// restart are skipped, because the others keep serving.
 pub fn pod_not_ready(found: &Findings<'_>) -> Option<Outcome> {
     let away = &found.done.restart.away;
     let others = started(found).filter(|node| !away.contains(&node.id));
     let mut problems = others.filter_map(|node| pod_problem(node, found.observed));
+
     let mut first = problems.next()?;
     match problems.count() {
         0 => {}
@@ -33,7 +34,7 @@ pub fn pod_not_ready(found: &Findings<'_>) -> Option<Outcome> {
     Some(first)
 }
 
-/// Without the new brokers that wait for their route.
+/// All nodes except the new brokers that wait for their route.
 fn started<'a>(found: &'a Findings<'_>) -> impl Iterator<Item = &'a Node> {
     found.cluster.nodes.iter().filter(|node| !found.done.addresses.routes.held.contains_key(&node.id))
 }
@@ -61,6 +62,7 @@ fn claim_problem(
                 false,
             ));
         }
+
         let field = format!("spec.nodePools[{}].storage.volumes[{}].class", node.pool, volume.id);
         let class =
             claim.and_then(|c| c.spec.as_ref()?.storage_class_name.clone()).or_else(|| volume.class.clone());
@@ -103,6 +105,7 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
     if pod::is_ready(pod) {
         return None;
     }
+
     let machine = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
     if let Some(machine) =
         machine.filter(|it| observed.kube_nodes.as_ref().is_some_and(|all| all.is_away(it)))
@@ -114,6 +117,7 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
         );
         return Some(Outcome::degraded("MachineAway", message, false));
     }
+
     if pod.metadata.deletion_timestamp.is_some() {
         return Some(Outcome::progressing("PodTerminating", format!("pod {name} is stopping")));
     }
@@ -125,6 +129,7 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
         let message = format!("pod {name} is running and waiting for its readiness gate {gate}");
         return Some(Outcome::progressing("PodStarting", message));
     }
+
     Some(
         failure(pod)
             .or_else(|| unscheduled(pod, node, &observed.claims))
@@ -134,19 +139,20 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
     )
 }
 
-/// A container that does not come up by itself.
+/// Reports a container that keeps failing to start.
 fn failure(pod: &Pod) -> Option<Outcome> {
     let (container, reason) = pod::failing(pod)?;
     let waits = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.message.clone());
     let cause = last_words(container).or(waits).unwrap_or_default();
     let cause = last_lines(&cause);
+
     let name = pod.name_any();
     let claims = claims_in(&cause, pod);
     let message = format!("pod {name}, container {}: {reason}: {cause}{claims}", container.name);
     Some(Outcome::degraded("PodFailing", message, false))
 }
 
-/// Which claims are behind the directories that a broker speaks of.
+/// Names the PVCs behind the directories that the broker's error `text` mentions.
 fn claims_in(text: &str, pod: &Pod) -> String {
     let volumes = pod.spec.iter().flat_map(|s| s.volumes.iter().flatten());
     let claims = volumes.filter_map(|volume| {
@@ -157,18 +163,19 @@ fn claims_in(text: &str, pod: &Pod) -> String {
     claims.collect()
 }
 
-/// What the container said before it ended, now or the time before.
+/// The termination message of the container's current or previous run.
 fn last_words(container: &ContainerStatus) -> Option<String> {
     let now = container.state.as_ref().and_then(|s| s.terminated.as_ref());
     let before = container.last_state.as_ref().and_then(|s| s.terminated.as_ref());
     let ended = now.or(before)?;
+
     if ended.reason.as_deref() == Some("OOMKilled") {
         return Some("OOMKilled: the container exceeded resources.limits.memory".to_owned());
     }
     Some(ended.message.clone().unwrap_or_else(|| format!("exit code {}", ended.exit_code)))
 }
 
-/// The end of a log, short enough for an event with what is said of it.
+/// The tail of a log, short enough to fit into an event together with its context.
 pub fn last_lines(text: &str) -> String {
     const LIMIT: usize = 700;
     let text = text.trim();
@@ -180,31 +187,33 @@ pub fn last_lines(text: &str) -> String {
 fn unscheduled(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
     let scheduled = pod::condition(pod, "PodScheduled").filter(|it| it.status == "False")?;
     let why = scheduled.message.clone().unwrap_or_default();
-    // The scheduler does not say which.
+
+    // The scheduler's message does not name the PVC.
     let claim = waiting(node, claims).filter(|_| why.contains("PersistentVolumeClaim"));
     let claim = claim.map(|claim| format!(": {claim}")).unwrap_or_default();
     Some(Outcome::progressing(UNSCHEDULABLE, format!("pod {}: {why}{claim}", pod.name_any())))
 }
 
-/// A pod that has a machine and waits for its volume there.
+/// Reports a scheduled pod that waits for its volume.
 fn unbound(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
     let claim = waiting(node, claims)?;
     Some(Outcome::progressing("ClaimPending", format!("pod {}: {claim}", pod.name_any())))
 }
 
-/// A pod that its machine cannot begin.
+/// Reports a pod that the kubelet cannot start.
 fn held_up(pod: &str, observed: &Observed) -> Option<Outcome> {
     let why = observed.pod_failures.get(pod)?;
     Some(Outcome::progressing("PodHeldUp", format!("pod {pod}: {why}")))
 }
 
-/// A claim of the node that has no volume yet, for people.
+/// A message about the node's first pending PVC.
 fn waiting(node: &Node, claims: &[PersistentVolumeClaim]) -> Option<String> {
     let is_waiting = |claim: &PersistentVolumeClaim| {
         claim.status.as_ref().and_then(|it| it.phase.as_deref()).unwrap_or("Pending") == "Pending"
     };
     let mut names = node.volumes.iter().map(|volume| volume.claim.clone());
     let name = names.find(|name| claims.iter().any(|it| it.name_any() == *name && is_waiting(it)))?;
+
     Some(format!(
         "PVC {name} is not bound yet; for the provisioner's events, run kubectl describe pvc {name}"
     ))

@@ -1,4 +1,4 @@
-//! Resolves a spec into a [`ValidatedCluster`], by what is there. What is wrong is named by its field.
+//! Resolves a spec and the observed objects into a [`ValidatedCluster`]. Errors name the invalid field.
 
 use super::{
     Invalid, Node, NodeVolume, ValidatedCluster, configuration, enforcement, ephemeral,
@@ -19,10 +19,11 @@ use ottla_api::{
 use ottla_config::keys::{self, Visibility};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Judges `cluster` by what is there. `fresh` is asked for each id that is not assigned yet.
+/// Validates `cluster` against the observed objects. `new_uuid` generates each cluster or directory ID that
+/// is not assigned yet.
 ///
 /// # Errors
-/// The first thing that is wrong.
+/// The first problem found.
 pub fn validate(
     cluster: &KafkaCluster,
     observed: &Observed,
@@ -36,11 +37,13 @@ pub fn validate(
     if let Some(claim) = ending().find(|c| !is_own(c)) {
         return Err(Invalid::ClaimTerminating(claim.name_any()));
     }
+
     let config = rendered("spec.config", &cluster.spec.config)?;
     listeners(&cluster.spec.listeners)?;
     ephemeral::check(cluster, observed)?;
+
     let mut identity = identity::assign(cluster, &observed.claims, &ephemeral::known_sets(observed), fresh)?;
-    // Those of nodes that have left concern nobody, unless they are to come back.
+    // Terminating PVCs of removed nodes matter only if those nodes are being added back.
     let is_asked = |c: &&PersistentVolumeClaim| {
         names::pool_and_id(*c).is_some_and(|(_, id)| identity.nodes.contains_key(&id))
     };
@@ -48,17 +51,20 @@ pub fn validate(
         return Err(Invalid::ClaimTerminating(claim.name_any()));
     }
     identity.note_formatted(&observed.pods);
+
     let nodes = nodes(cluster, &identity, observed)?;
     nodes.iter().try_for_each(|node| name_lengths(node, &cluster.spec.listeners))?;
     super::hosts::check(&cluster.spec.listeners, &nodes)?;
     super::adoption::check(cluster, &nodes, observed)?;
     let security_overrides = enforcement::check(&cluster.spec, &config, &nodes)?;
+
     let image = cluster.spec.image.clone();
     let image = image.unwrap_or_else(|| of_release(default_image, cluster.spec.version.as_deref()));
     let chooses = |node: &Node| node.container().is_some_and(|c| c.image.is_some());
     let version = cluster.spec.version.as_deref();
     let closes_nodes = security::closes_nodes(cluster, &image, &nodes, observed);
     let image_is_chosen = version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(chooses);
+
     let mut validated = ValidatedCluster {
         name: cluster.name_any(),
         namespace: cluster.namespace().unwrap_or_default(),
@@ -96,6 +102,7 @@ pub fn validate(
         protections: protections::of(cluster, closes_nodes),
         image,
     };
+
     super::client_racks::apply(&mut validated, cluster.spec.rack.as_ref(), observed.kube_nodes.as_ref())?;
     Ok(validated)
 }
@@ -110,6 +117,7 @@ fn replication_defaults(
     let brokers: i32 = nodes.iter().filter(|node| node.is_broker()).take(3).map(|_| 1).sum();
     let before = cluster.status.as_ref().and_then(|status| status.replication_defaults);
     let before = before.filter(|_| !Bug::DefaultsIgnoreScaling.is_injected());
+
     // A restore loses the status, but can bring back the ConfigMaps of another size.
     let is_restored = cluster.status.as_ref().is_none_or(|it| it.nodes.is_empty());
     let files = observed.config_maps.iter().filter_map(|it| it.data.as_ref()?.get(names::CONFIG_FILE));
@@ -119,6 +127,7 @@ fn replication_defaults(
             && !nodes.iter().any(|node| node.config.contains_key(key))
             && value.parse() != Ok(brokers)
     };
+
     let pending = match before {
         Some(before) => before.pending || before.brokers != brokers,
         None => {
@@ -129,11 +138,11 @@ fn replication_defaults(
     ReplicationDefaults { brokers, pending }
 }
 
-/// The image, with the tag of another release where one is asked for.
+/// The image with its tag replaced by `version`, if one is set.
 fn of_release(image: &str, version: Option<&str>) -> String {
     let Some(version) = version else { return image.to_owned() };
     let name = image.split_once('@').map_or(image, |(name, _)| name);
-    // A colon before the last slash is that of the registry's port.
+    // A colon before the last slash belongs to the registry's port.
     let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
     format!("{name}:{version}")
 }
@@ -151,10 +160,10 @@ fn spec(field: impl Into<String>, reason: impl Into<String>) -> Invalid {
     Invalid::Spec { field: field.into(), reason: reason.into() }
 }
 
-/// The `config` in `field`, as Kafka takes it.
+/// Renders the `config` at `field` as Kafka property strings.
 ///
 /// # Errors
-/// The first entry that is no value, or the operator's own.
+/// The first entry that has an invalid value or is reserved by the operator.
 pub fn rendered(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, String>, Invalid> {
     let config = config.rendered().map_err(|e| spec(format!("{field}[{}]", e.key), e.reason))?;
     for key in config.keys() {
@@ -174,10 +183,12 @@ pub fn rendered(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, 
             ));
         }
     }
+
     Ok(config)
 }
 
-/// What no CEL rule can see: node ports across listeners, keys of labels.
+/// Checks the constraints that the CEL rules cannot: unique node ports across listeners, and valid label and
+/// annotation keys.
 fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
     let mut ports = BTreeSet::new();
     for listener in listeners {
@@ -185,6 +196,7 @@ fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
             .advertised
             .iter()
             .filter_map(|a| a.node_port.map(|p| (format!("advertised[{}].", a.node), p)));
+
         let field = format!("spec.listeners[{}]", listener.name);
         for map in [&listener.metadata.labels, &listener.metadata.annotations] {
             pods::keys(&format!("{field}.metadata"), map)?;
@@ -192,6 +204,7 @@ fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
         for given in &listener.advertised {
             pods::keys(&format!("{field}.advertised[{}].annotations", given.node), &given.annotations)?;
         }
+
         let own = listener.node_port.map(|p| (String::new(), p));
         for (part, port) in own.into_iter().chain(nodes) {
             if !ports.insert(port) {
@@ -200,6 +213,7 @@ fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -210,6 +224,7 @@ fn name_lengths(node: &Node, listeners: &[Listener]) -> Result<(), Invalid> {
         exposed.map(|it| ("Service", names::node_listener(&node.name, &it.name), names::MAX_LABEL));
     let mut all = [("StatefulSet", node.name.clone(), names::MAX_NODE_NAME)].into_iter().chain(services);
     let Some((kind, name, limit)) = all.find(|(_, name, limit)| name.len() > *limit) else { return Ok(()) };
+
     let reason = format!(
         "the name of {kind} {name} would have {} characters, but Kubernetes allows {limit}: use a pool{} with \
          a shorter name",
@@ -230,10 +245,12 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
                 true => vec![ephemeral::volume()],
                 false => volumes(pool, (&name, adopted), &node.directories, &observed.claims)?,
             };
+
             let claim_metadata = pool.storage.metadata.clone();
             for map in [&claim_metadata.labels, &claim_metadata.annotations] {
                 pods::keys(&format!("spec.nodePools[{}].storage.metadata", pool.name), map)?;
             }
+
             let config = configuration::overrides(cluster, pool, id)?;
             let (overrides, newer) = overrides::parse(pool)?;
             Ok(Node {
@@ -258,9 +275,9 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
         .collect()
 }
 
-/// The volumes of a node: the one with the metadata log first, then by id. So it changes nothing in the pod
-/// whether one of them is asked for or on its way out. A claim that is there keeps its size and class;
-/// [`crate::cluster::volumes`] has it grow.
+/// The volumes of a node: the metadata log volume first, then by ID. With this order, the pod template is the
+/// same whether a volume is in the spec or being removed. An existing PVC keeps its size and class;
+/// [`crate::cluster::volumes`] handles expansion.
 fn volumes(
     pool: &NodePool,
     (node, adopted): (&str, Option<&AdoptedNode>),
@@ -276,6 +293,7 @@ fn volumes(
         let has = claim.and_then(|c| c.spec.as_ref());
         let size = asked(*id).map(|v| size(pool, v)).transpose()?;
         let present = has.and_then(|s| s.resources.as_ref()?.requests.as_ref()?.get("storage")).cloned();
+
         Ok(NodeVolume {
             id: *id,
             size: present
@@ -290,6 +308,7 @@ fn volumes(
             directory: *directory,
         })
     };
+
     let mut all = directories.iter().map(volume).collect::<Result<Vec<_>, Invalid>>()?;
     all.sort_by_key(|v| (Some(v.id) != first, v.id));
     Ok(all)
@@ -305,32 +324,34 @@ fn size(pool: &NodePool, volume: &Volume) -> Result<Quantity, Invalid> {
     }
 }
 
-/// What the annotation consents to, and what it has consented to: a tool that keeps the resource as it is in
-/// a repository takes it back meanwhile.
+/// The plan that the annotation approves, and the approved plan in the status. A GitOps tool may remove the
+/// annotation while the rollout is in progress.
 fn approved(cluster: &KafkaCluster) -> BTreeSet<String> {
     let begun = cluster.status.as_ref().and_then(|status| status.plan.as_ref()).filter(|plan| plan.approved);
     cluster.annotations().get(names::APPROVE).into_iter().chain(begun.map(|plan| &plan.id)).cloned().collect()
 }
 
-/// What the annotation says, or has said where that is still being carried out.
+/// The value of the restart annotation, or else that of the restart in progress.
 pub fn wish_to_restart(cluster: &KafkaCluster) -> Option<&String> {
     let begun = || cluster.status.as_ref()?.plan.as_ref()?.restart.as_ref();
     cluster.annotations().get(names::RESTART).or_else(begun)
 }
 
-/// As the annotation says. One that is taken away again is no wish to restart: what the node has stays.
+/// The restart value for a node's pod template. If the annotation is removed, the node keeps its current
+/// value, so that the removal causes no restart.
 fn restart(cluster: &KafkaCluster, node: &str, observed: &Observed) -> Option<String> {
     let set = observed.stateful_sets.iter().find(|set| set.name_any() == node);
     let template = set.and_then(|set| set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref());
     wish_to_restart(cluster).or_else(|| template?.get(names::RESTART)).cloned()
 }
 
-/// The pool's, or else the cluster's.
+/// The pool's resources, or else the cluster's.
 fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources>, Invalid> {
     let (field, given) = match &pool.resources {
         Some(own) => (format!("spec.nodePools[{}].resources", pool.name), Some(own)),
         None => ("spec.resources".to_owned(), cluster.spec.resources.as_ref()),
     };
+
     let parts = given.into_iter().flat_map(|r| [("requests", &r.requests), ("limits", &r.limits)]);
     let mut amounts =
         parts.flat_map(|(part, amounts)| amounts.iter().map(move |(name, amount)| (part, name, amount)));
@@ -338,6 +359,7 @@ fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources
         let reason = format!("{} is not a quantity, such as 500m, 2 or 4Gi", amount.0);
         return Err(spec(format!("{field}.{part}[{name}]"), reason));
     }
+
     Ok(given.cloned())
 }
 

@@ -25,7 +25,7 @@ fn a_new_cluster_gets_the_lowest_ids() {
 fn a_kept_claim_is_the_same_node_of_the_same_cluster() {
     let mut kept = claims(&cluster(|_| {}));
     let first = validated(&cluster(|_| {}), &Observed::default()).unwrap();
-    // Had the cluster another node once, its claim would say so.
+    // Pretend that the PVC belonged to a node with another ID.
     kept[0].metadata.name = Some("data-0-demo-main-7".into());
     kept[0].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
     let observed = Observed { claims: kept, ..Observed::default() };
@@ -33,6 +33,7 @@ fn a_kept_claim_is_the_same_node_of_the_same_cluster() {
     for _ in 0..50 {
         other();
     }
+
     let again = validate(&cluster(|_| {}), &observed, "image", other).unwrap();
     assert_eq!(again.cluster_id, first.cluster_id);
     assert_eq!(again.nodes[0].id, NodeId(7));
@@ -51,6 +52,7 @@ fn a_claim_of_another_cluster_id_stops_everything() {
     let mut found = claims(&cluster(two));
     let foreign = Uuid::from_bytes([99; 16]).to_string();
     found[1].metadata.annotations.as_mut().unwrap().insert(names::CLUSTER_ID.into(), foreign.clone());
+
     let error = validated(&cluster(two), &Observed { claims: found, ..Observed::default() }).unwrap_err();
     assert_eq!(error.reason(), "ClaimConflict");
     assert!(
@@ -65,6 +67,7 @@ fn the_only_claim_is_judged_by_what_the_cluster_is_known_as() {
     let kept = Observed { claims: claims(&found), ..Observed::default() };
     found.status =
         Some(serde_json::from_value(json!({"clusterId": Uuid::from_bytes([42; 16]).to_string()})).unwrap());
+
     let error = validated(&found, &kept).unwrap_err();
     assert_eq!(error.reason(), "ClaimConflict");
     assert!(
@@ -79,6 +82,7 @@ fn a_claim_is_that_of_the_node_it_is_named_after_whatever_its_labels_say() {
     let labels = found[0].metadata.labels.as_mut().unwrap();
     labels.insert(names::NODE.into(), "7".into());
     labels.insert(names::POOL.into(), "other".into());
+
     let one = validated(&cluster(|_| {}), &Observed { claims: found, ..Observed::default() }).unwrap();
     assert_eq!(pools(&one), [(0, "main")]);
 }
@@ -87,6 +91,7 @@ fn a_claim_is_that_of_the_node_it_is_named_after_whatever_its_labels_say() {
 fn a_claim_that_says_nothing_is_not_taken_up() {
     let mut found = claims(&cluster(|_| {}));
     found[0].metadata.annotations.as_mut().unwrap().remove(names::DIRECTORY_ID);
+
     let error = validated(&cluster(|_| {}), &Observed { claims: found, ..Observed::default() }).unwrap_err();
     assert_eq!(error.reason(), "ClaimConflict");
     assert!(error.to_string().contains(names::DIRECTORY_ID), "{error}");
@@ -97,6 +102,7 @@ fn claims_on_their_way_out_are_waited_for() {
     let mut found = claims(&cluster(|_| {}));
     found[0].metadata.deletion_timestamp =
         Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
+
     let error = validated(&cluster(|_| {}), &Observed { claims: found, ..Observed::default() }).unwrap_err();
     assert_eq!(error, Invalid::ClaimTerminating("data-0-demo-main-0".into()));
 }
@@ -115,8 +121,10 @@ fn a_claim_has_the_size_that_it_has() {
         claims: claims(&cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("9Gi"))),
         ..Observed::default()
     };
+
     let found = validated(&cluster(|_| {}), &observed).unwrap();
     assert_eq!(found.nodes[0].volumes[0].size.0, "9Gi");
+
     let grown = validated(
         &cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("10Gi")),
         &observed,
@@ -139,6 +147,7 @@ fn a_directory_counts_as_formatted_once_the_container_made_for_it_has_ended_well
         }))
         .unwrap()
     };
+
     let other = Uuid::from_bytes([99; 16]);
     for (exit, formats, formatted) in [
         (0, own.to_string(), true),
@@ -183,6 +192,7 @@ fn fields_are_named() {
             "spec.nodePools[main].podOverrides: ",
         ),
     ];
+
     for (found, expected) in cases {
         assert!(found.starts_with(expected), "{found}");
     }
@@ -193,11 +203,13 @@ fn the_request_is_what_was_asked_for_and_no_more() {
     let request = |change: &dyn Fn(&mut serde_json::Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].request.clone()
     };
+
     let same = request(&|_| {});
     assert_eq!(same, request(&|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("6Gi")));
     assert_eq!(same, request(&|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!("Delete")));
     assert_ne!(same, request(&|s| s["config"]["num.partitions"] = json!(3)));
     assert_ne!(same, request(&|s| s["image"] = json!("other")));
+
     let mut restarted = cluster(|_| {});
     restarted.annotations_mut().insert(names::RESTART.into(), "2026-01-01".into());
     assert_ne!(same, validated(&restarted, &Observed::default()).unwrap().nodes[0].request);
@@ -206,7 +218,7 @@ fn the_request_is_what_was_asked_for_and_no_more() {
     assert_eq!(same, "4160979b50b8b990", "as the releases before had it, else they all restart");
 }
 
-/// Of node ids by pool.
+/// The ID and pool of each node.
 fn pools(found: &ValidatedCluster) -> Vec<(i32, &str)> {
     found.nodes.iter().map(|n| (n.id.0, n.pool.as_str())).collect()
 }
@@ -227,11 +239,14 @@ fn ids_are_the_lowest_free_over_all_pools_and_stay_with_their_pool() {
     let mut observed = Observed::default();
     let first = validated(&two_pools(2, 1), &observed).unwrap();
     assert_eq!(pools(&first), [(0, "main"), (1, "main"), (2, "other")]);
+
     observed.claims = claims(&two_pools(2, 1));
     let more = validated(&two_pools(3, 2), &observed).unwrap();
     assert_eq!(pools(&more), [(0, "main"), (1, "main"), (2, "other"), (3, "main"), (4, "other")]);
+
     let fewer = validated(&two_pools(1, 1), &observed).unwrap();
     assert_eq!(pools(&fewer), [(0, "main"), (2, "other")], "the highest go, and their claims keep their ids");
+
     let again = validated(&two_pools(2, 2), &observed).unwrap();
     assert_eq!(pools(&again), [(0, "main"), (1, "main"), (2, "other"), (3, "other")]);
 }
@@ -244,6 +259,7 @@ fn a_node_whose_claim_is_lost_keeps_its_id_while_its_set_is_there() {
     let mut observed = Observed { claims: claims(&two_pools(3, 1)), ..Observed::default() };
     observed.stateful_sets = made.nodes.into_iter().map(|n| n.stateful_set).collect();
     observed.claims.retain(|c| c.name_any() != "data-0-demo-main-1");
+
     let found = validated(&two_pools(3, 2), &observed).unwrap();
     assert_eq!(pools(&found), [(0, "main"), (1, "main"), (2, "main"), (3, "other"), (4, "other")]);
     assert!(
@@ -259,6 +275,7 @@ fn the_first_voters_are_settled_with_the_first_pod() {
     let sized = |n: i32| cluster(move |s| s["nodePools"][0]["replicas"] = json!(n));
     let mut observed = Observed { claims: claims(&sized(3)), ..Observed::default() };
     assert_eq!(voters(&validated(&sized(5), &observed).unwrap()), 5, "no pod was there yet");
+
     observed.claims[2].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
     let five = validated(&sized(5), &observed).unwrap();
     assert_eq!(voters(&five), 3);
@@ -266,6 +283,7 @@ fn the_first_voters_are_settled_with_the_first_pod() {
         five.nodes.iter().map(|n| n.first_voter).collect::<Vec<_>>(),
         [true, true, true, false, false]
     );
+
     let one = validated(&sized(1), &observed).unwrap();
     assert_eq!((one.nodes.len(), voters(&one)), (1, 3), "who has not formatted yet writes the same list");
 }
@@ -275,6 +293,7 @@ fn the_first_voters_stay_what_they_were_when_their_pool_is_none_of_controllers_a
     let mut observed = Observed { claims: claims(&two_pools(3, 1)), ..Observed::default() };
     observed.claims[0].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
     let before = validated(&two_pools(3, 1), &observed).unwrap();
+
     let apart = cluster(|s| {
         s["nodePools"][0]["replicas"] = json!(3);
         s["nodePools"][0]["roles"] = json!(["broker"]);
@@ -286,6 +305,7 @@ fn the_first_voters_stay_what_they_were_when_their_pool_is_none_of_controllers_a
     let after = validated(&apart, &observed).unwrap();
     assert_eq!(after.first_voters, before.first_voters);
     assert!(after.nodes[0].first_voter && after.controllers().all(|n| !n.first_voter));
+
     let gone = cluster(|s| s["nodePools"][0]["name"] = json!("another"));
     assert_eq!(validated(&gone, &observed).unwrap().first_voters, before.first_voters);
 }
@@ -298,6 +318,7 @@ fn what_annotations_have_said_counts_while_it_is_carried_out() {
         (found.approved.into_iter().collect::<Vec<_>>(), found.restart)
     };
     assert_eq!(said(&cluster), (vec![], None));
+
     let plan = |approved: bool, restart: Option<&str>| {
         let plan = json!({"id": "a1", "nodes": [], "approved": approved, "restart": restart});
         let plan = Some(serde_json::from_value(plan).unwrap());
@@ -309,6 +330,7 @@ fn what_annotations_have_said_counts_while_it_is_carried_out() {
         (vec!["a1".to_owned()], Some("monday".to_owned())),
         "a tool has taken them back"
     );
+
     cluster.annotations_mut().insert(names::RESTART.into(), "tuesday".into());
     cluster.annotations_mut().insert(names::APPROVE.into(), "b2".into());
     cluster.status = plan(false, Some("monday"));
@@ -326,6 +348,7 @@ fn a_pool_name_can_be_as_long_as_the_derived_names_allow() {
         });
         validated(&cluster, &Observed::default()).err().map(|it| it.to_string())
     };
+
     assert_eq!(problem(10, "tenletters"), None);
     assert!(problem(11, "a").unwrap().contains("p-10 would have 53 characters, but Kubernetes allows 52"));
     assert!(problem(1, "tenletters1").unwrap().contains("p-0-tenletters1 would have 64 characters"));

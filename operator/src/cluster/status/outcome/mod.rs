@@ -1,5 +1,5 @@
-//! What a cluster has come to: one function of all findings. Of several that apply, [`ORDER`] says which one
-//! is told.
+//! Reduces the findings to a single outcome for the cluster. If several apply, [`ORDER`] decides which is
+//! reported.
 
 use super::{
     Findings, ephemeral,
@@ -26,7 +26,7 @@ use std::collections::BTreeSet;
 
 type Finding = fn(&Findings<'_>) -> Option<Outcome>;
 
-/// From what keeps a cluster from serving at all to what changes while it serves.
+/// In order of priority, from total outages to changes in a cluster that keeps serving.
 const ORDER: [Finding; 16] = [
     paused,
     ephemeral::quorum_lost,
@@ -46,7 +46,7 @@ const ORDER: [Finding; 16] = [
     store_not_applied,
 ];
 
-/// The outcome of a pass. Where nothing else applies the cluster is ready.
+/// The outcome of a reconciliation. If no other outcome applies, the cluster is ready.
 pub fn outcome(found: &Findings<'_>) -> Outcome {
     let outcome = ORDER.iter().find_map(|finding| finding(found)).unwrap_or_else(|| ready(found));
     let hint = former_controllers(found).or_else(|| ephemeral::hint(found));
@@ -56,7 +56,7 @@ pub fn outcome(found: &Findings<'_>) -> Outcome {
     }
 }
 
-/// What serves goes on serving meanwhile.
+/// A change is in progress while the cluster stays ready.
 fn progressing(reason: &'static str, message: String) -> Outcome {
     Outcome { reason, message, state: State::ReadyProgressing }
 }
@@ -65,24 +65,27 @@ fn paused(found: &Findings<'_>) -> Option<Outcome> {
     if found.cluster.mode != Mode::Paused {
         return None;
     }
+
     let pods: Vec<_> = found.observed.pods.iter().map(ResourceExt::name_any).collect();
     if pods.is_empty() && found.observed.stateful_sets.iter().all(|set| pause::replicas(set) == 0) {
         let message =
             "hibernated by spec.mode: all nodes are stopped; volumes, IDs and addresses are kept".to_owned();
         return Some(Outcome { reason: "Paused", message, state: State::Stopped });
     }
+
     Some(Outcome::progressing(
         "Pausing",
         format!("hibernating because of spec.mode: waiting for {} to stop", pods.join(", ")),
     ))
 }
 
-/// Nodes fail, and nobody answers for the quorum any more. That is what stands still, and the first node's
-/// problem is its cause. A cluster that merely starts is waited for.
+/// Too many controllers have failed, and the quorum no longer responds. The first node's problem is reported
+/// as the cause. A cluster that is merely starting does not count.
 fn quorum_lost(found: &Findings<'_>) -> Option<Outcome> {
     let (serving, majority) = found.minority().filter(|_| found.done.voters.is_none())?;
     let cause = volume_not_bound(found).or_else(|| pod_not_ready(found))?;
     let is_failure = cause.state == State::Degraded || cause.reason == UNSCHEDULABLE;
+
     let message = format!(
         "{serving} of {} controllers are ready, but {majority} are needed to elect leaders and change \
          topics: {}",
@@ -115,6 +118,7 @@ fn scale_down_blocked(found: &Findings<'_>) -> Option<Outcome> {
     let done = found.done;
     let (id, why) = done.scale_down.held.iter().find(|(id, _)| done.scale_down.blocked.contains(id))?;
     let pool = done.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
+
     let message = format!(
         "spec.nodePools[{pool}].replicas: node {id} {why}; lower the topic's replication factor, or \
          set the pool back to its previous number of nodes"
@@ -144,6 +148,7 @@ fn restarting(found: &Findings<'_>) -> Option<Outcome> {
     let coming = restart.away.iter().filter(|id| !restart.pending.contains_key(id));
     let coming = coming.map(|id| format!("node {id} is starting with the new spec"));
     let message = || coming.chain(pending(found)).collect::<Vec<_>>().join("; ");
+
     let is_under_way = restart.is_asked || !restart.away.is_empty();
     is_under_way.then(|| progressing("Restarting", message()))
 }
@@ -163,18 +168,19 @@ fn defaults_pending(found: &Findings<'_>) -> Option<Outcome> {
     is_next.then(|| progressing("Restarting", message.to_owned()))
 }
 
-/// What single nodes wait for.
+/// The reason why each pending node has not restarted yet.
 fn pending(found: &Findings<'_>) -> impl Iterator<Item = String> {
     let pending = |(id, why): (&NodeId, &String)| format!("node {id} {why}");
     found.done.restart.pending.iter().map(pending)
 }
 
-/// A cluster is not ready before all that is set while it runs was in effect once: no topic is made under
-/// other defaults. Later on it is not ready for a changed spec before that has happened.
+/// A new cluster is not ready until its dynamic config has been applied once, so that no topic is created
+/// with the wrong defaults. After a later spec change, it is progressing until the config is applied.
 fn configuration_pending(found: &Findings<'_>) -> Option<Outcome> {
     let (reason, message) = found.done.not_in_effect()?;
     let before = found.conditions();
     let was_applied = conditions::holds(ConditionType::ConfigurationApplied, before);
+
     match reason {
         PENDING | UNREACHED if !was_applied && !conditions::is_ready(before) => {
             Some(Outcome::progressing(reason, message))
@@ -210,12 +216,13 @@ fn ready(found: &Findings<'_>) -> Outcome {
         Some(held) => (vec![format!("the spec change is not applied yet: {held}")], true),
         None => (pending(found).collect(), restart.rollout.as_ref().is_some_and(keeps)),
     };
+
     let message = [vec!["all nodes are ready".to_owned()], rest].concat().join("; ");
     Outcome { reason: if is_held { "RolloutHeld" } else { "Ready" }, message, state: State::Ready }
 }
 
-/// A cluster that is made again over kept claims, with other nodes than it had, may wait for its old
-/// controllers for ever. Those are named while no voter is known.
+/// A cluster that is recreated from retained PVCs with different nodes may wait forever for its old
+/// controllers. This hint names them while no voter is known.
 fn former_controllers(found: &Findings<'_>) -> Option<String> {
     let cluster = found.cluster;
     let is_first = |claim: &&PersistentVolumeClaim| {
@@ -224,6 +231,7 @@ fn former_controllers(found: &Findings<'_>) -> Option<String> {
     let claimed = found.observed.claims.iter().filter(is_first).map(ResourceExt::name_any);
     let nodes = claimed.filter_map(|claim| names::claimed(&cluster.name, &claim));
     let first: BTreeSet<_> = nodes.map(|(_, pool, id)| names::node(&cluster.name, &pool, id)).collect();
+
     let is_missed = |node: &&String| cluster.controllers().all(|it| it.name != **node);
     let missed: Vec<_> = first.iter().filter(is_missed).map(String::as_str).collect();
     let is_told = found.voters.is_empty() && !missed.is_empty() && missed.len() * 2 >= first.len();

@@ -6,7 +6,7 @@ use crate::{
 use ottla_api::{KafkaCluster, KafkaClusterStatus};
 use serde_json::json;
 
-/// All that findings are made of.
+/// The inputs of `Findings`.
 struct World {
     resource: KafkaCluster,
     cluster: ValidatedCluster,
@@ -16,7 +16,7 @@ struct World {
 }
 
 impl World {
-    /// One node that serves.
+    /// A ready single-node cluster.
     fn ready() -> Self {
         let resource = cluster(|_| {});
         let cluster = validated(&resource, &Observed::default()).unwrap();
@@ -77,6 +77,7 @@ fn of_several_findings_the_first_in_order_is_told() {
         ("RolloutHeld", |it| it.done.restart.held = None),
         ("Ready", |_| {}),
     ];
+
     for (reason, mend) in order {
         assert_eq!(world.outcome().reason, reason);
         mend(&mut world);
@@ -92,6 +93,7 @@ fn a_configuration_that_is_not_in_effect_keeps_a_cluster_from_being_ready_for_a_
         world.done.configured.lacks = Some((reason, "x".to_owned()));
         world.outcome().state
     };
+
     assert_eq!(state(PENDING, Vec::new()), State::Progressing, "it has never been in effect");
     assert_eq!(state(UNREACHED, ready(Some(0))), State::ReadyProgressing, "the spec is another one");
     assert_eq!(state(UNREACHED, ready(Some(1))), State::Ready);
@@ -103,6 +105,7 @@ fn what_may_pass_by_itself_is_not_told_unless_it_was() {
     let mut world = World::ready();
     world.trouble = Some(Trouble::Passing { told_before: None });
     assert_eq!(world.outcome().reason, "Ready");
+
     let told_before = Some(Outcome::degraded("BrokerFenced", "x", true));
     world.trouble = Some(Trouble::Passing { told_before });
     assert_eq!(world.outcome().reason, "BrokerFenced");
@@ -116,10 +119,12 @@ fn controllers_that_only_kept_claims_tell_of_are_named() {
     world.observed.claims = claims(&world.resource);
     world.observed.pods.clear();
     assert!(!told(&world), "it is to have the same ones");
+
     let renamed = cluster(|spec| spec["nodePools"][0]["name"] = "other".into());
     world.cluster = validated(&renamed, &world.observed).unwrap();
     assert_eq!(world.outcome().state, State::Progressing);
     assert!(told(&world));
+
     world.done.voters = Some(vec![0]);
     assert!(!told(&world), "its voters are known");
 }
@@ -130,6 +135,7 @@ fn hibernated_and_paused_are_the_same_mode() {
     let schema = json!(KafkaCluster::crd().spec.versions[0].schema);
     let field = &schema["openAPIV3Schema"]["properties"]["spec"]["properties"]["mode"];
     assert_eq!(field["default"], "running");
+
     for mode in ["hibernated", "paused"] {
         assert_eq!(cluster(|spec| spec["mode"] = json!(mode)).spec.mode, Mode::Paused);
         assert!(field["enum"].as_array().unwrap().contains(&json!(mode)));
@@ -149,6 +155,7 @@ fn a_majority_of_the_voters_on_one_kubernetes_node_is_a_warning() {
         }
         Findings::new(&world.resource, &world.cluster, &world.observed, &world.done).status().warnings
     };
+
     assert!(warnings(["a", "b", "c"]).is_empty());
     assert!(warnings(["a", "b", "b"])[0].contains("2 of 3 voters run on Kubernetes node b"));
 }

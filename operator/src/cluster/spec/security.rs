@@ -131,8 +131,8 @@ mod tests {
         };
 
         assert_eq!(rejection(&all), None);
-        let why = rejection(&closed).unwrap();
-        assert!(why.contains("spec.listeners[internal].authentication"), "{why}");
+        let message = rejection(&closed).unwrap();
+        assert!(message.contains("spec.listeners[internal].authentication"), "{message}");
     }
 
     #[test]

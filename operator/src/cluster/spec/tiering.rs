@@ -141,7 +141,7 @@ fn accepted(
     let to = requested.as_ref().map_or_else(|| "no store".to_owned(), location);
 
     let mut recorded =
-        choice.applied.as_ref().map_or_else(|| choice.on_claims.clone(), |it| vec![location(it)]);
+        choice.applied.as_ref().map_or_else(|| choice.on_claims.clone(), |applied| vec![location(applied)]);
     if recorded.is_empty() && requested.is_some() && choice.is_in_use {
         recorded.push("an unrecorded one".to_owned());
     }
@@ -164,8 +164,10 @@ fn accepted(
 /// The first pool without one.
 pub fn check_service_accounts(cluster: &ValidatedCluster, store: &AppliedStore) -> Result<(), Invalid> {
     let has_none = |node: &&Node| {
-        let overridden =
-            node.overrides.as_ref().and_then(|it| it.spec.as_ref()?.service_account_name.as_ref());
+        let overridden = node
+            .overrides
+            .as_ref()
+            .and_then(|template| template.spec.as_ref()?.service_account_name.as_ref());
         overridden.is_none() && node.pods.service_account.is_none()
     };
     match cluster.brokers().find(has_none).filter(|_| store.spec.credentials.workload_identity.is_some()) {
@@ -186,11 +188,13 @@ pub(super) fn check_config(
 ) -> Result<(), Invalid> {
     let common =
         cluster.config.iter().map(|(key, value)| (format!("spec.config[{key}]"), &**key, Some(&**value)));
-    let own = enforcement::of_node(&resource.spec, node).into_iter().map(|it| (it.field, it.key, it.value));
+    let own = enforcement::of_node(&resource.spec, node)
+        .into_iter()
+        .map(|setting| (setting.field, setting.key, setting.value));
 
     common.chain(own).try_for_each(|(field, key, value)| {
         let key = enforcement::normalized(key);
-        let value = value.filter(|it| !it.contains("${")).map(str::trim);
+        let value = value.filter(|value| !value.contains("${")).map(str::trim);
         let reason = objection(key.trim_start_matches("cfg."), value);
         reason.map_or(Ok(()), |reason| Err(Invalid::Spec { field, reason: reason.to_owned() }))
     })
@@ -215,14 +219,16 @@ fn objection(key: &str, value: Option<&str>) -> Option<&'static str> {
 pub(super) fn check_tuning(key: &str, value: Option<&str>) -> Option<Result<(), &'static str>> {
     let (is_valid, rule) = match key {
         "storage.attempt.timeout.ms" | "storage.operation.timeout.ms" => (
-            value.is_none_or(|it| it.parse::<NonZeroU64>().is_ok()),
+            value.is_none_or(|value| value.parse::<NonZeroU64>().is_ok()),
             "must be a positive number of milliseconds",
         ),
         "storage.aws.checksum.check.enabled" => {
-            (value.is_none_or(|it| it.to_lowercase().parse::<bool>().is_ok()), "must be true or false")
+            (value.is_none_or(|value| value.to_lowercase().parse::<bool>().is_ok()), "must be true or false")
         }
         "storage.upload.buffer.bytes" => (
-            value.is_none_or(|it| it.parse::<u64>().is_ok_and(|bytes| UPLOAD_BUFFER_BYTES.contains(&bytes))),
+            value.is_none_or(|value| {
+                value.parse::<u64>().is_ok_and(|bytes| UPLOAD_BUFFER_BYTES.contains(&bytes))
+            }),
             "must be between 8388608 and 2147483648",
         ),
         "storage.workload.identity.endpoint.url" => {

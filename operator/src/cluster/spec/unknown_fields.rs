@@ -11,28 +11,28 @@ const IDENTITY: [&str; 7] =
 
 /// The part of `input` that is missing from `recognized`, as a tree of the same shape. List items keep their
 /// positions and merge keys.
-pub fn unknown(given: &Value, understood: &Value) -> Option<Value> {
-    match (given, understood) {
-        (Value::Object(given), Value::Object(understood)) => {
-            let rest = given.iter().filter(|(_, value)| !value.is_null()).filter_map(|(key, value)| {
-                let rest = match understood.get(key) {
+pub fn unknown(input: &Value, recognized: &Value) -> Option<Value> {
+    match (input, recognized) {
+        (Value::Object(input), Value::Object(recognized)) => {
+            let rest = input.iter().filter(|(_, value)| !value.is_null()).filter_map(|(key, value)| {
+                let rest = match recognized.get(key) {
                     None => value.clone(),
-                    Some(understood) => unknown(value, understood)?,
+                    Some(recognized) => unknown(value, recognized)?,
                 };
                 Some((key.clone(), rest))
             });
             let rest: Map<_, _> = rest.collect();
             (!rest.is_empty()).then_some(Value::Object(rest))
         }
-        (Value::Array(given), Value::Array(understood)) => {
-            let item = |(given, understood): (&Value, &Value)| {
-                let mut rest = unknown(given, understood).unwrap_or_default();
+        (Value::Array(input), Value::Array(recognized)) => {
+            let item = |(input, recognized): (&Value, &Value)| {
+                let mut rest = unknown(input, recognized).unwrap_or_default();
                 if let Value::Object(rest) = &mut rest {
-                    rest.extend(identity(given).map(|(key, value)| (key.to_owned(), value.clone())));
+                    rest.extend(identity(input).map(|(key, value)| (key.to_owned(), value.clone())));
                 }
                 rest
             };
-            let rest: Vec<_> = given.iter().zip(understood).map(item).collect();
+            let rest: Vec<_> = input.iter().zip(recognized).map(item).collect();
             rest.iter().any(|it| !it.is_null()).then_some(Value::Array(rest))
         }
         _ => None,
@@ -51,10 +51,10 @@ pub fn add(target: &mut Value, rest: &Value) {
         }
         (Value::Array(target), Value::Array(rest)) => {
             for (index, rest) in rest.iter().enumerate().filter(|(_, rest)| !rest.is_null()) {
-                let is_known = identity(rest).next().is_some();
+                let has_merge_key = identity(rest).next().is_some();
                 let same = |item: &Value| identity(rest).all(|(key, value)| item.get(key) == Some(value));
-                let place = if is_known { target.iter().position(same) } else { Some(index) };
-                if let Some(item) = place.and_then(|place| target.get_mut(place)) {
+                let slot = if has_merge_key { target.iter().position(same) } else { Some(index) };
+                if let Some(item) = slot.and_then(|slot| target.get_mut(slot)) {
                     add(item, rest);
                 }
             }
@@ -64,12 +64,12 @@ pub fn add(target: &mut Value, rest: &Value) {
 }
 
 /// The StatefulSet as JSON, with the unknown fields merged into its pod template.
-pub fn whole(set: &StatefulSet, newer: &Value) -> Value {
-    let mut whole = json!(set);
-    if let Some(template) = whole.pointer_mut("/spec/template") {
-        add(template, newer);
+pub fn whole(set: &StatefulSet, unknown_fields: &Value) -> Value {
+    let mut body = json!(set);
+    if let Some(template) = body.pointer_mut("/spec/template") {
+        add(template, unknown_fields);
     }
-    whole
+    body
 }
 
 #[cfg(test)]
@@ -91,17 +91,17 @@ mod tests {
 
     /// A two-node cluster with these `podOverrides`, and its workload.
     fn rendered(overrides: &Value) -> (ValidatedCluster, Workload) {
-        let asked = cluster(|s| {
+        let resource = cluster(|s| {
             s["nodePools"][0]["podOverrides"] = overrides.clone();
             s["nodePools"][0]["replicas"] = json!(2);
         });
-        let cluster = validated(&asked, &Observed::default()).unwrap();
+        let cluster = validated(&resource, &Observed::default()).unwrap();
         let workload = build::workload(&cluster, &Observed::default(), &Addresses::default());
         (cluster, workload)
     }
 
     #[test]
-    fn fields_that_are_not_known_here_are_sent_where_the_user_put_them() {
+    fn unknown_fields_are_passed_through_in_place() {
         let (_, workload) = rendered(&json!({
             "spec": {
                 "hostnameOverride": "broker",
@@ -114,8 +114,8 @@ mod tests {
             }
         }));
 
-        let sent = workload.nodes[0].sent().unwrap();
-        let spec = &sent["spec"]["template"]["spec"];
+        let body = workload.nodes[0].sent().unwrap();
+        let spec = &body["spec"]["template"]["spec"];
         let known = &workload.nodes[0].stateful_set;
         assert_eq!(
             (&spec["hostnameOverride"], &spec["priorityClassName"]),
@@ -126,24 +126,25 @@ mod tests {
 
         let container = |name: &str| {
             let all = spec["containers"].as_array().unwrap();
-            all.iter().find(|it| it["name"] == name).unwrap()
+            all.iter().find(|container| container["name"] == name).unwrap()
         };
         assert_eq!(container("sidecar")["restartPolicyRules"], json!([{"action": "Restart"}]));
         let probe = &container("broker")["livenessProbe"];
         assert_eq!((&probe["backoff"], &probe["httpGet"]["path"]), (&json!(2), &json!("/livez")));
         let mounts = container("broker")["volumeMounts"].as_array().unwrap();
-        let lazy: Vec<_> = mounts.iter().filter(|it| it["lazy"] == true).map(|it| &it["mountPath"]).collect();
+        let lazy: Vec<_> =
+            mounts.iter().filter(|mount| mount["lazy"] == true).map(|mount| &mount["mountPath"]).collect();
         assert_eq!(lazy, ["/var/lib/ottla/0"]);
 
         assert_eq!(
-            serde_json::from_value::<StatefulSet>(sent.clone()).unwrap(),
+            serde_json::from_value::<StatefulSet>(body.clone()).unwrap(),
             *known,
             "all else is as rendered"
         );
     }
 
     #[test]
-    fn a_changed_field_that_is_not_known_here_is_a_change_and_none_leaves_the_pod_as_it_was() {
+    fn unknown_fields_change_the_digest_unless_null() {
         let template = |overrides: Value| {
             rendered(&overrides).1.nodes[0].stateful_set.annotations()[names::TEMPLATE].clone()
         };
@@ -156,8 +157,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_api_server_judges_each_pool_once_and_by_the_field() {
-        let refusal = "failed to create typed patch object (shop/demo-main-0; apps/v1, Kind=StatefulSet): .spec.template.spec.nodeSelectors: field not declared in schema";
+    async fn a_dry_run_validates_each_pool_once_and_names_the_field() {
+        let rejection = "failed to create typed patch object (shop/demo-main-0; apps/v1, Kind=StatefulSet): .spec.template.spec.nodeSelectors: field not declared in schema";
         for (code, expected) in [
             (200, Ok(())),
             (
@@ -166,20 +167,22 @@ mod tests {
             ),
         ] {
             let (cluster, workload) = rendered(&json!({"spec": {"nodeSelectors": {"a": "b"}}}));
-            let (writer, asked) = writer(Leadership::always(), move |_, _| match code {
+            let (writer, requests) = writer(Leadership::always(), move |_, _| match code {
                 200 => (200, json!({"metadata": {}})),
-                _ => (code, json!({"kind": "Status", "status": "Failure", "message": refusal, "code": code})),
+                _ => {
+                    (code, json!({"kind": "Status", "status": "Failure", "message": rejection, "code": code}))
+                }
             });
 
             let found = judge(&cluster, &workload, &Observed::default(), &writer).await.unwrap();
-            assert_eq!(found.map_err(|it| it.to_string()), expected.map_err(str::to_owned));
-            assert_eq!(steps(&asked).len(), 1);
-            assert!(steps(&asked)[0].contains("dryRun=All"), "{:?}", steps(&asked));
+            assert_eq!(found.map_err(|error| error.to_string()), expected.map_err(str::to_owned));
+            assert_eq!(steps(&requests).len(), 1);
+            assert!(steps(&requests)[0].contains("dryRun=All"), "{:?}", steps(&requests));
 
-            let stateful_sets = workload.nodes.iter().map(|it| it.stateful_set.clone()).collect();
-            let there = Observed { stateful_sets, ..Observed::default() };
-            judge(&cluster, &workload, &there, &writer).await.unwrap().unwrap();
-            assert_eq!(steps(&asked).len(), 1, "what is there was taken");
+            let stateful_sets = workload.nodes.iter().map(|node| node.stateful_set.clone()).collect();
+            let deployed = Observed { stateful_sets, ..Observed::default() };
+            judge(&cluster, &workload, &deployed, &writer).await.unwrap().unwrap();
+            assert_eq!(steps(&requests).len(), 1, "deployed templates are not validated again");
         }
     }
 }

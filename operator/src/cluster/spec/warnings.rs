@@ -10,7 +10,7 @@ const MANY_VOTERS: usize = 7;
 pub fn of(nodes: &[Node]) -> Vec<String> {
     let brokers = nodes.iter().filter(|n| n.is_broker()).count();
     let voters = nodes.iter().filter(|n| n.is_controller()).count();
-    let survives = voters.saturating_sub(1) / 2;
+    let tolerated = voters.saturating_sub(1) / 2;
 
     let mut warnings = Vec::new();
     if voters == 1 && brokers > 1 {
@@ -22,12 +22,15 @@ pub fn of(nodes: &[Node]) -> Vec<String> {
     }
     if voters % 2 == 0 && voters > 0 {
         warnings.push(format!(
-            "spec.nodePools: {voters} controllers tolerate {survives} failure(s), the same as {} \
+            "spec.nodePools: {voters} controllers tolerate {tolerated} failure(s), the same as {} \
              controller(s); use an odd number",
             voters - 1
         ));
     }
-    if voters < 3 && nodes.len() > 1 && nodes.iter().any(|it| it.is_controller() && it.ephemeral.is_some()) {
+    if voters < 3
+        && nodes.len() > 1
+        && nodes.iter().any(|node| node.is_controller() && node.ephemeral.is_some())
+    {
         warnings.push(
             "spec.nodePools: with fewer than 3 ephemeral controllers, replacing one controller pod permanently \
              stops the cluster; use 3 controllers"

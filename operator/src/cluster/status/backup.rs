@@ -44,34 +44,41 @@ pub async fn report(
         return Vec::new();
     }
 
-    let health = context.clusters.reading(&cluster.key(), |it| it.backup.clone()).flatten();
-    let restore = health.as_ref().map(|it| it.restore.clone()).or_else(|| previous?.restore.clone());
+    let health = context.clusters.reading(&cluster.key(), |reading| reading.backup.clone()).flatten();
+    let restore = health.as_ref().map(|health| health.restore.clone()).or_else(|| previous?.restore.clone());
     let restore = restore.unwrap_or_default();
     let is_requested = cluster.backup.restore.is_some();
     let mut verdicts = Vec::from_iter(restored(&restore, is_requested, health.as_ref()));
 
-    for (type_, reason, note) in restore_events(previous.and_then(|it| it.restore.as_ref()), &restore) {
-        event(context, &found.resource.object_ref(&()), type_, reason, note).await;
+    for (type_, reason, message) in
+        restore_events(previous.and_then(|status| status.restore.as_ref()), &restore)
+    {
+        event(context, &found.resource.object_ref(&()), type_, reason, message).await;
     }
     status.restore = (is_requested || restore.affects_topics()).then_some(restore);
 
     let scheduled = act::backup::schedule_drill(cluster, found.observed, context).await;
     if let Some(applied) = &cluster.backup.backup {
         let location = applied.store.backup_location(cluster.cluster_id);
-        let known = previous.and_then(|it| it.backup.clone()).filter(|it| it.location == location);
+        let known =
+            previous.and_then(|status| status.backup.clone()).filter(|backup| backup.location == location);
         let backup = status.backup.insert(ClusterBackupStatus { location, ..known.unwrap_or_default() });
         status.warnings.extend(earlier_backups::warning(found, &backup.location, context).await);
 
         if cluster.mode == Mode::Paused {
             // The reports of stopping brokers must not replace the result of the last point.
-            let progress = context.clusters.reading(&cluster.key(), |it| it.last_point.clone()).flatten();
-            let point = progress.map(|it| it.borrow().clone());
-            verdicts.extend(point.and_then(|it| report_last_point(it, backup, &mut status.warnings)));
+            let progress =
+                context.clusters.reading(&cluster.key(), |reading| reading.last_point.clone()).flatten();
+            let point = progress.map(|receiver| receiver.borrow().clone());
+            verdicts.extend(point.and_then(|point| report_last_point(point, backup, &mut status.warnings)));
         } else if backup.newest_point.is_none() && !is_rolled_out(found, &applied.store) {
             // The brokers' reports may be about the previous store.
             let pending = Some(("BackupPending", "not all brokers run with this store yet".to_owned()));
-            context.clusters.update_reading(&cluster.key(), |it| {
-                it.backup.iter_mut().for_each(|it| (it.window, it.problem) = (None, pending.clone()));
+            context.clusters.update_reading(&cluster.key(), |reading| {
+                reading
+                    .backup
+                    .iter_mut()
+                    .for_each(|health| (health.window, health.problem) = (None, pending.clone()));
             });
             verdicts.push((ConditionType::BackupCurrent, pending));
         } else if let Some(health) = health {
@@ -90,9 +97,9 @@ pub async fn report(
 
         let drilled = match scheduled {
             Ok(()) => drill::result(found, backup, context).await,
-            Err(error) => error.refusal().map(|it| Err((drill::NOT_SCHEDULED, it))),
+            Err(error) => error.refusal().map(|message| Err((drill::NOT_SCHEDULED, message))),
         };
-        verdicts.extend(drilled.map(|it| (ConditionType::DrillSucceeded, it.err())));
+        verdicts.extend(drilled.map(|result| (ConditionType::DrillSucceeded, result.err())));
     }
 
     let mut all = Vec::new();
@@ -147,7 +154,7 @@ fn restored(restore: &RestoreStatus, is_requested: bool, health: Option<&BackupH
         None if is_requested => {
             Some(("RestorePending", "the brokers have not restored the backup yet".to_owned()))
         }
-        _ => health?.download_problem.clone().map(|it| ("DownloadFailed", it)),
+        _ => health?.download_problem.clone().map(|problem| ("DownloadFailed", problem)),
     };
     Some((ConditionType::Restored, problem))
 }
@@ -158,12 +165,12 @@ fn restore_events(
     new: &RestoreStatus,
 ) -> Vec<(EventType, &'static str, String)> {
     let mut events = Vec::new();
-    if let Some(point) = new.point.as_ref().filter(|_| old.is_some_and(|it| it.point.is_none())) {
+    if let Some(point) = new.point.as_ref().filter(|_| old.is_some_and(|old| old.point.is_none())) {
         let note = format!("restored the cluster as of {point}. Note: {CONSUMER_NOTICE}");
         events.push((EventType::Normal, "ClusterRestored", note));
     }
 
-    if new.lost_offsets > old.and_then(|it| it.lost_offsets) {
+    if new.lost_offsets > old.and_then(|old| old.lost_offsets) {
         let note = format!("restored without the records of damaged objects: {}", new.lost.join(", "));
         events.push((EventType::Warning, "RecordsLost", note));
     }
@@ -177,7 +184,7 @@ mod tests {
     #[test]
     fn a_restore_and_each_further_loss_are_announced_once() {
         let reasons = |old: &RestoreStatus, new: &RestoreStatus| {
-            Vec::from_iter(restore_events(Some(old), new).into_iter().map(|it| it.1))
+            Vec::from_iter(restore_events(Some(old), new).into_iter().map(|event| event.1))
         };
         let restored = RestoreStatus { point: Some("noon".to_owned()), ..RestoreStatus::default() };
         let damaged = RestoreStatus { lost_offsets: Some(3), ..restored.clone() };

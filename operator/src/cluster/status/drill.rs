@@ -33,7 +33,7 @@ pub async fn result(
     let drills = observe::drill::read(found.resource, &selector, context.writer.client(), now).await.ok()?;
 
     let old = conditions::of(ConditionType::DrillSucceeded, found.conditions());
-    judge(drills, old.map(|it| it.reason.as_str()), backup, now)
+    judge(drills, old.map(|condition| condition.reason.as_str()), backup, now)
 }
 
 /// Deleting a Job that failed or did not start must not bring back an earlier success.
@@ -43,11 +43,11 @@ fn judge(
     backup: &mut ClusterBackupStatus,
     now: Timestamp,
 ) -> Option<DrillVerdict> {
-    let recorded = backup.last_drill.as_ref().and_then(|it| it.parse::<Timestamp>().ok());
+    let recorded = backup.last_drill.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
     // A time from a wrong clock would hide all later results.
-    let is_misdated = recorded.is_some_and(|it| clock::is_in_future(it, now));
-    let last = drills.last.filter(|it| is_misdated || Some(it.at) >= recorded);
-    let has_new_result = last.as_ref().is_some_and(|it| Some(it.at) != recorded);
+    let is_misdated = recorded.is_some_and(|time| clock::is_in_future(time, now));
+    let last = drills.last.filter(|drill| is_misdated || Some(drill.at) >= recorded);
+    let has_new_result = last.as_ref().is_some_and(|drill| Some(drill.at) != recorded);
     if let Some(last) = &last {
         backup.last_drill = Some(last.at.to_string());
     }
@@ -87,7 +87,7 @@ mod tests {
 
         observations.map(|drills| {
             if let Some(verdict) = judge(drills, reason, &mut backup, now) {
-                reason = Some(verdict.err().map_or("AsExpected", |it| it.0));
+                reason = Some(verdict.err().map_or("AsExpected", |problem| problem.0));
             }
             reason.unwrap()
         })

@@ -72,9 +72,9 @@ impl<'a> Findings<'a> {
         observed: &'a Observed,
         done: &'a Done,
     ) -> Self {
-        let told: BTreeSet<i32> = done.voters.iter().flatten().copied().collect();
-        let known = || resource.status.as_ref().map(|it| it.voters.clone()).unwrap_or_default();
-        let voters = if told.is_empty() { known() } else { told.into_iter().collect() };
+        let reported: BTreeSet<i32> = done.voters.iter().flatten().copied().collect();
+        let known = || resource.status.as_ref().map(|status| status.voters.clone()).unwrap_or_default();
+        let voters = if reported.is_empty() { known() } else { reported.into_iter().collect() };
 
         let nodes = nodes(cluster, observed, done);
         Self { resource, cluster, observed, done, nodes, voters, trouble: None, rejection: None }
@@ -83,15 +83,15 @@ impl<'a> Findings<'a> {
     /// If too few voters are ready, returns the ready count and the required majority. The quorum may still
     /// respond for a few seconds.
     pub fn minority(&self) -> Option<(usize, usize)> {
-        let serves = |id: &&i32| self.nodes.iter().any(|node| node.id == **id && node.ready);
-        let serving = self.voters.iter().filter(serves).count();
+        let is_ready = |id: &&i32| self.nodes.iter().any(|node| node.id == **id && node.ready);
+        let serving = self.voters.iter().filter(is_ready).count();
         let majority = self.voters.len() / 2 + 1;
         (self.voters.len() > 1 && serving < majority).then_some((serving, majority))
     }
 
     /// The most recently written conditions.
     pub fn conditions(&self) -> &'a [Condition] {
-        self.resource.status.as_ref().map(|it| it.conditions.as_slice()).unwrap_or_default()
+        self.resource.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default()
     }
 
     /// Builds the status, except for the conditions and the pending `metadata.version`.
@@ -102,13 +102,13 @@ impl<'a> Findings<'a> {
         warnings.extend(quorum_warning(&self.voters, &observed.pods));
         warnings.extend(done.secured.warnings.iter().cloned());
 
-        let listener = |it| listener(cluster, it, observed, &done.addresses);
+        let listener = |spec| listener(cluster, spec, observed, &done.addresses);
         let size = cluster.replication_defaults;
-        let waits =
+        let is_deferred =
             cluster.mode == Mode::Paused || done.restart.awaits_scaling || done.restart.to_come.is_some();
 
         KafkaClusterStatus {
-            replication_defaults: Some(ReplicationDefaults { pending: size.pending && waits, ..size }),
+            replication_defaults: Some(ReplicationDefaults { pending: size.pending && is_deferred, ..size }),
             observed_generation: None,
             conditions: Vec::new(),
             operator: None,
@@ -153,11 +153,12 @@ fn nodes(cluster: &ValidatedCluster, observed: &Observed, done: &Done) -> Vec<No
         }
     };
 
-    let asked = cluster.nodes.iter().map(|n| status(n.id, &n.name, &n.pool, done.restart.pending.get(&n.id)));
-    let held = done.leaving.iter().filter_map(|n| Some((n, done.scale_down.held.get(&n.id)?)));
-    let leaving = held.map(|(n, why)| status(n.id, &n.name, &n.pool, Some(why)));
+    let desired =
+        cluster.nodes.iter().map(|n| status(n.id, &n.name, &n.pool, done.restart.pending.get(&n.id)));
+    let blocked = done.leaving.iter().filter_map(|n| Some((n, done.scale_down.held.get(&n.id)?)));
+    let leaving = blocked.map(|(n, reason)| status(n.id, &n.name, &n.pool, Some(reason)));
 
-    let mut all: Vec<_> = asked.chain(leaving).collect();
+    let mut all: Vec<_> = desired.chain(leaving).collect();
     all.sort_by_key(|n| n.id);
     all
 }
@@ -178,8 +179,8 @@ fn quorum_warning(voters: &[i32], pods: &[Pod]) -> Option<String> {
 
 fn rack_warning(cluster: &ValidatedCluster, pods: &[Pod]) -> Option<String> {
     let label = cluster.rack?.as_str();
-    let is_placed = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
-    let mut brokers = pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).filter(is_placed);
+    let is_scheduled = |p: &&Pod| p.spec.as_ref().is_some_and(|s| s.node_name.is_some());
+    let mut brokers = pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).filter(is_scheduled);
     let pod = brokers.find(|p| !p.labels().contains_key(label))?;
 
     Some(format!(

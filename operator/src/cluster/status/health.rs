@@ -27,17 +27,17 @@ pub enum Trouble {
 /// Checks the metadata of an otherwise ready cluster, and tracks how long a problem has lasted.
 pub fn trouble(found: &Findings<'_>, context: &Context) -> Option<Trouble> {
     let key = found.cluster.key();
-    let serves = outcome(found).state == State::Ready;
-    let worst = serves.then(|| worst(found.cluster, context.metadata.image(&key).as_deref())).flatten();
+    let is_ready = outcome(found).state == State::Ready;
+    let worst = is_ready.then(|| worst(found.cluster, context.metadata.image(&key).as_deref())).flatten();
     let Some(worst) = worst else {
         context.clusters.update(&key, |state| state.troubles.clear(ConditionType::Ready));
         return None;
     };
 
-    let lasts = context
+    let is_persistent = context
         .clusters
         .update(&key, |state| state.troubles.lasts((ConditionType::Ready, worst.reason), Instant::now()));
-    Some(match lasts {
+    Some(match is_persistent {
         true => Trouble::Lasting(worst),
         false => Trouble::Passing { told_before: told(found.conditions()) },
     })
@@ -73,7 +73,8 @@ fn unreachable(cluster: &ValidatedCluster) -> Outcome {
 }
 
 fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outcome> {
-    let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
+    let partitions =
+        image.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |entry| (topic, entry)));
     let mut all = partitions.filter(|(_, (_, partition))| partition.leader < 0);
     let (topic, (index, partition)) = all.next()?;
 
@@ -92,7 +93,7 @@ fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outco
 }
 
 fn fenced(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outcome> {
-    let is_fenced = |id: i32| image.broker(id).is_some_and(|it| it.fenced);
+    let is_fenced = |id: i32| image.broker(id).is_some_and(|broker| broker.fenced);
     let node = cluster.nodes.iter().find(|node| node.is_broker() && is_fenced(node.id.0))?;
 
     let message = format!(
@@ -132,30 +133,30 @@ mod tests {
     }
 
     #[test]
-    fn what_the_pods_do_not_say_is_told() {
+    fn reports_problems_that_pod_readiness_does_not_show() {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
-        let reason = |image: Option<&MetadataImage>| worst(&cluster, image).map(|it| it.reason);
+        let reason = |image: Option<&MetadataImage>| worst(&cluster, image).map(|outcome| outcome.reason);
 
         assert_eq!(reason(Some(&image(0, false))), None);
         assert_eq!(reason(None), Some("ControllersUnreachable"));
         assert_eq!(reason(Some(&image(0, true))), Some("BrokerFenced"));
         assert_eq!(reason(Some(&image(-1, false))), Some("PartitionsOffline"));
 
-        let told = worst(&cluster, Some(&image(-1, false))).unwrap();
+        let offline = worst(&cluster, Some(&image(-1, false))).unwrap();
         assert!(
-            told.message.contains("1 partition(s) have no leader; for orders-0, only nodes [0]"),
-            "{told:?}"
+            offline.message.contains("1 partition(s) have no leader; for orders-0, only nodes [0]"),
+            "{offline:?}"
         );
     }
 
     #[test]
-    fn what_was_told_is_found_again() {
+    fn reads_a_reported_problem_back_from_the_conditions() {
         let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
-        let conditions = |it: &Outcome| it.conditions(&[], None, jiff::Timestamp::UNIX_EPOCH);
+        let conditions = |outcome: &Outcome| outcome.conditions(&[], None, jiff::Timestamp::UNIX_EPOCH);
 
         for image in [None, Some(image(0, true)), Some(image(-1, false))] {
-            let trouble = worst(&cluster, image.as_ref()).unwrap();
-            assert_eq!(told(&conditions(&trouble)), Some(trouble));
+            let problem = worst(&cluster, image.as_ref()).unwrap();
+            assert_eq!(told(&conditions(&problem)), Some(problem));
         }
         assert_eq!(told(&conditions(&Outcome::degraded("PodFailing", "x", true))), None);
     }

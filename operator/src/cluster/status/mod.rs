@@ -59,25 +59,28 @@ pub async fn tell(
     found.trouble = health::trouble(&found, context);
     let outcome = outcome(&found);
     let mut status = found.status();
-    let reported = found.rejection.as_ref().map_or_else(|| outcome.clone(), |it| it.outcome(&outcome));
+    let reported =
+        found.rejection.as_ref().map_or_else(|| outcome.clone(), |rejection| rejection.outcome(&outcome));
     let is_settled = reported.state == State::Ready && found.done.restart.to_come.is_none();
-    let finalizes = raise_features(&found, &mut status, is_settled, context).await;
+    let until_finalization = raise_features(&found, &mut status, is_settled, context).await;
 
     let unreachable = unreachable(&status, &found);
-    let lacks = found.done.not_in_effect();
-    let mut about = vec![
+    let config_problem = found.done.not_in_effect();
+    let mut extra_conditions = vec![
         reporting::about(found.resource, ConditionType::ListenersReady, unreachable.clone(), context).await,
-        reporting::about(found.resource, ConditionType::ConfigurationApplied, lacks, context).await,
+        reporting::about(found.resource, ConditionType::ConfigurationApplied, config_problem, context).await,
     ];
     if let Some(rejection) = &found.rejection {
-        about.iter_mut().for_each(|it| it.observed_generation = rejection.last_valid);
+        extra_conditions
+            .iter_mut()
+            .for_each(|condition| condition.observed_generation = rejection.last_valid);
     }
 
-    about.push(volumes.condition);
-    about.extend(transactions::condition(&found, context).await);
-    about.extend(tiering::conditions(&found, context).await);
+    extra_conditions.push(volumes.condition);
+    extra_conditions.extend(transactions::condition(&found, context).await);
+    extra_conditions.extend(tiering::conditions(&found, context).await);
     status.tiered_storage = tiering::status(&found, context);
-    about.extend(Box::pin(backup::report(&found, &mut status, context)).await);
+    extra_conditions.extend(Box::pin(backup::report(&found, &mut status, context)).await);
 
     let image = context.metadata.image(&found.cluster.key());
     status.warnings.extend(replication::min_isr_warning(&found, image.as_deref()));
@@ -86,19 +89,24 @@ pub async fn tell(
 
     let outages = outage::find(&found, image.as_deref(), unreachable);
     let (degraded, grace_left) = outage::report(&found, &outages, &reported, context).await;
-    about.extend(degraded);
-    about.extend(image.and_then(|image| replication::condition(&found, &image)));
+    extra_conditions.extend(degraded);
+    extra_conditions.extend(image.and_then(|image| replication::condition(&found, &image)));
 
-    reporting::write(found.resource, status, &reported, about, context).await?;
+    reporting::write(found.resource, status, &reported, extra_conditions, context).await?;
     if outcome.state != State::Progressing {
         context.triggers.call(found.cluster.key(), TOPICS_AFTER);
     }
 
-    let opens = match &found.done.restart.held {
+    let until_window = match &found.done.restart.held {
         Some(Held::Closed { wait, .. }) => Some(*wait),
         _ => None,
     };
-    let due = volumes.again.into_iter().chain(opens).chain(finalizes).chain(found.done.secured.again);
+    let due = volumes
+        .again
+        .into_iter()
+        .chain(until_window)
+        .chain(until_finalization)
+        .chain(found.done.secured.again);
     Ok(due.chain(grace_left).fold(again(&found, &outcome, resync(context)), Duration::min))
 }
 
@@ -106,9 +114,11 @@ pub async fn tell(
 async fn tell_news(found: &Findings<'_>, context: &Context) {
     let object = found.resource.object_ref(&());
     let done = found.done;
-    let authority = done.authority.iter().map(|it| (EventType::Warning, "AdminAuthorityReplaced", it));
-    let addresses = done.told.news.iter().map(|it| (EventType::Normal, "AddressChanged", it));
-    let configured = done.configured.news.iter().map(|it| (EventType::Normal, "ConfigurationChanged", it));
+    let ca_replaced =
+        done.authority.iter().map(|message| (EventType::Warning, "AdminAuthorityReplaced", message));
+    let addresses = done.told.news.iter().map(|message| (EventType::Normal, "AddressChanged", message));
+    let configured =
+        done.configured.news.iter().map(|message| (EventType::Normal, "ConfigurationChanged", message));
 
     let before = protections::before(found.resource);
     let staged = done
@@ -116,7 +126,7 @@ async fn tell_news(found: &Findings<'_>, context: &Context) {
         .status
         .protections
         .iter()
-        .filter(|(name, now)| before.get(*name).is_some_and(|it| it != *now));
+        .filter(|(name, now)| before.get(*name).is_some_and(|previous| previous != *now));
     let staged: Vec<_> = staged
         .map(|(name, stage)| {
             format!(
@@ -125,10 +135,10 @@ async fn tell_news(found: &Findings<'_>, context: &Context) {
             )
         })
         .collect();
-    let staged = staged.iter().map(|it| (EventType::Normal, "ProtectionChanged", it));
+    let staged = staged.iter().map(|message| (EventType::Normal, "ProtectionChanged", message));
 
-    for (type_, reason, news) in authority.chain(addresses).chain(configured).chain(staged) {
-        report::event(context, &object, type_, reason, news.clone()).await;
+    for (type_, reason, text) in ca_replaced.chain(addresses).chain(configured).chain(staged) {
+        report::event(context, &object, type_, reason, text.clone()).await;
     }
 }
 
@@ -172,32 +182,33 @@ async fn raise_features(
     is_settled: bool,
     context: &Context,
 ) -> Option<Duration> {
-    let before = found.resource.status.as_ref().and_then(|it| it.finalization.as_ref());
-    let done = finalization::carry_out(found.cluster, before, is_settled, context).await;
-    for (reason, note) in done.news {
+    let before = found.resource.status.as_ref().and_then(|status| status.finalization.as_ref());
+    let result = finalization::carry_out(found.cluster, before, is_settled, context).await;
+    for (reason, message) in result.news {
         let object = found.resource.object_ref(&());
-        report::event(context, &object, EventType::Normal, reason, note).await;
+        report::event(context, &object, EventType::Normal, reason, message).await;
     }
 
-    status.finalization = done.status;
-    done.wait
+    status.finalization = result.status;
+    result.wait
 }
 
 /// The reason and message if clients cannot reach every broker on every listener.
 fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'static str, String)> {
-    let pending = status.listeners.iter().filter(|it| !it.pending.is_empty());
-    let pending: Vec<_> =
-        pending.map(|it| format!("listener {}: {}", it.name, it.pending.join(", "))).collect();
+    let pending = status.listeners.iter().filter(|listener| !listener.pending.is_empty());
+    let pending: Vec<_> = pending
+        .map(|listener| format!("listener {}: {}", listener.name, listener.pending.join(", ")))
+        .collect();
     if !pending.is_empty() {
         return Some((found.done.addresses.routes.reason().unwrap_or("AddressPending"), pending.join("; ")));
     }
 
-    let untold = |(id, why): (&NodeId, &String)| {
-        format!("failed to update the advertised listeners of node {id}: {why}; will retry")
+    let failures = |(id, error): (&NodeId, &String)| {
+        format!("failed to update the advertised listeners of node {id}: {error}; will retry")
     };
-    let untold: Vec<_> = found.done.told.unreached.iter().map(untold).collect();
-    if !untold.is_empty() {
-        return Some(("BrokerUnreached", untold.join("; ")));
+    let failures: Vec<_> = found.done.told.unreached.iter().map(failures).collect();
+    if !failures.is_empty() {
+        return Some(("BrokerUnreached", failures.join("; ")));
     }
 
     if let Some(id) = found.done.told.ending.first() {

@@ -21,8 +21,8 @@ pub fn volume_not_bound(found: &Findings<'_>) -> Option<Outcome> {
 /// Reports the first node that is not ready, and how many others are not. Nodes that are down for a rolling
 /// restart are skipped, because the others keep serving.
 pub fn pod_not_ready(found: &Findings<'_>) -> Option<Outcome> {
-    let away = &found.done.restart.away;
-    let others = started(found).filter(|node| !away.contains(&node.id));
+    let restarting = &found.done.restart.away;
+    let others = started(found).filter(|node| !restarting.contains(&node.id));
     let mut problems = others.filter_map(|node| pod_problem(node, found.observed));
 
     let mut first = problems.next()?;
@@ -89,15 +89,15 @@ fn claim_problem(
 /// Whether the node's pod is down for another reason than a normal stop or start.
 pub fn is_stuck(node: &Node, observed: &Observed) -> bool {
     pod_problem(node, observed)
-        .is_some_and(|it| !matches!(it.reason, "PodMissing" | "PodTerminating" | "PodStarting"))
+        .is_some_and(|problem| !matches!(problem.reason, "PodMissing" | "PodTerminating" | "PodStarting"))
 }
 
 fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
     let name = names::pod(&node.name);
     let Some(pod) = observed.pods.iter().find(|p| p.name_any() == name) else {
         return Some(match observed.pod_failures.get(&name) {
-            Some(why) => {
-                Outcome::degraded("PodRefused", format!("pod {name} cannot be created: {why}"), false)
+            Some(cause) => {
+                Outcome::degraded("PodRefused", format!("pod {name} cannot be created: {cause}"), false)
             }
             None => Outcome::progressing("PodMissing", format!("pod {name} has not been created yet")),
         });
@@ -106,14 +106,14 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
         return None;
     }
 
-    let machine = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
-    if let Some(machine) =
-        machine.filter(|it| observed.kube_nodes.as_ref().is_some_and(|all| all.is_away(it)))
+    let kube_node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
+    if let Some(kube_node) =
+        kube_node.filter(|name| observed.kube_nodes.as_ref().is_some_and(|all| all.is_away(name)))
     {
         let message = format!(
-            "pod {name}: Kubernetes node {machine} is not ready. If it is permanently lost, first make \
+            "pod {name}: Kubernetes node {kube_node} is not ready. If it is permanently lost, first make \
              sure that it is powered off, because two brokers on one volume corrupt it. Then release the \
-             pod with: kubectl delete node {machine}"
+             pod with: kubectl delete node {kube_node}"
         );
         return Some(Outcome::degraded("MachineAway", message, false));
     }
@@ -142,8 +142,8 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
 /// Reports a container that keeps failing to start.
 fn failure(pod: &Pod) -> Option<Outcome> {
     let (container, reason) = pod::failing(pod)?;
-    let waits = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.message.clone());
-    let cause = last_words(container).or(waits).unwrap_or_default();
+    let waiting_message = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.message.clone());
+    let cause = last_words(container).or(waiting_message).unwrap_or_default();
     let cause = last_lines(&cause);
 
     let name = pod.name_any();
@@ -185,13 +185,13 @@ pub fn last_lines(text: &str) -> String {
 }
 
 fn unscheduled(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<Outcome> {
-    let scheduled = pod::condition(pod, "PodScheduled").filter(|it| it.status == "False")?;
-    let why = scheduled.message.clone().unwrap_or_default();
+    let scheduled = pod::condition(pod, "PodScheduled").filter(|condition| condition.status == "False")?;
+    let cause = scheduled.message.clone().unwrap_or_default();
 
     // The scheduler's message does not name the PVC.
-    let claim = waiting(node, claims).filter(|_| why.contains("PersistentVolumeClaim"));
+    let claim = waiting(node, claims).filter(|_| cause.contains("PersistentVolumeClaim"));
     let claim = claim.map(|claim| format!(": {claim}")).unwrap_or_default();
-    Some(Outcome::progressing(UNSCHEDULABLE, format!("pod {}: {why}{claim}", pod.name_any())))
+    Some(Outcome::progressing(UNSCHEDULABLE, format!("pod {}: {cause}{claim}", pod.name_any())))
 }
 
 /// Reports a scheduled pod that waits for its volume.
@@ -202,17 +202,17 @@ fn unbound(pod: &Pod, node: &Node, claims: &[PersistentVolumeClaim]) -> Option<O
 
 /// Reports a pod that the kubelet cannot start.
 fn held_up(pod: &str, observed: &Observed) -> Option<Outcome> {
-    let why = observed.pod_failures.get(pod)?;
-    Some(Outcome::progressing("PodHeldUp", format!("pod {pod}: {why}")))
+    let cause = observed.pod_failures.get(pod)?;
+    Some(Outcome::progressing("PodHeldUp", format!("pod {pod}: {cause}")))
 }
 
 /// A message about the node's first pending PVC.
 fn waiting(node: &Node, claims: &[PersistentVolumeClaim]) -> Option<String> {
     let is_waiting = |claim: &PersistentVolumeClaim| {
-        claim.status.as_ref().and_then(|it| it.phase.as_deref()).unwrap_or("Pending") == "Pending"
+        claim.status.as_ref().and_then(|status| status.phase.as_deref()).unwrap_or("Pending") == "Pending"
     };
     let mut names = node.volumes.iter().map(|volume| volume.claim.clone());
-    let name = names.find(|name| claims.iter().any(|it| it.name_any() == *name && is_waiting(it)))?;
+    let name = names.find(|name| claims.iter().any(|pvc| pvc.name_any() == *name && is_waiting(pvc)))?;
 
     Some(format!(
         "PVC {name} is not bound yet; for the provisioner's events, run kubectl describe pvc {name}"

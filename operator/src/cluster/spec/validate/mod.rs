@@ -28,13 +28,13 @@ pub fn validate(
     cluster: &KafkaCluster,
     observed: &Observed,
     default_image: &str,
-    fresh: impl FnMut() -> Uuid,
+    new_uuid: impl FnMut() -> Uuid,
 ) -> Result<ValidatedCluster, Invalid> {
-    let ending = || observed.claims.iter().filter(|c| c.metadata.deletion_timestamp.is_some());
-    let is_own = |c: &&PersistentVolumeClaim| {
+    let terminating = || observed.claims.iter().filter(|c| c.metadata.deletion_timestamp.is_some());
+    let is_owned = |c: &&PersistentVolumeClaim| {
         c.owner_references().iter().any(|o| Some(&o.uid) == cluster.meta().uid.as_ref())
     };
-    if let Some(claim) = ending().find(|c| !is_own(c)) {
+    if let Some(claim) = terminating().find(|c| !is_owned(c)) {
         return Err(Invalid::ClaimTerminating(claim.name_any()));
     }
 
@@ -42,12 +42,13 @@ pub fn validate(
     listeners(&cluster.spec.listeners)?;
     ephemeral::check(cluster, observed)?;
 
-    let mut identity = identity::assign(cluster, &observed.claims, &ephemeral::known_sets(observed), fresh)?;
+    let mut identity =
+        identity::assign(cluster, &observed.claims, &ephemeral::known_sets(observed), new_uuid)?;
     // Terminating PVCs of removed nodes matter only if those nodes are being added back.
-    let is_asked = |c: &&PersistentVolumeClaim| {
+    let is_desired = |c: &&PersistentVolumeClaim| {
         names::pool_and_id(*c).is_some_and(|(_, id)| identity.nodes.contains_key(&id))
     };
-    if let Some(claim) = ending().find(is_asked) {
+    if let Some(claim) = terminating().find(is_desired) {
         return Err(Invalid::ClaimTerminating(claim.name_any()));
     }
     identity.note_formatted(&observed.pods);
@@ -60,10 +61,11 @@ pub fn validate(
 
     let image = cluster.spec.image.clone();
     let image = image.unwrap_or_else(|| of_release(default_image, cluster.spec.version.as_deref()));
-    let chooses = |node: &Node| node.container().is_some_and(|c| c.image.is_some());
+    let overrides_image = |node: &Node| node.container().is_some_and(|c| c.image.is_some());
     let version = cluster.spec.version.as_deref();
-    let closes_nodes = security::closes_nodes(cluster, &image, &nodes, observed);
-    let image_is_chosen = version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(chooses);
+    let inter_node_tls = security::closes_nodes(cluster, &image, &nodes, observed);
+    let has_custom_image =
+        version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(overrides_image);
 
     let mut validated = ValidatedCluster {
         name: cluster.name_any(),
@@ -95,11 +97,11 @@ pub fn validate(
         loggers: cluster.spec.loggers.iter().map(|(k, v)| (k.clone(), v.as_str().to_owned())).collect(),
         network_policies: cluster.spec.network_policies,
         rack: cluster.spec.rack.as_ref().map(|r| r.topology_key),
-        image_is_chosen,
+        image_is_chosen: has_custom_image,
         security_overrides,
         authorization: cluster.spec.authorization.clone(),
         security: cluster.spec.security.clone().unwrap_or_default(),
-        protections: protections::of(cluster, closes_nodes),
+        protections: protections::of(cluster, inter_node_tls),
         image,
     };
 
@@ -119,8 +121,8 @@ fn replication_defaults(
     let before = before.filter(|_| !Bug::DefaultsIgnoreScaling.is_injected());
 
     // A restore loses the status, but can bring back the ConfigMaps of another size.
-    let is_restored = cluster.status.as_ref().is_none_or(|it| it.nodes.is_empty());
-    let files = observed.config_maps.iter().filter_map(|it| it.data.as_ref()?.get(names::CONFIG_FILE));
+    let is_restored = cluster.status.as_ref().is_none_or(|status| status.nodes.is_empty());
+    let files = observed.config_maps.iter().filter_map(|map| map.data.as_ref()?.get(names::CONFIG_FILE));
     let is_outdated = |(key, value): (&str, &str)| {
         ["default.replication.factor", "offsets.topic.replication.factor"].contains(&key)
             && !config.contains_key(key)
@@ -132,7 +134,10 @@ fn replication_defaults(
         Some(before) => before.pending || before.brokers != brokers,
         None => {
             is_restored
-                && files.flat_map(|it| it.lines()).filter_map(|it| it.split_once('=')).any(is_outdated)
+                && files
+                    .flat_map(|file| file.lines())
+                    .filter_map(|line| line.split_once('='))
+                    .any(is_outdated)
         }
     };
     ReplicationDefaults { brokers, pending }
@@ -168,11 +173,12 @@ pub fn rendered(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, 
     let config = config.rendered().map_err(|e| spec(format!("{field}[{}]", e.key), e.reason))?;
     for key in config.keys() {
         let owned = owned_hint(key);
-        let family = ["controller.quorum.voters", "listener.name.controller.", "listener.name.replication."];
+        let reserved_prefixes =
+            ["controller.quorum.voters", "listener.name.controller.", "listener.name.replication."];
         if let Some(hint) = owned {
             return Err(spec(format!("{field}[{key}]"), format!("is set by the operator: {hint}")));
         }
-        if family.iter().any(|prefix| key.starts_with(prefix)) {
+        if reserved_prefixes.iter().any(|prefix| key.starts_with(prefix)) {
             return Err(spec(format!("{field}[{key}]"), "is set by the operator"));
         }
         if keys::broker(key).is_some_and(|k| k.visibility == Visibility::DynamicOnly) {
@@ -201,12 +207,12 @@ fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
         for map in [&listener.metadata.labels, &listener.metadata.annotations] {
             pods::keys(&format!("{field}.metadata"), map)?;
         }
-        for given in &listener.advertised {
-            pods::keys(&format!("{field}.advertised[{}].annotations", given.node), &given.annotations)?;
+        for entry in &listener.advertised {
+            pods::keys(&format!("{field}.advertised[{}].annotations", entry.node), &entry.annotations)?;
         }
 
-        let own = listener.node_port.map(|p| (String::new(), p));
-        for (part, port) in own.into_iter().chain(nodes) {
+        let bootstrap = listener.node_port.map(|p| (String::new(), p));
+        for (part, port) in bootstrap.into_iter().chain(nodes) {
             if !ports.insert(port) {
                 let field = format!("spec.listeners[{}].{part}nodePort", listener.name);
                 return Err(spec(field, format!("port {port} is used more than once")));
@@ -219,9 +225,9 @@ fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
 
 /// Checks the names that grow with the node ID, which admission does not know.
 fn name_lengths(node: &Node, listeners: &[Listener]) -> Result<(), Invalid> {
-    let exposed = listeners.iter().filter(|it| node.is_broker() && it.type_.has_node_services());
-    let services =
-        exposed.map(|it| ("Service", names::node_listener(&node.name, &it.name), names::MAX_LABEL));
+    let exposed = listeners.iter().filter(|listener| node.is_broker() && listener.type_.has_node_services());
+    let services = exposed
+        .map(|listener| ("Service", names::node_listener(&node.name, &listener.name), names::MAX_LABEL));
     let mut all = [("StatefulSet", node.name.clone(), names::MAX_NODE_NAME)].into_iter().chain(services);
     let Some((kind, name, limit)) = all.find(|(_, name, limit)| name.len() > *limit) else { return Ok(()) };
 
@@ -240,7 +246,7 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
     pools
         .map(|(id, node, pool)| {
             let name = names::node(&cluster.name_any(), &pool.name, id);
-            let adopted = cluster.spec.adoption.as_ref().and_then(|it| it.node(&pool.name, id.0));
+            let adopted = cluster.spec.adoption.as_ref().and_then(|adoption| adoption.node(&pool.name, id.0));
             let volumes = match pool.storage.is_ephemeral() {
                 true => vec![ephemeral::volume()],
                 false => volumes(pool, (&name, adopted), &node.directories, &observed.claims)?,
@@ -252,7 +258,7 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
             }
 
             let config = configuration::overrides(cluster, pool, id)?;
-            let (overrides, newer) = overrides::parse(pool)?;
+            let (overrides, unknown_fields) = overrides::parse(pool)?;
             Ok(Node {
                 id,
                 pool: pool.name.clone(),
@@ -263,7 +269,7 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
                 resources: resources(cluster, pool)?,
                 pods: pods::resolve(cluster, pool)?,
                 overrides,
-                newer,
+                newer: unknown_fields,
                 restart: restart(cluster, &name, observed),
                 first_voter: identity.first_voters.iter().any(|v| v.id == id),
                 request: request::digest_of(cluster, pool, &config, &volumes),
@@ -284,27 +290,28 @@ fn volumes(
     directories: &BTreeMap<i32, Directory>,
     claims: &[PersistentVolumeClaim],
 ) -> Result<Vec<NodeVolume>, Invalid> {
-    let asked = |id: i32| pool.storage.volumes.iter().find(|v| v.id == id);
+    let desired = |id: i32| pool.storage.volumes.iter().find(|v| v.id == id);
     let first = pool.storage.volumes.first().map(|v| v.id);
     let volume = |(id, directory): (&i32, &Directory)| {
-        let adopted = adopted.and_then(|it| it.volume(*id));
-        let name = adopted.map_or_else(|| names::claim(node, *id), |it| it.claim.clone());
+        let adopted = adopted.and_then(|adopted| adopted.volume(*id));
+        let name = adopted.map_or_else(|| names::claim(node, *id), |volume| volume.claim.clone());
         let claim = claims.iter().find(|c| c.name_any() == name);
-        let has = claim.and_then(|c| c.spec.as_ref());
-        let size = asked(*id).map(|v| size(pool, v)).transpose()?;
-        let present = has.and_then(|s| s.resources.as_ref()?.requests.as_ref()?.get("storage")).cloned();
+        let pvc_spec = claim.and_then(|c| c.spec.as_ref());
+        let size = desired(*id).map(|v| size(pool, v)).transpose()?;
+        let current_size =
+            pvc_spec.and_then(|s| s.resources.as_ref()?.requests.as_ref()?.get("storage")).cloned();
 
         Ok(NodeVolume {
             id: *id,
-            size: present
+            size: current_size
                 .or(size)
                 .ok_or_else(|| spec("spec.nodePools", "a volume has no size; set storage.volumes[].size"))?,
-            class: match has {
-                Some(has) => has.storage_class_name.clone(),
-                None => asked(*id).and_then(|v| v.class.clone()),
+            class: match pvc_spec {
+                Some(pvc_spec) => pvc_spec.storage_class_name.clone(),
+                None => desired(*id).and_then(|v| v.class.clone()),
             },
             claim: name,
-            sub_path: adopted.map(|it| it.path.clone()),
+            sub_path: adopted.map(|volume| volume.path.clone()),
             directory: *directory,
         })
     };
@@ -316,25 +323,32 @@ fn volumes(
 
 fn size(pool: &NodePool, volume: &Volume) -> Result<Quantity, Invalid> {
     let field = || format!("spec.nodePools[{}].storage.volumes[{}].size", pool.name, volume.id);
-    let asked = Quantity(volume.size.clone());
-    match quantity::bytes(&asked) {
+    let requested = Quantity(volume.size.clone());
+    match quantity::bytes(&requested) {
         None => Err(spec(field(), format!("{} is not a valid size, such as 10Gi", volume.size))),
         Some(0) => Err(spec(field(), "must be greater than zero")),
-        Some(_) => Ok(asked),
+        Some(_) => Ok(requested),
     }
 }
 
 /// The plan that the annotation approves, and the approved plan in the status. A GitOps tool may remove the
 /// annotation while the rollout is in progress.
 fn approved(cluster: &KafkaCluster) -> BTreeSet<String> {
-    let begun = cluster.status.as_ref().and_then(|status| status.plan.as_ref()).filter(|plan| plan.approved);
-    cluster.annotations().get(names::APPROVE).into_iter().chain(begun.map(|plan| &plan.id)).cloned().collect()
+    let in_progress =
+        cluster.status.as_ref().and_then(|status| status.plan.as_ref()).filter(|plan| plan.approved);
+    cluster
+        .annotations()
+        .get(names::APPROVE)
+        .into_iter()
+        .chain(in_progress.map(|plan| &plan.id))
+        .cloned()
+        .collect()
 }
 
 /// The value of the restart annotation, or else that of the restart in progress.
 pub fn wish_to_restart(cluster: &KafkaCluster) -> Option<&String> {
-    let begun = || cluster.status.as_ref()?.plan.as_ref()?.restart.as_ref();
-    cluster.annotations().get(names::RESTART).or_else(begun)
+    let in_progress = || cluster.status.as_ref()?.plan.as_ref()?.restart.as_ref();
+    cluster.annotations().get(names::RESTART).or_else(in_progress)
 }
 
 /// The restart value for a node's pod template. If the annotation is removed, the node keeps its current
@@ -347,12 +361,12 @@ fn restart(cluster: &KafkaCluster, node: &str, observed: &Observed) -> Option<St
 
 /// The pool's resources, or else the cluster's.
 fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources>, Invalid> {
-    let (field, given) = match &pool.resources {
+    let (field, configured) = match &pool.resources {
         Some(own) => (format!("spec.nodePools[{}].resources", pool.name), Some(own)),
         None => ("spec.resources".to_owned(), cluster.spec.resources.as_ref()),
     };
 
-    let parts = given.into_iter().flat_map(|r| [("requests", &r.requests), ("limits", &r.limits)]);
+    let parts = configured.into_iter().flat_map(|r| [("requests", &r.requests), ("limits", &r.limits)]);
     let mut amounts =
         parts.flat_map(|(part, amounts)| amounts.iter().map(move |(name, amount)| (part, name, amount)));
     if let Some((part, name, amount)) = amounts.find(|(_, _, amount)| quantity::bytes(amount).is_none()) {
@@ -360,7 +374,7 @@ fn resources(cluster: &KafkaCluster, pool: &NodePool) -> Result<Option<Resources
         return Err(spec(format!("{field}.{part}[{name}]"), reason));
     }
 
-    Ok(given.cloned())
+    Ok(configured.cloned())
 }
 
 #[cfg(test)]

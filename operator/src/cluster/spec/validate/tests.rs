@@ -22,13 +22,13 @@ fn a_new_cluster_gets_the_lowest_ids() {
 }
 
 #[test]
-fn a_kept_claim_is_the_same_node_of_the_same_cluster() {
-    let mut kept = claims(&cluster(|_| {}));
+fn a_retained_pvc_keeps_its_node_cluster_and_directory_ids() {
+    let mut retained = claims(&cluster(|_| {}));
     let first = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     // Pretend that the PVC belonged to a node with another ID.
-    kept[0].metadata.name = Some("data-0-demo-main-7".into());
-    kept[0].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
-    let observed = Observed { claims: kept, ..Observed::default() };
+    retained[0].metadata.name = Some("data-0-demo-main-7".into());
+    retained[0].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
+    let observed = Observed { claims: retained, ..Observed::default() };
     let mut other = ids();
     for _ in 0..50 {
         other();
@@ -44,16 +44,16 @@ fn a_kept_claim_is_the_same_node_of_the_same_cluster() {
 }
 
 #[test]
-fn a_claim_of_another_cluster_id_stops_everything() {
+fn rejects_a_pvc_with_another_cluster_id() {
     let two = |spec: &mut serde_json::Value| {
         spec["nodePools"][0]["storage"]["volumes"] =
             json!([{"id": 0, "size": "1Gi"}, {"id": 1, "size": "1Gi"}]);
     };
-    let mut found = claims(&cluster(two));
+    let mut pvcs = claims(&cluster(two));
     let foreign = Uuid::from_bytes([99; 16]).to_string();
-    found[1].metadata.annotations.as_mut().unwrap().insert(names::CLUSTER_ID.into(), foreign.clone());
+    pvcs[1].metadata.annotations.as_mut().unwrap().insert(names::CLUSTER_ID.into(), foreign.clone());
 
-    let error = validated(&cluster(two), &Observed { claims: found, ..Observed::default() }).unwrap_err();
+    let error = validated(&cluster(two), &Observed { claims: pvcs, ..Observed::default() }).unwrap_err();
     assert_eq!(error.reason(), "ClaimConflict");
     assert!(
         error.to_string().contains("data-1-demo-main-0") && error.to_string().contains(&foreign),
@@ -62,13 +62,13 @@ fn a_claim_of_another_cluster_id_stops_everything() {
 }
 
 #[test]
-fn the_only_claim_is_judged_by_what_the_cluster_is_known_as() {
-    let mut found = cluster(|_| {});
-    let kept = Observed { claims: claims(&found), ..Observed::default() };
-    found.status =
+fn checks_a_single_pvc_against_the_cluster_id_in_the_status() {
+    let mut resource = cluster(|_| {});
+    let observed = Observed { claims: claims(&resource), ..Observed::default() };
+    resource.status =
         Some(serde_json::from_value(json!({"clusterId": Uuid::from_bytes([42; 16]).to_string()})).unwrap());
 
-    let error = validated(&found, &kept).unwrap_err();
+    let error = validated(&resource, &observed).unwrap_err();
     assert_eq!(error.reason(), "ClaimConflict");
     assert!(
         error.to_string().starts_with("PVC data-0-demo-main-0: annotation ottla.dev/cluster-id is"),
@@ -77,46 +77,46 @@ fn the_only_claim_is_judged_by_what_the_cluster_is_known_as() {
 }
 
 #[test]
-fn a_claim_is_that_of_the_node_it_is_named_after_whatever_its_labels_say() {
-    let mut found = claims(&cluster(|s| s["nodePools"][0]["replicas"] = json!(2)));
-    let labels = found[0].metadata.labels.as_mut().unwrap();
+fn a_pvc_is_matched_to_its_node_by_name_not_by_labels() {
+    let mut pvcs = claims(&cluster(|s| s["nodePools"][0]["replicas"] = json!(2)));
+    let labels = pvcs[0].metadata.labels.as_mut().unwrap();
     labels.insert(names::NODE.into(), "7".into());
     labels.insert(names::POOL.into(), "other".into());
 
-    let one = validated(&cluster(|_| {}), &Observed { claims: found, ..Observed::default() }).unwrap();
+    let one = validated(&cluster(|_| {}), &Observed { claims: pvcs, ..Observed::default() }).unwrap();
     assert_eq!(pools(&one), [(0, "main")]);
 }
 
 #[test]
-fn a_claim_that_says_nothing_is_not_taken_up() {
-    let mut found = claims(&cluster(|_| {}));
-    found[0].metadata.annotations.as_mut().unwrap().remove(names::DIRECTORY_ID);
+fn rejects_a_pvc_without_a_directory_id() {
+    let mut pvcs = claims(&cluster(|_| {}));
+    pvcs[0].metadata.annotations.as_mut().unwrap().remove(names::DIRECTORY_ID);
 
-    let error = validated(&cluster(|_| {}), &Observed { claims: found, ..Observed::default() }).unwrap_err();
+    let error = validated(&cluster(|_| {}), &Observed { claims: pvcs, ..Observed::default() }).unwrap_err();
     assert_eq!(error.reason(), "ClaimConflict");
     assert!(error.to_string().contains(names::DIRECTORY_ID), "{error}");
 }
 
 #[test]
-fn claims_on_their_way_out_are_waited_for() {
-    let mut found = claims(&cluster(|_| {}));
-    found[0].metadata.deletion_timestamp =
+fn waits_for_terminating_pvcs() {
+    let mut pvcs = claims(&cluster(|_| {}));
+    pvcs[0].metadata.deletion_timestamp =
         Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
 
-    let error = validated(&cluster(|_| {}), &Observed { claims: found, ..Observed::default() }).unwrap_err();
+    let error = validated(&cluster(|_| {}), &Observed { claims: pvcs, ..Observed::default() }).unwrap_err();
     assert_eq!(error, Invalid::ClaimTerminating("data-0-demo-main-0".into()));
 }
 
 #[test]
-fn a_cluster_that_lost_its_claims_keeps_its_id() {
-    let mut found = cluster(|_| {});
+fn a_cluster_that_lost_its_pvcs_keeps_its_id() {
+    let mut resource = cluster(|_| {});
     let id = Uuid::from_bytes([42; 16]);
-    found.status = Some(serde_json::from_value(json!({"clusterId": id.to_string()})).unwrap());
-    assert_eq!(validated(&found, &Observed::default()).unwrap().cluster_id, id.into());
+    resource.status = Some(serde_json::from_value(json!({"clusterId": id.to_string()})).unwrap());
+    assert_eq!(validated(&resource, &Observed::default()).unwrap().cluster_id, id.into());
 }
 
 #[test]
-fn a_claim_has_the_size_that_it_has() {
+fn an_existing_pvc_keeps_its_size() {
     let observed = Observed {
         claims: claims(&cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("9Gi"))),
         ..Observed::default()
@@ -130,11 +130,11 @@ fn a_claim_has_the_size_that_it_has() {
         &observed,
     )
     .unwrap();
-    assert_eq!(grown.nodes[0].volumes[0].size.0, "9Gi", "until it has been let grow");
+    assert_eq!(grown.nodes[0].volumes[0].size.0, "9Gi", "until it is expanded");
 }
 
 #[test]
-fn a_directory_counts_as_formatted_once_the_container_made_for_it_has_ended_well() {
+fn a_directory_is_formatted_once_its_format_container_succeeds() {
     let own = validated(&cluster(|_| {}), &Observed::default()).unwrap().nodes[0].volumes[0].directory.id;
     let pod = |exit: i32, formats: String| {
         let annotations = json!({names::FORMATS: formats});
@@ -166,7 +166,7 @@ fn a_directory_counts_as_formatted_once_the_container_made_for_it_has_ended_well
 }
 
 #[test]
-fn fields_are_named() {
+fn errors_name_the_invalid_field() {
     let cases = [
         (refused(|s| s["config"]["retention"] = json!([1])), "spec.config[retention]: the value must be"),
         (refused(|s| s["config"]["node.id"] = json!(3)), "spec.config[node.id]: is set by the operator"),
@@ -199,7 +199,7 @@ fn fields_are_named() {
 }
 
 #[test]
-fn the_request_is_what_was_asked_for_and_no_more() {
+fn the_request_digest_covers_only_settings_that_affect_the_pod() {
     let request = |change: &dyn Fn(&mut serde_json::Value)| {
         validated(&cluster(change), &Observed::default()).unwrap().nodes[0].request.clone()
     };
@@ -213,9 +213,9 @@ fn the_request_is_what_was_asked_for_and_no_more() {
     let mut restarted = cluster(|_| {});
     restarted.annotations_mut().insert(names::RESTART.into(), "2026-01-01".into());
     assert_ne!(same, validated(&restarted, &Observed::default()).unwrap().nodes[0].request);
-    assert_eq!(same, request(&|s| s["nodePools"][0]["replicas"] = json!(3)), "how many others there are");
+    assert_eq!(same, request(&|s| s["nodePools"][0]["replicas"] = json!(3)), "node count is ignored");
     assert_ne!(same, request(&|s| s["rack"] = json!({})));
-    assert_eq!(same, "4160979b50b8b990", "as the releases before had it, else they all restart");
+    assert_eq!(same, "4160979b50b8b990", "must match earlier releases, or all nodes restart");
 }
 
 /// The ID and pool of each node.
@@ -245,36 +245,33 @@ fn ids_are_the_lowest_free_over_all_pools_and_stay_with_their_pool() {
     assert_eq!(pools(&more), [(0, "main"), (1, "main"), (2, "other"), (3, "main"), (4, "other")]);
 
     let fewer = validated(&two_pools(1, 1), &observed).unwrap();
-    assert_eq!(pools(&fewer), [(0, "main"), (2, "other")], "the highest go, and their claims keep their ids");
+    assert_eq!(pools(&fewer), [(0, "main"), (2, "other")], "the highest ID is removed but stays reserved");
 
     let again = validated(&two_pools(2, 2), &observed).unwrap();
     assert_eq!(pools(&again), [(0, "main"), (1, "main"), (2, "other"), (3, "other")]);
 }
 
 #[test]
-fn a_node_whose_claim_is_lost_keeps_its_id_while_its_set_is_there() {
+fn a_node_that_lost_its_pvc_keeps_its_id_while_its_stateful_set_exists() {
     let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
-    let made = validated(&three, &Observed::default()).unwrap();
-    let made = crate::cluster::build::workload(&made, &Observed::default(), &Default::default());
+    let initial = validated(&three, &Observed::default()).unwrap();
+    let initial = crate::cluster::build::workload(&initial, &Observed::default(), &Default::default());
     let mut observed = Observed { claims: claims(&two_pools(3, 1)), ..Observed::default() };
-    observed.stateful_sets = made.nodes.into_iter().map(|n| n.stateful_set).collect();
+    observed.stateful_sets = initial.nodes.into_iter().map(|n| n.stateful_set).collect();
     observed.claims.retain(|c| c.name_any() != "data-0-demo-main-1");
 
     let found = validated(&two_pools(3, 2), &observed).unwrap();
     assert_eq!(pools(&found), [(0, "main"), (1, "main"), (2, "main"), (3, "other"), (4, "other")]);
-    assert!(
-        !found.nodes[1].first_voter,
-        "its disk is another one, and votes only when the others have let it in"
-    );
+    assert!(!found.nodes[1].first_voter, "with a new volume, it must be added to the quorum again");
     assert!(found.nodes[0].first_voter && found.nodes[2].first_voter);
 }
 
 #[test]
-fn the_first_voters_are_settled_with_the_first_pod() {
+fn the_initial_voters_are_final_once_a_pod_has_run() {
     let voters = |found: &ValidatedCluster| found.first_voters.split(',').count();
     let sized = |n: i32| cluster(move |s| s["nodePools"][0]["replicas"] = json!(n));
     let mut observed = Observed { claims: claims(&sized(3)), ..Observed::default() };
-    assert_eq!(voters(&validated(&sized(5), &observed).unwrap()), 5, "no pod was there yet");
+    assert_eq!(voters(&validated(&sized(5), &observed).unwrap()), 5, "no pod has run yet");
 
     observed.claims[2].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
     let five = validated(&sized(5), &observed).unwrap();
@@ -285,16 +282,16 @@ fn the_first_voters_are_settled_with_the_first_pod() {
     );
 
     let one = validated(&sized(1), &observed).unwrap();
-    assert_eq!((one.nodes.len(), voters(&one)), (1, 3), "who has not formatted yet writes the same list");
+    assert_eq!((one.nodes.len(), voters(&one)), (1, 3), "unformatted nodes get the same list");
 }
 
 #[test]
-fn the_first_voters_stay_what_they_were_when_their_pool_is_none_of_controllers_any_more_or_gone() {
+fn the_initial_voters_survive_a_role_change_or_removal_of_their_pool() {
     let mut observed = Observed { claims: claims(&two_pools(3, 1)), ..Observed::default() };
     observed.claims[0].metadata.annotations.as_mut().unwrap().insert(names::FORMATTED.into(), "true".into());
     let before = validated(&two_pools(3, 1), &observed).unwrap();
 
-    let apart = cluster(|s| {
+    let dedicated = cluster(|s| {
         s["nodePools"][0]["replicas"] = json!(3);
         s["nodePools"][0]["roles"] = json!(["broker"]);
         let mut quorum = s["nodePools"][0].clone();
@@ -302,7 +299,7 @@ fn the_first_voters_stay_what_they_were_when_their_pool_is_none_of_controllers_a
         quorum["roles"] = json!(["controller"]);
         s["nodePools"].as_array_mut().unwrap().push(quorum);
     });
-    let after = validated(&apart, &observed).unwrap();
+    let after = validated(&dedicated, &observed).unwrap();
     assert_eq!(after.first_voters, before.first_voters);
     assert!(after.nodes[0].first_voter && after.controllers().all(|n| !n.first_voter));
 
@@ -311,13 +308,13 @@ fn the_first_voters_stay_what_they_were_when_their_pool_is_none_of_controllers_a
 }
 
 #[test]
-fn what_annotations_have_said_counts_while_it_is_carried_out() {
+fn approval_and_restart_annotations_stay_in_effect_during_the_rollout() {
     let mut cluster = cluster(|_| {});
-    let said = |cluster: &KafkaCluster| {
+    let requests = |cluster: &KafkaCluster| {
         let found = validated(cluster, &Observed::default()).unwrap();
         (found.approved.into_iter().collect::<Vec<_>>(), found.restart)
     };
-    assert_eq!(said(&cluster), (vec![], None));
+    assert_eq!(requests(&cluster), (vec![], None));
 
     let plan = |approved: bool, restart: Option<&str>| {
         let plan = json!({"id": "a1", "nodes": [], "approved": approved, "restart": restart});
@@ -326,15 +323,15 @@ fn what_annotations_have_said_counts_while_it_is_carried_out() {
     };
     cluster.status = plan(true, Some("monday"));
     assert_eq!(
-        said(&cluster),
+        requests(&cluster),
         (vec!["a1".to_owned()], Some("monday".to_owned())),
-        "a tool has taken them back"
+        "a GitOps tool removed the annotations"
     );
 
     cluster.annotations_mut().insert(names::RESTART.into(), "tuesday".into());
     cluster.annotations_mut().insert(names::APPROVE.into(), "b2".into());
     cluster.status = plan(false, Some("monday"));
-    assert_eq!(said(&cluster), (vec!["b2".to_owned()], Some("tuesday".to_owned())));
+    assert_eq!(requests(&cluster), (vec!["b2".to_owned()], Some("tuesday".to_owned())));
 }
 
 #[test]
@@ -346,7 +343,7 @@ fn a_pool_name_can_be_as_long_as_the_derived_names_allow() {
             spec["listeners"][0]["name"] = json!("hasnoservice");
             spec["listeners"][1]["name"] = json!(listener);
         });
-        validated(&cluster, &Observed::default()).err().map(|it| it.to_string())
+        validated(&cluster, &Observed::default()).err().map(|error| error.to_string())
     };
 
     assert_eq!(problem(10, "tenletters"), None);

@@ -16,12 +16,16 @@ pub async fn warning(found: &Findings<'_>, location: &str, context: &Context) ->
         return None;
     }
 
-    let previous = found.resource.status.as_ref()?.warnings.iter().find(|it| it.starts_with(STARTED_EMPTY));
-    let reading = context.clusters.reading(&found.cluster.key(), |it| it.earlier_backups.clone()).flatten();
-    let Some(reading) = reading.filter(|it| it.location == location) else { return previous.cloned() };
+    let previous =
+        found.resource.status.as_ref()?.warnings.iter().find(|warning| warning.starts_with(STARTED_EMPTY));
+    let reading =
+        context.clusters.reading(&found.cluster.key(), |reading| reading.earlier_backups.clone()).flatten();
+    let Some(reading) = reading.filter(|reading| reading.location == location) else {
+        return previous.cloned();
+    };
 
     let warning = message(&reading.backups)?;
-    let is_certain = reading.backups.iter().any(|it| it.is_named);
+    let is_certain = reading.backups.iter().any(|backup| backup.is_named);
     if is_certain && previous != Some(&warning) {
         let object = found.resource.object_ref(&());
         event(context, &object, EventType::Warning, "EarlierBackupFound", warning.clone()).await;
@@ -31,16 +35,16 @@ pub async fn warning(found: &Findings<'_>, location: &str, context: &Context) ->
 
 /// A `KafkaCluster` on retained or adopted PVCs is as old as they are.
 fn is_new(found: &Findings<'_>) -> bool {
-    let objects = found.observed.claims.iter().map(|it| &it.metadata).chain([&found.resource.metadata]);
-    let created = objects.filter_map(|it| Some(it.creation_timestamp.as_ref()?.0)).min();
+    let objects = found.observed.claims.iter().map(|pvc| &pvc.metadata).chain([&found.resource.metadata]);
+    let created = objects.filter_map(|metadata| Some(metadata.creation_timestamp.as_ref()?.0)).min();
     found.resource.spec.adoption.is_none()
         && created.is_some_and(|at| found.observed.at.duration_since(at).as_hours() < 24 * WARNING_DAYS)
 }
 
 fn message(backups: &[EarlierBackup]) -> Option<String> {
-    let is_named = backups.iter().map(|it| it.is_named).max()?;
-    let relevant = backups.iter().filter(|it| it.is_named == is_named);
-    let ids: Vec<_> = relevant.take(MAX_LISTED).map(|it| it.cluster_id.as_str()).collect();
+    let is_named = backups.iter().map(|backup| backup.is_named).max()?;
+    let relevant = backups.iter().filter(|backup| backup.is_named == is_named);
+    let ids: Vec<_> = relevant.take(MAX_LISTED).map(|backup| backup.cluster_id.as_str()).collect();
     let owner =
         if is_named { "an earlier cluster with the same name" } else { "a cluster whose name is unknown" };
 

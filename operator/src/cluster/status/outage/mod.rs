@@ -84,10 +84,10 @@ pub async fn report(
     }
 
     let generation = found.resource.metadata.generation;
-    let condition = degraded.map(|it| {
-        conditions::about(ConditionType::Degraded, true, Some(it), previous, generation, clock::now())
+    let condition = degraded.map(|problem| {
+        conditions::about(ConditionType::Degraded, true, Some(problem), previous, generation, clock::now())
     });
-    (condition, left.into_iter().filter(|it| !it.is_zero()).min())
+    (condition, left.into_iter().filter(|remaining| !remaining.is_zero()).min())
 }
 
 /// The reason and the message of `Degraded`. The outcome's own problem comes first, as it is often the cause.
@@ -107,7 +107,10 @@ fn combine(outcome: &Outcome, mut lasting: BTreeMap<&'static str, &str>) -> Opti
 /// The message that `Degraded` has for this reason.
 fn reported<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
     let degraded = conditions::of(ConditionType::Degraded, conditions)?;
-    conditions::problems(degraded).into_iter().find(|(it, _)| *it == reason).map(|(_, message)| message)
+    conditions::problems(degraded)
+        .into_iter()
+        .find(|(listed, _)| *listed == reason)
+        .map(|(_, message)| message)
 }
 
 fn offline_partitions(found: &Findings<'_>, image: &MetadataImage) -> CurrentOutages {
@@ -115,7 +118,7 @@ fn offline_partitions(found: &Findings<'_>, image: &MetadataImage) -> CurrentOut
     let mut count = 0_usize;
     let mut examples = BTreeMap::new();
     for topic in image.topics.iter() {
-        for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.leader < 0) {
+        for (index, partition) in topic.partitions.iter().filter(|(_, partition)| partition.leader < 0) {
             count += 1;
             let brokers = candidates(partition);
             if let Some(key) = offline_key(&brokers, &down) {
@@ -128,16 +131,16 @@ fn offline_partitions(found: &Findings<'_>, image: &MetadataImage) -> CurrentOut
 
     examples
         .into_iter()
-        .map(|(key, it)| (key, format!("{count} partition(s) have no leader; {it}")))
+        .map(|(key, example)| (key, format!("{count} partition(s) have no leader; {example}")))
         .collect()
 }
 
 /// With no controller to ask, either every broker is down, or the last report stands.
 fn without_metadata(found: &Findings<'_>) -> Option<(OutageKey, String)> {
     let down = down_brokers(found);
-    let brokers: Vec<_> = found.cluster.brokers().map(|it| it.id.0).collect();
+    let brokers: Vec<_> = found.cluster.brokers().map(|node| node.id.0).collect();
     let has_served =
-        found.observed.stateful_sets.iter().any(|it| it.annotations().contains_key(names::SERVED));
+        found.observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED));
     if has_served && brokers.iter().all(|id| down.contains_key(id)) {
         return Some((
             offline_key(&brokers, &down)?,
@@ -157,12 +160,12 @@ fn candidates(partition: &PartitionImage) -> Vec<i32> {
 
 /// The nodes that are not ready, each with its grace period. A node in a rolling restart needs none.
 fn down_brokers(found: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
-    let grace = |id: i32| match found.cluster.nodes.iter().find(|it| it.id.0 == id) {
+    let grace = |id: i32| match found.cluster.nodes.iter().find(|node| node.id.0 == id) {
         Some(node) if nodes::is_stuck(node, found.observed) => Some(STUCK_POD_GRACE),
         Some(node) if found.done.restart.away.contains(&node.id) => None,
         _ => Some(LONG_GRACE),
     };
-    found.nodes.iter().filter(|it| !it.ready).map(|it| (it.id, grace(it.id))).collect()
+    found.nodes.iter().filter(|node| !node.ready).map(|node| (node.id, grace(node.id))).collect()
 }
 
 /// Any of `brokers` can end the outage, so the longest grace period applies. `None` in a rolling restart.
@@ -178,7 +181,7 @@ fn offline_key(brokers: &[i32], down: &BTreeMap<i32, Option<Duration>>) -> Optio
 fn missing_service(found: &Findings<'_>) -> Option<(OutageKey, String)> {
     let inherited = &found.observed.inherited;
     let mut recorded = inherited.record.as_ref()?.data.as_ref()?.keys();
-    let name = recorded.find(|name| inherited.services.iter().all(|it| it.name_any() != **name))?;
+    let name = recorded.find(|name| inherited.services.iter().all(|service| service.name_any() != **name))?;
 
     let message = format!("the inherited Service {name} was deleted or replaced; see status.warnings");
     Some((OutageKey { reason: "ServiceMissing", grace: SHORT_GRACE, broker: None }, message))
@@ -187,8 +190,8 @@ fn missing_service(found: &Findings<'_>) -> Option<(OutageKey, String)> {
 /// `None` if this reason of `ListenersReady` is no outage of a listener.
 fn listener_grace(found: &Findings<'_>, reason: &str) -> Option<Duration> {
     // A Gateway may report a Service as unresolved while its broker restarts.
-    let is_restart = found.done.addresses.routes.problems.values().all(|it| it.is_accepted)
-        && found.nodes.iter().any(|it| !it.ready);
+    let is_restart = found.done.addresses.routes.problems.values().all(|problem| problem.is_accepted)
+        && found.nodes.iter().any(|node| !node.ready);
 
     match reason {
         "RoutePending" | "RouteRejected" if is_restart => None,

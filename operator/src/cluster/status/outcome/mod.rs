@@ -116,46 +116,46 @@ fn foreign_claim(found: &Findings<'_>) -> Option<Outcome> {
 
 fn scale_down_blocked(found: &Findings<'_>) -> Option<Outcome> {
     let done = found.done;
-    let (id, why) = done.scale_down.held.iter().find(|(id, _)| done.scale_down.blocked.contains(id))?;
+    let (id, reason) = done.scale_down.held.iter().find(|(id, _)| done.scale_down.blocked.contains(id))?;
     let pool = done.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
 
     let message = format!(
-        "spec.nodePools[{pool}].replicas: node {id} {why}; lower the topic's replication factor, or \
+        "spec.nodePools[{pool}].replicas: node {id} {reason}; lower the topic's replication factor, or \
          set the pool back to its previous number of nodes"
     );
     Some(Outcome::degraded("ScaleDownBlocked", message, true))
 }
 
 fn quorum_changing(found: &Findings<'_>) -> Option<Outcome> {
-    let what = match found.done.quorum.as_ref()? {
+    let message = match found.done.quorum.as_ref()? {
         quorum::Plan::Settled => return None,
-        quorum::Plan::Waits(why) => format!("waiting to change the controller quorum: {why}"),
+        quorum::Plan::Waits(reason) => format!("waiting to change the controller quorum: {reason}"),
         quorum::Plan::Step(quorum::Step::Add { id, .. }) => format!("added controller {id} to the voters"),
         quorum::Plan::Step(quorum::Step::Remove { id, .. }) => {
             format!("removed controller {id} from the voters")
         }
     };
-    Some(progressing("QuorumChanging", what))
+    Some(progressing("QuorumChanging", message))
 }
 
 fn scaling_down(found: &Findings<'_>) -> Option<Outcome> {
-    let (id, why) = found.done.scale_down.held.iter().next()?;
-    Some(progressing("ScalingDown", format!("node {id} {why}")))
+    let (id, reason) = found.done.scale_down.held.iter().next()?;
+    Some(progressing("ScalingDown", format!("node {id} {reason}")))
 }
 
 fn restarting(found: &Findings<'_>) -> Option<Outcome> {
     let restart = &found.done.restart;
-    let coming = restart.away.iter().filter(|id| !restart.pending.contains_key(id));
-    let coming = coming.map(|id| format!("node {id} is starting with the new spec"));
-    let message = || coming.chain(pending(found)).collect::<Vec<_>>().join("; ");
+    let starting = restart.away.iter().filter(|id| !restart.pending.contains_key(id));
+    let starting = starting.map(|id| format!("node {id} is starting with the new spec"));
+    let message = || starting.chain(pending(found)).collect::<Vec<_>>().join("; ");
 
-    let is_under_way = restart.is_asked || !restart.away.is_empty();
-    is_under_way.then(|| progressing("Restarting", message()))
+    let is_in_progress = restart.is_asked || !restart.away.is_empty();
+    is_in_progress.then(|| progressing("Restarting", message()))
 }
 
 fn rebalancing(found: &Findings<'_>) -> Option<Outcome> {
     let moves = found.done.moves.told(found.cluster.reassignment.rebalance);
-    moves.map(|what| progressing("Rebalancing", what))
+    moves.map(|message| progressing("Rebalancing", message))
 }
 
 /// Between the last replica move and the restart that follows, the spec is not in effect yet.
@@ -170,7 +170,7 @@ fn defaults_pending(found: &Findings<'_>) -> Option<Outcome> {
 
 /// The reason why each pending node has not restarted yet.
 fn pending(found: &Findings<'_>) -> impl Iterator<Item = String> {
-    let pending = |(id, why): (&NodeId, &String)| format!("node {id} {why}");
+    let pending = |(id, reason): (&NodeId, &String)| format!("node {id} {reason}");
     found.done.restart.pending.iter().map(pending)
 }
 
@@ -211,10 +211,10 @@ fn store_not_applied(found: &Findings<'_>) -> Option<Outcome> {
 
 fn ready(found: &Findings<'_>) -> Outcome {
     let restart = &found.done.restart;
-    let keeps = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
+    let is_blocked = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
     let (rest, is_held) = match &restart.held {
         Some(held) => (vec![format!("the spec change is not applied yet: {held}")], true),
-        None => (pending(found).collect(), restart.rollout.as_ref().is_some_and(keeps)),
+        None => (pending(found).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
     };
 
     let message = [vec!["all nodes are ready".to_owned()], rest].concat().join("; ");
@@ -225,22 +225,22 @@ fn ready(found: &Findings<'_>) -> Outcome {
 /// controllers. This hint names them while no voter is known.
 fn former_controllers(found: &Findings<'_>) -> Option<String> {
     let cluster = found.cluster;
-    let is_first = |claim: &&PersistentVolumeClaim| {
-        claim.annotations().get(names::FIRST_VOTER).is_some_and(|it| it == "true")
+    let is_initial_voter = |claim: &&PersistentVolumeClaim| {
+        claim.annotations().get(names::FIRST_VOTER).is_some_and(|value| value == "true")
     };
-    let claimed = found.observed.claims.iter().filter(is_first).map(ResourceExt::name_any);
+    let claimed = found.observed.claims.iter().filter(is_initial_voter).map(ResourceExt::name_any);
     let nodes = claimed.filter_map(|claim| names::claimed(&cluster.name, &claim));
-    let first: BTreeSet<_> = nodes.map(|(_, pool, id)| names::node(&cluster.name, &pool, id)).collect();
+    let initial: BTreeSet<_> = nodes.map(|(_, pool, id)| names::node(&cluster.name, &pool, id)).collect();
 
-    let is_missed = |node: &&String| cluster.controllers().all(|it| it.name != **node);
-    let missed: Vec<_> = first.iter().filter(is_missed).map(String::as_str).collect();
-    let is_told = found.voters.is_empty() && !missed.is_empty() && missed.len() * 2 >= first.len();
-    is_told.then(|| {
+    let is_missing = |node: &&String| cluster.controllers().all(|controller| controller.name != **node);
+    let missing: Vec<_> = initial.iter().filter(is_missing).map(String::as_str).collect();
+    let blocks_quorum = found.voters.is_empty() && !missing.is_empty() && missing.len() * 2 >= initial.len();
+    blocks_quorum.then(|| {
         format!(
             "retained PVCs belong to controllers {}, which are missing from spec.nodePools; if the cluster \
              does not start, add them back by restoring their pool with its previous name and the \
              controller role",
-            missed.join(", ")
+            missing.join(", ")
         )
     })
 }

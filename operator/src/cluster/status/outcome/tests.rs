@@ -40,7 +40,7 @@ impl World {
 }
 
 #[test]
-fn of_several_findings_the_first_in_order_is_told() {
+fn reports_the_finding_with_the_highest_priority() {
     let mut world = World::ready();
     let node = NodeId(0);
     world.cluster.mode = Mode::Paused;
@@ -60,32 +60,32 @@ fn of_several_findings_the_first_in_order_is_told() {
     world.trouble = Some(Trouble::Lasting(Outcome::degraded("BrokerFenced", "x", true)));
     world.done.restart.held = Some(Held::Paused);
 
-    type Mend = fn(&mut World);
-    let order: [(&str, Mend); 14] = [
-        ("Pausing", |it| it.cluster.mode = Mode::Running),
-        ("QuorumLost", |it| it.done.voters = Some(vec![0, 1, 2])),
-        ("VolumeLost", |it| it.set_phase("Bound")),
-        ("PodFailing", |it| it.set_pod(tests::ready())),
-        ("ClaimConflict", |it| it.observed.foreign_claims.clear()),
-        ("ScaleDownBlocked", |it| it.done.scale_down.blocked.clear()),
-        ("QuorumChanging", |it| it.done.quorum = None),
-        ("ScalingDown", |it| it.done.scale_down.held.clear()),
-        ("Restarting", |it| it.done.restart.is_asked = false),
-        ("Rebalancing", |it| it.done.moves.record.filling.clear()),
-        (PENDING, |it| it.done.configured.lacks = None),
-        ("BrokerFenced", |it| it.trouble = None),
-        ("RolloutHeld", |it| it.done.restart.held = None),
+    type Fix = fn(&mut World);
+    let order: [(&str, Fix); 14] = [
+        ("Pausing", |world| world.cluster.mode = Mode::Running),
+        ("QuorumLost", |world| world.done.voters = Some(vec![0, 1, 2])),
+        ("VolumeLost", |world| world.set_phase("Bound")),
+        ("PodFailing", |world| world.set_pod(tests::ready())),
+        ("ClaimConflict", |world| world.observed.foreign_claims.clear()),
+        ("ScaleDownBlocked", |world| world.done.scale_down.blocked.clear()),
+        ("QuorumChanging", |world| world.done.quorum = None),
+        ("ScalingDown", |world| world.done.scale_down.held.clear()),
+        ("Restarting", |world| world.done.restart.is_asked = false),
+        ("Rebalancing", |world| world.done.moves.record.filling.clear()),
+        (PENDING, |world| world.done.configured.lacks = None),
+        ("BrokerFenced", |world| world.trouble = None),
+        ("RolloutHeld", |world| world.done.restart.held = None),
         ("Ready", |_| {}),
     ];
 
-    for (reason, mend) in order {
+    for (reason, fix) in order {
         assert_eq!(world.outcome().reason, reason);
         mend(&mut world);
     }
 }
 
 #[test]
-fn a_configuration_that_is_not_in_effect_keeps_a_cluster_from_being_ready_for_a_spec() {
+fn unapplied_dynamic_config_delays_readiness() {
     let mut world = World::ready();
     let ready = |generation| Outcome::ready("x").conditions(&[], generation, jiff::Timestamp::UNIX_EPOCH);
     let mut state = |reason, conditions| {
@@ -95,38 +95,38 @@ fn a_configuration_that_is_not_in_effect_keeps_a_cluster_from_being_ready_for_a_
     };
 
     assert_eq!(state(PENDING, Vec::new()), State::Progressing, "it has never been in effect");
-    assert_eq!(state(UNREACHED, ready(Some(0))), State::ReadyProgressing, "the spec is another one");
+    assert_eq!(state(UNREACHED, ready(Some(0))), State::ReadyProgressing, "the spec has changed");
     assert_eq!(state(UNREACHED, ready(Some(1))), State::Ready);
-    assert_eq!(state("ConfigurationRefused", Vec::new()), State::Ready, "waiting does not mend that");
+    assert_eq!(state("ConfigurationRefused", Vec::new()), State::Ready, "waiting would not fix it");
 }
 
 #[test]
-fn what_may_pass_by_itself_is_not_told_unless_it_was() {
+fn a_transient_problem_is_reported_only_if_it_was_before() {
     let mut world = World::ready();
     world.trouble = Some(Trouble::Passing { told_before: None });
     assert_eq!(world.outcome().reason, "Ready");
 
-    let told_before = Some(Outcome::degraded("BrokerFenced", "x", true));
-    world.trouble = Some(Trouble::Passing { told_before });
+    let last_reported = Some(Outcome::degraded("BrokerFenced", "x", true));
+    world.trouble = Some(Trouble::Passing { told_before: last_reported });
     assert_eq!(world.outcome().reason, "BrokerFenced");
 }
 
 #[test]
-fn controllers_that_only_kept_claims_tell_of_are_named() {
+fn names_missing_controllers_of_retained_pvcs() {
     let mut world = World::ready();
     let hint = "belong to controllers demo-main-0, which are missing from spec.nodePools";
-    let told = |world: &World| world.outcome().message.contains(hint);
+    let has_hint = |world: &World| world.outcome().message.contains(hint);
     world.observed.claims = claims(&world.resource);
     world.observed.pods.clear();
-    assert!(!told(&world), "it is to have the same ones");
+    assert!(!has_hint(&world), "the controllers are unchanged");
 
     let renamed = cluster(|spec| spec["nodePools"][0]["name"] = "other".into());
     world.cluster = validated(&renamed, &world.observed).unwrap();
     assert_eq!(world.outcome().state, State::Progressing);
-    assert!(told(&world));
+    assert!(has_hint(&world));
 
     world.done.voters = Some(vec![0]);
-    assert!(!told(&world), "its voters are known");
+    assert!(!has_hint(&world), "its voters are known");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The settings with which a share group consumes.
+//! The record delivery settings of a share group.
 
 use ottla_config::{Config, OffsetReset};
 use ottla_quorum::MetadataImage;
@@ -8,10 +8,10 @@ use ottla_quorum::image::{ConfigResource, resource_type};
 use crate::group::Str;
 use crate::group::modern::Configs;
 
-/// From this `share.version` on there are dead letters (KIP-1191).
+/// The first `share.version` with dead-letter queues (KIP-1191).
 const DEAD_LETTERS_FROM: i16 = 2;
 
-/// The settings of one group at one time.
+/// The effective delivery settings of one share group.
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// `share.delivery.count.limit`.
@@ -33,7 +33,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The group's configs within the broker's bounds, over the broker's.
+    /// Resolves the settings. Group configs override broker configs, within the broker's bounds.
     pub fn of(group: &Str, config: &Config, image: &MetadataImage) -> Self {
         let own = &config.group.share;
         let configs = Configs::of("share", group, config.node_id, image);
@@ -41,12 +41,14 @@ impl Limits {
             configs.within(key, bounds, &mut value);
             value
         };
+
         let resource = ConfigResource { resource_type: resource_type::GROUP, name: group.clone() };
         let text = |key: &str| image.configs.get(&resource)?.get(key).map(|it| it.trim());
         let has_dead_letters = image.features.level(SHARE_VERSION) >= DEAD_LETTERS_FROM;
         let dead_letters =
             text("errors.deadletterqueue.topic.name").filter(|it| has_dead_letters && !it.is_empty());
         let says = |key, value| text(key).is_some_and(|it| it.eq_ignore_ascii_case(value));
+
         Self {
             deliveries: i16::try_from(bounded("delivery.count.limit", own.delivery_limit))
                 .unwrap_or(i16::MAX),

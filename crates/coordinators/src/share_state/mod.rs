@@ -31,7 +31,7 @@ pub use spans::Span;
 
 use crate::group::Str;
 
-/// The start offset of a state that leaves the choice to `share.auto.offset.reset`.
+/// An unset start offset, which the partition leader resolves with `share.auto.offset.reset`.
 pub const UNCHOSEN: i64 = -1;
 
 /// A share group and a partition.
@@ -45,7 +45,7 @@ pub struct Key {
     pub partition: i32,
 }
 
-/// The text whose hash places the key in `__share_group_state`.
+/// Formats the coordinator key, whose hash selects the `__share_group_state` partition.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.group, self.topic_id, self.partition)
@@ -53,7 +53,7 @@ impl fmt::Display for Key {
 }
 
 impl Key {
-    /// Reads that text.
+    /// Parses a coordinator key of the form `group:topicId:partition`.
     pub fn parse(text: &str) -> Option<Self> {
         let (rest, partition) = text.rsplit_once(':')?;
         let (group, topic_id) = rest.rsplit_once(':').filter(|(group, _)| !group.trim().is_empty())?;
@@ -69,29 +69,29 @@ impl Key {
 /// reordered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DeliveryState {
-    /// How often the record was delivered.
+    /// The delivery count.
     pub deliveries: i16,
-    /// Where it stands.
+    /// The record's state.
     pub state: RecordState,
 }
 
-/// Where a record stands, with Kafka's numbers.
+/// The state of a record, numbered as in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RecordState {
     /// Any member may acquire it.
     Available = 0,
-    /// A member holds it. This is never written.
+    /// Locked by a member. This state is never persisted.
     Acquired = 1,
     /// A member has accepted it.
     Acknowledged = 2,
-    /// It is on its way to the dead letters.
+    /// Waiting to be written to the dead-letter queue.
     Archiving = 3,
-    /// It is not delivered again.
+    /// Will not be delivered again.
     Archived = 4,
 }
 
 impl DeliveryState {
-    /// From the fields of Kafka's messages. A record in an unknown state is delivered again.
+    /// Converts from the fields of Kafka's messages. A record in an unknown state is delivered again.
     pub fn new(state: i8, deliveries: i16) -> Self {
         let known = [RecordState::Acknowledged, RecordState::Archiving, RecordState::Archived];
         Self {

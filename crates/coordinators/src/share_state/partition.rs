@@ -1,4 +1,4 @@
-//! One partition as one share group consumes it.
+//! The partition leader's delivery state for one share group and partition.
 //!
 //! ```text
 //! Available ─acquire─▶ Acquired ─accept─▶ Acknowledged
@@ -6,8 +6,9 @@
 //!     └─release, the lock or the session ends
 //! ```
 //!
-//! All records below the start offset are done, and it never falls. A record has one holder at a time.
-//! Changes count at once; whoever answers an acknowledgement waits until the [`Update`] with it is stored.
+//! Delivery is complete for all records below the start offset, which never decreases. A record is acquired
+//! by at most one member at a time. Changes take effect immediately, but the response to an acknowledgment
+//! must wait until the [`Update`] that contains it is persisted.
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
@@ -15,79 +16,81 @@ use super::spans::Spans;
 use super::{DeliveryState, Limits, RecordState, Span};
 use crate::group::Str;
 
-/// A record that was delivered, or never will be.
+/// The state of a record that has been delivered or archived.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Delivery {
     pub(super) delivery_state: DeliveryState,
-    /// Who holds it, and until when on the monotonic clock.
+    /// The acquisition lock: the member, and the expiry time on the monotonic clock.
     pub(super) lock: Option<(Str, i64)>,
 }
 
-/// See the module's documentation.
+/// The in-flight records of one share group in one partition.
 #[derive(Debug, Clone)]
 pub struct SharePartition {
     pub(super) start: i64,
-    /// From the start offset on. An offset that is not here was never delivered.
+    /// The records from the start offset on. Missing offsets have never been delivered.
     pub(super) records: Spans<Delivery>,
-    /// Delivery states that are not stored yet, each with the version that it came with.
+    /// The delivery states that are not persisted yet, each with the version at which it changed.
     unstored: Spans<(DeliveryState, u64)>,
-    /// Counts the changes that must be stored.
+    /// Incremented by each change that must be persisted.
     version: u64,
     stored_version: u64,
 }
 
-/// What the share coordinator does not know yet.
+/// The changes to send to the share coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Update {
-    /// The version that is stored with it.
+    /// The partition version that this update persists.
     pub version: u64,
     /// The start offset.
     pub start: i64,
-    /// How many records above it are done.
+    /// The number of records from the start offset on whose delivery is complete.
     pub done: i32,
     /// The delivery states that have changed.
     pub delivery_states: Vec<Span<DeliveryState>>,
 }
 
 impl SharePartition {
-    /// The partition as it was stored.
+    /// Creates the partition from its persisted state.
     pub fn new(start: i64, delivery_states: &[Span<DeliveryState>]) -> Self {
         let mut records = Spans::default();
         let unstored = Spans::default();
         delivery_states
             .iter()
             .for_each(|span| records.set(&span.with(Delivery { delivery_state: span.value, lock: None })));
+
         let mut partition = Self { start, records, unstored, version: 0, stored_version: 0 };
         partition.pass_done();
         partition
     }
 
-    /// The first offset that is not done.
+    /// The start offset: the first offset whose delivery is not complete.
     pub fn start(&self) -> i64 {
         self.start
     }
 
-    /// Whether the member holds a record.
+    /// Whether the member holds the lock on any record.
     pub fn is_held_by(&self, member: &Str) -> bool {
         self.locks().any(|(holder, _)| holder == member)
     }
 
-    /// When the next lock ends, on the monotonic clock.
+    /// The next lock expiry, on the monotonic clock.
     pub fn next_deadline(&self) -> Option<i64> {
         self.locks().map(|(_, until)| *until).min()
     }
 
-    /// Releases the records whose lock has ended.
+    /// Releases the records whose locks have expired.
     pub fn expire(&mut self, limits: &Limits, now: i64) {
         self.release_where(limits, |(_, until)| *until <= now);
     }
 
-    /// Releases all that a member holds: its session has ended.
+    /// Releases all records of a member whose share session has ended.
     pub fn release(&mut self, member: &Str, limits: &Limits) {
         self.release_where(limits, |(holder, _)| holder == member);
     }
 
-    /// Gives up the records that the log has deleted. Their holders may still acknowledge them.
+    /// Advances the start offset past records that were deleted from the log. Members that have acquired them
+    /// may still acknowledge them.
     pub fn follow_log_start(&mut self, log_start: i64) {
         if log_start > self.start {
             (self.start, self.version) = (log_start, self.version + 1);
@@ -95,30 +98,31 @@ impl SharePartition {
         }
     }
 
-    /// The records that wait to be sent to the dead letters.
+    /// The records waiting to be written to the dead-letter queue.
     pub fn dead_letters(&self) -> Vec<Span<i16>> {
         let waiting =
             self.records.all().iter().filter(|it| it.value.delivery_state.state == RecordState::Archiving);
         waiting.map(|span| span.with(span.value.delivery_state.deliveries)).collect()
     }
 
-    /// Notes that records have reached the dead letters.
+    /// Archives records that have been written to the dead-letter queue.
     pub fn bury(&mut self, sent: Span<i16>) {
         self.decide(sent.with(DeliveryState { deliveries: sent.value, state: RecordState::Archived }));
         self.pass_done();
     }
 
-    /// Has the next update sent even if it has no news. The answer tells whether this state is still valid.
+    /// Forces an update even without changes. The coordinator's response shows whether this state is still
+    /// valid.
     pub fn touch(&mut self) {
         self.version += 1;
     }
 
-    /// The version with all changes so far, and the one that is stored.
+    /// The current version and the last persisted version.
     pub fn versions(&self) -> (u64, u64) {
         (self.version, self.stored_version)
     }
 
-    /// All that is not stored yet.
+    /// Returns all changes that are not persisted yet.
     pub fn update(&self) -> Update {
         let done: i64 =
             self.records.all().iter().filter(|it| it.value.delivery_state.is_done()).map(Span::size).sum();
@@ -130,20 +134,20 @@ impl SharePartition {
         }
     }
 
-    /// Notes that the update of this version is stored.
+    /// Records that the update with this version has been persisted.
     pub fn on_stored(&mut self, version: u64) {
         self.stored_version = self.stored_version.max(version);
         self.unstored.change(i64::MIN, i64::MAX, |it| it.copied().filter(|(_, since)| *since > version));
     }
 
-    /// Gives records a delivery state that is to be stored.
+    /// Sets the delivery state of records, and marks it to be persisted.
     pub(super) fn decide(&mut self, span: Span<DeliveryState>) {
         self.version += 1;
         self.records.set(&span.with(Delivery { delivery_state: span.value, lock: None }));
         self.unstored.set(&span.with((span.value, self.version)));
     }
 
-    /// Moves the start offset over the records that are done.
+    /// Advances the start offset past completed records.
     pub(super) fn pass_done(&mut self) {
         for span in self.records.all() {
             if span.first <= self.start && (span.last < self.start || span.value.delivery_state.is_done()) {
@@ -152,6 +156,7 @@ impl SharePartition {
                 break;
             }
         }
+
         self.records.drop_below(self.start);
         self.unstored.drop_below(self.start);
     }

@@ -16,7 +16,7 @@ use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 /// A record of `__share_group_state`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StateRecord {
-    /// A whole state, and when it was written.
+    /// The full state, and its write timestamp.
     Snapshot(Key, Stored, i64),
     /// A state with only the delivery states that have changed. It has no state epoch.
     Update(Key, Stored),
@@ -43,6 +43,7 @@ pub(super) fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<StateRec
     if ![ShareSnapshotKey::API_KEY, ShareUpdateKey::API_KEY].contains(&kind) {
         return Ok(None);
     }
+
     // Both keys have the same fields.
     let ShareSnapshotKey { group_id, topic_id, partition } = decode_key(key)?;
     let key = Key { group: owned(&group_id), topic_id, partition };
@@ -59,6 +60,7 @@ fn snapshot_value(state: &Stored, at: i64) -> ShareSnapshotValue {
         state.initial_start.filter(|it| Some(*it) != state.implied_initial_start()).map(|it| {
             RawTaggedField { tag: SHARE_INITIAL_START, data: Bytes::copy_from_slice(&it.to_be_bytes()) }
         });
+
     ShareSnapshotValue {
         snapshot_epoch: state.snapshot_epoch,
         state_epoch: state.state_epoch,
@@ -78,6 +80,7 @@ fn snapshot(key: Key, value: &ShareSnapshotValue) -> StateRecord {
     let done = value.delivery_complete_count;
     let mut state = Stored { state_epoch, leader_epoch, start, done, snapshot_epoch, ..Stored::default() };
     state.merge(&state_batches!(value.state_batches));
+
     let tagged = value.unknown_tagged_fields.iter().find(|field| field.tag == SHARE_INITIAL_START);
     let tagged = tagged.and_then(|field| field.data[..].try_into().ok()).map(i64::from_be_bytes);
     state.initial_start = tagged.or_else(|| state.implied_initial_start());

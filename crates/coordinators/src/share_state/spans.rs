@@ -1,4 +1,4 @@
-//! Values for ranges of offsets.
+//! A map from offset ranges to values.
 
 /// The offsets from `first` to `last`, with a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -7,12 +7,12 @@ pub struct Span<V> {
     pub first: i64,
     /// The last offset.
     pub last: i64,
-    /// What holds for all of them.
+    /// The value for all offsets in the range.
     pub value: V,
 }
 
 impl<V> Span<V> {
-    /// How many offsets it has.
+    /// The number of offsets.
     pub fn size(&self) -> i64 {
         self.last.saturating_sub(self.first).saturating_add(1)
     }
@@ -23,7 +23,7 @@ impl<V> Span<V> {
     }
 }
 
-/// Sorted spans that do not overlap. Neighbours have different values.
+/// Sorted spans that do not overlap. Adjacent spans have different values.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Spans<V>(Vec<Span<V>>);
 
@@ -32,7 +32,7 @@ impl<V: Clone + PartialEq> Spans<V> {
         &self.0
     }
 
-    /// The offsets from `first` to `last` in pieces, also those that have no value.
+    /// Splits `first..=last` into spans, including the gaps that have no value.
     pub fn pieces(&self, first: i64, last: i64) -> impl Iterator<Item = Span<Option<&V>>> {
         let mut spans = self.0.iter().skip(self.0.partition_point(|it| it.last < first)).peekable();
         let mut next = Some(first);
@@ -47,12 +47,13 @@ impl<V: Clone + PartialEq> Spans<V> {
         })
     }
 
-    /// Gives each offset from `first` to `last` what `change` makes of its value.
+    /// Replaces the value of each offset in `first..=last` with the result of `change`.
     pub fn change(&mut self, first: i64, last: i64, mut change: impl FnMut(Option<&V>) -> Option<V>) {
         if first > last {
             return;
         }
-        // With the neighbours, which may merge.
+
+        // Include the adjacent spans, which may merge.
         let from = self.0.partition_point(|it| it.last < first.saturating_sub(1));
         let to = self.0.partition_point(|it| it.first <= last.saturating_add(1));
         let touched = self.0.get(from..to).unwrap_or_default();
@@ -61,6 +62,7 @@ impl<V: Clone + PartialEq> Spans<V> {
         let tail =
             touched.last().filter(|it| it.last > last).map(|it| Span { first: last + 1, ..it.clone() });
         let changed = self.pieces(first, last).filter_map(|piece| Some(piece.with(change(piece.value)?)));
+
         let mut merged: Vec<Span<V>> = Vec::new();
         for span in head.into_iter().chain(changed).chain(tail) {
             match merged.last_mut().filter(|it| it.last + 1 == span.first && it.value == span.value) {
@@ -71,17 +73,17 @@ impl<V: Clone + PartialEq> Spans<V> {
         self.0.splice(from..to, merged);
     }
 
-    /// Gives these offsets this value.
+    /// Sets the value for the span's offsets.
     pub fn set(&mut self, span: &Span<V>) {
         self.change(span.first, span.last, |_| Some(span.value.clone()));
     }
 
-    /// Forgets the offsets below `start`.
+    /// Removes the offsets below `start`.
     pub fn drop_below(&mut self, start: i64) {
         self.0.drain(..self.0.partition_point(|it| it.last < start));
         match self.0.first_mut() {
             Some(span) => span.first = span.first.max(start),
-            // Most partitions are idle.
+            // Free the allocation, since most partitions are idle.
             None => self.0 = Vec::new(),
         }
     }
@@ -117,6 +119,7 @@ mod tests {
                         None => map.remove(&offset),
                     };
                 }
+
                 let each = spans.all().iter().flat_map(|it| (it.first..=it.last).map(|offset| (offset, it.value)));
                 prop_assert_eq!(Vec::from_iter(each), Vec::from_iter(map.clone()));
                 prop_assert!(spans.all().windows(2).all(|it| it[0].last + 1 < it[1].first || it[0].value != it[1].value));

@@ -19,10 +19,10 @@ use crate::runtime::{Answer, Reply, Runtime, Settings, Start, StateLog, StateMac
 pub(crate) struct MemoryLog {
     pub(crate) batches: Vec<Bytes>,
     pub(crate) high_watermark: i64,
-    /// Another coordinator writes to it.
+    /// Set once another coordinator has taken over the log.
     pub(crate) is_taken: bool,
     pub(crate) refusal: Option<ErrorCode>,
-    /// The bytes that reads have asked for.
+    /// The `max_bytes` of each read.
     pub(crate) reads: Vec<usize>,
 }
 
@@ -47,6 +47,7 @@ impl StateLog for Mutex<MemoryLog> {
         if batch.len() > 1 << 20 {
             return Err(ErrorCode::UnknownServerError);
         }
+
         let mut bytes = batch.to_vec();
         patch_base_offset(&mut bytes, log.end()).unwrap();
         log.batches.push(bytes.into());
@@ -79,13 +80,13 @@ impl StateLog for Mutex<MemoryLog> {
     }
 }
 
-/// A machine under test.
+/// A state machine under test.
 pub(crate) struct Rig<M: StateMachine> {
     pub(crate) runtime: Runtime<M>,
     pub(crate) log: Arc<Mutex<MemoryLog>>,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
     pub(crate) clock: i64,
-    /// What the runtime has let go of.
+    /// The commands that the runtime has emitted.
     pub(crate) commands: Vec<M::Command>,
     config: M::Config,
     settings: Settings,
@@ -114,17 +115,18 @@ impl<M: StateMachine> Rig<M> {
             epoch,
         };
         let runtime = Runtime::load(start, Now { monotonic_ms: clock, wall_ms: clock }).unwrap();
+
         let mut rig = Self { runtime, log, image, clock, commands: Vec::new(), config, settings, epoch };
         rig.turn();
         rig
     }
 
-    /// The next coordinator, which has only what is replicated.
+    /// Simulates a failover: returns a new coordinator that has loaded only the replicated records.
     pub(crate) fn successor(&self) -> Self {
         self.successor_refused(None)
     }
 
-    /// The same, on a log that refuses writes from the start.
+    /// Simulates a failover to a coordinator whose appends fail with this error.
     pub(crate) fn successor_refused(&self, refusal: Option<ErrorCode>) -> Self {
         let mut log = self.log.lock().clone();
         log.batches.retain(|batch| parsed(batch).header.last_offset() < log.high_watermark);
@@ -144,7 +146,7 @@ impl<M: StateMachine> Rig<M> {
         self.commands.extend(self.runtime.advance(self.now()).unwrap());
     }
 
-    /// Decides without a turn, so that more decisions can join the batch.
+    /// Runs an operation without advancing the runtime, so that more operations can join the batch.
     pub(crate) fn queue<T>(
         &mut self,
         request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>),
@@ -173,7 +175,7 @@ impl<M: StateMachine> Rig<M> {
         })
     }
 
-    /// Runs something that answers at once.
+    /// Runs an operation and returns its result without waiting for replication.
     pub(crate) fn read<T>(&mut self, read: impl FnOnce(&mut M, &mut WriteContext<M>) -> T) -> T {
         let asked = self.ask(|machine, turn, reply| reply.send(Ok(read(machine, turn))));
         asked.answer.now_or_never().unwrap().unwrap()
@@ -183,13 +185,14 @@ impl<M: StateMachine> Rig<M> {
         self.log.lock().refusal = refusal;
     }
 
-    /// Replicates so many more batches.
+    /// Replicates `count` more batches.
     pub(crate) fn replicate(&mut self, count: usize) {
         let mut log = self.log.lock();
         let ends = log.batches.iter().map(|batch| parsed(batch).header.next_offset());
         let reached = ends.filter(|end| *end > log.high_watermark).take(count).last();
         log.high_watermark = reached.unwrap_or(log.high_watermark);
         drop(log);
+
         self.turn();
     }
 
@@ -198,7 +201,7 @@ impl<M: StateMachine> Rig<M> {
         self.replicate(usize::MAX);
     }
 
-    /// Lets time pass, from deadline to deadline.
+    /// Advances the clock, and runs each deadline on the way.
     pub(crate) fn pass(&mut self, ms: i64) {
         let until = self.clock + ms;
         while self.runtime.next_deadline() <= until {
@@ -209,14 +212,14 @@ impl<M: StateMachine> Rig<M> {
     }
 }
 
-/// A request whose answer can be looked at again and again.
+/// A response that can be polled repeatedly.
 pub(crate) struct Asked<T> {
     answer: Answer<T>,
     got: Option<Result<T, ErrorCode>>,
 }
 
 impl<T: Clone> Asked<T> {
-    /// `None` while it waits.
+    /// Returns the response, or `None` while it is pending.
     pub(crate) fn answer(&mut self) -> Option<Result<T, ErrorCode>> {
         if self.got.is_none() {
             self.got = (&mut self.answer).now_or_never();

@@ -12,31 +12,31 @@ use crate::runtime::{Job, WriteContext};
 /// gets CONCURRENT_TRANSACTIONS backs off for at least 20 ms, much longer than markers take. The wait is
 /// short because a broker's requests for other producers queue behind it.
 const COMPLETION_TIMEOUT_MS: i64 = 100;
-/// The pause before a record that the log has refused is written again, in ms.
+/// The backoff before retrying a failed append.
 const WRITE_AGAIN_MS: i64 = 200;
-/// The pause before markers are sent again that a partition has refused, in ms.
+/// The backoff before resending markers that a partition has rejected.
 const SEND_AGAIN_MS: i64 = 5_000;
 
-/// Markers to write. [`Transactions::on_markers`] takes the result.
+/// A command to write markers. Its result is passed to [`Transactions::on_markers`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteMarkers {
     /// The transactional id.
     pub id: Str,
-    /// What to write.
+    /// The marker.
     pub marker: Marker,
-    /// Where.
+    /// The partitions to write the marker to.
     pub partitions: Vec<(Str, i32)>,
 }
 
 /// A transaction whose outcome is decided but not yet complete. Times are on the monotonic clock.
 pub(super) enum PendingCompletion {
-    /// The log has refused a record that the markers waited for; the completion is resumed then.
+    /// Appending a record that the markers depend on failed. The completion resumes at this time.
     Unsent(i64),
-    /// Its markers are on their way. Requests wait for them until then.
+    /// The markers are in flight. Requests in `waiting` are parked until `until` at the latest.
     Sending { waiting: Vec<Job<Transactions>>, until: i64 },
-    /// A partition has refused its marker; all are sent again then.
+    /// A partition rejected its marker. All markers are resent at this time.
     Refused(i64),
-    /// The log has refused its Complete record; that is written again then.
+    /// The markers are written, but appending the Complete record failed. It is retried at this time.
     Marked(i64),
 }
 
@@ -50,7 +50,7 @@ impl PendingCompletion {
 }
 
 impl Transactions {
-    /// Decides a request now; or, if the id's transaction has just been decided, when that is complete.
+    /// Runs a request immediately, or parks it if the ID's markers have just been sent.
     pub fn when_complete(
         &mut self,
         id: &Str,
@@ -65,10 +65,12 @@ impl Transactions {
         }
     }
 
-    /// Takes the result of [`WriteMarkers`]: every partition has its marker, or one has refused it for an
-    /// epoch. That is final only if a newer coordinator exists, which then ends this one.
+    /// Handles the result of [`WriteMarkers`]: either all markers are written, or a partition rejected one
+    /// because of a stale epoch. A rejection is retried. It is permanent only if a newer coordinator exists,
+    /// and then this coordinator gets unloaded.
     pub fn on_markers(&mut self, id: &Str, are_written: bool, turn: &mut WriteContext<Self>) {
         let Some(ending) = self.endings.remove(id) else { return };
+
         if !are_written {
             tracing::warn!(transactional_id = %id, "a partition rejected the transaction marker because it \
                 knows a newer coordinator or producer epoch; retrying until it is accepted or another \
@@ -78,6 +80,7 @@ impl Transactions {
         } else if let Some(decided) = self.by_id.get(id) {
             self.write(id, decided.completed(turn.now.wall_ms), turn);
         }
+
         self.let_go(ending, turn);
     }
 
@@ -99,6 +102,7 @@ impl Transactions {
         else {
             return;
         };
+
         let marker = Marker {
             producer_id: decided.producer.id,
             producer_epoch: decided.producer.epoch,
@@ -111,6 +115,7 @@ impl Transactions {
             marker,
             partitions: decided.partitions.iter().cloned().collect(),
         });
+
         let until = turn.now.monotonic_ms + COMPLETION_TIMEOUT_MS;
         self.endings.insert(id.clone(), PendingCompletion::Sending { waiting: Vec::new(), until });
     }
@@ -131,7 +136,8 @@ impl Transactions {
         }
     }
 
-    /// The id goes back to `previous`. If that is decided, the refused record repeated or completed it.
+    /// Updates the pending completion for a rollback to `previous`. If that is a Prepare state, the failed
+    /// record was either a repeated Prepare record or the Complete record.
     pub(super) fn undo_ending(&mut self, id: &Str, previous: Option<&Transaction>, now: Now) {
         let is_decided = |it: Option<&Transaction>| it.is_some_and(|it| it.state.outcome().is_some());
         let retry_at = now.monotonic_ms + WRITE_AGAIN_MS;
@@ -142,7 +148,7 @@ impl Transactions {
         };
     }
 
-    /// The markers of `id` were dropped before they left.
+    /// Schedules a retry for markers that were dropped before they were sent.
     pub(super) fn retry_unsent(&mut self, id: &Str, now: Now) {
         if let Some(ending @ PendingCompletion::Sending { .. }) = self.endings.get_mut(id) {
             *ending = PendingCompletion::Unsent(now.monotonic_ms + WRITE_AGAIN_MS);

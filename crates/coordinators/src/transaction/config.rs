@@ -1,4 +1,4 @@
-//! Settings of transactions.
+//! The transaction coordinator's settings.
 
 use std::time::Duration;
 
@@ -6,29 +6,29 @@ use ottla_config::Config;
 
 use crate::runtime::Settings;
 
-/// How long an answer waits for replication, in milliseconds. Clients then ask again.
+/// How long a response waits for replication. After that, the client retries.
 const COMMIT_TIMEOUT_MS: i64 = 5_000;
 
 /// The settings that the coordinator needs, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub struct TransactionsConfig {
-    /// Between two looks for transactions that have timed out.
+    /// The interval between checks for timed-out transactions.
     pub timeouts_interval_ms: i64,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
     pub expiry_interval_ms: i64,
     /// `transactional.id.expiration.ms`.
     pub id_expiration_ms: i64,
-    /// Has `transaction.state.log.load.buffer.size`.
+    /// The runtime settings, including `transaction.state.log.load.buffer.size`.
     pub runtime: Settings,
 }
 
 impl TransactionsConfig {
-    /// The settings in the node's configuration.
+    /// Reads the settings from the broker config.
     pub fn of(config: &Config) -> Self {
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX).max(1);
         let config = &config.transaction_coordinator;
         Self {
-            // Twice in the configured interval, so that the markers are out within it, too.
+            // Check twice per configured interval, so that the abort markers are also written within it.
             timeouts_interval_ms: millis(config.abort_interval / 2),
             expiry_interval_ms: millis(config.expiry_interval),
             id_expiration_ms: millis(config.id_expiration),

@@ -39,21 +39,20 @@ use completion::PendingCompletion;
 pub struct Transactions {
     config: TransactionsConfig,
     by_id: BTreeMap<Str, Transaction>,
-    /// The ids whose transaction is ongoing, and since when this coordinator knows it, on the monotonic
-    /// clock.
+    /// The IDs with an ongoing transaction, and the monotonic time at which this coordinator first saw it.
     ongoing: BTreeMap<Str, i64>,
-    /// The ids whose transaction is decided and not complete.
+    /// The IDs whose transaction is prepared but not complete.
     endings: BTreeMap<Str, PendingCompletion>,
     next_timeouts: i64,
     next_expiry: i64,
 }
 
 impl Transactions {
-    /// Handles InitProducerId: fences who had the id, and gives the caller an epoch of its own. `fresh` is a
-    /// producer id that nobody has had.
+    /// Handles InitProducerId: fences the ID's previous producer, and gives the caller a new epoch. `fresh`
+    /// is an unused producer ID.
     ///
     /// # Errors
-    /// The caller is fenced, or must ask again when the open transaction is aborted.
+    /// The caller is fenced, or must retry after the open transaction has been aborted.
     pub fn init(
         &mut self,
         id: &Str,
@@ -64,23 +63,24 @@ impl Transactions {
     ) -> Result<Producer, Refusal> {
         let now = turn.now.wall_ms;
         let next = match self.by_id.get(id) {
-            // Its application has state from after the restore point, so it must restart.
+            // The producer's application has state from after the restore point, so it must restart.
             None if known.is_some_and(|it| turn.image().configs.predates_restore(it.id)) => {
                 return Err(ErrorCode::ProducerFenced.into());
             }
             None => Transaction::first(fresh.ok_or(Refusal::NeedsProducerId)?, timeout_ms, now),
             Some(current) => current.initialised(timeout_ms, known, fresh, level(turn), now)?,
         };
+
         let producer = next.producer;
         let is_fence = next.state.outcome().is_some();
         self.write(id, next, turn);
         if is_fence { Err(ErrorCode::ConcurrentTransactions.into()) } else { Ok(producer) }
     }
 
-    /// Adds partitions to the producer's transaction, which begins with the first.
+    /// Adds partitions to the producer's transaction, and starts the transaction if needed.
     ///
     /// # Errors
-    /// The producer is not the id's, or its last transaction is not complete.
+    /// The producer ID or epoch does not match, or the previous transaction is not complete.
     pub fn add(
         &mut self,
         id: &Str,
@@ -95,7 +95,7 @@ impl Transactions {
         Ok(())
     }
 
-    /// Tells for each partition whether the producer's transaction has it.
+    /// Returns whether each partition is part of the producer's transaction.
     ///
     /// # Errors
     /// As [`Transactions::add`].
@@ -110,10 +110,10 @@ impl Transactions {
         Ok(partitions.iter().map(|partition| current.partitions.contains(partition)).collect())
     }
 
-    /// Handles EndTxn. Returns the producer of the next transaction.
+    /// Handles EndTxn. Returns the producer ID and epoch for the next transaction.
     ///
     /// # Errors
-    /// The producer is not the id's, or the transaction cannot end like that.
+    /// The producer ID or epoch does not match, or the state transition is invalid.
     pub fn end(
         &mut self,
         id: &Str,
@@ -126,6 +126,7 @@ impl Transactions {
         let Some(next) = current.ended(producer, commit, version, fresh, turn.now.wall_ms)? else {
             return Ok(current.producer);
         };
+
         let following = next.following_producer();
         self.write(id, next, turn);
         Ok(following)
@@ -164,12 +165,12 @@ impl Transactions {
         self.by_id.iter().filter(move |(id, _)| !earlier.contains_key(id)).chain(changed)
     }
 
-    /// The transactions whose commit is replicated, and whose completion is not.
+    /// The transactions whose replicated state is `PrepareCommit`.
     pub fn committing<'a>(&'a self, turn: &'a WriteContext<Self>) -> Vec<&'a Transaction> {
         self.list(turn).map(|(_, it)| it).filter(|it| it.state == TransactionState::PrepareCommit).collect()
     }
 
-    /// How many transactions are not complete.
+    /// The number of ongoing and prepared transactions.
     pub fn open(&self) -> usize {
         self.ongoing.len() + self.endings.len()
     }
@@ -195,6 +196,7 @@ impl Transactions {
         } else {
             self.ongoing.remove(&id);
         }
+
         let previous = match transaction {
             Some(transaction) => self.by_id.insert(id.clone(), transaction),
             None => self.by_id.remove(&id),
@@ -212,6 +214,7 @@ impl Transactions {
                 .filter(|it| it.is_overdue(now, known_for) && is_enforced(Invariant::AbortOverdue))?;
             Some((id.clone(), overdue.fenced(level(turn), now)))
         };
+
         for (id, next) in self.ongoing.iter().filter_map(fenced).collect::<Vec<_>>() {
             tracing::info!(transactional_id = %id, timeout_ms = next.timeout_ms, "aborting a transaction that timed out");
             self.write(&id, next, turn);
@@ -290,10 +293,12 @@ impl StateMachine for Transactions {
     fn on_deadline(&mut self, turn: &mut WriteContext<Self>) {
         let now = turn.now.monotonic_ms;
         self.resume_endings(turn);
+
         if self.next_timeouts <= now {
             self.next_timeouts = now + self.config.timeouts_interval_ms;
             self.abort_overdue(turn);
         }
+
         if self.next_expiry <= now {
             self.next_expiry = now + self.config.expiry_interval_ms;
             self.forget_unused(turn);

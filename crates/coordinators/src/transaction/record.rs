@@ -13,19 +13,19 @@ use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 /// No producer id.
 const NONE: i64 = -1;
 
-/// The state of a transactional id. Without one, this is its tombstone.
+/// A record with the state of one transactional ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionRecord {
     /// The transactional id.
     pub id: Str,
-    /// Its state.
+    /// The state, or `None` for a tombstone.
     pub transaction: Option<Transaction>,
-    /// Whether the value has version 1, which nodes read from `transaction.version` 1 on.
+    /// Whether the value has version 1, with tagged fields. That requires `transaction.version` 1 or higher.
     pub has_tags: bool,
 }
 
 impl TransactionRecord {
-    /// The key and the value for the log.
+    /// Encodes the record's key and value.
     ///
     /// # Errors
     /// A string or an array is too long for the format.
@@ -35,29 +35,31 @@ impl TransactionRecord {
         Ok((key, self.transaction.as_ref().map(encode).transpose()?))
     }
 
-    /// Reads a record; `None` if its type, version or state is unknown. The result does not keep the buffer
-    /// alive.
+    /// Decodes a record, or returns `None` if its type, version or state is unknown. The result does not keep
+    /// the buffer alive.
     ///
     /// # Errors
-    /// Key or value of a known kind cannot be read.
+    /// The record has a known type, but its key or value is malformed.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, RecordError> {
         let (kind, key) = split_prefix(key)?;
         if kind != TransactionLogKey::API_KEY {
             return Ok(None);
         }
+
         let id = owned(&decode_key::<TransactionLogKey>(key)?.transactional_id);
         let Some(value) = value else { return Ok(Some(Self { id, transaction: None, has_tags: false })) };
         let (version, _) = split_prefix(value.clone())?;
         if !TransactionLogValue::VERSIONS.contains(&version) {
             return Ok(None);
         }
+
         let read = transaction(decode_value(value)?);
         Ok(read.map(|read| Self { id, transaction: Some(read), has_tags: version > 0 }))
     }
 }
 
 impl Transaction {
-    /// Its partitions, by topic.
+    /// The transaction's partitions, grouped by topic.
     pub fn topics(&self) -> Vec<(Str, Vec<i32>)> {
         let partitions: Vec<_> = self.partitions.iter().collect();
         let topic = |run: &[&(Str, i32)]| Some((run.first()?.0.clone(), run.iter().map(|it| it.1).collect()));
@@ -78,6 +80,7 @@ fn value(transaction: &Transaction, has_tags: bool) -> TransactionLogValue {
         transaction_start_timestamp_ms: transaction.started_ms,
         ..Default::default()
     };
+
     if has_tags {
         value.previous_producer_id = transaction.previous_id.unwrap_or(NONE);
         value.next_producer_id = transaction.next_id.unwrap_or(NONE);
@@ -93,6 +96,7 @@ fn transaction(value: TransactionLogValue) -> Option<Transaction> {
         topic.partition_ids.into_iter().map(move |partition| (name.clone(), partition))
     };
     let topics = value.transaction_partitions.filter(|_| state.is_open()).unwrap_or_default();
+
     Some(Transaction {
         producer: Producer { id: value.producer_id, epoch: value.producer_epoch },
         previous_id: Some(value.previous_producer_id).filter(|id| *id != NONE),

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use ottla_wire::{ErrorCode, Str};
 
-/// The last epoch that a client gets. The one above is kept for the markers that fence it.
+/// The highest epoch that is given to a client. The next is reserved for the markers that fence the client.
 const LAST_EPOCH: i16 = i16::MAX - 1;
-/// The time-out of a two-phase transaction (KIP-939), which only its owner ends.
+/// The timeout value that identifies a two-phase commit transaction (KIP-939), which the coordinator never
+/// aborts on its own.
 const TWO_PHASE: i32 = i32::MAX;
 
 /// A producer id with an epoch.
@@ -18,17 +19,18 @@ pub struct Producer {
     pub epoch: i16,
 }
 
-/// The rules that a client's transaction follows.
+/// The transaction protocol version of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// The epoch stays from one transaction to the next.
+    /// The epoch stays the same across transactions.
     One,
-    /// Each end raises the epoch, so that no late request hits the next transaction (KIP-890).
+    /// Each commit or abort bumps the epoch, so that late requests cannot affect the next transaction
+    /// (KIP-890).
     Two,
 }
 
 impl Version {
-    /// The rules of a level of `transaction.version`.
+    /// The protocol for a `transaction.version` feature level.
     pub fn of_level(level: i16) -> Self {
         if level >= 2 { Self::Two } else { Self::One }
     }
@@ -39,27 +41,27 @@ impl Version {
     }
 }
 
-/// The state of a transaction, by Kafka's names and numbers.
+/// The state of a transaction, named and numbered as in Kafka.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionState {
-    /// The producer has begun none yet.
+    /// No transaction has started yet.
     Empty = 0,
-    /// It has partitions.
+    /// Partitions have been added.
     Ongoing = 1,
-    /// It is committed, and its markers are on their way.
+    /// The commit is decided, and the markers are being written.
     PrepareCommit = 2,
-    /// It is aborted, and its markers are on their way.
+    /// The abort is decided, and the markers are being written.
     PrepareAbort = 3,
-    /// All its partitions know that it is committed.
+    /// All commit markers are written.
     CompleteCommit = 4,
-    /// All its partitions know that it is aborted.
+    /// All abort markers are written.
     CompleteAbort = 5,
 }
 
 use TransactionState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
 
 impl TransactionState {
-    /// All states, by their numbers.
+    /// All states, indexed by number.
     pub const ALL: [Self; 6] = [Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort];
 
     /// The name in Kafka's protocol.
@@ -74,7 +76,7 @@ impl TransactionState {
         }
     }
 
-    /// Whether the markers that are due commit; `None` if none are due.
+    /// `Some(true)` for a prepared commit, `Some(false)` for a prepared abort, and `None` otherwise.
     pub(super) fn outcome(self) -> Option<bool> {
         matches!(self, PrepareCommit | PrepareAbort).then_some(self == PrepareCommit)
     }
@@ -84,12 +86,12 @@ impl TransactionState {
     }
 }
 
-/// Why a request changes nothing.
+/// The reason why a request was not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// The client gets this error.
     Error(ErrorCode),
-    /// The caller must get a fresh producer id from the controller, and ask again.
+    /// The caller must get a new producer ID from the controller, and retry.
     NeedsProducerId,
 }
 
@@ -102,13 +104,13 @@ impl From<ErrorCode> for Refusal {
 /// A transactional id's producer and its newest transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// Who may write.
+    /// The current producer ID and epoch.
     pub producer: Producer,
     /// The producer id before the last change.
     pub previous_id: Option<i64>,
     /// The producer id that takes over when this transaction is complete.
     pub next_id: Option<i64>,
-    /// The epoch with which a client may repeat the request that raised it. The log does not keep it.
+    /// The epoch with which a client may retry the request that bumped the epoch. It is not persisted.
     pub last_epoch: Option<i16>,
     /// Milliseconds.
     pub timeout_ms: i32,
@@ -116,16 +118,16 @@ pub struct Transaction {
     pub state: TransactionState,
     /// The partitions that get a marker.
     pub partitions: BTreeSet<(Str, i32)>,
-    /// When it began, in ms since 1970; −1 if it has not.
+    /// The start time in milliseconds since the Unix epoch, or −1 if no transaction has started.
     pub started_ms: i64,
-    /// When this was written.
+    /// The time of the last update.
     pub updated_ms: i64,
-    /// The rules of the newest transaction.
+    /// The protocol version of the latest transaction.
     pub version: Version,
 }
 
 impl Transaction {
-    /// An id that is new.
+    /// The initial state of a new transactional ID.
     pub(super) fn first(producer_id: i64, timeout_ms: i32, now: i64) -> Self {
         Self {
             producer: Producer { id: producer_id, epoch: 0 },
@@ -141,8 +143,8 @@ impl Transaction {
         }
     }
 
-    /// After InitProducerId by a client that was `known` as a producer before. An ongoing transaction is
-    /// aborted first.
+    /// Returns the state after InitProducerId. `known` is the producer ID and epoch in the request, if any.
+    /// An ongoing transaction is aborted first.
     pub(super) fn initialised(
         &self,
         timeout_ms: i32,
@@ -156,6 +158,7 @@ impl Transaction {
         if !known.is_none_or(is_ours) {
             return Err(ErrorCode::ProducerFenced.into());
         }
+
         let epoch = self.producer.epoch;
         let sent = known.map(|known| known.epoch);
         let is_repeat = sent.is_some() && sent == self.last_epoch;
@@ -173,10 +176,11 @@ impl Transaction {
             }
             _ => (Producer { epoch: epoch + 1, ..self.producer }, sent),
         };
+
         Ok(Self { producer, last_epoch, timeout_ms, started_ms: -1, next_id: None, ..self.next(Empty, now) })
     }
 
-    /// With these partitions; `None` if it has them already.
+    /// Returns the state with these partitions added, or `None` if the transaction already has them.
     pub(super) fn with_partitions(
         &self,
         producer: Producer,
@@ -189,6 +193,7 @@ impl Transaction {
         if self.state == Ongoing && partitions.iter().all(|partition| self.partitions.contains(partition)) {
             return Ok(None);
         }
+
         let started_ms = if self.state == Ongoing { self.started_ms } else { now };
         let mut next = Self { started_ms, version, ..self.next(Ongoing, now) };
         next.partitions.extend(partitions.iter().cloned());
@@ -201,12 +206,12 @@ impl Transaction {
         self.check_complete()
     }
 
-    /// Nothing changes while markers are due.
+    /// Rejects requests while markers are being written.
     fn check_complete(&self) -> Result<(), ErrorCode> {
         if self.state.outcome().is_some() { Err(ErrorCode::ConcurrentTransactions) } else { Ok(()) }
     }
 
-    /// After EndTxn; `None` if the request repeats one that has succeeded.
+    /// Returns the state after EndTxn, or `None` for a retry of a request that has succeeded.
     pub(super) fn ended(
         &self,
         producer: Producer,
@@ -219,9 +224,11 @@ impl Transaction {
             Version::One => self.check_writer(producer).map(|()| self.state != Ongoing)?,
             Version::Two => self.check_complete().and_then(|()| self.repeats_end(producer))?,
         };
+
         match (self.state, commit, is_repeat) {
             (CompleteCommit, true, true) | (CompleteAbort, false, true) => Ok(None),
-            // A client that does not know whether it has added a partition aborts for the new epoch alone.
+            // A client that is unsure whether it has added a partition may abort anyway, which only bumps the
+            // epoch.
             (Ongoing, _, _) | (Empty | CompleteCommit | CompleteAbort, false, false) => {
                 let next_id = self.next_id(version, fresh)?;
                 Ok(Some(Self { next_id, ..self.decided(commit, version, now) }))
@@ -230,36 +237,37 @@ impl Transaction {
         }
     }
 
-    /// Aborted under an epoch that its producer does not have.
+    /// Prepares an abort with a bumped epoch, which fences the producer.
     pub(super) fn fenced(&self, level: i16, now: i64) -> Self {
         let version = Version::of_level(level);
         let last_epoch = (version == Version::Two).then_some(self.producer.epoch);
         Self { version, last_epoch, ..self.decided(false, Version::Two, now) }
     }
 
-    /// After all partitions have their markers.
+    /// Returns the state after all markers are written.
     pub(super) fn completed(&self, now: i64) -> Self {
         let state = if self.state == PrepareCommit { CompleteCommit } else { CompleteAbort };
         Self { producer: self.following_producer(), next_id: None, ..self.next(state, now) }
     }
 
-    /// The producer of the next transaction.
+    /// The producer ID and epoch for the next transaction.
     pub(super) fn following_producer(&self) -> Producer {
         self.next_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
     }
 
-    /// `known_for` ms count, too: the clock that has stamped its start may have been ahead.
+    /// Whether the transaction has timed out. Its age is at least `known_for` ms, because the start timestamp
+    /// may come from a clock that was ahead.
     pub(super) fn is_overdue(&self, now: i64, known_for: i64) -> bool {
         let age = now.saturating_sub(self.started_ms).max(known_for);
         self.timeout_ms != TWO_PHASE && age > self.timeout_ms.into()
     }
 
-    /// Whether it has written to this topic, and the coordinator may abort it.
+    /// Whether the transaction includes this topic, and the coordinator may abort it.
     pub(super) fn is_abortable_with(&self, topic: &str) -> bool {
         self.timeout_ms != TWO_PHASE && self.partitions.iter().any(|(name, _)| &**name == topic)
     }
 
-    /// The producer id of the next transaction, if ending this one uses up the epochs.
+    /// The new producer ID for the next transaction, if ending this one exhausts the epochs.
     fn next_id(&self, version: Version, fresh: Option<i64>) -> Result<Option<i64>, Refusal> {
         let rotates = version == Version::Two && self.producer.epoch >= LAST_EPOCH;
         rotates.then(|| fresh.ok_or(Refusal::NeedsProducerId)).transpose()
@@ -290,13 +298,14 @@ impl Transaction {
         }
     }
 
-    /// Whether an EndTxn of version 2 comes from the producer of the transaction that has ended last.
+    /// Whether a version 2 EndTxn is a retry by the producer of the last completed transaction.
     fn repeats_end(&self, producer: Producer) -> Result<bool, ErrorCode> {
         let is_rotated = self.has_replaced(producer) && self.producer.epoch == 0;
         let is_bumped =
             producer.id == self.producer.id && producer.epoch.checked_add(1) == Some(self.producer.epoch);
+
         match self.state {
-            // A time-out has used up the epochs: only InitProducerId gives one to write with.
+            // If a timeout has exhausted the epochs, only InitProducerId can provide a usable epoch.
             CompleteCommit | CompleteAbort
                 if is_rotated || (is_bumped && self.producer.epoch <= LAST_EPOCH) =>
             {
@@ -307,7 +316,7 @@ impl Transaction {
         }
     }
 
-    /// Whether the present producer id has replaced that of `producer`, whose epochs were used up.
+    /// Whether the current producer ID replaced that of `producer` after its epochs were exhausted.
     fn has_replaced(&self, producer: Producer) -> bool {
         self.previous_id == Some(producer.id)
             && producer.id != self.producer.id

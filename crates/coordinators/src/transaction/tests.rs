@@ -1,4 +1,4 @@
-//! The coordinator on its runtime: Kafka's tables of states and requests, failures, and changes of leader.
+//! Tests of the transaction coordinator: Kafka's state transition tables, failures and failovers.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ const TIMEOUT_MS: i32 = 60_000;
 fn world(level: i16, settings: &[(&str, &str)]) -> World {
     let config = TransactionsConfig::of(&Config::from_overrides(settings).unwrap());
     let world = World::new(config, config.runtime);
+
     let mut image = MetadataImage::empty("cluster".into());
     image.apply(&feature_level(TRANSACTION_VERSION, level).record).unwrap();
     world.image.store(Arc::new(image));
@@ -33,12 +34,14 @@ fn refused(error: ErrorCode) -> Told {
     Err(error.into())
 }
 
-/// Producer 7 with the epoch `epoch`, and a transaction that has come so far under the rules of `version`.
+/// Creates a coordinator with producer 7 at `epoch`, and drives its transaction to `state` using protocol
+/// `version`.
 fn in_state(state: TransactionState, version: Version, epoch: i16) -> World {
     let mut world = world(version.level().into(), &[]);
     let writer = producer(7, epoch);
     let first = Transaction { producer: writer, ..Transaction::first(7, TIMEOUT_MS, 0) };
     world.read(|it, turn| it.write(&"tx".into(), first, turn));
+
     if state != Empty {
         world.add(writer, 0, version).unwrap();
     }
@@ -48,6 +51,7 @@ fn in_state(state: TransactionState, version: Version, epoch: i16) -> World {
     if matches!(state, CompleteCommit | CompleteAbort) {
         world.mark();
     }
+
     world.settle();
     assert_eq!(world.current().state, state);
     world
@@ -75,7 +79,7 @@ impl Rig<Transactions> {
         self.replicated(|it, id, turn| it.end(id, writer, (commit, version), Some(200), turn))
     }
 
-    /// AddPartitionsToTxn as its handler sends it.
+    /// Sends AddPartitionsToTxn as the handler does, which waits for a pending completion.
     fn add_patiently(&mut self, writer: Producer) -> Asked<()> {
         self.ask(|it, turn, reply| {
             it.when_complete(&"tx".into(), turn, move |it, turn| {
@@ -85,7 +89,7 @@ impl Rig<Transactions> {
         })
     }
 
-    /// All markers are written.
+    /// Reports that all markers of the oldest command were written.
     fn mark(&mut self) -> WriteMarkers {
         let command = self.commands.remove(0);
         self.replicated(|it, id, turn| it.on_markers(id, true, turn));
@@ -106,8 +110,10 @@ fn an_id_gets_a_new_epoch_each_time_and_the_same_for_a_repeated_request() {
     let mut world = world(2, &[]);
     let first = world.replicated(|it, id, turn| it.init(id, TIMEOUT_MS, None, None, turn));
     assert_eq!(first, Err(Refusal::NeedsProducerId));
+
     assert_eq!([world.init(None), world.init(None)], [Ok(producer(100, 0)), Ok(producer(100, 1))]);
     assert_eq!([(); 2].map(|()| world.init(Some(producer(100, 1)))), [Ok(producer(100, 2)); 2]);
+
     for stranger in [producer(100, 0), producer(100, 3), producer(99, 2)] {
         assert_eq!(world.init(Some(stranger)), refused(E::ProducerFenced));
     }
@@ -123,11 +129,13 @@ fn a_new_instance_aborts_the_open_transaction_under_an_epoch_that_nobody_gets() 
     for version in [Version::One, Version::Two] {
         let mut world = in_state(Ongoing, version, 5);
         assert_eq!([world.init(None), world.init(None)], [refused(E::ConcurrentTransactions); 2]);
+
         let marker = world.mark().marker;
         assert_eq!(
             (marker.producer_epoch, marker.commit, marker.transaction_version),
             (6, false, version.level())
         );
+
         assert_eq!(world.init(None), Ok(producer(7, 7)));
         assert_eq!(world.add(producer(7, 5), 0, version), Err(E::ProducerFenced));
         assert_eq!(world.end(producer(7, 5), true, version), refused(E::ProducerFenced));
@@ -139,6 +147,7 @@ fn a_transaction_of_version_1_ends_by_kafkas_table() {
     let same = Ok(producer(7, 5));
     let wrong = refused(E::InvalidTxnState);
     let later = refused(E::ConcurrentTransactions);
+
     for (state, commit, abort) in [
         (Empty, wrong, wrong),
         (Ongoing, same, same),
@@ -160,6 +169,7 @@ fn a_transaction_of_version_2_ends_by_kafkas_table() {
     let later = refused(E::ConcurrentTransactions);
     let fenced = refused(E::ProducerFenced);
     let at = |epoch| Ok(producer(7, epoch));
+
     for (state, epoch, expected) in [
         (Empty, 5, [wrong, at(6), fenced, fenced]),
         (Ongoing, 5, [at(6), at(6), fenced, fenced]),
@@ -185,10 +195,12 @@ fn partitions_are_added_once_and_verified() {
     let written = world.log.lock().end();
     assert_eq!((world.add(writer, 0, Version::One), world.log.lock().end()), (Ok(()), written));
     assert_eq!(world.add(producer(8, 5), 1, Version::One), Err(E::InvalidProducerIdMapping));
+
     world.add(writer, 2, Version::One).unwrap();
     let asked = [0, 1, 2].map(|index| ("t".into(), index));
     assert_eq!(world.machine().verify(&"tx".into(), writer, &asked), Ok(vec![true, false, true]));
     assert_eq!(world.machine().verify(&"other".into(), writer, &asked), Err(E::InvalidProducerIdMapping));
+
     world.end(writer, true, Version::One).unwrap();
     assert_eq!(world.machine().verify(&"tx".into(), writer, &asked), Err(E::ConcurrentTransactions));
     assert_eq!(world.mark().partitions, [asked[0].clone(), asked[2].clone()]);
@@ -222,6 +234,7 @@ fn markers_leave_when_the_decision_is_replicated_and_again_from_the_next_coordin
     world.read(|it, turn| it.end(&"tx".into(), producer(7, 5), (true, Version::Two), None, turn)).unwrap();
     assert_eq!((world.commands.len(), world.current().state, world.listed()), (0, Ongoing, vec![Ongoing]));
     assert_eq!(world.successor().commands, []);
+
     world.settle();
     let own = world.commands[0].marker;
     let next = world.successor().mark().marker;
@@ -229,8 +242,8 @@ fn markers_leave_when_the_decision_is_replicated_and_again_from_the_next_coordin
     assert_eq!(next, ottla_common::transaction::Marker { coordinator_epoch: 1, ..own });
 }
 
-/// The former coordinator may hold an unreplicated Complete record. If it led again with that record, it
-/// would send no markers, and nothing would fence those of the coordinator in between.
+/// The previous coordinator may have an unreplicated Complete record. If it became leader again with that
+/// record, it would send no markers, and nothing would fence the intermediate coordinator's markers.
 #[test]
 fn a_new_coordinator_replicates_a_record_before_it_resends_markers_of_version_1() {
     let mut former = in_state(PrepareCommit, Version::One, 5);
@@ -238,6 +251,7 @@ fn a_new_coordinator_replicates_a_record_before_it_resends_markers_of_version_1(
     next.pass(60_000);
     assert_eq!(next.commands, []);
     assert_eq!(next.log.lock().end(), former.log.lock().end() + 1);
+
     next.settle();
     assert_eq!(next.successor().current(), former.successor().current());
     let own = former.mark().marker;
@@ -252,10 +266,12 @@ fn a_new_coordinator_that_cannot_write_does_not_skip_the_markers() {
     next.pass(1_000);
     next.settle();
     assert_eq!((next.listed(), next.commands.len()), (vec![PrepareAbort], 0));
+
     next.refuse(None);
     next.pass(200);
     next.settle();
     assert_eq!((next.listed(), next.commands.len()), (vec![PrepareAbort], 1));
+
     assert!(!next.mark().marker.commit);
     assert_eq!(next.listed(), [CompleteAbort]);
 }
@@ -265,11 +281,13 @@ fn markers_that_waited_for_the_refused_record_of_another_id_are_sent_later() {
     let mut former = in_state(PrepareCommit, Version::Two, 5);
     let other = Transaction { producer: producer(8, 0), version: Version::One, ..former.current() };
     former.replicated(|it, _, turn| it.write(&"other".into(), other, turn));
+
     let mut next = former.successor_refused(Some(E::CoordinatorNotAvailable));
     next.pass(1_000);
     next.refuse(None);
     next.pass(200);
     next.settle();
+
     let mut ids = Vec::from_iter(next.commands.iter().map(|it| it.id.to_string()));
     ids.sort();
     assert_eq!(ids, ["other", "tx"]);
@@ -300,6 +318,7 @@ fn what_is_refused_is_tried_again_until_the_transaction_is_complete() {
         (5, 0),
         "failed fences use up no epochs"
     );
+
     world.refuse(None);
     world.pass(5_000);
     world.settle();
@@ -307,10 +326,12 @@ fn what_is_refused_is_tried_again_until_the_transaction_is_complete() {
     world.read(|it, turn| it.on_markers(&"tx".into(), false, turn));
     world.pass(5_000);
     assert_eq!(std::mem::take(&mut world.commands), [sent]);
+
     world.refuse(Some(E::CoordinatorNotAvailable));
     world.read(|it, turn| it.on_markers(&"tx".into(), true, turn));
     world.pass(1_000);
     assert_eq!(world.listed(), [PrepareAbort]);
+
     world.refuse(None);
     world.pass(200);
     world.settle();
@@ -326,6 +347,7 @@ fn a_transaction_that_takes_too_long_is_aborted_as_soon_as_configured() {
         let mut world = world(2, settings);
         let writer = world.replicated(|it, id, turn| it.init(id, timeout_ms, None, Some(7), turn)).unwrap();
         world.add(writer, 0, Version::Two).unwrap();
+
         world.pass(61_000);
         world.settle();
         assert_eq!(world.listed(), [expected], "{settings:?} {timeout_ms}");
@@ -337,6 +359,7 @@ fn a_transaction_that_began_by_a_clock_that_was_ahead_times_out_all_the_same() {
     let mut ahead = in_state(Empty, Version::Two, 5);
     ahead.pass(3_000_000);
     ahead.add(producer(7, 5), 0, Version::Two).unwrap();
+
     ahead.clock = 0;
     let mut next = ahead.successor();
     for (pause, expected) in [(60_000, Ongoing), (5_000, PrepareAbort)] {
@@ -360,6 +383,7 @@ fn unused_ids_are_forgotten_when_and_as_often_as_configured() {
         if is_open {
             world.add(writer, 0, Version::Two).unwrap();
         }
+
         world.pass(10_000);
         world.settle();
         assert_eq!(
@@ -391,12 +415,14 @@ fn records_have_the_version_of_the_feature_and_unknown_ones_are_skipped() {
             (&record.key.unwrap()[..], &record.value.unwrap()[..2]),
             (&b"\0\0\0\x02tx"[..], &prefix[..])
         );
+
         let previous_id = (version == Version::Two).then_some(7);
         assert_eq!(
             world.successor().current(),
             Transaction { last_epoch: None, previous_id, ..world.current() }
         );
     }
+
     let decode = |key: &'static [u8], value: &'static [u8]| {
         TransactionRecord::decode(key.into(), Some(value.into())).ok()
     };

@@ -1,4 +1,5 @@
-//! The share coordinator on its log. `tests/differential` compares its error codes with Apache Kafka's.
+//! Tests of the share coordinator on the runtime. `tests/differential` compares its error codes with Apache
+//! Kafka's.
 
 use std::sync::Arc;
 
@@ -15,11 +16,12 @@ fn key(partition: i32) -> Key {
     Key { group: "g".into(), topic_id: topic_id("t"), partition }
 }
 
-/// Partitions 0 and 1 of `t` have states of epoch 1.
+/// Creates a coordinator with partitions 0 and 1 of `t` initialized at state epoch 1.
 fn world(settings: &[(&str, &str)]) -> World {
     let config = Config::from_overrides(settings).unwrap().group.share.coordinator;
     let mut world = World::new(config, ShareState::settings(&config));
     world.image.store(Arc::new(image(&[("t", 2)])));
+
     for partition in 0..2 {
         world.read(|it, turn| it.initialise(&key(partition), 1, 0, turn)).unwrap();
     }
@@ -61,8 +63,10 @@ fn an_update_that_comes_late_takes_nothing_back() {
     let mut world = world(&[]);
     let earlier = update(2, 7, 1, RecordState::Available);
     let later = update(4, 7, 2, RecordState::Acknowledged);
+
     write(&mut world, 0, &later).unwrap();
     write(&mut world, 0, &earlier).unwrap();
+
     let stored = state(&mut world.successor(), 0).unwrap();
     assert_eq!((stored.start, stored.delivery_states()), (4, &later.delivery_states[..]));
 }
@@ -72,8 +76,10 @@ fn a_reader_fences_earlier_leaders_under_any_coordinator() {
     let mut world = world(&[]);
     world.read(|it, turn| it.read(&key(0), 3, turn)).unwrap();
     world.settle();
+
     let change = update(1, 1, 1, RecordState::Available);
     assert_eq!(write(&mut world.successor(), 2, &change), Err(ErrorCode::FencedLeaderEpoch));
+
     world.read(|it, turn| it.initialise(&key(0), 2, 0, turn)).unwrap();
     assert_eq!(write(&mut world, 3, &change), Err(ErrorCode::FencedStateEpoch));
 }
@@ -87,10 +93,13 @@ fn snapshots_come_and_the_log_is_pruned_as_configured() {
     for offset in 1..5 {
         write(&mut world, 0, &update(0, offset, 1, RecordState::Acknowledged)).unwrap();
     }
+
     world.pass(999);
     assert_eq!(kinds(&world), [0, 0, 1, 1, 0, 1]);
+
     world.pass(1);
     assert_eq!(kinds(&world).len(), 8, "nothing goes before the snapshots are replicated");
+
     world.settle();
     world.pass(5_000);
     assert_eq!(kinds(&world), [0, 0]);
@@ -106,9 +115,11 @@ fn a_log_that_refuses_the_snapshots_is_not_pruned() {
     for offset in 1..5 {
         write(&mut world, 0, &update(0, offset, 1, RecordState::Acknowledged)).unwrap();
     }
+
     world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
     world.pass(300_000);
     world.refuse(None);
+
     for offset in 5..8 {
         write(&mut world, 0, &update(0, offset, 1, RecordState::Acknowledged)).unwrap();
     }
@@ -121,9 +132,11 @@ fn writes_wait_and_loads_read_as_configured() {
         ("share.coordinator.write.timeout.ms", "700"),
         ("share.coordinator.load.buffer.size", "123"),
     ]);
+
     let mut asked = world.decide(|it, turn| it.delete(&key(0), turn));
     world.pass(699);
     assert_eq!(asked.answer(), None);
+
     world.pass(1);
     assert_eq!(asked.answer(), Some(Err(ErrorCode::CoordinatorNotAvailable)));
     assert_eq!(world.successor().log.lock().reads, [123, 123]);
@@ -161,8 +174,10 @@ fn a_duplicate_initialization_keeps_what_was_written_since() {
             write(&mut world, 0, &update(offset, 0, 1, RecordState::Acknowledged)).unwrap();
         }
         write(&mut world, 0, &update(9, 11, 1, RecordState::Acknowledged)).unwrap();
+
         assert_eq!(initialise(&mut world.successor(), 1, start), (9, 1));
         assert_eq!(initialise(&mut world, 1, start), (9, 1));
+
         world.pass(300_000);
         world.settle();
         assert_eq!(initialise(&mut world, 1, start), (9, 1), "after the log was pruned");
@@ -177,6 +192,7 @@ fn an_initialization_with_another_offset_or_a_later_epoch_resets_the_state() {
         let change = update(9, 11, 1, RecordState::Acknowledged);
         world.read(|it, turn| it.write(&key(0), (0, state_epoch), &change, turn)).unwrap();
         world.settle();
+
         assert_eq!(initialise(&mut world.successor(), state_epoch, start), (start, 0));
         assert_eq!(initialise(&mut world, state_epoch, start), (start, 0));
     }
@@ -189,6 +205,7 @@ fn an_initialization_that_the_log_refused_is_not_taken_for_the_original() {
     world.decide(|it, turn| it.initialise(&key(0), 1, 5, turn));
     world.settle();
     world.refuse(None);
+
     assert_eq!(state(&mut world, 0).unwrap().start, 0);
     assert_eq!(initialise(&mut world, 1, 5), (5, 0));
 }

@@ -15,7 +15,7 @@ fn span<V>(first: i64, last: i64, value: V) -> Span<V> {
     Span { first, last, value }
 }
 
-/// A log of batches of ten records, and a clock.
+/// A share partition with a manual clock, and a log with ten records per batch.
 struct World {
     partition: SharePartition,
     log: Vec<Batch>,
@@ -29,10 +29,11 @@ impl World {
         Self { partition: SharePartition::new(0, &[]), log, limits: limits(), now: 0 }
     }
 
-    /// A negative number of records is a limit that cuts batches.
+    /// A negative `records` requests a strict limit, which may split batches.
     fn fetch(&mut self, member: &str, records: i64) -> Vec<(i64, i64, i16)> {
         self.partition.expire(&self.limits, self.now);
         let Some(from) = self.partition.next_offset(&self.limits) else { return Vec::new() };
+
         let request = AcquireRequest {
             member: member.into(),
             records: records.abs(),
@@ -63,9 +64,11 @@ fn acknowledgements_count_all_or_not_at_all() {
     let mut world = World::new(2);
     world.fetch("a", 1);
     world.fetch("b", 1);
+
     assert_eq!(world.says("a", &[(0, 4, Accept), (9, 10, Accept)]), Err(ErrorCode::InvalidRecordState));
     assert_eq!(world.says("b", &[(10, 20, Accept)]), Err(ErrorCode::InvalidRequest));
     assert_eq!(world.partition.versions(), (0, 0));
+
     assert_eq!(world.says("a", &[(0, 4, Accept), (5, 5, Release), (6, 9, Reject)]), Ok(()));
     let delivery_state = |deliveries, state| DeliveryState { deliveries, state };
     let Update { start, done, delivery_states, .. } = world.partition.update();
@@ -84,12 +87,15 @@ fn acknowledgements_count_all_or_not_at_all() {
 fn a_lock_ends_unless_it_is_renewed() {
     let mut world = World::new(1);
     world.fetch("a", 1);
+
     world.now = 29_999;
     world.says("a", &[(0, 3, Renew)]).unwrap();
     assert_eq!(world.fetch("b", 10), []);
+
     world.now = 30_000;
     assert_eq!(world.fetch("b", 10), [(4, 9, 2)]);
     assert_eq!(world.partition.next_deadline(), Some(59_999));
+
     world.limits.renews = false;
     assert_eq!(world.says("a", &[(0, 3, Renew)]), Err(ErrorCode::InvalidRecordState));
 }
@@ -103,6 +109,7 @@ fn a_bad_record_takes_few_others_to_the_limit() {
         world.says("a", &[(first, last, if is_bad { Release } else { Accept })]).unwrap();
         accepted.extend((first..=last).filter(|_| !is_bad));
     }
+
     assert_eq!((accepted, world.partition.start()), (vec![0, 1, 3, 4, 5, 6, 7, 8, 9], 10));
 }
 
@@ -112,8 +119,10 @@ fn one_slow_record_holds_the_window() {
     world.limits.max_locks = 100;
     world.fetch("slow", -1);
     assert_eq!(world.fetch("a", 500), [(1, 99, 1)]);
+
     world.says("a", &[(1, 99, Accept)]).unwrap();
     assert_eq!(world.fetch("a", 500), []);
+
     world.partition.release(&"slow".into(), &world.limits);
     assert_eq!(world.fetch("a", 500), [(0, 0, 2)]);
 }
@@ -128,6 +137,7 @@ fn markers_aborted_batches_and_gaps_are_done_without_a_member() {
         span(5_000, 5_001, true),
         span(5_002, 5_002, false),
     ];
+
     assert_eq!(world.fetch("a", 500), [(6, 7, 1)]);
     world.says("a", &[(6, 7, Accept)]).unwrap();
     assert_eq!(world.fetch("a", 500), [(5_000, 5_001, 1)]);
@@ -141,9 +151,11 @@ fn a_rejected_record_holds_the_start_until_its_letter_is_written() {
     world.limits.dead_letters = Some("dlq.t".into());
     world.fetch("a", 1);
     world.says("a", &[(0, 1, Reject), (2, 9, Accept)]).unwrap();
+
     let Update { start, delivery_states, .. } = world.partition.update();
     let mut next = SharePartition::new(start, &delivery_states);
     assert_eq!((next.start(), next.dead_letters()), (0, vec![span(0, 1, 1)]));
+
     next.bury(span(0, 1, 1));
     assert_eq!(next.start(), 10);
 }
@@ -154,6 +166,7 @@ fn what_changes_while_an_update_is_under_way_comes_with_the_next() {
     world.fetch("a", 1);
     world.says("a", &[(4, 4, Accept)]).unwrap();
     let first = world.partition.update();
+
     world.says("a", &[(5, 5, Accept)]).unwrap();
     world.partition.on_stored(first.version);
     assert_eq!(
@@ -185,6 +198,7 @@ fn a_groups_own_limits_count_within_the_brokers_bounds() {
         let limits = Limits::of(&"g".into(), &Config::from_overrides(settings).unwrap(), &image);
         (limits.deliveries, limits.lock_ms, limits.max_locks)
     };
+
     let usual = [
         ("group.share.delivery.count.limit", "4"),
         ("group.share.record.lock.duration.ms", "20000"),
@@ -192,12 +206,14 @@ fn a_groups_own_limits_count_within_the_brokers_bounds() {
     ];
     assert_eq!((read(&[], &[]), read(&usual, &[])), ((5, 30_000, 2_000), (4, 20_000, 300)));
     assert_eq!(read(&usual, &["7", "40000", "500"]), (7, 40_000, 500));
+
     let least = [
         ("group.share.min.delivery.count.limit", "3"),
         ("group.share.min.record.lock.duration.ms", "2000"),
         ("group.share.min.partition.max.record.locks", "200"),
     ];
     assert_eq!(read(&least, &["1", "1", "1"]), (3, 2_000, 200));
+
     let most = [
         ("group.share.max.delivery.count.limit", "6"),
         ("group.share.max.record.lock.duration.ms", "31000"),

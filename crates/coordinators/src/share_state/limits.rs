@@ -35,7 +35,7 @@ pub struct Limits {
 impl Limits {
     /// Resolves the settings. Group configs override broker configs, within the broker's bounds.
     pub fn of(group: &Str, config: &Config, image: &MetadataImage) -> Self {
-        let own = &config.group.share;
+        let broker = &config.group.share;
         let configs = Configs::of("share", group, config.node_id, image);
         let bounded = |key, (mut value, bounds)| {
             configs.within(key, bounds, &mut value);
@@ -43,22 +43,22 @@ impl Limits {
         };
 
         let resource = ConfigResource { resource_type: resource_type::GROUP, name: group.clone() };
-        let text = |key: &str| image.configs.get(&resource)?.get(key).map(|it| it.trim());
-        let has_dead_letters = image.features.level(SHARE_VERSION) >= DEAD_LETTERS_FROM;
-        let dead_letters =
-            text("errors.deadletterqueue.topic.name").filter(|it| has_dead_letters && !it.is_empty());
-        let says = |key, value| text(key).is_some_and(|it| it.eq_ignore_ascii_case(value));
+        let text = |key: &str| image.configs.get(&resource)?.get(key).map(|value| value.trim());
+        let supports_dlq = image.features.level(SHARE_VERSION) >= DEAD_LETTERS_FROM;
+        let dlq_topic =
+            text("errors.deadletterqueue.topic.name").filter(|name| supports_dlq && !name.is_empty());
+        let is_set_to = |key, value| text(key).is_some_and(|actual| actual.eq_ignore_ascii_case(value));
 
         Self {
-            deliveries: i16::try_from(bounded("delivery.count.limit", own.delivery_limit))
+            deliveries: i16::try_from(bounded("delivery.count.limit", broker.delivery_limit))
                 .unwrap_or(i16::MAX),
-            lock_ms: bounded("record.lock.duration.ms", own.lock_ms),
-            max_locks: bounded("partition.max.record.locks", own.max_locks),
-            renews: !says("share.renew.acknowledge.enable", "false"),
-            reads_committed: says("share.isolation.level", "read_committed"),
+            lock_ms: bounded("record.lock.duration.ms", broker.lock_ms),
+            max_locks: bounded("partition.max.record.locks", broker.max_locks),
+            renews: !is_set_to("share.renew.acknowledge.enable", "false"),
+            reads_committed: is_set_to("share.isolation.level", "read_committed"),
             reset: text("share.auto.offset.reset").and_then(OffsetReset::parse).unwrap_or_default(),
-            dead_letters: dead_letters.map(Str::from),
-            copies_dead_letters: says("errors.deadletterqueue.copy.record.enable", "true"),
+            dead_letters: dlq_topic.map(Str::from),
+            copies_dead_letters: is_set_to("errors.deadletterqueue.copy.record.enable", "true"),
         }
     }
 }

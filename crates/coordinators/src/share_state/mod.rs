@@ -96,7 +96,10 @@ impl DeliveryState {
         let known = [RecordState::Acknowledged, RecordState::Archiving, RecordState::Archived];
         Self {
             deliveries,
-            state: known.into_iter().find(|it| *it as i8 == state).unwrap_or(RecordState::Available),
+            state: known
+                .into_iter()
+                .find(|candidate| *candidate as i8 == state)
+                .unwrap_or(RecordState::Available),
         }
     }
 
@@ -118,10 +121,10 @@ macro_rules! state_batches {
         }))
     };
     ($batches:expr) => {
-        Vec::from_iter($batches.iter().map(|it| $crate::share_state::Span {
-            first: it.first_offset,
-            last: it.last_offset,
-            value: $crate::share_state::DeliveryState::new(it.delivery_state, it.delivery_count),
+        Vec::from_iter($batches.iter().map(|batch| $crate::share_state::Span {
+            first: batch.first_offset,
+            last: batch.last_offset,
+            value: $crate::share_state::DeliveryState::new(batch.delivery_state, batch.delivery_count),
         }))
     };
 }

@@ -100,8 +100,11 @@ impl SharePartition {
 
     /// The records waiting to be written to the dead-letter queue.
     pub fn dead_letters(&self) -> Vec<Span<i16>> {
-        let waiting =
-            self.records.all().iter().filter(|it| it.value.delivery_state.state == RecordState::Archiving);
+        let waiting = self
+            .records
+            .all()
+            .iter()
+            .filter(|span| span.value.delivery_state.state == RecordState::Archiving);
         waiting.map(|span| span.with(span.value.delivery_state.deliveries)).collect()
     }
 
@@ -124,12 +127,17 @@ impl SharePartition {
 
     /// Returns all changes that are not persisted yet.
     pub fn update(&self) -> Update {
-        let done: i64 =
-            self.records.all().iter().filter(|it| it.value.delivery_state.is_done()).map(Span::size).sum();
+        let completed: i64 = self
+            .records
+            .all()
+            .iter()
+            .filter(|span| span.value.delivery_state.is_done())
+            .map(Span::size)
+            .sum();
         Update {
             version: self.version,
             start: self.start,
-            done: i32::try_from(done).unwrap_or(i32::MAX),
+            done: i32::try_from(completed).unwrap_or(i32::MAX),
             delivery_states: self.unstored.all().iter().map(|span| span.with(span.value.0)).collect(),
         }
     }
@@ -137,7 +145,8 @@ impl SharePartition {
     /// Records that the update with this version has been persisted.
     pub fn on_stored(&mut self, version: u64) {
         self.stored_version = self.stored_version.max(version);
-        self.unstored.change(i64::MIN, i64::MAX, |it| it.copied().filter(|(_, since)| *since > version));
+        self.unstored
+            .change(i64::MIN, i64::MAX, |entry| entry.copied().filter(|(_, since)| *since > version));
     }
 
     /// Sets the delivery state of records, and marks it to be persisted.
@@ -165,10 +174,11 @@ impl SharePartition {
         self.records.all().iter().filter_map(|span| span.value.lock.as_ref())
     }
 
-    fn release_where(&mut self, limits: &Limits, is_over: impl Fn(&(Str, i64)) -> bool) {
-        let over = self.records.all().iter().filter(|span| span.value.lock.as_ref().is_some_and(&is_over));
+    fn release_where(&mut self, limits: &Limits, should_release: impl Fn(&(Str, i64)) -> bool) {
+        let matching =
+            self.records.all().iter().filter(|span| span.value.lock.as_ref().is_some_and(&should_release));
         let delivery_states: Vec<_> =
-            over.map(|span| span.with(released(span.value.delivery_state.deliveries, limits))).collect();
+            matching.map(|span| span.with(released(span.value.delivery_state.deliveries, limits))).collect();
         if !delivery_states.is_empty() {
             delivery_states.into_iter().for_each(|span| self.decide(span));
             self.pass_done();

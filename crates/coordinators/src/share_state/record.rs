@@ -32,7 +32,9 @@ pub(super) fn encode(record: &StateRecord) -> Result<KeyValue, EncodeError> {
             let key = encode_key(&ShareUpdateKey { group_id, topic_id, partition })?;
             return Ok((key, Some(encode_value(&update_value(change), 0)?)));
         }
-        StateRecord::Snapshot(_, state, at) => Some(encode_value(&snapshot_value(state, *at), 0)?),
+        StateRecord::Snapshot(_, state, timestamp_ms) => {
+            Some(encode_value(&snapshot_value(state, *timestamp_ms), 0)?)
+        }
         StateRecord::Deleted(_) => None,
     };
     Ok((encode_key(&ShareSnapshotKey { group_id, topic_id, partition })?, value))
@@ -55,10 +57,10 @@ pub(super) fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<StateRec
     })
 }
 
-fn snapshot_value(state: &Stored, at: i64) -> ShareSnapshotValue {
+fn snapshot_value(state: &Stored, timestamp_ms: i64) -> ShareSnapshotValue {
     let initial_start =
-        state.initial_start.filter(|it| Some(*it) != state.implied_initial_start()).map(|it| {
-            RawTaggedField { tag: SHARE_INITIAL_START, data: Bytes::copy_from_slice(&it.to_be_bytes()) }
+        state.initial_start.filter(|start| Some(*start) != state.implied_initial_start()).map(|start| {
+            RawTaggedField { tag: SHARE_INITIAL_START, data: Bytes::copy_from_slice(&start.to_be_bytes()) }
         });
 
     ShareSnapshotValue {
@@ -67,8 +69,8 @@ fn snapshot_value(state: &Stored, at: i64) -> ShareSnapshotValue {
         leader_epoch: state.leader_epoch,
         start_offset: state.start,
         delivery_complete_count: state.done,
-        create_timestamp: at,
-        write_timestamp: at,
+        create_timestamp: timestamp_ms,
+        write_timestamp: timestamp_ms,
         state_batches: state_batches!(state.delivery_states() => share_snapshot_value::StateBatch),
         unknown_tagged_fields: Vec::from_iter(initial_start),
     }
@@ -77,8 +79,9 @@ fn snapshot_value(state: &Stored, at: i64) -> ShareSnapshotValue {
 fn snapshot(key: Key, value: &ShareSnapshotValue) -> StateRecord {
     let ShareSnapshotValue { snapshot_epoch, state_epoch, leader_epoch, .. } = *value;
     let start = value.start_offset;
-    let done = value.delivery_complete_count;
-    let mut state = Stored { state_epoch, leader_epoch, start, done, snapshot_epoch, ..Stored::default() };
+    let completed = value.delivery_complete_count;
+    let mut state =
+        Stored { state_epoch, leader_epoch, start, done: completed, snapshot_epoch, ..Stored::default() };
     state.merge(&state_batches!(value.state_batches));
 
     let tagged = value.unknown_tagged_fields.iter().find(|field| field.tag == SHARE_INITIAL_START);
@@ -101,8 +104,8 @@ fn update_value(change: &Stored) -> ShareUpdateValue {
 fn update(value: &ShareUpdateValue) -> Stored {
     let ShareUpdateValue { snapshot_epoch, leader_epoch, .. } = *value;
     let start = value.start_offset;
-    let done = value.delivery_complete_count;
-    let mut change = Stored { leader_epoch, start, done, snapshot_epoch, ..Stored::default() };
+    let completed = value.delivery_complete_count;
+    let mut change = Stored { leader_epoch, start, done: completed, snapshot_epoch, ..Stored::default() };
     change.merge(&state_batches!(value.state_batches));
     change
 }

@@ -34,13 +34,13 @@ impl<V: Clone + PartialEq> Spans<V> {
 
     /// Splits `first..=last` into spans, including the gaps that have no value.
     pub fn pieces(&self, first: i64, last: i64) -> impl Iterator<Item = Span<Option<&V>>> {
-        let mut spans = self.0.iter().skip(self.0.partition_point(|it| it.last < first)).peekable();
+        let mut spans = self.0.iter().skip(self.0.partition_point(|span| span.last < first)).peekable();
         let mut next = Some(first);
         std::iter::from_fn(move || {
             let first = next.filter(|first| *first <= last)?;
-            let (end, value) = match spans.next_if(|it| it.first <= first) {
+            let (end, value) = match spans.next_if(|span| span.first <= first) {
                 Some(span) => (span.last, Some(&span.value)),
-                None => (spans.peek().map_or(last, |it| it.first - 1), None),
+                None => (spans.peek().map_or(last, |span| span.first - 1), None),
             };
             next = end.checked_add(1);
             Some(Span { first, last: end.min(last), value })
@@ -54,18 +54,25 @@ impl<V: Clone + PartialEq> Spans<V> {
         }
 
         // Include the adjacent spans, which may merge.
-        let from = self.0.partition_point(|it| it.last < first.saturating_sub(1));
-        let to = self.0.partition_point(|it| it.first <= last.saturating_add(1));
+        let from = self.0.partition_point(|span| span.last < first.saturating_sub(1));
+        let to = self.0.partition_point(|span| span.first <= last.saturating_add(1));
         let touched = self.0.get(from..to).unwrap_or_default();
-        let head =
-            touched.first().filter(|it| it.first < first).map(|it| Span { last: first - 1, ..it.clone() });
-        let tail =
-            touched.last().filter(|it| it.last > last).map(|it| Span { first: last + 1, ..it.clone() });
+        let head = touched
+            .first()
+            .filter(|span| span.first < first)
+            .map(|span| Span { last: first - 1, ..span.clone() });
+        let tail = touched
+            .last()
+            .filter(|span| span.last > last)
+            .map(|span| Span { first: last + 1, ..span.clone() });
         let changed = self.pieces(first, last).filter_map(|piece| Some(piece.with(change(piece.value)?)));
 
         let mut merged: Vec<Span<V>> = Vec::new();
         for span in head.into_iter().chain(changed).chain(tail) {
-            match merged.last_mut().filter(|it| it.last + 1 == span.first && it.value == span.value) {
+            match merged
+                .last_mut()
+                .filter(|previous| previous.last + 1 == span.first && previous.value == span.value)
+            {
                 Some(before) => before.last = span.last,
                 None => merged.push(span),
             }
@@ -105,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn spans_hold_what_a_map_of_each_offset_holds(
+        fn spans_behave_like_a_map_of_individual_offsets(
             base in prop::sample::select(vec![0, i64::MIN, i64::MAX - 19]),
             changes in prop::collection::vec((0..20_i64, 0..20_i64, 0..4_u8), 0..20),
         ) {
@@ -120,9 +127,9 @@ mod tests {
                     };
                 }
 
-                let each = spans.all().iter().flat_map(|it| (it.first..=it.last).map(|offset| (offset, it.value)));
+                let each = spans.all().iter().flat_map(|span| (span.first..=span.last).map(|offset| (offset, span.value)));
                 prop_assert_eq!(Vec::from_iter(each), Vec::from_iter(map.clone()));
-                prop_assert!(spans.all().windows(2).all(|it| it[0].last + 1 < it[1].first || it[0].value != it[1].value));
+                prop_assert!(spans.all().windows(2).all(|pair| pair[0].last + 1 < pair[1].first || pair[0].value != pair[1].value));
             }
         }
     }

@@ -35,13 +35,13 @@ impl Counters {
     pub fn add(
         &mut self,
         name: impl Into<Bytes>,
-        more: i64,
-        turn: &mut WriteContext<Self>,
+        delta: i64,
+        context: &mut WriteContext<Self>,
     ) -> Result<i64, ErrorCode> {
         let name = name.into();
-        let sum = self.numbers.get(&name).unwrap_or(&0) + more;
-        turn.write(self, (name, sum));
-        turn.command(sum);
+        let sum = self.numbers.get(&name).unwrap_or(&0) + delta;
+        context.write(self, (name, sum));
+        context.command(sum);
         Ok(sum)
     }
 }

@@ -71,8 +71,8 @@ impl StateLog for Mutex<MemoryLog> {
     fn read(&self, offset: i64, max_bytes: usize) -> std::io::Result<Bytes> {
         let mut log = self.lock();
         log.reads.push(max_bytes);
-        let at = log.batches.partition_point(|batch| parsed(batch).header.last_offset() < offset);
-        Ok(log.batches.get(at).cloned().unwrap_or_default())
+        let index = log.batches.partition_point(|batch| parsed(batch).header.last_offset() < offset);
+        Ok(log.batches.get(index).cloned().unwrap_or_default())
     }
 
     fn report_damage(&self, offset: i64, _: usize, error: &dyn std::fmt::Display) {
@@ -116,9 +116,9 @@ impl<M: StateMachine> Rig<M> {
         };
         let runtime = Runtime::load(start, Now { monotonic_ms: clock, wall_ms: clock }).unwrap();
 
-        let mut rig = Self { runtime, log, image, clock, commands: Vec::new(), config, settings, epoch };
-        rig.turn();
-        rig
+        let mut harness = Self { runtime, log, image, clock, commands: Vec::new(), config, settings, epoch };
+        harness.turn();
+        harness
     }
 
     /// Simulates a failover: returns a new coordinator that has loaded only the replicated records.
@@ -127,10 +127,10 @@ impl<M: StateMachine> Rig<M> {
     }
 
     /// Simulates a failover to a coordinator whose appends fail with this error.
-    pub(crate) fn successor_refused(&self, refusal: Option<ErrorCode>) -> Self {
+    pub(crate) fn successor_refused(&self, error: Option<ErrorCode>) -> Self {
         let mut log = self.log.lock().clone();
         log.batches.retain(|batch| parsed(batch).header.last_offset() < log.high_watermark);
-        log.refusal = refusal;
+        log.refusal = error;
         Self::on(log, self.config.clone(), self.settings, Arc::clone(&self.image), self.epoch + 1, self.clock)
     }
 
@@ -151,38 +151,38 @@ impl<M: StateMachine> Rig<M> {
         &mut self,
         request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>),
     ) -> Asked<T> {
-        let (reply, answer) = Reply::new();
-        self.runtime.decide(self.now(), |machine, turn| request(machine, turn, reply));
-        Asked { answer, got: None }
+        let (reply, future) = Reply::new();
+        self.runtime.decide(self.now(), |machine, context| request(machine, context, reply));
+        Asked { answer: future, got: None }
     }
 
     pub(crate) fn ask<T>(
         &mut self,
         request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>),
     ) -> Asked<T> {
-        let asked = self.queue(request);
+        let pending = self.queue(request);
         self.turn();
-        asked
+        pending
     }
 
     pub(crate) fn decide<T: Send + 'static>(
         &mut self,
-        decision: impl FnOnce(&mut M, &mut WriteContext<M>) -> Result<T, ErrorCode>,
+        operation: impl FnOnce(&mut M, &mut WriteContext<M>) -> Result<T, ErrorCode>,
     ) -> Asked<T> {
-        self.ask(|machine, turn, reply| {
-            let answer = decision(machine, turn);
-            turn.answer(reply, answer);
+        self.ask(|machine, context, reply| {
+            let response = operation(machine, context);
+            context.answer(reply, response);
         })
     }
 
     /// Runs an operation and returns its result without waiting for replication.
-    pub(crate) fn read<T>(&mut self, read: impl FnOnce(&mut M, &mut WriteContext<M>) -> T) -> T {
-        let asked = self.ask(|machine, turn, reply| reply.send(Ok(read(machine, turn))));
-        asked.answer.now_or_never().unwrap().unwrap()
+    pub(crate) fn read<T>(&mut self, operation: impl FnOnce(&mut M, &mut WriteContext<M>) -> T) -> T {
+        let pending = self.ask(|machine, context, reply| reply.send(Ok(operation(machine, context))));
+        pending.answer.now_or_never().unwrap().unwrap()
     }
 
-    pub(crate) fn refuse(&self, refusal: Option<ErrorCode>) {
-        self.log.lock().refusal = refusal;
+    pub(crate) fn refuse(&self, error: Option<ErrorCode>) {
+        self.log.lock().refusal = error;
     }
 
     /// Replicates `count` more batches.

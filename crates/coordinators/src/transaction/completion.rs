@@ -54,34 +54,34 @@ impl Transactions {
     pub fn when_complete(
         &mut self,
         id: &Str,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
         request: impl FnOnce(&mut Self, &mut WriteContext<Self>) + Send + 'static,
     ) {
         match self.endings.get_mut(id) {
-            Some(PendingCompletion::Sending { waiting, until }) if turn.now.monotonic_ms < *until => {
+            Some(PendingCompletion::Sending { waiting, until }) if context.now.monotonic_ms < *until => {
                 waiting.push(Box::new(request));
             }
-            _ => request(self, turn),
+            _ => request(self, context),
         }
     }
 
     /// Handles the result of [`WriteMarkers`]: either all markers are written, or a partition rejected one
     /// because of a stale epoch. A rejection is retried. It is permanent only if a newer coordinator exists,
     /// and then this coordinator gets unloaded.
-    pub fn on_markers(&mut self, id: &Str, are_written: bool, turn: &mut WriteContext<Self>) {
-        let Some(ending) = self.endings.remove(id) else { return };
+    pub fn on_markers(&mut self, id: &Str, are_written: bool, context: &mut WriteContext<Self>) {
+        let Some(completion) = self.endings.remove(id) else { return };
 
         if !are_written {
             tracing::warn!(transactional_id = %id, "a partition rejected the transaction marker because it \
                 knows a newer coordinator or producer epoch; retrying until it is accepted or another \
                 coordinator takes over");
             self.endings
-                .insert(id.clone(), PendingCompletion::Refused(turn.now.monotonic_ms + SEND_AGAIN_MS));
-        } else if let Some(decided) = self.by_id.get(id) {
-            self.write(id, decided.completed(turn.now.wall_ms), turn);
+                .insert(id.clone(), PendingCompletion::Refused(context.now.monotonic_ms + SEND_AGAIN_MS));
+        } else if let Some(prepared) = self.by_id.get(id) {
+            self.write(id, prepared.completed(context.now.wall_ms), context);
         }
 
-        self.let_go(ending, turn);
+        self.let_go(completion, context);
     }
 
     /// Continues a completion that an earlier coordinator began.
@@ -90,56 +90,57 @@ impl Transactions {
     /// transaction once it is replaced. Its successor must therefore send markers too. It would send none if
     /// it still had an unreplicated Complete record from an earlier term. Replicating the Prepare record
     /// again removes such a record from every replica that can lead.
-    pub(super) fn resume_completion(&mut self, id: &Str, turn: &mut WriteContext<Self>) {
+    pub(super) fn resume_completion(&mut self, id: &Str, context: &mut WriteContext<Self>) {
         match self.by_id.get(id) {
-            Some(decided) if decided.version == Version::One => self.write(id, decided.clone(), turn),
-            _ => self.send_markers(id, turn),
+            Some(prepared) if prepared.version == Version::One => self.write(id, prepared.clone(), context),
+            _ => self.send_markers(id, context),
         }
     }
 
-    pub(super) fn send_markers(&mut self, id: &Str, turn: &mut WriteContext<Self>) {
-        let Some((decided, commit)) = self.by_id.get(id).and_then(|it| Some((it, it.state.outcome()?)))
+    pub(super) fn send_markers(&mut self, id: &Str, context: &mut WriteContext<Self>) {
+        let Some((prepared, commit)) = self.by_id.get(id).and_then(|txn| Some((txn, txn.state.outcome()?)))
         else {
             return;
         };
 
         let marker = Marker {
-            producer_id: decided.producer.id,
-            producer_epoch: decided.producer.epoch,
-            coordinator_epoch: turn.epoch,
+            producer_id: prepared.producer.id,
+            producer_epoch: prepared.producer.epoch,
+            coordinator_epoch: context.epoch,
             commit,
-            transaction_version: decided.version.level(),
+            transaction_version: prepared.version.level(),
         };
-        turn.command(WriteMarkers {
+        context.command(WriteMarkers {
             id: id.clone(),
             marker,
-            partitions: decided.partitions.iter().cloned().collect(),
+            partitions: prepared.partitions.iter().cloned().collect(),
         });
 
-        let until = turn.now.monotonic_ms + COMPLETION_TIMEOUT_MS;
+        let until = context.now.monotonic_ms + COMPLETION_TIMEOUT_MS;
         self.endings.insert(id.clone(), PendingCompletion::Sending { waiting: Vec::new(), until });
     }
 
-    pub(super) fn resume_endings(&mut self, turn: &mut WriteContext<Self>) {
-        let due = self.endings.iter().filter(|(_, ending)| ending.deadline() <= turn.now.monotonic_ms);
+    pub(super) fn resume_endings(&mut self, context: &mut WriteContext<Self>) {
+        let due =
+            self.endings.iter().filter(|(_, completion)| completion.deadline() <= context.now.monotonic_ms);
         for id in due.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             match self.endings.get_mut(&id) {
                 Some(PendingCompletion::Sending { waiting, .. }) => {
-                    std::mem::take(waiting).into_iter().for_each(|request| request(self, turn));
+                    std::mem::take(waiting).into_iter().for_each(|request| request(self, context));
                 }
-                Some(PendingCompletion::Unsent(_)) => self.resume_completion(&id, turn),
-                Some(PendingCompletion::Refused(_)) => self.send_markers(&id, turn),
-                Some(PendingCompletion::Marked(_)) => self.on_markers(&id, true, turn),
+                Some(PendingCompletion::Unsent(_)) => self.resume_completion(&id, context),
+                Some(PendingCompletion::Refused(_)) => self.send_markers(&id, context),
+                Some(PendingCompletion::Marked(_)) => self.on_markers(&id, true, context),
                 None => {}
             }
-            turn.split();
+            context.split();
         }
     }
 
     /// Updates the pending completion for a rollback to `previous`. If that is a Prepare state, the failed
     /// record was either a repeated Prepare record or the Complete record.
     pub(super) fn undo_ending(&mut self, id: &Str, previous: Option<&Transaction>, now: Now) {
-        let is_decided = |it: Option<&Transaction>| it.is_some_and(|it| it.state.outcome().is_some());
+        let is_decided = |txn: Option<&Transaction>| txn.is_some_and(|txn| txn.state.outcome().is_some());
         let retry_at = now.monotonic_ms + WRITE_AGAIN_MS;
         match (is_decided(previous), is_decided(self.by_id.get(id))) {
             (true, true) => self.endings.insert(id.clone(), PendingCompletion::Unsent(retry_at)),
@@ -150,14 +151,14 @@ impl Transactions {
 
     /// Schedules a retry for markers that were dropped before they were sent.
     pub(super) fn retry_unsent(&mut self, id: &Str, now: Now) {
-        if let Some(ending @ PendingCompletion::Sending { .. }) = self.endings.get_mut(id) {
-            *ending = PendingCompletion::Unsent(now.monotonic_ms + WRITE_AGAIN_MS);
+        if let Some(completion @ PendingCompletion::Sending { .. }) = self.endings.get_mut(id) {
+            *completion = PendingCompletion::Unsent(now.monotonic_ms + WRITE_AGAIN_MS);
         }
     }
 
-    fn let_go(&mut self, ending: PendingCompletion, turn: &mut WriteContext<Self>) {
-        if let PendingCompletion::Sending { waiting, .. } = ending {
-            waiting.into_iter().for_each(|request| request(self, turn));
+    fn let_go(&mut self, completion: PendingCompletion, context: &mut WriteContext<Self>) {
+        if let PendingCompletion::Sending { waiting, .. } = completion {
+            waiting.into_iter().for_each(|request| request(self, context));
         }
     }
 }

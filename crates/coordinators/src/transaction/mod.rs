@@ -59,21 +59,21 @@ impl Transactions {
         timeout_ms: i32,
         known: Option<Producer>,
         fresh: Option<i64>,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<Producer, Refusal> {
-        let now = turn.now.wall_ms;
+        let now = context.now.wall_ms;
         let next = match self.by_id.get(id) {
             // The producer's application has state from after the restore point, so it must restart.
-            None if known.is_some_and(|it| turn.image().configs.predates_restore(it.id)) => {
+            None if known.is_some_and(|producer| context.image().configs.predates_restore(producer.id)) => {
                 return Err(ErrorCode::ProducerFenced.into());
             }
             None => Transaction::first(fresh.ok_or(Refusal::NeedsProducerId)?, timeout_ms, now),
-            Some(current) => current.initialised(timeout_ms, known, fresh, level(turn), now)?,
+            Some(current) => current.initialised(timeout_ms, known, fresh, level(context), now)?,
         };
 
         let producer = next.producer;
         let is_fence = next.state.outcome().is_some();
-        self.write(id, next, turn);
+        self.write(id, next, context);
         if is_fence { Err(ErrorCode::ConcurrentTransactions.into()) } else { Ok(producer) }
     }
 
@@ -87,10 +87,12 @@ impl Transactions {
         producer: Producer,
         partitions: &[(Str, i32)],
         version: Version,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<(), ErrorCode> {
-        if let Some(next) = self.find(id)?.with_partitions(producer, partitions, version, turn.now.wall_ms)? {
-            self.write(id, next, turn);
+        if let Some(next) =
+            self.find(id)?.with_partitions(producer, partitions, version, context.now.wall_ms)?
+        {
+            self.write(id, next, context);
         }
         Ok(())
     }
@@ -120,54 +122,58 @@ impl Transactions {
         producer: Producer,
         (commit, version): (bool, Version),
         fresh: Option<i64>,
-        turn: &mut WriteContext<Self>,
+        context: &mut WriteContext<Self>,
     ) -> Result<Producer, Refusal> {
         let current = self.find(id)?;
-        let Some(next) = current.ended(producer, commit, version, fresh, turn.now.wall_ms)? else {
+        let Some(next) = current.ended(producer, commit, version, fresh, context.now.wall_ms)? else {
             return Ok(current.producer);
         };
 
-        let following = next.following_producer();
-        self.write(id, next, turn);
-        Ok(following)
+        let next_producer = next.following_producer();
+        self.write(id, next, context);
+        Ok(next_producer)
     }
 
     /// Aborts the ongoing transactions that have written to a topic, as a timeout does. Returns their IDs.
-    pub fn abort_writers_of(&mut self, topic: &str, turn: &mut WriteContext<Self>) -> Vec<Str> {
+    pub fn abort_writers_of(&mut self, topic: &str, context: &mut WriteContext<Self>) -> Vec<Str> {
         let ongoing = self.ongoing.keys().filter_map(|id| self.by_id.get_key_value(id));
         let fenced: Vec<_> = ongoing
-            .filter(|(_, it)| it.is_abortable_with(topic))
-            .map(|(id, it)| (id.clone(), it.fenced(level(turn), turn.now.wall_ms)))
+            .filter(|(_, txn)| txn.is_abortable_with(topic))
+            .map(|(id, txn)| (id.clone(), txn.fenced(level(context), context.now.wall_ms)))
             .collect();
 
         let mut aborted = Vec::new();
         for (id, next) in fenced {
-            self.write(&id, next, turn);
-            turn.split();
+            self.write(&id, next, context);
+            context.split();
             aborted.push(id);
         }
         aborted
     }
 
     /// The replicated state of an id.
-    pub fn describe<'a>(&'a self, id: &Str, turn: &'a WriteContext<Self>) -> Option<&'a Transaction> {
-        let earlier = turn.unreplicated().find(|(changed, _)| changed == id);
-        earlier.map_or_else(|| self.by_id.get(id), |(_, previous)| previous.as_ref())
+    pub fn describe<'a>(&'a self, id: &Str, context: &'a WriteContext<Self>) -> Option<&'a Transaction> {
+        let oldest_undo = context.unreplicated().find(|(changed, _)| changed == id);
+        oldest_undo.map_or_else(|| self.by_id.get(id), |(_, previous)| previous.as_ref())
     }
 
     /// The replicated states of all ids.
     pub fn list<'a>(
         &'a self,
-        turn: &'a WriteContext<Self>,
+        context: &'a WriteContext<Self>,
     ) -> impl Iterator<Item = (&'a Str, &'a Transaction)> {
-        let earlier: BTreeMap<_, _> = turn.unreplicated().rev().map(|(id, it)| (id, it.as_ref())).collect();
-        let changed: Vec<_> = earlier.iter().filter_map(|(id, it)| Some((*id, (*it)?))).collect();
-        self.by_id.iter().filter(move |(id, _)| !earlier.contains_key(id)).chain(changed)
+        let replicated: BTreeMap<_, _> =
+            context.unreplicated().rev().map(|(id, txn)| (id, txn.as_ref())).collect();
+        let changed: Vec<_> = replicated.iter().filter_map(|(id, txn)| Some((*id, (*txn)?))).collect();
+        self.by_id.iter().filter(move |(id, _)| !replicated.contains_key(id)).chain(changed)
     }
 
     /// The transactions whose replicated state is `PrepareCommit`.
-    pub fn committing<'a>(&'a self, turn: &'a WriteContext<Self>) -> Vec<&'a Transaction> {
-        self.list(turn).map(|(_, it)| it).filter(|it| it.state == TransactionState::PrepareCommit).collect()
+    pub fn committing<'a>(&'a self, context: &'a WriteContext<Self>) -> Vec<&'a Transaction> {
+        self.list(context)
+            .map(|(_, txn)| txn)
+            .filter(|txn| txn.state == TransactionState::PrepareCommit)
+            .collect()
     }
 
     /// The number of ongoing and prepared transactions.
@@ -179,19 +185,19 @@ impl Transactions {
         self.by_id.get(id).ok_or(ErrorCode::InvalidProducerIdMapping)
     }
 
-    fn write(&mut self, id: &Str, next: Transaction, turn: &mut WriteContext<Self>) {
-        let is_decided = next.state.outcome().is_some();
-        turn.write(
+    fn write(&mut self, id: &Str, next: Transaction, context: &mut WriteContext<Self>) {
+        let is_prepared = next.state.outcome().is_some();
+        context.write(
             self,
-            TransactionRecord { id: id.clone(), transaction: Some(next), has_tags: level(turn) > 0 },
+            TransactionRecord { id: id.clone(), transaction: Some(next), has_tags: level(context) > 0 },
         );
-        if is_decided {
-            self.send_markers(id, turn);
+        if is_prepared {
+            self.send_markers(id, context);
         }
     }
 
     fn put(&mut self, id: Str, transaction: Option<Transaction>, now: Now) -> (Str, Option<Transaction>) {
-        if transaction.as_ref().is_some_and(|it| it.state == TransactionState::Ongoing) {
+        if transaction.as_ref().is_some_and(|txn| txn.state == TransactionState::Ongoing) {
             self.ongoing.entry(id.clone()).or_insert(now.monotonic_ms);
         } else {
             self.ongoing.remove(&id);
@@ -204,37 +210,37 @@ impl Transactions {
         (id, previous)
     }
 
-    fn abort_overdue(&mut self, turn: &mut WriteContext<Self>) {
-        let now = turn.now.wall_ms;
+    fn abort_overdue(&mut self, context: &mut WriteContext<Self>) {
+        let now = context.now.wall_ms;
         let fenced = |(id, since): (&Str, &i64)| {
-            let known_for = turn.now.monotonic_ms - since;
+            let known_for = context.now.monotonic_ms - since;
             let overdue = self
                 .by_id
                 .get(id)
-                .filter(|it| it.is_overdue(now, known_for) && is_enforced(Invariant::AbortOverdue))?;
-            Some((id.clone(), overdue.fenced(level(turn), now)))
+                .filter(|txn| txn.is_overdue(now, known_for) && is_enforced(Invariant::AbortOverdue))?;
+            Some((id.clone(), overdue.fenced(level(context), now)))
         };
 
         for (id, next) in self.ongoing.iter().filter_map(fenced).collect::<Vec<_>>() {
             tracing::info!(transactional_id = %id, timeout_ms = next.timeout_ms, "aborting a transaction that timed out");
-            self.write(&id, next, turn);
-            turn.split();
+            self.write(&id, next, context);
+            context.split();
         }
     }
 
-    fn forget_unused(&mut self, turn: &mut WriteContext<Self>) {
-        let before = turn.now.wall_ms.saturating_sub(self.config.id_expiration_ms);
-        let unused = self.by_id.iter().filter(|(_, it)| !it.state.is_open() && it.updated_ms <= before);
+    fn forget_unused(&mut self, context: &mut WriteContext<Self>) {
+        let cutoff = context.now.wall_ms.saturating_sub(self.config.id_expiration_ms);
+        let unused = self.by_id.iter().filter(|(_, txn)| !txn.state.is_open() && txn.updated_ms <= cutoff);
         for id in unused.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            turn.write(self, TransactionRecord { id, transaction: None, has_tags: false });
-            turn.split();
+            context.write(self, TransactionRecord { id, transaction: None, has_tags: false });
+            context.split();
         }
     }
 }
 
 /// The cluster's `transaction.version`.
-fn level(turn: &WriteContext<Transactions>) -> i16 {
-    turn.image().features.level(TRANSACTION_VERSION)
+fn level(context: &WriteContext<Transactions>) -> i16 {
+    context.image().features.level(TRANSACTION_VERSION)
 }
 
 impl StateMachine for Transactions {
@@ -245,10 +251,10 @@ impl StateMachine for Transactions {
     type Command = WriteMarkers;
 
     fn new(config: TransactionsConfig, now: Now) -> Self {
-        let (by_id, ongoing, endings) = Default::default();
+        let (by_id, ongoing, completions) = Default::default();
         let next_timeouts = now.monotonic_ms + config.timeouts_interval_ms;
         let next_expiry = now.monotonic_ms + config.expiry_interval_ms;
-        Self { config, by_id, ongoing, endings, next_timeouts, next_expiry }
+        Self { config, by_id, ongoing, endings: completions, next_timeouts, next_expiry }
     }
 
     fn encode(record: &TransactionRecord) -> Result<KeyValue, EncodeError> {
@@ -272,14 +278,14 @@ impl StateMachine for Transactions {
         self.retry_unsent(&command.id, now);
     }
 
-    fn on_loaded(&mut self, turn: &mut WriteContext<Self>) {
-        let decided = self
+    fn on_loaded(&mut self, context: &mut WriteContext<Self>) {
+        let prepared = self
             .by_id
             .iter()
-            .filter(|(_, it)| it.state.outcome().is_some() && is_enforced(Invariant::ResumeMarkers));
-        for id in decided.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.resume_completion(&id, turn);
-            turn.split();
+            .filter(|(_, txn)| txn.state.outcome().is_some() && is_enforced(Invariant::ResumeMarkers));
+        for id in prepared.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.resume_completion(&id, context);
+            context.split();
         }
     }
 
@@ -290,18 +296,18 @@ impl StateMachine for Transactions {
             .fold(self.next_timeouts.min(self.next_expiry), i64::min)
     }
 
-    fn on_deadline(&mut self, turn: &mut WriteContext<Self>) {
-        let now = turn.now.monotonic_ms;
-        self.resume_endings(turn);
+    fn on_deadline(&mut self, context: &mut WriteContext<Self>) {
+        let now = context.now.monotonic_ms;
+        self.resume_endings(context);
 
         if self.next_timeouts <= now {
             self.next_timeouts = now + self.config.timeouts_interval_ms;
-            self.abort_overdue(turn);
+            self.abort_overdue(context);
         }
 
         if self.next_expiry <= now {
             self.next_expiry = now + self.config.expiry_interval_ms;
-            self.forget_unused(turn);
+            self.forget_unused(context);
         }
     }
 }

@@ -31,7 +31,7 @@ impl TransactionRecord {
     /// A string or an array is too long for the format.
     pub fn encode(&self) -> Result<KeyValue, EncodeError> {
         let key = encode_key(&TransactionLogKey { transactional_id: self.id.clone() })?;
-        let encode = |it| encode_value(&value(it, self.has_tags), self.has_tags.into());
+        let encode = |txn| encode_value(&value(txn, self.has_tags), self.has_tags.into());
         Ok((key, self.transaction.as_ref().map(encode).transpose()?))
     }
 
@@ -53,8 +53,8 @@ impl TransactionRecord {
             return Ok(None);
         }
 
-        let read = transaction(decode_value(value)?);
-        Ok(read.map(|read| Self { id, transaction: Some(read), has_tags: version > 0 }))
+        let decoded = transaction(decode_value(value)?);
+        Ok(decoded.map(|decoded| Self { id, transaction: Some(decoded), has_tags: version > 0 }))
     }
 }
 
@@ -62,7 +62,9 @@ impl Transaction {
     /// The transaction's partitions, grouped by topic.
     pub fn topics(&self) -> Vec<(Str, Vec<i32>)> {
         let partitions: Vec<_> = self.partitions.iter().collect();
-        let topic = |run: &[&(Str, i32)]| Some((run.first()?.0.clone(), run.iter().map(|it| it.1).collect()));
+        let topic = |run: &[&(Str, i32)]| {
+            Some((run.first()?.0.clone(), run.iter().map(|partition| partition.1).collect()))
+        };
         partitions.chunk_by(|a, b| a.0 == b.0).filter_map(topic).collect()
     }
 }

@@ -154,21 +154,22 @@ impl Transaction {
         now: i64,
     ) -> Result<Self, Refusal> {
         self.check_complete()?;
-        let is_ours = |it: Producer| it.id == self.producer.id || self.has_replaced(it);
-        if !known.is_none_or(is_ours) {
+        let has_matching_id =
+            |candidate: Producer| candidate.id == self.producer.id || self.has_replaced(candidate);
+        if !known.is_none_or(has_matching_id) {
             return Err(ErrorCode::ProducerFenced.into());
         }
 
         let epoch = self.producer.epoch;
         let sent = known.map(|known| known.epoch);
-        let is_repeat = sent.is_some() && sent == self.last_epoch;
+        let is_retry = sent.is_some() && sent == self.last_epoch;
         let (producer, last_epoch) = match self.state {
             Ongoing => {
                 let next_id = self.next_id(Version::of_level(level), fresh)?;
                 return Ok(Self { next_id, ..self.fenced(level, now) });
             }
-            _ if is_repeat && epoch <= LAST_EPOCH => (self.producer, self.last_epoch),
-            _ if !is_repeat && sent.is_some_and(|sent| sent != epoch) => {
+            _ if is_retry && epoch <= LAST_EPOCH => (self.producer, self.last_epoch),
+            _ if !is_retry && sent.is_some_and(|sent| sent != epoch) => {
                 return Err(ErrorCode::ProducerFenced.into());
             }
             _ if epoch >= LAST_EPOCH => {
@@ -220,12 +221,12 @@ impl Transaction {
         fresh: Option<i64>,
         now: i64,
     ) -> Result<Option<Self>, Refusal> {
-        let is_repeat = match version {
+        let is_retry = match version {
             Version::One => self.check_writer(producer).map(|()| self.state != Ongoing)?,
             Version::Two => self.check_complete().and_then(|()| self.repeats_end(producer))?,
         };
 
-        match (self.state, commit, is_repeat) {
+        match (self.state, commit, is_retry) {
             (CompleteCommit, true, true) | (CompleteAbort, false, true) => Ok(None),
             // A client that is unsure whether it has added a partition may abort anyway, which only bumps the
             // epoch.

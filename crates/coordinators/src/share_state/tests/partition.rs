@@ -25,7 +25,7 @@ struct World {
 
 impl World {
     fn new(batches: i64) -> Self {
-        let log = (0..batches).map(|it| span(it * 10, it * 10 + 9, true)).collect();
+        let log = (0..batches).map(|index| span(index * 10, index * 10 + 9, true)).collect();
         Self { partition: SharePartition::new(0, &[]), log, limits: limits(), now: 0 }
     }
 
@@ -40,9 +40,9 @@ impl World {
             is_exact: records < 0,
             range_size: 500,
         };
-        let batches: Vec<_> = self.log.iter().filter(|it| it.last >= from).copied().collect();
+        let batches: Vec<_> = self.log.iter().filter(|batch| batch.last >= from).copied().collect();
         let acquired = self.partition.acquire(&request, from, &batches, &self.limits, self.now);
-        acquired.iter().map(|it| (it.first, it.last, it.value)).collect()
+        acquired.iter().map(|range| (range.first, range.last, range.value)).collect()
     }
 
     fn says(&mut self, member: &str, spans: &[(i64, i64, Acknowledgement)]) -> Result<(), ErrorCode> {
@@ -52,26 +52,26 @@ impl World {
 }
 
 #[test]
-fn members_get_whole_batches_unless_they_ask_for_a_limit() {
-    let mut world = World::new(4);
-    assert_eq!(world.fetch("a", 11), [(0, 19, 1)]);
-    assert_eq!(world.fetch("b", -3), [(20, 22, 1)]);
-    assert_eq!(world.fetch("a", 1), [(23, 29, 1)]);
+fn acquires_whole_batches_unless_the_limit_is_strict() {
+    let mut fixture = World::new(4);
+    assert_eq!(fixture.fetch("a", 11), [(0, 19, 1)]);
+    assert_eq!(fixture.fetch("b", -3), [(20, 22, 1)]);
+    assert_eq!(fixture.fetch("a", 1), [(23, 29, 1)]);
 }
 
 #[test]
-fn acknowledgements_count_all_or_not_at_all() {
-    let mut world = World::new(2);
-    world.fetch("a", 1);
-    world.fetch("b", 1);
+fn acknowledgments_are_atomic() {
+    let mut fixture = World::new(2);
+    fixture.fetch("a", 1);
+    fixture.fetch("b", 1);
 
-    assert_eq!(world.says("a", &[(0, 4, Accept), (9, 10, Accept)]), Err(ErrorCode::InvalidRecordState));
-    assert_eq!(world.says("b", &[(10, 20, Accept)]), Err(ErrorCode::InvalidRequest));
-    assert_eq!(world.partition.versions(), (0, 0));
+    assert_eq!(fixture.says("a", &[(0, 4, Accept), (9, 10, Accept)]), Err(ErrorCode::InvalidRecordState));
+    assert_eq!(fixture.says("b", &[(10, 20, Accept)]), Err(ErrorCode::InvalidRequest));
+    assert_eq!(fixture.partition.versions(), (0, 0));
 
-    assert_eq!(world.says("a", &[(0, 4, Accept), (5, 5, Release), (6, 9, Reject)]), Ok(()));
+    assert_eq!(fixture.says("a", &[(0, 4, Accept), (5, 5, Release), (6, 9, Reject)]), Ok(()));
     let delivery_state = |deliveries, state| DeliveryState { deliveries, state };
-    let Update { start, done, delivery_states, .. } = world.partition.update();
+    let Update { start, done, delivery_states, .. } = fixture.partition.update();
     assert_eq!((start, done), (5, 4));
     assert_eq!(
         delivery_states,
@@ -80,57 +80,57 @@ fn acknowledgements_count_all_or_not_at_all() {
             span(6, 9, delivery_state(1, RecordState::Archived))
         ]
     );
-    assert_eq!(world.fetch("b", 5), [(5, 5, 2)]);
+    assert_eq!(fixture.fetch("b", 5), [(5, 5, 2)]);
 }
 
 #[test]
-fn a_lock_ends_unless_it_is_renewed() {
-    let mut world = World::new(1);
-    world.fetch("a", 1);
+fn a_lock_expires_unless_it_is_renewed() {
+    let mut fixture = World::new(1);
+    fixture.fetch("a", 1);
 
-    world.now = 29_999;
-    world.says("a", &[(0, 3, Renew)]).unwrap();
-    assert_eq!(world.fetch("b", 10), []);
+    fixture.now = 29_999;
+    fixture.says("a", &[(0, 3, Renew)]).unwrap();
+    assert_eq!(fixture.fetch("b", 10), []);
 
-    world.now = 30_000;
-    assert_eq!(world.fetch("b", 10), [(4, 9, 2)]);
-    assert_eq!(world.partition.next_deadline(), Some(59_999));
+    fixture.now = 30_000;
+    assert_eq!(fixture.fetch("b", 10), [(4, 9, 2)]);
+    assert_eq!(fixture.partition.next_deadline(), Some(59_999));
 
-    world.limits.renews = false;
-    assert_eq!(world.says("a", &[(0, 3, Renew)]), Err(ErrorCode::InvalidRecordState));
+    fixture.limits.renews = false;
+    assert_eq!(fixture.says("a", &[(0, 3, Renew)]), Err(ErrorCode::InvalidRecordState));
 }
 
 #[test]
-fn a_bad_record_takes_few_others_to_the_limit() {
-    let mut world = World::new(1);
+fn a_poison_record_does_not_drive_its_batch_to_the_delivery_limit() {
+    let mut fixture = World::new(1);
     let mut accepted = Vec::new();
-    while let [(first, last, _)] = world.fetch("a", 10)[..] {
+    while let [(first, last, _)] = fixture.fetch("a", 10)[..] {
         let is_bad = (first..=last).contains(&2);
-        world.says("a", &[(first, last, if is_bad { Release } else { Accept })]).unwrap();
+        fixture.says("a", &[(first, last, if is_bad { Release } else { Accept })]).unwrap();
         accepted.extend((first..=last).filter(|_| !is_bad));
     }
 
-    assert_eq!((accepted, world.partition.start()), (vec![0, 1, 3, 4, 5, 6, 7, 8, 9], 10));
+    assert_eq!((accepted, fixture.partition.start()), (vec![0, 1, 3, 4, 5, 6, 7, 8, 9], 10));
 }
 
 #[test]
-fn one_slow_record_holds_the_window() {
-    let mut world = World::new(30);
-    world.limits.max_locks = 100;
-    world.fetch("slow", -1);
-    assert_eq!(world.fetch("a", 500), [(1, 99, 1)]);
+fn one_unacknowledged_record_blocks_the_in_flight_window() {
+    let mut fixture = World::new(30);
+    fixture.limits.max_locks = 100;
+    fixture.fetch("slow", -1);
+    assert_eq!(fixture.fetch("a", 500), [(1, 99, 1)]);
 
-    world.says("a", &[(1, 99, Accept)]).unwrap();
-    assert_eq!(world.fetch("a", 500), []);
+    fixture.says("a", &[(1, 99, Accept)]).unwrap();
+    assert_eq!(fixture.fetch("a", 500), []);
 
-    world.partition.release(&"slow".into(), &world.limits);
-    assert_eq!(world.fetch("a", 500), [(0, 0, 2)]);
+    fixture.partition.release(&"slow".into(), &fixture.limits);
+    assert_eq!(fixture.fetch("a", 500), [(0, 0, 2)]);
 }
 
 #[test]
-fn markers_aborted_batches_and_gaps_are_done_without_a_member() {
-    let mut world = World::new(0);
-    world.log = vec![
+fn markers_aborted_batches_and_gaps_are_archived_automatically() {
+    let mut fixture = World::new(0);
+    fixture.log = vec![
         span(3, 5, false),
         span(6, 7, true),
         span(8, 8, false),
@@ -138,21 +138,21 @@ fn markers_aborted_batches_and_gaps_are_done_without_a_member() {
         span(5_002, 5_002, false),
     ];
 
-    assert_eq!(world.fetch("a", 500), [(6, 7, 1)]);
-    world.says("a", &[(6, 7, Accept)]).unwrap();
-    assert_eq!(world.fetch("a", 500), [(5_000, 5_001, 1)]);
-    world.says("a", &[(5_000, 5_001, Accept)]).unwrap();
-    assert_eq!(world.partition.start(), 5_003);
+    assert_eq!(fixture.fetch("a", 500), [(6, 7, 1)]);
+    fixture.says("a", &[(6, 7, Accept)]).unwrap();
+    assert_eq!(fixture.fetch("a", 500), [(5_000, 5_001, 1)]);
+    fixture.says("a", &[(5_000, 5_001, Accept)]).unwrap();
+    assert_eq!(fixture.partition.start(), 5_003);
 }
 
 #[test]
-fn a_rejected_record_holds_the_start_until_its_letter_is_written() {
-    let mut world = World::new(1);
-    world.limits.dead_letters = Some("dlq.t".into());
-    world.fetch("a", 1);
-    world.says("a", &[(0, 1, Reject), (2, 9, Accept)]).unwrap();
+fn a_rejected_record_blocks_the_start_offset_until_it_is_in_the_dlq() {
+    let mut fixture = World::new(1);
+    fixture.limits.dead_letters = Some("dlq.t".into());
+    fixture.fetch("a", 1);
+    fixture.says("a", &[(0, 1, Reject), (2, 9, Accept)]).unwrap();
 
-    let Update { start, delivery_states, .. } = world.partition.update();
+    let Update { start, delivery_states, .. } = fixture.partition.update();
     let mut next = SharePartition::new(start, &delivery_states);
     assert_eq!((next.start(), next.dead_letters()), (0, vec![span(0, 1, 1)]));
 
@@ -161,31 +161,31 @@ fn a_rejected_record_holds_the_start_until_its_letter_is_written() {
 }
 
 #[test]
-fn what_changes_while_an_update_is_under_way_comes_with_the_next() {
-    let mut world = World::new(1);
-    world.fetch("a", 1);
-    world.says("a", &[(4, 4, Accept)]).unwrap();
-    let first = world.partition.update();
+fn changes_during_an_in_flight_update_are_included_in_the_next() {
+    let mut fixture = World::new(1);
+    fixture.fetch("a", 1);
+    fixture.says("a", &[(4, 4, Accept)]).unwrap();
+    let first = fixture.partition.update();
 
-    world.says("a", &[(5, 5, Accept)]).unwrap();
-    world.partition.on_stored(first.version);
+    fixture.says("a", &[(5, 5, Accept)]).unwrap();
+    fixture.partition.on_stored(first.version);
     assert_eq!(
-        Vec::from_iter(world.partition.update().delivery_states.iter().map(|it| (it.first, it.last))),
+        Vec::from_iter(fixture.partition.update().delivery_states.iter().map(|span| (span.first, span.last))),
         [(5, 5)]
     );
 }
 
 #[test]
-fn deleted_records_are_given_up_and_may_still_be_acknowledged() {
-    let mut world = World::new(3);
-    world.fetch("a", 1);
-    world.partition.follow_log_start(15);
-    assert_eq!((world.says("a", &[(0, 9, Accept)]), world.fetch("b", 1)), (Ok(()), vec![(15, 19, 1)]));
+fn deleted_records_are_skipped_but_can_still_be_acknowledged() {
+    let mut fixture = World::new(3);
+    fixture.fetch("a", 1);
+    fixture.partition.follow_log_start(15);
+    assert_eq!((fixture.says("a", &[(0, 9, Accept)]), fixture.fetch("b", 1)), (Ok(()), vec![(15, 19, 1)]));
 }
 
 #[test]
-fn a_groups_own_limits_count_within_the_brokers_bounds() {
-    let read = |settings: &[(&str, &str)], own: &[&str]| {
+fn group_configs_are_clamped_to_the_brokers_bounds() {
+    let read = |settings: &[(&str, &str)], overrides: &[&str]| {
         let keys = [
             "share.delivery.count.limit",
             "share.record.lock.duration.ms",
@@ -193,51 +193,51 @@ fn a_groups_own_limits_count_within_the_brokers_bounds() {
         ];
         let image = keys
             .iter()
-            .zip(own)
+            .zip(overrides)
             .fold(Default::default(), |image, (key, value)| with_config(image, "g", key, value));
         let limits = Limits::of(&"g".into(), &Config::from_overrides(settings).unwrap(), &image);
         (limits.deliveries, limits.lock_ms, limits.max_locks)
     };
 
-    let usual = [
+    let defaults = [
         ("group.share.delivery.count.limit", "4"),
         ("group.share.record.lock.duration.ms", "20000"),
         ("group.share.partition.max.record.locks", "300"),
     ];
-    assert_eq!((read(&[], &[]), read(&usual, &[])), ((5, 30_000, 2_000), (4, 20_000, 300)));
-    assert_eq!(read(&usual, &["7", "40000", "500"]), (7, 40_000, 500));
+    assert_eq!((read(&[], &[]), read(&defaults, &[])), ((5, 30_000, 2_000), (4, 20_000, 300)));
+    assert_eq!(read(&defaults, &["7", "40000", "500"]), (7, 40_000, 500));
 
-    let least = [
+    let minimums = [
         ("group.share.min.delivery.count.limit", "3"),
         ("group.share.min.record.lock.duration.ms", "2000"),
         ("group.share.min.partition.max.record.locks", "200"),
     ];
-    assert_eq!(read(&least, &["1", "1", "1"]), (3, 2_000, 200));
+    assert_eq!(read(&minimums, &["1", "1", "1"]), (3, 2_000, 200));
 
-    let most = [
+    let maximums = [
         ("group.share.max.delivery.count.limit", "6"),
         ("group.share.max.record.lock.duration.ms", "31000"),
         ("group.share.max.partition.max.record.locks", "2100"),
     ];
-    assert_eq!(read(&most, &["99", "99000", "9900"]), (6, 31_000, 2_100));
+    assert_eq!(read(&maximums, &["99", "99000", "9900"]), (6, 31_000, 2_100));
 }
 
 #[test]
-fn a_group_chooses_its_isolation_and_whether_locks_are_renewed() {
+fn group_configs_set_the_isolation_level_and_lock_renewal() {
     let image = with_config(Default::default(), "g", "share.isolation.level", "read_committed");
     let image = with_config(image, "g", "share.renew.acknowledge.enable", "false");
-    let usual = limits();
-    let own = Limits::of(&"g".into(), &Config::default_single_node(), &image);
+    let defaults = limits();
+    let overrides = Limits::of(&"g".into(), &Config::default_single_node(), &image);
     assert_eq!(
-        [usual.reads_committed, usual.renews, own.reads_committed, own.renews],
+        [defaults.reads_committed, defaults.renews, overrides.reads_committed, overrides.renews],
         [false, true, true, false]
     );
 }
 
 #[test]
-fn a_fetch_reaches_past_the_records_of_others() {
-    let mut world = World::new(3);
-    world.fetch("a", 20);
-    world.says("a", &[(1, 1, Release)]).unwrap();
-    assert_eq!([world.partition.reach(1, 1), world.partition.reach(1, 3)], [1, 21]);
+fn the_read_range_extends_past_acquired_records() {
+    let mut fixture = World::new(3);
+    fixture.fetch("a", 20);
+    fixture.says("a", &[(1, 1, Release)]).unwrap();
+    assert_eq!([fixture.partition.reach(1, 1), fixture.partition.reach(1, 3)], [1, 21]);
 }

@@ -1,4 +1,4 @@
-//! Which nodes may stop, and when.
+//! Restart permits and delayed shutdowns.
 
 use super::brokers::Controller;
 use super::partitions::set_isr;
@@ -17,7 +17,7 @@ struct World {
 }
 
 impl World {
-    /// Three nodes, brokers and voters, and a topic that needs two of its three replicas.
+    /// Three combined nodes, and a topic with three replicas and `min.insync.replicas=2`.
     fn new() -> Self {
         let mut controller = Controller::new(&[1, 2, 3], &[("min.insync.replicas", "2")]);
         controller.topic(1, &[1, 2, 3]);
@@ -35,7 +35,6 @@ impl World {
         self.permits.ask(&view, &self.voters, node, at_a_time, self.controller.now)
     }
 
-    /// Whether the broker serves on after it was told to stop.
     fn is_missed(&mut self, node: i32) -> bool {
         let view = View::new(&self.controller.image, &self.controller.config);
         self.permits.would_miss(&view, &self.voters, node, self.controller.now)
@@ -47,7 +46,7 @@ impl World {
         self.ask(node)
     }
 
-    /// All brokers but one say that they have all metadata.
+    /// Sends a caught-up heartbeat from every active broker except `silent`.
     fn beat_all_but(&mut self, silent: i32) {
         for id in [1, 2, 3] {
             if id != silent && self.controller.is_active(id) {
@@ -56,7 +55,7 @@ impl World {
         }
     }
 
-    /// The broker shuts down in order.
+    /// Shuts the broker down gracefully.
     fn stop(&mut self, node: i32) {
         self.beat_all_but(-1);
         let mut wish = self.controller.beat_of(node);
@@ -64,10 +63,11 @@ impl World {
         while !self.controller.heartbeat(&wish).expect("registered").should_shut_down {
             self.beat_all_but(node);
         }
+
         self.voters[usize::try_from(node - 1).expect("an id")].caught_up = false;
     }
 
-    /// This run of a node that is a controller and no broker is registered.
+    /// Registers an incarnation of a controller-only node.
     fn register_controller(&mut self, id: i32, incarnation: u8) {
         let incarnation_id = Uuid::from_bytes([incarnation; 16]);
         let endpoints = Vec::new();
@@ -94,11 +94,13 @@ fn one_node_may_stop_and_the_next_when_it_is_back_and_in_sync() {
         Blocker::Majority { voters: vec![3] },
     ]);
     assert_eq!(world.ask(2), away, "1 may go at any moment");
+
     world.stop(1);
     assert_eq!(world.ask(2), away, "1 has gone");
     world.controller.now += 10 * LEASE;
     assert_eq!(world.ask(2), away, "its permit has lapsed, and it is still away");
     assert_eq!(world.ask(1), Verdict::NotNeeded);
+
     world.start(1, 2);
     assert!(matches!(world.ask(2), Verdict::Refused(_)), "it is not in sync yet");
     assert_eq!(set_isr(&mut world.controller, 1, &[2, 3, 1]), ErrorCode::None);
@@ -109,10 +111,12 @@ fn one_node_may_stop_and_the_next_when_it_is_back_and_in_sync() {
 fn a_permit_that_is_not_used_lapses() {
     let mut world = World::new();
     world.granted(1);
+
     world.controller.now += LEASE - 1;
     assert!(matches!(world.ask(2), Verdict::Refused(_)));
     world.controller.now += 1;
     world.granted(2);
+
     world.permits.give_back(2);
     world.granted(3);
 }
@@ -124,9 +128,11 @@ fn a_controller_that_has_been_restarted_leaves_the_turn_to_the_next() {
     world.register_controller(7, 1);
     world.granted(7);
     assert!(matches!(world.ask(8), Verdict::Refused(_)), "7 may go at any moment");
+
     world.register_controller(7, 2);
     world.voters[0].caught_up = false;
     assert!(matches!(world.ask(8), Verdict::Refused(_)), "7 is back and does not keep up yet");
+
     world.voters[0].caught_up = true;
     world.granted(8);
 }
@@ -135,9 +141,11 @@ fn a_controller_that_has_been_restarted_leaves_the_turn_to_the_next() {
 fn a_new_controller_waits_and_sees_who_is_away() {
     let mut world = World::new();
     world.granted(1);
+
     world.permits = Permits::new(LEASE, world.controller.now);
     let silent = Blocker::NewController { until_ms: world.controller.now + LEASE };
     assert_eq!(world.ask(2), Verdict::Refused(vec![silent]));
+
     world.stop(1);
     world.controller.now += LEASE;
     let Verdict::Refused(blockers) = world.ask(2) else { panic!("1 is away") };
@@ -150,8 +158,10 @@ fn a_broker_that_was_told_to_stop_serves_on_until_others_can_do_without_it() {
     assert!(!world.is_missed(1));
     assert!(world.is_missed(2), "1 is about to go");
     assert!(matches!(world.ask(3), Verdict::Refused(_)), "whoever asks hears of 1, too");
+
     world.stop(1);
     assert!(world.is_missed(2));
+
     world.start(1, 2);
     assert!(world.is_missed(2), "1 is not in sync yet");
     assert_eq!(set_isr(&mut world.controller, 1, &[2, 3, 1]), ErrorCode::None);
@@ -175,6 +185,7 @@ fn a_permit_is_for_one_stop() {
     world.stop(1);
     world.start(1, 2);
     assert_eq!(set_isr(&mut world.controller, 1, &[2, 3, 1]), ErrorCode::None);
+
     world.controller.fence(3);
     assert!(world.is_missed(1), "it is in sync for one of two partitions, and 3 is gone");
 }
@@ -193,6 +204,7 @@ fn a_node_alone_need_not_wait_for_others() {
     let voters = [VoterState { id: 1, caught_up: true }];
     let mut permits = Permits::new(LEASE, 0);
     let view = View::new(&controller.image, &controller.config);
+
     let cost = Cost { partitions: vec![("t1".into(), 0)], majority: true };
     assert_eq!(permits.ask(&view, &voters, 1, 1, 5), Verdict::Granted { until_ms: 5 + LEASE, cost });
 }
@@ -202,6 +214,7 @@ fn a_crashed_node_keeps_the_others_from_stopping() {
     let mut world = World::new();
     world.controller.fence(3);
     world.voters[2].caught_up = false;
+
     let blockers = vec![
         Blocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![2], min_isr: 2 },
         Blocker::Majority { voters: vec![2] },
@@ -216,6 +229,7 @@ fn a_voter_whose_broker_does_not_serve_may_stop_though_others_wait_for_its_repli
     assert_eq!(set_isr(&mut world.controller, 1, &[1]), ErrorCode::None);
     let blocker = Blocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![], min_isr: 2 };
     assert_eq!(world.ask(1), Verdict::Refused(vec![blocker]));
+
     world.controller.fence(1);
     world.granted(1);
 }
@@ -226,6 +240,7 @@ fn where_all_replicas_are_needed_a_stop_is_granted_while_all_are_there() {
     world.controller.topic(2, &[1, 2]);
     let cost = Cost { partitions: vec![("t2".into(), 0)], majority: false };
     assert_eq!(world.ask(1), Verdict::Granted { until_ms: world.controller.now + LEASE, cost });
+
     world.permits.give_back(1);
     assert_eq!(set_isr(&mut world.controller, 2, &[1]), ErrorCode::None);
     let blocker = Blocker::BelowMinIsr { topic: "t2".into(), partition: 0, in_sync: vec![], min_isr: 2 };
@@ -263,6 +278,7 @@ fn of_two_that_may_go_together_the_second_stays_if_a_partition_was_made_on_both(
     for node in [1, 2] {
         assert!(matches!(world.ask_among(node, 2), Verdict::Granted { .. }));
     }
+
     world.controller.topic(1, &[1, 2, 3]);
     assert!(!world.is_missed(1));
     world.stop(1);

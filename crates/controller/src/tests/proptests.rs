@@ -33,7 +33,7 @@ use crate::topics::{self, Context};
 const STEPS: usize = 400;
 const BROKERS: i32 = 6;
 
-/// Random numbers. The same seed always gives the same numbers.
+/// A deterministic pseudorandom number generator.
 struct SplitMix64(u64);
 
 impl SplitMix64 {
@@ -57,7 +57,7 @@ impl SplitMix64 {
         items.get(self.below(items.len())).copied()
     }
 
-    /// Some of the items, in any order.
+    /// A random subset of the items, in random order.
     fn some(&mut self, items: &[i32]) -> Vec<i32> {
         let mut chosen: Vec<i32> = items.iter().copied().filter(|_| !self.one_in(3)).collect();
         for last in (1..chosen.len()).rev() {
@@ -67,27 +67,27 @@ impl SplitMix64 {
     }
 }
 
-/// What is true about a partition, whatever the controller knows.
+/// The test's model of a partition's data, independent of the controller's metadata.
 #[derive(Default)]
 struct Truth {
     /// Replicas that have every acknowledged record.
     complete: BTreeSet<i32>,
-    /// No replica has every acknowledged record any more, or the configs allow that.
+    /// Every replica has lost acknowledged records, or unclean elections are enabled.
     excused: bool,
 }
 
 type Id = (Uuid, i32);
 
-/// A rule that is broken on purpose.
+/// A deliberate bug that the invariant checks must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Break {
-    /// A broker that was shut down uncleanly counts as shut down cleanly.
+    /// An unclean shutdown is reported as clean.
     UncleanStops,
-    /// A change of `min.insync.replicas` leaves the ELR as it is.
+    /// Changing `min.insync.replicas` does not clear the ELR.
     ClearedElr,
-    /// A fenced broker goes on leading.
+    /// A fenced broker keeps its leadership.
     Fencing,
-    /// A broker that has just come back leads as soon as any other.
+    /// Elections ignore that a broker has only just recovered.
     Returns,
 }
 
@@ -101,7 +101,7 @@ struct Counts {
     shrinks: usize,
     sessions: usize,
     shutdowns: usize,
-    /// Elections in which a replica in sync had just come back.
+    /// Elections that skipped an in-sync replica that had just recovered.
     passed_over: usize,
 }
 
@@ -128,10 +128,12 @@ impl World {
             ("leader.imbalance.check.interval.seconds", "30"),
             ("unclean.leader.election.interval.ms", "30000"),
         ];
+
         let mut controller = Controller::new(&[1, 2, 3], &settings);
         if keeps_elr {
             controller = controller.with_elr();
         }
+
         match broken {
             Some(Break::ClearedElr) => {
                 controller.keeps = |record, _| !matches!(record, MetadataRecord::ClearElr(_));
@@ -145,6 +147,7 @@ impl World {
             Some(Break::Returns) => controller.minds_returned = false,
             Some(Break::UncleanStops) | None => {}
         }
+
         let (truth, counts) = Default::default();
         Self { random, controller, keeps_elr, broken, incarnation: 1, topics: 0, truth, counts }
     }
@@ -165,13 +168,14 @@ impl World {
             18 => self.grow_or_delete(),
             _ => self.fail_directory(),
         }
+
         self.look(&before, (9..=12).contains(&kind));
         if self.random.one_in(2) {
             self.write_records();
         }
     }
 
-    /// Most brokers say that they live; some want something.
+    /// Sends heartbeats from most brokers. A few request fencing or a shutdown.
     fn heartbeats(&mut self) {
         let ids: Vec<i32> = self.controller.image.cluster.brokers.keys().copied().collect();
         for id in self.random.some(&ids) {
@@ -181,6 +185,7 @@ impl World {
             if self.random.one_in(6) {
                 request.current_metadata_offset -= 5;
             }
+
             let answer = self.controller.heartbeat(&request).expect("registered");
             self.counts.shutdowns += usize::from(answer.should_shut_down);
         }
@@ -194,7 +199,7 @@ impl World {
         self.counts.sessions += before.saturating_sub(active(self));
     }
 
-    /// A broker starts, again or for the first time; without an orderly stop what it wrote last is gone.
+    /// Starts or restarts a broker. After an unclean shutdown, it has lost its latest records.
     fn restart(&mut self) {
         let id = 1 + i32::try_from(self.random.below(6)).expect("small");
         let clean = self.random.one_in(2);
@@ -204,6 +209,7 @@ impl World {
         broker.previous_epoch = if taken_for_clean { self.controller.epoch(id) } else { -1 };
         broker.log_dirs.push(second_directory(id));
         let request = broker.request(self.controller.image.cluster_id.clone());
+
         if self.random.one_in(2) {
             self.controller.brokers.end(id);
         }
@@ -221,13 +227,14 @@ impl World {
         Some((id, (**topic.partitions.get(&id.1)?).clone()))
     }
 
-    /// A leader asks for another ISR, now and then with epochs or members that are wrong.
+    /// Sends an AlterPartition request, occasionally with invalid epochs or members.
     fn alter_isr(&mut self) {
         let Some(((topic_id, index), partition)) = self.partition() else { return };
         let mut isr = self.random.some(&partition.replicas);
         if !isr.contains(&partition.leader) && !self.random.one_in(10) {
             isr.push(partition.leader);
         }
+
         let lie = i64::from(self.random.one_in(15));
         let member = |id: &i32| BrokerState {
             broker_id: *id,
@@ -248,6 +255,7 @@ impl World {
             topics: vec![topic],
             ..Default::default()
         };
+
         // Fails if the partition has no leader: no broker is registered with that id.
         let _ = self.controller.decide(|view, _, _| alter_partition::alter_partition(view, &request, 3));
     }
@@ -265,6 +273,7 @@ impl World {
             topics: vec![topic],
             ..Default::default()
         };
+
         self.controller
             .decide(|view, _, _| Ok(reassignment::alter_reassignments(view, &request)))
             .expect("decided");
@@ -279,6 +288,7 @@ impl World {
         if self.topics >= 8 {
             return;
         }
+
         self.topics += 1;
         let topic = CreatableTopic {
             name: format!("t{}", self.topics).into(),
@@ -287,6 +297,7 @@ impl World {
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+
         let config = self.controller.config.clone();
         let mut ids = vec![
             uuid(100 + self.topics),
@@ -302,6 +313,7 @@ impl World {
     fn grow_or_delete(&mut self) {
         let names: Vec<_> = self.controller.image.topics.iter().map(|topic| topic.name.clone()).collect();
         let Some(name) = names.get(self.random.below(names.len())).cloned() else { return };
+
         if self.random.one_in(2) {
             let wanted = CreatePartitionsTopic { name, count: 4, ..Default::default() };
             let request =
@@ -343,18 +355,20 @@ impl World {
             ..Default::default()
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
         let config = self.controller.config.clone();
         self.controller
             .decide(|view, _, _| Ok(configs::incremental_alter_configs(view.image, &request, &config)))
             .expect("decided");
     }
 
-    /// Another controller takes over, or a broker is unregistered.
+    /// Simulates a controller failover, or unregisters a broker.
     fn failover_or_removal(&mut self) {
         if !self.random.one_in(3) {
             self.controller.brokers.activate(&self.controller.image, self.controller.now);
             return;
         }
+
         let ids: Vec<i32> = self.controller.image.cluster.brokers.keys().copied().collect();
         if let Some(id) = self.random.pick(&ids).filter(|_| ids.len() > 3) {
             let gone = |view: &View<'_>, brokers: &mut _, _| decisions::unregister_broker(view, brokers, id);
@@ -368,6 +382,7 @@ impl World {
         let mut report = self.controller.beat_of(id);
         report.offline_log_dirs = vec![second_directory(id)];
         self.controller.heartbeat(&report).expect("registered");
+
         let lost = broker.log_dirs.len() > 1;
         for topic in self.controller.image.topics.iter().filter(|_| lost) {
             for (index, partition) in &topic.partitions {
@@ -379,8 +394,8 @@ impl World {
         }
     }
 
-    /// Records are acknowledged wherever enough replicas are in sync. All of these have the records then, and
-    /// no others.
+    /// Simulates an acknowledged write to every partition that meets `min.insync.replicas`. Only the ISR gets
+    /// the records.
     fn write_records(&mut self) {
         let view = View::new(&self.controller.image, &self.controller.config);
         for topic in self.controller.image.topics.iter() {
@@ -401,6 +416,7 @@ impl World {
         self.truth.retain(|(topic, index), _| {
             image.topics.by_id(topic).is_some_and(|topic| topic.partitions.contains_key(index))
         });
+
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
                 self.check_partition(&view, &format!("{}-{index}", topic.name), partition);
@@ -411,7 +427,7 @@ impl World {
                 });
                 let unclean = view.rules(topic).unclean;
                 if let Some(earlier) = earlier.filter(|earlier| earlier != &partition) {
-                    // A replica that joins the ISR has what the leader has.
+                    // A replica that joins the ISR has caught up to the leader.
                     if altered && truth.complete.contains(&earlier.leader) {
                         truth.complete.extend(&partition.isr);
                     }
@@ -420,6 +436,7 @@ impl World {
                 }
             }
         }
+
         if self.random.one_in(20) {
             self.check_snapshot();
         }
@@ -430,16 +447,18 @@ impl World {
         }
     }
 
-    /// If a permit costs nothing, no partition that had enough replicas in sync has too few when the node is
-    /// gone.
+    /// Stopping a node with a permit takes no partition below `min.insync.replicas`, except those that the
+    /// permit lists as its impact.
     fn check_permit(&self, node: i32) {
         let image = &self.controller.image;
         let view = View::new(image, &self.controller.config);
         let verdict = Permits::new(1000, 0).ask(&view, &[], node, 9, 5000);
         let Verdict::Granted { cost, .. } = verdict else { return };
+
         let gone = decisions::fence_broker(&view, node, self.controller.epoch(node)).expect("registered");
         let mut after = image.clone();
         apply(&mut after, &gone.records);
+
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
                 let enough = min_isr(&view, topic, partition);
@@ -452,13 +471,14 @@ impl World {
         }
     }
 
-    /// Nodes that may be away at once share no partition.
+    /// Nodes that hold permits at the same time share no partition.
     fn check_permits(&self) {
         let view = View::new(&self.controller.image, &self.controller.config);
         let mut permits = Permits::new(1000, 0);
         let mut ask = |node| permits.ask(&view, &[], node, 3, 5000);
         let away: Vec<i32> = (1..=6).filter(|node| matches!(ask(*node), Verdict::Granted { .. })).collect();
         assert!(away.len() <= 3, "{away:?}");
+
         for partition in self.controller.image.topics.iter().flat_map(|topic| topic.partitions.values()) {
             let shared = away.iter().filter(|id| partition.replicas.contains(id)).count();
             assert!(shared <= 1, "{away:?} may stop: {partition:?}");
@@ -470,16 +490,19 @@ impl World {
         let within = |ids: &[i32], all: &[i32]| ids.iter().all(|id| all.contains(id));
         let PartitionImage { leader, replicas, isr, elr, .. } = partition;
         let told = format!("{name}: {partition:?}");
+
         if *leader != NO_LEADER {
             assert!(isr.contains(leader), "the leader is not in sync: {told}");
             assert!(view.image.active_broker(*leader).is_some(), "a fenced broker leads: {told}");
             assert!(view.has_log(*leader, partition), "the leader has lost the log: {told}");
         }
+
         assert!(distinct(isr) && distinct(elr) && distinct(replicas), "named twice: {told}");
         assert!(within(isr, replicas) && within(elr, replicas), "no replicas: {told}");
         assert!(!elr.iter().any(|id| isr.contains(id)), "in sync and eligible: {told}");
         assert!(!isr.is_empty() || (self.keeps_elr && *leader == NO_LEADER), "nobody in sync: {told}");
         assert!(self.keeps_elr || (elr.is_empty() && partition.last_known_elr.is_empty()), "ELR: {told}");
+
         let adding = &partition.adding_replicas;
         let removing = &partition.removing_replicas;
         assert!(within(adding, replicas) && within(removing, replicas), "reassignment: {told}");
@@ -487,13 +510,14 @@ impl World {
         assert!(partition.directories.len() == replicas.len() && !replicas.is_empty(), "{told}");
     }
 
-    /// A snapshot gives the same image.
+    /// The image round-trips through snapshot records.
     fn check_snapshot(&self) {
         let image = &self.controller.image;
         let mut copy = MetadataImage::empty(image.cluster_id.clone());
         for record in image.to_records() {
             copy.apply(&record.record).expect("fits");
         }
+
         assert_eq!(
             (&copy.topics, &copy.cluster, &copy.configs),
             (&image.topics, &image.cluster, &image.configs)
@@ -501,7 +525,7 @@ impl World {
     }
 }
 
-/// As the leader counts it.
+/// The effective `min.insync.replicas`, as the leader computes it.
 fn min_isr(view: &View<'_>, topic: &TopicImage, partition: &PartitionImage) -> usize {
     effective_min_isr(view.rules(topic).min_isr, &partition.replicas)
 }
@@ -524,6 +548,7 @@ fn check_change(
     let told = format!("{earlier:?} became {partition:?}, complete are {:?}", truth.complete);
     assert!(partition.partition_epoch > earlier.partition_epoch, "the partition epoch stays: {told}");
     assert!(partition.leader_epoch >= earlier.leader_epoch, "the leader epoch goes back: {told}");
+
     truth.complete.retain(|id| partition.replicas.contains(id));
     let recovering = partition.leader_recovery_state == LeaderRecoveryState::Recovering;
     if earlier.leader != partition.leader {
@@ -533,11 +558,13 @@ fn check_change(
         counts.from_elr += usize::from(earlier.elr.contains(&partition.leader));
         counts.unclean += usize::from(recovering);
     }
+
     truth.excused |= truth.complete.is_empty() || unclean;
     if partition.leader != NO_LEADER && (recovering || truth.excused) {
         truth.complete = BTreeSet::from([partition.leader]);
         truth.excused = true;
     }
+
     if partition.leader == NO_LEADER {
         return;
     }
@@ -546,7 +573,7 @@ fn check_change(
     counts.shrinks += usize::from(partition.isr.len() < earlier.isr.len());
 }
 
-/// One life of a cluster. Panics if an invariant does not hold.
+/// Runs one random history. Panics if an invariant is violated.
 fn live(seed: u64, broken: Option<Break>) -> Counts {
     let mut world = World::new(seed, broken);
     for _ in 0..STEPS {
@@ -572,6 +599,7 @@ fn whatever_happens_no_replica_leads_that_may_lack_acked_records() {
         Some(seed) => seed..seed + 1,
         None => 0..number("OTTLA_CONTROLLER_SEEDS").unwrap_or(300),
     };
+
     let mut sum = [0; 9];
     for seed in seeds.clone() {
         let result = std::panic::catch_unwind(|| live(seed, None));
@@ -589,6 +617,7 @@ fn whatever_happens_no_replica_leads_that_may_lack_acked_records() {
         ];
         sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
     }
+
     println!(
         "elections {}, from the ELR {}, unclean {}, leaderless {}, reassignments ended {}, ISRs shrunk {}, sessions \
          over {}, shutdowns {}, who had just come back passed over {}",

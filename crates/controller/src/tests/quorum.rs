@@ -1,4 +1,4 @@
-//! The configs of the metadata quorum. Each changes how its log is treated. The tests set the time.
+//! Checks that each metadata quorum config takes effect, with a manual clock.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -37,12 +37,13 @@ fn settings(overrides: &[(&str, &str)]) -> ControllerSettings {
     ControllerSettings { config, identity, links: NodeLinks::default() }
 }
 
-/// The log of a new quorum of this node alone.
+/// Opens a new quorum with this node as the only voter.
 fn open(overrides: &[(&str, &str)]) -> (TempDir, Quorum) {
     let dir = tempfile::tempdir().expect("a directory");
     let voters = VoterSet::of_one(Voter::standalone(1, DIRECTORY, Vec::new()));
     bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), 0).expect("written");
     bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
+
     let log_dir = ("metadata.log.dir", dir.path().to_str().expect("a plain path"));
     let quorum = settings(&[overrides, &[log_dir]].concat()).quorum();
     let quorum = Quorum::open(quorum, Arc::new(StdDisk), Now::at(now_ms())).expect("opened");
@@ -58,6 +59,7 @@ fn append(quorum: &mut Quorum, count: usize, size: usize, now: i64) {
         ..Default::default()
     };
     let record = MetadataRecord::from(record).at(MetadataVersion::LATEST);
+
     quorum.append(&vec![record; count], now).expect("appended");
     quorum.commit(now).expect("committed");
 }
@@ -76,6 +78,7 @@ fn a_segment_is_rolled_when_it_is_as_old_or_large_as_configured() {
         append(&mut quorum, 1, 1, now_ms() + 2 * HOUR);
         assert_eq!(segments(dir.path()) > 1, rolled, "{overrides:?}");
     }
+
     for (overrides, rolled) in [(&[][..], false), (&[("metadata.log.segment.bytes", "8388608")], true)] {
         let (dir, mut quorum) = open(overrides);
         for _ in 0..10 {
@@ -97,6 +100,7 @@ fn old_snapshots_are_removed_when_they_are_as_old_or_large_as_configured() {
             append(&mut quorum, 1, 1_000, now_ms());
             quorum.snapshot(now_ms()).expect("written");
         }
+
         let found = quorum.clean(now_ms() + 2 * HOUR).expect("cleaned");
         assert_eq!(found > 0, removed, "{overrides:?}: {found}");
     }
@@ -124,7 +128,7 @@ fn voters_are_static_where_configured() {
     assert_eq!(configured.ids().collect::<Vec<_>>(), [1]);
 }
 
-/// One of three voters, which never hears from the others, and the time.
+/// One of three voters, with a manual clock. The other two never respond.
 struct Lonely {
     _dir: TempDir,
     quorum: Quorum,
@@ -139,14 +143,15 @@ impl Lonely {
         let voters = (1..=3).fold(VoterSet::default(), |voters, id| voters.with(voter(id)));
         bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), 0).expect("written");
         bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
+
         let log_dir = ("metadata.log.dir", dir.path().to_str().expect("a plain path"));
         let quorum = settings(&[overrides, &[log_dir]].concat()).quorum();
         let quorum = Quorum::open(quorum, Arc::new(StdDisk), Now::at(0)).expect("opened");
         Self { _dir: dir, quorum, now: 0 }
     }
 
-    /// Lets time pass until the node sends a request that is `wanted`. Returns how long that took. Other
-    /// requests fail at once.
+    /// Advances the clock until the node sends a request that satisfies `predicate`, and returns the elapsed
+    /// time. All other requests fail immediately.
     fn until(&mut self, mut wanted: impl FnMut(&QuorumRequest) -> bool) -> i64 {
         let began = self.now;
         loop {
@@ -158,13 +163,14 @@ impl Lonely {
                 let failed = Inbound::Failed { from: to.id, correlation, failure: Failure::TimedOut };
                 self.quorum.receive(failed, Now::at(self.now)).expect("received");
             }
+
             self.now = self.quorum.next_deadline().max(self.now + 1);
             assert!(self.now - began < HOUR, "it never asks");
             self.quorum.tick(Now::at(self.now)).expect("ticked");
         }
     }
 
-    /// Node 2 says that it leads.
+    /// Delivers a BeginQuorumEpoch request that makes node 2 the leader.
     fn hears_of_a_leader(&mut self) {
         let request = BeginQuorumEpochRequest {
             cluster_id: Some("c".into()),
@@ -182,6 +188,7 @@ impl Lonely {
             }],
             ..Default::default()
         };
+
         let request = QuorumRequest::BeginQuorumEpoch(request);
         self.quorum
             .receive(Inbound::Request { token: Token(0), request }, Now::at(self.now))
@@ -217,6 +224,7 @@ fn a_request_is_given_up_after_the_configured_time() {
         ];
         let mut node = Lonely::new(&timeouts);
         node.hears_of_a_leader();
+
         let fetch = |request: &QuorumRequest| matches!(request, QuorumRequest::Fetch(_));
         node.until(fetch);
         let again = node.until(fetch);
@@ -232,6 +240,7 @@ fn a_failed_request_is_repeated_after_the_configured_pause() {
             ("controller.quorum.fetch.timeout.ms", "60000"),
         ]);
         node.hears_of_a_leader();
+
         let mut fetches = 0;
         let waited = node.until(|request| {
             fetches += usize::from(matches!(request, QuorumRequest::Fetch(_)));
@@ -246,6 +255,7 @@ fn a_successor_waits_for_those_before_it_no_longer_than_configured() {
     for (configured, waits) in [("0", false), ("1000", true)] {
         let mut node = Lonely::new(&[("controller.quorum.election.backoff.max.ms", configured)]);
         node.hears_of_a_leader();
+
         let request = EndQuorumEpochRequest {
             cluster_id: Some("c".into()),
             topics: vec![end_quorum_epoch_request::TopicData {
@@ -271,6 +281,7 @@ fn a_successor_waits_for_those_before_it_no_longer_than_configured() {
         node.quorum
             .receive(Inbound::Request { token: Token(1), request }, Now::at(node.now))
             .expect("received");
+
         let waited = node.until(|request| matches!(request, QuorumRequest::Vote(_)));
         assert_eq!(waited > 0, waits, "{waited} ms");
     }

@@ -1,4 +1,4 @@
-//! The controller over a real log on a faulty disk. The tests set the time.
+//! The controller with a real log on a fault-injecting disk, and a manual clock.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,11 +28,13 @@ fn controller_among(root: &Path, voters: &VoterSet) -> (FaultyDisk, Controller) 
     let disk = FaultyDisk::new(root).expect("a disk");
     bootstrap::write(&disk, root, &Bootstrap::default(), 0).expect("written");
     bootstrap::write_first_voters(&disk, root, voters, 0).expect("written");
+
     let log_dir = root.to_str().expect("a plain path");
     let config = Arc::new(Config::from_overrides(&[("log.dirs", log_dir)]).expect("valid"));
     let incarnation_id = Uuid::from_bytes([1; 16]);
     let identity = ControllerIdentity { cluster_id: "c".into(), directory_id: DIRECTORY, incarnation_id };
     let settings = ControllerSettings { config, identity, links: NodeLinks::default() };
+
     let quorum = Quorum::open(settings.quorum(), Arc::new(disk.clone()), Now::at(0)).expect("opened");
     (disk, Controller::new(quorum, settings, Now::at(0)).expect("it leads"))
 }
@@ -55,6 +57,7 @@ fn who_could_not_be_fenced_on_a_full_disk_is_fenced_when_there_is_space() {
     });
     let is_active = |controller: &Controller| controller.image().active_broker(2).is_some();
     assert!(is_active(&controller));
+
     disk.set_space_left(Some(0));
     let mut now = 1;
     while now < 20_000 {
@@ -62,17 +65,19 @@ fn who_could_not_be_fenced_on_a_full_disk_is_fenced_when_there_is_space() {
         run(&mut controller, now, |_| ());
     }
     assert!(is_active(&controller), "nothing can be written");
+
     disk.set_space_left(None);
     run(&mut controller, now + 250, |_| ());
     assert!(!is_active(&controller));
 }
 
-/// The disk stalls for seconds, or the machine does not run the thread. Nobody can be heard in that time.
+/// While the disk hangs or the thread is not scheduled, the node cannot receive messages.
 #[test]
 fn a_node_that_stood_still_takes_nobody_for_silent() {
     let endpoints = || vec![VoterEndpoint { name: "CONTROLLER".into(), host: "h".into(), port: 9093 }];
     let other = Voter::standalone(2, Uuid::from_bytes([6; 16]), endpoints());
     let voters = VoterSet::of_one(Voter::standalone(1, DIRECTORY, endpoints())).with(other);
+
     let stands_for_election = |still: i64, turns: &[i64]| {
         let root = tempfile::tempdir().expect("a directory");
         let (_disk, mut controller) = controller_among(root.path(), &voters);
@@ -80,19 +85,21 @@ fn a_node_that_stood_still_takes_nobody_for_silent() {
         for now in turns {
             controller.turn(Now::at(*now)).expect("it goes on");
         }
+
         assert!(controller.next_deadline() > turns.last().copied().unwrap_or_default());
         controller
             .take_outbound()
             .iter()
             .any(|outbound| matches!(outbound, Outbound::Request { request: QuorumRequest::Vote(_), .. }))
     };
+
     assert!(stands_for_election(0, &[10_000]), "the time for hearing of a leader is over");
     assert!(!stands_for_election(10_000, &[10_000]), "it has not begun");
     assert!(stands_for_election(10_000, &[15_000]), "what comes after it counts");
 }
 
-/// A record that the finalised `metadata.version` has no words for, as an earlier release could write it:
-/// eligible leader replicas at 4.0-IV0. What follows from it cannot be written either.
+/// A partition with an ELR, which 4.0-IV0 cannot represent but an earlier release could still write. Later
+/// changes to this partition fail to encode.
 fn partition_out_of_time(leader: i32, n: u8) -> [VersionedRecord; 2] {
     let topic_id = Uuid::from_bytes([n; 16]);
     let topic = TopicRecord { name: format!("t{n}").into(), topic_id, ..Default::default() };
@@ -141,7 +148,8 @@ fn a_record_that_cannot_be_written_fails_its_request_and_never_the_controller() 
             FeatureLevelRecord { name: "metadata.version".into(), feature_level: 22, ..Default::default() };
         controller.write(Decision { records: vec![level.into()], response: () }).expect("written");
         controller.quorum.append(&partition_out_of_time(2, 1), 1).expect("written");
-        // Asked for.
+
+        // Fencing through a request.
         let fenced = controller.carry_out(|view, brokers, _| {
             brokers.end(2);
             registration::fence_broker(view, 2, epochs[0])
@@ -149,13 +157,15 @@ fn a_record_that_cannot_be_written_fails_its_request_and_never_the_controller() 
         assert!(matches!(fenced, Err(ControllerError::Quorum(QuorumError::Record(_)))), "{fenced:?}");
         assert!(controller.brokers.was_heard(2, epochs[0], 1), "it was not decided, so its session goes on");
     });
-    // By itself, as both are silent.
+
+    // Fencing through session expiry: neither broker sends heartbeats.
     let is_active = |controller: &Controller, id: i32| controller.image().active_broker(id).is_some();
     for now in (250..20_000).step_by(250) {
         run(&mut controller, now, |_| ());
     }
     assert!(is_active(&controller, 2), "that cannot be written");
     assert!(!is_active(&controller, 3), "this can");
+
     run(&mut controller, 20_000, |controller| {
         serving(controller, 4, 20_000);
     });

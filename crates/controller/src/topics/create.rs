@@ -1,4 +1,4 @@
-//! CreateTopics: creates topics.
+//! CreateTopics: validates new topics and assigns their replicas.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -18,7 +18,7 @@ use super::replicas::{check_assignment, new_partition};
 use super::{Context, MAX_PARTITIONS, MAX_RECORDS, name, with_layers};
 use crate::{Decision, TopicError};
 
-/// Creates topics. Those that cannot be created are refused one by one. All others are created together.
+/// Handles CreateTopics. Invalid topics fail individually, and all others are created atomically.
 pub(crate) fn create_topics(
     image: &MetadataImage,
     request: &CreateTopicsRequest,
@@ -28,6 +28,7 @@ pub(crate) fn create_topics(
         let response = refuse_all(request, &too_many());
         return Decision { records: Vec::new(), response };
     }
+
     let names = Names::of(image, request);
     let mut limits = PartitionLimits::new(image, context.config);
     let mut records = Vec::new();
@@ -37,6 +38,7 @@ pub(crate) fn create_topics(
         if !answered.insert(&topic.name) {
             continue;
         }
+
         let outcome =
             names.admit(image, &topic.name).and_then(|()| create_topic(image, topic, &mut limits, context));
         match outcome {
@@ -51,13 +53,14 @@ pub(crate) fn create_topics(
             Err(error) => results.push(refused(&topic.name, &error)),
         }
     }
+
     if request.validate_only {
         records.clear();
     }
     Decision { records, response: CreateTopicsResponse { topics: results, ..Default::default() } }
 }
 
-/// How many partitions the request asks for in all.
+/// The total number of partitions in the request.
 fn partitions_in(request: &CreateTopicsRequest, context: &Context<'_>) -> usize {
     let of = |topic: &CreatableTopic| match topic.num_partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len(),
@@ -67,13 +70,13 @@ fn partitions_in(request: &CreateTopicsRequest, context: &Context<'_>) -> usize 
     request.topics.iter().map(of).sum()
 }
 
-/// The answer if nothing can be created at all.
+/// Builds a response that fails every topic with `error`.
 pub fn refuse_all(request: &CreateTopicsRequest, error: &TopicError) -> CreateTopicsResponse {
     let topics = request.topics.iter().map(|topic| refused(&topic.name, error)).collect();
     CreateTopicsResponse { topics, ..Default::default() }
 }
 
-/// Names that cannot be used: those that the request has twice, and those that collide with existing topics.
+/// Detects names that are duplicated in the request or collide with existing topics.
 struct Names {
     twice: BTreeSet<Str>,
     colliding: HashMap<String, Str>,
@@ -88,6 +91,7 @@ impl Names {
             .filter(|topic| !seen.insert(topic.name.clone()))
             .map(|topic| topic.name.clone())
             .collect();
+
         let any_can = request.topics.iter().any(|topic| name::can_collide(&topic.name));
         let colliding = if any_can {
             let existing = image.topics.iter().filter(|topic| name::can_collide(&topic.name));
@@ -108,6 +112,7 @@ impl Names {
                 format!("Creation of internal topic {METADATA_TOPIC} is prohibited."),
             ));
         }
+
         name::check(topic)?;
         if image.topics.by_name(topic).is_some() {
             return Err(TopicError::new(
@@ -115,6 +120,7 @@ impl Names {
                 format!("Topic '{topic}' already exists."),
             ));
         }
+
         if !name::can_collide(topic) {
             return Ok(());
         }
@@ -138,6 +144,7 @@ fn create_topic(
     let replicas = replicas_of(image, topic, context)?;
     limits.check(&topic.name, replicas.len())?;
     (context.charge)(replicas.len())?;
+
     let topic_id = (context.fresh_id)()?;
     let mut records =
         vec![MetadataRecord::Topic(TopicRecord { name: topic.name.clone(), topic_id, ..Default::default() })];
@@ -153,6 +160,7 @@ fn create_topic(
     for (index, replicas) in (0..).zip(&replicas) {
         records.push(new_partition(image, topic_id, index, replicas)?);
     }
+
     let response = CreatableTopicResult {
         name: topic.name.clone(),
         topic_id,
@@ -182,6 +190,7 @@ fn checked_configs(
             .ok_or_else(|| invalid(format!("Null value not supported for topic configs: {}", config.name)))?;
         configs.insert(config.name.clone(), Str::from(stored(Scope::Topic, &config.name, &value)));
     }
+
     with_layers(context.config, image, |layers| validate_topic_configs(layers, &Nothing, &configs))
         .map_err(|errors| invalid(errors.to_string()))?;
     Ok(configs)
@@ -213,6 +222,7 @@ fn placed(
                 "Replication factor must be larger than 0, or -1 to use the default value.",
             )
         })?;
+
     let count = match topic.num_partitions {
         -1 => defaults.num_partitions,
         wanted => wanted,
@@ -226,6 +236,7 @@ fn placed(
     if count > MAX_PARTITIONS {
         return Err(too_many());
     }
+
     let start = start_of(&(context.fresh_id)()?);
     place(image, count, replication_factor, start)
         .map_err(|error| cannot_place(count, replication_factor, &error))
@@ -237,7 +248,7 @@ pub(super) fn cannot_place(count: usize, replication_factor: usize, error: &Plac
     TopicError::new(ErrorCode::InvalidReplicationFactor, times)
 }
 
-/// A number that differs between topics, so that they begin at different brokers.
+/// Derives the placement seed from a random ID, so that topics start at different brokers.
 pub(super) fn start_of(id: &Uuid) -> usize {
     id.as_bytes().iter().take(4).fold(0, |start, byte| start << 8 | usize::from(*byte))
 }
@@ -252,6 +263,7 @@ fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32
     if topic.num_partitions != -1 {
         return invalid("A manual partition assignment was specified, but numPartitions was not set to -1.");
     }
+
     let mut by_index = BTreeMap::new();
     let mut replication_factor = None;
     for assignment in &topic.assignments {
@@ -265,6 +277,7 @@ fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32
             ));
         }
     }
+
     if !by_index.keys().copied().eq(0..i32::try_from(by_index.len()).unwrap_or(i32::MAX)) {
         return Err(TopicError::new(
             ErrorCode::InvalidReplicaAssignment,
@@ -274,11 +287,12 @@ fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32
     if by_index.len() > MAX_PARTITIONS {
         return Err(too_many());
     }
+
     Ok(by_index.into_values().collect())
 }
 
-/// All configs of a new topic and their sources, as clients show them after creation. Values from the request
-/// are returned as the client wrote them.
+/// A new topic's effective configs and their sources, for the response. Values from the request are echoed
+/// without normalization.
 fn effective_configs(
     image: &MetadataImage,
     own: &BTreeMap<Str, Str>,
@@ -289,6 +303,7 @@ fn effective_configs(
         let given = asked.configs.iter().rev().find(|config| &*config.name == name);
         given.and_then(|config| config.value.clone())
     };
+
     with_layers(context.config, image, |layers| {
         let effective = |key: &'static keys::Key| CreatableTopicConfigs {
             name: Str::from(key.name),

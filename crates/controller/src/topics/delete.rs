@@ -1,4 +1,4 @@
-//! DeleteTopics: deletes topics, by name or by id.
+//! DeleteTopics: deletes topics by name or by ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use super::Charge;
 use crate::{Decision, TopicError};
 
-/// Deletes topics. Those that cannot be deleted are refused one by one.
+/// Handles DeleteTopics. Each topic succeeds or fails independently.
 pub(crate) fn delete_topics(
     image: &MetadataImage,
     request: &DeleteTopicsRequest,
@@ -24,6 +24,7 @@ pub(crate) fn delete_topics(
         let error = TopicError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.");
         return Decision::answer(refuse_all(request, &error));
     }
+
     let wanted = wanted(request);
     let requested = RequestedTopics::of(image, &wanted);
     let mut records = Vec::new();
@@ -38,6 +39,7 @@ pub(crate) fn delete_topics(
         if !answered.insert(answer.clone()) {
             continue;
         }
+
         let outcome = resolved
             .map_err(|(_, error)| error)
             .and_then(|topic| charge(topic.partitions.len()).map(|()| topic.id));
@@ -47,10 +49,11 @@ pub(crate) fn delete_topics(
         }
         responses.push(result(answer, outcome.err()));
     }
+
     Decision { records, response: DeleteTopicsResponse { responses, ..Default::default() } }
 }
 
-/// The answer if nothing can be deleted at all.
+/// Builds a response that fails every topic with `error`.
 pub fn refuse_all(request: &DeleteTopicsRequest, error: &TopicError) -> DeleteTopicsResponse {
     let refused = |state: DeleteTopicState| result((state.name, state.topic_id), Some(error.clone()));
     let responses = wanted(request).into_iter().map(refused).collect();
@@ -66,13 +69,13 @@ fn wanted(request: &DeleteTopicsRequest) -> Vec<DeleteTopicState> {
     request.topics.iter().cloned().chain(by_name).collect()
 }
 
-/// How often the request has each topic, and whether by name or by id.
+/// An index of the request's entries, to detect topics that are listed twice, or by both name and ID.
 struct RequestedTopics {
     by_state: BTreeMap<(Option<Str>, Uuid), usize>,
     by_topic: BTreeMap<Uuid, BTreeSet<(Option<Str>, Uuid)>>,
 }
 
-/// An error, and the topic if the answer must have both its name and its id.
+/// An error, with the resolved topic if the response must include both its name and its ID.
 type Refused<'a> = (Option<&'a TopicImage>, TopicError);
 
 impl RequestedTopics {
@@ -100,6 +103,7 @@ impl RequestedTopics {
         let invalid = |message: &str| Err((None, TopicError::new(ErrorCode::InvalidRequest, message)));
         let key = (state.name.clone(), state.topic_id);
         let twice = self.by_state.get(&key).is_some_and(|count| *count > 1);
+
         let topic = match (&state.name, state.topic_id) {
             (None, Uuid::ZERO) => return invalid("Neither topic name nor id were specified."),
             (Some(_), id) if id != Uuid::ZERO => {
@@ -110,6 +114,7 @@ impl RequestedTopics {
             (Some(name), _) => image.topics.by_name(name),
             (None, id) => image.topics.by_id(&id),
         };
+
         let topic = topic.ok_or_else(|| (None, unknown(state)))?;
         if self.by_topic.get(&topic.id).is_some_and(|ways| ways.len() > 1) {
             let message = "The provided topic name maps to an ID that was already supplied.";

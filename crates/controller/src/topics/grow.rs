@@ -17,7 +17,7 @@ use super::replicas::{check_assignment, new_partition};
 use super::{Charge, MAX_PARTITIONS};
 use crate::{Decision, TopicError};
 
-/// Adds partitions. Topics to which none can be added are refused one by one.
+/// Handles CreatePartitions. Each topic succeeds or fails independently.
 pub(crate) fn create_partitions(
     image: &MetadataImage,
     request: &CreatePartitionsRequest,
@@ -28,9 +28,11 @@ pub(crate) fn create_partitions(
     for topic in &request.topics {
         *counts.entry(&topic.name).or_default() += 1;
     }
+
     if partitions_in(image, request) > MAX_PARTITIONS {
         return Decision { records: Vec::new(), response: refuse_all(request, &too_many()) };
     }
+
     let mut limits = PartitionLimits::new(image, config);
     let mut records = Vec::new();
     let mut results = Vec::new();
@@ -39,6 +41,7 @@ pub(crate) fn create_partitions(
         if !answered.insert(&topic.name) {
             continue;
         }
+
         let outcome = if counts.get(&*topic.name).is_some_and(|count| *count > 1) {
             Err(TopicError::new(ErrorCode::InvalidRequest, "Duplicate topic name."))
         } else if request.timeout_ms <= 0 {
@@ -55,20 +58,21 @@ pub(crate) fn create_partitions(
             Err(error) => results.push(result(&topic.name, Some(&error))),
         }
     }
+
     if request.validate_only {
         records.clear();
     }
     Decision { records, response: CreatePartitionsResponse { results, ..Default::default() } }
 }
 
-/// How many new partitions the request asks for in all.
+/// The total number of partitions that the request adds.
 fn partitions_in(image: &MetadataImage, request: &CreatePartitionsRequest) -> usize {
     let of =
         |wanted: &CreatePartitionsTopic| additional(image.topics.by_name(&wanted.name)?, wanted.count).ok();
     request.topics.iter().filter_map(of).sum()
 }
 
-/// The answer if nothing can be added at all.
+/// Builds a response that fails every topic with `error`.
 pub fn refuse_all(request: &CreatePartitionsRequest, error: &TopicError) -> CreatePartitionsResponse {
     let results = request.topics.iter().map(|topic| result(&topic.name, Some(error))).collect();
     CreatePartitionsResponse { results, ..Default::default() }
@@ -84,6 +88,7 @@ fn grow(
         TopicError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
     })?;
     let additional = additional(topic, wanted.count)?;
+
     let replication_factor = topic.partitions.values().next().map_or(1, |partition| partition.replicas.len());
     let replicas = match &wanted.assignments {
         None => place(image, additional, replication_factor, start_of(&topic.id) + topic.partitions.len())
@@ -108,8 +113,10 @@ fn grow(
                 .collect::<Result<_, _>>()?
         }
     };
+
     limits.check(&wanted.name, additional)?;
     charge(additional)?;
+
     let first = topic.partitions.keys().next_back().map_or(0, |last| last.saturating_add(1));
     let leader_epoch = first_leader_epoch(topic);
     let records = (first..).zip(&replicas).map(|(index, replicas)| {
@@ -122,7 +129,8 @@ fn grow(
     records.collect()
 }
 
-/// A running client may know the new partitions from before a restore. It ignores lower epochs than it saw.
+/// New partitions of a restored topic start at its restored leader epoch. A running client may remember them
+/// from before the restore, and ignores epochs lower than those it has seen.
 fn first_leader_epoch(topic: &TopicImage) -> i32 {
     let lowest = topic.partitions.values().map(|it| it.leader_epoch).min();
     lowest.filter(|epoch| *epoch >= MIN_RESTORED_EPOCH).unwrap_or(0)

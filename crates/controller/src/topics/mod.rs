@@ -1,4 +1,4 @@
-//! Creates topics, deletes them, and adds partitions. Pure decisions over an image.
+//! Topic creation and deletion, and partition creation, as pure functions of the metadata image.
 
 mod create;
 mod delete;
@@ -26,17 +26,17 @@ use ottla_wire::{Str, Uuid};
 
 use crate::TopicError;
 
-/// The most partitions that one request may create, as in Kafka.
+/// The maximum number of partitions that one request may create, as in Kafka.
 const MAX_PARTITIONS: usize = 10_000;
-/// The most records that one request may lead to. Kafka allows 10,000, and so refuses the 10,000 partitions
-/// that it allows: their topic is a record, too.
+/// The maximum number of records per request. Kafka's limit is 10,000, so it rejects a topic with exactly
+/// 10,000 partitions, because the topic itself needs a record too.
 const MAX_RECORDS: usize = ottla_quorum::MAX_RECORDS_PER_BATCH;
 
-/// What decisions about topics need besides the image and the request.
+/// The inputs to topic creation, besides the image and the request.
 pub(crate) struct Context<'a> {
     /// The node's configuration, with the defaults for topics.
     pub(crate) config: &'a Config,
-    /// Makes a new unique id. Fails only if the system gives no random numbers.
+    /// Generates a unique ID. Fails only if the system's random number generator does.
     pub(crate) fresh_id: &'a mut dyn FnMut() -> Result<Uuid, TopicError>,
     /// Charges the client's quota.
     pub(crate) charge: Charge<'a>,
@@ -45,7 +45,7 @@ pub(crate) struct Context<'a> {
 /// Charges the client's quota for partitions that are created or deleted. Fails if the quota is exceeded.
 pub(crate) type Charge<'a> = &'a mut dyn FnMut(usize) -> Result<(), TopicError>;
 
-/// Calls `read` with the configs from which topics take their defaults.
+/// Calls `read` with the broker config layers that provide the topic defaults.
 pub(crate) fn with_layers<R>(
     config: &Config,
     image: &MetadataImage,
@@ -64,9 +64,11 @@ pub(crate) fn topic_records(
     partitions: usize,
 ) -> Result<Vec<MetadataRecord>, Str> {
     limits::PartitionLimits::new(image, config).check(&topic.name, partitions).map_err(|it| it.message)?;
+
     topic.num_partitions = i32::try_from(partitions.min(MAX_PARTITIONS)).unwrap_or(i32::MAX);
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     let mut context = Context { config, fresh_id: &mut || Ok(id), charge: &mut |_| Ok(()) };
+
     let decision = create_topics(image, &request, &mut context);
     decision.response.topics.into_iter().find_map(|it| it.error_message).map_or(Ok(decision.records), Err)
 }

@@ -1,4 +1,4 @@
-//! Names of topics: which are valid, and which collide in the names of metrics.
+//! Topic name validation, and detection of names that would collide in metric names.
 
 use ottla_wire::ErrorCode;
 
@@ -6,7 +6,7 @@ use crate::TopicError;
 
 const MAX_LENGTH: usize = 249;
 
-/// Checks that a topic may have the name.
+/// Validates a topic name.
 pub fn check(name: &str) -> Result<(), TopicError> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let reason = if name.is_empty() {
@@ -23,7 +23,7 @@ pub fn check(name: &str) -> Result<(), TopicError> {
     Err(TopicError::new(ErrorCode::InvalidTopicException, format!("Topic name is invalid: {reason}")))
 }
 
-/// The name as metrics see it. Names with the same key collide.
+/// The name as it appears in metrics. Names with the same key collide.
 pub(crate) fn collision_key(name: &str) -> String {
     name.replace('.', "_")
 }

@@ -1,10 +1,10 @@
 //! Chooses brokers for the replicas of new partitions, as Kafka does: spread over racks and, within each
 //! rack, over brokers.
 //!
-//! Each partition begins at the next rack, and each rack at its next broker. The leader is a broker that is
-//! not fenced. The other replicas go to one rack after the other, and in each to unfenced brokers before
-//! fenced ones. When every unfenced broker has had its turn as the leader, racks and brokers are shuffled.
-//! Otherwise the same brokers would share partitions again and again.
+//! Racks, and the brokers within each rack, are used round-robin. The leader is always an unfenced broker.
+//! Followers go to successive racks, preferring unfenced brokers within each. Once every unfenced broker has
+//! had a turn as leader, racks and brokers are shuffled, so that the same brokers do not keep sharing
+//! partitions.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +20,9 @@ pub(crate) enum PlacementError {
          registered or some brokers have all their log directories cordoned."
     )]
     TooFew {
-        /// Replication factor asked for.
+        /// The requested replication factor.
         wanted: usize,
-        /// Brokers that take partitions.
+        /// The number of brokers that can host new partitions.
         registered: usize,
     },
     /// No broker could lead.
@@ -44,10 +44,11 @@ pub(crate) fn place(
     if racks.brokers < replication_factor {
         return Err(PlacementError::TooFew { wanted: replication_factor, registered: racks.brokers });
     }
+
     Ok((0..count).map(|_| racks.place(replication_factor)).collect())
 }
 
-/// Whether new partitions may go to the broker. One that is about to stop gets none.
+/// Whether the broker can host new partitions. A broker that is shutting down cannot.
 fn is_usable(broker: &BrokerImage) -> bool {
     broker.takes_partitions() && (broker.fenced || !broker.in_controlled_shutdown)
 }
@@ -76,6 +77,7 @@ impl Racks {
             brokers += 1;
             unfenced += usize::from(!broker.fenced);
         }
+
         let mut racks: Vec<Rack> = racks.into_values().collect();
         for rack in &mut racks {
             rack.unfenced.offset = random.below(rack.unfenced.brokers.len());
@@ -90,6 +92,7 @@ impl Racks {
         if self.round == self.unfenced && self.unfenced > 1 {
             self.shuffle();
         }
+
         let mut replicas = Vec::with_capacity(replication_factor);
         let mut leaders_rack = None;
         for step in 0..self.racks.len() {
@@ -101,7 +104,8 @@ impl Racks {
                 break;
             }
         }
-        // Skip the leader's rack in the first round: it has had its turn.
+
+        // The first pass skips the leader's rack, which already has a replica.
         let mut at = self.offset;
         while replicas.len() < replication_factor.min(self.brokers) {
             if leaders_rack == Some(at) {
@@ -112,6 +116,7 @@ impl Racks {
             }
             at = (at + 1) % self.racks.len();
         }
+
         self.round += 1;
         self.offset = (self.offset + 1) % self.racks.len();
         replicas
@@ -139,7 +144,7 @@ impl Rack {
     }
 }
 
-/// Brokers that take turns. Each round begins at the next broker, and has each broker once.
+/// A round-robin list of brokers. Each round starts one broker later and yields each broker once.
 #[derive(Default)]
 struct Ring {
     brokers: Vec<i32>,
@@ -153,6 +158,7 @@ impl Ring {
         if self.brokers.is_empty() {
             return None;
         }
+
         if self.round != round {
             (self.round, self.taken) = (round, 0);
             self.offset = (self.offset + 1) % self.brokers.len();
@@ -160,13 +166,14 @@ impl Ring {
         if self.taken >= self.brokers.len() {
             return None;
         }
+
         let next = self.brokers.get((self.taken + self.offset) % self.brokers.len()).copied();
         self.taken += 1;
         next
     }
 }
 
-/// Random numbers. The same seed always gives the same numbers.
+/// A deterministic pseudorandom number generator.
 struct SplitMix64(u64);
 
 impl SplitMix64 {

@@ -1,4 +1,4 @@
-//! The replicas of new partitions: checks those that a client has chosen, and makes the records.
+//! Validates manual replica assignments, and builds the records for new partitions.
 
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{MetadataImage, PartitionImage};
@@ -7,9 +7,8 @@ use ottla_wire::{ErrorCode, Uuid};
 use crate::TopicError;
 use crate::metadata::view::default_directory;
 
-/// Checks the brokers that a client has chosen for a partition. Those in `held` have the partition already,
-/// so they may keep it even if all their log directories are cordoned. A cordoned broker gets nothing new,
-/// while its partitions move away one after the other.
+/// Validates a manual assignment. Brokers in `current` already host the partition, so they may keep it even
+/// if all their log directories are cordoned. This lets a cordoned broker be drained gradually.
 pub(crate) fn check_assignment(
     image: &MetadataImage,
     replicas: &[i32],
@@ -20,6 +19,7 @@ pub(crate) fn check_assignment(
     if replicas.is_empty() {
         return refused("The manual partition assignment includes an empty replica list.".to_owned());
     }
+
     let mut sorted = replicas.to_vec();
     sorted.sort_unstable();
     let mut previous = None;
@@ -41,6 +41,7 @@ pub(crate) fn check_assignment(
         }
         previous = Some(id);
     }
+
     match replication_factor {
         Some(expected) if expected != replicas.len() => refused(format!(
             "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with \
@@ -68,6 +69,7 @@ pub(crate) fn new_partition(
             ),
         ));
     };
+
     let partition = PartitionImage {
         replicas: replicas.to_vec(),
         directories: replicas.iter().map(|id| default_directory(image, *id)).collect(),

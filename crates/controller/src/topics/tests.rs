@@ -1,4 +1,4 @@
-//! Creation, growth and deletion, with Kafka's answers.
+//! Topic creation, partition creation, deletion and replica placement, with Kafka's error codes.
 
 use ottla_quorum::image::MetadataImage;
 use ottla_wire::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
@@ -43,6 +43,7 @@ fn create_with(image: &mut MetadataImage, request: &CreateTopicsRequest) -> Vec<
         Ok(uuid(next))
     };
     let mut context = Context { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+
     let decision = create_topics(image, request, &mut context);
     apply(image, &decision.records);
     decision.response.topics
@@ -63,14 +64,17 @@ fn a_topic_is_made_with_partitions_configs_and_id() {
         num_partitions: 3,
         ..configured("orders", "cleanup.policy", Some(" compact,compact"))
     };
+
     let results = create(&mut image, vec![wanted]);
     let result = &results[0];
     assert_eq!((code(result), result.num_partitions, result.replication_factor), (ErrorCode::None, 3, 1));
+
     let made = image.topics.by_name("orders").expect("made");
     assert_eq!((made.id, made.partitions.len()), (result.topic_id, 3));
     let partition = &made.partitions[&2];
     assert_eq!((partition.leader, partition.leader_epoch, &*partition.isr), (1, 0, &[1][..]));
     assert_eq!(partition.directories, [uuid(9)], "the broker has one directory");
+
     let configs = result.configs.as_ref().expect("always told");
     let policy = configs.iter().find(|config| &*config.name == "cleanup.policy").expect("known");
     assert_eq!(
@@ -79,6 +83,7 @@ fn a_topic_is_made_with_partitions_configs_and_id() {
         "as it was asked for"
     );
     assert_eq!(configs.len(), 37, "as many as Kafka tells");
+
     let stored = image.configs.topic("orders");
     assert_eq!(stored.get("cleanup.policy").map(|value| &**value), Some("compact"), "what was understood");
 }
@@ -106,13 +111,13 @@ fn validation_alone_changes_nothing() {
     let before = image.clone();
     let request =
         CreateTopicsRequest { topics: vec![topic("v", 2, 1)], validate_only: true, ..Default::default() };
+
     let results = create_with(&mut image, &request);
     assert_eq!((code(&results[0]), results[0].num_partitions), (ErrorCode::None, 2));
     assert_eq!(image, before);
 }
 
-/// Kafka limits the records, not the partitions. So it refuses one topic of 10,000 partitions, and these
-/// thousand topics.
+/// Kafka limits records rather than partitions, so it rejects both of these requests.
 #[test]
 fn one_request_makes_ten_thousand_partitions() {
     let few = |index| topic(&format!("few-{index}"), 10, 1);
@@ -125,11 +130,13 @@ fn one_request_makes_ten_thousand_partitions() {
             Ok(Uuid::from_bytes((1 << 64 | next).to_be_bytes()))
         };
         let mut context = Context { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
+
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let decision = create_topics(&image, &request, &mut context);
         assert!(decision.response.topics.iter().all(|result| code(result) == ErrorCode::None));
         apply(&mut image, &decision.records);
         assert_eq!(image.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(), 10_000);
+
         let request = CreateTopicsRequest {
             topics: vec![topic("a", 5000, 1), topic("b", 5001, 1)],
             ..Default::default()
@@ -174,6 +181,7 @@ fn what_cannot_be_made_is_refused_with_kafkas_codes() {
         (assigned("r", &[(0, &[1]), (2, &[1])]), E::InvalidReplicaAssignment),
         (assigned("r", &[(0, &[1]), (0, &[1])]), E::InvalidReplicaAssignment),
     ];
+
     for (wanted, expected) in cases {
         let results = create(&mut image, vec![wanted.clone()]);
         assert_eq!(code(&results[0]), expected, "{wanted:?}: {:?}", results[0].error_message);
@@ -227,6 +235,7 @@ fn fenced_brokers_hold_replicas_and_are_not_in_sync() {
     let mut image = cluster(&[1, 2]);
     let fenced = fence_broker(&image, 2, 12).expect("registered");
     apply(&mut image, &fenced.records);
+
     create(&mut image, vec![topic("a", 1, 2)]);
     let partition = image.partition("a", 0).expect("made");
     assert_eq!((partition.leader, &*partition.replicas, &*partition.isr), (1, &[1, 2][..], &[1][..]));
@@ -249,6 +258,7 @@ fn replicas_are_spread_over_racks() {
         let unfenced = unfence_broker(&image, id, registered.response).expect("registered");
         apply(&mut image, &unfenced.records);
     }
+
     create(&mut image, vec![topic("t", 8, 2)]);
     for partition in image.topics.by_name("t").expect("made").partitions.values() {
         let racks: Vec<_> = partition.replicas.iter().map(|id| *id < 3).collect();
@@ -275,6 +285,7 @@ fn grow(
         validate_only,
         ..Default::default()
     };
+
     let decision = create_partitions(image, &request, &Config::default_single_node(), &mut |_| Ok(()));
     apply(image, &decision.records);
     ErrorCode::try_from(decision.response.results[0].error_code).expect("a code")
@@ -285,11 +296,13 @@ fn topics_grow_and_never_shrink() {
     use ErrorCode as E;
     let mut image = cluster(&[1]);
     create(&mut image, vec![topic("a", 2, 1)]);
+
     assert_eq!(grow(&mut image, "a", 3, None, true), E::None);
     assert_eq!(image.topics.by_name("a").map(|t| t.partitions.len()), Some(2));
     assert_eq!(grow(&mut image, "a", 3, None, false), E::None);
     assert_eq!(grow(&mut image, "a", 4, Some(&[&[1]]), false), E::None);
     assert_eq!(image.topics.by_name("a").map(|t| t.partitions.len()), Some(4));
+
     for (name, count, assignments, expected) in [
         ("a", 4, None, E::InvalidPartitions),
         ("a", 1, None, E::InvalidPartitions),
@@ -312,6 +325,7 @@ fn delete(image: &mut MetadataImage, topics: &[(Option<&str>, Uuid)]) -> Vec<Err
         ..Default::default()
     });
     let request = DeleteTopicsRequest { topics: topics.collect(), ..Default::default() };
+
     let decision = delete_topics(image, &request, true, &mut |_| Ok(()));
     apply(image, &decision.records);
     let code = |code: i16| ErrorCode::try_from(code).expect("a code");
@@ -325,6 +339,7 @@ fn topics_are_deleted_by_name_or_id() {
     let made = create(&mut image, vec![topic("a", 1, 1), topic("b", 1, 1), topic("c", 1, 1)]);
     let a = made[0].topic_id;
     let b = made[1].topic_id;
+
     assert_eq!(delete(&mut image, &[(None, Uuid::ZERO)]), [E::InvalidRequest]);
     assert_eq!(delete(&mut image, &[(Some("a"), a)]), [E::InvalidRequest]);
     assert_eq!(delete(&mut image, &[(None, a), (None, a)]), [E::InvalidRequest]);
@@ -332,8 +347,10 @@ fn topics_are_deleted_by_name_or_id() {
     assert_eq!(delete(&mut image, &[(Some("nope"), Uuid::ZERO)]), [E::UnknownTopicOrPartition]);
     assert_eq!(delete(&mut image, &[(None, uuid(200))]), [E::UnknownTopicId]);
     assert_eq!(image.topics.len(), 3);
+
     assert_eq!(delete(&mut image, &[(Some("a"), Uuid::ZERO), (None, b)]), [E::None, E::None]);
     assert_eq!(image.topics.iter().map(|t| t.name.to_string()).collect::<Vec<_>>(), ["c"]);
+
     let request = DeleteTopicsRequest { topic_names: vec!["c".into()], ..Default::default() };
     let disabled = delete_topics(&image, &request, false, &mut |_| Ok(()));
     assert!(disabled.records.is_empty());
@@ -349,6 +366,7 @@ fn defaults_of_new_topics_are_the_brokers() {
     let mut fresh_id = || Ok(uuid(1));
     let mut context = Context { config: &config, fresh_id: &mut fresh_id, charge: &mut |_| Ok(()) };
     let request = CreateTopicsRequest { topics: vec![topic("d", -1, -1)], ..Default::default() };
+
     let decision = create_topics(&image, &request, &mut context);
     apply(&mut image, &decision.records);
     let made = image.topics.by_name("d").expect("made");
@@ -410,6 +428,7 @@ fn a_fenced_broker_never_leads_and_stands_in_for_its_rack() {
             assert!(replicas[0] != 1 && replicas[1] == 1, "one replica in each rack: {replicas:?}");
         }
     }
+
     set_fenced(&mut image, 4);
     for seed in 0..50 {
         for replicas in place(&image, 7, 3, seed).expect("enough brokers") {
@@ -431,10 +450,13 @@ fn brokers_that_stop_or_have_all_directories_cordoned_get_no_partitions() {
     let mut cordoned = change(2);
     cordoned.cordoned_log_dirs = Some(vec![directory(2)]);
     apply(&mut image, &[stopping.into(), cordoned.into()]);
+
     assert_eq!(place(&image, 2, 1, 5), Ok(vec![vec![3], vec![3]]));
     assert!(place(&image, 1, 2, 5).is_err());
+
     let by_hand = |held: &[i32]| super::check_assignment(&image, &[2, 3], held, None).is_ok();
     assert_eq!((by_hand(&[1]), by_hand(&[2])), (false, true), "what it has it may keep");
+
     set_fenced(&mut image, 3);
     assert_eq!(place(&image, 1, 1, 5), Err(super::placement::PlacementError::AllFenced));
 }

@@ -23,7 +23,7 @@ pub struct CommittedOffset {
     pub commit_timestamp_ms: i64,
     /// When the offset expires, if an old client has set that.
     pub expire_timestamp_ms: Option<i64>,
-    /// The topic's id; zero when the client did not know it.
+    /// The topic's ID; zero when the client did not know it.
     pub topic_id: Uuid,
     /// Orders commits by their position in the log. Set by [`OffsetStore::put`].
     pub sequence: u64,
@@ -55,7 +55,7 @@ type ByGroup = BTreeMap<Str, BTreeMap<TopicIndex, CommittedOffset>>;
 #[derive(Debug, Clone, Default)]
 pub struct OffsetStore {
     committed: ByGroup,
-    /// Offsets in open transactions, by producer id. They become visible when the transaction commits.
+    /// Offsets in open transactions, by producer ID. They become visible when the transaction commits.
     pending: BTreeMap<i64, ByGroup>,
     commits: u64,
 }

@@ -37,9 +37,9 @@ pub const UNCHOSEN: i64 = -1;
 /// A share group and a partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// The group's id.
+    /// The group's ID.
     pub group: Str,
-    /// The topic's id.
+    /// The topic's ID.
     pub topic_id: Uuid,
     /// The partition.
     pub partition: i32,

@@ -20,7 +20,7 @@ const SEND_AGAIN_MS: i64 = 5_000;
 /// A command to write markers. Its result is passed to [`Transactions::on_markers`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WriteMarkers {
-    /// The transactional id.
+    /// The transactional ID.
     pub id: Str,
     /// The marker.
     pub marker: Marker,

@@ -35,7 +35,7 @@ use crate::record::{KeyValue, RecordError};
 use crate::runtime::{StateMachine, WriteContext};
 use completion::PendingCompletion;
 
-/// The transactional ids of one partition.
+/// The transactional IDs of one partition.
 pub struct Transactions {
     config: TransactionsConfig,
     by_id: BTreeMap<Str, Transaction>,
@@ -151,13 +151,13 @@ impl Transactions {
         aborted
     }
 
-    /// The replicated state of an id.
+    /// The replicated state of an ID.
     pub fn describe<'a>(&'a self, id: &Str, context: &'a WriteContext<Self>) -> Option<&'a Transaction> {
         let oldest_undo = context.unreplicated().find(|(changed, _)| changed == id);
         oldest_undo.map_or_else(|| self.by_id.get(id), |(_, previous)| previous.as_ref())
     }
 
-    /// The replicated states of all ids.
+    /// The replicated states of all IDs.
     pub fn list<'a>(
         &'a self,
         context: &'a WriteContext<Self>,

@@ -10,13 +10,13 @@ use super::{Producer, Transaction, TransactionState, Version};
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
 
-/// No producer id.
+/// No producer ID.
 const NONE: i64 = -1;
 
 /// A record with the state of one transactional ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionRecord {
-    /// The transactional id.
+    /// The transactional ID.
     pub id: Str,
     /// The state, or `None` for a tombstone.
     pub transaction: Option<Transaction>,

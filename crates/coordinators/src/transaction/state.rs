@@ -10,10 +10,10 @@ const LAST_EPOCH: i16 = i16::MAX - 1;
 /// aborts on its own.
 const TWO_PHASE: i32 = i32::MAX;
 
-/// A producer id with an epoch.
+/// A producer ID with an epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Producer {
-    /// The id.
+    /// The ID.
     pub id: i64,
     /// The epoch.
     pub epoch: i16,
@@ -101,14 +101,14 @@ impl From<ErrorCode> for Refusal {
     }
 }
 
-/// A transactional id's producer and its newest transaction.
+/// A transactional ID's producer and its newest transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
     /// The current producer ID and epoch.
     pub producer: Producer,
-    /// The producer id before the last change.
+    /// The producer ID before the last change.
     pub previous_id: Option<i64>,
-    /// The producer id that takes over when this transaction is complete.
+    /// The producer ID that takes over when this transaction is complete.
     pub next_id: Option<i64>,
     /// The epoch with which a client may retry the request that bumped the epoch. It is not persisted.
     pub last_epoch: Option<i16>,

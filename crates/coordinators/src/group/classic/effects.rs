@@ -44,16 +44,16 @@ pub struct Protocol {
     pub metadata: Bytes,
 }
 
-/// A JoinGroup request, without the group's id.
+/// A JoinGroup request, without the group's ID.
 #[derive(Debug, Clone)]
 pub struct Join {
-    /// Empty for a member that has no id yet.
+    /// Empty for a member that has no ID yet.
     pub member_id: Str,
     /// A newly generated ID, used if `member_id` is empty.
     pub fresh_member_id: Str,
     /// Set by static members.
     pub instance_id: Option<Str>,
-    /// The client's id.
+    /// The client's ID.
     pub client_id: Str,
     /// The client's address, as Kafka prints it.
     pub client_host: Str,
@@ -65,7 +65,7 @@ pub struct Join {
     pub session_timeout_ms: i32,
     /// Milliseconds. Requests of version 0 have none, and the session timeout is used.
     pub rebalance_timeout_ms: i32,
-    /// From version 4 on, a dynamic member first gets an id, and then joins with it (KIP-394).
+    /// From version 4 on, a dynamic member first gets an ID, and then joins with it (KIP-394).
     pub requires_known_member_id: bool,
     /// From version 9 on, a returning static leader can be told to skip the assignment (KIP-814).
     pub supports_skip_assignment: bool,
@@ -76,7 +76,7 @@ pub struct Join {
 /// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// The member's id.
+    /// The member's ID.
     pub member_id: Str,
     /// The group's generation.
     pub generation: i32,
@@ -84,7 +84,7 @@ pub struct Joined {
     pub protocol_type: Option<Str>,
     /// The protocol selected for this generation.
     pub protocol_name: Option<Str>,
-    /// The leader's member id.
+    /// The leader's member ID.
     pub leader: Str,
     /// The leader must not compute an assignment.
     pub skip_assignment: bool,
@@ -112,7 +112,7 @@ pub struct JoinRefused {
     pub error: ErrorCode,
 }
 
-/// A SyncGroup request, without the group's id.
+/// A SyncGroup request, without the group's ID.
 #[derive(Debug, Clone)]
 pub struct Sync {
     /// The member ID.
@@ -143,18 +143,18 @@ pub struct Synced {
 /// The member ID and instance ID in a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Identity<'a> {
-    /// The member id; may be empty.
+    /// The member ID; may be empty.
     pub member_id: &'a Str,
-    /// The instance id of a static member.
+    /// The instance ID of a static member.
     pub instance_id: Option<&'a Str>,
 }
 
 /// A member in a LeaveGroup request. The member ID may be empty if the instance ID is set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leaving {
-    /// The member id.
+    /// The member ID.
     pub member_id: Str,
-    /// The instance id.
+    /// The instance ID.
     pub instance_id: Option<Str>,
 }
 
@@ -176,7 +176,7 @@ pub struct GroupSnapshot {
     pub generation: i32,
     /// The selected protocol.
     pub protocol_name: Option<Str>,
-    /// The leader's member id.
+    /// The leader's member ID.
     pub leader: Option<Str>,
     /// When the group entered its state, in milliseconds since the epoch; −1 if unknown.
     pub state_timestamp_ms: i64,

@@ -157,7 +157,7 @@ impl ClassicGroup {
                 out.write = Some(GroupWrite { before: rollback });
             }
             ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
-                // The leader may be assigning partitions to the old id.
+                // The leader may be assigning partitions to the old ID.
                 self.prepare_rebalance("a static member rejoined", limits, now, out);
             }
             ClassicGroupState::PreparingRebalance | ClassicGroupState::Empty => {

@@ -12,7 +12,7 @@ pub struct Member {
     pub id: Str,
     /// Set for a static member (KIP-345).
     pub instance_id: Option<Str>,
-    /// The client id it connected with.
+    /// The client ID it connected with.
     pub client_id: Str,
     /// The address it connected from, as Kafka prints it (`/127.0.0.1`).
     pub client_host: Str,

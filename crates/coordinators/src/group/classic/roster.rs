@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::{Member, Protocol, Token};
 use crate::group::Str;
 
-/// The members by id, the leader, the ids of static members, and how many members support each protocol.
+/// The members by ID, the leader, the IDs of static members, and how many members support each protocol.
 #[derive(Debug, Clone, Default)]
 pub struct Roster {
     members: BTreeMap<Str, Member>,
@@ -41,17 +41,17 @@ impl Roster {
         self.members.get(id)
     }
 
-    /// All members, by id.
+    /// All members, by ID.
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
         self.members.values()
     }
 
-    /// The ids of all members.
+    /// The IDs of all members.
     pub fn ids(&self) -> Vec<Str> {
         self.members.keys().cloned().collect()
     }
 
-    /// The leader's id.
+    /// The leader's ID.
     pub fn leader(&self) -> Option<&Str> {
         self.leader.as_ref()
     }
@@ -61,7 +61,7 @@ impl Roster {
         self.leader.as_ref() == Some(id)
     }
 
-    /// The id of the static member with this instance id.
+    /// The ID of the static member with this instance ID.
     pub fn static_member(&self, instance_id: &Str) -> Option<&Str> {
         self.static_ids.get(instance_id)
     }

@@ -26,7 +26,7 @@ impl ClassicGroup {
 
     /// Validates an offset commit. A member's commit also acts as a heartbeat.
     ///
-    /// A commit without member id and generation comes from a client that does not use groups, or from an
+    /// A commit without member ID and generation comes from a client that does not use groups, or from an
     /// administrator. It is allowed only while the group has no members.
     ///
     /// # Errors

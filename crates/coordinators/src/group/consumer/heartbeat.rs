@@ -12,7 +12,7 @@ use crate::group::modern::{Beat, Duty, JOIN_EPOCH, Partitions, Refusal, TopicPar
 /// A ConsumerGroupHeartbeat request, without the group ID. `None` means unchanged since the last heartbeat.
 #[derive(Default)]
 pub struct Heartbeat {
-    /// The member's id.
+    /// The member's ID.
     pub member_id: Str,
     /// The member epoch, or a special epoch to join or leave.
     pub epoch: i32,

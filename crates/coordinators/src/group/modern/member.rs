@@ -14,7 +14,7 @@ pub const LEAVE_EPOCH: i32 = -1;
 /// The epoch of a static member that has left temporarily. Its assignment is retained.
 pub const AWAY_EPOCH: i32 = -2;
 
-/// A topic's id and a partition.
+/// A topic's ID and a partition.
 pub type TopicPartition = (Uuid, i32);
 /// Partitions, sorted by topic.
 pub type Partitions = BTreeSet<TopicPartition>;

@@ -24,7 +24,7 @@ const RESTLESS_INTERVALS: i64 = 2;
 /// The response to a heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Beat<U> {
-    /// The member's id.
+    /// The member's ID.
     pub member_id: Str,
     /// The new member epoch.
     pub epoch: i32,

@@ -29,21 +29,21 @@ const EXPIRING_OFFSET_VERSION: i16 = 1;
 pub enum GroupRecord {
     /// An entry of a consumer, share or streams group.
     Modern {
-        /// The group's id.
+        /// The group's ID.
         group: Str,
         /// The entry.
         entry: AnyEntry,
     },
     /// The metadata of a classic group.
     Group {
-        /// The group's id.
+        /// The group's ID.
         group: Str,
         /// The group's state, or `None` for a tombstone.
         snapshot: Option<GroupSnapshot>,
     },
     /// An offset commit.
     Offset {
-        /// The group's id.
+        /// The group's ID.
         group: Str,
         /// Topic and partition.
         index: TopicIndex,

@@ -71,7 +71,7 @@ pub enum Change {
 }
 
 impl Shard {
-    /// The classic groups, by id.
+    /// The classic groups, by ID.
     pub fn groups(&self) -> impl Iterator<Item = &ClassicGroup> {
         self.groups.values()
     }

@@ -107,7 +107,7 @@ impl<K: Kind> AnyGroup for Group<K> {
 }
 
 impl Shard {
-    /// The groups of one kind, by id.
+    /// The groups of one kind, by ID.
     pub fn groups_of<K: Hosted>(&self) -> impl Iterator<Item = &Group<K>> {
         K::groups(self).by_id.values()
     }
@@ -141,7 +141,7 @@ impl Shard {
         unchanged.chain(changed.iter().filter_map(|id| self.replicated(id, context))).collect()
     }
 
-    /// Whether a group of any kind has this id.
+    /// Whether a group of any kind has this ID.
     pub fn has_group(&self, id: &Str) -> bool {
         self.groups.contains_key(id) || self.committing(id).is_some() || self.shares.get(id).is_some()
     }

@@ -8,7 +8,7 @@ use crate::group::offsets::{CommittedOffset, TopicIndex};
 /// OffsetCommit for topics that exist.
 #[derive(Debug)]
 pub struct Commit {
-    /// The group's id. Old clients may leave it empty.
+    /// The group's ID. Old clients may leave it empty.
     pub group: Str,
     /// The member; empty for clients that do not use groups.
     pub member_id: Str,
@@ -29,7 +29,7 @@ pub struct Commit {
 pub struct CommitPartition {
     /// The topic's name.
     pub topic: Str,
-    /// The topic's id; zero if the client did not give it.
+    /// The topic's ID; zero if the client did not give it.
     pub topic_id: Uuid,
     /// The partition.
     pub partition: i32,
@@ -44,7 +44,7 @@ pub struct CommitPartition {
 /// OffsetFetch of one group.
 #[derive(Debug)]
 pub struct Fetch {
-    /// The group's id.
+    /// The group's ID.
     pub group: Str,
     /// The ID of the requesting consumer group member, if the request has one.
     pub member_id: Option<Str>,

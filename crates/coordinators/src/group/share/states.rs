@@ -18,7 +18,7 @@ const INITIALIZE_TIMEOUT_MS: i64 = 30_000;
 /// The backoff after a failed initialization.
 const PAUSE_MS: i64 = 1_000;
 
-/// Topics by id, with their names and some of their partitions.
+/// Topics by ID, with their names and some of their partitions.
 pub(super) type Topics = BTreeMap<Uuid, (Str, BTreeSet<i32>)>;
 
 /// The partitions that have, or may have, state in the share coordinator.

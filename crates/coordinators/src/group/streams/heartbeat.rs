@@ -19,7 +19,7 @@ use crate::group::modern::{Beat, JOIN_EPOCH, Limits, Refusal};
 /// A StreamsGroupHeartbeat request, without the group ID. `None` means unchanged since the last heartbeat.
 #[derive(Debug, Clone, Default)]
 pub struct Heartbeat {
-    /// The member's id.
+    /// The member's ID.
     pub member_id: Str,
     /// The member epoch, or a special epoch to join or leave.
     pub epoch: i32,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::group::Str;
 
-/// A subtopology's id and a partition.
+/// A subtopology's ID and a partition.
 pub type TaskId = (Str, i32);
 /// Tasks, sorted by subtopology.
 pub type Tasks = BTreeSet<Task>;

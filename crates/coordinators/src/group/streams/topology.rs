@@ -11,7 +11,7 @@ use crate::placement::java_hash;
 /// A topology. It never changes while its group exists.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Topology {
-    /// With its subtopologies sorted by id.
+    /// With its subtopologies sorted by ID.
     value: StreamsGroupTopologyValue,
     /// The subtopology that reads each topic.
     readers: BTreeMap<Str, Str>,
@@ -32,7 +32,7 @@ impl Topology {
         self.value.epoch
     }
 
-    /// Sorted by id.
+    /// Sorted by ID.
     pub fn subtopologies(&self) -> &[Subtopology] {
         &self.value.subtopologies
     }

@@ -49,7 +49,7 @@ impl Assignor {
 #[derive(Debug)]
 pub struct Spec {
     pub(super) assignor: Assignor,
-    /// Sorted by id.
+    /// Sorted by ID.
     pub(super) members: Vec<Candidate>,
     pub(super) topics: Arc<TopicsImage>,
 }

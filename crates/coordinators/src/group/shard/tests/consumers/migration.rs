@@ -213,7 +213,7 @@ fn an_empty_group_can_change_type_and_keeps_its_offsets() {
     assert_eq!((next.states(), next.offset(0)), (vec![ClassicGroupState::Stable], Some(1)));
 }
 
-/// The first join of the classic member `s`, with the instance id `i`.
+/// The first join of the classic member `s`, with the instance ID `i`.
 fn static_classic_join() -> Join {
     Join { fresh_member_id: "s".into(), instance_id: Some("i".into()), ..classic_join("") }
 }

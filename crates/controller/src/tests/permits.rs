@@ -30,9 +30,9 @@ impl World {
         self.ask_among(node, 1)
     }
 
-    fn ask_among(&mut self, node: i32, at_a_time: usize) -> Verdict {
+    fn ask_among(&mut self, node: i32, max_concurrent: usize) -> Verdict {
         let view = View::new(&self.controller.image, &self.controller.config);
-        self.permits.ask(&view, &self.voters, node, at_a_time, self.controller.now)
+        self.permits.ask(&view, &self.voters, node, max_concurrent, self.controller.now)
     }
 
     fn is_missed(&mut self, node: i32) -> bool {
@@ -58,9 +58,9 @@ impl World {
     /// Shuts the broker down gracefully.
     fn stop(&mut self, node: i32) {
         self.beat_all_but(-1);
-        let mut wish = self.controller.beat_of(node);
-        wish.want_shut_down = true;
-        while !self.controller.heartbeat(&wish).expect("registered").should_shut_down {
+        let mut shutdown = self.controller.beat_of(node);
+        shutdown.want_shut_down = true;
+        while !self.controller.heartbeat(&shutdown).expect("registered").should_shut_down {
             self.beat_all_but(node);
         }
 
@@ -85,120 +85,120 @@ impl World {
 }
 
 #[test]
-fn one_node_may_stop_and_the_next_when_it_is_back_and_in_sync() {
-    let mut world = World::new();
-    world.granted(1);
-    let away = Verdict::Refused(vec![
+fn grants_the_next_permit_once_the_restarted_node_is_in_sync() {
+    let mut cluster = World::new();
+    cluster.granted(1);
+    let denied = Verdict::Refused(vec![
         Blocker::Away { node: 1 },
         Blocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![3], min_isr: 2 },
         Blocker::Majority { voters: vec![3] },
     ]);
-    assert_eq!(world.ask(2), away, "1 may go at any moment");
+    assert_eq!(cluster.ask(2), denied, "1 may stop at any moment");
 
-    world.stop(1);
-    assert_eq!(world.ask(2), away, "1 has gone");
-    world.controller.now += 10 * LEASE;
-    assert_eq!(world.ask(2), away, "its permit has lapsed, and it is still away");
-    assert_eq!(world.ask(1), Verdict::NotNeeded);
+    cluster.stop(1);
+    assert_eq!(cluster.ask(2), denied, "1 has stopped");
+    cluster.controller.now += 10 * LEASE;
+    assert_eq!(cluster.ask(2), denied, "its permit has expired, but it is still down");
+    assert_eq!(cluster.ask(1), Verdict::NotNeeded);
 
-    world.start(1, 2);
-    assert!(matches!(world.ask(2), Verdict::Refused(_)), "it is not in sync yet");
-    assert_eq!(set_isr(&mut world.controller, 1, &[2, 3, 1]), ErrorCode::None);
-    world.granted(2);
+    cluster.start(1, 2);
+    assert!(matches!(cluster.ask(2), Verdict::Refused(_)), "it is not in sync yet");
+    assert_eq!(set_isr(&mut cluster.controller, 1, &[2, 3, 1]), ErrorCode::None);
+    cluster.granted(2);
 }
 
 #[test]
-fn a_permit_that_is_not_used_lapses() {
-    let mut world = World::new();
-    world.granted(1);
+fn an_unused_permit_expires() {
+    let mut cluster = World::new();
+    cluster.granted(1);
 
-    world.controller.now += LEASE - 1;
-    assert!(matches!(world.ask(2), Verdict::Refused(_)));
-    world.controller.now += 1;
-    world.granted(2);
+    cluster.controller.now += LEASE - 1;
+    assert!(matches!(cluster.ask(2), Verdict::Refused(_)));
+    cluster.controller.now += 1;
+    cluster.granted(2);
 
-    world.permits.give_back(2);
-    world.granted(3);
+    cluster.permits.give_back(2);
+    cluster.granted(3);
 }
 
 #[test]
-fn a_controller_that_has_been_restarted_leaves_the_turn_to_the_next() {
-    let mut world = World::new();
-    world.voters = [7, 8, 9].map(|id| VoterState { id, caught_up: true }).into();
-    world.register_controller(7, 1);
-    world.granted(7);
-    assert!(matches!(world.ask(8), Verdict::Refused(_)), "7 may go at any moment");
+fn grants_the_next_permit_once_a_restarted_controller_has_caught_up() {
+    let mut cluster = World::new();
+    cluster.voters = [7, 8, 9].map(|id| VoterState { id, caught_up: true }).into();
+    cluster.register_controller(7, 1);
+    cluster.granted(7);
+    assert!(matches!(cluster.ask(8), Verdict::Refused(_)), "7 may stop at any moment");
 
-    world.register_controller(7, 2);
-    world.voters[0].caught_up = false;
-    assert!(matches!(world.ask(8), Verdict::Refused(_)), "7 is back and does not keep up yet");
+    cluster.register_controller(7, 2);
+    cluster.voters[0].caught_up = false;
+    assert!(matches!(cluster.ask(8), Verdict::Refused(_)), "7 has restarted but not caught up");
 
-    world.voters[0].caught_up = true;
-    world.granted(8);
+    cluster.voters[0].caught_up = true;
+    cluster.granted(8);
 }
 
 #[test]
-fn a_new_controller_waits_and_sees_who_is_away() {
-    let mut world = World::new();
-    world.granted(1);
+fn a_new_controller_waits_one_lease_and_detects_stopped_brokers() {
+    let mut cluster = World::new();
+    cluster.granted(1);
 
-    world.permits = Permits::new(LEASE, world.controller.now);
-    let silent = Blocker::NewController { until_ms: world.controller.now + LEASE };
-    assert_eq!(world.ask(2), Verdict::Refused(vec![silent]));
+    cluster.permits = Permits::new(LEASE, cluster.controller.now);
+    let blocker = Blocker::NewController { until_ms: cluster.controller.now + LEASE };
+    assert_eq!(cluster.ask(2), Verdict::Refused(vec![blocker]));
 
-    world.stop(1);
-    world.controller.now += LEASE;
-    let Verdict::Refused(blockers) = world.ask(2) else { panic!("1 is away") };
+    cluster.stop(1);
+    cluster.controller.now += LEASE;
+    let Verdict::Refused(blockers) = cluster.ask(2) else { panic!("1 is down") };
     assert_eq!(blockers[0], Blocker::Away { node: 1 });
 }
 
 #[test]
-fn a_broker_that_was_told_to_stop_serves_on_until_others_can_do_without_it() {
-    let mut world = World::new();
-    assert!(!world.is_missed(1));
-    assert!(world.is_missed(2), "1 is about to go");
-    assert!(matches!(world.ask(3), Verdict::Refused(_)), "whoever asks hears of 1, too");
+fn delays_a_shutdown_until_the_cluster_stays_available_without_the_broker() {
+    let mut cluster = World::new();
+    assert!(!cluster.is_missed(1));
+    assert!(cluster.is_missed(2), "1 is about to stop");
+    assert!(matches!(cluster.ask(3), Verdict::Refused(_)), "1 also blocks explicit requests");
 
-    world.stop(1);
-    assert!(world.is_missed(2));
+    cluster.stop(1);
+    assert!(cluster.is_missed(2));
 
-    world.start(1, 2);
-    assert!(world.is_missed(2), "1 is not in sync yet");
-    assert_eq!(set_isr(&mut world.controller, 1, &[2, 3, 1]), ErrorCode::None);
-    assert!(!world.is_missed(2));
+    cluster.start(1, 2);
+    assert!(cluster.is_missed(2), "1 is not in sync yet");
+    assert_eq!(set_isr(&mut cluster.controller, 1, &[2, 3, 1]), ErrorCode::None);
+    assert!(!cluster.is_missed(2));
 }
 
 #[test]
-fn a_permit_is_what_a_broker_that_was_told_to_stop_goes_by() {
-    let mut world = World::new();
-    world.granted(1);
-    world.controller.fence(3);
-    assert!(!world.is_missed(1), "it was asked for before 3 was gone");
-    assert!(world.is_missed(2));
+fn does_not_delay_the_shutdown_of_a_permit_holder() {
+    let mut cluster = World::new();
+    cluster.granted(1);
+    cluster.controller.fence(3);
+    assert!(!cluster.is_missed(1), "the permit was granted before 3 failed");
+    assert!(cluster.is_missed(2));
 }
 
 #[test]
-fn a_permit_is_for_one_stop() {
-    let mut world = World::new();
-    world.controller.topic(2, &[1, 2, 3]);
-    world.granted(1);
-    world.stop(1);
-    world.start(1, 2);
-    assert_eq!(set_isr(&mut world.controller, 1, &[2, 3, 1]), ErrorCode::None);
+fn a_permit_is_valid_for_only_one_shutdown() {
+    let mut cluster = World::new();
+    cluster.controller.topic(2, &[1, 2, 3]);
+    cluster.granted(1);
+    cluster.stop(1);
+    cluster.start(1, 2);
+    assert_eq!(set_isr(&mut cluster.controller, 1, &[2, 3, 1]), ErrorCode::None);
 
-    world.controller.fence(3);
-    assert!(world.is_missed(1), "it is in sync for one of two partitions, and 3 is gone");
+    cluster.controller.fence(3);
+    assert!(cluster.is_missed(1), "it is in sync for one of two partitions, and 3 is down");
 }
 
 #[test]
 fn a_first_controller_has_no_predecessor_to_wait_for() {
-    let mut world = World::new();
-    (world.permits, world.controller.now) = (Permits::first(LEASE), 5);
-    world.granted(1);
+    let mut cluster = World::new();
+    (cluster.permits, cluster.controller.now) = (Permits::first(LEASE), 5);
+    cluster.granted(1);
 }
 
 #[test]
-fn a_node_alone_need_not_wait_for_others() {
+fn a_single_node_cluster_gets_a_permit_immediately() {
     let mut controller = Controller::new(&[1], &[]);
     controller.topic(1, &[1]);
     let voters = [VoterState { id: 1, caught_up: true }];
@@ -211,76 +211,81 @@ fn a_node_alone_need_not_wait_for_others() {
 
 #[test]
 fn a_crashed_node_keeps_the_others_from_stopping() {
-    let mut world = World::new();
-    world.controller.fence(3);
-    world.voters[2].caught_up = false;
+    let mut cluster = World::new();
+    cluster.controller.fence(3);
+    cluster.voters[2].caught_up = false;
 
     let blockers = vec![
         Blocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![2], min_isr: 2 },
         Blocker::Majority { voters: vec![2] },
     ];
-    assert_eq!(world.ask(1), Verdict::Refused(blockers));
-    assert_eq!(world.ask(3), Verdict::NotNeeded);
+    assert_eq!(cluster.ask(1), Verdict::Refused(blockers));
+    assert_eq!(cluster.ask(3), Verdict::NotNeeded);
 }
 
 #[test]
-fn a_voter_whose_broker_does_not_serve_may_stop_though_others_wait_for_its_replica() {
-    let mut world = World::new();
-    assert_eq!(set_isr(&mut world.controller, 1, &[1]), ErrorCode::None);
+fn a_fenced_voter_may_stop_even_with_the_last_in_sync_replica() {
+    let mut cluster = World::new();
+    assert_eq!(set_isr(&mut cluster.controller, 1, &[1]), ErrorCode::None);
     let blocker = Blocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![], min_isr: 2 };
-    assert_eq!(world.ask(1), Verdict::Refused(vec![blocker]));
+    assert_eq!(cluster.ask(1), Verdict::Refused(vec![blocker]));
 
-    world.controller.fence(1);
-    world.granted(1);
+    cluster.controller.fence(1);
+    cluster.granted(1);
 }
 
 #[test]
-fn where_all_replicas_are_needed_a_stop_is_granted_while_all_are_there() {
-    let mut world = World::new();
-    world.controller.topic(2, &[1, 2]);
+fn a_partition_that_needs_all_replicas_allows_a_stop_only_with_a_full_isr() {
+    let mut cluster = World::new();
+    cluster.controller.topic(2, &[1, 2]);
     let cost = Cost { partitions: vec![("t2".into(), 0)], majority: false };
-    assert_eq!(world.ask(1), Verdict::Granted { until_ms: world.controller.now + LEASE, cost });
+    assert_eq!(cluster.ask(1), Verdict::Granted { until_ms: cluster.controller.now + LEASE, cost });
 
-    world.permits.give_back(1);
-    assert_eq!(set_isr(&mut world.controller, 2, &[1]), ErrorCode::None);
+    cluster.permits.give_back(1);
+    assert_eq!(set_isr(&mut cluster.controller, 2, &[1]), ErrorCode::None);
     let blocker = Blocker::BelowMinIsr { topic: "t2".into(), partition: 0, in_sync: vec![], min_isr: 2 };
-    assert_eq!(world.ask(1), Verdict::Refused(vec![blocker]));
-    world.granted(3);
+    assert_eq!(cluster.ask(1), Verdict::Refused(vec![blocker]));
+    cluster.granted(3);
 }
 
 #[test]
-fn several_at_a_time_where_told_so_if_nothing_ties_them() {
+fn grants_concurrent_permits_to_nodes_that_share_no_partition_or_quorum() {
     let mut controller = Controller::new(&[1, 2, 3, 4], &[("min.insync.replicas", "1")]);
     controller.topic(1, &[1, 2]);
     controller.topic(2, &[3, 4]);
     controller.now = 100_000;
     let voters = [1, 7, 8].map(|id| VoterState { id, caught_up: true }).into();
-    let mut world = World { controller, permits: Permits::new(LEASE, 0), voters };
-    let granted = |verdict| matches!(verdict, Verdict::Granted { .. });
-    let away = |node| Blocker::Away { node };
+    let mut cluster = World { controller, permits: Permits::new(LEASE, 0), voters };
+    let granted = |decision| matches!(decision, Verdict::Granted { .. });
+    let node_down = |node| Blocker::Away { node };
 
-    assert!(granted(world.ask_among(2, 2)));
-    assert_eq!(world.ask(3), Verdict::Refused(vec![away(2)]), "one at a time unless told otherwise");
-    let lacks = Blocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![], min_isr: 1 };
-    assert_eq!(world.ask_among(1, 2), Verdict::Refused(vec![away(2), lacks]), "a partition is on both");
-    assert!(granted(world.ask_among(3, 2)));
-    assert!(granted(world.ask_among(7, 3)));
+    assert!(granted(cluster.ask_among(2, 2)));
+    assert_eq!(cluster.ask(3), Verdict::Refused(vec![node_down(2)]), "one at a time by default");
+    let below_min_isr =
+        Blocker::BelowMinIsr { topic: "t1".into(), partition: 0, in_sync: vec![], min_isr: 1 };
+    assert_eq!(
+        cluster.ask_among(1, 2),
+        Verdict::Refused(vec![node_down(2), below_min_isr]),
+        "they share a partition"
+    );
+    assert!(granted(cluster.ask_among(3, 2)));
+    assert!(granted(cluster.ask_among(7, 3)));
     let majority = Blocker::Majority { voters: vec![1] };
-    assert_eq!(world.ask_among(8, 4), Verdict::Refused(vec![away(7), majority]), "both vote");
+    assert_eq!(cluster.ask_among(8, 4), Verdict::Refused(vec![node_down(7), majority]), "both are voters");
 }
 
 #[test]
-fn of_two_that_may_go_together_the_second_stays_if_a_partition_was_made_on_both() {
+fn delays_the_second_permit_holder_if_a_new_partition_spans_both() {
     let mut controller = Controller::new(&[1, 2, 3], &[("min.insync.replicas", "2")]);
     controller.now = 100_000;
     let voters = [7, 8, 9].map(|id| VoterState { id, caught_up: true }).into();
-    let mut world = World { controller, permits: Permits::new(LEASE, 0), voters };
+    let mut cluster = World { controller, permits: Permits::new(LEASE, 0), voters };
     for node in [1, 2] {
-        assert!(matches!(world.ask_among(node, 2), Verdict::Granted { .. }));
+        assert!(matches!(cluster.ask_among(node, 2), Verdict::Granted { .. }));
     }
 
-    world.controller.topic(1, &[1, 2, 3]);
-    assert!(!world.is_missed(1));
-    world.stop(1);
-    assert!(world.is_missed(2));
+    cluster.controller.topic(1, &[1, 2, 3]);
+    assert!(!cluster.is_missed(1));
+    cluster.stop(1);
+    assert!(cluster.is_missed(2));
 }

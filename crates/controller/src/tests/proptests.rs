@@ -117,9 +117,9 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, broken: Option<Break>) -> Self {
+    fn new(seed: u64, bug: Option<Break>) -> Self {
         let mut random = SplitMix64(seed);
-        let keeps_elr = !random.one_in(3);
+        let elr_enabled = !random.one_in(3);
         let min_isr = ["1", "2", "2", "3"][random.below(4)];
         let unclean = if random.one_in(5) { "true" } else { "false" };
         let settings = [
@@ -130,11 +130,11 @@ impl World {
         ];
 
         let mut controller = Controller::new(&[1, 2, 3], &settings);
-        if keeps_elr {
+        if elr_enabled {
             controller = controller.with_elr();
         }
 
-        match broken {
+        match bug {
             Some(Break::ClearedElr) => {
                 controller.keeps = |record, _| !matches!(record, MetadataRecord::ClearElr(_));
             }
@@ -148,8 +148,17 @@ impl World {
             Some(Break::UncleanStops) | None => {}
         }
 
-        let (truth, counts) = Default::default();
-        Self { random, controller, keeps_elr, broken, incarnation: 1, topics: 0, truth, counts }
+        let (models, counts) = Default::default();
+        Self {
+            random,
+            controller,
+            keeps_elr: elr_enabled,
+            broken: bug,
+            incarnation: 1,
+            topics: 0,
+            truth: models,
+            counts,
+        }
     }
 
     fn step(&mut self) {
@@ -186,13 +195,13 @@ impl World {
                 request.current_metadata_offset -= 5;
             }
 
-            let answer = self.controller.heartbeat(&request).expect("registered");
-            self.counts.shutdowns += usize::from(answer.should_shut_down);
+            let response = self.controller.heartbeat(&request).expect("registered");
+            self.counts.shutdowns += usize::from(response.should_shut_down);
         }
     }
 
     fn time(&mut self) {
-        let active = |it: &Self| (1..=BROKERS).filter(|id| it.controller.is_active(*id)).count();
+        let active = |sim: &Self| (1..=BROKERS).filter(|id| sim.controller.is_active(*id)).count();
         let before = active(self);
         let millis = i64::try_from(self.random.below(6000)).expect("small");
         self.controller.pass(millis);
@@ -205,8 +214,8 @@ impl World {
         let clean = self.random.one_in(2);
         self.incarnation = self.incarnation.wrapping_add(1);
         let mut broker = registration(id, self.incarnation);
-        let taken_for_clean = clean || self.broken == Some(Break::UncleanStops);
-        broker.previous_epoch = if taken_for_clean { self.controller.epoch(id) } else { -1 };
+        let reported_clean = clean || self.broken == Some(Break::UncleanStops);
+        broker.previous_epoch = if reported_clean { self.controller.epoch(id) } else { -1 };
         broker.log_dirs.push(second_directory(id));
         let request = broker.request(self.controller.image.cluster_id.clone());
 
@@ -214,8 +223,8 @@ impl World {
             self.controller.brokers.end(id);
         }
         if self.controller.register(&request).is_ok() && !clean && self.keeps_elr {
-            for truth in self.truth.values_mut() {
-                truth.complete.remove(&id);
+            for model in self.truth.values_mut() {
+                model.complete.remove(&id);
             }
         }
     }
@@ -235,20 +244,20 @@ impl World {
             isr.push(partition.leader);
         }
 
-        let lie = i64::from(self.random.one_in(15));
+        let epoch_error = i64::from(self.random.one_in(15));
         let member = |id: &i32| BrokerState {
             broker_id: *id,
-            broker_epoch: self.controller.epoch(*id) + lie,
+            broker_epoch: self.controller.epoch(*id) + epoch_error,
             ..Default::default()
         };
-        let asked = PartitionData {
+        let requested = PartitionData {
             partition_index: index,
             leader_epoch: partition.leader_epoch - i32::from(self.random.one_in(15)),
             partition_epoch: partition.partition_epoch - i32::from(self.random.one_in(15)),
             new_isr_with_epochs: isr.iter().map(member).collect(),
             ..Default::default()
         };
-        let topic = TopicData { topic_id, partitions: vec![asked], ..Default::default() };
+        let topic = TopicData { topic_id, partitions: vec![requested], ..Default::default() };
         let request = AlterPartitionRequest {
             broker_id: partition.leader,
             broker_epoch: self.controller.epoch(partition.leader),
@@ -266,7 +275,7 @@ impl World {
         let target = self.random.some(&ids);
         let replicas = (!self.random.one_in(3)).then_some(target);
         let partition = ReassignablePartition { partition_index: index, replicas, ..Default::default() };
-        let name = self.controller.image.topics.by_id(&topic_id).expect("there").name.clone();
+        let name = self.controller.image.topics.by_id(&topic_id).expect("exists").name.clone();
         let topic = ReassignableTopic { name, partitions: vec![partition], ..Default::default() };
         let request = AlterPartitionReassignmentsRequest {
             allow_replication_factor_change: self.random.one_in(2),
@@ -318,7 +327,7 @@ impl World {
             let wanted = CreatePartitionsTopic { name, count: 4, ..Default::default() };
             let request =
                 CreatePartitionsRequest { topics: vec![wanted], timeout_ms: 1000, ..Default::default() };
-            let grown = self.controller.decide(|view, _, _| {
+            let created = self.controller.decide(|view, _, _| {
                 Ok(topics::create_partitions(
                     view.image,
                     &request,
@@ -326,14 +335,14 @@ impl World {
                     &mut |_| Ok(()),
                 ))
             });
-            grown.expect("decided");
+            created.expect("decided");
         } else {
             let state = DeleteTopicState { name: Some(name), ..Default::default() };
             let request = DeleteTopicsRequest { topics: vec![state], ..Default::default() };
-            let gone = self
+            let deleted = self
                 .controller
                 .decide(|view, _, _| Ok(topics::delete_topics(view.image, &request, true, &mut |_| Ok(()))));
-            gone.expect("decided");
+            deleted.expect("decided");
         }
     }
 
@@ -371,8 +380,9 @@ impl World {
 
         let ids: Vec<i32> = self.controller.image.cluster.brokers.keys().copied().collect();
         if let Some(id) = self.random.pick(&ids).filter(|_| ids.len() > 3) {
-            let gone = |view: &View<'_>, brokers: &mut _, _| decisions::unregister_broker(view, brokers, id);
-            self.controller.decide(gone).expect("registered");
+            let unregister =
+                |view: &View<'_>, brokers: &mut _, _| decisions::unregister_broker(view, brokers, id);
+            self.controller.decide(unregister).expect("registered");
         }
     }
 
@@ -386,9 +396,9 @@ impl World {
         let lost = broker.log_dirs.len() > 1;
         for topic in self.controller.image.topics.iter().filter(|_| lost) {
             for (index, partition) in &topic.partitions {
-                let there = partition.directory_of(id) == Some(second_directory(id));
-                if let Some(truth) = self.truth.get_mut(&(topic.id, *index)).filter(|_| there) {
-                    truth.complete.remove(&id);
+                let is_affected = partition.directory_of(id) == Some(second_directory(id));
+                if let Some(model) = self.truth.get_mut(&(topic.id, *index)).filter(|_| is_affected) {
+                    model.complete.remove(&id);
                 }
             }
         }
@@ -400,11 +410,11 @@ impl World {
         let view = View::new(&self.controller.image, &self.controller.config);
         for topic in self.controller.image.topics.iter() {
             for (index, partition) in &topic.partitions {
-                let enough = min_isr(&view, topic, partition);
-                let Some(truth) = self.truth.get_mut(&(topic.id, *index)) else { continue };
-                if partition.leader != NO_LEADER && partition.isr.len() >= enough {
-                    truth.complete = partition.isr.iter().copied().collect();
-                    truth.excused = false;
+                let required = min_isr(&view, topic, partition);
+                let Some(model) = self.truth.get_mut(&(topic.id, *index)) else { continue };
+                if partition.leader != NO_LEADER && partition.isr.len() >= required {
+                    model.complete = partition.isr.iter().copied().collect();
+                    model.excused = false;
                 }
             }
         }
@@ -420,18 +430,19 @@ impl World {
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
                 self.check_partition(&view, &format!("{}-{index}", topic.name), partition);
-                let earlier = before.topics.by_id(&topic.id).and_then(|it| it.partitions.get(index));
-                let truth = self.truth.entry((topic.id, *index)).or_insert_with(|| Truth {
+                let earlier =
+                    before.topics.by_id(&topic.id).and_then(|previous| previous.partitions.get(index));
+                let model = self.truth.entry((topic.id, *index)).or_insert_with(|| Truth {
                     complete: partition.isr.iter().copied().collect(),
                     excused: false,
                 });
                 let unclean = view.rules(topic).unclean;
                 if let Some(earlier) = earlier.filter(|earlier| earlier != &partition) {
                     // A replica that joins the ISR has caught up to the leader.
-                    if altered && truth.complete.contains(&earlier.leader) {
-                        truth.complete.extend(&partition.isr);
+                    if altered && model.complete.contains(&earlier.leader) {
+                        model.complete.extend(&partition.isr);
                     }
-                    check_change(earlier, partition, truth, unclean, &mut self.counts);
+                    check_change(earlier, partition, model, unclean, &mut self.counts);
                     self.counts.passed_over += usize::from(self.controller.passes_over(earlier, partition));
                 }
             }
@@ -452,21 +463,24 @@ impl World {
     fn check_permit(&self, node: i32) {
         let image = &self.controller.image;
         let view = View::new(image, &self.controller.config);
-        let verdict = Permits::new(1000, 0).ask(&view, &[], node, 9, 5000);
-        let Verdict::Granted { cost, .. } = verdict else { return };
+        let decision = Permits::new(1000, 0).ask(&view, &[], node, 9, 5000);
+        let Verdict::Granted { cost, .. } = decision else { return };
 
-        let gone = decisions::fence_broker(&view, node, self.controller.epoch(node)).expect("registered");
+        let fenced = decisions::fence_broker(&view, node, self.controller.epoch(node)).expect("registered");
         let mut after = image.clone();
-        apply(&mut after, &gone.records);
+        apply(&mut after, &fenced.records);
 
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
-                let enough = min_isr(&view, topic, partition);
+                let required = min_isr(&view, topic, partition);
                 let later = after.partition(&topic.name, *index).expect("still there");
-                let left = later.isr.iter().filter(|id| **id != node).count();
-                let told = cost.partitions.contains(&(topic.name.clone(), *index));
-                let had_enough = partition.isr.len() >= enough;
-                assert!(!had_enough || left >= enough || told, "{node} may stop: {partition:?}");
+                let remaining = later.isr.iter().filter(|id| **id != node).count();
+                let is_reported = cost.partitions.contains(&(topic.name.clone(), *index));
+                let had_enough = partition.isr.len() >= required;
+                assert!(
+                    !had_enough || remaining >= required || is_reported,
+                    "{node} may stop: {partition:?}"
+                );
             }
         }
     }
@@ -475,13 +489,14 @@ impl World {
     fn check_permits(&self) {
         let view = View::new(&self.controller.image, &self.controller.config);
         let mut permits = Permits::new(1000, 0);
-        let mut ask = |node| permits.ask(&view, &[], node, 3, 5000);
-        let away: Vec<i32> = (1..=6).filter(|node| matches!(ask(*node), Verdict::Granted { .. })).collect();
-        assert!(away.len() <= 3, "{away:?}");
+        let mut request = |node| permits.ask(&view, &[], node, 3, 5000);
+        let granted: Vec<i32> =
+            (1..=6).filter(|node| matches!(request(*node), Verdict::Granted { .. })).collect();
+        assert!(granted.len() <= 3, "{granted:?}");
 
         for partition in self.controller.image.topics.iter().flat_map(|topic| topic.partitions.values()) {
-            let shared = away.iter().filter(|id| partition.replicas.contains(id)).count();
-            assert!(shared <= 1, "{away:?} may stop: {partition:?}");
+            let shared = granted.iter().filter(|id| partition.replicas.contains(id)).count();
+            assert!(shared <= 1, "{granted:?} may stop: {partition:?}");
         }
     }
 
@@ -489,25 +504,25 @@ impl World {
         let distinct = |ids: &[i32]| ids.iter().collect::<BTreeSet<_>>().len() == ids.len();
         let within = |ids: &[i32], all: &[i32]| ids.iter().all(|id| all.contains(id));
         let PartitionImage { leader, replicas, isr, elr, .. } = partition;
-        let told = format!("{name}: {partition:?}");
+        let context = format!("{name}: {partition:?}");
 
         if *leader != NO_LEADER {
-            assert!(isr.contains(leader), "the leader is not in sync: {told}");
-            assert!(view.image.active_broker(*leader).is_some(), "a fenced broker leads: {told}");
-            assert!(view.has_log(*leader, partition), "the leader has lost the log: {told}");
+            assert!(isr.contains(leader), "the leader is not in sync: {context}");
+            assert!(view.image.active_broker(*leader).is_some(), "a fenced broker leads: {context}");
+            assert!(view.has_log(*leader, partition), "the leader has lost the log: {context}");
         }
 
-        assert!(distinct(isr) && distinct(elr) && distinct(replicas), "named twice: {told}");
-        assert!(within(isr, replicas) && within(elr, replicas), "no replicas: {told}");
-        assert!(!elr.iter().any(|id| isr.contains(id)), "in sync and eligible: {told}");
-        assert!(!isr.is_empty() || (self.keeps_elr && *leader == NO_LEADER), "nobody in sync: {told}");
-        assert!(self.keeps_elr || (elr.is_empty() && partition.last_known_elr.is_empty()), "ELR: {told}");
+        assert!(distinct(isr) && distinct(elr) && distinct(replicas), "duplicate IDs: {context}");
+        assert!(within(isr, replicas) && within(elr, replicas), "a member is not a replica: {context}");
+        assert!(!elr.iter().any(|id| isr.contains(id)), "in sync and eligible: {context}");
+        assert!(!isr.is_empty() || (self.keeps_elr && *leader == NO_LEADER), "empty ISR: {context}");
+        assert!(self.keeps_elr || (elr.is_empty() && partition.last_known_elr.is_empty()), "ELR: {context}");
 
         let adding = &partition.adding_replicas;
         let removing = &partition.removing_replicas;
-        assert!(within(adding, replicas) && within(removing, replicas), "reassignment: {told}");
-        assert!(!adding.iter().any(|id| removing.contains(id)), "reassignment: {told}");
-        assert!(partition.directories.len() == replicas.len() && !replicas.is_empty(), "{told}");
+        assert!(within(adding, replicas) && within(removing, replicas), "reassignment: {context}");
+        assert!(!adding.iter().any(|id| removing.contains(id)), "reassignment: {context}");
+        assert!(partition.directories.len() == replicas.len() && !replicas.is_empty(), "{context}");
     }
 
     /// The image round-trips through snapshot records.
@@ -515,7 +530,7 @@ impl World {
         let image = &self.controller.image;
         let mut copy = MetadataImage::empty(image.cluster_id.clone());
         for record in image.to_records() {
-            copy.apply(&record.record).expect("fits");
+            copy.apply(&record.record).expect("applies");
         }
 
         assert_eq!(
@@ -541,59 +556,62 @@ fn second_directory(id: i32) -> Uuid {
 fn check_change(
     earlier: &PartitionImage,
     partition: &PartitionImage,
-    truth: &mut Truth,
+    model: &mut Truth,
     unclean: bool,
     counts: &mut Counts,
 ) {
-    let told = format!("{earlier:?} became {partition:?}, complete are {:?}", truth.complete);
-    assert!(partition.partition_epoch > earlier.partition_epoch, "the partition epoch stays: {told}");
-    assert!(partition.leader_epoch >= earlier.leader_epoch, "the leader epoch goes back: {told}");
+    let context = format!("{earlier:?} became {partition:?}, complete replicas: {:?}", model.complete);
+    assert!(
+        partition.partition_epoch > earlier.partition_epoch,
+        "the partition epoch did not increase: {context}"
+    );
+    assert!(partition.leader_epoch >= earlier.leader_epoch, "the leader epoch decreased: {context}");
 
-    truth.complete.retain(|id| partition.replicas.contains(id));
+    model.complete.retain(|id| partition.replicas.contains(id));
     let recovering = partition.leader_recovery_state == LeaderRecoveryState::Recovering;
     if earlier.leader != partition.leader {
-        assert!(partition.leader_epoch > earlier.leader_epoch, "a leader without an epoch: {told}");
+        assert!(partition.leader_epoch > earlier.leader_epoch, "new leader without an epoch bump: {context}");
         counts.elections += 1;
         counts.leaderless += usize::from(partition.leader == NO_LEADER);
         counts.from_elr += usize::from(earlier.elr.contains(&partition.leader));
         counts.unclean += usize::from(recovering);
     }
 
-    truth.excused |= truth.complete.is_empty() || unclean;
-    if partition.leader != NO_LEADER && (recovering || truth.excused) {
-        truth.complete = BTreeSet::from([partition.leader]);
-        truth.excused = true;
+    model.excused |= model.complete.is_empty() || unclean;
+    if partition.leader != NO_LEADER && (recovering || model.excused) {
+        model.complete = BTreeSet::from([partition.leader]);
+        model.excused = true;
     }
 
     if partition.leader == NO_LEADER {
         return;
     }
-    assert!(truth.complete.contains(&partition.leader), "the leader lacks acked records: {told}");
+    assert!(model.complete.contains(&partition.leader), "the leader lacks acked records: {context}");
     counts.moved += usize::from(earlier.is_reassigning() && !partition.is_reassigning());
     counts.shrinks += usize::from(partition.isr.len() < earlier.isr.len());
 }
 
 /// Runs one random history. Panics if an invariant is violated.
-fn live(seed: u64, broken: Option<Break>) -> Counts {
-    let mut world = World::new(seed, broken);
+fn live(seed: u64, bug: Option<Break>) -> Counts {
+    let mut simulation = World::new(seed, bug);
     for _ in 0..STEPS {
-        world.step();
+        simulation.step();
     }
-    world.counts
+    simulation.counts
 }
 
 #[test]
-fn a_rule_that_is_broken_is_found_out() {
-    for broken in [Break::UncleanStops, Break::ClearedElr, Break::Fencing, Break::Returns] {
-        let fails = |seed: &u64| std::panic::catch_unwind(|| live(*seed, Some(broken))).is_err();
+fn invariants_detect_injected_bugs() {
+    for bug in [Break::UncleanStops, Break::ClearedElr, Break::Fencing, Break::Returns] {
+        let fails = |seed: &u64| std::panic::catch_unwind(|| live(*seed, Some(bug))).is_err();
         let found = (0..1000).find(fails);
-        println!("{broken:?}: found by seed {found:?}");
-        assert!(found.is_some(), "nobody notices: {broken:?}");
+        println!("{bug:?}: found by seed {found:?}");
+        assert!(found.is_some(), "not detected: {bug:?}");
     }
 }
 
 #[test]
-fn whatever_happens_no_replica_leads_that_may_lack_acked_records() {
+fn never_elects_a_replica_that_may_lack_acked_records() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let seeds = match number("OTTLA_CONTROLLER_SEED") {
         Some(seed) => seed..seed + 1,
@@ -603,17 +621,17 @@ fn whatever_happens_no_replica_leads_that_may_lack_acked_records() {
     let mut sum = [0; 9];
     for seed in seeds.clone() {
         let result = std::panic::catch_unwind(|| live(seed, None));
-        let Ok(it) = result else { panic!("failed; replay with OTTLA_CONTROLLER_SEED={seed}") };
+        let Ok(run) = result else { panic!("failed; replay with OTTLA_CONTROLLER_SEED={seed}") };
         let counts = [
-            it.elections,
-            it.from_elr,
-            it.unclean,
-            it.leaderless,
-            it.moved,
-            it.shrinks,
-            it.sessions,
-            it.shutdowns,
-            it.passed_over,
+            run.elections,
+            run.from_elr,
+            run.unclean,
+            run.leaderless,
+            run.moved,
+            run.shrinks,
+            run.sessions,
+            run.shutdowns,
+            run.passed_over,
         ];
         sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
     }
@@ -625,6 +643,6 @@ fn whatever_happens_no_replica_leads_that_may_lack_acked_records() {
     );
     assert!(
         seeds.end - seeds.start < 100 || sum.iter().all(|count| *count > 0),
-        "something never happens: {sum:?}"
+        "an event type was never exercised: {sum:?}"
     );
 }

@@ -71,7 +71,7 @@ fn segments(dir: &Path) -> usize {
 }
 
 #[test]
-fn a_segment_is_rolled_when_it_is_as_old_or_large_as_configured() {
+fn rolls_segments_at_the_configured_age_or_size() {
     for (overrides, rolled) in [(&[][..], false), (&[("metadata.log.segment.ms", "3600000")], true)] {
         let (dir, mut quorum) = open(overrides);
         append(&mut quorum, 1, 1, now_ms());
@@ -89,7 +89,7 @@ fn a_segment_is_rolled_when_it_is_as_old_or_large_as_configured() {
 }
 
 #[test]
-fn old_snapshots_are_removed_when_they_are_as_old_or_large_as_configured() {
+fn deletes_snapshots_beyond_the_retention_time_or_size() {
     for (overrides, removed) in [
         (&[][..], false),
         (&[("metadata.max.retention.ms", "3600000")], true),
@@ -101,13 +101,13 @@ fn old_snapshots_are_removed_when_they_are_as_old_or_large_as_configured() {
             quorum.snapshot(now_ms()).expect("written");
         }
 
-        let found = quorum.clean(now_ms() + 2 * HOUR).expect("cleaned");
-        assert_eq!(found > 0, removed, "{overrides:?}: {found}");
+        let count = quorum.clean(now_ms() + 2 * HOUR).expect("cleaned");
+        assert_eq!(count > 0, removed, "{overrides:?}: {count}");
     }
 }
 
 #[test]
-fn a_snapshot_is_due_when_as_much_or_as_long_as_configured_has_passed() {
+fn writes_a_snapshot_after_the_configured_bytes_or_interval() {
     for (overrides, due) in [
         (&[][..], false),
         (&[("metadata.log.max.record.bytes.between.snapshots", "1000")], true),
@@ -121,7 +121,7 @@ fn a_snapshot_is_due_when_as_much_or_as_long_as_configured_has_passed() {
 }
 
 #[test]
-fn voters_are_static_where_configured() {
+fn configured_voters_form_a_static_quorum() {
     let voters = |overrides: &[(&str, &str)]| settings(overrides).quorum().static_voters;
     assert!(voters(&[]).is_none());
     let configured = voters(&[("controller.quorum.voters", "1@here:9093")]).expect("configured");
@@ -138,8 +138,10 @@ struct Lonely {
 impl Lonely {
     fn new(overrides: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let at = |id: u8| VoterEndpoint { name: "CONTROLLER".into(), host: "h".into(), port: u16::from(id) };
-        let voter = |id: u8| Voter::standalone(i32::from(id), Uuid::from_bytes([id + 4; 16]), vec![at(id)]);
+        let endpoint =
+            |id: u8| VoterEndpoint { name: "CONTROLLER".into(), host: "h".into(), port: u16::from(id) };
+        let voter =
+            |id: u8| Voter::standalone(i32::from(id), Uuid::from_bytes([id + 4; 16]), vec![endpoint(id)]);
         let voters = (1..=3).fold(VoterSet::default(), |voters, id| voters.with(voter(id)));
         bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), 0).expect("written");
         bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, 0).expect("written");
@@ -152,20 +154,20 @@ impl Lonely {
 
     /// Advances the clock until the node sends a request that satisfies `predicate`, and returns the elapsed
     /// time. All other requests fail immediately.
-    fn until(&mut self, mut wanted: impl FnMut(&QuorumRequest) -> bool) -> i64 {
-        let began = self.now;
+    fn until(&mut self, mut predicate: impl FnMut(&QuorumRequest) -> bool) -> i64 {
+        let start = self.now;
         loop {
             for outbound in self.quorum.take_outbound() {
                 let Outbound::Request { to, correlation, request } = outbound else { continue };
-                if wanted(&request) {
-                    return self.now - began;
+                if predicate(&request) {
+                    return self.now - start;
                 }
                 let failed = Inbound::Failed { from: to.id, correlation, failure: Failure::TimedOut };
                 self.quorum.receive(failed, Now::at(self.now)).expect("received");
             }
 
             self.now = self.quorum.next_deadline().max(self.now + 1);
-            assert!(self.now - began < HOUR, "it never asks");
+            assert!(self.now - start < HOUR, "the request was never sent");
             self.quorum.tick(Now::at(self.now)).expect("ticked");
         }
     }
@@ -198,7 +200,7 @@ impl Lonely {
 }
 
 #[test]
-fn a_voter_without_a_leader_stands_for_election_after_the_configured_time() {
+fn starts_an_election_after_the_election_timeout() {
     for (configured, ms) in [("1000", 1000), ("7000", 7000)] {
         let mut node = Lonely::new(&[("controller.quorum.election.timeout.ms", configured)]);
         let waited = node.until(|request| matches!(request, QuorumRequest::Vote(_)));
@@ -207,7 +209,7 @@ fn a_voter_without_a_leader_stands_for_election_after_the_configured_time() {
 }
 
 #[test]
-fn a_leader_is_missed_after_the_configured_time() {
+fn starts_an_election_after_the_fetch_timeout() {
     for (configured, ms) in [("2000", 2000), ("9000", 9000)] {
         let mut node = Lonely::new(&[("controller.quorum.fetch.timeout.ms", configured)]);
         node.hears_of_a_leader();
@@ -216,7 +218,7 @@ fn a_leader_is_missed_after_the_configured_time() {
 }
 
 #[test]
-fn a_request_is_given_up_after_the_configured_time() {
+fn retries_a_request_after_the_request_timeout() {
     for (configured, ms) in [("1000", 1000), ("3000", 3000)] {
         let timeouts = [
             ("controller.quorum.request.timeout.ms", configured),
@@ -227,13 +229,13 @@ fn a_request_is_given_up_after_the_configured_time() {
 
         let fetch = |request: &QuorumRequest| matches!(request, QuorumRequest::Fetch(_));
         node.until(fetch);
-        let again = node.until(fetch);
-        assert!((ms..ms + 100).contains(&again), "{again} ms for {ms}");
+        let retry_after = node.until(fetch);
+        assert!((ms..ms + 100).contains(&retry_after), "{retry_after} ms for {ms}");
     }
 }
 
 #[test]
-fn a_failed_request_is_repeated_after_the_configured_pause() {
+fn retries_a_failed_request_after_the_retry_backoff() {
     for (configured, ms) in [("20", 20), ("500", 500)] {
         let mut node = Lonely::new(&[
             ("controller.quorum.retry.backoff.ms", configured),
@@ -251,7 +253,7 @@ fn a_failed_request_is_repeated_after_the_configured_pause() {
 }
 
 #[test]
-fn a_successor_waits_for_those_before_it_no_longer_than_configured() {
+fn election_backoff_max_limits_the_delay_of_a_later_candidate() {
     for (configured, waits) in [("0", false), ("1000", true)] {
         let mut node = Lonely::new(&[("controller.quorum.election.backoff.max.ms", configured)]);
         node.hears_of_a_leader();

@@ -45,11 +45,11 @@ fn run(controller: &mut Controller, now: i64, job: impl FnOnce(&mut Controller) 
         None
     });
     controller.run(job, Now::at(now));
-    controller.turn(Now::at(now)).expect("it goes on");
+    controller.turn(Now::at(now)).expect("no fatal error");
 }
 
 #[test]
-fn who_could_not_be_fenced_on_a_full_disk_is_fenced_when_there_is_space() {
+fn retries_fencing_once_a_full_disk_has_space() {
     let root = tempfile::tempdir().expect("a directory");
     let (disk, mut controller) = controller(root.path());
     run(&mut controller, 1, |controller| {
@@ -73,29 +73,29 @@ fn who_could_not_be_fenced_on_a_full_disk_is_fenced_when_there_is_space() {
 
 /// While the disk hangs or the thread is not scheduled, the node cannot receive messages.
 #[test]
-fn a_node_that_stood_still_takes_nobody_for_silent() {
+fn a_stall_does_not_trigger_an_election() {
     let endpoints = || vec![VoterEndpoint { name: "CONTROLLER".into(), host: "h".into(), port: 9093 }];
     let other = Voter::standalone(2, Uuid::from_bytes([6; 16]), endpoints());
     let voters = VoterSet::of_one(Voter::standalone(1, DIRECTORY, endpoints())).with(other);
 
-    let stands_for_election = |still: i64, turns: &[i64]| {
+    let starts_election = |stall_ms: i64, ticks: &[i64]| {
         let root = tempfile::tempdir().expect("a directory");
         let (_disk, mut controller) = controller_among(root.path(), &voters);
-        controller.stood_still(still);
-        for now in turns {
-            controller.turn(Now::at(*now)).expect("it goes on");
+        controller.stood_still(stall_ms);
+        for now in ticks {
+            controller.turn(Now::at(*now)).expect("no fatal error");
         }
 
-        assert!(controller.next_deadline() > turns.last().copied().unwrap_or_default());
+        assert!(controller.next_deadline() > ticks.last().copied().unwrap_or_default());
         controller
             .take_outbound()
             .iter()
             .any(|outbound| matches!(outbound, Outbound::Request { request: QuorumRequest::Vote(_), .. }))
     };
 
-    assert!(stands_for_election(0, &[10_000]), "the time for hearing of a leader is over");
-    assert!(!stands_for_election(10_000, &[10_000]), "it has not begun");
-    assert!(stands_for_election(10_000, &[15_000]), "what comes after it counts");
+    assert!(starts_election(0, &[10_000]), "the election timeout has expired");
+    assert!(!starts_election(10_000, &[10_000]), "the stall does not count");
+    assert!(starts_election(10_000, &[15_000]), "time after the stall counts");
 }
 
 /// A partition with an ELR, which 4.0-IV0 cannot represent but an earlier release could still write. Later
@@ -139,7 +139,7 @@ fn heartbeat_of(controller: &mut Controller, id: i32, epoch: i64, now: i64) -> R
 }
 
 #[test]
-fn a_record_that_cannot_be_written_fails_its_request_and_never_the_controller() {
+fn an_unwritable_record_fails_its_request_without_stopping_the_controller() {
     let root = tempfile::tempdir().expect("a directory");
     let (_disk, mut controller) = controller(root.path());
     run(&mut controller, 1, |controller| {
@@ -155,7 +155,7 @@ fn a_record_that_cannot_be_written_fails_its_request_and_never_the_controller() 
             registration::fence_broker(view, 2, epochs[0])
         });
         assert!(matches!(fenced, Err(ControllerError::Quorum(QuorumError::Record(_)))), "{fenced:?}");
-        assert!(controller.brokers.was_heard(2, epochs[0], 1), "it was not decided, so its session goes on");
+        assert!(controller.brokers.was_heard(2, epochs[0], 1), "the session is restored");
     });
 
     // Fencing through session expiry: neither broker sends heartbeats.
@@ -163,11 +163,11 @@ fn a_record_that_cannot_be_written_fails_its_request_and_never_the_controller() 
     for now in (250..20_000).step_by(250) {
         run(&mut controller, now, |_| ());
     }
-    assert!(is_active(&controller, 2), "that cannot be written");
-    assert!(!is_active(&controller, 3), "this can");
+    assert!(is_active(&controller, 2), "the records to fence 2 cannot be written");
+    assert!(!is_active(&controller, 3), "3 is still fenced");
 
     run(&mut controller, 20_000, |controller| {
         serving(controller, 4, 20_000);
     });
-    assert!(is_active(&controller, 4), "others are served on");
+    assert!(is_active(&controller, 4), "other requests still succeed");
 }

@@ -33,9 +33,9 @@ pub(crate) fn create_topics(
     let mut limits = PartitionLimits::new(image, context.config);
     let mut records = Vec::new();
     let mut results = Vec::new();
-    let mut answered = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for topic in &request.topics {
-        if !answered.insert(&topic.name) {
+        if !seen.insert(&topic.name) {
             continue;
         }
 
@@ -62,12 +62,12 @@ pub(crate) fn create_topics(
 
 /// The total number of partitions in the request.
 fn partitions_in(request: &CreateTopicsRequest, context: &Context<'_>) -> usize {
-    let of = |topic: &CreatableTopic| match topic.num_partitions {
+    let count = |topic: &CreatableTopic| match topic.num_partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len(),
         -1 => usize::try_from(context.config.topics.num_partitions).unwrap_or_default(),
-        wanted => usize::try_from(wanted).unwrap_or_default(),
+        requested => usize::try_from(requested).unwrap_or_default(),
     };
-    request.topics.iter().map(of).sum()
+    request.topics.iter().map(count).sum()
 }
 
 /// Builds a response that fails every topic with `error`.
@@ -85,21 +85,21 @@ struct Names {
 impl Names {
     fn of(image: &MetadataImage, request: &CreateTopicsRequest) -> Self {
         let mut seen = BTreeSet::new();
-        let twice = request
+        let duplicates = request
             .topics
             .iter()
             .filter(|topic| !seen.insert(topic.name.clone()))
             .map(|topic| topic.name.clone())
             .collect();
 
-        let any_can = request.topics.iter().any(|topic| name::can_collide(&topic.name));
-        let colliding = if any_can {
+        let may_collide = request.topics.iter().any(|topic| name::can_collide(&topic.name));
+        let colliding = if may_collide {
             let existing = image.topics.iter().filter(|topic| name::can_collide(&topic.name));
             existing.map(|topic| (name::collision_key(&topic.name), topic.name.clone())).collect()
         } else {
             HashMap::new()
         };
-        Self { twice, colliding }
+        Self { twice: duplicates, colliding }
     }
 
     fn admit(&self, image: &MetadataImage, topic: &Str) -> Result<(), TopicError> {
@@ -213,7 +213,7 @@ fn placed(
     let defaults = &context.config.topics;
     let replication_factor = match topic.replication_factor {
         -1 => defaults.replication_factor,
-        wanted => wanted,
+        requested => requested,
     };
     let replication_factor =
         usize::try_from(replication_factor).ok().filter(|count| *count > 0).ok_or_else(|| {
@@ -225,7 +225,7 @@ fn placed(
 
     let count = match topic.num_partitions {
         -1 => defaults.num_partitions,
-        wanted => wanted,
+        requested => requested,
     };
     let count = usize::try_from(count).ok().filter(|count| *count > 0).ok_or_else(|| {
         TopicError::new(
@@ -237,15 +237,15 @@ fn placed(
         return Err(too_many());
     }
 
-    let start = start_of(&(context.fresh_id)()?);
-    place(image, count, replication_factor, start)
+    let seed = start_of(&(context.fresh_id)()?);
+    place(image, count, replication_factor, seed)
         .map_err(|error| cannot_place(count, replication_factor, &error))
 }
 
 pub(super) fn cannot_place(count: usize, replication_factor: usize, error: &PlacementError) -> TopicError {
-    let times = format!("Unable to replicate the partition {replication_factor} time(s): {error}");
+    let message = format!("Unable to replicate the partition {replication_factor} time(s): {error}");
     debug_assert!(count > 0);
-    TopicError::new(ErrorCode::InvalidReplicationFactor, times)
+    TopicError::new(ErrorCode::InvalidReplicationFactor, message)
 }
 
 /// Derives the placement seed from a random ID, so that topics start at different brokers.
@@ -295,29 +295,30 @@ fn assigned(image: &MetadataImage, topic: &CreatableTopic) -> Result<Vec<Vec<i32
 /// without normalization.
 fn effective_configs(
     image: &MetadataImage,
-    own: &BTreeMap<Str, Str>,
-    asked: &CreatableTopic,
+    overrides: &BTreeMap<Str, Str>,
+    topic: &CreatableTopic,
     context: &Context<'_>,
 ) -> Vec<CreatableTopicConfigs> {
-    let as_asked = |name: &str| {
-        let given = asked.configs.iter().rev().find(|config| &*config.name == name);
-        given.and_then(|config| config.value.clone())
+    let requested_value = |name: &str| {
+        let entry = topic.configs.iter().rev().find(|config| &*config.name == name);
+        entry.and_then(|config| config.value.clone())
     };
 
     with_layers(context.config, image, |layers| {
         let effective = |key: &'static keys::Key| CreatableTopicConfigs {
             name: Str::from(key.name),
-            value: as_asked(key.name).or_else(|| topic_value(key.name, layers, own).map(Str::from)),
+            value: requested_value(key.name)
+                .or_else(|| topic_value(key.name, layers, overrides).map(Str::from)),
             read_only: false,
-            config_source: topic_synonyms(key.name, layers, own)
+            config_source: topic_synonyms(key.name, layers, overrides)
                 .first()
                 .map_or(ottla_config::ConfigSource::Default as i8, |synonym| synonym.source as i8),
             is_sensitive: key.is_sensitive(),
             ..Default::default()
         };
-        let shown =
-            |key: &&keys::Key| key.visibility == keys::Visibility::Public || own.contains_key(key.name);
-        keys::all(Scope::Topic).filter(shown).map(effective).collect()
+        let is_visible =
+            |key: &&keys::Key| key.visibility == keys::Visibility::Public || overrides.contains_key(key.name);
+        keys::all(Scope::Topic).filter(is_visible).map(effective).collect()
     })
 }
 

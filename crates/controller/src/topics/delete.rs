@@ -25,18 +25,18 @@ pub(crate) fn delete_topics(
         return Decision::answer(refuse_all(request, &error));
     }
 
-    let wanted = wanted(request);
-    let requested = RequestedTopics::of(image, &wanted);
+    let entries = wanted(request);
+    let requested = RequestedTopics::of(image, &entries);
     let mut records = Vec::new();
     let mut responses = Vec::new();
-    let mut answered = BTreeSet::new();
-    for state in &wanted {
+    let mut seen = BTreeSet::new();
+    for state in &entries {
         let resolved = requested.resolve(image, state);
-        let answer = match &resolved {
+        let name_and_id = match &resolved {
             Ok(topic) | Err((Some(topic), _)) => (Some(topic.name.clone()), topic.id),
             Err((None, _)) => (state.name.clone(), state.topic_id),
         };
-        if !answered.insert(answer.clone()) {
+        if !seen.insert(name_and_id.clone()) {
             continue;
         }
 
@@ -47,7 +47,7 @@ pub(crate) fn delete_topics(
             let record = RemoveTopicRecord { topic_id, ..Default::default() };
             records.push(MetadataRecord::RemoveTopic(record));
         }
-        responses.push(result(answer, outcome.err()));
+        responses.push(result(name_and_id, outcome.err()));
     }
 
     Decision { records, response: DeleteTopicsResponse { responses, ..Default::default() } }
@@ -55,8 +55,8 @@ pub(crate) fn delete_topics(
 
 /// Builds a response that fails every topic with `error`.
 pub fn refuse_all(request: &DeleteTopicsRequest, error: &TopicError) -> DeleteTopicsResponse {
-    let refused = |state: DeleteTopicState| result((state.name, state.topic_id), Some(error.clone()));
-    let responses = wanted(request).into_iter().map(refused).collect();
+    let error_result = |state: DeleteTopicState| result((state.name, state.topic_id), Some(error.clone()));
+    let responses = wanted(request).into_iter().map(error_result).collect();
     DeleteTopicsResponse { responses, ..Default::default() }
 }
 
@@ -79,9 +79,9 @@ struct RequestedTopics {
 type Refused<'a> = (Option<&'a TopicImage>, TopicError);
 
 impl RequestedTopics {
-    fn of(image: &MetadataImage, wanted: &[DeleteTopicState]) -> Self {
+    fn of(image: &MetadataImage, entries: &[DeleteTopicState]) -> Self {
         let mut requested = Self { by_state: BTreeMap::new(), by_topic: BTreeMap::new() };
-        for state in wanted {
+        for state in entries {
             let key = (state.name.clone(), state.topic_id);
             *requested.by_state.entry(key.clone()).or_insert(0) += 1;
             let found = match &state.name {
@@ -102,21 +102,21 @@ impl RequestedTopics {
     ) -> Result<&'a TopicImage, Refused<'a>> {
         let invalid = |message: &str| Err((None, TopicError::new(ErrorCode::InvalidRequest, message)));
         let key = (state.name.clone(), state.topic_id);
-        let twice = self.by_state.get(&key).is_some_and(|count| *count > 1);
+        let is_duplicate = self.by_state.get(&key).is_some_and(|count| *count > 1);
 
         let topic = match (&state.name, state.topic_id) {
             (None, Uuid::ZERO) => return invalid("Neither topic name nor id were specified."),
             (Some(_), id) if id != Uuid::ZERO => {
                 return invalid("You may not specify both topic name and topic id.");
             }
-            (Some(_), _) if twice => return invalid("Duplicate topic name."),
-            (None, _) if twice => return invalid("Duplicate topic id."),
+            (Some(_), _) if is_duplicate => return invalid("Duplicate topic name."),
+            (None, _) if is_duplicate => return invalid("Duplicate topic id."),
             (Some(name), _) => image.topics.by_name(name),
             (None, id) => image.topics.by_id(&id),
         };
 
         let topic = topic.ok_or_else(|| (None, unknown(state)))?;
-        if self.by_topic.get(&topic.id).is_some_and(|ways| ways.len() > 1) {
+        if self.by_topic.get(&topic.id).is_some_and(|entries| entries.len() > 1) {
             let message = "The provided topic name maps to an ID that was already supplied.";
             return Err((Some(topic), TopicError::new(ErrorCode::InvalidRequest, message)));
         }

@@ -36,9 +36,9 @@ pub(crate) fn create_partitions(
     let mut limits = PartitionLimits::new(image, config);
     let mut records = Vec::new();
     let mut results = Vec::new();
-    let mut answered = BTreeSet::new();
+    let mut seen = BTreeSet::new();
     for topic in &request.topics {
-        if !answered.insert(&topic.name) {
+        if !seen.insert(&topic.name) {
             continue;
         }
 
@@ -67,9 +67,9 @@ pub(crate) fn create_partitions(
 
 /// The total number of partitions that the request adds.
 fn partitions_in(image: &MetadataImage, request: &CreatePartitionsRequest) -> usize {
-    let of =
-        |wanted: &CreatePartitionsTopic| additional(image.topics.by_name(&wanted.name)?, wanted.count).ok();
-    request.topics.iter().filter_map(of).sum()
+    let count =
+        |topic: &CreatePartitionsTopic| additional(image.topics.by_name(&topic.name)?, topic.count).ok();
+    request.topics.iter().filter_map(count).sum()
 }
 
 /// Builds a response that fails every topic with `error`.
@@ -80,17 +80,17 @@ pub fn refuse_all(request: &CreatePartitionsRequest, error: &TopicError) -> Crea
 
 fn grow(
     image: &MetadataImage,
-    wanted: &CreatePartitionsTopic,
+    requested: &CreatePartitionsTopic,
     limits: &mut PartitionLimits<'_>,
     charge: Charge<'_>,
 ) -> Result<Vec<MetadataRecord>, TopicError> {
-    let topic = image.topics.by_name(&wanted.name).ok_or_else(|| {
+    let topic = image.topics.by_name(&requested.name).ok_or_else(|| {
         TopicError::new(ErrorCode::UnknownTopicOrPartition, "This server does not host this topic-partition.")
     })?;
-    let additional = additional(topic, wanted.count)?;
+    let additional = additional(topic, requested.count)?;
 
     let replication_factor = topic.partitions.values().next().map_or(1, |partition| partition.replicas.len());
-    let replicas = match &wanted.assignments {
+    let replicas = match &requested.assignments {
         None => place(image, additional, replication_factor, start_of(&topic.id) + topic.partitions.len())
             .map_err(|error| cannot_place(additional, replication_factor, &error))?,
         Some(assignments) => {
@@ -114,7 +114,7 @@ fn grow(
         }
     };
 
-    limits.check(&wanted.name, additional)?;
+    limits.check(&requested.name, additional)?;
     charge(additional)?;
 
     let first = topic.partitions.keys().next_back().map_or(0, |last| last.saturating_add(1));
@@ -132,7 +132,7 @@ fn grow(
 /// New partitions of a restored topic start at its restored leader epoch. A running client may remember them
 /// from before the restore, and ignores epochs lower than those it has seen.
 fn first_leader_epoch(topic: &TopicImage) -> i32 {
-    let lowest = topic.partitions.values().map(|it| it.leader_epoch).min();
+    let lowest = topic.partitions.values().map(|partition| partition.leader_epoch).min();
     lowest.filter(|epoch| *epoch >= MIN_RESTORED_EPOCH).unwrap_or(0)
 }
 

@@ -23,7 +23,7 @@ struct PrefixLimit {
 impl<'a> PartitionLimits<'a> {
     pub(crate) fn new(image: &'a MetadataImage, config: &Config) -> Self {
         let set = with_layers(config, image, |layers| layers.synonyms(&[PARTITION_LIMITS]));
-        let limits = set.iter().find_map(|it| partition_limits(&it.value)).unwrap_or_default();
+        let limits = set.iter().find_map(|synonym| partition_limits(&synonym.value)).unwrap_or_default();
         let limits = limits.into_iter().map(|(prefix, max)| PrefixLimit { prefix, max, used: None });
         Self { image, limits: limits.collect() }
     }
@@ -31,9 +31,9 @@ impl<'a> PartitionLimits<'a> {
     /// Checks that `count` more partitions of `topic` are within all limits that apply to it.
     pub(super) fn check(&mut self, topic: &str, count: usize) -> Result<(), TopicError> {
         for PrefixLimit { prefix, max, used } in
-            self.limits.iter_mut().filter(|it| topic.starts_with(&it.prefix))
+            self.limits.iter_mut().filter(|limit| topic.starts_with(&limit.prefix))
         {
-            let existing = || self.image.topics.with_prefix(prefix).map(|it| it.partitions.len()).sum();
+            let existing = || self.image.topics.with_prefix(prefix).map(|entry| entry.partitions.len()).sum();
             let used = *used.get_or_insert_with(existing);
             if used.saturating_add(count) > *max {
                 let message = format!(
@@ -48,7 +48,7 @@ impl<'a> PartitionLimits<'a> {
 
     /// Counts partitions that have passed [`Self::check`] and are being created.
     pub(super) fn add(&mut self, topic: &str, count: usize) {
-        let matching = self.limits.iter_mut().filter(|it| topic.starts_with(&it.prefix));
-        matching.filter_map(|it| it.used.as_mut()).for_each(|used| *used += count);
+        let matching = self.limits.iter_mut().filter(|limit| topic.starts_with(&limit.prefix));
+        matching.filter_map(|limit| limit.used.as_mut()).for_each(|used| *used += count);
     }
 }

@@ -63,12 +63,19 @@ pub(crate) fn topic_records(
     id: Uuid,
     partitions: usize,
 ) -> Result<Vec<MetadataRecord>, Str> {
-    limits::PartitionLimits::new(image, config).check(&topic.name, partitions).map_err(|it| it.message)?;
+    limits::PartitionLimits::new(image, config)
+        .check(&topic.name, partitions)
+        .map_err(|error| error.message)?;
 
     topic.num_partitions = i32::try_from(partitions.min(MAX_PARTITIONS)).unwrap_or(i32::MAX);
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
     let mut context = Context { config, fresh_id: &mut || Ok(id), charge: &mut |_| Ok(()) };
 
     let decision = create_topics(image, &request, &mut context);
-    decision.response.topics.into_iter().find_map(|it| it.error_message).map_or(Ok(decision.records), Err)
+    decision
+        .response
+        .topics
+        .into_iter()
+        .find_map(|result| result.error_message)
+        .map_or(Ok(decision.records), Err)
 }

@@ -96,25 +96,25 @@ impl Racks {
         let mut replicas = Vec::with_capacity(replication_factor);
         let mut leaders_rack = None;
         for step in 0..self.racks.len() {
-            let at = self.offset.wrapping_add(step) % self.racks.len();
-            let leader = self.racks.get_mut(at).and_then(|rack| rack.unfenced.next(self.round));
+            let index = self.offset.wrapping_add(step) % self.racks.len();
+            let leader = self.racks.get_mut(index).and_then(|rack| rack.unfenced.next(self.round));
             if let Some(leader) = leader {
                 replicas.push(leader);
-                leaders_rack = Some(at);
+                leaders_rack = Some(index);
                 break;
             }
         }
 
         // The first pass skips the leader's rack, which already has a replica.
-        let mut at = self.offset;
+        let mut index = self.offset;
         while replicas.len() < replication_factor.min(self.brokers) {
-            if leaders_rack == Some(at) {
+            if leaders_rack == Some(index) {
                 leaders_rack = None;
             } else {
-                let next = self.racks.get_mut(at).and_then(|rack| rack.next(self.round));
+                let next = self.racks.get_mut(index).and_then(|rack| rack.next(self.round));
                 replicas.extend(next);
             }
-            at = (at + 1) % self.racks.len();
+            index = (index + 1) % self.racks.len();
         }
 
         self.round += 1;

@@ -12,12 +12,12 @@ use crate::metadata::view::default_directory;
 pub(crate) fn check_assignment(
     image: &MetadataImage,
     replicas: &[i32],
-    held: &[i32],
+    current: &[i32],
     replication_factor: Option<usize>,
 ) -> Result<(), TopicError> {
-    let refused = |message: String| Err(TopicError::new(ErrorCode::InvalidReplicaAssignment, message));
+    let invalid = |message: String| Err(TopicError::new(ErrorCode::InvalidReplicaAssignment, message));
     if replicas.is_empty() {
-        return refused("The manual partition assignment includes an empty replica list.".to_owned());
+        return invalid("The manual partition assignment includes an empty replica list.".to_owned());
     }
 
     let mut sorted = replicas.to_vec();
@@ -25,17 +25,17 @@ pub(crate) fn check_assignment(
     let mut previous = None;
     for id in sorted {
         let Some(broker) = image.broker(id) else {
-            return refused(format!(
+            return invalid(format!(
                 "The manual partition assignment includes broker {id}, but no such broker is registered."
             ));
         };
-        if !broker.takes_partitions() && !held.contains(&id) {
-            return refused(format!(
+        if !broker.takes_partitions() && !current.contains(&id) {
+            return invalid(format!(
                 "The manual partition assignment includes broker {id}, but all its log directories are cordoned."
             ));
         }
         if previous == Some(id) {
-            return refused(format!(
+            return invalid(format!(
                 "The manual partition assignment includes the broker {id} more than once."
             ));
         }
@@ -43,7 +43,7 @@ pub(crate) fn check_assignment(
     }
 
     match replication_factor {
-        Some(expected) if expected != replicas.len() => refused(format!(
+        Some(expected) if expected != replicas.len() => invalid(format!(
             "The manual partition assignment includes a partition with {} replica(s), but this is not consistent with \
              previous partitions, which have {expected} replica(s).",
             replicas.len()

@@ -58,34 +58,34 @@ fn code(result: &CreatableTopicResult) -> ErrorCode {
 }
 
 #[test]
-fn a_topic_is_made_with_partitions_configs_and_id() {
+fn creates_a_topic_with_partitions_configs_and_id() {
     let mut image = cluster(&[1]);
-    let wanted = CreatableTopic {
+    let requested = CreatableTopic {
         num_partitions: 3,
         ..configured("orders", "cleanup.policy", Some(" compact,compact"))
     };
 
-    let results = create(&mut image, vec![wanted]);
+    let results = create(&mut image, vec![requested]);
     let result = &results[0];
     assert_eq!((code(result), result.num_partitions, result.replication_factor), (ErrorCode::None, 3, 1));
 
-    let made = image.topics.by_name("orders").expect("made");
-    assert_eq!((made.id, made.partitions.len()), (result.topic_id, 3));
-    let partition = &made.partitions[&2];
+    let created = image.topics.by_name("orders").expect("created");
+    assert_eq!((created.id, created.partitions.len()), (result.topic_id, 3));
+    let partition = &created.partitions[&2];
     assert_eq!((partition.leader, partition.leader_epoch, &*partition.isr), (1, 0, &[1][..]));
     assert_eq!(partition.directories, [uuid(9)], "the broker has one directory");
 
-    let configs = result.configs.as_ref().expect("always told");
+    let configs = result.configs.as_ref().expect("always returned");
     let policy = configs.iter().find(|config| &*config.name == "cleanup.policy").expect("known");
     assert_eq!(
         (policy.value.as_deref(), policy.config_source),
         (Some(" compact,compact"), 1),
-        "as it was asked for"
+        "the response echoes the requested value"
     );
-    assert_eq!(configs.len(), 37, "as many as Kafka tells");
+    assert_eq!(configs.len(), 37, "as many as Kafka returns");
 
     let stored = image.configs.topic("orders");
-    assert_eq!(stored.get("cleanup.policy").map(|value| &**value), Some("compact"), "what was understood");
+    assert_eq!(stored.get("cleanup.policy").map(|value| &**value), Some("compact"), "normalized");
 }
 
 #[test]
@@ -99,14 +99,14 @@ fn the_response_has_an_internal_config_only_if_it_was_set() {
 }
 
 #[test]
-fn minus_one_asks_for_defaults() {
+fn minus_one_selects_the_defaults() {
     let mut image = cluster(&[1]);
     let results = create(&mut image, vec![topic("d", -1, -1)]);
     assert_eq!((results[0].num_partitions, results[0].replication_factor), (1, 1));
 }
 
 #[test]
-fn validation_alone_changes_nothing() {
+fn validate_only_changes_nothing() {
     let mut image = cluster(&[1]);
     let before = image.clone();
     let request =
@@ -119,7 +119,7 @@ fn validation_alone_changes_nothing() {
 
 /// Kafka limits records rather than partitions, so it rejects both of these requests.
 #[test]
-fn one_request_makes_ten_thousand_partitions() {
+fn one_request_creates_up_to_ten_thousand_partitions() {
     let few = |index| topic(&format!("few-{index}"), 10, 1);
     let config = Config::default_single_node();
     for topics in [vec![topic("many", 10_000, 1)], (0..1000).map(few).collect()] {
@@ -147,7 +147,7 @@ fn one_request_makes_ten_thousand_partitions() {
 }
 
 #[test]
-fn what_cannot_be_made_is_refused_with_kafkas_codes() {
+fn rejects_invalid_topics_with_kafkas_error_codes() {
     use ErrorCode as E;
     let mut image = cluster(&[1]);
     create(&mut image, vec![topic("a", 1, 1), topic("x.y", 1, 1)]);
@@ -182,16 +182,16 @@ fn what_cannot_be_made_is_refused_with_kafkas_codes() {
         (assigned("r", &[(0, &[1]), (0, &[1])]), E::InvalidReplicaAssignment),
     ];
 
-    for (wanted, expected) in cases {
-        let results = create(&mut image, vec![wanted.clone()]);
-        assert_eq!(code(&results[0]), expected, "{wanted:?}: {:?}", results[0].error_message);
+    for (requested, expected) in cases {
+        let results = create(&mut image, vec![requested.clone()]);
+        assert_eq!(code(&results[0]), expected, "{requested:?}: {:?}", results[0].error_message);
         assert!(results[0].error_message.as_ref().is_some_and(|message| !message.is_empty()));
         assert_eq!(image, before);
     }
 }
 
 #[test]
-fn one_bad_topic_does_not_hold_up_the_others() {
+fn an_invalid_topic_does_not_fail_the_others() {
     let mut image = cluster(&[1]);
     let results =
         create(&mut image, vec![topic("a", 1, 1), topic("b", 0, 1), topic("c", 1, 1), topic("c", 1, 1)]);
@@ -209,7 +209,7 @@ fn an_error_that_repeats_a_long_value_fits_into_the_response() {
         let topics = vec![configured("a", "cleanup.policy", Some(&value)), topic("b", 1, 1)];
         let results = create(&mut cluster(&[1]), topics);
         assert_eq!(Vec::from_iter(results.iter().map(code)), [ErrorCode::InvalidConfig, ErrorCode::None]);
-        assert!(results[0].error_message.as_ref().is_some_and(|it| it.len() <= 32_767));
+        assert!(results[0].error_message.as_ref().is_some_and(|message| message.len() <= 32_767));
     }
 }
 
@@ -217,12 +217,12 @@ fn an_error_that_repeats_a_long_value_fits_into_the_response() {
 fn all_partitions_of_a_restored_topic_count_against_the_limit() {
     let config = Config::from_overrides(&[("ottla.partition.limits", "shop.:12000")]).expect("valid");
     let restore = |count| topic_records(&cluster(&[1]), &config, topic("shop.a", 1, 1), uuid(1), count);
-    assert_eq!(restore(12_000).map(|it| it.len()), Ok(1 + MAX_PARTITIONS));
+    assert_eq!(restore(12_000).map(|records| records.len()), Ok(1 + MAX_PARTITIONS));
     assert!(restore(12_001).expect_err("over the limit").contains("limited to 12000"));
 }
 
 #[test]
-fn assignments_by_hand_are_obeyed() {
+fn uses_manual_assignments() {
     let mut image = cluster(&[1, 2, 3]);
     let results = create(&mut image, vec![assigned("a", &[(1, &[3, 1]), (0, &[2, 3])])]);
     assert_eq!((results[0].num_partitions, results[0].replication_factor), (2, 2));
@@ -231,13 +231,13 @@ fn assignments_by_hand_are_obeyed() {
 }
 
 #[test]
-fn fenced_brokers_hold_replicas_and_are_not_in_sync() {
+fn fenced_brokers_get_replicas_but_are_not_in_the_isr() {
     let mut image = cluster(&[1, 2]);
     let fenced = fence_broker(&image, 2, 12).expect("registered");
     apply(&mut image, &fenced.records);
 
     create(&mut image, vec![topic("a", 1, 2)]);
-    let partition = image.partition("a", 0).expect("made");
+    let partition = image.partition("a", 0).expect("created");
     assert_eq!((partition.leader, &*partition.replicas, &*partition.isr), (1, &[1, 2][..], &[1][..]));
 }
 
@@ -260,7 +260,7 @@ fn replicas_are_spread_over_racks() {
     }
 
     create(&mut image, vec![topic("t", 8, 2)]);
-    for partition in image.topics.by_name("t").expect("made").partitions.values() {
+    for partition in image.topics.by_name("t").expect("created").partitions.values() {
         let racks: Vec<_> = partition.replicas.iter().map(|id| *id < 3).collect();
         assert_ne!(racks[0], racks[1], "{:?}", partition.replicas);
     }
@@ -274,13 +274,13 @@ fn grow(
     validate_only: bool,
 ) -> ErrorCode {
     let assignments = assignments.map(|lists| {
-        let one =
+        let assignment =
             |ids: &&[i32]| CreatePartitionsAssignment { broker_ids: ids.to_vec(), ..Default::default() };
-        lists.iter().map(one).collect()
+        lists.iter().map(assignment).collect()
     });
-    let wanted = CreatePartitionsTopic { name: name.into(), count, assignments, ..Default::default() };
+    let requested = CreatePartitionsTopic { name: name.into(), count, assignments, ..Default::default() };
     let request = CreatePartitionsRequest {
-        topics: vec![wanted],
+        topics: vec![requested],
         timeout_ms: 5000,
         validate_only,
         ..Default::default()
@@ -292,7 +292,7 @@ fn grow(
 }
 
 #[test]
-fn topics_grow_and_never_shrink() {
+fn the_partition_count_can_only_increase() {
     use ErrorCode as E;
     let mut image = cluster(&[1]);
     create(&mut image, vec![topic("a", 2, 1)]);
@@ -336,9 +336,9 @@ fn delete(image: &mut MetadataImage, topics: &[(Option<&str>, Uuid)]) -> Vec<Err
 fn topics_are_deleted_by_name_or_id() {
     use ErrorCode as E;
     let mut image = cluster(&[1]);
-    let made = create(&mut image, vec![topic("a", 1, 1), topic("b", 1, 1), topic("c", 1, 1)]);
-    let a = made[0].topic_id;
-    let b = made[1].topic_id;
+    let created = create(&mut image, vec![topic("a", 1, 1), topic("b", 1, 1), topic("c", 1, 1)]);
+    let a = created[0].topic_id;
+    let b = created[1].topic_id;
 
     assert_eq!(delete(&mut image, &[(None, Uuid::ZERO)]), [E::InvalidRequest]);
     assert_eq!(delete(&mut image, &[(Some("a"), a)]), [E::InvalidRequest]);
@@ -359,7 +359,7 @@ fn topics_are_deleted_by_name_or_id() {
 }
 
 #[test]
-fn defaults_of_new_topics_are_the_brokers() {
+fn new_topics_use_the_broker_defaults() {
     let mut image = cluster(&[1, 2]);
     let config = Config::from_overrides(&[("num.partitions", "4"), ("default.replication.factor", "2")])
         .expect("valid");
@@ -369,8 +369,8 @@ fn defaults_of_new_topics_are_the_brokers() {
 
     let decision = create_topics(&image, &request, &mut context);
     apply(&mut image, &decision.records);
-    let made = image.topics.by_name("d").expect("made");
-    assert_eq!((made.partitions.len(), made.partitions[&0].replicas.len()), (4, 2));
+    let created = image.topics.by_name("d").expect("created");
+    assert_eq!((created.partitions.len(), created.partitions[&0].replicas.len()), (4, 2));
 }
 
 proptest! {
@@ -420,7 +420,7 @@ fn set_fenced(image: &mut MetadataImage, id: i32) {
 }
 
 #[test]
-fn a_fenced_broker_never_leads_and_stands_in_for_its_rack() {
+fn a_fenced_broker_never_leads_but_keeps_replicas_spread_over_racks() {
     let mut image = racked(&[(1, "a"), (2, "b"), (3, "b"), (4, "b")]);
     set_fenced(&mut image, 1);
     for seed in 0..50 {
@@ -454,17 +454,17 @@ fn brokers_that_stop_or_have_all_directories_cordoned_get_no_partitions() {
     assert_eq!(place(&image, 2, 1, 5), Ok(vec![vec![3], vec![3]]));
     assert!(place(&image, 1, 2, 5).is_err());
 
-    let by_hand = |held: &[i32]| super::check_assignment(&image, &[2, 3], held, None).is_ok();
-    assert_eq!((by_hand(&[1]), by_hand(&[2])), (false, true), "what it has it may keep");
+    let is_valid = |current: &[i32]| super::check_assignment(&image, &[2, 3], current, None).is_ok();
+    assert_eq!((is_valid(&[1]), is_valid(&[2])), (false, true), "a cordoned broker keeps existing replicas");
 
     set_fenced(&mut image, 3);
     assert_eq!(place(&image, 1, 1, 5), Err(super::placement::PlacementError::AllFenced));
 }
 
 #[test]
-fn the_same_brokers_are_not_together_for_ever() {
+fn placement_varies_which_brokers_share_partitions() {
     let image = racked(&[(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c"), (6, "c")]);
     let pairs: std::collections::BTreeSet<_> =
-        place(&image, 600, 3, 7).expect("enough brokers").into_iter().map(|it| (it[0], it[1])).collect();
-    assert_eq!(pairs.len(), 24, "each leader with everybody of the other racks");
+        place(&image, 600, 3, 7).expect("enough brokers").into_iter().map(|ids| (ids[0], ids[1])).collect();
+    assert_eq!(pairs.len(), 24, "each leader is paired with every broker in the other racks");
 }

@@ -78,7 +78,8 @@ pub mod refused {
     pub use crate::features::refuse as update_features;
     pub use crate::partitions::reassignment::refuse_alter as alter_partition_reassignments;
     pub use crate::topics::{
-        refuse_create as create_topics, refuse_delete as delete_topics, refuse_grow as create_partitions,
+        create_partitions_error as create_partitions, create_topics_error as create_topics,
+        delete_topics_error as delete_topics,
     };
 }
 

@@ -185,7 +185,7 @@ impl ControllerHandle {
         quota: impl MutationLimit,
     ) -> CreateTopicsResponse {
         if request.timeout_ms <= 0 {
-            return topics::refuse_create(&request, &TopicError::out_of_time());
+            return topics::create_topics_error(&request, &TopicError::out_of_time());
         }
 
         let job = move |controller: &mut Controller, request: &CreateTopicsRequest| {
@@ -197,7 +197,7 @@ impl ControllerHandle {
             let decision = topics::create_topics(controller.quorum.image(), request, &mut context);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, topics::refuse_create, job).await
+        self.decide(request, topics::create_topics_error, job).await
     }
 
     /// Handles DeleteTopics, charging `quota` for the partitions.
@@ -207,7 +207,7 @@ impl ControllerHandle {
         quota: impl MutationLimit,
     ) -> DeleteTopicsResponse {
         if request.timeout_ms <= 0 {
-            return topics::refuse_delete(&request, &TopicError::out_of_time());
+            return topics::delete_topics_error(&request, &TopicError::out_of_time());
         }
 
         let job = move |controller: &mut Controller, request: &DeleteTopicsRequest| {
@@ -216,7 +216,7 @@ impl ControllerHandle {
             let decision = topics::delete_topics(controller.image(), request, enabled, &mut charge);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, topics::refuse_delete, job).await
+        self.decide(request, topics::delete_topics_error, job).await
     }
 
     /// Handles CreatePartitions, charging `quota` for the partitions.
@@ -231,7 +231,7 @@ impl ControllerHandle {
             let decision = topics::create_partitions(controller.image(), request, config, &mut charge);
             Ok(controller.write(decision)?)
         };
-        self.decide(request, topics::refuse_grow, job).await
+        self.decide(request, topics::create_partitions_error, job).await
     }
 
     /// Handles IncrementalAlterConfigs.

@@ -12,11 +12,11 @@ mod replicas;
 mod tests;
 
 pub(crate) use create::create_topics;
-pub use create::refuse_all as refuse_create;
+pub use create::refuse_all as create_topics_error;
 pub(crate) use delete::delete_topics;
-pub use delete::refuse_all as refuse_delete;
+pub use delete::refuse_all as delete_topics_error;
 pub(crate) use grow::create_partitions;
-pub use grow::refuse_all as refuse_grow;
+pub use grow::refuse_all as create_partitions_error;
 pub(crate) use replicas::check_assignment;
 
 use ottla_config::{BrokerLayers, Config};

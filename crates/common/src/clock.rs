@@ -9,12 +9,11 @@ use ottla_log::TimestampMs;
 
 #[cfg(feature = "testing")]
 thread_local! {
-    /// What both clocks show on this thread, if a test has stopped them.
+    /// The values of both clocks on this thread, if a test has frozen them.
     static SET: std::cell::Cell<Option<(TimestampMs, i64)>> = const { std::cell::Cell::new(None) };
 }
 
-/// Stops both clocks of this thread: the wall clock at so many ms since 1970, and the monotonic clock at so
-/// many ms. `None` lets them run again.
+/// Freezes this thread's wall clock and monotonic clock at the given times, in ms. `None` unfreezes them.
 #[cfg(feature = "testing")]
 pub fn set(clocks: Option<(TimestampMs, i64)>) {
     SET.set(clocks);
@@ -27,6 +26,7 @@ pub fn now() -> TimestampMs {
     if let Some((wall, _)) = SET.get() {
         return wall;
     }
+
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     TimestampMs(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
@@ -38,11 +38,12 @@ pub fn running() -> Duration {
     if let Some((_, monotonic)) = SET.get() {
         return Duration::from_millis(u64::try_from(monotonic).unwrap_or(0));
     }
+
     static START: OnceLock<Instant> = OnceLock::new();
     START.get_or_init(Instant::now).elapsed()
 }
 
-/// [`running`] in milliseconds.
+/// [`uptime`] in milliseconds.
 #[inline]
 pub fn monotonic_ms() -> i64 {
     i64::try_from(running().as_millis()).unwrap_or(i64::MAX)
@@ -74,7 +75,7 @@ pub fn monotonic() -> Millis {
     Millis(monotonic_ms())
 }
 
-/// The time of a decision on two clocks: a monotonic one for deadlines, and the wall clock for records.
+/// The current time on two clocks: the monotonic clock for deadlines, and the wall clock for records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
     /// Milliseconds on the monotonic clock.

@@ -1,52 +1,53 @@
 //! Switches that disable one safety invariant at a time, to prove that the simulations detect the violation.
 //!
 //! Without the `testing` feature, [`is_enforced`] is the constant `true`. With the feature, it reads a
-//! thread-local that only `breaking` sets. No binary calls `breaking`.
+//! thread-local that only `with_disabled` sets, and no binary calls that function.
 
 /// A safety invariant that a simulation can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Invariant {
-    /// A copy is cut back where its original was.
+    /// During a move between log directories, the future log is truncated along with the current log.
     Fit,
-    /// Only a copy that has everything takes the original's place.
+    /// A future log replaces the current log only when it has caught up.
     CatchUp,
-    /// The controller knows of the new place before that.
+    /// The controller learns a replica's new directory before the logs are swapped.
     TellController,
-    /// A leader counts replicas that are only being added for the minimum in sync, as the controller does.
+    /// Like the controller, a leader includes adding replicas when it computes the effective min ISR.
     CountAdding,
-    /// A high watermark counts for what was appended under an epoch that this broker has led since.
+    /// The high watermark acknowledges an append only if this broker has been the leader ever since its
+    /// epoch.
     AskForEpoch,
-    /// A coordinator answers when its records are replicated.
+    /// A coordinator responds only after its records are replicated.
     AnswerReplicated,
-    /// A coordinator undoes what its log has refused.
+    /// A coordinator rolls back its state when an append fails.
     UndoRefused,
-    /// A new coordinator sends the markers of what its predecessor has decided.
+    /// A new coordinator sends the markers of the transactions that its predecessor prepared.
     ResumeMarkers,
-    /// A marker that has failed is sent again.
+    /// A failed marker write is retried.
     RepeatMarkers,
-    /// A marker for committed offsets goes through their coordinator.
+    /// A marker for the offsets topic is written by the group coordinator.
     MarkThroughGroups,
     /// A marker of transaction version 1 cannot arrive after its own retry.
     FenceLateMarkers,
     /// A leader that has missed a leader epoch assumes that another broker led in it.
     DoubtSkippedEpochs,
-    /// A transaction that takes too long is aborted.
+    /// A transaction that times out is aborted.
     AbortOverdue,
-    /// A partition that the metadata does not have needs no marker.
+    /// A deleted partition needs no marker.
     SkipDeleted,
-    /// A member gets a partition only when no other holds it.
+    /// A partition is assigned to a member only after its previous owner has released it.
     AwaitRelease,
-    /// A member holds a partition until it says that it has given it up.
+    /// A member owns a partition until it acknowledges the revocation.
     AwaitRevocation,
-    /// A member whose epoch is behind commits only for partitions that it has held all the time.
+    /// A member with a stale epoch can commit only for partitions that it has owned throughout.
     CommitOwn,
-    /// A member of a streams group gets a task only when no other stands in the way.
+    /// A streams group member receives a task only when no other member's assignment conflicts with it.
     AwaitTask,
-    /// A member of a share group acknowledges only records that it holds.
+    /// A share group member can acknowledge only the records that it has acquired.
     AcknowledgeOwn,
     /// A record that has reached the delivery limit is not released again.
     LimitDeliveries,
-    /// A share coordinator takes no state from a former leader.
+    /// A share coordinator rejects state from a former leader.
     FenceShareLeader,
     /// An append wakes the long poll of each fetch session that has the partition.
     WakeFetchSessions,
@@ -73,7 +74,7 @@ thread_local! {
     static BROKEN: std::cell::Cell<Option<Invariant>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether the invariant is enforced on this thread. It always is, except inside `breaking`.
+/// Whether the invariant is enforced on this thread. It always is, except inside `with_disabled`.
 #[inline]
 pub fn is_enforced(invariant: Invariant) -> bool {
     #[cfg(feature = "testing")]
@@ -96,6 +97,7 @@ pub fn breaking<T>(invariant: Invariant, f: impl FnOnce() -> T) -> T {
             BROKEN.set(None);
         }
     }
+
     BROKEN.set(Some(invariant));
     let _restore = Restore;
     f()

@@ -6,39 +6,39 @@ use std::future::Future;
 use ottla_wire::Request;
 use ottla_wire::messages::{AlterPartitionRequest, AlterPartitionResponse};
 
-/// Why a request got no answer. The next request opens a new connection.
+/// A request failed without a response. The next request opens a new connection.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PeerError(pub String);
 
-/// A connection to another broker. It opens with the first request, and again after a failure.
+/// A connection to another broker. It connects on the first request, and reconnects after a failure.
 pub trait Peer: Send + 'static {
-    /// Sends a request in the newest version that both sides know, and waits for the answer. `build` makes
-    /// the request for that version.
+    /// Sends a request in the highest version that both sides support, and waits for the response. `build`
+    /// creates the request for that version.
     ///
     /// # Errors
-    /// There is no connection, no answer in time, or the answer cannot be decoded.
+    /// The connection failed, the request timed out, or the response cannot be decoded.
     fn call<R: Request + Send>(
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
     ) -> impl Future<Output = Result<R::Response, PeerError>> + Send;
 }
 
-/// Makes connections to brokers.
+/// Creates connections to brokers.
 pub trait Connect: Send + Sync + 'static {
-    /// The kind of connection.
+    /// The connection type.
     type Peer: Peer;
 
-    /// A connection to the broker `node`. It goes to the address that the metadata has when it opens.
+    /// A connection to broker `node`. It looks up the address in the metadata each time it connects.
     fn peer(&self, node: i32) -> Self::Peer;
 }
 
-/// The active controller, which leaders ask to change ISRs.
+/// Sends a leader's ISR changes to the active controller.
 pub trait AsksForIsrs: Send + 'static {
-    /// Sends AlterPartition. `build` makes the request for the version that both sides know.
+    /// Sends AlterPartition. `build` creates the request for the negotiated version.
     ///
     /// # Errors
-    /// No controller is active, or it cannot be reached or does not answer.
+    /// There is no active controller, or it is unreachable or does not respond.
     fn alter_partition(
         &mut self,
         build: impl FnOnce(i16) -> AlterPartitionRequest + Send,

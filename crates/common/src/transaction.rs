@@ -4,13 +4,13 @@ use bytes::Bytes;
 use ottla_log::TimestampMs;
 use ottla_wire::batch::{BatchBuilder, NO_SEQUENCE};
 
-/// From this version of transactions on, a marker has a higher epoch than its data (KIP-890).
+/// From this transaction version on, a marker has a higher producer epoch than its data (KIP-890).
 const BUMPS_FROM: i8 = 2;
 
 /// The control record that commits or aborts a transaction in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// Whose transaction it is.
+    /// The transaction's producer.
     pub producer_id: i64,
     /// The epoch of the transaction's data, or a higher one.
     pub producer_epoch: i16,
@@ -18,7 +18,7 @@ pub struct Marker {
     pub coordinator_epoch: i32,
     /// Whether the transaction is committed; otherwise it is aborted.
     pub commit: bool,
-    /// The version of transactions whose rules it follows (KIP-1228). The log does not store it.
+    /// The transaction version that the marker is validated under (KIP-1228). It is not stored in the log.
     pub transaction_version: i8,
 }
 
@@ -29,7 +29,8 @@ impl Marker {
         self.transaction_version >= BUMPS_FROM
     }
 
-    /// The control batch: version and kind as key, version and coordinator epoch as value.
+    /// Encodes the control batch. The key has a version and the marker type, and the value has a version and
+    /// the coordinator epoch.
     pub fn batch(&self, now: TimestampMs) -> Bytes {
         let [a, b, c, d] = self.coordinator_epoch.to_be_bytes();
         let batch = BatchBuilder::new(0).producer(self.producer_id, self.producer_epoch, NO_SEQUENCE);

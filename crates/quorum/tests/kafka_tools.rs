@@ -1,5 +1,5 @@
-//! Apache's own tool reads what is written here. Needs `OTTLA_KAFKA_LIBS`, a directory with the jars of Kafka
-//! 4.4.0.
+//! Checks that Kafka's `DumpLogSegments` can read the files that this crate writes. Requires
+//! `OTTLA_KAFKA_LIBS`, a directory with the jars of Kafka 4.4.0.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -25,6 +25,7 @@ fn dump(libs: &Path, file: &Path) -> String {
         .arg(file)
         .output()
         .expect("java runs");
+
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
     text
@@ -70,6 +71,7 @@ fn dump_log_segments_reads_log_snapshots_and_bootstrap_file() {
     let voters = VoterSet::of_one(Voter::standalone(1, directory_id, vec![endpoint]));
     bootstrap::write(&StdDisk, dir.path(), &Bootstrap::default(), NOW).expect("written");
     bootstrap::write_first_voters(&StdDisk, dir.path(), &voters, NOW).expect("written");
+
     let config = QuorumConfig::new(dir.path().to_owned(), 1, directory_id, "4L6g3nShT-eMCtK--X86sw".into());
     let mut quorum = Quorum::open_alone(config, Arc::new(StdDisk), Now::at(NOW)).expect("opened");
     let level = MetadataVersion::LATEST;
@@ -94,15 +96,18 @@ fn dump_log_segments_reads_log_snapshots_and_bootstrap_file() {
     ] {
         assert!(log.contains(expected), "no {expected} in\n{log}");
     }
+
     let snapshot = dump(&libs, &metadata.join(snapshot.file_name()));
     for expected in ["SnapshotHeader", "KRaftVoters", "\"CONFIG_RECORD\"", "SnapshotFooter"] {
         assert!(snapshot.contains(expected), "no {expected} in\n{snapshot}");
     }
-    // The tool knows snapshots by their names alone.
+
+    // The tool recognizes snapshots only by their file names.
     let copy = dir.path().join("00000000000000000000-0000000000.checkpoint");
     std::fs::copy(dir.path().join(bootstrap::FILE), &copy).expect("copied");
     let bootstrap = dump(&libs, &copy);
     assert!(bootstrap.contains(&format!("\"featureLevel\":{}", level.level())), "{bootstrap}");
+
     for text in [log, snapshot, bootstrap] {
         assert!(!text.contains("isvalid: false") && !text.contains("Could not"), "{text}");
     }

@@ -25,37 +25,37 @@ use super::{Authorizer, NodeLinks, Policy, Tokens, Trial};
 /// The dynamic configs of one broker.
 type Dynamic = Arc<BTreeMap<Str, Str>>;
 
-/// Why settings of security cannot be used.
+/// The security settings are invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
-    /// The keys are wrong.
+    /// Invalid properties.
     #[error(transparent)]
     Config(#[from] ConfigErrors),
-    /// A listener's keys or certificates are.
+    /// Invalid keys or certificates for a listener.
     #[error("listener {0}: {1}")]
     Listener(ListenerName, TlsError),
-    /// Those for calling other nodes are.
+    /// Invalid keys or certificates for inter-node connections.
     #[error("invalid TLS settings for connections to other nodes: {0}")]
     Links(TlsError),
-    /// The list of revoked certificates is.
+    /// An invalid certificate revocation list.
     #[error(transparent)]
     Revocations(#[from] RevocationError),
 }
 
-/// The security of a node.
+/// A node's reloadable security state: listener policies, inter-node credentials and the authorizer.
 pub struct Access {
-    /// How this node and others reach each other.
+    /// Security settings for inter-node connections.
     pub links: NodeLinks,
-    /// Whom trials have let in.
+    /// Records the clients and requests that only permissive mode has allowed.
     pub trial: Arc<Trial>,
-    /// Delegation tokens; `None` where there are none.
+    /// Delegation token support. `None` if tokens are disabled.
     pub tokens: Option<Arc<Tokens>>,
     config: ArcSwap<Config>,
     policies: BTreeMap<ListenerName, InForce<Policy>>,
     authorizer: ArcSwapOption<Authorizer>,
     /// Locked while files are read.
     sources: Mutex<Sources>,
-    /// What came of the last reading.
+    /// The result of the last reload.
     outcome: Mutex<AccessReport>,
 }
 
@@ -67,18 +67,20 @@ struct Sources {
 }
 
 impl Access {
-    /// Reads the files that the configuration names. Blocks.
+    /// Loads the files that the configuration refers to. Blocks on I/O.
     ///
     /// # Errors
-    /// One of them cannot be used.
+    /// A file is unreadable or invalid.
     pub fn load(config: &Config) -> Result<Self, AccessError> {
         let base = Arc::new(config.clone());
         let (mut file, current) =
             Reloading::new(SecurityFile { base: Arc::clone(&base), dynamic: Dynamic::default() });
         file.load()?;
+
         let revocations = RevocationSource::load(config.security_file.as_deref())?;
         let mut others = Followed::new();
         let links = NodeLinks::of(config, &current, &mut others).map_err(AccessError::Links)?;
+
         let mut policies = BTreeMap::new();
         for name in config.listeners.iter().map(|listener| &listener.name) {
             let is_for_nodes =
@@ -94,6 +96,7 @@ impl Access {
             others.push(Box::new(files));
             policies.insert(name.clone(), policy);
         }
+
         let access = Self {
             links,
             trial: Arc::new(Trial::new(clock::monotonic())),
@@ -108,32 +111,34 @@ impl Access {
         Ok(access)
     }
 
-    /// Whether there are files to follow.
+    /// Whether there are any files to reload.
     pub fn has_files(&self) -> bool {
         let config = self.config.load();
         let has_tls = !config.tls.is_empty() || config.to_controllers.tls.is_some();
         has_tls || config.security_file.is_some() || self.links.certificate().is_some()
     }
 
-    /// Takes this broker's dynamic configs. Blocks.
+    /// Applies this broker's dynamic configs. Blocks on I/O.
     pub fn configure(&self, dynamic: Dynamic) {
         self.sources.lock().file.files.dynamic = dynamic;
         self.reload();
     }
 
-    /// Reads all files, and puts into force what has changed. Blocks.
+    /// Rereads all files and applies any changes. Blocks on I/O.
     pub fn reload(&self) {
         let mut sources = self.sources.lock();
-        // The security file comes first: files of the same Secret are then at least as new as it is.
+        // Read the security file first, so that the other files of the same Secret are at least as new.
         let mut problems = Vec::from_iter(sources.file.reload());
         problems.extend(sources.revocations.reload());
         problems.extend(sources.others.iter_mut().filter_map(|files| files.reload()));
+
         if let Some(config) = sources.config.load_full().filter(|it| !Arc::ptr_eq(it, &self.config.load())) {
             self.links.allow_plain_text(config.takes_plain_text_from_nodes);
             let authorizer = config.authorizer.as_ref().map(|it| Arc::new(Authorizer::of(it, &self.trial)));
             self.authorizer.store(authorizer);
             self.config.store(config);
         }
+
         let mut outcome = self.outcome.lock();
         if problems.is_empty() {
             outcome.in_force = sources.file.contents().and_then(|(text, _)| text.as_deref()).map(fingerprint);
@@ -142,13 +147,14 @@ impl Access {
         outcome.problems = problems;
     }
 
-    /// Tries dynamic configs out, and changes nothing. Blocks.
+    /// Validates dynamic configs without applying them. Blocks on I/O.
     ///
     /// # Errors
-    /// They would have no effect, or clients might not recognise a listener any more.
+    /// The configs are invalid, or clients might no longer accept a listener's certificate.
     pub fn check(&self, dynamic: &BTreeMap<Str, Str>) -> Result<(), AccessError> {
         let config = Arc::new(self.config().with_security(b"", dynamic)?);
         let tried = Arc::new(ArcSwapOption::new(Some(Arc::clone(&config))));
+
         for (name, tls) in &config.tls {
             let files = ListenerFiles {
                 listener: name.clone(),
@@ -156,6 +162,7 @@ impl Access {
                 among_nodes: None,
                 revocations: watch::channel(Arc::default()).1,
             };
+
             let former = self.policy(name).load_full();
             let judged = files.read().and_then(|contents| {
                 let policy = files.settings(&contents, former.as_deref(), UnixTime::now())?;
@@ -167,23 +174,23 @@ impl Access {
         Ok(())
     }
 
-    /// The node's configuration with the keys of security as they are now.
+    /// The node's configuration, with the current security properties.
     pub fn config(&self) -> Arc<Config> {
         self.config.load_full()
     }
 
-    /// What a listener asks of its clients. One that the node does not have has no policy, and serves nobody.
+    /// A listener's authentication policy. An unknown listener has no policy, and accepts no clients.
     pub fn policy(&self, listener: &ListenerName) -> InForce<Policy> {
         self.policies.get(listener).cloned().unwrap_or_default()
     }
 
-    /// Decides what principals may do; without one everybody may do everything.
+    /// The current authorizer. Without one, every operation is allowed.
     #[inline]
     pub fn authorizer(&self) -> Guard<Option<Arc<Authorizer>>> {
         self.authorizer.load()
     }
 
-    /// What is in force, and whom trials have let in.
+    /// Reports the settings in effect and the violations seen in permissive mode.
     pub fn report(&self) -> AccessReport {
         let AccessReport { in_force, revocations, problems, .. } = self.outcome.lock().clone();
         AccessReport { in_force, revocations, problems, ..self.trial.report(clock::monotonic()) }
@@ -196,7 +203,7 @@ impl std::fmt::Debug for Access {
     }
 }
 
-/// `ottla.security.config.path`, between what the node was started with and what requests have set.
+/// The file at `ottla.security.config.path`. It overrides the static config, and dynamic configs override it.
 struct SecurityFile {
     base: Arc<Config>,
     dynamic: Dynamic,
@@ -215,7 +222,7 @@ impl Files for SecurityFile {
         let text = self.base.security_file.as_ref().map(|path| {
             let unread = |reason: String| ConfigError::Read { path: path.as_path().into(), reason };
             let text = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
-            // An editor empties a file before it writes it. That must not open the node.
+            // Editors truncate a file before they write it. That must not disable security.
             if text.is_empty() {
                 Err(unread("the file is empty: add a property or a comment".to_owned()))
             } else {

@@ -9,11 +9,11 @@ use super::decision::{Client, Purpose, Rule};
 use super::hosts::java_text;
 use super::{Operation, Resource};
 
-/// Kafka's name of the logger, which log pipelines go by.
+/// The same logger name as in Kafka, because log pipelines filter on it.
 const LOGGER: &str = "kafka.authorizer.logger";
 
-/// Tells of a decision: at `INFO` who was denied something, at `DEBUG` who was allowed it, and at `TRACE`
-/// what clients were only told that they may do.
+/// Logs a decision: denied access at `INFO`, allowed access at `DEBUG`, and checks that only filter a
+/// response or fall back to another check at `TRACE`.
 pub(super) fn tell(
     client: Client<'_>,
     operation: Operation,
@@ -36,7 +36,7 @@ pub(super) fn tell(
     }
 }
 
-/// Tells what a trial has allowed and would have denied.
+/// Logs a denial that permissive mode did not enforce.
 pub(super) fn tell_trial(client: Client<'_>, operation: Operation, resource: Resource<'_>, rule: &Rule<'_>) {
     event!(target: LOGGER, Level::INFO, "Trial, not enforced: {}", Decision { client, operation, resource, rule });
 }
@@ -60,7 +60,7 @@ impl fmt::Display for Decision<'_> {
             resource.kind(),
             resource.name().replace(char::is_control, "?")
         )?;
-        // A resource is asked about once for a request, however often that names it.
+        // Each resource is authorized once per request, even if the request lists it several times.
         write!(f, " for request = {} with resourceRefCount = 1 based on rule {rule}", client.api)
     }
 }
@@ -80,6 +80,7 @@ mod tests {
         let operation = Operation::Write;
         let resource = Resource::Topic("orders");
         let decision = Decision { client, operation, resource, rule: &rule };
+
         assert_eq!(
             decision.to_string(),
             "Principal = User:ada is Denied operation = WRITE from host = 0:0:0:0:0:0:0:1 on resource = \

@@ -9,7 +9,6 @@ use ottla_wire::{ApiKey, Str};
 use super::Principal;
 use super::sasl::{Bearer, Credentials, Denied, Exchange, Identity, Step};
 
-/// A client may not say who it is more often than this.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// The state of a connection to a listener with SASL.
@@ -17,57 +16,57 @@ const AGAIN: Duration = Duration::from_secs(1);
 pub struct Authentication {
     listener: Arc<ListenerSasl>,
     stage: Stage,
-    /// What the client has proven before. It stays while the client proves it again.
+    /// The authenticated session. It is kept during re-authentication.
     session: Option<Session>,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// The client may ask which versions there are, once, or choose a mechanism.
+    /// The client may send one ApiVersions request, or SaslHandshake.
     Connected,
-    /// It may choose a mechanism.
+    /// The client has sent ApiVersions, and SaslHandshake is next.
     Greeted,
-    /// It proves who it is.
+    /// The SASL exchange is in progress.
     Proving { mechanism: Mechanism, exchange: Exchange, framed: bool },
-    /// Its message is being judged: see [`Authentication::lend`].
+    /// The state has been moved out to verify a message. See [`Authentication::detach`].
     Lent,
-    /// It is in.
     Authenticated,
 }
 
-/// What a client has proven.
+/// The result of a successful authentication.
 #[derive(Debug)]
 struct Session {
     identity: Identity,
     mechanism: Mechanism,
     began: Instant,
-    /// When the client has to prove it again.
+    /// When the client must re-authenticate.
     expires: Option<Instant>,
 }
 
-/// What a client's choice of a mechanism leads to.
+/// The result of a SaslHandshake request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// The client goes on with the mechanism's messages.
+    /// The SASL exchange can begin.
     Accepted,
-    /// The listener has no such mechanism.
+    /// The mechanism is not enabled on this listener.
     Unknown,
-    /// The client has said who it is, and need not say it again.
+    /// The client is already authenticated, and may not re-authenticate now.
     Unwanted,
 }
 
-/// What follows a client's message.
+/// The next step after a client's SASL message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next {
-    /// The client gets the mechanism's message, and is told how long it is believed: zero for ever, or not
-    /// yet.
+    /// Send this SASL message with this session lifetime. The lifetime is zero if it is unlimited, or if the
+    /// exchange is not complete.
     Tell(Vec<u8>, Duration),
-    /// The identity provider has to vouch for this. [`Authentication::judged`] takes its verdict.
+    /// Validate the token with the identity provider, and pass the result to
+    /// [`Authentication::token_validated`].
     Check(Bearer),
 }
 
 impl Authentication {
-    /// A new connection.
+    /// The state of a new connection.
     pub fn new(listener: Arc<ListenerSasl>) -> Self {
         Self { listener, stage: Stage::Connected, session: None }
     }
@@ -77,24 +76,25 @@ impl Authentication {
         self.listener.mechanisms.keys().map(|mechanism| Str::from_static(mechanism.name())).collect()
     }
 
-    /// Whether the client may send requests of every kind.
+    /// Whether authentication is complete, so that the client may send any request.
     #[inline]
     pub fn is_over(&self) -> bool {
         matches!(self.stage, Stage::Authenticated)
     }
 
-    /// Whether the client may still go on without SASL.
+    /// Whether the client may still skip SASL and continue anonymously.
     #[inline]
     pub fn is_optional(&self) -> bool {
         self.listener.takes_anonymous && matches!(self.stage, Stage::Connected | Stage::Greeted)
     }
 
-    /// Who the client has proven to be.
+    /// The authenticated identity.
     pub fn identity(&self) -> Option<&Identity> {
         self.session.as_ref().map(|session| &session.identity)
     }
 
-    /// Hands the state to whoever judges a message, which may take time. What stays here permits no request.
+    /// Moves the state out so that a message can be verified, which may be slow. The placeholder that remains
+    /// rejects all requests.
     #[must_use]
     pub fn lend(&mut self) -> Self {
         let lent = Self { listener: Arc::clone(&self.listener), stage: Stage::Lent, session: None };
@@ -107,13 +107,13 @@ impl Authentication {
         matches!(self.stage, Stage::Proving { .. })
     }
 
-    /// Whether the next frame is a bare message of the mechanism, as after version 0 of SaslHandshake.
+    /// Whether the next frame is a raw SASL token, as it is after SaslHandshake version 0.
     #[inline]
     pub fn takes_bare_messages(&self) -> bool {
         matches!(self.stage, Stage::Proving { framed: false, .. })
     }
 
-    /// Whether a request may come now. One that may not ends the connection.
+    /// Whether `api` is allowed in the current state. If not, the connection must be closed.
     #[inline]
     pub fn permits(&mut self, api: ApiKey, now: Instant) -> bool {
         let is_expired =
@@ -131,7 +131,7 @@ impl Authentication {
         }
     }
 
-    /// The client chooses a mechanism. `framed`: its messages come in SaslAuthenticate requests.
+    /// Handles SaslHandshake. `framed` means that the tokens will be wrapped in SaslAuthenticate requests.
     pub fn choose(&mut self, name: &str, framed: bool, now: Instant) -> Choice {
         if let Some(session) = self.session.as_ref().filter(|_| self.is_over()) {
             let may_come_again = session.expires.is_some() && now >= session.began + AGAIN;
@@ -139,16 +139,17 @@ impl Authentication {
                 return Choice::Unwanted;
             }
         }
+
         let known = Mechanism::from_name(name).filter(|known| self.listener.mechanisms.contains_key(known));
         let Some(mechanism) = known else { return Choice::Unknown };
         self.stage = Stage::Proving { mechanism, exchange: Exchange::new(mechanism), framed };
         Choice::Accepted
     }
 
-    /// Takes a message of the chosen mechanism.
+    /// Evaluates a SASL message from the client.
     ///
     /// # Errors
-    /// The client is not who it says. Its connection ends.
+    /// Authentication failed. The connection must be closed.
     pub fn take(&mut self, message: &[u8], known: &dyn Credentials, now: Instant) -> Result<Next, Denied> {
         let Stage::Proving { mechanism, exchange, .. } = &mut self.stage else {
             return Err(Denied("Unexpected Kafka request of type SaslAuthenticate".to_owned()));
@@ -160,18 +161,20 @@ impl Authentication {
                 before.mechanism
             )));
         }
+
         let step = exchange.take(message, known)?;
         self.follow(mechanism, step, now)
     }
 
-    /// Takes the verdict on a token: whose it is, if it is valid.
+    /// Continues after token validation. `identity` is `None` if the token is invalid.
     ///
     /// # Errors
-    /// As [`Self::take`].
+    /// See [`Self::evaluate`].
     pub fn judged(&mut self, verdict: Option<Identity>, now: Instant) -> Result<Next, Denied> {
         let Stage::Proving { exchange, .. } = &mut self.stage else {
             return Err(Denied("Unexpected Kafka request of type SaslAuthenticate".to_owned()));
         };
+
         let step = exchange.judged(verdict);
         self.follow(Mechanism::OAuthBearer, step, now)
     }
@@ -186,7 +189,8 @@ impl Authentication {
         })
     }
 
-    /// Lets the client in, for as long as its proof holds and the mechanism's clients are believed.
+    /// Starts a session, whose lifetime is the shorter of the credential's and the mechanism's configured
+    /// limit.
     fn begin(&mut self, mechanism: Mechanism, identity: Identity, now: Instant) -> Result<Duration, Denied> {
         if let Some(before) = self.identity().filter(|before| before.principal != identity.principal) {
             let text = |principal: &Principal| format!("{}.{}", principal.kind, principal.name);
@@ -196,6 +200,7 @@ impl Authentication {
                 text(&identity.principal)
             )));
         }
+
         let configured = self.listener.mechanisms.get(&mechanism).copied().flatten();
         let lifetime = configured.into_iter().chain(identity.lasts).min();
         let expires = lifetime.and_then(|lifetime| now.checked_add(lifetime));
@@ -235,13 +240,16 @@ mod tests {
     fn nothing_is_served_before_the_client_has_said_who_it_is() {
         let mut connection = connection(None);
         let now = Instant::now();
+
         assert!(!connection.permits(ApiKey::Metadata, now));
         assert!(connection.permits(ApiKey::ApiVersions, now));
         assert!(!connection.permits(ApiKey::ApiVersions, now), "once");
         assert!(!connection.permits(ApiKey::SaslAuthenticate, now));
+
         assert_eq!(connection.choose("GSSAPI", true, now), Choice::Unknown);
         assert_eq!(connection.choose("PLAIN", true, now), Choice::Accepted);
         assert!(!connection.permits(ApiKey::Metadata, now) && !connection.takes_bare_messages());
+
         let proof = say(&mut connection, "\0ada\0x", now).unwrap();
         assert_eq!(proof, Next::Tell(Vec::new(), Duration::ZERO));
         assert_eq!(connection.identity(), Some(&Identity::user("ada")));
@@ -255,15 +263,19 @@ mod tests {
         let mut connection = connection(Some(Duration::from_secs(10)));
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
+
         connection.choose("PLAIN", true, at(0));
         say(&mut connection, "\0ada\0x", at(0)).unwrap();
         assert_eq!(connection.choose("PLAIN", true, at(0)), Choice::Unwanted, "too soon");
+
         assert!(connection.permits(ApiKey::Metadata, at(9)));
         assert!(!connection.permits(ApiKey::Metadata, at(10)));
         assert!(connection.permits(ApiKey::SaslHandshake, at(10)));
+
         assert_eq!(connection.choose("PLAIN", true, at(10)), Choice::Accepted);
         say(&mut connection, "\0ada\0x", at(10)).unwrap();
         assert!(connection.permits(ApiKey::Metadata, at(19)));
+
         connection.choose("PLAIN", true, at(19));
         let other = say(&mut connection, "\0bob\0x", at(19)).unwrap_err();
         assert!(other.contains("Cannot change principals"), "{other}");
@@ -276,6 +288,7 @@ mod tests {
         connection.choose("PLAIN", false, start);
         assert!(connection.takes_bare_messages());
         say(&mut connection, "\0ada\0x", start).unwrap();
+
         let later = start + Duration::from_secs(2);
         assert_eq!(connection.choose("SCRAM-SHA-256", true, later), Choice::Accepted);
         let other = say(&mut connection, "n,,n=ada,r=x", later).unwrap_err();

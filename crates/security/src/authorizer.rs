@@ -22,11 +22,11 @@ pub struct Authorizer {
     /// `allow.everyone.if.no.acl.found`.
     allows_without_acls: bool,
     indexed: ArcSwap<Indexed>,
-    /// On trial it allows everything, and notes here what it would refuse.
+    /// Set in permissive mode, which allows everything and records the would-be denials here.
     trial: Option<Arc<Trial>>,
 }
 
-/// Access control entries, and what they were made from.
+/// The ACL index, and the records that it was built from.
 #[derive(Debug, Default)]
 struct Indexed {
     records: Arc<AclRecords>,
@@ -42,7 +42,7 @@ fn warn_if_misspelled(principal: &str, place: &str) {
 }
 
 impl Authorizer {
-    /// With the node's `super.users` and `allow.everyone.if.no.acl.found`.
+    /// Creates an authorizer from `super.users` and `allow.everyone.if.no.acl.found`.
     pub fn new(super_users: impl IntoIterator<Item = Principal>, allows_without_acls: bool) -> Self {
         Self {
             super_users: super_users.into_iter().collect(),
@@ -52,7 +52,6 @@ impl Authorizer {
         }
     }
 
-    /// As the node is configured.
     pub(super) fn of(settings: &ottla_config::AuthorizerConfig, trial: &Arc<Trial>) -> Self {
         settings.super_users.iter().for_each(|user| warn_if_misspelled(user, "super.users"));
         let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
@@ -60,12 +59,13 @@ impl Authorizer {
         Self { trial, ..Self::new(super_users, settings.allows_without_acls) }
     }
 
-    /// The entries of this image. They are indexed once, by whoever first asks after a change.
+    /// The index of this image's ACLs. The first call after a change rebuilds it.
     fn indexed(&self, security: &Arc<SecurityImage>) -> Guard<Arc<Indexed>> {
         let indexed = self.indexed.load();
         if Arc::ptr_eq(&indexed.records, &security.acls) {
             return indexed;
         }
+
         let records = Arc::clone(&security.acls);
         let new = records
             .iter()
@@ -73,6 +73,7 @@ impl Authorizer {
         for principal in new.map(|(_, record)| &*record.principal).collect::<HashSet<_>>() {
             warn_if_misspelled(principal, "an ACL");
         }
+
         let acls = Acls::of(records.values());
         let indexed = Arc::new(Indexed { records, acls });
         self.indexed.store(Arc::clone(&indexed));
@@ -83,7 +84,7 @@ impl Authorizer {
         principal.is_node() || self.super_users.contains(principal)
     }
 
-    /// As [`Self::allows`], while the node has not caught up with the ACLs.
+    /// Like [`Self::allows`], but for use before the node has loaded the ACLs.
     pub fn allows_before_loading(
         &self,
         client: Client<'_>,
@@ -94,6 +95,7 @@ impl Authorizer {
         if self.trial.is_some() {
             return true;
         }
+
         let rule = if self.is_super_user(client.principal) { Rule::SuperUser } else { Rule::NotLoaded };
         audit::tell(client, operation, resource, &rule, purpose);
         rule.allows()
@@ -109,13 +111,14 @@ impl Authorizer {
         if self.is_super_user(client.principal) {
             return Rule::SuperUser;
         }
+
         match acls.deciding(client.principal, client.address, operation, resource) {
             Some(entry) => Rule::Acl(entry),
             None => Rule::NoAcl { allows: self.allows_without_acls && !acls.has_any(resource) },
         }
     }
 
-    /// Whether the client may do this to a resource. `security` is the newest metadata.
+    /// Whether the client may perform `operation` on `resource`. `security` must be the latest metadata.
     pub fn allows(
         &self,
         security: &Arc<SecurityImage>,
@@ -126,6 +129,7 @@ impl Authorizer {
     ) -> bool {
         let indexed = self.indexed(security);
         let rule = self.rule(&indexed.acls, client, operation, resource);
+
         if let Some(trial) = self.trial.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut) {
             if purpose == Purpose::Access
                 && trial.note_denial(client.principal, operation, resource, clock::monotonic())
@@ -134,11 +138,12 @@ impl Authorizer {
             }
             return true;
         }
+
         audit::tell(client, operation, resource, &rule, purpose);
         rule.allows()
     }
 
-    /// Whether the client may do this to some resource of the type.
+    /// Whether the client may perform `operation` on at least one resource of the type.
     pub fn allows_some(
         &self,
         security: &Arc<SecurityImage>,
@@ -147,13 +152,14 @@ impl Authorizer {
         kind: ResourceType,
     ) -> bool {
         let indexed = self.indexed(security);
-        // By this name Kafka finds out what holds for all, super users among it.
+        // Like Kafka, check a placeholder name first, which covers super users and wildcard ACLs.
         let any = match kind {
             ResourceType::Group => Resource::Group("hardcode"),
             ResourceType::TransactionalId => Resource::TransactionalId("hardcode"),
             _ => Resource::Topic("hardcode"),
         };
-        // A trial notes the resource when the client names it.
+
+        // Permissive mode records the denial later, when the client accesses a specific resource.
         self.trial.is_some()
             || self.rule(&indexed.acls, client, operation, any).allows()
             || indexed.acls.allow_some(client.principal, client.address, operation, kind)

@@ -21,12 +21,14 @@ static DUE: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
 /// Those of [`Connection::open`].
 pub async fn connect_to_node(address: &str, options: Options) -> Result<Connection, CallError> {
     let opened = Connection::open(address, options).await;
+
     let mut all = DUE.lock();
     let now = Instant::now();
     let Some((error, delay)) = opened.as_ref().err().and_then(|it| Some((it, warning_delay(it)?))) else {
         all.remove(address);
         return opened;
     };
+
     let due = all.entry(address.to_owned()).or_insert(now + delay);
     if *due <= now {
         *due = now + INTERVAL;

@@ -8,25 +8,25 @@ use ottla_wire::ApiKey;
 use super::Principal;
 use super::acls::Entry;
 
-/// Who asks, and by which request.
+/// The client and request being authorized.
 #[derive(Debug, Clone, Copy)]
 pub struct Client<'a> {
-    /// Who it is.
+    /// The authenticated principal.
     pub principal: &'a Principal,
-    /// Where it is.
+    /// The client's IP address.
     pub address: IpAddr,
-    /// What it has sent.
+    /// The request's API key.
     pub api: ApiKey,
 }
 
-/// What a question is for. That decides how loudly the audit log tells of the answer.
+/// The reason for an authorization check, which determines its level in the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// The client wants to do it now.
+    /// The client is attempting the operation.
     Access,
-    /// The client wants to do something that a narrower right allows, too. That one is asked for next.
+    /// A check for a broad permission. If it is denied, a narrower permission is checked next.
     Shortcut,
-    /// The client is only told what it may do, or shown what it may see.
+    /// The check only filters a listing, or reports authorized operations.
     Listing,
 }
 
@@ -35,7 +35,7 @@ pub(super) enum Rule<'a> {
     SuperUser,
     NotLoaded,
     Acl(&'a Entry),
-    /// No entry is about the resource.
+    /// No ACL matches the request.
     NoAcl {
         allows: bool,
     },
@@ -52,7 +52,7 @@ impl Rule<'_> {
     }
 }
 
-/// As Kafka's audit log names it.
+/// The format of Kafka's authorizer log.
 impl fmt::Display for Rule<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

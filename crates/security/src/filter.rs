@@ -6,40 +6,41 @@ use ottla_wire::records::metadata::AccessControlEntryRecord;
 use super::acls::{PREFIXED, WILDCARD};
 use super::{Operation, ResourceType};
 
-/// Stands for every type, operation, permission or pattern in a filter.
+/// Matches any resource type, operation, permission type or pattern type.
 const ANY: i8 = 1;
-/// Asks for all patterns that are about a resource of this name.
+/// Matches every pattern that applies to the given resource name.
 const MATCH: i8 = 2;
 
-/// A filter of DescribeAcls or DeleteAcls. What is `None` may be anything.
+/// A filter of DescribeAcls or DeleteAcls. A `None` field matches anything.
 #[derive(Debug, Clone, Default)]
 pub struct AclFilter {
     /// Code of a [`ResourceType`], or 1 for any.
     pub resource_type: i8,
     /// The resource's name.
     pub name: Option<Str>,
-    /// 3 for literal names, 4 for prefixes, 1 for both, 2 for all that are about `name`.
+    /// 3 for literal patterns, 4 for prefixed, 1 for both, or 2 for all patterns that match `name`.
     pub pattern_type: i8,
     /// `Type:name`.
     pub principal: Option<Str>,
-    /// The host as it is written in the entry.
+    /// Compared literally with the entry's host.
     pub host: Option<Str>,
     /// Code of an [`Operation`], or 1 for any.
     pub operation: i8,
-    /// 2 for entries that deny, 3 for those that allow, 1 for both.
+    /// 2 for DENY, 3 for ALLOW, or 1 for both.
     pub permission_type: i8,
 }
 
 impl AclFilter {
-    /// Whether every code is known.
+    /// Checks that all codes are known.
     ///
     /// # Errors
-    /// Kafka's message.
+    /// Returns Kafka's error message for the unknown code.
     pub fn check(&self) -> Result<(), &'static str> {
         let known_type = self.resource_type == ANY || ResourceType::from_code(self.resource_type).is_some();
         if !known_type || !(ANY..=PREFIXED).contains(&self.pattern_type) {
             return Err("Unknown patternFilter.");
         }
+
         let known_operation = self.operation == ANY || Operation::from_code(self.operation).is_some();
         if !known_operation || !(ANY..=3).contains(&self.permission_type) {
             return Err("Unknown entryFilter.");
@@ -47,10 +48,11 @@ impl AclFilter {
         Ok(())
     }
 
-    /// Whether an entry is meant.
+    /// Whether the filter matches the entry.
     pub fn matches(&self, record: &AccessControlEntryRecord) -> bool {
         let is = |wanted: i8, code: i8| wanted == ANY || wanted == code;
         let same = |wanted: &Option<Str>, text: &Str| wanted.as_ref().is_none_or(|wanted| wanted == text);
+
         is(self.resource_type, record.resource_type)
             && self.matches_name(record)
             && same(&self.principal, &record.principal)
@@ -63,6 +65,7 @@ impl AclFilter {
         if ![ANY, MATCH, record.pattern_type].contains(&self.pattern_type) {
             return false;
         }
+
         let Some(name) = &self.name else { return true };
         let is_same = *name == record.resource_name;
         match record.pattern_type {
@@ -102,12 +105,14 @@ mod tests {
             ..Default::default()
         };
         let named = AclFilter { name: Some("orders".into()), ..any.clone() };
+
         assert_eq!(found(any.clone()), [0, 1, 2, 3, 4]);
         assert_eq!(found(named.clone()), [0]);
         assert_eq!(found(AclFilter { pattern_type: 2, ..named }), [0, 1, 2]);
         assert_eq!(found(AclFilter { pattern_type: 4, ..any.clone() }), [1, 4]);
         assert_eq!(found(AclFilter { principal: Some("User:bob".into()), ..any.clone() }), [0; 0]);
         assert_eq!(found(AclFilter { permission_type: 2, ..any.clone() }), [0; 0]);
+
         assert!(any.check().is_ok());
         assert!(AclFilter { operation: 16, ..any.clone() }.check().is_err());
         assert!(AclFilter { pattern_type: 0, ..any }.check().is_err());

@@ -1,8 +1,8 @@
-//! Whole quorums of the shipped code in one thread, from a seed: one to five nodes over disks that lose what
-//! was not synced and a network that loses, delays, doubles and reorders. See `world` for what happens and
-//! `model` for what must be true after every event.
+//! A deterministic, single-threaded simulation of the production quorum code. It runs one to five voters, on
+//! disks that lose unsynced writes and a network that drops, delays, duplicates and reorders messages.
+//! `world` generates the events, and `model` checks the invariants after each one.
 //!
-//! `OTTLA_QUORUM_SEEDS=n` runs that many seeds, `OTTLA_QUORUM_SEED=n` that one alone.
+//! `OTTLA_QUORUM_SEEDS=n` runs n seeds. `OTTLA_QUORUM_SEED=n` runs only seed n.
 
 #![allow(clippy::indexing_slicing, clippy::panic, reason = "tests")]
 
@@ -14,11 +14,11 @@ use ottla_quorum::testing::{Rule, breaking};
 use ottla_testkit::seeds::from_environment;
 use world::{Counters, run};
 
-/// Seeds of an ordinary run.
+/// The default number of seeds.
 const SEEDS: u64 = 150;
-/// One seed in so many has a follower.
+/// Every nth seed includes a diskless follower.
 const FOLLOWED: u64 = 4;
-/// Within so many seeds a broken rule must be found.
+/// A disabled invariant must be detected within this many seeds.
 const FOUND_WITHIN: u64 = 1_000;
 
 #[test]
@@ -26,12 +26,14 @@ fn nothing_committed_is_lost_and_no_epoch_has_two_leaders() {
     let mut total = Counters::default();
     let seeds = from_environment("OTTLA_QUORUM", 0, SEEDS);
     let is_one = seeds.len() == 1;
+
     for seed in seeds {
         match run(seed, seed.is_multiple_of(FOLLOWED)) {
             Ok(counters) => total.add(&counters),
             Err(violation) => panic!("OTTLA_QUORUM_SEED={seed}: {violation}"),
         }
     }
+
     println!("{total:?}");
     assert!(is_one || total.all_happened(), "something never happens: {total:?}");
 }

@@ -1,29 +1,29 @@
-//! What must be true, whatever happens.
+//! The safety invariants that the simulation checks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_quorum::{MetadataImage, Quorum, ReplicaKey};
 
-/// Why a run is wrong.
+/// Describes a violated invariant.
 pub type Violation = String;
 
-/// What was seen so far.
+/// The history observed so far.
 #[derive(Default)]
 pub struct Model {
-    /// Who led which epoch.
+    /// The leader of each epoch.
     leaders: BTreeMap<i32, ReplicaKey>,
-    /// Whom a replica voted for, by epoch.
+    /// The candidate that each voter voted for, by epoch.
     votes: BTreeMap<(ReplicaKey, i32), ReplicaKey>,
     /// Committed images by offset.
     committed: BTreeMap<i64, MetadataImage>,
     /// Names of topics that were acknowledged, by the offset of their last record.
     acked: BTreeMap<i64, String>,
-    /// Elections that were won.
+    /// The number of successful elections.
     pub elections: u64,
 }
 
 impl Model {
-    /// A replica says that it grants a vote.
+    /// Records a granted vote, and checks that the voter has not voted differently in this epoch.
     pub fn voted(&mut self, voter: ReplicaKey, epoch: i32, candidate: ReplicaKey) -> Result<(), Violation> {
         let known = *self.votes.entry((voter, epoch)).or_insert(candidate);
         ensure(known == candidate, || {
@@ -31,18 +31,17 @@ impl Model {
         })
     }
 
-    /// A client was told that its topic is there.
+    /// Records that a topic's creation was acknowledged to a client.
     pub fn acked(&mut self, name: String, offset: i64) {
         self.acked.insert(offset, name);
     }
 
-    /// How many topics were acknowledged.
     pub fn acked_count(&self) -> u64 {
         self.acked.len() as u64
     }
 
-    /// Looks at a node after something happened to it. `before` is its committed offset when it was looked at
-    /// last in this life.
+    /// Checks a node after an event. `before` is its committed offset at the previous check since it started.
+    /// Returns the current committed offset.
     pub fn check(&mut self, own: ReplicaKey, quorum: &Quorum, before: i64) -> Result<i64, Violation> {
         if quorum.is_leader() {
             let epoch = quorum.epoch();
@@ -52,10 +51,11 @@ impl Model {
             });
             ensure(known == own, || format!("epoch {epoch} is led by {known:?} and {own:?}"))?;
         }
+
         self.follow(own, quorum.committed_image(), before)
     }
 
-    /// Looks at what somebody takes for committed; `before` is the offset when it was looked at last.
+    /// Checks an image that a node considers committed. `before` is its offset at the previous check.
     pub fn follow(&mut self, own: ReplicaKey, image: &MetadataImage, before: i64) -> Result<i64, Violation> {
         let offset = image.offset();
         ensure(offset >= before, || format!("{own:?} went back from {before} to {offset}"))?;
@@ -69,12 +69,14 @@ impl Model {
         let offset = image.offset();
         let same = self.committed.entry(offset).or_insert_with(|| image.clone());
         ensure(same == image, || format!("{own:?} has another image at {offset}"))?;
+
         let names: BTreeSet<&str> = image.topics.iter().map(|topic| &*topic.name).collect();
         for (acked_at, name) in self.acked.range(..=offset) {
             ensure(names.contains(&**name), || {
                 format!("{own:?} lost {name}, acknowledged at {acked_at}, in its image at {offset}")
             })?;
         }
+
         // No topic is ever deleted here, so a later image has all topics of an earlier one.
         if let Some((_, earlier)) = self.committed.range(..offset).next_back() {
             let lost = earlier.topics.iter().find(|topic| !names.contains(&*topic.name));
@@ -86,7 +88,6 @@ impl Model {
     }
 }
 
-/// An error unless it holds.
 pub fn ensure(holds: bool, otherwise: impl FnOnce() -> Violation) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(otherwise()) }
 }

@@ -1,5 +1,5 @@
-//! The nodes, their disks, the network between them, clients and an administrator; faults for a while, then
-//! none.
+//! The simulated cluster: nodes, disks, network, clients and an administrator. A run injects faults for a
+//! while, and then lets the cluster recover.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,17 +24,17 @@ use super::model::{Model, Violation, ensure};
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// The wall clock when a run begins, in ms since 1970.
 const EPOCH_MS: i64 = 1_700_000_000_000;
-/// Faults end after so many ms; then everything has to come together.
+/// Duration of the fault injection phase. The cluster must converge afterward.
 const FAULTS_MS: i64 = 25_000;
 const HEALED_MS: i64 = 30_000;
-/// The network while there are faults.
+/// Network conditions during fault injection.
 const ROUGH: Weather = Weather { lost: 40, doubled: 40, slow: 30, slow_ms: 1_500, delay_ms: 10 };
 
-/// Far more than there are in any run.
+/// Detects livelocks. A normal run has far fewer events.
 const MAX_EVENTS: u64 = 300_000;
 
 ottla_testkit::counters! {
-    /// What happened, so that a run that tests nothing is noticed.
+    /// Event counts, which reveal a run that exercises nothing.
     pub struct Counters {
         events,
         elections,
@@ -67,10 +67,10 @@ struct Node {
     is_configured: bool,
     quorum: Option<Quorum>,
     up_at: i64,
-    /// Committed offset and log end when it was looked at last.
+    /// The committed offset and the log end offset at the last check.
     seen: (i64, i64),
     next_token: u64,
-    /// Who waits for which reply: node, its name for this one, the number.
+    /// The sender of each pending request, by token.
     waiting: BTreeMap<u64, Caller>,
 }
 
@@ -95,9 +95,9 @@ enum Parcel {
 struct World {
     rng: Rng,
     now: i64,
-    /// The voters are configured, and somebody wants them in the log.
+    /// The quorum starts with static voters, and the administrator will upgrade it to `kraft.version` 1.
     is_to_upgrade: bool,
-    /// Node, epoch and end of the log when `kraft.version` was raised; not known to be committed.
+    /// The leader, epoch and log end offset of an upgrade that is not yet known to be committed.
     upgrading: Option<(i32, i32, i64)>,
     voters: VoterSet,
     nodes: Vec<Node>,
@@ -106,7 +106,7 @@ struct World {
     next_fault: i64,
     next_client: i64,
     next_topic: u32,
-    /// Appended and not known to be committed: node, epoch, offset, name.
+    /// Topics that are not yet known to be committed: leader, epoch, offset and name.
     pending: Vec<(i32, i32, i64, String)>,
     faulty: bool,
     follower: Follower,
@@ -114,14 +114,14 @@ struct World {
     counters: Counters,
 }
 
-/// Runs one world from beginning to end. A follower changes what happens, since its messages use the same
-/// network.
+/// Runs one simulation. Adding a follower changes the sequence of events, because it shares the network.
 pub fn run(seed: u64, is_followed: bool) -> Result<Counters, Violation> {
     let mut world = World::new(seed, is_followed)?;
     world.go_on_until(FAULTS_MS)?;
     world.heal();
     world.go_on_until(FAULTS_MS + HEALED_MS)?;
     world.check_whole()?;
+
     world.counters.elections = world.model.elections;
     world.counters.acked = world.model.acked_count();
     world.counters.followed = world.follower.current;
@@ -152,6 +152,7 @@ impl World {
         let count = [3, 3, 3, 5, 1, 2, 4][rng.below(7)];
         let observers = i32::from(rng.one_in(3));
         let ids = 1..=count + observers;
+
         let voters = (1..=count).fold(VoterSet::default(), |set, id| {
             let directory = if is_static { Uuid::ZERO } else { directory(id, 1) };
             set.with(Voter::standalone(id, directory, vec![endpoint(id)]))
@@ -172,6 +173,7 @@ impl World {
                 waiting: BTreeMap::new(),
             }
         });
+
         let mut world = Self {
             nodes: nodes.collect(),
             rng,
@@ -190,6 +192,7 @@ impl World {
             model: Model::default(),
             counters: Counters::default(),
         };
+
         for at in 0..world.nodes.len() {
             world.start(at)?;
         }
@@ -218,11 +221,13 @@ impl World {
         if self.counters.upgrades > 0 && self.rng.one_in(2) {
             self.nodes[at].is_configured = false;
         }
+
         let config = self.config(at);
         let disk = Arc::new(self.nodes[at].disk.clone());
         let quorum = Quorum::open(config, disk, self.clock());
         let id = self.nodes[at].id;
         let quorum = quorum.map_err(|error| format!("node {id} does not start: {error}"))?;
+
         let node = &mut self.nodes[at];
         node.seen = (-1, quorum.next_offset());
         node.quorum = Some(quorum);
@@ -242,22 +247,25 @@ impl World {
                     None => node.up_at,
                 });
             }
+
             self.now = next.max(self.now);
             if self.now >= end {
                 self.now = end;
                 return Ok(());
             }
+
             self.counters.events += 1;
             ensure(self.counters.events < MAX_EVENTS, || format!("time stands still at {}", self.now))?;
             self.step()?;
         }
     }
 
-    /// The one thing that is due first.
+    /// Processes one event that is due.
     fn step(&mut self) -> Result<(), Violation> {
         if let Some((to, parcel)) = self.network.take(self.now) {
             return self.deliver(to, parcel);
         }
+
         for at in 0..self.nodes.len() {
             let (due, is_up) = match &self.nodes[at].quorum {
                 Some(quorum) => (quorum.next_deadline(), true),
@@ -268,15 +276,18 @@ impl World {
                 return if is_up { self.with(at, |quorum| quorum.tick(clock)) } else { self.start(at) };
             }
         }
+
         if self.now >= self.follower.due {
             self.follower.give_up(self.nodes.len());
             self.follow();
             return Ok(());
         }
+
         if self.now >= self.next_client {
             self.next_client = self.now + 1 + below(&mut self.rng, 150);
             return self.client();
         }
+
         if self.faulty && self.now >= self.next_fault {
             self.next_fault = self.now + 1 + below(&mut self.rng, 1_500);
             return self.fault();
@@ -295,18 +306,20 @@ impl World {
         self.after(at)
     }
 
-    /// Sends what a node has to say, and looks at it.
+    /// Checks a node against the model, and sends its outbound messages.
     fn after(&mut self, at: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[at];
         let id = node.id;
         let key = node.key();
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
         let outbound = quorum.take_outbound();
+
         if quorum.next_offset() < node.seen.1 {
             self.counters.truncations += 1;
         }
         node.seen = (self.model.check(key, quorum, node.seen.0)?, quorum.next_offset());
         self.acknowledge(at);
+
         for message in outbound {
             match message {
                 Outbound::Request { to, correlation, request } => {
@@ -351,16 +364,18 @@ impl World {
         }
     }
 
-    /// Counts what the active leader knows to be committed as acknowledged.
+    /// Acknowledges the pending writes that the active leader knows to be committed.
     fn acknowledge(&mut self, at: usize) {
         let node = &self.nodes[at];
         let Some(quorum) = node.quorum.as_ref().filter(|quorum| quorum.is_active()) else { return };
         let id = node.id;
         let epoch = quorum.epoch();
         let high_watermark = quorum.high_watermark();
+
         let is_upgraded =
             |(by, of, end): &(i32, i32, i64)| *by == id && *of == epoch && *end <= high_watermark;
         self.counters.upgrades += u64::from(self.upgrading.take_if(|it| is_upgraded(it)).is_some());
+
         let is_done = |(by, of, offset, _): &(i32, i32, i64, String)| {
             *by == id && *of == epoch && *offset < high_watermark
         };
@@ -394,6 +409,7 @@ impl World {
             }
             return Ok(());
         }
+
         let at = usize::try_from(to - 1).expect("ids from 1");
         let clock = self.clock();
         if self.nodes[at].quorum.is_none() {
@@ -403,6 +419,7 @@ impl World {
             }
             return Ok(());
         }
+
         match parcel {
             Parcel::Request { from, known_as, correlation, request } => {
                 let caller = Caller::Node { id: from, known_as, correlation };
@@ -420,7 +437,7 @@ impl World {
         }
     }
 
-    /// As `with`, and notes the vote if one was granted.
+    /// Like `with_quorum`, but also records a granted vote in the model.
     fn with_vote(
         &mut self,
         at: usize,
@@ -431,12 +448,14 @@ impl World {
         let key = node.key();
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
         act(quorum).map_err(|error| format!("node {}: {error}", node.id))?;
+
         let outbound = quorum.take_outbound();
         if let Some((epoch, candidate)) = vote
             && outbound.iter().any(grants)
         {
             self.model.voted(key, epoch, candidate)?;
         }
+
         for message in outbound {
             match message {
                 Outbound::Request { to, correlation, request } => {
@@ -456,7 +475,7 @@ impl World {
         Token(node.next_token)
     }
 
-    /// Appends through an active controller, if there is one; some of them are deposed and do not know.
+    /// Appends through a node that considers itself the active controller. It may be a stale leader.
     fn client(&mut self) -> Result<(), Violation> {
         let active: Vec<usize> = (0..self.nodes.len())
             .filter(|at| self.nodes[*at].quorum.as_ref().is_some_and(Quorum::is_active))
@@ -464,6 +483,7 @@ impl World {
         if active.is_empty() {
             return Ok(());
         }
+
         let at = active[self.rng.below(active.len())];
         if self.rng.one_in(4) {
             return self.keep_house();
@@ -471,6 +491,7 @@ impl World {
         if self.rng.one_in(6) {
             return self.administer(at);
         }
+
         let id = self.nodes[at].id;
         let wall = EPOCH_MS + self.now;
         for _ in 0..=self.rng.below(3) {
@@ -495,29 +516,32 @@ impl World {
         Ok(())
     }
 
-    /// Makes the replicas with a new disk voters again: the old one goes, the new one comes.
+    /// Makes every node a voter. After a disk replacement, removes the old voter and then adds the new one.
     fn administer(&mut self, at: usize) -> Result<(), Violation> {
         let Some(quorum) = &self.nodes[at].quorum else { return Ok(()) };
         let status = quorum.status();
         if status.kraft_version == KRaftVersion::Static {
             return self.upgrade(at);
         }
+
         let voters = status.voters;
         let change = |node: &Node| {
             next_change_of_voters(&voters, ReplicaKey::new(node.id, node.directory_id), endpoint(node.id))
         };
         let Some(request) = self.nodes.iter().find_map(change) else { return Ok(()) };
+
         let clock = self.clock();
         let token = self.token(at, Caller::Administrator);
         self.with(at, |quorum| quorum.receive(Inbound::Request { token, request }, clock))
     }
 
-    /// Raises `kraft.version`, once every voter has told of itself.
+    /// Upgrades `kraft.version` once every voter has reported its directory ID.
     fn upgrade(&mut self, at: usize) -> Result<(), Violation> {
         let clock = self.clock();
         if !self.is_to_upgrade {
             return Ok(());
         }
+
         let mut upgrading = None;
         self.with(at, |quorum| match quorum.upgrade_voters(clock) {
             Ok(()) => {
@@ -528,6 +552,7 @@ impl World {
             Err(QuorumError::Upgrade(_)) => Ok(()),
             Err(error) => Err(error),
         })?;
+
         self.upgrading = upgrading.or(self.upgrading);
         self.acknowledge(at);
         Ok(())
@@ -561,7 +586,7 @@ impl World {
         }
     }
 
-    /// The process dies. If the power fails too, what was not synced is lost.
+    /// Kills the process. A power loss also discards unsynced writes.
     fn crash(&mut self, at: usize, power: bool) -> Result<(), Violation> {
         let down = 50 + below(&mut self.rng, 4_000);
         let lost = self.rng.next_u64();
@@ -569,6 +594,7 @@ impl World {
         if node.quorum.take().is_none() {
             return Ok(());
         }
+
         node.up_at = self.now + down;
         self.counters.crashes += 1;
         if power {
@@ -578,10 +604,11 @@ impl World {
         Ok(())
     }
 
-    /// An orderly stop: a leader resigns first.
+    /// A graceful shutdown, in which a leader resigns first.
     fn stop(&mut self, at: usize) -> Result<(), Violation> {
         let clock = self.clock();
         self.with(at, |quorum| quorum.resign(clock))?;
+
         let down = 20 + below(&mut self.rng, 1_000);
         let node = &mut self.nodes[at];
         let Some(quorum) = node.quorum.take() else { return Ok(()) };
@@ -590,13 +617,14 @@ impl World {
         quorum.close(EPOCH_MS + self.now).map_err(|error| format!("node {} does not close: {error}", node.id))
     }
 
-    /// A node comes back with an empty disk, under a new directory id: one at a time, and only where the
-    /// voters that are left are a majority that has everything. A voter that still goes by its configuration
-    /// knows no directories: it would take the empty one for a voter.
+    /// Restarts a node with an empty disk and a new directory ID. Only one disk is replaced at a time, and
+    /// only if the remaining voters form an up-to-date majority. No voter may still use the static
+    /// configuration, which lacks directory IDs, because it would accept the empty replica as a voter.
     fn replace_disk(&mut self, at: usize) -> Result<(), Violation> {
         let leader =
             self.nodes.iter().filter_map(|node| node.quorum.as_ref()).find(|quorum| quorum.is_active());
         let Some(leader) = leader else { return Ok(()) };
+
         let is_dynamic = |node: &Node| {
             let quorum = node.quorum.as_ref();
             quorum.is_some_and(|quorum| quorum.status().kraft_version == KRaftVersion::Dynamic)
@@ -605,6 +633,7 @@ impl World {
         if was_static && (self.counters.upgrades == 0 || !self.nodes.iter().all(is_dynamic)) {
             return Ok(());
         }
+
         let status = leader.status();
         let all_vote = self.nodes.iter().all(|node| {
             status.voters.iter().any(|voter| (voter.id, voter.directory_id) == (node.id, node.directory_id))
@@ -613,6 +642,7 @@ impl World {
         if !all_vote || !is_settled || self.nodes.len() < 3 {
             return Ok(());
         }
+
         self.counters.new_disks += 1;
         let generation = u8::try_from(self.counters.new_disks + 1).unwrap_or(99);
         let node = &mut self.nodes[at];
@@ -634,10 +664,11 @@ impl World {
         }
     }
 
-    /// After the faults: somebody leads, everybody has everything.
+    /// Checks that there is exactly one leader after the faults, and that all nodes have caught up.
     fn check_whole(&mut self) -> Result<(), Violation> {
         self.next_client = i64::MAX;
         self.go_on_until(FAULTS_MS + HEALED_MS + 5_000)?;
+
         let quorums = || self.nodes.iter().filter_map(|node| Some((node.id, node.quorum.as_ref()?)));
         let leaders: Vec<_> = quorums().filter(|(_, quorum)| quorum.is_active()).collect();
         let [(leader_id, leader)] = leaders.as_slice() else {
@@ -645,10 +676,12 @@ impl World {
                 quorums().map(|(id, q)| (id, q.epoch(), q.leader_id(), q.next_offset())).collect();
             return Err(format!("{} leaders after the faults: {who:?}", leaders.len()));
         };
+
         let end = leader.next_offset();
         ensure(leader.high_watermark() == end, || {
             format!("{} of {end} are committed", leader.high_watermark())
         })?;
+
         for (id, quorum) in quorums() {
             let offset = quorum.committed_image().offset();
             ensure(offset + 1 == end, || format!("node {id} has {} of {end}", offset + 1))?;
@@ -657,12 +690,15 @@ impl World {
                 format!("node {id} would ask {:?} for node {leader_id}", quorum.leader_address())
             })?;
         }
+
         let follower = &self.follower;
         ensure(follower.due == i64::MAX || (follower.is_current && follower.end() == end), || {
             format!("the follower has {} of {end}", follower.end())
         })?;
+
         let all = quorums().count();
         ensure(all == self.nodes.len(), || format!("{all} of {} nodes run", self.nodes.len()))?;
+
         let is_static = |quorum: &Quorum| quorum.status().kraft_version == KRaftVersion::Static;
         if !is_static(leader) {
             let voters = leader.status().voters;

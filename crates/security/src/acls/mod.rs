@@ -15,13 +15,13 @@ use ottla_wire::records::metadata::AccessControlEntryRecord;
 use super::hosts::Hosts;
 use super::{Operation, Principal, Resource, ResourceType};
 
-/// Stands for every name of a type, and for every host.
+/// Matches any resource name or host.
 pub(super) const WILDCARD: &str = "*";
 const LITERAL: i8 = 3;
 pub(super) const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 pub(super) const ALLOW: i8 = 3;
-/// What [`without_new_escapes`] replaces.
+/// The escapes that [`without_new_escapes`] removes, with their replacements.
 const NEW_ESCAPES: [(&str, &str); 5] =
     [(r"\=", "="), (r"\#", "#"), (r"\ ", " "), ("\\\r", "\r"), (r"\00", "\0")];
 
@@ -31,16 +31,17 @@ pub struct Acls {
     by_type: HashMap<ResourceType, OfType>,
 }
 
-/// The entries about resources of one type.
+/// The ACLs of one resource type.
 #[derive(Debug, Default)]
 struct OfType {
     /// ALLOW entries by principal.
     grants: HashMap<Principal, Patterns<Entry>>,
-    /// DENY entries by [`without_new_escapes`], so that those in the spelling of release bebfa6a still match.
+    /// DENY entries, keyed by [`without_new_escapes`] so that principals as formatted by release bebfa6a
+    /// still match.
     denials: HashMap<Principal, Patterns<Entry>>,
-    /// Those for `User:*`.
+    /// Entries for `User:*`.
     everybody: Patterns<Entry>,
-    /// What there are entries about at all.
+    /// The resource patterns of all entries.
     all: Patterns<()>,
 }
 
@@ -61,6 +62,7 @@ fn without_new_escapes(principal: &Principal) -> Cow<'_, Principal> {
     if !name.contains('\\') || !NEW_ESCAPES.iter().any(|(escape, _)| name.contains(escape)) {
         return Cow::Borrowed(principal);
     }
+
     let unescape =
         |part: &str| NEW_ESCAPES.iter().fold(part.to_owned(), |part, (from, to)| part.replace(from, to));
     let parts: Vec<_> = name.split(r"\\").map(unescape).collect();
@@ -73,18 +75,18 @@ pub struct Entry {
     hosts: Hosts,
     operation: Operation,
     allows: bool,
-    /// As it is stored.
+    /// The original metadata record.
     record: AccessControlEntryRecord,
 }
 
-/// Things by the names of the resources that they are about.
+/// An index of values by resource pattern: literal, prefixed or wildcard.
 #[derive(Debug)]
 struct Patterns<T> {
     by_name: HashMap<Str, Vec<T>>,
     by_prefix: HashMap<Str, Vec<T>>,
     /// Lengths of the prefixes in bytes.
     lengths: BTreeSet<usize>,
-    /// Those about every name.
+    /// Values for the wildcard pattern.
     any: Vec<T>,
 }
 
@@ -104,13 +106,13 @@ impl<T> Patterns<T> {
                 self.lengths.insert(name.len());
                 self.by_prefix.entry(name).or_default()
             }
-            // Kafka writes no other.
+            // Kafka stores no other pattern types.
             _ => return,
         };
         place.push(item);
     }
 
-    /// What is about a resource of this name, the most special first.
+    /// The values whose pattern matches `name`, most specific first.
     fn about<'a, 'n>(&'a self, name: &'n str) -> impl Iterator<Item = &'a T> + use<'a, 'n, T> {
         let prefixes = self.lengths.iter().rev().filter_map(|length| name.get(..*length));
         let by_prefix = prefixes.filter_map(|prefix| self.by_prefix.get(prefix)).flatten();
@@ -136,13 +138,13 @@ impl Entry {
         })
     }
 
-    /// Whether it allows what it is about, rather than denying it.
+    /// Whether this is an ALLOW entry.
     pub fn allows(&self) -> bool {
         self.allows
     }
 
-    /// Whether it is about this operation. Allowing Read, Write, Delete or Alter also allows Describe.
-    /// Denying them does not deny it.
+    /// Whether the entry applies to `operation`. Allowing Read, Write, Delete or Alter implies Describe, but
+    /// denying them does not deny Describe.
     fn is_about(&self, operation: Operation) -> bool {
         use Operation as O;
         let implied = match operation {
@@ -158,7 +160,7 @@ impl Entry {
     }
 }
 
-/// As Kafka's audit log names it.
+/// The format of Kafka's authorizer log.
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let AccessControlEntryRecord { resource_type, resource_name, pattern_type, principal, host, .. } =
@@ -176,17 +178,19 @@ impl fmt::Display for Entry {
 }
 
 impl Acls {
-    /// From the records of the metadata log.
+    /// Builds the index from metadata records.
     pub fn of<'a>(records: impl Iterator<Item = &'a AccessControlEntryRecord>) -> Self {
         let mut acls = Self::default();
         for record in records {
             let Some(kind) = ResourceType::from_code(record.resource_type) else { continue };
             let of_type = acls.by_type.entry(kind).or_default();
             of_type.all.add(record, ());
+
             let (Some(principal), Some(entry)) = (Principal::parse(&record.principal), Entry::of(record))
             else {
                 continue;
             };
+
             let patterns = if principal.is_everybody() {
                 &mut of_type.everybody
             } else if entry.allows {
@@ -208,12 +212,12 @@ impl Acls {
         acls
     }
 
-    /// Whether there is an entry about this resource, whoever it is for.
+    /// Whether any entry matches the resource, for any principal.
     pub fn has_any(&self, resource: Resource<'_>) -> bool {
         self.by_type.get(&resource.kind()).is_some_and(|of| of.all.about(resource.name()).next().is_some())
     }
 
-    /// The entry that decides, if one does: one that denies before all that allow.
+    /// The entry that decides the request, if any matches. DENY takes precedence over ALLOW.
     pub fn deciding(
         &self,
         principal: &Principal,
@@ -230,7 +234,7 @@ impl Acls {
         entries().find(|entry| !entry.allows).or_else(|| entries().next())
     }
 
-    /// Whether the entries let the principal do this to some resource of the type, whichever that is.
+    /// Whether the principal is allowed the operation on at least one resource of this type.
     pub fn allow_some(
         &self,
         principal: &Principal,
@@ -245,6 +249,7 @@ impl Acls {
             .flat_map(Patterns::all)
             .filter(|entry| entry.names(operation) && entry.hosts.contains(client))
             .collect();
+
         let denied = |pattern: i8, name: &str| {
             let is_it = |entry: &&Entry| {
                 let record = &entry.record;
@@ -262,6 +267,7 @@ impl Acls {
         let is_wildcard = |record: &AccessControlEntryRecord| {
             record.pattern_type == LITERAL && &*record.resource_name == WILDCARD
         };
+
         let mut allowing = entries.iter().filter(|entry| entry.allows).map(|entry| &entry.record);
         !denied(LITERAL, WILDCARD) && allowing.any(|record| is_wildcard(record) || is_left(record))
     }

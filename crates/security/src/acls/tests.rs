@@ -57,6 +57,7 @@ fn names_prefixes_and_wildcards_count_and_whoever_denies_wins() {
     ]);
     let decide = |user, operation, topic| decide(&acls, user, operation, topic);
     use Operation::{Describe, Read, Write};
+
     assert_eq!(decide("ada", Read, "orders"), Some(true));
     assert_eq!(decide("ada", Write, "order-lines"), Some(true), "by its prefix");
     assert_eq!(decide("ada", Write, "orders-old"), Some(false), "who denies wins over a prefix");
@@ -65,6 +66,7 @@ fn names_prefixes_and_wildcards_count_and_whoever_denies_wins() {
     assert_eq!(decide("bob", Describe, "orders"), Some(true), "who may not read may see it");
     assert_eq!(decide("bob", Read, "other"), Some(true));
     assert_eq!(decide("carl", Write, "orders"), None, "from another host");
+
     assert!(acls.has_any(Resource::Topic("anything")));
     assert!(!acls.has_any(Resource::Group("anything")));
 }
@@ -80,6 +82,7 @@ fn operations_imply_that_the_resource_may_be_seen() {
         let denied = acls(&[&format!("deny ada {given} literal orders *")]);
         assert_eq!(decide(&denied, "ada", seen, "orders"), None, "{given}");
     }
+
     let create = acls(&["allow ada CREATE literal orders *"]);
     assert_eq!(decide(&create, "ada", O::Describe, "orders"), None);
 }
@@ -91,6 +94,7 @@ fn some_topic_is_enough_for_a_producer_id_unless_it_is_denied() {
         let client = "10.0.0.7".parse().unwrap();
         acls(entries).allow_some(&ada, client, Operation::Write, ResourceType::Topic)
     };
+
     assert!(some(&["allow ada WRITE literal orders *"]));
     assert!(!some(&["allow ada READ literal orders *"]));
     assert!(!some(&["allow ada WRITE literal orders *", "deny ada WRITE literal orders *"]));
@@ -100,7 +104,7 @@ fn some_topic_is_enough_for_a_producer_id_unless_it_is_denied() {
     assert!(some(&["allow ada WRITE prefix or *", "deny ada WRITE prefix ord *"]));
 }
 
-/// The rules, entry by entry.
+/// The reference implementation, which checks every entry.
 fn plainly(
     records: &[AccessControlEntryRecord],
     user: &str,
@@ -115,6 +119,7 @@ fn plainly(
         };
         is_named && [format!("User:{user}"), "User:*".to_owned()].contains(&record.principal.to_string())
     };
+
     let matching: Vec<_> = records.iter().filter(about).filter_map(Entry::of).collect();
     let mut matching = matching.iter().filter(|entry| entry.is_about(operation)).map(|entry| entry.allows);
     let first = matching.next()?;
@@ -133,10 +138,12 @@ proptest! {
     ) {
         let records: Vec<_> = entries.iter().map(|text| record(text)).collect();
         let indexed = Acls::of(records.iter());
+
         for operation in [Operation::Read, Operation::Write, Operation::Describe] {
             let expected = plainly(&records, &user, operation, &topic);
             prop_assert_eq!(decide(&indexed, &user, operation, &topic), expected);
         }
+
         let is_named = |record: &AccessControlEntryRecord| plainly(
             &[AccessControlEntryRecord { principal: "User:*".into(), operation: 2, ..record.clone() }],
             "", Operation::Read, &topic,

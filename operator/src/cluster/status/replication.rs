@@ -21,6 +21,7 @@ pub fn condition(found: &Findings<'_>, image: &MetadataImage) -> Option<Conditio
     if lacking.is_none() {
         conditions::of(type_, before)?;
     }
+
     let holds = lacking.is_none();
     let why = lacking.map(|message| ("SingleReplica", message));
     Some(conditions::about(type_, holds, why, before, found.resource.metadata.generation, clock::now()))
@@ -39,6 +40,7 @@ fn message(image: &MetadataImage) -> Option<String> {
         image.topics.iter().filter(|topic| topic.partitions.values().any(|it| it.replicas.len() == 1));
     let mut names: Vec<&str> = single.map(|topic| &*topic.name).collect();
     names.sort_unstable();
+
     let more = if names.len() > NAMED { " and others" } else { "" };
     names.truncate(NAMED);
     let names = Some(names.join(", ")).filter(|it| !it.is_empty())?;

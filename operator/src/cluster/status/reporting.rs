@@ -1,4 +1,4 @@
-//! Writes the status of a `KafkaCluster`, and tells why a pass has ended early.
+//! Writes the status of a `KafkaCluster`, and reports why a reconciliation ended early.
 
 use crate::{
     clock,
@@ -28,32 +28,32 @@ use ottla_api::{
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Looked at again while something is under way.
+/// The requeue delay while a change is in progress.
 pub const UNDER_WAY: Duration = Duration::from_secs(10);
 const UNCHECKED: &str = "ConfigurationUnchecked";
 
-/// Why a pass came to nothing, and is to be made again.
+/// An error that fails a reconciliation, which is then retried.
 #[derive(Debug, thiserror::Error)]
 pub enum ReconcileError {
-    /// Reading the cluster's objects.
+    /// Reading the cluster's objects failed.
     #[error("failed to read the cluster's Kubernetes objects: {}", crate::api_error::describe(.0))]
     Observe(#[from] Box<kube::Error>),
-    /// Writing them.
+    /// Writing an object failed.
     #[error(transparent)]
     Write(#[from] WriteError),
-    /// Asking brokers.
+    /// A request to the brokers failed.
     #[error("failed to validate the changed configuration with a broker: {0}")]
     Ask(#[from] KafkaError),
-    /// Telling that the resource cannot be read.
+    /// Reporting an unparsable resource failed.
     #[error(transparent)]
     Report(#[from] ReportError),
-    /// It took too long.
+    /// The reconciliation timed out.
     #[error("reconciliation timed out after {} s", RECONCILE_DEADLINE.as_secs())]
     Deadline,
 }
 
 impl ReconcileError {
-    /// For metrics.
+    /// The value of the metric label for this error.
     pub fn label(&self) -> &'static str {
         match self {
             Self::Observe(_) => "observe_failed",
@@ -65,18 +65,18 @@ impl ReconcileError {
     }
 }
 
-/// Why a pass ends early.
+/// The reason why a reconciliation ends early.
 #[derive(Debug)]
 pub enum Interruption {
-    /// The operator lacks a right that it needs: the API server's words.
+    /// The operator lacks an RBAC permission. Contains the API server's message.
     Forbidden(String),
-    /// The spec cannot be carried out.
+    /// The spec cannot be applied.
     Invalid(Invalid),
-    /// No broker says whether it would take a changed configuration.
+    /// No broker was able to validate a changed configuration.
     Unchecked(KafkaError),
-    /// The API server did not take something.
+    /// The API server rejected a write.
     Refused(WriteError),
-    /// Something that users are not told of before it lasts.
+    /// Any other error. It is retried, and not reported in the status.
     Failed(ReconcileError),
 }
 
@@ -138,10 +138,10 @@ impl From<ReconcileError> for Interruption {
     }
 }
 
-/// Tells why a pass has ended early. What runs goes on.
+/// Reports why a reconciliation ended early. Running nodes are not affected.
 ///
 /// # Errors
-/// The pass is to be made again: what interrupted it may be over by then.
+/// The cause may be transient, so the reconciliation should be retried.
 pub async fn interrupted(
     cluster: &KafkaCluster,
     observed: &Observed,
@@ -157,12 +157,12 @@ pub async fn interrupted(
     }
 }
 
-/// By which failures are counted.
+/// The key under which the backoff counts this object's failures.
 pub fn key<K: Resource<DynamicType = ()>>(object: &K) -> String {
     format!("KafkaCluster/{}/{}", object.namespace().unwrap_or_default(), object.name_any())
 }
 
-/// The spec cannot be carried out.
+/// Reports a spec that cannot be applied.
 async fn invalid(
     cluster: &KafkaCluster,
     observed: &Observed,
@@ -177,7 +177,8 @@ async fn invalid(
     Ok(Action::requeue(UNDER_WAY))
 }
 
-/// What runs goes on, nobody is let go of, and what nodes have lost they get again as it was.
+/// Writes the status and keeps the running cluster safe: renews certificates, blocks evictions, and recreates
+/// deleted node objects unchanged.
 async fn write_and_close_budgets(
     cluster: &KafkaCluster,
     observed: &Observed,
@@ -190,7 +191,7 @@ async fn write_and_close_budgets(
     act::apply::restore_lost(cluster, observed, context).await
 }
 
-/// Nobody says whether the brokers would take a changed configuration. It is asked again.
+/// Reports that no broker could validate a changed configuration. Returns the error to trigger a retry.
 async fn unchecked(
     cluster: &KafkaCluster,
     observed: &Observed,
@@ -202,7 +203,7 @@ async fn unchecked(
     Err(error.into())
 }
 
-/// The operator lacks a right that it needs.
+/// Reports a missing RBAC permission.
 async fn missing_right(
     cluster: &KafkaCluster,
     message: &str,
@@ -212,11 +213,12 @@ async fn missing_right(
         format!("the operator lacks an RBAC permission: {message}; run helm upgrade to restore its roles");
     let was_serving = cluster.status.as_ref().is_some_and(|s| conditions::is_ready(&s.conditions));
     let outcome = Outcome::degraded("Forbidden", message, was_serving);
+
     write(cluster, cluster.status.clone().unwrap_or_default(), &outcome, Vec::new(), context).await?;
     Ok(Action::requeue(UNDER_WAY))
 }
 
-/// The API server did not take something: that becomes a condition, and is tried again.
+/// Reports a rejected write in a condition, and schedules a retry.
 async fn refusal(
     cluster: &KafkaCluster,
     observed: &Observed,
@@ -225,6 +227,7 @@ async fn refusal(
 ) -> Result<Action, ReconcileError> {
     let failing_for = context.backoff.failing_for(&key(cluster));
     let Some(message) = error.told(failing_for) else { return Err(error.into()) };
+
     let reason = match error {
         WriteError::NameTaken { .. } | WriteError::ForeignAuthority { .. } => "NameTaken",
         WriteError::SecretUnusable(_) => "SecretUnusable",
@@ -232,6 +235,7 @@ async fn refusal(
     };
     let outcome = Outcome::degraded(reason, message, serving(observed));
     write_and_close_budgets(cluster, observed, &outcome, context).await?;
+
     match error {
         // Secrets are not watched, so a backoff would delay the recovery.
         WriteError::SecretUnusable(_) | WriteError::ForeignAuthority { .. } => Ok(Action::requeue(UNDER_WAY)),
@@ -239,7 +243,7 @@ async fn refusal(
     }
 }
 
-/// Whether every node that is there serves.
+/// Whether there are nodes and all of them are ready.
 fn serving(observed: &Observed) -> bool {
     let mut nodes = observed.stateful_sets.iter().map(ResourceExt::name_any).peekable();
     nodes.peek().is_some() && nodes.all(|node| serves(&node, observed))
@@ -249,7 +253,7 @@ fn serves(node: &str, observed: &Observed) -> bool {
     observed.pods.iter().any(|pod| pod.name_any() == names::pod(node) && pod::is_ready(pod))
 }
 
-/// The status of a pass that came to nothing: as it was, but for which nodes serve.
+/// The status after an interrupted reconciliation: unchanged except for node readiness.
 fn as_seen(cluster: &KafkaCluster, observed: &Observed) -> KafkaClusterStatus {
     let mut status = cluster.status.clone().unwrap_or_default();
     for node in &mut status.nodes {
@@ -258,7 +262,8 @@ fn as_seen(cluster: &KafkaCluster, observed: &Observed) -> KafkaClusterStatus {
     status
 }
 
-/// A condition about one thing, and an event where something is lacking: a warning once it lasts.
+/// Builds the condition `type_`, and publishes an event if there is a `problem`. The event is a warning once
+/// the problem persists.
 pub async fn about(
     cluster: &KafkaCluster,
     type_: ConditionType,
@@ -271,9 +276,10 @@ pub async fn about(
     if lacking.is_none() {
         context.clusters.update(&key, |state| state.troubles.clear(type_));
     }
+
     let lasts =
         |reason| context.clusters.update(&key, |state| state.troubles.lasts((type_, reason), Instant::now()));
-    // An operator that has just begun does not take back what was told before.
+    // A newly started operator keeps reporting a problem that is already in the status.
     let is_told = |reason| conditions::lacks(type_, reason, previous);
     let (lacking, severity) = match lacking {
         Some((dynamic_config::UNREACHED, message))
@@ -281,7 +287,7 @@ pub async fn about(
         {
             (passing(type_, message), None)
         }
-        // What waits for a cluster that starts is no news.
+        // Pending states are normal while a cluster starts, so they get no event.
         Some((reason @ (dynamic_config::PENDING | "BackupPending" | "RestorePending"), message)) => {
             (Some((reason, message)), None)
         }
@@ -291,21 +297,23 @@ pub async fn about(
         }
         None => (None, None),
     };
+
     if let Some(((reason, message), severity)) = lacking.as_ref().zip(severity) {
         report::event(context, &cluster.object_ref(&()), severity, reason, message.clone()).await;
     }
+
     let generation = cluster.metadata.generation;
     conditions::about(type_, lacking.is_none(), lacking, previous, generation, clock::now())
 }
 
-/// What is said while brokers do not answer for a moment: of their configuration that it is not in effect
-/// yet, of their addresses nothing.
+/// The problem to report while brokers are briefly unreachable: their config is shown as pending, and the
+/// listener condition shows no problem.
 fn passing(type_: ConditionType, message: String) -> Option<(&'static str, String)> {
     (type_ == ConditionType::ConfigurationApplied).then_some((dynamic_config::PENDING, message))
 }
 
-/// Writes the status where it differs. The conditions in `about` override those of `outcome`, and all others
-/// keep their last value.
+/// Writes the status if it has changed. `extra_conditions` override the conditions of `outcome`, and all
+/// others keep their last value.
 pub async fn write(
     cluster: &KafkaCluster,
     mut status: KafkaClusterStatus,
@@ -319,6 +327,7 @@ pub async fn write(
     status.last_valid_spec_digests.clone_from(&previous.last_valid_spec_digests);
     status.applied_store.clone_from(&previous.applied_store);
     status.applied_backup.clone_from(&previous.applied_backup);
+
     status.conditions = outcome.conditions(&previous.conditions, cluster.metadata.generation, clock::now());
     for condition in about {
         match status.conditions.iter_mut().find(|it| it.type_ == condition.type_) {
@@ -329,16 +338,18 @@ pub async fn write(
     conditions::keep(&mut status.conditions, &failing_backup(cluster, &previous.conditions, context));
     conditions::keep(&mut status.conditions, &previous.conditions);
     drop_unused_conditions(&mut status);
+
     if status == previous {
         return Ok(());
     }
+
     let namespace = cluster.namespace().unwrap_or_default();
     context.writer.status::<KafkaCluster>(&namespace, &cluster.name_any(), &status).await?;
     context.tell(&cluster.object_ref(&()), &previous.conditions, outcome).await;
     Ok(())
 }
 
-/// A reconciliation that ends early must not hide this.
+/// The conditions of a failing backup, which an interrupted reconciliation must not hide.
 fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Context) -> Vec<Condition> {
     let Some(health) = context.clusters.reading(&ClusterKey::of(cluster), |it| it.backup.clone()).flatten()
     else {

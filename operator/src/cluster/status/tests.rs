@@ -17,7 +17,7 @@ use ottla_api::{
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-/// Status and outcome of a pass over a cluster that nothing was said of before.
+/// The status and outcome of reconciling a cluster that has no status yet.
 pub fn fold(cluster: &ValidatedCluster, observed: &Observed, done: &Done) -> (KafkaClusterStatus, Outcome) {
     let resource = crate::fixtures::cluster(|_| {});
     let found = Findings::new(&resource, cluster, observed, done);
@@ -28,12 +28,14 @@ fn ports() -> Addresses {
     Addresses::node_ports([("demo-main-0-external", 31001), ("demo-external-bootstrap", 31000)])
 }
 
-/// What is there: the claim in `phase`, and a pod with `status` that has the set's template, or another one.
+/// Observed objects with the PVC in `phase` and a pod with `status`. If `current`, the pod has the
+/// StatefulSet's template.
 pub fn observed(cluster: &ValidatedCluster, phase: &str, status: Option<Value>, current: bool) -> Observed {
     let workload = workload(cluster, &Observed::default(), &ports());
     let sets: Vec<_> = workload.nodes.into_iter().map(|n| n.stateful_set).collect();
     let mut claims = foundation(cluster, &Observed::default()).claims;
     claims[0].status = Some(serde_json::from_value(json!({"phase": phase})).unwrap());
+
     let template = if current { sets[0].annotations()[names::TEMPLATE].clone() } else { "before".to_owned() };
     let pods = status.map(|status| {
         serde_json::from_value(json!({
@@ -41,6 +43,7 @@ pub fn observed(cluster: &ValidatedCluster, phase: &str, status: Option<Value>, 
         }))
         .unwrap()
     });
+
     let classes = StorageClasses { names: BTreeSet::from(["standard".to_owned()]), has_default: true };
     Observed {
         claims,
@@ -51,7 +54,7 @@ pub fn observed(cluster: &ValidatedCluster, phase: &str, status: Option<Value>, 
     }
 }
 
-/// A pass that had nothing to ask the brokers.
+/// The results of a reconciliation that sent no requests to the brokers.
 pub fn done(cluster: &ValidatedCluster, observed: &Observed) -> Done {
     let workload = workload(cluster, observed, &ports());
     Done {
@@ -93,6 +96,7 @@ fn a_pod_that_does_not_serve_since_its_machine_is_away_names_the_machine() {
         Some(serde_json::from_value(json!({"nodeName": "m1", "containers": []})).unwrap());
     let outcome = |observed: &Observed| fold(&cluster, observed, &done(&cluster, observed)).1;
     assert_eq!(outcome(&observed).reason, "PodStarting");
+
     observed.kube_nodes = Some(crate::kube_nodes::KubeNodes::away(&["m1"]));
     let outcome = outcome(&observed);
     assert_eq!((outcome.reason, outcome.state), ("MachineAway", State::Degraded));
@@ -133,7 +137,8 @@ fn a_class_that_does_not_exist_is_named() {
         outcome.message
     );
     assert!(outcome.message.contains("fast"));
-    // A volume that was made by hand needs no StorageClass.
+
+    // A manually provisioned volume needs no StorageClass.
     assert_eq!(folded(change, "Bound", Some(ready()), true).1.state, State::Ready);
 }
 
@@ -142,6 +147,7 @@ fn no_default_class_is_said() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let mut observed = observed(&cluster, "Pending", None, true);
     observed.storage_classes = Some(StorageClasses::default());
+
     let done = done(&cluster, &observed);
     assert_eq!(fold(&cluster, &observed, &done).1.reason, "NoDefaultStorageClass");
 }
@@ -153,6 +159,7 @@ fn a_broker_that_does_not_start_says_why() {
         "state": {"waiting": {"reason": "CrashLoopBackOff", "message": "back-off"}},
         "lastState": {"terminated": {"exitCode": 1, "message": "error: num.partitions: 0 is below 1\n"}},
     }]});
+
     let (_, outcome) = folded(|_| {}, "Bound", Some(status), true);
     assert_eq!((outcome.reason, outcome.state), ("PodFailing", State::Degraded));
     assert_eq!(
@@ -168,6 +175,7 @@ fn a_broker_without_enough_memory_is_told_so_and_not_what_it_said_last() {
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},
         "lastState": {"terminated": {"exitCode": 137, "reason": "OOMKilled", "message": "INFO serves\n"}},
     }]});
+
     let (_, outcome) = folded(|_| {}, "Bound", Some(status), true);
     assert!(outcome.message.ends_with("exceeded resources.limits.memory"), "{}", outcome.message);
 }
@@ -182,6 +190,7 @@ fn a_volume_that_the_broker_refuses_is_told_with_its_claim() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let mut observed = observed(&cluster, "Bound", Some(status), true);
     observed.pods[0].spec = observed.stateful_sets[0].spec.as_ref().unwrap().template.spec.clone();
+
     let (_, outcome) = fold(&cluster, &observed, &done(&cluster, &observed));
     assert_eq!((outcome.reason, outcome.state), ("PodFailing", State::Degraded));
     let expected = format!("Failed: {words}; /var/lib/ottla/0 is on PVC data-0-demo-main-0");
@@ -193,6 +202,7 @@ fn a_claim_that_is_not_the_clusters_is_named_and_what_runs_goes_on() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let mut observed = observed(&cluster, "Bound", Some(ready()), true);
     observed.foreign_claims = vec!["data-0-other-main-0".to_owned()];
+
     let (_, outcome) = fold(&cluster, &observed, &done(&cluster, &observed));
     assert_eq!((outcome.reason, outcome.state), ("ClaimConflict", State::ReadyDegraded));
     assert!(outcome.message.contains("PVC data-0-other-main-0"), "{}", outcome.message);
@@ -203,6 +213,7 @@ fn a_paused_cluster_is_neither_ready_nor_wrong() {
     let paused = |s: &mut Value| s["mode"] = json!("paused");
     let (_, outcome) = folded(paused, "Bound", Some(ready()), true);
     assert_eq!((outcome.reason, outcome.state), ("Pausing", State::Progressing));
+
     let cluster = validated(&cluster(paused), &Observed::default()).unwrap();
     let mut stopped = observed(&cluster, "Bound", None, true);
     stopped.stateful_sets[0].spec.as_mut().unwrap().replicas = Some(0);
@@ -216,6 +227,7 @@ fn an_image_that_cannot_be_pulled_is_said() {
         "name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 0,
         "state": {"waiting": {"reason": "ImagePullBackOff", "message": "no such host"}},
     }]});
+
     let (_, outcome) = folded(|_| {}, "Bound", Some(status), true);
     assert!(outcome.message.ends_with("ImagePullBackOff: no such host"), "{}", outcome.message);
 }
@@ -228,9 +240,11 @@ fn what_kubernetes_says_in_events_alone_is_quoted() {
         observed.pod_failures.insert("demo-main-0-0".to_owned(), "exceeded quota".to_owned());
         fold(&cluster, &observed, &done(&cluster, &observed)).1
     };
+
     let refused = told(None);
     assert_eq!((refused.reason, refused.state), ("PodRefused", State::Degraded));
     assert!(refused.message.ends_with("exceeded quota"), "{}", refused.message);
+
     assert_eq!(told(Some(json!({}))).reason, "PodHeldUp");
     assert_eq!(told(Some(ready())).state, State::Ready);
 }
@@ -254,11 +268,13 @@ fn a_quorum_without_majority_is_told_with_what_cost_it_that() {
         resource.status = Some(KafkaClusterStatus { voters: voters.to_vec(), ..Default::default() });
         outcome(&Findings::new(&resource, &cluster, &observed, &done))
     };
+
     let lost = told(Some(&failing), &[0, 1, 2], None);
     assert_eq!((lost.reason, lost.state), ("QuorumLost", State::Degraded));
     let expected = "0 of 3 controllers are ready, but 2 are needed to elect leaders and change topics: pod \
         demo-main-0-0: no room";
     assert_eq!(lost.message, expected);
+
     let known = Some(vec![0, 1, 2]);
     assert_eq!(told(Some(&failing), &[0, 1, 2], known).reason, "PodUnschedulable", "they have a leader");
     assert_eq!(told(Some(&failing), &[0], None).reason, "PodUnschedulable", "it says it all");
@@ -271,7 +287,7 @@ fn a_pod_with_an_old_template_serves_until_it_restarts() {
     assert_eq!((outcome.reason, outcome.state), ("Restarting", State::ReadyProgressing));
 }
 
-/// One node that serves, after `change` of what the pass did.
+/// The status and outcome of a ready single-node cluster, after `change` to the reconciliation's results.
 fn after(change: impl FnOnce(&mut Done)) -> (KafkaClusterStatus, Outcome) {
     let cluster = validated(&cluster(|s| s["rack"] = json!({})), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
@@ -304,6 +320,7 @@ fn a_broker_that_cannot_leave_is_told_by_the_field_and_goes_on() {
         );
         done.scale_down.blocked.insert(NodeId(3));
     });
+
     assert_eq!((outcome.reason, outcome.state), ("ScaleDownBlocked", State::ReadyDegraded));
     assert!(
         outcome.message.starts_with("spec.nodePools[main].replicas: node 3 cannot be removed"),
@@ -319,6 +336,7 @@ fn a_broker_that_cannot_leave_is_told_by_the_field_and_goes_on() {
 fn a_node_on_its_way_out_and_voters_that_change_are_progress() {
     let (_, outcome) = after(|done| leaving(done, "leaves"));
     assert_eq!((outcome.reason, outcome.state), ("ScalingDown", State::ReadyProgressing));
+
     let (status, outcome) = after(|done| {
         done.quorum =
             Some(quorum::Plan::Waits("controller 1 has not caught up with the metadata yet".into()));
@@ -336,6 +354,7 @@ fn a_claim_that_is_waited_for_is_named() {
     assert_eq!((outcome.reason, outcome.state), ("ClaimPending", State::Progressing));
     assert!(outcome.message.starts_with("pod demo-main-0-0: PVC data-0-demo-main-0 is not bound"));
     assert_eq!(folded(|_| {}, "Bound", Some(has_a_machine), true).1.reason, "PodStarting");
+
     let told = |why: &str| {
         let status = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": why}]});
         folded(|_| {}, "Pending", Some(status), true).1.message
@@ -353,6 +372,7 @@ fn a_node_that_keeps_what_it_has_for_somebody_to_decide_is_told_of() {
         let reason = Some(why.to_owned());
         done.restart.rollout = Some(RolloutStatus { state: RolloutState::Held, node: Some(0), reason });
     });
+
     assert_eq!((outcome.reason, outcome.state), ("RolloutHeld", State::Ready));
     assert_eq!(outcome.message, format!("all nodes are ready; node 0 {why}"));
 }
@@ -364,6 +384,7 @@ fn new_brokers_that_are_filled_are_progress_and_last() {
     assert_eq!((outcome.reason, outcome.state), ("Rebalancing", State::ReadyProgressing));
     assert_eq!(outcome.message, "rebalancing partitions onto new brokers (3, 4)");
     assert_eq!(status.reassignment.filling, [3, 4]);
+
     let (_, outcome) = after(|done| {
         fill(done);
         leaving(done, "leaves");
@@ -384,6 +405,7 @@ fn several_that_are_not_ready_are_counted() {
 fn what_is_not_advisable_is_said() {
     let warnings = |change: &dyn Fn(&mut Value)| folded(change, "Bound", Some(ready()), true).0.warnings;
     let replicas = |n: i32| move |s: &mut Value| s["nodePools"][0]["replicas"] = json!(n);
+
     assert_eq!(warnings(&replicas(1)).len(), 0);
     assert!(
         warnings(&replicas(2))[0]
@@ -399,8 +421,10 @@ fn a_pod_without_the_label_of_its_rack_is_named() {
     let mut observed = observed(&cluster, "Bound", Some(ready()), true);
     observed.pods[0].spec =
         Some(serde_json::from_value(json!({"nodeName": "machine", "containers": []})).unwrap());
+
     let (status, _) = fold(&cluster, &observed, &done(&cluster, &observed));
     assert!(status.warnings[0].starts_with("spec.rack: pod demo-main-0-0"), "{:?}", status.warnings);
+
     observed.pods[0].labels_mut().insert("topology.kubernetes.io/zone".into(), "a".into());
     let (status, _) = fold(&cluster, &observed, &done(&cluster, &observed));
     assert_eq!((status.warnings.len(), status.nodes[0].rack.as_deref()), (0, Some("a")));
@@ -419,9 +443,11 @@ fn a_listener_that_waits_for_an_address_keeps_nothing_else_from_being_ready() {
     let cluster = validated(&cluster(balanced), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
     let mut done = done(&cluster, &observed);
+
     let (mut status, outcome) = fold(&cluster, &observed, &done);
     assert_eq!(outcome.state, State::Ready);
     assert_eq!((&status.listeners[1].bootstrap_servers, status.listeners[1].pending.len()), (&None, 2));
+
     let resource = crate::fixtures::cluster(|_| {});
     let why = |status: &KafkaClusterStatus, done: &Done| {
         unreachable(status, &Findings::new(&resource, &cluster, &observed, done))

@@ -31,11 +31,13 @@ pub async fn conditions(found: &Findings<'_>, context: &Context) -> Vec<Conditio
     let mut all = vec![
         reporting::about(found.resource, ConditionType::StoreReachable, health.unreachable, context).await,
     ];
+
     let fenced = health.fenced.map(|message| ("PrefixNotOwned", message));
     if let Some((reason, message)) = &fenced {
         report::event(context, &found.resource.object_ref(&()), EventType::Warning, reason, message.clone())
             .await;
     }
+
     if health.is_owner_known {
         let type_ = ConditionType::StoreFenced;
         let generation = found.resource.metadata.generation;
@@ -48,6 +50,7 @@ pub async fn conditions(found: &Findings<'_>, context: &Context) -> Vec<Conditio
             clock::now(),
         ));
     }
+
     all
 }
 

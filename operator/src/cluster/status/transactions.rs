@@ -1,4 +1,5 @@
-//! The condition `TransactionsEnding`. A cluster gets it with the first transaction that hangs.
+//! The `TransactionsEnding` condition, which is false while a transaction is hanging. It is added to the
+//! status when the first one hangs.
 
 use super::{Findings, reporting};
 use crate::context::Context;
@@ -7,13 +8,14 @@ use ottla_api::conditions::{self, ConditionType};
 use ottla_client::admin::LateTransaction;
 use std::collections::BTreeSet;
 
-/// None where the last word stays: nothing is known yet, or nothing has ever hung.
+/// Returns `None` to leave the status unchanged, if there is no data yet or no transaction has ever hung.
 pub async fn condition(found: &Findings<'_>, context: &Context) -> Option<Condition> {
     let type_ = ConditionType::TransactionsEnding;
     let hanging = context.clusters.reading(&found.cluster.key(), |it| it.hanging.clone())??;
     if hanging.is_empty() {
         conditions::of(type_, found.conditions())?;
     }
+
     let lacking = message(&hanging).map(|message| ("TransactionHangs", message));
     Some(reporting::about(found.resource, type_, lacking, context).await)
 }
@@ -25,6 +27,7 @@ fn message(hanging: &BTreeSet<LateTransaction>) -> Option<String> {
         1 => "; 1 other transaction is hanging".to_owned(),
         more => format!("; {more} other transactions are hanging"),
     };
+
     Some(format!(
         "the transaction of producer {producer_id} in {topic}-{partition} is hanging and blocks \
          read_committed consumers{others}. To abort it: kafka-transactions --bootstrap-server HOST:PORT \
@@ -44,6 +47,7 @@ mod tests {
             start_offset: 47,
             producer_id: 7,
         };
+
         let told = message(&[one(5), one(3), one(4)].into()).unwrap();
         assert!(told.ends_with("abort --topic orders --partition 3 --start-offset 47"), "{told}");
         assert!(told.contains("2 other transactions are hanging"), "{told}");

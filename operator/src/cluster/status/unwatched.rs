@@ -1,8 +1,8 @@
-//! Tells clusters in namespaces that this operator does not watch any more. Nobody would change their status
-//! again, so it says that nobody knows whether they are ready.
+//! Marks clusters as unmanaged if this operator no longer watches their namespace. Their status would
+//! otherwise go stale, so `Ready` is set to `Unknown`.
 //!
-//! The status names the operator that looks after a cluster. A cluster that another operator has taken over
-//! is left alone.
+//! The status names the operator that manages a cluster. A cluster that another operator now manages is left
+//! unchanged.
 
 use crate::{
     clock,
@@ -19,11 +19,10 @@ use ottla_api::{
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// After clusters could not be told.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// Tells the clusters outside of `namespaces` (`None` is all) each time that the Lease becomes ours, until
-/// `stop`.
+/// Marks the clusters outside of `namespaces` whenever this operator acquires the Lease, until `stop` is
+/// canceled. `None` stands for all namespaces.
 pub async fn run(
     context: Arc<Context>,
     namespaces: Vec<Option<String>>,
@@ -47,6 +46,7 @@ pub async fn run(
             leadership.lost().await;
         }
     };
+
     stop.run_until_cancelled(run).await;
 }
 
@@ -63,6 +63,7 @@ async fn tell(context: &Context, looked_after: &[String]) -> Result<(), ReportEr
         }
         found => found.map_err(Box::new)?,
     };
+
     for cluster in found.items.into_iter().filter_map(|it| it.0.ok()) {
         let namespace = cluster.namespace().unwrap_or_default();
         if looked_after.contains(&namespace) {
@@ -77,12 +78,14 @@ async fn tell(context: &Context, looked_after: &[String]) -> Result<(), ReportEr
             context.writer.status::<KafkaCluster>(&namespace, &cluster.name_any(), &status).await?;
         }
     }
+
     Ok(())
 }
 
-/// The status of a cluster that `operator` has looked after, from now on; none where it was another one's.
+/// The new status of a cluster that `operator` used to manage, or `None` if it was not managed by `operator`.
 fn unwatched(cluster: &KafkaCluster, operator: &str, now: Timestamp) -> Option<KafkaClusterStatus> {
     let before = cluster.status.as_ref().filter(|it| it.operator.as_deref() == Some(operator))?;
+
     let message = format!(
         "the operator {operator} no longer watches namespace {}: running nodes keep running, but are not \
          managed or repaired; add the namespace to the Helm value watchNamespaces, or install another \
@@ -97,6 +100,7 @@ fn unwatched(cluster: &KafkaCluster, operator: &str, now: Timestamp) -> Option<K
         observed_generation: cluster.metadata.generation,
         last_transition_time: Time(now),
     };
+
     let mut status = KafkaClusterStatus { operator: None, conditions: vec![ready], ..before.clone() };
     conditions::keep(&mut status.conditions, &before.conditions);
     Some(status)
@@ -113,6 +117,7 @@ mod tests {
         let mut cluster = fixtures::cluster(|_| {});
         let now = Timestamp::UNIX_EPOCH;
         assert_eq!(unwatched(&cluster, "a/b", now), None, "nobody has looked after it yet");
+
         cluster.status = Some(KafkaClusterStatus {
             operator: Some("a/b".to_owned()),
             cluster_id: Some("id".to_owned()),
@@ -120,11 +125,13 @@ mod tests {
             ..KafkaClusterStatus::default()
         });
         assert_eq!(unwatched(&cluster, "a/c", now), None, "another operator's");
+
         let status = unwatched(&cluster, "a/b", now).unwrap();
         let told = conditions::of(ConditionType::Ready, &status.conditions).unwrap();
         assert_eq!((&*told.status, &*told.reason), ("Unknown", "NotLookedAfter"));
         assert!(told.message.contains("namespace shop"), "{told:?}");
         assert_eq!((status.conditions.len(), status.cluster_id.as_deref()), (3, Some("id")));
+
         cluster.status = Some(status);
         assert_eq!(unwatched(&cluster, "a/b", now), None, "it is told once");
     }

@@ -28,6 +28,7 @@ fn requested<T: Clone>(spec: Option<&T>, name: fn(&T) -> &String) -> Requested<T
             problem: "not found".into(),
         });
     }
+
     let s3 = json!({"bucket": name(&spec), "endpoint": "http://127.0.0.1:1"});
     let store =
         serde_json::from_value(json!({"s3": s3, "prefix": "p", "credentials": {"secret": name(&spec)}}));
@@ -48,6 +49,7 @@ fn resolved(
         spec["restore"] = json!({"store": "old", "clusterId": "-id", "time": "2026-12-01T09:30:00Z"});
         change(spec);
     });
+
     let mut choice = BackupChoice {
         backup: requested(resource.spec.backup.as_ref(), |it| &it.store),
         restore: requested(resource.spec.restore.as_ref(), |it| &it.store),
@@ -57,6 +59,7 @@ fn resolved(
         reads_other: false,
     };
     state(&mut choice);
+
     backup::check(&resource, &choice.applied, &Observed::default())?;
     let mut cluster = fixtures::validated(&resource, &Observed::default())?;
     backup::resolve(&mut cluster, &resource, choice).map(|()| cluster)
@@ -73,6 +76,7 @@ fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bo
         (it.reads_own, it.reads_other) = (is_downloading, is_downloading);
     };
     let changed = resolved(change, state).unwrap();
+
     let marks = |cluster: &ValidatedCluster| {
         let set = build::workload(cluster, &Observed::default(), &Addresses::default())
             .nodes
@@ -80,6 +84,7 @@ fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bo
             .stateful_set;
         [names::TEMPLATE, names::REQUEST].map(|key| set.annotations()[key].clone())
     };
+
     let old = marks(&initial());
     let new = marks(&changed);
     assert_eq!(old[0] == new[0], old[1] == new[1], "a changed pod needs no approval");
@@ -164,6 +169,7 @@ fn a_refused_change_of_a_shared_store_does_not_move_the_backup() {
             reads_own: false,
             reads_other: false,
         };
+
         backup::resolve(&mut cluster, &resource, choice).unwrap();
         assert_eq!(cluster.backup.backup.unwrap().store.bucket(), bucket);
     }
@@ -186,6 +192,7 @@ fn a_restore_accepts_only_its_own_formatted_pvcs() {
         backup::check(&resource, &AppliedBackup::default(), &Observed { claims, ..Observed::default() })
             .map_err(|it| it.reason())
     };
+
     assert_eq!(check(&resolved(|it| it["restore"] = json!({"store": "old"}), |_| {}).unwrap()), Ok(()));
     assert_eq!(check(&initial()), Err("RestoreRefused"), "they have another point");
     assert_eq!(check(&resolved(|it| it["restore"] = Value::Null, |_| {}).unwrap()), Err("RestoreRefused"));

@@ -75,10 +75,12 @@ fn brokers_accept_every_cloud_with_every_kind_of_credentials() {
             let store = store(json!({cloud: settings, "prefix": "x/y/", "credentials": credentials}));
             store.check().unwrap();
             let cluster = tiered(store, |it| it["pods"] = json!({"serviceAccountName": "kafka"})).unwrap();
+
             // Parsing performs no I/O.
             let parsed = StoreConfig::parse(&config(&cluster, 0).store).unwrap();
             assert_eq!(parsed.warnings, [""; 0]);
             assert_eq!(parsed.location(), format!("{scheme}://b/x/y/{}/tiered/", cluster.cluster_id));
+
             let labels = template(&cluster, 0).metadata.unwrap().labels.unwrap();
             let needs_label = cloud == "azure" && credentials["secret"].is_null();
             assert_eq!(labels.contains_key("azure.workload.identity/use"), needs_label);
@@ -167,6 +169,7 @@ fn a_dedicated_controller_gets_the_flag_but_no_store() {
         };
         tiered(s3(bucket), add_controller).unwrap()
     });
+
     let node = first.nodes.iter().position(|it| !it.is_broker()).unwrap();
     assert!(config(&first, node).is_enabled && config(&first, node).store.is_empty());
     assert_eq!(template(&first, node), template(&second, node));
@@ -218,10 +221,12 @@ fn workload_identity_needs_a_service_account() {
 fn a_confirmation_allows_only_the_change_that_it_names() {
     let mut resource = fixtures::cluster(|_| {});
     let old = Some(s3("old"));
+
     let refused = resolve(&resource, choice(Some(s3("new")), old.clone())).unwrap();
     let Some(StoreProblem::ChangeRefused { id, .. }) = refused.store_problem else { panic!("not refused") };
     assert_eq!(refused.store, old);
     assert!(refused.warnings.iter().any(|it| it.ends_with(&id)));
+
     resource.annotations_mut().insert(names::STORE_CHANGE.into(), id);
     let applied = |requested| resolve(&resource, choice(requested, old.clone())).unwrap().store;
     assert_eq!([Some(s3("new")), Some(s3("other")), None].map(applied), [Some(s3("new")), old.clone(), old]);
@@ -242,6 +247,7 @@ fn replacing_store_properties_needs_a_confirmation() {
 fn store_variables_and_invalid_tuning_are_rejected() {
     let source = json!({"secretKeyRef": {"name": "old", "key": "key"}});
     let variable = json!({"env": [{"name": "KAFKA_RSM_CONFIG_KEY_PREFIX", "valueFrom": source}]});
+
     for (field, value, expected) in [
         ("pods", variable, "conflicts with the KafkaObjectStore"),
         ("config", json!({"rsm.config.storage.attempt.timeout.ms": "30s"}), "positive number"),
@@ -259,6 +265,7 @@ fn store_variables_and_invalid_tuning_are_rejected() {
 fn the_number_of_metadata_partitions_cannot_change() {
     let key = "rlmm.config.remote.log.metadata.topic.num.partitions";
     let default = config(&tiered(s3("b"), |_| {}).unwrap(), 0).metadata_partitions.try_into().unwrap();
+
     for (count, config, is_valid) in [
         (default, json!({}), true),
         (5, json!({}), false),

@@ -35,7 +35,7 @@ fn an_operation_sees_unreplicated_writes_and_responds_after_replication() {
     assert_eq!((first.answer(), second.answer(), read.answer()), (Some(Ok(1)), None, None));
     assert_eq!((harness.commands.clone(), numbers(&harness.successor())), (vec![1], vec![1]));
     assert_eq!(
-        harness.read(|_, turn| turn.unreplicated().cloned().collect::<Vec<_>>()),
+        harness.read(|_, context| context.unreplicated().cloned().collect::<Vec<_>>()),
         [("a".into(), Some(1))]
     );
 

@@ -87,7 +87,7 @@ impl<V: Clone + PartialEq> Spans<V> {
 
     /// Removes the offsets below `start`.
     pub fn drop_below(&mut self, start: i64) {
-        self.0.drain(..self.0.partition_point(|it| it.last < start));
+        self.0.drain(..self.0.partition_point(|span| span.last < start));
         match self.0.first_mut() {
             Some(span) => span.first = span.first.max(start),
             // Free the allocation, since most partitions are idle.

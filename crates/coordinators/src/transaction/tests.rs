@@ -83,8 +83,8 @@ impl Rig<Transactions> {
 
     /// Sends AddPartitionsToTxn as the handler does, which waits for a pending completion.
     fn add_patiently(&mut self, writer: Producer) -> Asked<()> {
-        self.ask(|it, context, reply| {
-            it.when_complete(&"tx".into(), context, move |shard, context| {
+        self.ask(|shard, context, reply| {
+            shard.when_complete(&"tx".into(), context, move |shard, context| {
                 let added = shard.add(&"tx".into(), writer, &[("t".into(), 1)], Version::Two, context);
                 context.answer(reply, added);
             });
@@ -103,7 +103,7 @@ impl Rig<Transactions> {
     }
 
     fn listed(&mut self) -> Vec<TransactionState> {
-        self.read(|shard, context| shard.list(context).map(|(_, shard)| shard.state).collect())
+        self.read(|shard, context| shard.list(context).map(|(_, txn)| txn.state).collect())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_wire::records::group::consumer_group_current_member_assignment_value::TopicPartitions as HeldTopic;
+use ottla_wire::records::group::consumer_group_current_member_assignment_value::TopicPartitions as AssignedTopic;
 use ottla_wire::records::group::consumer_group_member_metadata_value::{
     ClassicMemberMetadata, ClassicProtocol,
 };
@@ -176,7 +176,7 @@ fn current_value(current: &Current) -> CurrentValue {
         let mut epochs = assignment.values().copied();
         let topic = |(topic_id, partitions): (_, Vec<i32>)| {
             let assignment_epochs = Some(epochs.by_ref().take(partitions.len()).collect());
-            HeldTopic { topic_id, partitions, assignment_epochs, ..Default::default() }
+            AssignedTopic { topic_id, partitions, assignment_epochs, ..Default::default() }
         };
         by_topic(assignment.keys()).into_iter().map(topic).collect()
     };
@@ -197,7 +197,7 @@ fn current_value(current: &Current) -> CurrentValue {
 
 fn current(value: &CurrentValue) -> Current {
     // Kafka before 4.3 does not store per-partition assignment epochs.
-    let assignment = |topics: &[HeldTopic]| {
+    let assignment = |topics: &[AssignedTopic]| {
         let mut assignment = Held::new();
         for topic in topics {
             let mut epochs = topic.assignment_epochs.iter().flatten().copied();

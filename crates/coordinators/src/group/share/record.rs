@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_wire::records::group::share_group_current_member_assignment_value::TopicPartitions as HeldTopic;
+use ottla_wire::records::group::share_group_current_member_assignment_value::TopicPartitions as AssignedTopic;
 use ottla_wire::records::group::share_group_state_partition_metadata_value::{
     TopicInfo, TopicPartitionsInfo,
 };
@@ -126,7 +126,7 @@ fn target(value: &TargetValue) -> Partitions {
 }
 
 fn current_value(current: &Current<TopicPartition>) -> CurrentValue {
-    let topic = |(topic_id, partitions)| HeldTopic { topic_id, partitions, ..Default::default() };
+    let topic = |(topic_id, partitions)| AssignedTopic { topic_id, partitions, ..Default::default() };
     CurrentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_wire::records::group::streams_group_current_member_assignment_value::TaskIds as HeldIds;
+use ottla_wire::records::group::streams_group_current_member_assignment_value::TaskIds as AssignedIds;
 use ottla_wire::records::group::streams_group_member_metadata_value::{Endpoint, KeyValue as Tag};
 use ottla_wire::records::group::streams_group_metadata_value::LastAssignmentConfig;
 use ottla_wire::records::group::streams_group_target_assignment_member_value::TaskIds as TargetIds;
@@ -187,7 +187,7 @@ fn current_value(current: &Current) -> CurrentValue {
         let ids = |(subtopology_id, partitions): (Str, Vec<i32>)| {
             let assignment_epochs =
                 (role == Role::Active).then(|| epochs.by_ref().take(partitions.len()).collect());
-            HeldIds { subtopology_id, partitions, assignment_epochs, ..Default::default() }
+            AssignedIds { subtopology_id, partitions, assignment_epochs, ..Default::default() }
         };
         by_subtopology(assignment.keys(), role).into_iter().map(ids).collect()
     };
@@ -211,7 +211,7 @@ fn current_value(current: &Current) -> CurrentValue {
 }
 
 fn current(value: &CurrentValue) -> Current {
-    let assignment = |by_role: [&Vec<HeldIds>; 3]| {
+    let assignment = |by_role: [&Vec<AssignedIds>; 3]| {
         let mut assignment = Held::new();
         for (role, ids) in
             Role::ALL.into_iter().zip(by_role).flat_map(|(role, all)| all.iter().map(move |ids| (role, ids)))

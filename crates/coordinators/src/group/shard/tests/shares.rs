@@ -122,13 +122,13 @@ fn a_group_can_be_deleted_only_after_its_share_state() {
     let id = Str::from("g");
     harness.has_sharer();
     assert_eq!(
-        harness.read(|shard, turn| shard.delete_share_offsets(&id, None, turn)),
+        harness.read(|shard, context| shard.delete_share_offsets(&id, None, context)),
         Err(ErrorCode::NonEmptyGroup)
     );
 
     harness.shares("a", -1).unwrap();
     harness.pass(8 * 24 * 3_600_000);
-    assert_eq!(harness.read(|shard, turn| shard.delete(&id, turn)), Err(ErrorCode::NonEmptyGroup));
+    assert_eq!(harness.read(|shard, context| shard.delete(&id, context)), Err(ErrorCode::NonEmptyGroup));
 
     for _ in 0..2 {
         let states = harness.read(|shard, context| shard.delete_share_offsets(&id, None, context));

@@ -92,7 +92,7 @@ fn a_member_is_not_visible_until_its_records_are_replicated() {
 
     let mut first = harness.begins_beat(joining("a"));
     assert_eq!((first.answer(), members(&mut harness)), (None, None));
-    assert_eq!(harness.read(|shard, turn| shard.list(&ListFilter::default(), turn)), []);
+    assert_eq!(harness.read(|shard, context| shard.list(&ListFilter::default(), context)), []);
 
     harness.settle();
     harness.begins_beat(joining("b"));

@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn random_ids_are_different_and_of_version_4() {
+    fn random_ids_are_unique_version_4_uuids() {
         let ids: std::collections::BTreeSet<_> = (0..1000).map(|_| random_uuid().unwrap()).collect();
         assert_eq!(ids.len(), 1000);
         for id in ids {

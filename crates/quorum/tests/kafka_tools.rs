@@ -78,7 +78,7 @@ fn dump_log_segments_reads_log_snapshots_and_bootstrap_file() {
     let records: Vec<_> = records().into_iter().map(|record| record.at(level)).collect();
     quorum.append(&records, NOW).expect("appended");
     quorum.commit(NOW).expect("committed");
-    let snapshot = quorum.snapshot(NOW).expect("written").expect("there is something new");
+    let snapshot = quorum.snapshot(NOW).expect("written").expect("new records");
     quorum.close(NOW).expect("closed");
 
     let metadata = dir.path().join(METADATA_DIR);

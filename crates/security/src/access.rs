@@ -85,11 +85,11 @@ impl Access {
         for name in config.listeners.iter().map(|listener| &listener.name) {
             let is_for_nodes =
                 *name == config.inter_broker_listener_name || config.controller_listener_names.contains(name);
-            let among_nodes = links.certificate().filter(|_| is_for_nodes).cloned();
+            let node_tls = links.certificate().filter(|_| is_for_nodes).cloned();
             let (mut files, policy) = Reloading::new(ListenerFiles {
                 listener: name.clone(),
                 config: Arc::clone(&current),
-                among_nodes,
+                among_nodes: node_tls,
                 revocations: revocations.subscribe(),
             });
             files.load().map_err(|error| AccessError::Listener(name.clone(), error))?;
@@ -132,9 +132,12 @@ impl Access {
         problems.extend(sources.revocations.reload());
         problems.extend(sources.others.iter_mut().filter_map(|files| files.reload()));
 
-        if let Some(config) = sources.config.load_full().filter(|it| !Arc::ptr_eq(it, &self.config.load())) {
+        if let Some(config) =
+            sources.config.load_full().filter(|latest| !Arc::ptr_eq(latest, &self.config.load()))
+        {
             self.links.allow_plain_text(config.takes_plain_text_from_nodes);
-            let authorizer = config.authorizer.as_ref().map(|it| Arc::new(Authorizer::of(it, &self.trial)));
+            let authorizer =
+                config.authorizer.as_ref().map(|settings| Arc::new(Authorizer::of(settings, &self.trial)));
             self.authorizer.store(authorizer);
             self.config.store(config);
         }
@@ -153,23 +156,23 @@ impl Access {
     /// The configs are invalid, or clients might no longer accept a listener's certificate.
     pub fn check(&self, dynamic: &BTreeMap<Str, Str>) -> Result<(), AccessError> {
         let config = Arc::new(self.config().with_security(b"", dynamic)?);
-        let tried = Arc::new(ArcSwapOption::new(Some(Arc::clone(&config))));
+        let candidate = Arc::new(ArcSwapOption::new(Some(Arc::clone(&config))));
 
         for (name, tls) in &config.tls {
             let files = ListenerFiles {
                 listener: name.clone(),
-                config: Arc::clone(&tried),
+                config: Arc::clone(&candidate),
                 among_nodes: None,
                 revocations: watch::channel(Arc::default()).1,
             };
 
-            let former = self.policy(name).load_full();
-            let judged = files.read().and_then(|contents| {
-                let policy = files.settings(&contents, former.as_deref(), UnixTime::now())?;
-                let leaves = policy.leaf().zip(former.as_deref().and_then(Policy::leaf));
+            let previous = self.policy(name).load_full();
+            let result = files.read().and_then(|contents| {
+                let policy = files.settings(&contents, previous.as_deref(), UnixTime::now())?;
+                let leaves = policy.leaf().zip(previous.as_deref().and_then(Policy::leaf));
                 leaves.map_or(Ok(()), |(new, old)| new.check_follows(old, tls))
             });
-            judged.map_err(|error| AccessError::Listener(name.clone(), error))?;
+            result.map_err(|error| AccessError::Listener(name.clone(), error))?;
         }
         Ok(())
     }
@@ -220,11 +223,11 @@ impl Files for SecurityFile {
 
     fn read(&self) -> Result<Self::Contents, ConfigErrors> {
         let text = self.base.security_file.as_ref().map(|path| {
-            let unread = |reason: String| ConfigError::Read { path: path.as_path().into(), reason };
-            let text = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
+            let read_error = |reason: String| ConfigError::Read { path: path.as_path().into(), reason };
+            let text = std::fs::read(path).map_err(|error| read_error(error.to_string()))?;
             // Editors truncate a file before they write it. That must not disable security.
             if text.is_empty() {
-                Err(unread("the file is empty: add a property or a comment".to_owned()))
+                Err(read_error("the file is empty: add a property or a comment".to_owned()))
             } else {
                 Ok(text)
             }

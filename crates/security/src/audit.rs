@@ -73,7 +73,7 @@ mod tests {
     use crate::Principal;
 
     #[test]
-    fn a_decision_reads_as_kafka_writes_it() {
+    fn decisions_are_logged_in_kafkas_format() {
         let principal = Principal::parse("User:ada").unwrap();
         let client = Client { principal: &principal, address: "::1".parse().unwrap(), api: ApiKey::Produce };
         let rule = Rule::NoAcl { allows: false };

@@ -27,7 +27,11 @@ enum Stage {
     /// The client has sent ApiVersions, and SaslHandshake is next.
     Greeted,
     /// The SASL exchange is in progress.
-    Proving { mechanism: Mechanism, exchange: Exchange, framed: bool },
+    Proving {
+        mechanism: Mechanism,
+        exchange: Exchange,
+        framed: bool,
+    },
     /// The state has been moved out to verify a message. See [`Authentication::detach`].
     Lent,
     Authenticated,
@@ -97,8 +101,8 @@ impl Authentication {
     /// rejects all requests.
     #[must_use]
     pub fn lend(&mut self) -> Self {
-        let lent = Self { listener: Arc::clone(&self.listener), stage: Stage::Lent, session: None };
-        std::mem::replace(self, lent)
+        let placeholder = Self { listener: Arc::clone(&self.listener), stage: Stage::Lent, session: None };
+        std::mem::replace(self, placeholder)
     }
 
     /// Whether the client has chosen a mechanism and not finished its exchange.
@@ -134,8 +138,8 @@ impl Authentication {
     /// Handles SaslHandshake. `framed` means that the tokens will be wrapped in SaslAuthenticate requests.
     pub fn choose(&mut self, name: &str, framed: bool, now: Instant) -> Choice {
         if let Some(session) = self.session.as_ref().filter(|_| self.is_over()) {
-            let may_come_again = session.expires.is_some() && now >= session.began + AGAIN;
-            if !may_come_again {
+            let can_reauthenticate = session.expires.is_some() && now >= session.began + AGAIN;
+            if !can_reauthenticate {
                 return Choice::Unwanted;
             }
         }
@@ -150,19 +154,24 @@ impl Authentication {
     ///
     /// # Errors
     /// Authentication failed. The connection must be closed.
-    pub fn take(&mut self, message: &[u8], known: &dyn Credentials, now: Instant) -> Result<Next, Denied> {
+    pub fn take(
+        &mut self,
+        message: &[u8],
+        credentials: &dyn Credentials,
+        now: Instant,
+    ) -> Result<Next, Denied> {
         let Stage::Proving { mechanism, exchange, .. } = &mut self.stage else {
             return Err(Denied("Unexpected Kafka request of type SaslAuthenticate".to_owned()));
         };
         let mechanism = *mechanism;
-        if let Some(before) = self.session.as_ref().filter(|before| before.mechanism != mechanism) {
+        if let Some(before) = self.session.as_ref().filter(|session| session.mechanism != mechanism) {
             return Err(Denied(format!(
                 "SASL mechanism '{mechanism}' requested by client is not supported for re-authentication of mechanism '{}'",
                 before.mechanism
             )));
         }
 
-        let step = exchange.take(message, known)?;
+        let step = exchange.take(message, credentials)?;
         self.follow(mechanism, step, now)
     }
 
@@ -170,12 +179,12 @@ impl Authentication {
     ///
     /// # Errors
     /// See [`Self::evaluate`].
-    pub fn judged(&mut self, verdict: Option<Identity>, now: Instant) -> Result<Next, Denied> {
+    pub fn judged(&mut self, identity: Option<Identity>, now: Instant) -> Result<Next, Denied> {
         let Stage::Proving { exchange, .. } = &mut self.stage else {
             return Err(Denied("Unexpected Kafka request of type SaslAuthenticate".to_owned()));
         };
 
-        let step = exchange.judged(verdict);
+        let step = exchange.judged(identity);
         self.follow(Mechanism::OAuthBearer, step, now)
     }
 
@@ -192,7 +201,7 @@ impl Authentication {
     /// Starts a session, whose lifetime is the shorter of the credential's and the mechanism's configured
     /// limit.
     fn begin(&mut self, mechanism: Mechanism, identity: Identity, now: Instant) -> Result<Duration, Denied> {
-        if let Some(before) = self.identity().filter(|before| before.principal != identity.principal) {
+        if let Some(before) = self.identity().filter(|previous| previous.principal != identity.principal) {
             let text = |principal: &Principal| format!("{}.{}", principal.kind, principal.name);
             return Err(Denied(format!(
                 "Cannot change principals during re-authentication from {}: {}",
@@ -237,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_served_before_the_client_has_said_who_it_is() {
+    fn requests_are_rejected_until_authentication_completes() {
         let mut connection = connection(None);
         let now = Instant::now();
 
@@ -250,8 +259,8 @@ mod tests {
         assert_eq!(connection.choose("PLAIN", true, now), Choice::Accepted);
         assert!(!connection.permits(ApiKey::Metadata, now) && !connection.takes_bare_messages());
 
-        let proof = say(&mut connection, "\0ada\0x", now).unwrap();
-        assert_eq!(proof, Next::Tell(Vec::new(), Duration::ZERO));
+        let action = say(&mut connection, "\0ada\0x", now).unwrap();
+        assert_eq!(action, Next::Tell(Vec::new(), Duration::ZERO));
         assert_eq!(connection.identity(), Some(&Identity::user("ada")));
         assert!(connection.permits(ApiKey::Metadata, now + Duration::from_secs(1_000_000)));
         assert_eq!(connection.choose("PLAIN", true, now + Duration::from_secs(60)), Choice::Unwanted);
@@ -259,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_believed_for_a_while_says_it_again_as_the_same() {
+    fn an_expired_session_must_reauthenticate_as_the_same_principal() {
         let mut connection = connection(Some(Duration::from_secs(10)));
         let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
@@ -277,12 +286,12 @@ mod tests {
         assert!(connection.permits(ApiKey::Metadata, at(19)));
 
         connection.choose("PLAIN", true, at(19));
-        let other = say(&mut connection, "\0bob\0x", at(19)).unwrap_err();
-        assert!(other.contains("Cannot change principals"), "{other}");
+        let error = say(&mut connection, "\0bob\0x", at(19)).unwrap_err();
+        assert!(error.contains("Cannot change principals"), "{error}");
     }
 
     #[test]
-    fn who_comes_again_does_so_by_the_same_mechanism() {
+    fn reauthentication_must_use_the_same_mechanism() {
         let mut connection = connection(Some(Duration::from_secs(10)));
         let start = Instant::now();
         connection.choose("PLAIN", false, start);
@@ -291,7 +300,7 @@ mod tests {
 
         let later = start + Duration::from_secs(2);
         assert_eq!(connection.choose("SCRAM-SHA-256", true, later), Choice::Accepted);
-        let other = say(&mut connection, "n,,n=ada,r=x", later).unwrap_err();
-        assert!(other.contains("not supported for re-authentication of mechanism 'PLAIN'"), "{other}");
+        let error = say(&mut connection, "n,,n=ada,r=x", later).unwrap_err();
+        assert!(error.contains("not supported for re-authentication of mechanism 'PLAIN'"), "{error}");
     }
 }

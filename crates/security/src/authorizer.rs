@@ -69,7 +69,7 @@ impl Authorizer {
         let records = Arc::clone(&security.acls);
         let new = records
             .iter()
-            .filter(|(id, it)| it.permission_type == ALLOW && !indexed.records.contains_key(*id));
+            .filter(|(id, record)| record.permission_type == ALLOW && !indexed.records.contains_key(*id));
         for principal in new.map(|(_, record)| &*record.principal).collect::<HashSet<_>>() {
             warn_if_misspelled(principal, "an ACL");
         }

@@ -22,14 +22,15 @@ static DUE: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
 pub async fn connect_to_node(address: &str, options: Options) -> Result<Connection, CallError> {
     let opened = Connection::open(address, options).await;
 
-    let mut all = DUE.lock();
+    let mut warnings_due = DUE.lock();
     let now = Instant::now();
-    let Some((error, delay)) = opened.as_ref().err().and_then(|it| Some((it, warning_delay(it)?))) else {
-        all.remove(address);
+    let Some((error, delay)) = opened.as_ref().err().and_then(|error| Some((error, warning_delay(error)?)))
+    else {
+        warnings_due.remove(address);
         return opened;
     };
 
-    let due = all.entry(address.to_owned()).or_insert(now + delay);
+    let due = warnings_due.entry(address.to_owned()).or_insert(now + delay);
     if *due <= now {
         *due = now + INTERVAL;
         tracing::warn!(address, %error, "handshake with another node failed: check that the TLS and SASL settings of both nodes match");

@@ -50,15 +50,16 @@ impl AclFilter {
 
     /// Whether the filter matches the entry.
     pub fn matches(&self, record: &AccessControlEntryRecord) -> bool {
-        let is = |wanted: i8, code: i8| wanted == ANY || wanted == code;
-        let same = |wanted: &Option<Str>, text: &Str| wanted.as_ref().is_none_or(|wanted| wanted == text);
+        let code_matches = |wanted: i8, code: i8| wanted == ANY || wanted == code;
+        let text_matches =
+            |wanted: &Option<Str>, text: &Str| wanted.as_ref().is_none_or(|wanted| wanted == text);
 
-        is(self.resource_type, record.resource_type)
+        code_matches(self.resource_type, record.resource_type)
             && self.matches_name(record)
-            && same(&self.principal, &record.principal)
-            && same(&self.host, &record.host)
-            && is(self.operation, record.operation)
-            && is(self.permission_type, record.permission_type)
+            && text_matches(&self.principal, &record.principal)
+            && text_matches(&self.host, &record.host)
+            && code_matches(self.operation, record.operation)
+            && code_matches(self.permission_type, record.permission_type)
     }
 
     fn matches_name(&self, record: &AccessControlEntryRecord) -> bool {
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_match_finds_all_that_is_about_a_name() {
+    fn filters_by_pattern_principal_and_permission() {
         let record = |pattern_type, name: &str| AccessControlEntryRecord {
             resource_type: 2,
             resource_name: name.into(),
@@ -95,7 +96,7 @@ mod tests {
         let all = [record(3, "orders"), record(4, "ord"), record(3, "*"), record(3, "ord"), record(4, "x")];
         let found = |filter: AclFilter| {
             let found = all.iter().enumerate().filter(|(_, record)| filter.matches(record));
-            found.map(|(place, _)| place).collect::<Vec<_>>()
+            found.map(|(index, _)| index).collect::<Vec<_>>()
         };
         let any = AclFilter {
             resource_type: 1,

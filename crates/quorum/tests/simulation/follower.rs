@@ -67,15 +67,15 @@ impl Follower {
             return Ok(false);
         };
 
-        let heard = match self.observer.receive(response) {
+        let outcome = match self.observer.receive(response) {
             Err(ObserverError::Refused(_)) => {
                 self.due = now + PAUSE_MS;
                 return Ok(false);
             }
-            heard => heard.map_err(|error| format!("the follower cannot follow: {error}"))?,
+            outcome => outcome.map_err(|error| format!("the follower cannot follow: {error}"))?,
         };
 
-        self.is_current = heard == FetchOutcome::Current;
+        self.is_current = outcome == FetchOutcome::Current;
         self.current += u64::from(self.is_current);
 
         let own = ReplicaKey::new(FOLLOWER, Uuid::ZERO);
@@ -83,11 +83,11 @@ impl Follower {
         let ahead = self.seen + 1 > self.observer.high_watermark();
         ensure(!self.is_current || !ahead, || format!("{} is not committed yet", self.seen))?;
 
-        match &heard {
+        match &outcome {
             FetchOutcome::Elsewhere(Some((host, _))) => self.asked = super::world::node_of(host),
             FetchOutcome::Elsewhere(None) => self.due = now + PAUSE_MS,
             _ => {}
         }
-        Ok(heard != FetchOutcome::Elsewhere(None))
+        Ok(outcome != FetchOutcome::Elsewhere(None))
     }
 }

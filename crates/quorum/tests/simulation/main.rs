@@ -25,7 +25,7 @@ const FOUND_WITHIN: u64 = 1_000;
 fn nothing_committed_is_lost_and_no_epoch_has_two_leaders() {
     let mut total = Counters::default();
     let seeds = from_environment("OTTLA_QUORUM", 0, SEEDS);
-    let is_one = seeds.len() == 1;
+    let is_single_seed = seeds.len() == 1;
 
     for seed in seeds {
         match run(seed, seed.is_multiple_of(FOLLOWED)) {
@@ -35,15 +35,17 @@ fn nothing_committed_is_lost_and_no_epoch_has_two_leaders() {
     }
 
     println!("{total:?}");
-    assert!(is_one || total.all_happened(), "something never happens: {total:?}");
+    assert!(is_single_seed || total.all_happened(), "some event type never occurred: {total:?}");
 }
 
 #[test]
-fn broken_rules_are_noticed() {
-    for rule in [Rule::RememberVotes, Rule::CountFlushed, Rule::Truncate, Rule::AskMajority, Rule::NewEpoch] {
+fn disabled_invariants_are_detected() {
+    for invariant in
+        [Rule::RememberVotes, Rule::CountFlushed, Rule::Truncate, Rule::AskMajority, Rule::NewEpoch]
+    {
         let found =
-            breaking(rule, || (0..FOUND_WITHIN).find_map(|seed| Some((seed, run(seed, false).err()?))));
-        let Some((seed, violation)) = found else { panic!("{rule:?} can be broken and nobody notices") };
-        println!("{rule:?}: seed {seed}: {violation}");
+            breaking(invariant, || (0..FOUND_WITHIN).find_map(|seed| Some((seed, run(seed, false).err()?))));
+        let Some((seed, violation)) = found else { panic!("{invariant:?} was disabled without a violation") };
+        println!("{invariant:?}: seed {seed}: {violation}");
     }
 }

@@ -67,8 +67,8 @@ impl Model {
 
     fn check_image(&mut self, own: ReplicaKey, image: &MetadataImage) -> Result<(), Violation> {
         let offset = image.offset();
-        let same = self.committed.entry(offset).or_insert_with(|| image.clone());
-        ensure(same == image, || format!("{own:?} has another image at {offset}"))?;
+        let first_seen = self.committed.entry(offset).or_insert_with(|| image.clone());
+        ensure(first_seen == image, || format!("{own:?} has another image at {offset}"))?;
 
         let names: BTreeSet<&str> = image.topics.iter().map(|topic| &*topic.name).collect();
         for (acked_at, name) in self.acked.range(..=offset) {

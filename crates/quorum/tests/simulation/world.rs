@@ -115,8 +115,8 @@ struct World {
 }
 
 /// Runs one simulation. Adding a follower changes the sequence of events, because it shares the network.
-pub fn run(seed: u64, is_followed: bool) -> Result<Counters, Violation> {
-    let mut world = World::new(seed, is_followed)?;
+pub fn run(seed: u64, has_follower: bool) -> Result<Counters, Violation> {
+    let mut world = World::new(seed, has_follower)?;
     world.go_on_until(FAULTS_MS)?;
     world.heal();
     world.go_on_until(FAULTS_MS + HEALED_MS)?;
@@ -144,11 +144,11 @@ pub fn node_of(host: &str) -> i32 {
 }
 
 impl World {
-    fn new(seed: u64, is_followed: bool) -> Result<Self, Violation> {
+    fn new(seed: u64, has_follower: bool) -> Result<Self, Violation> {
         let mut rng = Rng::new(seed);
         let kind = if rng.one_in(5) { KRaftVersion::Static } else { KRaftVersion::Dynamic };
         let is_static = kind == KRaftVersion::Static;
-        let is_to_upgrade = is_static && !rng.one_in(3);
+        let should_upgrade = is_static && !rng.one_in(3);
         let count = [3, 3, 3, 5, 1, 2, 4][rng.below(7)];
         let observers = i32::from(rng.one_in(3));
         let ids = 1..=count + observers;
@@ -178,7 +178,7 @@ impl World {
             nodes: nodes.collect(),
             rng,
             now: 0,
-            is_to_upgrade,
+            is_to_upgrade: should_upgrade,
             upgrading: None,
             voters,
             network: Network::default(),
@@ -188,13 +188,13 @@ impl World {
             next_topic: 0,
             pending: Vec::new(),
             faulty: true,
-            follower: Follower::new(CLUSTER_ID, if is_followed { 0 } else { i64::MAX }),
+            follower: Follower::new(CLUSTER_ID, if has_follower { 0 } else { i64::MAX }),
             model: Model::default(),
             counters: Counters::default(),
         };
 
-        for at in 0..world.nodes.len() {
-            world.start(at)?;
+        for index in 0..world.nodes.len() {
+            world.start(index)?;
         }
         Ok(world)
     }
@@ -203,8 +203,8 @@ impl World {
         Now { wall: EPOCH_MS + self.now, monotonic: self.now }
     }
 
-    fn config(&self, at: usize) -> QuorumConfig {
-        let node = &self.nodes[at];
+    fn config(&self, index: usize) -> QuorumConfig {
+        let node = &self.nodes[index];
         let base = QuorumConfig::new(node.root.clone(), node.id, node.directory_id, CLUSTER_ID.into());
         QuorumConfig {
             static_voters: node.is_configured.then(|| self.voters.clone()),
@@ -217,22 +217,22 @@ impl World {
         }
     }
 
-    fn start(&mut self, at: usize) -> Result<(), Violation> {
+    fn start(&mut self, index: usize) -> Result<(), Violation> {
         if self.counters.upgrades > 0 && self.rng.one_in(2) {
-            self.nodes[at].is_configured = false;
+            self.nodes[index].is_configured = false;
         }
 
-        let config = self.config(at);
-        let disk = Arc::new(self.nodes[at].disk.clone());
+        let config = self.config(index);
+        let disk = Arc::new(self.nodes[index].disk.clone());
         let quorum = Quorum::open(config, disk, self.clock());
-        let id = self.nodes[at].id;
+        let id = self.nodes[index].id;
         let quorum = quorum.map_err(|error| format!("node {id} does not start: {error}"))?;
 
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         node.seen = (-1, quorum.next_offset());
         node.quorum = Some(quorum);
         node.waiting.clear();
-        self.after(at)
+        self.after(index)
     }
 
     fn go_on_until(&mut self, end: i64) -> Result<(), Violation> {
@@ -255,25 +255,25 @@ impl World {
             }
 
             self.counters.events += 1;
-            ensure(self.counters.events < MAX_EVENTS, || format!("time stands still at {}", self.now))?;
+            ensure(self.counters.events < MAX_EVENTS, || format!("time does not advance at {}", self.now))?;
             self.step()?;
         }
     }
 
     /// Processes one event that is due.
     fn step(&mut self) -> Result<(), Violation> {
-        if let Some((to, parcel)) = self.network.take(self.now) {
-            return self.deliver(to, parcel);
+        if let Some((to, packet)) = self.network.take(self.now) {
+            return self.deliver(to, packet);
         }
 
-        for at in 0..self.nodes.len() {
-            let (due, is_up) = match &self.nodes[at].quorum {
+        for index in 0..self.nodes.len() {
+            let (due, is_up) = match &self.nodes[index].quorum {
                 Some(quorum) => (quorum.next_deadline(), true),
-                None => (self.nodes[at].up_at, false),
+                None => (self.nodes[index].up_at, false),
             };
             if due <= self.now {
                 let clock = self.clock();
-                return if is_up { self.with(at, |quorum| quorum.tick(clock)) } else { self.start(at) };
+                return if is_up { self.with(index, |quorum| quorum.tick(clock)) } else { self.start(index) };
             }
         }
 
@@ -297,18 +297,18 @@ impl World {
 
     fn with(
         &mut self,
-        at: usize,
+        index: usize,
         act: impl FnOnce(&mut Quorum) -> Result<(), ottla_quorum::QuorumError>,
     ) -> Result<(), Violation> {
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
         act(quorum).map_err(|error| format!("node {}: {error}", node.id))?;
-        self.after(at)
+        self.after(index)
     }
 
     /// Checks a node against the model, and sends its outbound messages.
-    fn after(&mut self, at: usize) -> Result<(), Violation> {
-        let node = &mut self.nodes[at];
+    fn after(&mut self, index: usize) -> Result<(), Violation> {
+        let node = &mut self.nodes[index];
         let id = node.id;
         let key = node.key();
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
@@ -318,7 +318,7 @@ impl World {
             self.counters.truncations += 1;
         }
         node.seen = (self.model.check(key, quorum, node.seen.0)?, quorum.next_offset());
-        self.acknowledge(at);
+        self.acknowledge(index);
 
         for message in outbound {
             match message {
@@ -332,15 +332,15 @@ impl World {
                         Parcel::Request { from: id, known_as: to.id, correlation, request },
                     );
                 }
-                Outbound::Response { token, response } => self.respond(at, token, response)?,
+                Outbound::Response { token, response } => self.respond(index, token, response)?,
             }
         }
         Ok(())
     }
 
-    fn respond(&mut self, at: usize, token: Token, response: QuorumResponse) -> Result<(), Violation> {
-        let id = self.nodes[at].id;
-        match self.nodes[at].waiting.remove(&token.0) {
+    fn respond(&mut self, index: usize, token: Token, response: QuorumResponse) -> Result<(), Violation> {
+        let id = self.nodes[index].id;
+        match self.nodes[index].waiting.remove(&token.0) {
             Some(Caller::Node { id: to, known_as, correlation }) => {
                 self.send(id, to, Parcel::Response { known_as, correlation, response: Ok(response) });
                 Ok(())
@@ -355,29 +355,30 @@ impl World {
                     ..
                 })) = response
                 else {
-                    return Err(format!("node {id} answers an administrator with {response:?}"));
+                    return Err(format!("node {id} responds to the administrator with {response:?}"));
                 };
                 self.counters.voter_changes += u64::from(error_code == 0);
                 Ok(())
             }
-            None => Err(format!("node {id} answers what nobody asked")),
+            None => Err(format!("node {id} responds with an unknown token")),
         }
     }
 
     /// Acknowledges the pending writes that the active leader knows to be committed.
-    fn acknowledge(&mut self, at: usize) {
-        let node = &self.nodes[at];
+    fn acknowledge(&mut self, index: usize) {
+        let node = &self.nodes[index];
         let Some(quorum) = node.quorum.as_ref().filter(|quorum| quorum.is_active()) else { return };
         let id = node.id;
         let epoch = quorum.epoch();
         let high_watermark = quorum.high_watermark();
 
-        let is_upgraded =
-            |(by, of, end): &(i32, i32, i64)| *by == id && *of == epoch && *end <= high_watermark;
-        self.counters.upgrades += u64::from(self.upgrading.take_if(|it| is_upgraded(it)).is_some());
+        let is_upgraded = |(leader, in_epoch, end): &(i32, i32, i64)| {
+            *leader == id && *in_epoch == epoch && *end <= high_watermark
+        };
+        self.counters.upgrades += u64::from(self.upgrading.take_if(|upgrade| is_upgraded(upgrade)).is_some());
 
-        let is_done = |(by, of, offset, _): &(i32, i32, i64, String)| {
-            *by == id && *of == epoch && *offset < high_watermark
+        let is_done = |(leader, in_epoch, offset, _): &(i32, i32, i64, String)| {
+            *leader == id && *in_epoch == epoch && *offset < high_watermark
         };
         let (done, waiting) = std::mem::take(&mut self.pending).into_iter().partition(is_done);
         self.pending = waiting;
@@ -387,13 +388,13 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: i32, to: i32, parcel: Parcel) {
+    fn send(&mut self, from: i32, to: i32, packet: Parcel) {
         let network = &mut self.network;
         let rng = &mut self.rng;
-        if matches!(parcel, Parcel::Request { .. }) {
-            network.send_maybe_twice(rng, &self.weather, self.now, (from, to), parcel);
+        if matches!(packet, Parcel::Request { .. }) {
+            network.send_maybe_twice(rng, &self.weather, self.now, (from, to), packet);
         } else {
-            network.send(rng, &self.weather, self.now, (from, to), parcel);
+            network.send(rng, &self.weather, self.now, (from, to), packet);
         }
     }
 
@@ -402,37 +403,39 @@ impl World {
         self.send(FOLLOWER, to, Parcel::Request { from: FOLLOWER, known_as: to, correlation, request });
     }
 
-    fn deliver(&mut self, to: i32, parcel: Parcel) -> Result<(), Violation> {
-        if let (FOLLOWER, Parcel::Response { correlation, response, .. }) = (to, &parcel) {
+    fn deliver(&mut self, to: i32, packet: Parcel) -> Result<(), Violation> {
+        if let (FOLLOWER, Parcel::Response { correlation, response, .. }) = (to, &packet) {
             if self.follower.receive(*correlation, response.clone(), &mut self.model, self.now)? {
                 self.follow();
             }
             return Ok(());
         }
 
-        let at = usize::try_from(to - 1).expect("ids from 1");
+        let index = usize::try_from(to - 1).expect("ids from 1");
         let clock = self.clock();
-        if self.nodes[at].quorum.is_none() {
-            if let Parcel::Request { from, known_as, correlation, .. } = parcel {
+        if self.nodes[index].quorum.is_none() {
+            if let Parcel::Request { from, known_as, correlation, .. } = packet {
                 let gone = Parcel::Response { known_as, correlation, response: Err(Failure::Disconnected) };
                 self.send(to, from, gone);
             }
             return Ok(());
         }
 
-        match parcel {
+        match packet {
             Parcel::Request { from, known_as, correlation, request } => {
                 let caller = Caller::Node { id: from, known_as, correlation };
                 let vote = asked_vote(&request);
-                let token = self.token(at, caller);
-                self.with_vote(at, vote, |quorum| quorum.receive(Inbound::Request { token, request }, clock))
+                let token = self.token(index, caller);
+                self.with_vote(index, vote, |quorum| {
+                    quorum.receive(Inbound::Request { token, request }, clock)
+                })
             }
             Parcel::Response { known_as, correlation, response } => {
                 let inbound = match response {
                     Ok(response) => Inbound::Response { from: known_as, correlation, response },
                     Err(failure) => Inbound::Failed { from: known_as, correlation, failure },
                 };
-                self.with(at, |quorum| quorum.receive(inbound, clock))
+                self.with(index, |quorum| quorum.receive(inbound, clock))
             }
         }
     }
@@ -440,11 +443,11 @@ impl World {
     /// Like `with_quorum`, but also records a granted vote in the model.
     fn with_vote(
         &mut self,
-        at: usize,
+        index: usize,
         vote: Option<(i32, ReplicaKey)>,
         act: impl FnOnce(&mut Quorum) -> Result<(), ottla_quorum::QuorumError>,
     ) -> Result<(), Violation> {
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         let key = node.key();
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
         act(quorum).map_err(|error| format!("node {}: {error}", node.id))?;
@@ -459,17 +462,17 @@ impl World {
         for message in outbound {
             match message {
                 Outbound::Request { to, correlation, request } => {
-                    let parcel = Parcel::Request { from: key.id, known_as: to.id, correlation, request };
-                    self.send(key.id, node_of(&to.host), parcel);
+                    let packet = Parcel::Request { from: key.id, known_as: to.id, correlation, request };
+                    self.send(key.id, node_of(&to.host), packet);
                 }
-                Outbound::Response { token, response } => self.respond(at, token, response)?,
+                Outbound::Response { token, response } => self.respond(index, token, response)?,
             }
         }
-        self.after(at)
+        self.after(index)
     }
 
-    fn token(&mut self, at: usize, caller: Caller) -> Token {
-        let node = &mut self.nodes[at];
+    fn token(&mut self, index: usize, caller: Caller) -> Token {
+        let node = &mut self.nodes[index];
         node.next_token += 1;
         node.waiting.insert(node.next_token, caller);
         Token(node.next_token)
@@ -478,37 +481,37 @@ impl World {
     /// Appends through a node that considers itself the active controller. It may be a stale leader.
     fn client(&mut self) -> Result<(), Violation> {
         let active: Vec<usize> = (0..self.nodes.len())
-            .filter(|at| self.nodes[*at].quorum.as_ref().is_some_and(Quorum::is_active))
+            .filter(|index| self.nodes[*index].quorum.as_ref().is_some_and(Quorum::is_active))
             .collect();
         if active.is_empty() {
             return Ok(());
         }
 
-        let at = active[self.rng.below(active.len())];
+        let index = active[self.rng.below(active.len())];
         if self.rng.one_in(4) {
             return self.keep_house();
         }
         if self.rng.one_in(6) {
-            return self.administer(at);
+            return self.administer(index);
         }
 
-        let id = self.nodes[at].id;
+        let id = self.nodes[index].id;
         let wall = EPOCH_MS + self.now;
         for _ in 0..=self.rng.below(3) {
             self.next_topic += 1;
             let name = format!("topic-{}", self.next_topic);
-            let Some(quorum) = &mut self.nodes[at].quorum else { return Ok(()) };
+            let Some(quorum) = &mut self.nodes[index].quorum else { return Ok(()) };
             let offset = quorum.append(&[topic(&name, self.next_topic)], wall);
             let offset = offset.map_err(|error| format!("node {id}: {error}"))?;
             self.pending.push((id, quorum.epoch(), offset, name));
         }
-        self.with(at, |quorum| quorum.commit(wall))
+        self.with(index, |quorum| quorum.commit(wall))
     }
 
     fn keep_house(&mut self) -> Result<(), Violation> {
         let wall = EPOCH_MS + self.now;
-        for at in 0..self.nodes.len() {
-            self.with(at, |quorum| {
+        for index in 0..self.nodes.len() {
+            self.with(index, |quorum| {
                 quorum.maybe_snapshot(wall)?;
                 quorum.clean(wall).map(|_| ())
             })?;
@@ -517,11 +520,11 @@ impl World {
     }
 
     /// Makes every node a voter. After a disk replacement, removes the old voter and then adds the new one.
-    fn administer(&mut self, at: usize) -> Result<(), Violation> {
-        let Some(quorum) = &self.nodes[at].quorum else { return Ok(()) };
+    fn administer(&mut self, index: usize) -> Result<(), Violation> {
+        let Some(quorum) = &self.nodes[index].quorum else { return Ok(()) };
         let status = quorum.status();
         if status.kraft_version == KRaftVersion::Static {
-            return self.upgrade(at);
+            return self.upgrade(index);
         }
 
         let voters = status.voters;
@@ -531,19 +534,19 @@ impl World {
         let Some(request) = self.nodes.iter().find_map(change) else { return Ok(()) };
 
         let clock = self.clock();
-        let token = self.token(at, Caller::Administrator);
-        self.with(at, |quorum| quorum.receive(Inbound::Request { token, request }, clock))
+        let token = self.token(index, Caller::Administrator);
+        self.with(index, |quorum| quorum.receive(Inbound::Request { token, request }, clock))
     }
 
     /// Upgrades `kraft.version` once every voter has reported its directory ID.
-    fn upgrade(&mut self, at: usize) -> Result<(), Violation> {
+    fn upgrade(&mut self, index: usize) -> Result<(), Violation> {
         let clock = self.clock();
         if !self.is_to_upgrade {
             return Ok(());
         }
 
         let mut upgrading = None;
-        self.with(at, |quorum| match quorum.upgrade_voters(clock) {
+        self.with(index, |quorum| match quorum.upgrade_voters(clock) {
             Ok(()) => {
                 upgrading =
                     Some((quorum.status().leader_id.unwrap_or(-1), quorum.epoch(), quorum.next_offset()));
@@ -554,19 +557,19 @@ impl World {
         })?;
 
         self.upgrading = upgrading.or(self.upgrading);
-        self.acknowledge(at);
+        self.acknowledge(index);
         Ok(())
     }
 
     fn fault(&mut self) -> Result<(), Violation> {
-        let at = self.rng.below(self.nodes.len());
+        let index = self.rng.below(self.nodes.len());
         match self.rng.below(8) {
-            0 | 1 => self.crash(at, false),
-            2 | 3 => self.crash(at, true),
+            0 | 1 => self.crash(index, false),
+            2 | 3 => self.crash(index, true),
             4 => {
                 self.counters.partitions += 1;
                 for other in 0..self.nodes.len() {
-                    let a = self.nodes[at].id;
+                    let a = self.nodes[index].id;
                     let b = self.nodes[other].id;
                     if a != b && !self.rng.one_in(3) {
                         self.network.cut(a, b);
@@ -581,38 +584,38 @@ impl World {
                 self.network.heal();
                 Ok(())
             }
-            6 => self.replace_disk(at),
-            _ => self.stop(at),
+            6 => self.replace_disk(index),
+            _ => self.stop(index),
         }
     }
 
     /// Kills the process. A power loss also discards unsynced writes.
-    fn crash(&mut self, at: usize, power: bool) -> Result<(), Violation> {
-        let down = 50 + below(&mut self.rng, 4_000);
-        let lost = self.rng.next_u64();
-        let node = &mut self.nodes[at];
+    fn crash(&mut self, index: usize, power_loss: bool) -> Result<(), Violation> {
+        let downtime = 50 + below(&mut self.rng, 4_000);
+        let seed = self.rng.next_u64();
+        let node = &mut self.nodes[index];
         if node.quorum.take().is_none() {
             return Ok(());
         }
 
-        node.up_at = self.now + down;
+        node.up_at = self.now + downtime;
         self.counters.crashes += 1;
-        if power {
+        if power_loss {
             self.counters.power_cuts += 1;
-            node.disk.cut_power(lost).expect("it has no real files");
+            node.disk.cut_power(seed).expect("an in-memory disk");
         }
         Ok(())
     }
 
     /// A graceful shutdown, in which a leader resigns first.
-    fn stop(&mut self, at: usize) -> Result<(), Violation> {
+    fn stop(&mut self, index: usize) -> Result<(), Violation> {
         let clock = self.clock();
-        self.with(at, |quorum| quorum.resign(clock))?;
+        self.with(index, |quorum| quorum.resign(clock))?;
 
-        let down = 20 + below(&mut self.rng, 1_000);
-        let node = &mut self.nodes[at];
+        let downtime = 20 + below(&mut self.rng, 1_000);
+        let node = &mut self.nodes[index];
         let Some(quorum) = node.quorum.take() else { return Ok(()) };
-        node.up_at = self.now + down;
+        node.up_at = self.now + downtime;
         self.counters.stops += 1;
         quorum.close(EPOCH_MS + self.now).map_err(|error| format!("node {} does not close: {error}", node.id))
     }
@@ -620,7 +623,7 @@ impl World {
     /// Restarts a node with an empty disk and a new directory ID. Only one disk is replaced at a time, and
     /// only if the remaining voters form an up-to-date majority. No voter may still use the static
     /// configuration, which lacks directory IDs, because it would accept the empty replica as a voter.
-    fn replace_disk(&mut self, at: usize) -> Result<(), Violation> {
+    fn replace_disk(&mut self, index: usize) -> Result<(), Violation> {
         let leader =
             self.nodes.iter().filter_map(|node| node.quorum.as_ref()).find(|quorum| quorum.is_active());
         let Some(leader) = leader else { return Ok(()) };
@@ -645,7 +648,7 @@ impl World {
 
         self.counters.new_disks += 1;
         let generation = u8::try_from(self.counters.new_disks + 1).unwrap_or(99);
-        let node = &mut self.nodes[at];
+        let node = &mut self.nodes[index];
         node.quorum = None;
         node.directory_id = directory(node.id, generation);
         node.root = node.root.with_file_name(format!("node-{}-{generation}", node.id));
@@ -672,9 +675,9 @@ impl World {
         let quorums = || self.nodes.iter().filter_map(|node| Some((node.id, node.quorum.as_ref()?)));
         let leaders: Vec<_> = quorums().filter(|(_, quorum)| quorum.is_active()).collect();
         let [(leader_id, leader)] = leaders.as_slice() else {
-            let who: Vec<_> =
+            let states: Vec<_> =
                 quorums().map(|(id, q)| (id, q.epoch(), q.leader_id(), q.next_offset())).collect();
-            return Err(format!("{} leaders after the faults: {who:?}", leaders.len()));
+            return Err(format!("{} leaders after the faults: {states:?}", leaders.len()));
         };
 
         let end = leader.next_offset();
@@ -696,23 +699,26 @@ impl World {
             format!("the follower has {} of {end}", follower.end())
         })?;
 
-        let all = quorums().count();
-        ensure(all == self.nodes.len(), || format!("{all} of {} nodes run", self.nodes.len()))?;
+        let running = quorums().count();
+        ensure(running == self.nodes.len(), || format!("{running} of {} nodes run", self.nodes.len()))?;
 
         let is_static = |quorum: &Quorum| quorum.status().kraft_version == KRaftVersion::Static;
         if !is_static(leader) {
             let voters = leader.status().voters;
             ensure(voters.len() == self.nodes.len(), || format!("voters are {voters:?}"))?;
         }
-        let left: Vec<_> = quorums().filter(|(_, it)| is_static(it)).map(|(id, _)| id).collect();
-        ensure(!self.is_to_upgrade || left.is_empty(), || format!("{left:?} have no voters in their logs"))?;
+        let still_static: Vec<_> =
+            quorums().filter(|(_, quorum)| is_static(quorum)).map(|(id, _)| id).collect();
+        ensure(!self.is_to_upgrade || still_static.is_empty(), || {
+            format!("{still_static:?} have no voters in their logs")
+        })?;
         Ok(())
     }
 }
 
 fn format(root: &std::path::Path, voters: Option<&VoterSet>) -> FaultyDisk {
     let disk = FaultyDisk::in_memory();
-    disk.create_dir_all(root).expect("made");
+    disk.create_dir_all(root).expect("created");
     bootstrap::write(&disk, root, &Bootstrap::default(), EPOCH_MS).expect("written");
     if let Some(voters) = voters {
         bootstrap::write_first_voters(&disk, root, voters, EPOCH_MS).expect("written");

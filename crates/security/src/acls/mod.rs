@@ -99,7 +99,7 @@ impl<T> Default for Patterns<T> {
 impl<T> Patterns<T> {
     fn add(&mut self, record: &AccessControlEntryRecord, item: T) {
         let name = record.resource_name.clone();
-        let place = match record.pattern_type {
+        let bucket = match record.pattern_type {
             LITERAL if &*name == WILDCARD => &mut self.any,
             LITERAL => self.by_name.entry(name).or_default(),
             PREFIXED => {
@@ -109,7 +109,7 @@ impl<T> Patterns<T> {
             // Kafka stores no other pattern types.
             _ => return,
         };
-        place.push(item);
+        bucket.push(item);
     }
 
     /// The values whose pattern matches `name`, most specific first.
@@ -183,8 +183,8 @@ impl Acls {
         let mut acls = Self::default();
         for record in records {
             let Some(kind) = ResourceType::from_code(record.resource_type) else { continue };
-            let of_type = acls.by_type.entry(kind).or_default();
-            of_type.all.add(record, ());
+            let index = acls.by_type.entry(kind).or_default();
+            index.all.add(record, ());
 
             let (Some(principal), Some(entry)) = (Principal::parse(&record.principal), Entry::of(record))
             else {
@@ -192,20 +192,20 @@ impl Acls {
             };
 
             let patterns = if principal.is_everybody() {
-                &mut of_type.everybody
+                &mut index.everybody
             } else if entry.allows {
-                of_type.grants.entry(principal).or_default()
+                index.grants.entry(principal).or_default()
             } else {
                 let name = respelled(&principal.name)
                     .map(|name| Principal { name: name.into(), ..principal.clone() });
                 if let Some((principal, entry)) = name.zip(Entry::of(record)) {
-                    of_type
+                    index
                         .denials
                         .entry(without_new_escapes(&principal).into_owned())
                         .or_default()
                         .add(record, entry);
                 }
-                of_type.denials.entry(without_new_escapes(&principal).into_owned()).or_default()
+                index.denials.entry(without_new_escapes(&principal).into_owned()).or_default()
             };
             patterns.add(record, entry);
         }
@@ -214,7 +214,9 @@ impl Acls {
 
     /// Whether any entry matches the resource, for any principal.
     pub fn has_any(&self, resource: Resource<'_>) -> bool {
-        self.by_type.get(&resource.kind()).is_some_and(|of| of.all.about(resource.name()).next().is_some())
+        self.by_type
+            .get(&resource.kind())
+            .is_some_and(|index| index.all.about(resource.name()).next().is_some())
     }
 
     /// The entry that decides the request, if any matches. DENY takes precedence over ALLOW.
@@ -225,11 +227,11 @@ impl Acls {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Option<&Entry> {
-        let of_type = self.by_type.get(&resource.kind())?;
-        let patterns = of_type.of(principal);
+        let index = self.by_type.get(&resource.kind())?;
+        let patterns = index.of(principal);
         let entries = || {
-            let about = patterns.clone().flat_map(|patterns| patterns.about(resource.name()));
-            about.filter(|entry| entry.is_about(operation) && entry.hosts.contains(client))
+            let matching = patterns.clone().flat_map(|patterns| patterns.about(resource.name()));
+            matching.filter(|entry| entry.is_about(operation) && entry.hosts.contains(client))
         };
         entries().find(|entry| !entry.allows).or_else(|| entries().next())
     }
@@ -242,8 +244,8 @@ impl Acls {
         operation: Operation,
         kind: ResourceType,
     ) -> bool {
-        let Some(of_type) = self.by_type.get(&kind) else { return false };
-        let patterns = of_type.of(principal);
+        let Some(index) = self.by_type.get(&kind) else { return false };
+        let patterns = index.of(principal);
         // Here, no operation implies another.
         let entries: Vec<_> = patterns
             .flat_map(Patterns::all)
@@ -251,13 +253,13 @@ impl Acls {
             .collect();
 
         let denied = |pattern: i8, name: &str| {
-            let is_it = |entry: &&Entry| {
+            let is_denial = |entry: &&Entry| {
                 let record = &entry.record;
                 !entry.allows && record.pattern_type == pattern && *record.resource_name == *name
             };
-            entries.iter().copied().any(|entry| is_it(&entry))
+            entries.iter().copied().any(|entry| is_denial(&entry))
         };
-        let is_left = |record: &AccessControlEntryRecord| {
+        let is_not_denied = |record: &AccessControlEntryRecord| {
             let name = &*record.resource_name;
             let ends = name.char_indices().map(|(start, letter)| start + letter.len_utf8());
             let mut prefixes = ends.filter_map(|end| name.get(..end));
@@ -269,7 +271,7 @@ impl Acls {
         };
 
         let mut allowing = entries.iter().filter(|entry| entry.allows).map(|entry| &entry.record);
-        !denied(LITERAL, WILDCARD) && allowing.any(|record| is_wildcard(record) || is_left(record))
+        !denied(LITERAL, WILDCARD) && allowing.any(|record| is_wildcard(record) || is_not_denied(record))
     }
 }
 

@@ -33,20 +33,20 @@ fn decide(acls: &Acls, user: &str, operation: Operation, topic: &str) -> Option<
 }
 
 #[test]
-fn only_denials_match_in_the_spelling_of_an_earlier_release() {
-    for (former, today) in
+fn only_deny_acls_match_the_legacy_subject_format() {
+    for (legacy, current) in
         [("CN=a=b,O=x#1", r"CN=a\=b,O=x\#1"), ("a=b", r"a\=b"), ("2.5.4.3=#1e020061", "CN=a")]
     {
         let acls =
-            acls(&[&format!("deny {former} READ literal t *"), &format!("allow {former} WRITE literal t *")]);
-        assert_eq!(decide(&acls, today, Operation::Read, "t"), Some(false));
-        assert_eq!(decide(&acls, today, Operation::Write, "t"), None);
+            acls(&[&format!("deny {legacy} READ literal t *"), &format!("allow {legacy} WRITE literal t *")]);
+        assert_eq!(decide(&acls, current, Operation::Read, "t"), Some(false));
+        assert_eq!(decide(&acls, current, Operation::Write, "t"), None);
         assert_eq!(decide(&acls, r"CN=a\=b\,O\=x\#1", Operation::Read, "t"), None);
     }
 }
 
 #[test]
-fn names_prefixes_and_wildcards_count_and_whoever_denies_wins() {
+fn matches_literals_prefixes_and_wildcards_and_deny_wins() {
     let acls = acls(&[
         "allow ada READ literal orders *",
         "allow ada WRITE prefix ord *",
@@ -60,10 +60,10 @@ fn names_prefixes_and_wildcards_count_and_whoever_denies_wins() {
 
     assert_eq!(decide("ada", Read, "orders"), Some(true));
     assert_eq!(decide("ada", Write, "order-lines"), Some(true), "by its prefix");
-    assert_eq!(decide("ada", Write, "orders-old"), Some(false), "who denies wins over a prefix");
+    assert_eq!(decide("ada", Write, "orders-old"), Some(false), "DENY overrides a prefixed ALLOW");
     assert_eq!(decide("ada", Write, "or"), None);
-    assert_eq!(decide("bob", Read, "orders"), Some(false), "and over entries for everybody");
-    assert_eq!(decide("bob", Describe, "orders"), Some(true), "who may not read may see it");
+    assert_eq!(decide("bob", Read, "orders"), Some(false), "DENY overrides User:*");
+    assert_eq!(decide("bob", Describe, "orders"), Some(true), "only Read is denied");
     assert_eq!(decide("bob", Read, "other"), Some(true));
     assert_eq!(decide("carl", Write, "orders"), None, "from another host");
 
@@ -72,15 +72,15 @@ fn names_prefixes_and_wildcards_count_and_whoever_denies_wins() {
 }
 
 #[test]
-fn operations_imply_that_the_resource_may_be_seen() {
+fn allowed_operations_imply_describe() {
     use Operation as O;
     let implied = [(O::Read, O::Describe), (O::Write, O::Describe), (O::Delete, O::Describe)];
     let more = [(O::Alter, O::Describe), (O::AlterConfigs, O::DescribeConfigs)];
-    for (given, seen) in implied.into_iter().chain(more) {
-        let allowed = acls(&[&format!("allow ada {given} literal orders *")]);
-        assert_eq!(decide(&allowed, "ada", seen, "orders"), Some(true), "{given}");
-        let denied = acls(&[&format!("deny ada {given} literal orders *")]);
-        assert_eq!(decide(&denied, "ada", seen, "orders"), None, "{given}");
+    for (granted, describe) in implied.into_iter().chain(more) {
+        let allowed = acls(&[&format!("allow ada {granted} literal orders *")]);
+        assert_eq!(decide(&allowed, "ada", describe, "orders"), Some(true), "{granted}");
+        let denied = acls(&[&format!("deny ada {granted} literal orders *")]);
+        assert_eq!(decide(&denied, "ada", describe, "orders"), None, "{granted}");
     }
 
     let create = acls(&["allow ada CREATE literal orders *"]);
@@ -88,20 +88,20 @@ fn operations_imply_that_the_resource_may_be_seen() {
 }
 
 #[test]
-fn some_topic_is_enough_for_a_producer_id_unless_it_is_denied() {
-    let some = |entries: &[&str]| {
+fn authorizing_by_resource_type_needs_one_allowed_resource() {
+    let allows_any = |entries: &[&str]| {
         let ada = Principal::parse("User:ada").unwrap();
         let client = "10.0.0.7".parse().unwrap();
         acls(entries).allow_some(&ada, client, Operation::Write, ResourceType::Topic)
     };
 
-    assert!(some(&["allow ada WRITE literal orders *"]));
-    assert!(!some(&["allow ada READ literal orders *"]));
-    assert!(!some(&["allow ada WRITE literal orders *", "deny ada WRITE literal orders *"]));
-    assert!(!some(&["allow ada WRITE literal orders *", "deny * WRITE prefix ord *"]));
-    assert!(!some(&["allow ada WRITE prefix ord *", "deny ada ALL literal * *"]));
-    assert!(some(&["allow ada WRITE literal * *", "deny ada WRITE prefix ord *"]), "some others are left");
-    assert!(some(&["allow ada WRITE prefix or *", "deny ada WRITE prefix ord *"]));
+    assert!(allows_any(&["allow ada WRITE literal orders *"]));
+    assert!(!allows_any(&["allow ada READ literal orders *"]));
+    assert!(!allows_any(&["allow ada WRITE literal orders *", "deny ada WRITE literal orders *"]));
+    assert!(!allows_any(&["allow ada WRITE literal orders *", "deny * WRITE prefix ord *"]));
+    assert!(!allows_any(&["allow ada WRITE prefix ord *", "deny ada ALL literal * *"]));
+    assert!(allows_any(&["allow ada WRITE literal * *", "deny ada WRITE prefix ord *"]), "other topics");
+    assert!(allows_any(&["allow ada WRITE prefix or *", "deny ada WRITE prefix ord *"]));
 }
 
 /// The reference implementation, which checks every entry.
@@ -111,16 +111,16 @@ fn plainly(
     operation: Operation,
     topic: &str,
 ) -> Option<bool> {
-    let about = |record: &&AccessControlEntryRecord| {
+    let applies = |record: &&AccessControlEntryRecord| {
         let name = &*record.resource_name;
-        let is_named = match record.pattern_type {
+        let name_matches = match record.pattern_type {
             LITERAL => name == "*" || name == topic,
             _ => topic.starts_with(name),
         };
-        is_named && [format!("User:{user}"), "User:*".to_owned()].contains(&record.principal.to_string())
+        name_matches && [format!("User:{user}"), "User:*".to_owned()].contains(&record.principal.to_string())
     };
 
-    let matching: Vec<_> = records.iter().filter(about).filter_map(Entry::of).collect();
+    let matching: Vec<_> = records.iter().filter(applies).filter_map(Entry::of).collect();
     let mut matching = matching.iter().filter(|entry| entry.is_about(operation)).map(|entry| entry.allows);
     let first = matching.next()?;
     Some(first && matching.all(|allows| allows))
@@ -128,7 +128,7 @@ fn plainly(
 
 proptest! {
     #[test]
-    fn the_index_decides_as_a_look_at_every_entry(
+    fn the_index_agrees_with_a_linear_search(
         entries in prop::collection::vec(
             "(allow|deny) (a|b|\\*) (READ|WRITE|ALL|DESCRIBE) (literal|prefix) (\\*|[ab]{1,3}) \\*",
             0..12,

@@ -17,27 +17,41 @@ const LOW_MIN_ISR: &str = "spec.config: the cluster-wide min.insync.replicas is 
 pub fn condition(found: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
     let type_ = ConditionType::TopicsReplicated;
     let before = found.conditions();
-    let lacking = message(image).filter(|_| found.cluster.brokers().count() > 1);
-    if lacking.is_none() {
+    let problem = message(image).filter(|_| found.cluster.brokers().count() > 1);
+    if problem.is_none() {
         conditions::of(type_, before)?;
     }
 
-    let holds = lacking.is_none();
-    let why = lacking.map(|message| ("SingleReplica", message));
-    Some(conditions::about(type_, holds, why, before, found.resource.metadata.generation, clock::now()))
+    let is_replicated = problem.is_none();
+    let cause = problem.map(|message| ("SingleReplica", message));
+    Some(conditions::about(
+        type_,
+        is_replicated,
+        cause,
+        before,
+        found.resource.metadata.generation,
+        clock::now(),
+    ))
 }
 
 /// The entry of `status.warnings` for a cluster that has outgrown its `min.insync.replicas`. The operator
 /// cannot tell that from a value set by hand, so it only warns.
 pub fn min_isr_warning(found: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
-    let before = found.resource.status.iter().flat_map(|it| &it.warnings).any(|it| it == LOW_MIN_ISR);
+    let before = found
+        .resource
+        .status
+        .iter()
+        .flat_map(|status| &status.warnings)
+        .any(|warning| warning == LOW_MIN_ISR);
     let is_low = image.map_or(before, |image| size_defaults::has_low_min_isr(found.cluster, image));
     (is_low && !found.done.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
 }
 
 fn message(image: &MetadataImage) -> Option<String> {
-    let single =
-        image.topics.iter().filter(|topic| topic.partitions.values().any(|it| it.replicas.len() == 1));
+    let single = image
+        .topics
+        .iter()
+        .filter(|topic| topic.partitions.values().any(|partition| partition.replicas.len() == 1));
     let mut names: Vec<&str> = single.map(|topic| &*topic.name).collect();
     names.sort_unstable();
 

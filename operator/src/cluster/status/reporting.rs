@@ -85,12 +85,12 @@ impl Interruption {
     pub fn rejection(&self) -> Option<(&'static str, String)> {
         match self {
             Self::Invalid(
-                why @ (Invalid::Spec { .. }
+                invalid @ (Invalid::Spec { .. }
                 | Invalid::Missing { .. }
                 | Invalid::Unparsed(_)
                 | Invalid::Store(_)
                 | Invalid::RestoreOverData(_)),
-            ) => Some((why.reason(), why.to_string())),
+            ) => Some((invalid.reason(), invalid.to_string())),
             Self::Unchecked(error) => Some((UNCHECKED, unchecked_message(error))),
             _ => None,
         }
@@ -145,12 +145,12 @@ impl From<ReconcileError> for Interruption {
 pub async fn interrupted(
     cluster: &KafkaCluster,
     observed: &Observed,
-    why: Interruption,
+    cause: Interruption,
     context: &Context,
 ) -> Result<Action, ReconcileError> {
-    match why {
+    match cause {
         Interruption::Forbidden(message) => missing_right(cluster, &message, context).await,
-        Interruption::Invalid(why) => invalid(cluster, observed, &why, context).await,
+        Interruption::Invalid(cause) => invalid(cluster, observed, &cause, context).await,
         Interruption::Unchecked(error) => unchecked(cluster, observed, error, context).await,
         Interruption::Refused(error) => refusal(cluster, observed, error, context).await,
         Interruption::Failed(error) => Err(error),
@@ -267,23 +267,23 @@ fn as_seen(cluster: &KafkaCluster, observed: &Observed) -> KafkaClusterStatus {
 pub async fn about(
     cluster: &KafkaCluster,
     type_: ConditionType,
-    lacking: Option<(&'static str, String)>,
+    problem: Option<(&'static str, String)>,
     context: &Context,
 ) -> Condition {
     let key = ClusterKey::of(cluster);
     let previous = cluster.status.as_ref().map(|s| s.conditions.as_slice());
     let previous = previous.unwrap_or_default();
-    if lacking.is_none() {
+    if problem.is_none() {
         context.clusters.update(&key, |state| state.troubles.clear(type_));
     }
 
-    let lasts =
+    let is_persistent =
         |reason| context.clusters.update(&key, |state| state.troubles.lasts((type_, reason), Instant::now()));
     // A newly started operator keeps reporting a problem that is already in the status.
-    let is_told = |reason| conditions::lacks(type_, reason, previous);
-    let (lacking, severity) = match lacking {
+    let was_reported = |reason| conditions::lacks(type_, reason, previous);
+    let (problem, severity) = match problem {
         Some((dynamic_config::UNREACHED, message))
-            if !lasts(dynamic_config::UNREACHED) && !is_told(dynamic_config::UNREACHED) =>
+            if !is_persistent(dynamic_config::UNREACHED) && !was_reported(dynamic_config::UNREACHED) =>
         {
             (passing(type_, message), None)
         }
@@ -292,18 +292,18 @@ pub async fn about(
             (Some((reason, message)), None)
         }
         Some((reason, message)) => {
-            let severity = if lasts(reason) { EventType::Warning } else { EventType::Normal };
+            let severity = if is_persistent(reason) { EventType::Warning } else { EventType::Normal };
             (Some((reason, message)), Some(severity))
         }
         None => (None, None),
     };
 
-    if let Some(((reason, message), severity)) = lacking.as_ref().zip(severity) {
+    if let Some(((reason, message), severity)) = problem.as_ref().zip(severity) {
         report::event(context, &cluster.object_ref(&()), severity, reason, message.clone()).await;
     }
 
     let generation = cluster.metadata.generation;
-    conditions::about(type_, lacking.is_none(), lacking, previous, generation, clock::now())
+    conditions::about(type_, problem.is_none(), problem, previous, generation, clock::now())
 }
 
 /// The problem to report while brokers are briefly unreachable: their config is shown as pending, and the
@@ -318,7 +318,7 @@ pub async fn write(
     cluster: &KafkaCluster,
     mut status: KafkaClusterStatus,
     outcome: &Outcome,
-    about: Vec<Condition>,
+    extra_conditions: Vec<Condition>,
     context: &Context,
 ) -> Result<(), WriteError> {
     let previous = cluster.status.clone().unwrap_or_default();
@@ -329,8 +329,8 @@ pub async fn write(
     status.applied_backup.clone_from(&previous.applied_backup);
 
     status.conditions = outcome.conditions(&previous.conditions, cluster.metadata.generation, clock::now());
-    for condition in about {
-        match status.conditions.iter_mut().find(|it| it.type_ == condition.type_) {
+    for condition in extra_conditions {
+        match status.conditions.iter_mut().find(|existing| existing.type_ == condition.type_) {
             Some(of_outcome) => *of_outcome = condition,
             None => status.conditions.push(condition),
         }
@@ -351,7 +351,8 @@ pub async fn write(
 
 /// The conditions of a failing backup, which an interrupted reconciliation must not hide.
 fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Context) -> Vec<Condition> {
-    let Some(health) = context.clusters.reading(&ClusterKey::of(cluster), |it| it.backup.clone()).flatten()
+    let Some(health) =
+        context.clusters.reading(&ClusterKey::of(cluster), |reading| reading.backup.clone()).flatten()
     else {
         return Vec::new();
     };
@@ -376,6 +377,6 @@ fn drop_unused_conditions(status: &mut KafkaClusterStatus) {
         (ConditionType::DrillSucceeded, status.backup.is_some()),
         (ConditionType::Restored, status.restore.is_some()),
     ] {
-        status.conditions.retain(|it| is_used || it.type_ != type_.as_str());
+        status.conditions.retain(|condition| is_used || condition.type_ != type_.as_str());
     }
 }

@@ -88,7 +88,7 @@ fn folded(
 }
 
 #[test]
-fn a_pod_that_does_not_serve_since_its_machine_is_away_names_the_machine() {
+fn names_the_unready_kubernetes_node_of_a_pod() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let unready = json!({"conditions": [{"type": "Ready", "status": "False"}]});
     let mut observed = observed(&cluster, "Bound", Some(unready), true);
@@ -104,7 +104,7 @@ fn a_pod_that_does_not_serve_since_its_machine_is_away_names_the_machine() {
 }
 
 #[test]
-fn ready_once_the_pod_is() {
+fn the_cluster_is_ready_when_its_pod_is_ready() {
     let (status, outcome) = folded(|_| {}, "Bound", Some(ready()), true);
     assert_eq!(outcome.state, State::Ready);
     assert_eq!(status.node_ids, [0]);
@@ -120,14 +120,14 @@ fn an_overridden_host_is_the_bootstrap_address_too() {
 }
 
 #[test]
-fn without_a_pod_no_address_of_a_node_is_known() {
+fn a_nodeport_listener_has_no_bootstrap_address_without_a_pod() {
     let (status, outcome) = folded(|_| {}, "Pending", None, true);
     assert_eq!((outcome.reason, outcome.state), ("PodMissing", State::Progressing));
     assert_eq!(status.listeners[1].bootstrap_servers, None);
 }
 
 #[test]
-fn a_class_that_does_not_exist_is_named() {
+fn reports_a_missing_storage_class() {
     let change = |s: &mut Value| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast");
     let (_, outcome) = folded(change, "Pending", None, true);
     assert_eq!((outcome.reason, outcome.state), ("StorageClassNotFound", State::Degraded));
@@ -143,7 +143,7 @@ fn a_class_that_does_not_exist_is_named() {
 }
 
 #[test]
-fn no_default_class_is_said() {
+fn reports_a_missing_default_storage_class() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let mut observed = observed(&cluster, "Pending", None, true);
     observed.storage_classes = Some(StorageClasses::default());
@@ -153,7 +153,7 @@ fn no_default_class_is_said() {
 }
 
 #[test]
-fn a_broker_that_does_not_start_says_why() {
+fn reports_the_termination_message_of_a_crashing_broker() {
     let status = json!({"containerStatuses": [{
         "name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 3,
         "state": {"waiting": {"reason": "CrashLoopBackOff", "message": "back-off"}},
@@ -169,7 +169,7 @@ fn a_broker_that_does_not_start_says_why() {
 }
 
 #[test]
-fn a_broker_without_enough_memory_is_told_so_and_not_what_it_said_last() {
+fn reports_an_oom_kill_instead_of_the_last_log_lines() {
     let status = json!({"containerStatuses": [{
         "name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 3,
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},
@@ -181,11 +181,11 @@ fn a_broker_without_enough_memory_is_told_so_and_not_what_it_said_last() {
 }
 
 #[test]
-fn a_volume_that_the_broker_refuses_is_told_with_its_claim() {
-    let words = "/var/lib/ottla/0/log/meta.properties: node.id is 1, expected 0: it belongs to another node";
+fn names_the_pvc_of_a_log_directory_that_the_broker_rejects() {
+    let error = "/var/lib/ottla/0/log/meta.properties: node.id is 1, expected 0: it belongs to another node";
     let status = json!({"containerStatuses": [{
         "name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 0,
-        "state": {"terminated": {"exitCode": 1, "message": words}},
+        "state": {"terminated": {"exitCode": 1, "message": error}},
     }]});
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let mut observed = observed(&cluster, "Bound", Some(status), true);
@@ -193,12 +193,12 @@ fn a_volume_that_the_broker_refuses_is_told_with_its_claim() {
 
     let (_, outcome) = fold(&cluster, &observed, &done(&cluster, &observed));
     assert_eq!((outcome.reason, outcome.state), ("PodFailing", State::Degraded));
-    let expected = format!("Failed: {words}; /var/lib/ottla/0 is on PVC data-0-demo-main-0");
+    let expected = format!("Failed: {error}; /var/lib/ottla/0 is on PVC data-0-demo-main-0");
     assert!(outcome.message.ends_with(&expected), "{}", outcome.message);
 }
 
 #[test]
-fn a_claim_that_is_not_the_clusters_is_named_and_what_runs_goes_on() {
+fn a_foreign_pvc_degrades_the_cluster_but_leaves_it_ready() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let mut observed = observed(&cluster, "Bound", Some(ready()), true);
     observed.foreign_claims = vec!["data-0-other-main-0".to_owned()];
@@ -209,7 +209,7 @@ fn a_claim_that_is_not_the_clusters_is_named_and_what_runs_goes_on() {
 }
 
 #[test]
-fn a_paused_cluster_is_neither_ready_nor_wrong() {
+fn a_paused_cluster_is_neither_ready_nor_degraded() {
     let paused = |s: &mut Value| s["mode"] = json!("paused");
     let (_, outcome) = folded(paused, "Bound", Some(ready()), true);
     assert_eq!((outcome.reason, outcome.state), ("Pausing", State::Progressing));
@@ -222,7 +222,7 @@ fn a_paused_cluster_is_neither_ready_nor_wrong() {
 }
 
 #[test]
-fn an_image_that_cannot_be_pulled_is_said() {
+fn reports_an_image_pull_failure() {
     let status = json!({"containerStatuses": [{
         "name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 0,
         "state": {"waiting": {"reason": "ImagePullBackOff", "message": "no such host"}},
@@ -233,24 +233,24 @@ fn an_image_that_cannot_be_pulled_is_said() {
 }
 
 #[test]
-fn what_kubernetes_says_in_events_alone_is_quoted() {
+fn reports_pod_failures_that_appear_only_in_events() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
-    let told = |pod: Option<Value>| {
+    let outcome_for = |pod: Option<Value>| {
         let mut observed = observed(&cluster, "Bound", pod, true);
         observed.pod_failures.insert("demo-main-0-0".to_owned(), "exceeded quota".to_owned());
         fold(&cluster, &observed, &done(&cluster, &observed)).1
     };
 
-    let refused = told(None);
-    assert_eq!((refused.reason, refused.state), ("PodRefused", State::Degraded));
-    assert!(refused.message.ends_with("exceeded quota"), "{}", refused.message);
+    let rejected = outcome_for(None);
+    assert_eq!((rejected.reason, rejected.state), ("PodRefused", State::Degraded));
+    assert!(rejected.message.ends_with("exceeded quota"), "{}", rejected.message);
 
-    assert_eq!(told(Some(json!({}))).reason, "PodHeldUp");
-    assert_eq!(told(Some(ready())).state, State::Ready);
+    assert_eq!(outcome_for(Some(json!({}))).reason, "PodHeldUp");
+    assert_eq!(outcome_for(Some(ready())).state, State::Ready);
 }
 
 #[test]
-fn the_scheduler_is_quoted() {
+fn reports_the_scheduler_message() {
     let status = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"}]});
     let (_, outcome) = folded(|_| {}, "Bound", Some(status), true);
     assert_eq!(outcome.reason, "PodUnschedulable");
@@ -258,27 +258,31 @@ fn the_scheduler_is_quoted() {
 }
 
 #[test]
-fn a_quorum_without_majority_is_told_with_what_cost_it_that() {
+fn reports_a_lost_quorum_with_its_cause() {
     let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
     let failing = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "no room"}]});
-    let told = |pod: Option<&Value>, voters: &[i32], answer: Option<Vec<i32>>| {
+    let outcome_for = |pod: Option<&Value>, voters: &[i32], reported: Option<Vec<i32>>| {
         let observed = observed(&cluster, "Bound", pod.cloned(), true);
-        let done = Done { voters: answer, ..done(&cluster, &observed) };
+        let done = Done { voters: reported, ..done(&cluster, &observed) };
         let mut resource = crate::fixtures::cluster(|_| {});
         resource.status = Some(KafkaClusterStatus { voters: voters.to_vec(), ..Default::default() });
         outcome(&Findings::new(&resource, &cluster, &observed, &done))
     };
 
-    let lost = told(Some(&failing), &[0, 1, 2], None);
+    let lost = outcome_for(Some(&failing), &[0, 1, 2], None);
     assert_eq!((lost.reason, lost.state), ("QuorumLost", State::Degraded));
     let expected = "0 of 3 controllers are ready, but 2 are needed to elect leaders and change topics: pod \
         demo-main-0-0: no room";
     assert_eq!(lost.message, expected);
 
     let known = Some(vec![0, 1, 2]);
-    assert_eq!(told(Some(&failing), &[0, 1, 2], known).reason, "PodUnschedulable", "they have a leader");
-    assert_eq!(told(Some(&failing), &[0], None).reason, "PodUnschedulable", "it says it all");
-    assert_eq!(told(None, &[0, 1, 2], None).reason, "PodMissing", "all start, as after a pause");
+    assert_eq!(
+        outcome_for(Some(&failing), &[0, 1, 2], known).reason,
+        "PodUnschedulable",
+        "the quorum responds"
+    );
+    assert_eq!(outcome_for(Some(&failing), &[0], None).reason, "PodUnschedulable", "a single voter");
+    assert_eq!(outcome_for(None, &[0, 1, 2], None).reason, "PodMissing", "all nodes are starting");
 }
 
 #[test]
@@ -296,7 +300,7 @@ fn after(change: impl FnOnce(&mut Done)) -> (KafkaClusterStatus, Outcome) {
     fold(&cluster, &observed, &done)
 }
 
-fn leaving(done: &mut Done, why: &str) {
+fn leaving(done: &mut Done, reason: &str) {
     let id = NodeId(3);
     done.leaving = vec![scale_down::LeavingNode {
         id,
@@ -307,11 +311,11 @@ fn leaving(done: &mut Done, why: &str) {
         has_pod: true,
         is_running: true,
     }];
-    done.scale_down.held.insert(id, why.to_owned());
+    done.scale_down.held.insert(id, reason.to_owned());
 }
 
 #[test]
-fn a_broker_that_cannot_leave_is_told_by_the_field_and_goes_on() {
+fn a_blocked_scale_down_names_the_field_and_keeps_the_broker() {
     let (status, outcome) = after(|done| {
         leaving(
             done,
@@ -333,7 +337,7 @@ fn a_broker_that_cannot_leave_is_told_by_the_field_and_goes_on() {
 }
 
 #[test]
-fn a_node_on_its_way_out_and_voters_that_change_are_progress() {
+fn scale_down_and_voter_changes_are_reported_as_progressing() {
     let (_, outcome) = after(|done| leaving(done, "leaves"));
     assert_eq!((outcome.reason, outcome.state), ("ScalingDown", State::ReadyProgressing));
 
@@ -348,37 +352,43 @@ fn a_node_on_its_way_out_and_voters_that_change_are_progress() {
 }
 
 #[test]
-fn a_claim_that_is_waited_for_is_named() {
-    let has_a_machine = json!({"conditions": [{"type": "PodScheduled", "status": "True"}]});
-    let (_, outcome) = folded(|_| {}, "Pending", Some(has_a_machine.clone()), true);
+fn names_a_pending_pvc() {
+    let scheduled = json!({"conditions": [{"type": "PodScheduled", "status": "True"}]});
+    let (_, outcome) = folded(|_| {}, "Pending", Some(scheduled.clone()), true);
     assert_eq!((outcome.reason, outcome.state), ("ClaimPending", State::Progressing));
     assert!(outcome.message.starts_with("pod demo-main-0-0: PVC data-0-demo-main-0 is not bound"));
-    assert_eq!(folded(|_| {}, "Bound", Some(has_a_machine), true).1.reason, "PodStarting");
+    assert_eq!(folded(|_| {}, "Bound", Some(scheduled), true).1.reason, "PodStarting");
 
-    let told = |why: &str| {
-        let status = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": why}]});
+    let message_for = |cause: &str| {
+        let status = json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": cause}]});
         folded(|_| {}, "Pending", Some(status), true).1.message
     };
-    assert!(told("pod has unbound immediate PersistentVolumeClaims").contains("PVC data-0-demo-main-0"));
-    assert_eq!(told("Insufficient cpu"), "pod demo-main-0-0: Insufficient cpu", "the claim waits for that");
+    assert!(
+        message_for("pod has unbound immediate PersistentVolumeClaims").contains("PVC data-0-demo-main-0")
+    );
+    assert_eq!(
+        message_for("Insufficient cpu"),
+        "pod demo-main-0-0: Insufficient cpu",
+        "the PVC is not the cause"
+    );
 }
 
 #[test]
-fn a_node_that_keeps_what_it_has_for_somebody_to_decide_is_told_of() {
-    let why =
+fn reports_a_node_whose_restart_is_blocked() {
+    let blocker =
         "is not being restarted: partition audit-0 would drop below min.insync.replicas without this node";
     let (_, outcome) = after(|done| {
-        done.restart.pending = [(NodeId(0), why.to_owned())].into();
-        let reason = Some(why.to_owned());
+        done.restart.pending = [(NodeId(0), blocker.to_owned())].into();
+        let reason = Some(blocker.to_owned());
         done.restart.rollout = Some(RolloutStatus { state: RolloutState::Held, node: Some(0), reason });
     });
 
     assert_eq!((outcome.reason, outcome.state), ("RolloutHeld", State::Ready));
-    assert_eq!(outcome.message, format!("all nodes are ready; node 0 {why}"));
+    assert_eq!(outcome.message, format!("all nodes are ready; node 0 {blocker}"));
 }
 
 #[test]
-fn new_brokers_that_are_filled_are_progress_and_last() {
+fn rebalancing_is_reported_with_lower_priority_than_scale_down() {
     let fill = |done: &mut Done| done.moves.record.filling = vec![3, 4];
     let (status, outcome) = after(fill);
     assert_eq!((outcome.reason, outcome.state), ("Rebalancing", State::ReadyProgressing));
@@ -393,7 +403,7 @@ fn new_brokers_that_are_filled_are_progress_and_last() {
 }
 
 #[test]
-fn several_that_are_not_ready_are_counted() {
+fn counts_further_unready_pods() {
     let three = |s: &mut Value| s["nodePools"][0]["replicas"] = json!(3);
     let (status, outcome) = folded(three, "Bound", Some(ready()), true);
     assert_eq!(outcome.state, State::Progressing);
@@ -402,7 +412,7 @@ fn several_that_are_not_ready_are_counted() {
 }
 
 #[test]
-fn what_is_not_advisable_is_said() {
+fn warns_about_inadvisable_controller_counts() {
     let warnings = |change: &dyn Fn(&mut Value)| folded(change, "Bound", Some(ready()), true).0.warnings;
     let replicas = |n: i32| move |s: &mut Value| s["nodePools"][0]["replicas"] = json!(n);
 
@@ -416,7 +426,7 @@ fn what_is_not_advisable_is_said() {
 }
 
 #[test]
-fn a_pod_without_the_label_of_its_rack_is_named() {
+fn warns_about_a_pod_without_its_rack_label() {
     let cluster = validated(&cluster(|s| s["rack"] = json!({})), &Observed::default()).unwrap();
     let mut observed = observed(&cluster, "Bound", Some(ready()), true);
     observed.pods[0].spec =
@@ -431,14 +441,14 @@ fn a_pod_without_the_label_of_its_rack_is_named() {
 }
 
 #[test]
-fn long_last_words_are_cut_at_their_beginning() {
+fn keeps_only_the_tail_of_a_long_termination_message() {
     let text = format!("{}the end", "é".repeat(2000));
-    let cut = last_lines(&text);
-    assert!(cut.len() <= 1000 && cut.ends_with("the end"));
+    let tail = last_lines(&text);
+    assert!(tail.len() <= 1000 && tail.ends_with("the end"));
 }
 
 #[test]
-fn a_listener_that_waits_for_an_address_keeps_nothing_else_from_being_ready() {
+fn a_pending_listener_address_does_not_block_readiness() {
     let balanced = |s: &mut Value| s["listeners"][1]["type"] = json!("loadbalancer");
     let cluster = validated(&cluster(balanced), &Observed::default()).unwrap();
     let observed = observed(&cluster, "Bound", Some(ready()), true);
@@ -449,10 +459,10 @@ fn a_listener_that_waits_for_an_address_keeps_nothing_else_from_being_ready() {
     assert_eq!((&status.listeners[1].bootstrap_servers, status.listeners[1].pending.len()), (&None, 2));
 
     let resource = crate::fixtures::cluster(|_| {});
-    let why = |status: &KafkaClusterStatus, done: &Done| {
+    let problem = |status: &KafkaClusterStatus, done: &Done| {
         unreachable(status, &Findings::new(&resource, &cluster, &observed, done))
     };
-    let (reason, message) = why(&status, &done).unwrap();
+    let (reason, message) = problem(&status, &done).unwrap();
     assert_eq!(reason, "AddressPending");
     assert!(
         message.starts_with("listener external: Service demo-external-bootstrap: waiting for a load"),
@@ -460,9 +470,9 @@ fn a_listener_that_waits_for_an_address_keeps_nothing_else_from_being_ready() {
     );
 
     status.listeners[1].pending.clear();
-    assert_eq!(why(&status, &done), None);
+    assert_eq!(problem(&status, &done), None);
     done.told.unreached.insert(NodeId(0), "no route".to_owned());
-    let (reason, message) = why(&status, &done).unwrap();
+    let (reason, message) = problem(&status, &done).unwrap();
     assert_eq!(
         (reason, &*message),
         ("BrokerUnreached", "failed to update the advertised listeners of node 0: no route; will retry")

@@ -21,7 +21,7 @@ pub fn status(found: &Findings<'_>, context: &Context) -> Option<TieredStorageSt
     let previous = || found.resource.status.as_ref()?.tiered_storage.as_ref()?.usage;
     Some(TieredStorageStatus {
         location,
-        usage: health(found, context).and_then(|it| it.usage).or_else(previous),
+        usage: health(found, context).and_then(|health| health.usage).or_else(previous),
     })
 }
 
@@ -72,5 +72,5 @@ pub fn broker_warning(found: &Findings<'_>, context: &Context) -> Option<String>
 
 fn health(found: &Findings<'_>, context: &Context) -> Option<StoreHealth> {
     found.cluster.store.as_ref()?;
-    context.clusters.reading(&found.cluster.key(), |it| it.store_health.clone())?
+    context.clusters.reading(&found.cluster.key(), |reading| reading.store_health.clone())?
 }

@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 /// Returns `None` to leave the status unchanged, if there is no data yet or no transaction has ever hung.
 pub async fn condition(found: &Findings<'_>, context: &Context) -> Option<Condition> {
     let type_ = ConditionType::TransactionsEnding;
-    let hanging = context.clusters.reading(&found.cluster.key(), |it| it.hanging.clone())??;
+    let hanging = context.clusters.reading(&found.cluster.key(), |reading| reading.hanging.clone())??;
     if hanging.is_empty() {
         conditions::of(type_, found.conditions())?;
     }
 
-    let lacking = message(&hanging).map(|message| ("TransactionHangs", message));
-    Some(reporting::about(found.resource, type_, lacking, context).await)
+    let problem = message(&hanging).map(|message| ("TransactionHangs", message));
+    Some(reporting::about(found.resource, type_, problem, context).await)
 }
 
 fn message(hanging: &BTreeSet<LateTransaction>) -> Option<String> {
@@ -40,17 +40,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_one_has_its_command_and_the_others_are_counted() {
-        let one = |partition| LateTransaction {
+    fn gives_the_abort_command_for_the_first_transaction_and_counts_the_rest() {
+        let hanging = |partition| LateTransaction {
             topic: "orders".into(),
             partition,
             start_offset: 47,
             producer_id: 7,
         };
 
-        let told = message(&[one(5), one(3), one(4)].into()).unwrap();
-        assert!(told.ends_with("abort --topic orders --partition 3 --start-offset 47"), "{told}");
-        assert!(told.contains("2 other transactions are hanging"), "{told}");
+        let text = message(&[hanging(5), hanging(3), hanging(4)].into()).unwrap();
+        assert!(text.ends_with("abort --topic orders --partition 3 --start-offset 47"), "{text}");
+        assert!(text.contains("2 other transactions are hanging"), "{text}");
         assert_eq!(message(&BTreeSet::new()), None);
     }
 }

@@ -29,13 +29,13 @@ pub async fn run(
     mut leadership: Leadership,
     stop: CancellationToken,
 ) {
-    let looked_after: Option<Vec<String>> = namespaces.into_iter().collect();
+    let watched: Option<Vec<String>> = namespaces.into_iter().collect();
     let run = async {
-        let Some(looked_after) = looked_after else { return };
+        let Some(watched) = watched else { return };
         loop {
             leadership.acquired().await;
             while context.writer.is_leading().is_ok()
-                && let Err(error) = tell(&context, &looked_after).await
+                && let Err(error) = tell(&context, &watched).await
             {
                 tracing::warn!(
                     %error,
@@ -50,9 +50,9 @@ pub async fn run(
     stop.run_until_cancelled(run).await;
 }
 
-async fn tell(context: &Context, looked_after: &[String]) -> Result<(), ReportError> {
+async fn tell(context: &Context, watched: &[String]) -> Result<(), ReportError> {
     let all = Api::<Guarded>::all(context.writer.client().clone());
-    let found = match all.list(&ListParams::default()).await {
+    let clusters = match all.list(&ListParams::default()).await {
         Err(kube::Error::Api(status)) if status.code == 403 => {
             // Installed without a ClusterRole.
             tracing::info!(
@@ -61,12 +61,12 @@ async fn tell(context: &Context, looked_after: &[String]) -> Result<(), ReportEr
             );
             return Ok(());
         }
-        found => found.map_err(Box::new)?,
+        clusters => clusters.map_err(Box::new)?,
     };
 
-    for cluster in found.items.into_iter().filter_map(|it| it.0.ok()) {
+    for cluster in clusters.items.into_iter().filter_map(|guarded| guarded.0.ok()) {
         let namespace = cluster.namespace().unwrap_or_default();
-        if looked_after.contains(&namespace) {
+        if watched.contains(&namespace) {
             continue;
         }
         if let Some(status) = unwatched(&cluster, &context.operator, clock::now()) {
@@ -84,7 +84,7 @@ async fn tell(context: &Context, looked_after: &[String]) -> Result<(), ReportEr
 
 /// The new status of a cluster that `operator` used to manage, or `None` if it was not managed by `operator`.
 fn unwatched(cluster: &KafkaCluster, operator: &str, now: Timestamp) -> Option<KafkaClusterStatus> {
-    let before = cluster.status.as_ref().filter(|it| it.operator.as_deref() == Some(operator))?;
+    let before = cluster.status.as_ref().filter(|status| status.operator.as_deref() == Some(operator))?;
 
     let message = format!(
         "the operator {operator} no longer watches namespace {}: running nodes keep running, but are not \
@@ -113,10 +113,10 @@ mod tests {
     use ottla_api::conditions::Outcome;
 
     #[test]
-    fn nobody_knows_whether_a_cluster_is_ready_that_was_let_go() {
+    fn readiness_becomes_unknown_for_a_cluster_that_is_no_longer_managed() {
         let mut cluster = fixtures::cluster(|_| {});
         let now = Timestamp::UNIX_EPOCH;
-        assert_eq!(unwatched(&cluster, "a/b", now), None, "nobody has looked after it yet");
+        assert_eq!(unwatched(&cluster, "a/b", now), None, "it was never managed");
 
         cluster.status = Some(KafkaClusterStatus {
             operator: Some("a/b".to_owned()),
@@ -127,12 +127,12 @@ mod tests {
         assert_eq!(unwatched(&cluster, "a/c", now), None, "another operator's");
 
         let status = unwatched(&cluster, "a/b", now).unwrap();
-        let told = conditions::of(ConditionType::Ready, &status.conditions).unwrap();
-        assert_eq!((&*told.status, &*told.reason), ("Unknown", "NotLookedAfter"));
-        assert!(told.message.contains("namespace shop"), "{told:?}");
+        let ready = conditions::of(ConditionType::Ready, &status.conditions).unwrap();
+        assert_eq!((&*ready.status, &*ready.reason), ("Unknown", "NotLookedAfter"));
+        assert!(ready.message.contains("namespace shop"), "{ready:?}");
         assert_eq!((status.conditions.len(), status.cluster_id.as_deref()), (3, Some("id")));
 
         cluster.status = Some(status);
-        assert_eq!(unwatched(&cluster, "a/b", now), None, "it is told once");
+        assert_eq!(unwatched(&cluster, "a/b", now), None, "it is marked only once");
     }
 }

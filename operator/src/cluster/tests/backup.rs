@@ -51,8 +51,8 @@ fn resolved(
     });
 
     let mut choice = BackupChoice {
-        backup: requested(resource.spec.backup.as_ref(), |it| &it.store),
-        restore: requested(resource.spec.restore.as_ref(), |it| &it.store),
+        backup: requested(resource.spec.backup.as_ref(), |spec| &spec.store),
+        restore: requested(resource.spec.restore.as_ref(), |spec| &spec.store),
         applied: AppliedBackup::default(),
         is_restored: false,
         reads_own: false,
@@ -71,13 +71,13 @@ fn initial() -> ValidatedCluster {
 
 /// Whether a change of the initial spec restarts the brokers, and its warnings.
 fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bool) -> (bool, String) {
-    let state = |it: &mut BackupChoice| {
-        (it.applied, it.is_restored) = (initial().backup, is_restored);
-        (it.reads_own, it.reads_other) = (is_downloading, is_downloading);
+    let state = |choice: &mut BackupChoice| {
+        (choice.applied, choice.is_restored) = (initial().backup, is_restored);
+        (choice.reads_own, choice.reads_other) = (is_downloading, is_downloading);
     };
     let changed = resolved(change, state).unwrap();
 
-    let marks = |cluster: &ValidatedCluster| {
+    let digests = |cluster: &ValidatedCluster| {
         let set = build::workload(cluster, &Observed::default(), &Addresses::default())
             .nodes
             .remove(0)
@@ -85,8 +85,8 @@ fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bo
         [names::TEMPLATE, names::REQUEST].map(|key| set.annotations()[key].clone())
     };
 
-    let old = marks(&initial());
-    let new = marks(&changed);
+    let old = digests(&initial());
+    let new = digests(&changed);
     assert_eq!(old[0] == new[0], old[1] == new[1], "a changed pod needs no approval");
     (old != new, changed.warnings.concat())
 }
@@ -97,17 +97,18 @@ fn brokers_and_the_drill_read_the_same_stores() {
     let Config { backup, restore, .. } = check::configuration::of_node(&cluster, &cluster.nodes[0]).unwrap();
     assert_eq!((backup.is_enabled, backup.retention_ms, backup.interval_ms), (true, 172_800_000, 60_000));
     let excluded = JavaRegex::new(&backup.excluded_topics.unwrap()).unwrap();
-    assert_eq!(["a-1", "b", "bb"].map(|it| excluded.is_match(it)), [true, true, false]);
+    assert_eq!(["a-1", "b", "bb"].map(|topic| excluded.is_match(topic)), [true, true, false]);
     assert_eq!((restore.brokers, restore.cluster_id.as_deref()), (3, Some("-id")));
-    let locations = [&backup.store, &restore.store].map(|it| StoreConfig::parse(&it.0).unwrap().location());
+    let locations =
+        [&backup.store, &restore.store].map(|store| StoreConfig::parse(&store.0).unwrap().location());
     assert_eq!(locations, ["s3://new/p/", "s3://old/p/"]);
 
     let job = json!(build::drill::build(&cluster, PodIds::Image));
     assert_eq!(job["spec"]["suspend"], true);
     let container = &job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0];
-    let text = |it: &Value| it.as_str().unwrap().to_owned();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
     let environment =
-        container["env"].as_array().unwrap().iter().map(|it| (text(&it["name"]), text(&it["value"])));
+        container["env"].as_array().unwrap().iter().map(|var| (text(&var["name"]), text(&var["value"])));
     let sources =
         Sources { environment: environment.collect(), host_name: "localhost".into(), ..Sources::default() };
     let drill = Config::load(&sources).unwrap().config;
@@ -120,13 +121,13 @@ fn brokers_and_the_drill_read_the_same_stores() {
 
 #[test]
 fn a_restore_can_be_corrected_until_it_has_begun() {
-    let earlier = |it: &mut Value| it["restore"]["time"] = json!("2026-12-01T08:00:00Z");
+    let earlier = |spec: &mut Value| spec["restore"]["time"] = json!("2026-12-01T08:00:00Z");
     assert!(effect(earlier, false, false).0);
-    assert!(!effect(|it| it["restore"] = Value::Null, false, false).0, "it would start empty");
+    assert!(!effect(|spec| spec["restore"] = Value::Null, false, false).0, "it would start empty");
     assert!(
         matches!(effect(earlier, true, false), (false, warnings) if warnings.contains("already restored"))
     );
-    let scaled = |it: &mut Value| it["nodePools"][0]["replicas"] = json!(5);
+    let scaled = |spec: &mut Value| spec["nodePools"][0]["replicas"] = json!(5);
     assert_eq!([false, true].map(|is_restored| effect(scaled, is_restored, false).0), [true, false]);
 }
 
@@ -134,7 +135,7 @@ fn a_restore_can_be_corrected_until_it_has_begun() {
 fn brokers_keep_a_store_that_they_download_from() {
     for field in ["backup", "restore"] {
         for value in [Value::Null, json!({"store": "other"})] {
-            let change = |it: &mut Value| it[field] = value.clone();
+            let change = |spec: &mut Value| spec[field] = value.clone();
             assert!(
                 matches!(effect(change, true, true), (false, warnings) if warnings.contains("waits until"))
             );
@@ -145,8 +146,9 @@ fn brokers_keep_a_store_that_they_download_from() {
 
 #[test]
 fn the_backup_store_can_be_corrected_during_the_download_from_another() {
-    let downloading = |it: &mut BackupChoice| (it.applied, it.reads_other) = (initial().backup, true);
-    let corrected = resolved(|it| it["backup"]["store"] = json!("other"), downloading).unwrap();
+    let downloading =
+        |choice: &mut BackupChoice| (choice.applied, choice.reads_other) = (initial().backup, true);
+    let corrected = resolved(|spec| spec["backup"]["store"] = json!("other"), downloading).unwrap();
     assert_ne!(build::drill::selector(&corrected), build::drill::selector(&initial()));
     assert_eq!(corrected.backup.backup.unwrap().store.bucket(), "s3://other");
 }
@@ -154,13 +156,13 @@ fn the_backup_store_can_be_corrected_during_the_download_from_another() {
 #[test]
 fn a_refused_change_of_a_shared_store_does_not_move_the_backup() {
     for (tiered, bucket) in [("moved", "s3://new"), ("unrelated", "s3://moved")] {
-        let resource = fixtures::cluster(|it| {
-            (it["backup"], it["tieredStorage"]) = (json!({"store": "moved"}), json!({"store": tiered}));
+        let resource = fixtures::cluster(|spec| {
+            (spec["backup"], spec["tieredStorage"]) = (json!({"store": "moved"}), json!({"store": tiered}));
         });
         let mut cluster = fixtures::validated(&resource, &Observed::default()).unwrap();
         let (from, to, obstacle, id) = Default::default();
         cluster.store_problem = Some(StoreProblem::ChangeRefused { from, to, obstacle, id });
-        let backup = requested(resource.spec.backup.as_ref(), |it| &it.store);
+        let backup = requested(resource.spec.backup.as_ref(), |spec| &spec.store);
         let choice = BackupChoice {
             backup,
             restore: Ok(None),
@@ -177,25 +179,28 @@ fn a_refused_change_of_a_shared_store_does_not_move_the_backup() {
 
 #[test]
 fn neither_a_deleted_store_nor_a_drill_restarts_brokers() {
-    let gone = |it: &mut Value| it["backup"]["store"] = json!("gone");
+    let gone = |spec: &mut Value| spec["backup"]["store"] = json!("gone");
     assert!(matches!(effect(gone, true, false), (false, warnings) if warnings.contains("not found")));
     assert_eq!(resolved(gone, |_| {}).unwrap_err().reason(), "StoreUnusable");
-    assert!(!effect(|it| it["backup"]["drill"] = json!({"schedule": "@daily"}), true, false).0);
+    assert!(!effect(|spec| spec["backup"]["drill"] = json!({"schedule": "@daily"}), true, false).0);
 }
 
 #[test]
 fn a_restore_accepts_only_its_own_formatted_pvcs() {
-    let resource = fixtures::cluster(|it| it["restore"] = json!({"store": "old"}));
+    let resource = fixtures::cluster(|spec| spec["restore"] = json!({"store": "old"}));
     let check = |cluster: &ValidatedCluster| {
         let mut claims = build::foundation(cluster, &Observed::default()).claims;
         claims[0].annotations_mut().insert(names::FORMATTED.into(), "true".into());
         backup::check(&resource, &AppliedBackup::default(), &Observed { claims, ..Observed::default() })
-            .map_err(|it| it.reason())
+            .map_err(|error| error.reason())
     };
 
-    assert_eq!(check(&resolved(|it| it["restore"] = json!({"store": "old"}), |_| {}).unwrap()), Ok(()));
+    assert_eq!(check(&resolved(|spec| spec["restore"] = json!({"store": "old"}), |_| {}).unwrap()), Ok(()));
     assert_eq!(check(&initial()), Err("RestoreRefused"), "they have another point");
-    assert_eq!(check(&resolved(|it| it["restore"] = Value::Null, |_| {}).unwrap()), Err("RestoreRefused"));
+    assert_eq!(
+        check(&resolved(|spec| spec["restore"] = Value::Null, |_| {}).unwrap()),
+        Err("RestoreRefused")
+    );
 }
 
 #[test]
@@ -209,17 +214,17 @@ fn values_that_would_stop_a_broker_or_redirect_the_backup_are_refused() {
         ("config", "ottla.backup.store.key.prefix", json!("x")),
         ("config", "ottla.restore.store.storage.attempt.timeout.ms", json!("soon")),
     ] {
-        let error = resolved(|it| it[field][key] = value, |_| {}).unwrap_err().to_string();
+        let error = resolved(|spec| spec[field][key] = value, |_| {}).unwrap_err().to_string();
         assert!(error.starts_with(&format!("spec.{field}")) && error.contains(key), "{error}");
     }
-    resolved(|it| it["config"]["ottla.restore.hold.retention.ms"] = json!(1000), |_| {}).unwrap();
+    resolved(|spec| spec["config"]["ottla.restore.hold.retention.ms"] = json!(1000), |_| {}).unwrap();
 }
 
 #[test]
 fn consent_and_the_hold_reach_the_brokers_only_if_they_are_set() {
-    let with_both = |it: &mut Value| {
-        it["restore"]["allowDamaged"] = json!(true);
-        it["restore"]["retentionHold"] = json!("2h");
+    let with_both = |spec: &mut Value| {
+        spec["restore"]["allowDamaged"] = json!(true);
+        spec["restore"]["retentionHold"] = json!("2h");
     };
     let cluster = resolved(with_both, |_| {}).unwrap();
     let restore = check::configuration::of_node(&cluster, &cluster.nodes[0]).unwrap().restore;
@@ -229,26 +234,26 @@ fn consent_and_the_hold_reach_the_brokers_only_if_they_are_set() {
     // A broker of an earlier release refuses unknown restore properties.
     assert!(initial().backup.properties().iter().all(|(key, _)| !key.contains("damaged")));
 
-    let twice = |it: &mut Value| {
-        with_both(it);
-        it["config"]["ottla.restore.hold.retention.ms"] = json!(1000);
+    let twice = |spec: &mut Value| {
+        with_both(spec);
+        spec["config"]["ottla.restore.hold.retention.ms"] = json!(1000);
     };
     assert!(resolved(twice, |_| {}).unwrap_err().to_string().contains("retentionHold"));
 }
 
 #[test]
 fn consent_can_follow_during_the_download_but_a_running_hold_needs_the_plugin() {
-    let consent = |it: &mut Value| it["restore"]["allowDamaged"] = json!(true);
-    assert!(effect(consent, true, true).0);
-    assert!(!effect(consent, true, false).0);
+    let allow_damaged = |spec: &mut Value| spec["restore"]["allowDamaged"] = json!(true);
+    assert!(effect(allow_damaged, true, true).0);
+    assert!(!effect(allow_damaged, true, false).0);
 
-    let (restarts, warnings) = effect(|it| it["restore"]["retentionHold"] = json!("3d"), true, true);
+    let (restarts, warnings) = effect(|spec| spec["restore"]["retentionHold"] = json!("3d"), true, true);
     assert!(!restarts && warnings.contains("kubectl ottla backup hold"), "{warnings}");
 }
 
 #[test]
 fn a_drill_gets_a_directory_and_memory_for_a_broker_without_a_new_flag() {
-    let large = |it: &mut Value| it["nodePools"][0]["resources"] = json!({"limits": {"memory": "8Gi"}});
+    let large = |spec: &mut Value| spec["nodePools"][0]["resources"] = json!({"limits": {"memory": "8Gi"}});
     let job = json!(build::drill::build(&resolved(large, |_| {}).unwrap(), PodIds::Image));
     let container = &job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0];
     let has = |list: &str, item: Value| container[list].as_array().unwrap().contains(&item);

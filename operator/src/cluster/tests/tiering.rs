@@ -74,7 +74,8 @@ fn brokers_accept_every_cloud_with_every_kind_of_credentials() {
         for credentials in [json!({"secret": "keys"}), json!({"workloadIdentity": {}})] {
             let store = store(json!({cloud: settings, "prefix": "x/y/", "credentials": credentials}));
             store.check().unwrap();
-            let cluster = tiered(store, |it| it["pods"] = json!({"serviceAccountName": "kafka"})).unwrap();
+            let cluster =
+                tiered(store, |spec| spec["pods"] = json!({"serviceAccountName": "kafka"})).unwrap();
 
             // Parsing performs no I/O.
             let parsed = StoreConfig::parse(&config(&cluster, 0).store).unwrap();
@@ -104,8 +105,8 @@ fn every_file_is_mounted_and_no_secret_is_needed_to_start() {
     assert_eq!(StoreConfig::parse(&properties).unwrap().warnings, [""; 0]);
     assert!(pods::references(&template).is_empty());
     let mounts = template.spec.unwrap().containers.remove(0).volume_mounts.unwrap();
-    let directories = properties.values().filter_map(|it| Some(it.rsplit_once('/')?.0));
-    assert_eq!(directories.filter(|path| mounts.iter().any(|it| it.mount_path == *path)).count(), 3);
+    let directories = properties.values().filter_map(|path| Some(path.rsplit_once('/')?.0));
+    assert_eq!(directories.filter(|path| mounts.iter().any(|mount| mount.mount_path == *path)).count(), 3);
 }
 
 #[test]
@@ -127,7 +128,7 @@ fn encryption_and_the_proxy_reach_the_brokers() {
     let template = template(&cluster, 0);
     assert!(pods::references(&template).is_empty());
     let mounts = template.spec.unwrap().containers.remove(0).volume_mounts.unwrap();
-    assert!(mounts.iter().any(|it| it.mount_path == "/etc/ottla-store-proxy"));
+    assert!(mounts.iter().any(|mount| mount.mount_path == "/etc/ottla-store-proxy"));
 }
 
 #[test]
@@ -147,10 +148,10 @@ fn store_settings_that_brokers_would_refuse_are_rejected() {
 fn the_spec_can_set_the_upload_budget_and_the_token_service() {
     for bytes in [8_usize << 20, 2 << 30] {
         let spec = json!({"s3": {"bucket": "b", "region": "r"}, "credentials": {"workloadIdentity": {}}});
-        let cluster = tiered(store(spec), |it| {
-            it["pods"] = json!({"serviceAccountName": "kafka"});
-            it["config"]["rsm.config.storage.upload.buffer.bytes"] = json!(bytes.to_string());
-            it["config"]["rsm.config.storage.workload.identity.endpoint.url"] = json!("https://sts.test");
+        let cluster = tiered(store(spec), |spec| {
+            spec["pods"] = json!({"serviceAccountName": "kafka"});
+            spec["config"]["rsm.config.storage.upload.buffer.bytes"] = json!(bytes.to_string());
+            spec["config"]["rsm.config.storage.workload.identity.endpoint.url"] = json!("https://sts.test");
         });
 
         let parsed = StoreConfig::parse(&config(&cluster.unwrap(), 0).store).unwrap();
@@ -170,7 +171,7 @@ fn a_dedicated_controller_gets_the_flag_but_no_store() {
         tiered(s3(bucket), add_controller).unwrap()
     });
 
-    let node = first.nodes.iter().position(|it| !it.is_broker()).unwrap();
+    let node = first.nodes.iter().position(|node| !node.is_broker()).unwrap();
     assert!(config(&first, node).is_enabled && config(&first, node).store.is_empty());
     assert_eq!(template(&first, node), template(&second, node));
     assert!(!json!(template(&first, node)).to_string().contains("keys"));
@@ -182,8 +183,9 @@ fn the_internal_topics_fit_the_number_of_brokers_unless_the_spec_decides() {
     for (brokers, own, expected) in
         [(1, json!({}), (1, 1)), (2, json!({}), (2, 1)), (5, json!({}), (3, 2)), (5, own, (2, 1))]
     {
-        let cluster =
-            tiered(s3("b"), |it| (it["nodePools"][0]["replicas"], it["config"]) = (json!(brokers), own));
+        let cluster = tiered(s3("b"), |spec| {
+            (spec["nodePools"][0]["replicas"], spec["config"]) = (json!(brokers), own)
+        });
         let config = config(&cluster.unwrap(), 0);
         assert_eq!((config.metadata_replication_factor, config.metadata_min_isr), expected);
     }
@@ -208,7 +210,7 @@ fn store_properties_in_the_spec_conflict_only_with_a_store() {
         assert!(tiered(s3("b"), set).unwrap_err().to_string().starts_with(&format!("spec.config[{key}]")));
         resolve(&fixtures::cluster(set), choice(None, None)).unwrap();
     }
-    tiered(s3("b"), |it| it["config"]["rsm.config.storage.attempt.timeout.ms"] = json!(1)).unwrap();
+    tiered(s3("b"), |spec| spec["config"]["rsm.config.storage.attempt.timeout.ms"] = json!(1)).unwrap();
 }
 
 #[test]
@@ -225,7 +227,7 @@ fn a_confirmation_allows_only_the_change_that_it_names() {
     let refused = resolve(&resource, choice(Some(s3("new")), old.clone())).unwrap();
     let Some(StoreProblem::ChangeRefused { id, .. }) = refused.store_problem else { panic!("not refused") };
     assert_eq!(refused.store, old);
-    assert!(refused.warnings.iter().any(|it| it.ends_with(&id)));
+    assert!(refused.warnings.iter().any(|warning| warning.ends_with(&id)));
 
     resource.annotations_mut().insert(names::STORE_CHANGE.into(), id);
     let applied = |requested| resolve(&resource, choice(requested, old.clone())).unwrap().store;
@@ -256,7 +258,7 @@ fn store_variables_and_invalid_tuning_are_rejected() {
         ("config", json!({"rsm.config.storage.upload.buffer.bytes": 1}), "must be between"),
         ("config", json!({"rsm.config.storage.workload.identity.endpoint.url": "sts"}), "https://"),
     ] {
-        let error = tiered(s3("b"), |it| it[field] = value).unwrap_err().to_string();
+        let error = tiered(s3("b"), |spec| spec[field] = value).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -273,6 +275,6 @@ fn the_number_of_metadata_partitions_cannot_change() {
         (5, json!({key: 6}), false),
     ] {
         let choice = StoreChoice { metadata_partitions: Some(count), ..choice(Some(s3("b")), None) };
-        assert_eq!(resolve(&fixtures::cluster(|it| it["config"] = config), choice).is_ok(), is_valid);
+        assert_eq!(resolve(&fixtures::cluster(|spec| spec["config"] = config), choice).is_ok(), is_valid);
     }
 }

@@ -1,5 +1,5 @@
-//! Replicas off the brokers that leave: each to the broker with the fewest of its topic that adds most to the
-//! partition's spread over racks. All others stay where they are.
+//! Drains brokers that are being removed. Each of their replicas moves to a broker that maximizes the
+//! partition's rack spread and hosts the fewest replicas of its topic. Other replicas do not move.
 
 use super::{
     layout::{Layout, Move, Part},
@@ -8,14 +8,14 @@ use super::{
 };
 use std::collections::BTreeSet;
 
-/// As many moves as there is room for.
+/// Plans as many moves as there are free slots.
 pub fn moves(layout: &mut Layout, leaving: &BTreeSet<i32>, room: &mut Room) -> Vec<Move> {
     let mut moves = room.fill(layout, |layout, part, room| without(layout, part, leaving, room));
     lead_evenly(layout, &mut moves);
     moves.into_iter().map(|(_, it)| it).collect()
 }
 
-/// What moves anyway is led so that each of the others leads its share of the topic.
+/// Chooses the leaders of the moving partitions so that each remaining broker leads its share of the topic.
 fn lead_evenly(layout: &mut Layout, moves: &mut [(usize, Move)]) {
     let takers: Vec<i32> = layout.takers().collect();
     for topic in moves.chunk_by_mut(|(_, one), (_, next)| one.topic == next.topic) {
@@ -24,6 +24,7 @@ fn lead_evenly(layout: &mut Layout, moves: &mut [(usize, Move)]) {
             let part = |place: &usize| Some((*place, layout.parts.get(*place)?));
             of_topic(layout, &takers, || places.iter().filter_map(part))
         };
+
         while let Some(path) = parts(layout) {
             for (part, leader) in path {
                 let Some((_, it)) = topic.iter_mut().find(|(index, _)| *index == part) else { continue };
@@ -34,8 +35,8 @@ fn lead_evenly(layout: &mut Layout, moves: &mut [(usize, Move)]) {
     }
 }
 
-/// The partition's replicas without those that leave; none where it has none on them, or there is nobody to
-/// take them now.
+/// The partition's replicas with the leaving brokers replaced. Returns `None` if it has no replica on them,
+/// or if no target broker is available now.
 fn without(layout: &Layout, part: &Part, leaving: &BTreeSet<i32>, room: &Room) -> Option<Vec<i32>> {
     let first = part.first().filter(|_| !part.is_moving)?;
     let mut replicas = part.replicas.clone();
@@ -45,13 +46,15 @@ fn without(layout: &Layout, part: &Part, leaving: &BTreeSet<i32>, room: &Room) -
     if places.is_empty() {
         return None;
     }
+
     for place in places {
         let stay: Vec<i32> = replicas.iter().copied().filter(|id| !leaving.contains(id)).collect();
         let next = layout.taker(part, &stay, room)?;
         *replicas.get_mut(place)? = next;
     }
+
     if leaving.contains(&first) {
-        // Whoever has a copy already leads before whoever gets one, all else being equal.
+        // On a tie, prefer an existing replica to a new one as the leader.
         let order = |id: &i32| (layout.led_of(part, *id), layout.led(*id), !part.replicas.contains(id), *id);
         let leader = replicas.iter().copied().min_by_key(order)?;
         lead(&mut replicas, leader);

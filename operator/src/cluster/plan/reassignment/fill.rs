@@ -1,9 +1,9 @@
-//! Gives new brokers their share of replicas, then of leaders. They get it from the brokers that have most:
-//! first of each topic by itself, as a busy one may be most of the load, then of all topics together. No
-//! replica moves between two of the other brokers.
+//! Gives new brokers their share of replicas, and then of leaderships, from the brokers that have the most.
+//! Each topic is balanced separately first, because one busy topic may be most of the load, and then all
+//! topics together. No replica moves between two existing brokers.
 //!
-//! It comes to an end. Each step makes the sum of the squares of what brokers have of each topic smaller, or
-//! leaves that and makes the sum for all topics together smaller.
+//! The algorithm terminates: each step either reduces the sum of squares of the brokers' per-topic counts, or
+//! keeps it and reduces the sum of squares of their total counts.
 
 use super::{
     layout::{Layout, Move, Part},
@@ -16,7 +16,7 @@ use std::{
     ops::Range,
 };
 
-/// As many moves as there is room for; none once the new ones have what they can have.
+/// Plans as many moves as there are free slots. Returns none once the new brokers are as full as possible.
 pub fn moves(layout: &mut Layout, new: &BTreeSet<i32>, room: &mut Room) -> Vec<Move> {
     let new: Vec<i32> = layout.takers().filter(|id| new.contains(id)).collect();
     let mut moves = Vec::new();
@@ -27,19 +27,21 @@ pub fn moves(layout: &mut Layout, new: &BTreeSet<i32>, room: &mut Room) -> Vec<M
             moves.extend(give(layout, step, room));
         }
     }
+
     while room.is_left()
         && let Some(step) = replica(layout, &new, room)
     {
         moves.extend(give(layout, step, room));
     }
-    // Who leads is settled when all replicas are in place.
+
+    // Leaders are balanced only after all replicas are in place.
     if moves.is_empty() && !layout.parts.iter().any(|part| part.is_moving) {
         moves = leaders(layout, &new, room);
     }
     moves
 }
 
-/// A replica that goes from one broker to another.
+/// A move of one replica between two brokers.
 struct Step {
     part: usize,
     from: i32,
@@ -54,27 +56,29 @@ fn give(layout: &mut Layout, Step { part, from, to }: Step, room: &mut Room) -> 
     Some(begun)
 }
 
-/// Of one topic: for a new broker that has less than an even share of it.
+/// Finds a replica for a new broker that has less than an even share of this topic.
 fn replica_of_topic(layout: &Layout, new: &[i32], topic: &Range<usize>, room: &Room) -> Option<Step> {
     let any = layout.parts.get(topic.start)?;
     let held = |id: i32| layout.held_of(any, id);
     let share = layout.takers().map(held).sum::<usize>() / layout.takers().count().max(1);
     let to = new.iter().copied().filter(|id| room.is_left_on(*id)).min_by_key(|id| held(*id))?;
+
     let mut givers: Vec<i32> = layout.takers().filter(|id| held(*id) >= held(to) + 2).collect();
     givers.sort_by_key(|id| Reverse(held(*id)));
     let mut due = givers.into_iter().filter(|from| held(to) < share || layout.share_a_rack(*from, to));
     due.find_map(|from| Some(Step { part: given(layout, topic.clone(), from, to)?, from, to }))
 }
 
-/// Of any topic: for a new broker that has less than an even share of all.
+/// Finds a replica of any topic for a new broker that has less than an even share overall.
 fn replica(layout: &Layout, new: &[i32], room: &Room) -> Option<Step> {
     let share = layout.share();
     let mut takers: Vec<i32> = new.iter().copied().filter(|id| room.is_left_on(*id)).collect();
     takers.sort_by_key(|id| layout.held(*id));
     let mut givers: Vec<i32> = layout.takers().collect();
     givers.sort_by_key(|id| Reverse(layout.held(*id)));
+
     let pairs = takers.iter().flat_map(|to| givers.iter().map(|from| (*from, *to)));
-    // Where racks keep a broker from giving to all others, more than an even share may be right.
+    // If rack awareness limits where a broker's replicas can move, more than an even share may be right.
     let is_due = |(from, to): &(i32, i32)| {
         layout.held(*from) >= layout.held(*to) + 2
             && (layout.held(*to) < share || layout.share_a_rack(*from, *to))
@@ -83,8 +87,8 @@ fn replica(layout: &Layout, new: &[i32], room: &Room) -> Option<Step> {
     due.find_map(|(from, to)| Some(Step { part: given(layout, 0..layout.parts.len(), from, to)?, from, to }))
 }
 
-/// What `from` gives to `to`: of the topic of which it has most in comparison, and led by it if it leads more
-/// than its share of that.
+/// Picks the partition to move from `from` to `to`. Prefers the topic of which `from` has the largest
+/// surplus, and a partition that `from` leads if it leads more than its share of that topic.
 fn given(layout: &Layout, among: Range<usize>, from: i32, to: i32) -> Option<usize> {
     let more = |part: &Part| layout.held_of(part, from).saturating_sub(layout.held_of(part, to));
     let is_free = |part: &Part| {
@@ -93,6 +97,7 @@ fn given(layout: &Layout, among: Range<usize>, from: i32, to: i32) -> Option<usi
         let keeps_racks = || layout.spread(after) >= layout.spread(part.replicas.iter().copied());
         !part.is_moving && has(from) && !has(to) && more(part) > 0 && keeps_racks()
     };
+
     let parts = among.filter_map(|index| Some((index, layout.parts.get(index)?)));
     let best = parts.filter(|(_, part)| is_free(part)).min_by_key(|(_, part)| {
         let leads_more = layout.led_of(part, from) >= layout.led_of(part, to) + 2
@@ -102,7 +107,7 @@ fn given(layout: &Layout, among: Range<usize>, from: i32, to: i32) -> Option<usi
     best.map(|(part, _)| part)
 }
 
-/// The order of replicas alone: no data moves.
+/// Changes only the order of replicas, so no data moves.
 fn leaders(layout: &mut Layout, new: &[i32], room: &mut Room) -> Vec<Move> {
     let mut moves = Vec::new();
     for topic in layout.topics() {
@@ -112,6 +117,7 @@ fn leaders(layout: &mut Layout, new: &[i32], room: &mut Room) -> Vec<Move> {
             moves.extend(hand_on(layout, path, room));
         }
     }
+
     while room.is_left()
         && let Some(path) = leader(layout, new)
     {
@@ -134,7 +140,7 @@ fn hand_on(layout: &mut Layout, path: Path, room: &mut Room) -> Vec<Move> {
     moves
 }
 
-/// Within one topic: for a new broker that leads less than an even share of it.
+/// Finds a leadership for a new broker that leads less than an even share of this topic.
 fn leader_of_topic(layout: &Layout, new: &[i32], topic: &Range<usize>) -> Option<Path> {
     let free = |index: usize| layout.parts.get(index).filter(|part| !part.is_moving);
     of_topic(layout, new, || topic.clone().filter_map(|index| Some((index, free(index)?))))
@@ -144,14 +150,15 @@ fn free(layout: &Layout) -> impl Iterator<Item = (usize, &Part)> {
     layout.parts.iter().enumerate().filter(|(_, part)| !part.is_moving)
 }
 
-/// Over all topics: for a new broker that leads less than an even share of all. Who leads less of a topic
-/// than another gets no more than that one had.
+/// Finds a leadership of any topic for a new broker that leads less than an even share overall. A leadership
+/// passes only to a broker that leads fewer partitions of that topic.
 fn leader(layout: &Layout, new: &[i32]) -> Option<Path> {
     let free = || free(layout);
     let led = |id: i32| layout.led(id);
     let share = layout.share_of_leaders();
     let mut wanting: Vec<i32> = new.iter().copied().filter(|id| led(*id) < share).collect();
     wanting.sort_by_key(|id| led(*id));
+
     let is_even = |part: &Part, from: i32, to: i32| layout.led_of(part, from) > layout.led_of(part, to);
     wanting.into_iter().find_map(|to| path(free(), to, led, is_even))
 }

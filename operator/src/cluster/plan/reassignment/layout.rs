@@ -1,5 +1,5 @@
-//! Where replicas are headed: of each partition the brokers that will hold it when all that is under way is
-//! done, and how much each broker has.
+//! The target replica assignment: each partition's brokers once all ongoing reassignments have finished, and
+//! the resulting counts per broker.
 
 use super::{room::Room, target_replicas};
 use ottla_quorum::image::MetadataImage;
@@ -10,36 +10,36 @@ use std::{
     ops::Range,
 };
 
-/// The replicas that a partition shall have, the preferred leader first.
+/// A reassignment of one partition. The preferred leader is the first replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// The topic.
     pub topic: Str,
     /// The partition.
     pub partition: i32,
-    /// Brokers that hold it now.
+    /// The current replicas.
     pub from: Vec<i32>,
-    /// Brokers that shall hold it.
+    /// The target replicas.
     pub to: Vec<i32>,
 }
 
 impl Move {
-    /// Brokers that get a copy.
+    /// The brokers that get a new replica.
     pub fn added(&self) -> impl Iterator<Item = i32> {
         self.to.iter().copied().filter(|id| !self.from.contains(id))
     }
 }
 
-/// A partition.
+/// A partition's target assignment.
 #[derive(Clone, Debug)]
 pub struct Part {
-    /// Its topic.
+    /// The topic's name.
     pub topic: Str,
     topic_number: usize,
     index: i32,
-    /// Brokers that hold it, or will.
+    /// The target replicas.
     pub replicas: Vec<i32>,
-    /// A reassignment is under way; its end is waited for.
+    /// A reassignment is in progress and must finish before another starts.
     pub is_moving: bool,
 }
 
@@ -50,24 +50,24 @@ impl Part {
     }
 }
 
-/// All partitions, and what the brokers have of them.
+/// The assignment of all partitions, with replica and leader counts per broker.
 #[derive(Clone, Debug)]
 pub struct Layout {
     /// In the order of topics and partitions.
     pub parts: Vec<Part>,
-    /// Brokers that may get replicas, with their racks.
+    /// The brokers that may receive replicas, with their racks.
     takers: BTreeMap<i32, Option<Str>>,
     racks: HashMap<i32, Option<Str>>,
     replicas: HashMap<i32, usize>,
     leaders: HashMap<i32, usize>,
     of_topic: HashMap<(usize, i32), usize>,
     leaders_of_topic: HashMap<(usize, i32), usize>,
-    /// Partitions by topic.
+    /// The partition count of each topic.
     sizes: Vec<usize>,
 }
 
 impl Layout {
-    /// As `image` has it; `takers` may get replicas.
+    /// Builds the layout from the metadata. Only the `eligible` brokers may receive replicas.
     pub fn new(image: &MetadataImage, takers: &BTreeSet<i32>) -> Self {
         let rack = |id: i32| image.broker(id).and_then(|broker| broker.rack.clone());
         let mut layout = Self {
@@ -80,6 +80,7 @@ impl Layout {
             leaders_of_topic: HashMap::new(),
             sizes: image.topics.iter().map(|topic| topic.partitions.len()).collect(),
         };
+
         for (topic_number, topic) in image.topics.iter().enumerate() {
             for (index, partition) in &topic.partitions {
                 let replicas = target_replicas(partition);
@@ -104,11 +105,12 @@ impl Layout {
         }
     }
 
-    /// Has a partition go to `to`.
+    /// Assigns a partition to the replicas `to`, and returns the move.
     pub fn settle(&mut self, part: usize, to: Vec<i32>) -> Option<Move> {
         let found = self.parts.get_mut(part)?;
         let from = std::mem::replace(&mut found.replicas, to.clone());
         found.is_moving = true;
+
         let topic = found.topic.clone();
         let topic_number = found.topic_number;
         let partition = found.index;
@@ -117,12 +119,12 @@ impl Layout {
         Some(Move { topic, partition, from, to })
     }
 
-    /// Brokers that may get replicas.
+    /// The brokers that may receive replicas.
     pub fn takers(&self) -> impl Iterator<Item = i32> {
         self.takers.keys().copied()
     }
 
-    /// Where the partitions of each topic are in [`Self::parts`].
+    /// The index range of each topic's partitions.
     pub fn topics(&self) -> Vec<Range<usize>> {
         let runs = self.parts.chunk_by(|one, next| one.topic_number == next.topic_number);
         let ends = runs.scan(0, |end, run| {
@@ -133,39 +135,40 @@ impl Layout {
         ends.collect()
     }
 
-    /// Who gets one more copy of `part`, of which these brokers `have` one: whoever has fewest of its topic,
-    /// then fewest at all, among those that add most to the spread over racks. None where there is nobody, or
-    /// they take as much as they may: they are waited for.
+    /// Picks the broker for an additional replica of `part`, given its `existing` replicas. Among the brokers
+    /// that maximize the rack spread, it prefers the fewest replicas of the topic, then the fewest overall.
+    /// Returns `None` if there is no candidate or the best one has no free slot.
     pub fn taker(&self, part: &Part, have: &[i32], room: &Room) -> Option<i32> {
         let racks = |id: i32| self.spread(have.iter().copied().chain([id]));
         let free = || self.takers().filter(|id| !have.contains(id));
         let most = free().map(racks).max()?;
-        // Who is busy is waited for: whoever took it instead would have too much of the topic for good.
+
+        // Wait for a busy broker, because a substitute would permanently host too much of the topic.
         let order = |id: &i32| (self.held_of(part, *id), self.led_of(part, *id), self.held(*id), *id);
         free().filter(|id| racks(*id) == most).min_by_key(order).filter(|id| room.is_left_on(*id))
     }
 
-    /// Replicas that a broker has.
+    /// The number of replicas on a broker.
     pub fn held(&self, broker: i32) -> usize {
         self.replicas.get(&broker).copied().unwrap_or_default()
     }
 
-    /// Those of them that belong to the topic of `part`.
+    /// The number of replicas of `part`'s topic on a broker.
     pub fn held_of(&self, part: &Part, broker: i32) -> usize {
         self.of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
     }
 
-    /// Partitions whose preferred leader a broker is.
+    /// The number of partitions of which a broker is the preferred leader.
     pub fn led(&self, broker: i32) -> usize {
         self.leaders.get(&broker).copied().unwrap_or_default()
     }
 
-    /// Those of them that belong to the topic of `part`.
+    /// The number of partitions of `part`'s topic of which a broker is the preferred leader.
     pub fn led_of(&self, part: &Part, broker: i32) -> usize {
         self.leaders_of_topic.get(&(part.topic_number, broker)).copied().unwrap_or_default()
     }
 
-    /// How many of the topic of `part` a broker leads, beside an even share of them.
+    /// Compares a broker's leader count in `part`'s topic with an even share.
     pub fn beside_share(&self, part: &Part, broker: i32) -> Ordering {
         let all = self.sizes.get(part.topic_number).copied().unwrap_or_default();
         (self.led_of(part, broker) * self.takers.len()).cmp(&all)
@@ -176,17 +179,17 @@ impl Layout {
         self.takers().map(|id| self.held(id)).sum::<usize>().div_ceil(self.takers.len().max(1))
     }
 
-    /// An even share of the partitions led, rounded up.
+    /// An even share of the leaderships, rounded up.
     pub fn share_of_leaders(&self) -> usize {
         self.takers().map(|id| self.led(id)).sum::<usize>().div_ceil(self.takers.len().max(1))
     }
 
-    /// How many racks these brokers are in.
+    /// The number of racks that these brokers span.
     pub fn spread(&self, brokers: impl Iterator<Item = i32>) -> usize {
         brokers.map(|id| self.racks.get(&id)).collect::<BTreeSet<_>>().len()
     }
 
-    /// Both are in one rack, and there are others.
+    /// Whether both brokers are in the same rack, in a cluster with several racks.
     pub fn share_a_rack(&self, one: i32, other: i32) -> bool {
         self.racks.get(&one) == self.racks.get(&other) && self.spread(self.takers()) > 1
     }

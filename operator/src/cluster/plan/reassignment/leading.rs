@@ -1,5 +1,4 @@
-//! Who leads: the first of a partition's replicas. Brokers hand on partitions to one another until each leads
-//! its share; no data moves for it.
+//! Balances preferred leaders by reordering replicas, so that each broker leads its share. No data moves.
 
 use super::layout::{Layout, Part};
 use std::{
@@ -7,11 +6,11 @@ use std::{
     collections::{BTreeMap, VecDeque},
 };
 
-/// Partitions and who shall lead each, so that one broker leads one more and one that leads most leads one
-/// less. They need not have a partition in common: others between them hand on.
+/// A chain of (partition, new leader) changes that shifts one leadership from the most loaded broker to
+/// another. The two need not share a partition, because the chain can pass through other brokers.
 pub type Path = Vec<(usize, i32)>;
 
-/// Brings `leader` to the front.
+/// Moves `leader` to the front.
 pub fn lead(replicas: &mut [i32], leader: i32) {
     if let Some(place) = replicas.iter().position(|id| *id == leader)
         && let Some(front) = replicas.get_mut(..=place)
@@ -20,8 +19,8 @@ pub fn lead(replicas: &mut [i32], leader: i32) {
     }
 }
 
-/// For one of these brokers that leads less than an even share of a topic, by those of its `parts` that may
-/// get another leader.
+/// Finds a path to one of `brokers` that leads less than an even share of a topic. `parts` are the topic's
+/// partitions whose leader may change.
 pub fn of_topic<'a, P: Iterator<Item = (usize, &'a Part)>>(
     layout: &Layout,
     brokers: &[i32],
@@ -35,7 +34,7 @@ pub fn of_topic<'a, P: Iterator<Item = (usize, &'a Part)>>(
     wanting.into_iter().find_map(|to| path(parts(), to, led, |_, _, _| true))
 }
 
-/// The way to `to` from whoever leads most, by what each has `led`, where that makes them more even.
+/// Finds a path to `to` from the reachable broker with the most leaderships, if that evens them out.
 pub fn path<'a>(
     parts: impl Iterator<Item = (usize, &'a Part)>,
     to: i32,
@@ -48,6 +47,7 @@ pub fn path<'a>(
     if led(most) < led(to) + 2 {
         return None;
     }
+
     let mut path = Vec::new();
     let mut from = most;
     while let Some(Some((part, leader))) = reached.get(&from) {
@@ -57,8 +57,8 @@ pub fn path<'a>(
     Some(path)
 }
 
-/// Every broker that could lead one partition less so that `to` leads one more; with the partition that it
-/// gives up, and who gets that.
+/// Finds every broker that could give up a leadership so that `to` gains one, by breadth-first search. Maps
+/// each to the partition that it gives up and that partition's new leader.
 fn givers<'a>(
     parts: impl Iterator<Item = (usize, &'a Part)>,
     to: i32,
@@ -71,6 +71,7 @@ fn givers<'a>(
             led_by_others.entry(*follower).or_default().push((index, first));
         }
     }
+
     let mut reached = BTreeMap::from([(to, None)]);
     let mut queue = VecDeque::from([to]);
     while let Some(leader) = queue.pop_front() {

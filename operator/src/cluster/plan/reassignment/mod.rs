@@ -1,10 +1,10 @@
-//! Decides which replicas move: off brokers that leave, to brokers that come, and until topics have as many
-//! as they ask for, and for balance. It depends on the cluster's metadata, on who stays and leaves, and on
-//! what the operator has noted in the status.
+//! Plans partition reassignments to drain removed brokers, fill new ones, change replication factors and
+//! balance the load. The plan depends on the cluster's metadata, the desired brokers and the operator's
+//! record in the status.
 //!
-//! What moves is read from the metadata, never remembered. Before the operator begins a move it notes that in
-//! the status. All other moves are a user's, and are waited for. An operator that is killed at any point goes
-//! on from there.
+//! Ongoing reassignments are always read from the metadata. The operator records each of its own in the
+//! status before starting it. It treats all others as a user's, and waits for them. So it can resume after
+//! being killed at any point.
 
 mod balance;
 mod empty;
@@ -35,31 +35,31 @@ use room::Room;
 use std::collections::BTreeSet;
 use under_way::UnderWay;
 
-/// What this pass does about replicas.
+/// The reassignment actions of one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// What is noted before anything of it is done.
+    /// The record to write to the status before any request is sent.
     pub record: ReassignmentStatus,
-    /// Settings that are made before replicas move.
+    /// Configuration changes to apply before replicas move.
     pub settings: Vec<Setting>,
-    /// Moves that begin.
+    /// Reassignments to start.
     pub begin: Vec<Move>,
-    /// Moves that are taken back.
+    /// Reassignments to cancel.
     pub cancel: Vec<(Str, i32)>,
-    /// Partitions that are to be led by their preferred leaders.
+    /// Partitions that need a preferred leader election.
     pub elect: Vec<(Str, i32)>,
-    /// Why no broker can leave.
+    /// The reason why no broker can be removed.
     pub refused: Option<String>,
-    /// Why nothing begins now, although something is to be done.
+    /// The reason why pending work cannot start now.
     pub waits: Option<String>,
-    /// More is to follow, and soon.
+    /// More steps will follow soon.
     pub is_under_way: bool,
     /// For `status.balance`. It is written with the record, because it has the spent budget.
     pub balance: Option<BalanceStatus>,
 }
 
 impl Plan {
-    /// Nothing is done, and what was noted stays.
+    /// A plan that does nothing and keeps the existing record.
     pub fn waiting(given: &Reassignment, why: impl Into<String>) -> Self {
         let record = given.record.clone();
         let is_under_way = !given.record.is_empty();
@@ -67,7 +67,7 @@ impl Plan {
         Self { record, waits: Some(why.into()), is_under_way, balance, ..Self::default() }
     }
 
-    /// Whether brokers are to be asked for something.
+    /// Whether the plan sends any request to the brokers.
     pub fn has_requests(&self) -> bool {
         !(self.settings.is_empty()
             && self.begin.is_empty()
@@ -75,22 +75,25 @@ impl Plan {
             && self.elect.is_empty())
     }
 
-    /// Whether the operator has settings on a broker that have to go before it is forgotten.
+    /// Whether the operator has set a cordon or throttle on a broker. These must be removed before it is
+    /// unregistered.
     pub fn holds(&self, broker: i32) -> bool {
         self.record.cordoned.contains(&broker) || self.record.throttled_brokers.contains(&broker)
     }
 
-    /// What becomes of replicas, for people; none where they stay where they are.
+    /// Describes the reassignments for users, or returns `None` if there are none.
     pub fn told(&self, wish: Rebalance) -> Option<String> {
         if let Some(status) = self.balance.as_ref().filter(|_| self.record.balancing) {
             let error = self.waits.as_ref().map(|why| format!("; waiting: {why}")).unwrap_or_default();
             return Some(format!("balancing the load; {}{error}", status.message));
         }
+
         let new: Vec<_> = self.record.filling.iter().map(ToString::to_string).collect();
         if new.is_empty() || wish == Rebalance::Never {
             let count = self.record.partitions.len();
             return (count > 0).then(|| format!("changing the replication factor of {count} partition(s)"));
         }
+
         let new = format!("rebalancing partitions onto new brokers ({})", new.join(", "));
         Some(match (&self.waits, self.record.partitions.len()) {
             (Some(why), _) => format!("{new}; waiting: {why}"),
@@ -115,7 +118,7 @@ fn target_replicas(partition: &PartitionImage) -> Vec<i32> {
     partition.replicas.iter().copied().filter(|id| !partition.removing_replicas.contains(id)).collect()
 }
 
-/// Plans the pass.
+/// Plans the reassignments of one reconciliation.
 pub fn plan(situation: &Situation<'_>) -> Plan {
     let Situation { image, given, .. } = situation;
     let record = &given.record;
@@ -126,6 +129,7 @@ pub fn plan(situation: &Situation<'_>) -> Plan {
     if image.offset().saturating_add(1) < record.metadata_offset {
         return Plan::waiting(given, "the operator's metadata does not show its latest reassignments yet");
     }
+
     let refused = misfit(situation);
     let leaving = if refused.is_some() { BTreeSet::new() } else { situation.leaving.clone() };
     let sizes = situation.sizes(&leaving);
@@ -143,10 +147,12 @@ pub fn plan(situation: &Situation<'_>) -> Plan {
     if next.is_filled {
         filling.clear();
     }
+
     let is_filling = is_filling(&filling);
     let is_scaling = is_filling || is_shrinking_or_resized || !next.begin.is_empty();
     let balance = balance::plan(situation, &under_way, !elect.is_empty(), is_scaling);
     next.begin.extend(balance.begin);
+
     let moves = [under_way.going, next.begin.clone()].concat();
     let named = moves.iter().map(|it| name(&it.topic, it.partition));
     let others = under_way.obsolete.iter().chain(&elect).map(|(topic, index)| name(topic, *index));
@@ -166,26 +172,28 @@ pub fn plan(situation: &Situation<'_>) -> Plan {
         balance: balance.status,
         ..Plan::default()
     };
+
     set(situation, &leaving, &moves, &mut plan);
     if plan.record.is_empty() {
         plan.record.metadata_offset = 0;
     }
+
     let rest = ReassignmentStatus { filling: Vec::new(), ..plan.record.clone() };
     plan.is_under_way = is_filling || !rest.is_empty();
     plan
 }
 
-/// What begins beside what is under way.
+/// The reassignments to start in addition to the ongoing ones.
 #[derive(Default)]
 struct Next {
     begin: Vec<Move>,
     waits: Option<String>,
-    /// New brokers have what they can have.
+    /// The new brokers are as full as possible.
     is_filled: bool,
 }
 
-/// Topics get their replicas first: it is less to move then, where some are too many. Then brokers that leave
-/// are emptied. New ones are filled when nothing else moves.
+/// Replication factors change first, because a decrease leaves less to move. Then removed brokers are
+/// drained. New brokers are filled when nothing else is moving.
 fn next(
     situation: &Situation<'_>,
     leaving: &BTreeSet<i32>,
@@ -200,10 +208,12 @@ fn next(
     if waits.is_some() || !under_way.obsolete.is_empty() {
         return Next { waits, ..Next::default() };
     }
+
     let mut layout = Layout::new(situation.image, &situation.takers());
     let mut room = Room::beside(under_way.going.len(), under_way.going.iter().flat_map(Move::added));
     let mut begin = resize::moves(&mut layout, sizes, &mut room);
     begin.extend(empty::moves(&mut layout, leaving, &mut room));
+
     let is_at_rest = begin.is_empty() && situation.leaving.is_empty() && is_led;
     if !is_at_rest || filling.is_empty() || situation.given.rebalance == Rebalance::Never {
         return Next { begin, ..Next::default() };
@@ -213,12 +223,13 @@ fn next(
             Some(format!("partition {other} has a reassignment in progress that the operator did not start"));
         return Next { waits, ..Next::default() };
     }
+
     let begin = fill::moves(&mut layout, filling, &mut room);
     let is_filled = begin.is_empty() && under_way.going.is_empty();
     Next { begin, waits: None, is_filled }
 }
 
-/// Cordons and throttles for what is under way.
+/// Plans the cordons and throttles for these moves.
 fn set(situation: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan: &mut Plan) {
     let Situation { image, given, stopped, .. } = situation;
     let record = &given.record;
@@ -228,6 +239,7 @@ fn set(situation: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan:
         .filter(|it| it.added().next().is_some())
         .flat_map(|it| it.from.iter().copied().chain(it.added()))
         .collect();
+
     let ids = |names: &[Str]| names.iter().filter_map(|name| name.parse().ok()).collect();
     let cordons = settings::cordons(image, &cordoned, &record.cordoned);
     plan.record.cordoned = ids(&cordons.noted);
@@ -238,11 +250,12 @@ fn set(situation: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan:
     plan.settings = [cordons.changes, rates.changes, throttled.changes].concat();
 }
 
-/// A topic that has more replicas than brokers would stay.
+/// Reports a topic whose replication factor exceeds the number of remaining brokers.
 fn misfit(situation: &Situation<'_>) -> Option<String> {
     let able = situation.takers().len();
     let sizes = situation.sizes(&situation.leaving);
-    // Counted as they will be, whatever moves.
+
+    // Count the target replicas, so that ongoing reassignments do not inflate the number.
     let replicas = |partition: &PartitionImage| {
         let replicas = target_replicas(partition);
         replicas.iter().any(|id| situation.leaving.contains(id)).then_some(replicas.len())
@@ -253,6 +266,7 @@ fn misfit(situation: &Situation<'_>) -> Option<String> {
         Some((topic, sizes.get(&topic.name).copied().unwrap_or(has)))
     });
     let (topic, replicas) = most.find(|(_, replicas)| *replicas > able)?;
+
     let brokers = match able {
         1 => "only 1 eligible broker would remain".to_owned(),
         _ => format!("only {able} eligible brokers would remain"),
@@ -260,14 +274,15 @@ fn misfit(situation: &Situation<'_>) -> Option<String> {
     Some(format!("topic {} has replication factor {replicas}, but {brokers}", topic.name))
 }
 
-/// Of what the operator has moved: partitions in place that another than the preferred leader leads, though
-/// that one could.
+/// The partitions whose reassignment by the operator has finished, and whose preferred leader could lead but
+/// does not.
 fn elections(image: &MetadataImage, noted: &[String]) -> Vec<(Str, i32)> {
     let partition = |name: &String| {
         let (topic, index) = parse_name(name)?;
         let topic = image.topics.by_name(topic)?;
         Some((topic.name.clone(), index, topic.partitions.get(&index)?))
     };
+
     let moved = noted.iter().filter_map(partition);
     let is_due = |it| metadata::claimant(image, it).is_some();
     moved.filter(|(_, _, it)| is_due(it)).map(|(topic, index, _)| (topic, index)).collect()

@@ -1,5 +1,5 @@
-//! Random clusters, brokers that come and go, topics that get more or fewer replicas, an operator that is
-//! killed, users who move replicas themselves: what holds at every step, and at rest.
+//! Property tests on random clusters, with added and removed brokers, replication factor changes, operator
+//! crashes and manual reassignments. Invariants are checked after every step and at the end.
 
 use super::{layout::Move, room::AT_ONCE, world::World, *};
 use crate::fixtures::Dice;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 const RACKS: [Option<&str>; 3] = [Some("a"), Some("b"), Some("c")];
 
-/// Topics laid as Kafka lays them: over all brokers in turn, from any of them.
+/// Creates topics with Kafka's round-robin placement, from a random start broker.
 fn lay(world: &mut World, dice: &mut Dice, brokers: usize) {
     for topic in 0..=dice.below(12) {
         let start = dice.below(brokers);
@@ -28,17 +28,19 @@ fn lay(world: &mut World, dice: &mut Dice, brokers: usize) {
     }
 }
 
-/// One pass of an operator that may be killed in the midst of it.
+/// Runs one reconciliation, during which the operator may crash.
 fn pass(world: &mut World, dice: &mut Dice) -> Plan {
     let plan = world.plan();
     let others: Vec<_> =
         world.moving().into_iter().filter(|(topic, index)| is_foreign(world, topic, *index)).collect();
     assert!(!plan.cancel.iter().any(|it| others.contains(it)), "somebody else's");
+
     if !dice.one_in(8) {
         world.take(&plan);
         return plan;
     }
-    // It noted what it was about to do and did some of it.
+
+    // The operator wrote its record, and crashed after sending only some of the requests.
     world.given.record = plan.record.clone();
     let settings = dice.below(plan.settings.len() + 1);
     let begun = dice.below(plan.begin.len() + 1);
@@ -53,7 +55,7 @@ fn is_foreign(world: &World, topic: &str, index: i32) -> bool {
     !world.given.record.partitions.contains(&name(topic, index))
 }
 
-/// What holds whatever happens.
+/// Checks the invariants that must hold after every step.
 fn check(world: &World, factors: &BTreeMap<(Str, i32), usize>) {
     assert!(world.moving().len() <= AT_ONCE + 1);
     for (topic, index, it) in world.partitions() {
@@ -78,12 +80,14 @@ fn run(seed: u64) {
     let ids: Vec<_> = (0..brokers).map(|id| (i32::try_from(id).unwrap(), rack(id))).collect();
     let mut world = World::new(&ids);
     lay(&mut world, &mut dice, brokers);
+
     let factors: BTreeMap<_, _> =
         world.partitions().map(|(topic, index, it)| ((topic.clone(), index), it.replicas.len())).collect();
     let spread: BTreeMap<_, _> = world
         .partitions()
         .map(|(topic, index, it)| ((topic.clone(), index), racks(&world, &it.replicas)))
         .collect();
+
     let mine = ConfigResource::topic("t0".into());
     let has_own = dice.one_in(3);
     if has_own {
@@ -112,6 +116,7 @@ fn run(seed: u64) {
         assert!(step < 3000, "seed {seed}: no end: {:?}", world.plan());
         let plan = pass(&mut world, &mut dice);
         check(&world, &factors);
+
         for (topic, index) in world.moving() {
             if dice.one_in(2) {
                 world.finish(&topic, index);
@@ -121,12 +126,14 @@ fn run(seed: u64) {
             let back = std::mem::take(&mut world.leaving);
             world.staying.extend(back);
         }
+
         quiet = if plan.has_requests() || !world.moving().is_empty() { 0 } else { quiet + 1 };
         if quiet >= 3 && step > 4 {
             break;
         }
     }
-    // Who had to take replicas while others were to leave keeps them when these stay after all.
+
+    // If a scale-down is reverted, the replicas that have already moved stay on their new brokers.
     at_rest(&world, seed, &added, if changes_its_mind { None } else { Some(&spread) });
     let is_own = |resource: &ConfigResource| has_own && *resource == mine;
     let cordoned =
@@ -150,9 +157,11 @@ fn at_rest(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(St
         let possible = racks(world, &staying).min(it.replicas.len()).min(before);
         assert!(racks(world, &it.replicas) >= possible, "seed {seed}: {topic}-{index} is spread less");
     }
+
     if !world.leaving.is_empty() || racks(world, &staying) > 1 {
         return;
     }
+
     let total = |of: fn((usize, usize)) -> usize| staying.iter().map(|id| of(world.has(*id))).sum::<usize>();
     let replicas = total(|it| it.0);
     let leaders = total(|it| it.1);
@@ -182,10 +191,12 @@ fn three_even_brokers_that_become_five_are_even() {
     let partitions: Vec<&[i32]> = (0..60).map(|n| orders[n % 6].as_slice()).collect();
     world.topic("a", &partitions);
     world.topic("b", &partitions[..48]);
+
     world.added(3, None);
     world.added(4, None);
     world.settled();
-    // 324 replicas and 108 leaders on five.
+
+    // 324 replicas and 108 leaders on five brokers.
     for id in 0..5 {
         let (held, led) = world.has(id);
         assert!((59..=71).contains(&held) && (20..=23).contains(&led), "{id} has {held}, leads {led}");
@@ -199,7 +210,7 @@ fn three_even_brokers_that_become_five_are_even() {
     }
 }
 
-/// Of each topic: what the broker that leads most leads more than the one that leads least.
+/// By topic, the difference between the brokers' highest and lowest leader counts.
 fn unevenness(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
     let of = |topic: &ottla_quorum::image::TopicImage| {
         let leads = |id: &i32| topic.partitions.values().filter(|it| it.leader == *id).count();
@@ -215,10 +226,12 @@ fn a_broker_that_comes_and_goes_leaves_each_topic_evenly_led() {
         let mut dice = Dice::new(seed);
         let mut world = World::new(&[(0, None), (1, None), (2, None)]);
         lay(&mut world, &mut dice, 3);
+
         world.added(3, None);
         world.settled();
         let uneven = unevenness(&world, &[0, 1, 2, 3]);
         assert!(uneven.values().all(|by| *by <= 1), "seed {seed}: {uneven:?}");
+
         world.leave(3);
         world.settled();
         world.stopped.insert(3);
@@ -236,8 +249,10 @@ fn a_new_broker_leads_its_share_of_busy_topics_and_not_the_offsets_of_groups_alo
     world.topic("__consumer_offsets", &partitions);
     world.topic("orders", &partitions[..12]);
     world.topic("payments", &partitions[..24]);
+
     world.added(3, None);
     world.settled();
+
     for (topic, share) in [("orders", 3), ("payments", 6), ("__consumer_offsets", 12)] {
         let partitions = &world.image.topics.by_name(topic).unwrap().partitions;
         let led = partitions.values().filter(|it| it.leader == 3).count();

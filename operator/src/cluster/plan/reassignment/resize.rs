@@ -1,5 +1,5 @@
-//! As many replicas as a topic is to have: its `KafkaTopic` says that, or, of those that the brokers make for
-//! themselves, how many brokers there are.
+//! Changes replication factors. A topic's factor comes from its `KafkaTopic`, or from the number of brokers
+//! for internal topics.
 
 use super::{
     layout::{Layout, Move, Part},
@@ -9,29 +9,30 @@ use crate::context::ReplicationFactors;
 use ottla_quorum::{MetadataImage, image::PartitionImage};
 use std::cmp::Reverse;
 
-/// As many moves as there is room for.
+/// Plans as many moves as there are free slots.
 pub fn moves(layout: &mut Layout, sizes: &ReplicationFactors, room: &mut Room) -> Vec<Move> {
     let moves = room.fill(layout, |layout, part, room| resized(layout, part, *sizes.get(&part.topic)?, room));
     moves.into_iter().map(|(_, it)| it).collect()
 }
 
-/// Whether a partition has, or is about to have, more or fewer.
+/// Whether any partition's target replica count differs from its desired replication factor.
 pub fn is_due(image: &MetadataImage, sizes: &ReplicationFactors) -> bool {
     let topics = sizes.iter().filter_map(|(name, size)| Some((image.topics.by_name(name)?, *size)));
     topics.into_iter().any(|(topic, size)| topic.partitions.values().any(|it| headed_for(it) != size))
 }
 
-/// How many replicas a partition has once what is under way is done.
+/// A partition's replica count once its ongoing reassignment has finished.
 pub fn headed_for(partition: &PartitionImage) -> usize {
     partition.replicas.len().saturating_sub(partition.removing_replicas.len())
 }
 
-/// The partition's replicas with those that it lacks, or without those that are too many; none where nothing
-/// is to be done, or there is nobody to take them now.
+/// The partition's replicas after adding or removing some to reach `size`. Returns `None` if no change is
+/// needed or no target broker is available now.
 fn resized(layout: &Layout, part: &Part, size: usize, room: &Room) -> Option<Vec<i32>> {
     if part.is_moving || size == 0 || part.replicas.len() == size {
         return None;
     }
+
     let mut replicas = part.replicas.clone();
     while replicas.len() > size {
         replicas.remove(dispensable(layout, &replicas)?);
@@ -42,14 +43,15 @@ fn resized(layout: &Layout, part: &Part, size: usize, room: &Room) -> Option<Vec
     Some(replicas)
 }
 
-/// Whose replica is missed least: it adds nothing to the spread over racks, its broker leaves, it does not
-/// lead, its broker has most.
+/// The position of the replica to remove. In order of priority: it adds nothing to the rack spread, its
+/// broker is being removed, it is not the preferred leader, its broker has the most replicas.
 fn dispensable(layout: &Layout, replicas: &[i32]) -> Option<usize> {
     let order = |(place, id): &(usize, i32)| {
         let others = replicas.iter().copied().filter(|other| other != id);
         let stays = layout.takers().any(|taker| taker == *id);
         (Reverse(layout.spread(others)), stays, *place == 0, Reverse(layout.held(*id)), Reverse(*place))
     };
+
     let all = replicas.iter().copied().enumerate();
     all.min_by_key(order).map(|(place, _)| place)
 }

@@ -1,14 +1,14 @@
-//! How much may be under way at once.
+//! Limits the number of concurrent reassignments.
 
 use super::layout::{Layout, Move, Part};
 use std::collections::BTreeMap;
 
-/// Partitions that move at once. What moves is noted in the status.
+/// Also bounds the size of the status, which lists every moving partition.
 pub const AT_ONCE: usize = 50;
-/// Copies that one broker takes at once.
+/// The number of new replicas that one broker may receive concurrently.
 const PER_BROKER: usize = 10;
 
-/// What may be begun beside what is under way.
+/// The remaining capacity for new reassignments.
 #[derive(Debug)]
 pub struct Room {
     partitions: usize,
@@ -16,7 +16,7 @@ pub struct Room {
 }
 
 impl Room {
-    /// Beside `partitions` that move, and brokers that take copies: one item for each copy.
+    /// The capacity left while `partitions` are moving. `incoming` has the target broker of each new replica.
     pub fn beside(partitions: usize, taking: impl Iterator<Item = i32>) -> Self {
         let mut room = Self { partitions: AT_ONCE.saturating_sub(partitions), taking: BTreeMap::new() };
         taking.for_each(|broker| *room.taking.entry(broker).or_default() += 1);
@@ -28,13 +28,13 @@ impl Room {
         self.partitions > 0
     }
 
-    /// Whether `broker` may take one more copy.
+    /// Whether `broker` may receive one more replica.
     pub fn is_left_on(&self, broker: i32) -> bool {
         self.taking.get(&broker).is_none_or(|copies| *copies < PER_BROKER)
     }
 
-    /// Begins what `wanted` says of each partition: the brokers that shall hold it. With the place of each in
-    /// the layout.
+    /// Plans a move for each partition for which `wanted` returns target replicas, until no slot is left.
+    /// Returns the moves with their indexes in the layout.
     pub fn fill(
         &mut self,
         layout: &mut Layout,
@@ -45,6 +45,7 @@ impl Room {
             if !self.is_left() {
                 break;
             }
+
             let to = layout.parts.get(part).and_then(|it| wanted(layout, it, self));
             if let Some(begun) = to.and_then(|to| layout.settle(part, to)) {
                 self.take(&begun);
@@ -54,12 +55,12 @@ impl Room {
         moves
     }
 
-    /// It is begun.
+    /// Reserves the slots for a move.
     pub fn take(&mut self, begun: &Move) {
         self.take_copies(begun.added());
     }
 
-    /// Counts one partition whose copies go to `brokers`.
+    /// Reserves the slots for one partition with new replicas on `brokers`.
     pub fn take_copies(&mut self, brokers: impl Iterator<Item = i32>) {
         self.partitions = self.partitions.saturating_sub(1);
         brokers.for_each(|broker| *self.taking.entry(broker).or_default() += 1);

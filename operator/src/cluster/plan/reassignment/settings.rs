@@ -1,8 +1,8 @@
-//! What the operator sets in Kafka's dynamic configuration while replicas move: cordons (KIP-1066) and
-//! throttles (KIP-73).
+//! The dynamic configuration that the operator sets during reassignments: cordons (KIP-1066) and throttles
+//! (KIP-73).
 //!
-//! It sets only where nobody else has set anything, notes where, and takes back what it has noted and no
-//! more.
+//! The operator never overwrites a user's values. It records the resources that it has configured, and resets
+//! only those.
 
 use super::layout::Move;
 use crate::kafka::Setting;
@@ -15,20 +15,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const CORDON: [&str; 1] = ["cordoned.log.dirs"];
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-/// Keys of topics that name what is throttled: they are the moves', not the topics'.
+/// The topic properties that list throttled replicas. Reassignments manage them, so they do not count as part
+/// of a topic's configuration.
 pub const THROTTLED: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 
-/// What is to be changed, and the names of the resources whose values are the operator's from then on.
+/// Configuration changes, and the resources whose values the operator owns afterward.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// In the order in which they are to be made.
+    /// In the order in which to apply them.
     pub changes: Vec<Setting>,
     /// Names of brokers or topics.
     pub noted: Vec<Str>,
 }
 
-/// Whether anything moves, or is set as it is while something does.
+/// Whether any reassignment is in progress, or any cordon or throttle is set.
 pub fn has_traces(image: &MetadataImage) -> bool {
     let keys = || CORDON.iter().chain(&RATES).chain(&THROTTLED);
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
@@ -36,14 +37,14 @@ pub fn has_traces(image: &MetadataImage) -> bool {
         || partitions().any(|partition| partition.is_reassigning())
 }
 
-/// `brokers` get no new replicas; those noted before that are not among them do again.
+/// Cordons `brokers`, and uncordons all other `owned` brokers.
 pub fn cordons(image: &MetadataImage, brokers: &BTreeSet<i32>, noted: &[i32]) -> Settings {
     let wanted = brokers.iter().map(|id| (ConfigResource::broker(*id), ["*".to_owned()])).collect();
     own(image, CORDON, &wanted, noted.iter().map(|id| ConfigResource::broker(*id)))
 }
 
-/// `brokers` send and take no more than `rate` bytes per second of what is throttled. A rate of all brokers
-/// is somebody's wish, too.
+/// Limits throttled replication on `brokers` to `rate` bytes per second in each direction. A cluster-wide
+/// default rate counts as a user's value, and is not overridden.
 pub fn rates(image: &MetadataImage, brokers: &BTreeSet<i32>, rate: u64, noted: &[i32]) -> Settings {
     let of_all = image.configs.default_broker();
     let is_free = !RATES.iter().any(|key| of_all.contains_key(*key));
@@ -52,7 +53,7 @@ pub fn rates(image: &MetadataImage, brokers: &BTreeSet<i32>, rate: u64, noted: &
     own(image, RATES, &wanted.collect(), noted.iter().map(|id| ConfigResource::broker(*id)))
 }
 
-/// The copies of `moves` are throttled: where they come from and where they go.
+/// Throttles the source and target replicas of `moves`.
 pub fn throttled<'a>(
     image: &MetadataImage,
     moves: impl Iterator<Item = &'a Move>,
@@ -64,6 +65,7 @@ pub fn throttled<'a>(
         sources.extend(it.from.iter().map(|id| format!("{}:{id}", it.partition)));
         targets.extend(it.added().map(|id| format!("{}:{id}", it.partition)));
     }
+
     let wanted = named.into_iter().map(|(topic, lists)| (topic, lists.map(|list| list.join(","))));
     let noted = noted.iter().map(|name| ConfigResource::topic(Str::from(name.as_str())));
     own(image, THROTTLED, &wanted.collect(), noted)
@@ -84,10 +86,12 @@ fn own<const N: usize>(
         if !exists(image, resource) || (!noted.contains(resource) && is_set) {
             continue;
         }
+
         let wish = wanted.get(resource);
         if wish.is_none() && !is_set {
             continue;
         }
+
         let wishes =
             keys.iter().enumerate().map(|(place, key)| (*key, wish.and_then(|it| it.get(place)).cloned()));
         let changes = wishes.filter(|(key, wish)| value(key) != *wish);
@@ -101,7 +105,7 @@ fn own<const N: usize>(
     settings
 }
 
-/// What is gone took its configuration along, or cannot be asked to change it.
+/// The configuration of a deleted topic or unregistered broker is gone or cannot be altered.
 fn exists(image: &MetadataImage, resource: &ConfigResource) -> bool {
     match resource.resource_type {
         resource_type::TOPIC => image.topics.by_name(&resource.name).is_some(),

@@ -1,4 +1,4 @@
-//! What moving replicas depends on.
+//! The inputs of the reassignment planner.
 
 use super::headed_for;
 use crate::{
@@ -18,38 +18,36 @@ use std::{
     sync::Arc,
 };
 
-/// The topic with the offsets of groups. How many replicas it gets when it is made depends on the brokers
-/// that there are.
+/// The replication factor of this internal topic and the next two depends on the number of brokers at the
+/// time of their creation.
 const OFFSETS: &str = "__consumer_offsets";
-/// The same holds for the topic with the state of transactions.
 const TRANSACTIONS: &str = "__transaction_state";
-/// And for that with the state of share groups.
 const SHARE_STATE: &str = "__share_group_state";
 
-/// What a plan is made from.
+/// The state from which reassignments are planned.
 #[derive(Clone, Debug)]
 pub struct Situation<'a> {
     /// The cluster's metadata.
     pub image: &'a MetadataImage,
-    /// What the resource says.
+    /// The reassignment settings and status of the `KafkaCluster`.
     pub given: Reassignment,
-    /// Brokers that the spec asks for.
+    /// The brokers in the spec.
     pub staying: BTreeSet<i32>,
-    /// Brokers that it does not ask for any more.
+    /// The brokers that were removed from the spec.
     pub leaving: BTreeSet<i32>,
-    /// Those of them whose process is gone.
+    /// The removed brokers that are no longer running.
     pub stopped: BTreeSet<i32>,
-    /// How many replicas resources ask for, by topic.
+    /// The replication factors that `KafkaTopic`s request.
     pub asked: ReplicationFactors,
-    /// How many the offsets of groups are to have, where there are brokers for them.
+    /// The desired replication factor of the offsets topic, given enough brokers.
     pub offsets: usize,
-    /// And the state of transactions.
+    /// The desired replication factor of the transaction state topic.
     pub transactions: usize,
-    /// And that of share groups.
+    /// The desired replication factor of the share group state topic.
     pub share_state: usize,
     /// The replication factor of the internal topics of tiered storage.
     pub tiering: usize,
-    /// What comes before moving replicas.
+    /// A condition that must clear before reassignments start, such as a rolling restart.
     pub busy: Option<String>,
     /// Brokers that clients cannot reach, each with the listener.
     pub unreachable: BTreeMap<i32, String>,
@@ -62,7 +60,7 @@ pub struct Situation<'a> {
 }
 
 impl<'a> Situation<'a> {
-    /// What there is; `asked` is what resources say of topics.
+    /// Collects the inputs. `requested` has the replication factors from the `KafkaTopic`s.
     pub fn new(
         cluster: &ValidatedCluster,
         observed: &Observed,
@@ -95,7 +93,7 @@ impl<'a> Situation<'a> {
         }
     }
 
-    /// How many replicas topics are to have when these brokers have left.
+    /// The desired replication factors once the `leaving` brokers are removed.
     pub fn sizes(&self, leaving: &BTreeSet<i32>) -> ReplicationFactors {
         let brokers = self.takers().len() + self.leaving.difference(leaving).count();
         let internal =
@@ -104,6 +102,7 @@ impl<'a> Situation<'a> {
             .into_iter()
             .chain(INTERNAL_TOPICS.map(|topic| (topic, self.tiering)))
             .filter_map(|(topic, asked)| Some((topic.into(), self.of_internal(topic, asked, brokers)?)));
+
         let asked = self.asked.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
         asked.map(|(topic, size)| (topic.clone(), *size)).chain(internal).collect()
     }
@@ -115,8 +114,8 @@ impl<'a> Situation<'a> {
         size <= self.staying.len() || partitions.all(|it| headed_for(it) >= size)
     }
 
-    /// Not fewer than they have, unless there are fewer `brokers`; and not more either, where new ones are to
-    /// be left alone.
+    /// An internal topic's factor decreases only if there are too few `brokers`, and increases only if
+    /// rebalancing is enabled.
     fn of_internal(&self, topic: &str, asked: usize, brokers: usize) -> Option<usize> {
         let partitions = self.image.topics.by_name(topic)?.partitions.values();
         let has = partitions.map(|partition| headed_for(partition)).max()?;
@@ -124,7 +123,8 @@ impl<'a> Situation<'a> {
         Some(wanted.min(brokers)).filter(|size| *size > 0)
     }
 
-    /// Brokers that may get replicas: those that stay, but for those whose directories somebody has cordoned.
+    /// The brokers that may receive replicas: those in the spec, unless a user has cordoned their
+    /// directories.
     pub fn takers(&self) -> BTreeSet<i32> {
         let is_open = |id: &&i32| {
             let broker = self.image.broker(**id);
@@ -133,7 +133,7 @@ impl<'a> Situation<'a> {
         self.staying.iter().filter(is_open).copied().collect()
     }
 
-    /// Why nothing may begin now.
+    /// The reason why no reassignment may start now.
     pub fn waits(&self) -> Option<String> {
         let absent = || self.staying.iter().find(|id| self.image.active_broker(**id).is_none());
         let unreachable = || {
@@ -141,6 +141,7 @@ impl<'a> Situation<'a> {
                 self.unreachable.iter().find(|(id, _)| self.given.record.filling.contains(id))?;
             Some(format!("clients cannot reach broker {id} on listener {listener} yet"))
         };
+
         self.busy
             .clone()
             .or_else(|| absent().map(|id| format!("broker {id} is not active yet")))
@@ -148,14 +149,14 @@ impl<'a> Situation<'a> {
     }
 }
 
-/// Whether a replica on the broker is not in sync: until it has moved no other broker with a replica of that
-/// partition restarts.
+/// Whether the broker has an out-of-sync replica. Until that replica has moved, the partition's other brokers
+/// cannot restart.
 fn lags(image: &MetadataImage, broker: i32) -> bool {
     let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
     partitions.any(|it| it.replicas.contains(&broker) && !it.isr.contains(&broker))
 }
 
-/// Nodes are mended first.
+/// Unready nodes must recover before replicas move.
 fn busy(cluster: &ValidatedCluster, observed: &Observed) -> Option<String> {
     let is_ready = |name: &str| observed.pods.iter().any(|pod| pod.name_any() == name && pod::is_ready(pod));
     let mut pods = cluster.nodes.iter().map(|node| names::pod(&node.name));
@@ -181,10 +182,12 @@ mod tests {
             world.settled();
             world.partition(OFFSETS, 1).replicas.len()
         };
+
         world.given.rebalance = Rebalance::Never;
         assert_eq!(replicas(&mut world), 1);
         world.given.rebalance = Rebalance::Auto;
         assert_eq!(replicas(&mut world), 3);
+
         world.leave(2);
         assert_eq!(replicas(&mut world), 3, "it cannot leave yet");
         world.asked = [("orders".into(), 2)].into();
@@ -200,6 +203,7 @@ mod tests {
             world.given.rebalance = Rebalance::Auto;
             world.settled();
             assert_eq!(world.partition(topic, 1).replicas.len(), 3, "{topic}");
+
             world.leave(2);
             world.settled();
             assert_eq!(world.partition(topic, 1).replicas.len(), 2, "{topic}");
@@ -211,6 +215,7 @@ mod tests {
         let mut world = World::new(&[(0, None)]);
         world.topic("orders", &[&[0], &[0]]);
         world.added(1, None);
+
         let unreachable = [(1, "edge".to_owned())].into();
         let plan = super::super::plan(&Situation { unreachable, ..world.situation() });
         assert_eq!((plan.begin.len(), plan.record.filling), (0, vec![1]));
@@ -239,6 +244,7 @@ mod tests {
             let gone = std::slice::from_ref(&gone);
             Situation::new(&cluster, &observed, &restart, gone, ReplicationFactors::new(), &world.image).busy
         };
+
         assert_eq!(busy(&world).as_deref(), Some("a rolling restart must finish first"));
         world.in_sync("orders", 0, &[0]);
         assert_eq!(busy(&world), None);

@@ -16,6 +16,7 @@ fn a_broker_that_leaves_is_cordoned_and_emptied_under_a_throttle_of_which_nothin
     let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("orders", &[&[3, 0], &[1, 3], &[0, 1]]);
     world.leave(3);
+
     let plan = world.plan();
     let moved: Vec<_> = plan.begin.iter().map(|it| (it.partition, it.to.clone())).collect();
     assert_eq!(moved, [(0, vec![2, 0]), (1, vec![1, 2])], "to who has least; the third partition stays");
@@ -38,6 +39,7 @@ fn a_broker_that_leaves_is_cordoned_and_emptied_under_a_throttle_of_which_nothin
     assert_eq!(world.image.configs.topic("orders").len(), 0);
     assert_eq!(world.image.configs.broker(3).len(), 1, "cordoned as long as it runs");
     assert!(world.plan().holds(3));
+
     world.stopped.insert(3);
     world.settled();
     assert!(!world.plan().holds(3));
@@ -51,6 +53,7 @@ fn replicas_that_would_not_fit_keep_every_broker_and_nothing_is_begun() {
     world.topic("fine", &[&[0, 1]]);
     world.topic("orders", &[&[0, 1, 2]]);
     world.leave(2);
+
     let plan = world.plan();
     assert_eq!(
         plan.refused.as_deref(),
@@ -64,14 +67,17 @@ fn what_was_begun_is_taken_back_when_the_spec_goes_back() {
     let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("orders", &[&[3, 0], &[1, 3]]);
     let before = world.image.topics.clone();
+
     world.leave(3);
     world.take(&world.plan());
     assert_eq!(world.moving().len(), 2);
+
     (world.staying, world.leaving) = ((0..4).collect(), BTreeSet::new());
     let plan = world.plan();
     assert_eq!(plan.cancel.len(), 2);
     world.take(&plan);
     world.settled();
+
     let replicas = |image: &ottla_quorum::image::TopicsImage| {
         let sorted = |p: &Arc<PartitionImage>| p.replicas.iter().copied().collect::<BTreeSet<_>>();
         image.iter().flat_map(|t| t.partitions.values().map(sorted)).collect::<Vec<_>>()
@@ -92,10 +98,12 @@ fn what_users_set_or_move_is_left_alone() {
     let moved = Move { topic: "mine".into(), partition: 0, from: vec![0, 1], to: vec![0, 3] };
     world.begin(&moved);
     world.leave(3);
+
     let plan = world.plan();
     assert!(plan.cancel.is_empty() && plan.begin.iter().all(|it| &*it.topic == "orders"), "{plan:?}");
     let is_theirs = |it: &Setting| it.resource == orders || it.resource == ConfigResource::broker(0);
     assert!(!plan.settings.iter().any(is_theirs), "{:?}", plan.settings);
+
     world.stopped.insert(3);
     world.settled();
     assert_eq!(world.has(3).0, 0, "what was moved there meanwhile is moved off, too");
@@ -138,6 +146,7 @@ fn with_rebalance_never_a_new_broker_stays_as_it_is_until_that_changes() {
     world.given.rebalance = Rebalance::Never;
     assert_eq!(world.settled(), 0);
     assert_eq!((world.has(3), world.plan().told(Rebalance::Never)), ((0, 0), None));
+
     world.given.rebalance = Rebalance::Auto;
     world.settled();
     assert_eq!(world.has(3), (2, 2));
@@ -149,10 +158,12 @@ fn topics_get_as_many_replicas_as_they_are_to_have_where_that_spreads_them_most(
     world.topic("orders", &[&[0], &[2]]);
     world.topic("bills", &[&[0, 2, 1]]);
     world.asked = [("orders".into(), 2), ("bills".into(), 2)].into();
+
     let plan = world.plan();
     let moved = |plan: &Plan| plan.begin.iter().map(|it| it.to.clone()).collect::<Vec<_>>();
     assert_eq!(moved(&plan), [vec![0, 2], vec![0, 3], vec![2, 1]], "{plan:?}");
     assert_eq!(plan.record.partitions.len(), 3);
+
     world.take(&plan);
     assert!(!world.plan().has_requests());
     world.asked = [("orders".into(), 1)].into();
@@ -161,6 +172,7 @@ fn topics_get_as_many_replicas_as_they_are_to_have_where_that_spreads_them_most(
         2,
         "it is to have one after all; of the others nobody says anything"
     );
+
     world.asked.clear();
     world.finish_all();
     world.settled();
@@ -174,10 +186,12 @@ fn a_broker_may_leave_where_a_topic_is_to_have_fewer_replicas() {
     world.topic("orders", &[&[0, 1, 2], &[2, 0, 1]]);
     world.leave(2);
     assert!(world.plan().refused.is_some());
+
     world.asked = [("orders".into(), 2)].into();
     let plan = world.plan();
     assert_eq!(plan.refused, None);
     assert!(plan.begin.iter().all(|it| it.to.len() == 2 && !it.to.contains(&2)), "{plan:?}");
+
     world.settled();
     assert_eq!(world.has(2), (0, 0));
 }
@@ -197,6 +211,7 @@ fn nothing_is_planned_from_metadata_that_lacks_what_was_begun() {
     world.given.record.metadata_offset = world.image.offset() + 2;
     let plan = world.plan();
     assert!(!plan.has_requests() && plan.record == world.given.record);
+
     world.given.record.metadata_offset -= 1;
     assert!(world.plan().has_requests());
 }
@@ -210,6 +225,7 @@ fn brokers_are_new_where_the_cluster_was_there_before_them() {
         given.note_added(&brokers, image);
         given.record.filling
     };
+
     let mut world = World::new(&[(1, None)]);
     assert_eq!(filling(&resource, &world.image), [0; 0]);
     world.topic("orders", &[&[1]]);
@@ -218,6 +234,7 @@ fn brokers_are_new_where_the_cluster_was_there_before_them() {
         [0],
         "it is no broker yet, and there are partitions already"
     );
+
     let status = ottla_api::KafkaClusterStatus { node_ids: vec![0], ..Default::default() };
     resource.status = Some(status);
     assert_eq!(filling(&resource, &MetadataImage::default()), [1]);

@@ -1,5 +1,5 @@
-//! What moves at the moment, by the metadata: the operator's, by the note in the status, and everybody
-//! else's.
+//! Reads the ongoing reassignments from the metadata. Those recorded in the status are the operator's, and
+//! all others are external.
 
 use super::{layout::Move, name, resize::headed_for};
 use crate::context::ReplicationFactors;
@@ -7,19 +7,19 @@ use ottla_quorum::{MetadataImage, image::PartitionImage};
 use ottla_wire::Str;
 use std::collections::BTreeSet;
 
-/// All that moves.
+/// All ongoing reassignments.
 #[derive(Debug, Default)]
 pub struct UnderWay {
-    /// The operator's, as far as it is still wanted.
+    /// The operator's reassignments that are still needed.
     pub going: Vec<Move>,
-    /// The operator's that is not.
+    /// The operator's reassignments that are no longer needed.
     pub obsolete: Vec<(Str, i32)>,
-    /// A partition that somebody else moves.
+    /// A partition with a reassignment that the operator did not start.
     pub other: Option<String>,
 }
 
 impl UnderWay {
-    /// In `image`; `noted` is the operator's.
+    /// Classifies the reassignments in `image`. `recorded` names the partitions that the operator is moving.
     pub fn new(
         image: &MetadataImage,
         noted: &[String],

@@ -1,4 +1,4 @@
-//! For tests: a cluster's metadata that takes what a plan asks for, as the controller does.
+//! A simulated cluster for tests, which applies plans to its metadata as the controller would.
 
 use super::{Plan, Situation, layout::Move, plan};
 use crate::{
@@ -70,7 +70,7 @@ impl World {
         self.staying.insert(id);
     }
 
-    /// It joins a cluster that is there.
+    /// Adds a new broker to an existing cluster.
     pub fn added(&mut self, id: i32, rack: Option<&str>) {
         self.broker(id, rack);
         self.given.record.filling.push(id);
@@ -86,6 +86,7 @@ impl World {
         id.iter_mut().zip(name.bytes()).for_each(|(to, from)| *to = from);
         let topic_id = Uuid::from_bytes(id);
         self.write(TopicRecord { name: name.into(), topic_id, ..TopicRecord::default() });
+
         for (index, replicas) in partitions.iter().enumerate() {
             self.write(PartitionRecord {
                 partition_id: i32::try_from(index).unwrap(),
@@ -134,7 +135,7 @@ impl World {
         plan(&self.situation())
     }
 
-    /// The note is written, and all is done.
+    /// Stores the plan's record and applies all its requests.
     pub fn take(&mut self, plan: &Plan) {
         self.given.record = plan.record.clone();
         self.given.balance_status = plan.balance.clone();
@@ -151,6 +152,7 @@ impl World {
     pub fn begin(&mut self, it: &Move) {
         let before = self.partition(&it.topic, it.partition).clone();
         assert!(!before.is_reassigning(), "{it:?}");
+
         let without = |all: &[i32], some: &[i32]| -> Vec<i32> {
             all.iter().copied().filter(|id| !some.contains(id)).collect()
         };
@@ -171,7 +173,7 @@ impl World {
         self.settle(topic, index, stays(&before.replicas), stays(&before.isr));
     }
 
-    /// All copies have caught up.
+    /// Completes a reassignment, as if all new replicas had caught up.
     pub fn finish(&mut self, topic: &str, index: i32) {
         let before = self.partition(topic, index).clone();
         let replicas: Vec<i32> =
@@ -230,13 +232,14 @@ impl World {
         moving.map(|(topic, index, _)| (topic.clone(), index)).collect()
     }
 
-    /// Replicas and preferred leaders of a broker.
+    /// A broker's replica count and preferred leader count.
     pub fn has(&self, broker: i32) -> (usize, usize) {
         let held = self.partitions().filter(|(_, _, it)| it.replicas.contains(&broker)).count();
         (held, self.partitions().filter(|(_, _, it)| it.preferred_leader() == Some(broker)).count())
     }
 
-    /// Passes, with everything under way done after each, until nothing is left to do.
+    /// Reconciles until nothing is left to do, completing all reassignments after each round. Returns the
+    /// number of rounds that sent requests.
     pub fn settled(&mut self) -> usize {
         for pass in 0..1000 {
             let plan = self.plan();

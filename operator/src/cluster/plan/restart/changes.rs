@@ -1,5 +1,5 @@
-//! What a restart will change in a node, in words of the spec: by field, without the values of configuration,
-//! among which there may be secrets.
+//! Lists the fields that a restart will change in a node. Configuration values are omitted, because they may
+//! be secret.
 
 use crate::cluster::build::NodeWorkload;
 use k8s_openapi::api::{
@@ -10,13 +10,12 @@ use ottla_api::names;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Of a long list so many are told.
 const AT_MOST: usize = 10;
 
-/// The fields in which `rendered` differs from what the node's set and ConfigMap say.
+/// The fields in which `rendered` differs from the node's StatefulSet and ConfigMap.
 ///
-/// The API server fills in what was left out, so that a field that is there and not rendered is no change;
-/// one that was taken out may go unnamed.
+/// The API server fills in defaults, so a field that is present but not rendered does not count as a change.
+/// As a result, a removed field may not be listed.
 pub fn of_set(present: &StatefulSet, map: Option<&ConfigMap>, rendered: &NodeWorkload) -> Vec<String> {
     let mut found = configuration(map, &rendered.config_map);
     if let Some(present) = &present.spec {
@@ -25,8 +24,8 @@ pub fn of_set(present: &StatefulSet, map: Option<&ConfigMap>, rendered: &NodeWor
     told(found, "pod")
 }
 
-/// The same for a node whose set and ConfigMap are written already: of its configuration, what it runs with
-/// is not known any more.
+/// The changed fields of a node whose StatefulSet and ConfigMap are already updated. Its running
+/// configuration is no longer known, so properties cannot be listed.
 pub fn of_pod(pod: &Pod, rendered: &NodeWorkload) -> Vec<String> {
     let template = PodTemplateSpec { metadata: Some(pod.metadata.clone()), spec: pod.spec.clone() };
     told(between(&template, rendered), "config")
@@ -40,20 +39,21 @@ fn between(present: &PodTemplateSpec, rendered: &NodeWorkload) -> Vec<String> {
     found
 }
 
-/// Each once, not too many, and not none.
+/// Deduplicates and truncates the list. Uses `fallback` if it is empty.
 fn told(mut found: Vec<String>, otherwise: &str) -> Vec<String> {
     let mut seen = BTreeSet::new();
     found.retain(|field| seen.insert(field.clone()));
     if found.is_empty() {
         found.push(otherwise.to_owned());
     }
+
     let more = found.len().saturating_sub(AT_MOST);
     found.truncate(AT_MOST);
     found.extend((more > 0).then(|| format!("{more} more")));
     found
 }
 
-/// Keys whose values differ, or that only one of them has.
+/// The properties that were added, removed or changed.
 fn configuration(present: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<String> {
     let lines = |map: &ConfigMap| -> BTreeMap<String, String> {
         let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));
@@ -61,6 +61,7 @@ fn configuration(present: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<Strin
         lines.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     };
     let (Some(old), new) = (present.map(lines), lines(rendered)) else { return Vec::new() };
+
     let mut keys: Vec<_> =
         old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).collect();
     keys.sort();
@@ -68,7 +69,7 @@ fn configuration(present: Option<&ConfigMap>, rendered: &ConfigMap) -> Vec<Strin
     keys.into_iter().map(|key| format!("config {key}")).collect()
 }
 
-/// Without what is no change: the operator's own digests, and formatting, which happens once.
+/// Strips the parts that do not count as changes: the operator's digests and the one-time format step.
 fn comparable(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
     if let Some(annotations) = template.metadata.as_mut().and_then(|metadata| metadata.annotations.as_mut()) {
@@ -128,12 +129,12 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-/// Containers, variables, ports and volumes are known by their names.
+/// Containers, environment variables, ports and volumes are matched by name.
 fn named(list: &[Value]) -> Option<BTreeMap<&str, &Value>> {
     list.iter().map(|item| Some((item.get("name")?.as_str()?, item))).collect()
 }
 
-/// The path as users know it.
+/// Shortens a path for display.
 fn said(path: &str) -> String {
     let broker = format!("spec.containers[{}].", names::BROKER_CONTAINER);
     let path = path.strip_prefix(&broker).or_else(|| path.strip_prefix("spec.")).unwrap_or(path);
@@ -152,7 +153,7 @@ mod tests {
     };
     use serde_json::json;
 
-    /// What differs for the first node when this is asked for.
+    /// The first node's changed fields after this change to the spec.
     fn between(change: impl FnOnce(&mut Value)) -> Vec<String> {
         let nodes = |cluster: &ottla_api::KafkaCluster| {
             let cluster = validated(cluster, &Observed::default()).unwrap();
@@ -160,7 +161,8 @@ mod tests {
         };
         let old = nodes(&cluster(|_| {}));
         let new = nodes(&cluster(change));
-        // As the API server has it: with more fields than were given.
+
+        // Simulate a default that the API server fills in.
         let mut set = old[0].stateful_set.clone();
         set.spec.as_mut().unwrap().template.spec.as_mut().unwrap().restart_policy = Some("Always".to_owned());
         of_set(&set, Some(&old[0].config_map), &new[0])
@@ -174,6 +176,7 @@ mod tests {
         };
         let template = rendered(|_| {}).stateful_set.spec.unwrap().template;
         let pod = Pod { metadata: template.metadata.unwrap(), spec: template.spec, status: None };
+
         let image = rendered(|s| s["image"] = json!("ottla-broker:2"));
         assert_eq!(of_pod(&pod, &image), ["image ottla-broker:1 to ottla-broker:2"]);
         let config = rendered(|s| s["config"]["num.partitions"] = json!(7));
@@ -186,13 +189,16 @@ mod tests {
             between(|s| s["image"] = json!("ottla-broker:2")),
             ["image ottla-broker:1 to ottla-broker:2"]
         );
+
         let config = json!({"num.partitions": 7, "auto.create.topics.enable": false});
         assert_eq!(
             between(|s| s["config"] = config),
             ["config log.retention.hours", "config num.partitions"]
         );
+
         let resources = json!({"limits": {"memory": "1Gi"}});
         assert_eq!(between(|s| s["resources"] = resources), ["resources.limits"]);
+
         let volume = json!({"id": 1, "size": "5Gi"});
         let volumes =
             between(|s| s["nodePools"][0]["storage"]["volumes"].as_array_mut().unwrap().push(volume));

@@ -113,6 +113,7 @@ impl BalanceSearch {
         if let Some(load) = copy {
             *self.received.entry(step.to).or_default() += load.size;
         }
+
         if let Some(batch) = &mut self.batch {
             batch.taken.insert(step.partition);
             batch.room.take_copies(copy.map(|_| step.to).into_iter());
@@ -123,6 +124,7 @@ impl BalanceSearch {
                 }
             }
         }
+
         self.model.apply(step);
     }
 
@@ -136,6 +138,7 @@ impl BalanceSearch {
             targets.sort_by_key(|it| {
                 (band.deficit(**it) <= 0.0, it.ratio() >= 1.0, !self.model.have_same_rack(source.id, it.id))
             });
+
             for target in targets {
                 if stuck.contains(&(source.id, target.id)) {
                     continue;
@@ -157,6 +160,7 @@ impl BalanceSearch {
         let held = &self.model.brokers.get(&source.id)?.partitions;
         let useful = (SMALLEST * source.load / held.len() as f64).max(1.0)..=2.0 * leveling * MARGIN;
         let spare_traffic = self.spare_traffic(source.id, target.id);
+
         let mut best: Option<((bool, f64), usize)> = None;
         for number in held {
             let partition = self.model.partitions.get(*number)?;
@@ -172,10 +176,12 @@ impl BalanceSearch {
                         && self.can_copy(partition, source.id, target.id)
                 }
             };
+
             if useful.contains(&weight) && best.is_none_or(|it| cost < it.0) && is_free() && is_possible() {
                 best = Some((cost, *number));
             }
         }
+
         best.map(|(_, number)| number)
     }
 
@@ -190,6 +196,7 @@ impl BalanceSearch {
 
     fn can_copy(&self, partition: &PartitionModel, from: i32, to: i32) -> bool {
         let Some(space) = self.model.brokers.get(&to).map(|it| it.space) else { return false };
+
         let load = partition.load;
         let received = self.received.get(&to).copied().unwrap_or_default();
         let keeps_up =
@@ -205,6 +212,7 @@ impl BalanceSearch {
                     && received + load.size <= space.headroom.saturating_mul(space.file_systems)
             }
         };
+
         fits && !partition.replicas.contains(&to)
             && partition.replicas.first().into_iter().chain([&to]).all(keeps_up)
             && self.model.keeps_racks(&partition.replicas, from, to)

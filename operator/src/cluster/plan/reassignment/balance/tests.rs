@@ -70,9 +70,11 @@ fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
             world.take(&Plan { record: plan.record, balance: plan.balance, ..Plan::default() });
             continue;
         }
+
         for it in plan.begin.iter().filter(|it| it.added().next().is_some()) {
             copied += world.load.as_ref().unwrap().partitions[&*it.topic][&it.partition].size;
         }
+
         world.take(&plan);
         world.finish_all();
         if !plan.has_requests() && !plan.is_under_way {
@@ -95,6 +97,7 @@ fn skewed(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
             replicas.rotate_left(random.usize(0..3).min(random.usize(0..4)));
             (replicas, size + random.u64(0..size), rate + random.u64(0..rate))
         };
+
         let partitions: Vec<_> = (0..20).map(|_| partition()).collect();
         let partitions: Vec<_> = partitions.iter().map(|it| (it.0.as_slice(), it.1, it.2)).collect();
         topic(&mut world, &format!("t{number}"), &partitions);
@@ -133,6 +136,7 @@ fn thirty_brokers_with_ten_thousand_partitions_converge() {
         assert!(status.disk_spread_percent > 50 && status.traffic_spread_percent > 50, "{status:?}");
         start.elapsed()
     };
+
     let fastest = (0..3).map(timed).min().unwrap();
     println!("a plan takes {fastest:?}");
     assert_converges(&mut world, 1, || false);
@@ -158,6 +162,7 @@ fn uneven(settings: Value) -> World {
 fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
     let plan = uneven(json!({})).plan();
     assert!(!plan.has_requests() && !plan.is_under_way && plan.record.is_empty());
+
     let status = plan.balance.unwrap();
     assert_eq!(
         (&*status.state, status.traffic_spread_percent, status.disk_spread_percent),
@@ -223,6 +228,7 @@ fn everything_else_comes_first() {
         (|it| it.asked = [("orders".into(), 3)].into(), "replication factor change"),
         (|it| load(it).space.retain(|id, _| *id != 2), "load reports from all brokers"),
     ];
+
     for (change, expected) in cases {
         let mut world = uneven(json!({"mode": "auto"}));
         change(&mut world);

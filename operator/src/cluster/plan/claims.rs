@@ -73,29 +73,29 @@ mod tests {
                 of_gone_nodes(&two, &observed, scale_down, kafka_state).map(ResourceExt::name_any).collect()
             };
 
-            let mut answers = KafkaState::default();
+            let mut state = KafkaState::default();
             let mut scale_down = scale_down::Plan::default();
-            assert!(deleted(&scale_down, &answers).is_empty(), "nothing is known");
-            answers.quorum = Some(Quorum::default());
-            answers.image = Some(Arc::new(MetadataImage::default()));
-            assert_eq!(deleted(&scale_down, &answers), expected);
+            assert!(deleted(&scale_down, &state).is_empty(), "nothing is known");
+            state.quorum = Some(Quorum::default());
+            state.image = Some(Arc::new(MetadataImage::default()));
+            assert_eq!(deleted(&scale_down, &state), expected);
 
             scale_down.held.insert(NodeId(2), "leaves".to_owned());
-            assert!(deleted(&scale_down, &answers).is_empty());
+            assert!(deleted(&scale_down, &state).is_empty());
 
             scale_down.held.clear();
             let mut image = MetadataImage::default();
             let record = RegisterBrokerRecord { broker_id: 2, ..RegisterBrokerRecord::default() };
             image.apply(&MetadataRecord::RegisterBroker(record)).unwrap();
             assert!(
-                deleted(&scale_down, &KafkaState { image: Some(Arc::new(image)), ..answers.clone() })
+                deleted(&scale_down, &KafkaState { image: Some(Arc::new(image)), ..state.clone() })
                     .is_empty()
             );
 
             let directory = ottla_api::ids::Uuid::from_bytes([1; 16]);
             let voters = vec![Replica { id: 2, directory, caught_up_ms: 0, fetched_ms: 0 }];
-            answers.quorum = Some(Quorum { voters, ..Quorum::default() });
-            assert!(deleted(&scale_down, &answers).is_empty());
+            state.quorum = Some(Quorum { voters, ..Quorum::default() });
+            assert!(deleted(&scale_down, &state).is_empty());
         }
     }
 

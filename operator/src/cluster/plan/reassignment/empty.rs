@@ -9,27 +9,27 @@ use super::{
 use std::collections::BTreeSet;
 
 /// Plans as many moves as there are free slots.
-pub fn moves(layout: &mut Layout, leaving: &BTreeSet<i32>, room: &mut Room) -> Vec<Move> {
-    let mut moves = room.fill(layout, |layout, part, room| without(layout, part, leaving, room));
+pub fn moves(layout: &mut Layout, leaving: &BTreeSet<i32>, slots: &mut Room) -> Vec<Move> {
+    let mut moves = slots.fill(layout, |layout, part, free_slots| without(layout, part, leaving, free_slots));
     lead_evenly(layout, &mut moves);
-    moves.into_iter().map(|(_, it)| it).collect()
+    moves.into_iter().map(|(_, planned)| planned).collect()
 }
 
 /// Chooses the leaders of the moving partitions so that each remaining broker leads its share of the topic.
 fn lead_evenly(layout: &mut Layout, moves: &mut [(usize, Move)]) {
-    let takers: Vec<i32> = layout.takers().collect();
+    let eligible: Vec<i32> = layout.takers().collect();
     for topic in moves.chunk_by_mut(|(_, one), (_, next)| one.topic == next.topic) {
-        let places: Vec<usize> = topic.iter().map(|(place, _)| *place).collect();
-        let parts = |layout: &Layout| {
+        let indexes: Vec<usize> = topic.iter().map(|(place, _)| *place).collect();
+        let next_path = |layout: &Layout| {
             let part = |place: &usize| Some((*place, layout.parts.get(*place)?));
-            of_topic(layout, &takers, || places.iter().filter_map(part))
+            of_topic(layout, &eligible, || indexes.iter().filter_map(part))
         };
 
-        while let Some(path) = parts(layout) {
+        while let Some(path) = next_path(layout) {
             for (part, leader) in path {
-                let Some((_, it)) = topic.iter_mut().find(|(index, _)| *index == part) else { continue };
-                lead(&mut it.to, leader);
-                layout.settle(part, it.to.clone());
+                let Some((_, planned)) = topic.iter_mut().find(|(index, _)| *index == part) else { continue };
+                lead(&mut planned.to, leader);
+                layout.settle(part, planned.to.clone());
             }
         }
     }
@@ -37,19 +37,19 @@ fn lead_evenly(layout: &mut Layout, moves: &mut [(usize, Move)]) {
 
 /// The partition's replicas with the leaving brokers replaced. Returns `None` if it has no replica on them,
 /// or if no target broker is available now.
-fn without(layout: &Layout, part: &Part, leaving: &BTreeSet<i32>, room: &Room) -> Option<Vec<i32>> {
+fn without(layout: &Layout, part: &Part, leaving: &BTreeSet<i32>, slots: &Room) -> Option<Vec<i32>> {
     let first = part.first().filter(|_| !part.is_moving)?;
     let mut replicas = part.replicas.clone();
-    let places: Vec<usize> = (0..replicas.len())
+    let positions: Vec<usize> = (0..replicas.len())
         .filter(|place| replicas.get(*place).is_some_and(|id| leaving.contains(id)))
         .collect();
-    if places.is_empty() {
+    if positions.is_empty() {
         return None;
     }
 
-    for place in places {
+    for place in positions {
         let stay: Vec<i32> = replicas.iter().copied().filter(|id| !leaving.contains(id)).collect();
-        let next = layout.taker(part, &stay, room)?;
+        let next = layout.taker(part, &stay, slots)?;
         *replicas.get_mut(place)? = next;
     }
 

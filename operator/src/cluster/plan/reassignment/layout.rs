@@ -68,11 +68,11 @@ pub struct Layout {
 
 impl Layout {
     /// Builds the layout from the metadata. Only the `eligible` brokers may receive replicas.
-    pub fn new(image: &MetadataImage, takers: &BTreeSet<i32>) -> Self {
+    pub fn new(image: &MetadataImage, eligible: &BTreeSet<i32>) -> Self {
         let rack = |id: i32| image.broker(id).and_then(|broker| broker.rack.clone());
         let mut layout = Self {
             parts: Vec::new(),
-            takers: takers.iter().map(|id| (*id, rack(*id))).collect(),
+            takers: eligible.iter().map(|id| (*id, rack(*id))).collect(),
             racks: image.cluster.brokers.keys().map(|id| (*id, rack(*id))).collect(),
             replicas: HashMap::new(),
             leaders: HashMap::new(),
@@ -93,8 +93,8 @@ impl Layout {
         layout
     }
 
-    fn count(&mut self, topic: usize, replicas: &[i32], is_more: bool) {
-        let change = |count: &mut usize| *count = if is_more { *count + 1 } else { count.saturating_sub(1) };
+    fn count(&mut self, topic: usize, replicas: &[i32], is_added: bool) {
+        let change = |count: &mut usize| *count = if is_added { *count + 1 } else { count.saturating_sub(1) };
         for id in replicas {
             change(self.replicas.entry(*id).or_default());
             change(self.of_topic.entry((topic, *id)).or_default());
@@ -138,14 +138,14 @@ impl Layout {
     /// Picks the broker for an additional replica of `part`, given its `existing` replicas. Among the brokers
     /// that maximize the rack spread, it prefers the fewest replicas of the topic, then the fewest overall.
     /// Returns `None` if there is no candidate or the best one has no free slot.
-    pub fn taker(&self, part: &Part, have: &[i32], room: &Room) -> Option<i32> {
-        let racks = |id: i32| self.spread(have.iter().copied().chain([id]));
-        let free = || self.takers().filter(|id| !have.contains(id));
-        let most = free().map(racks).max()?;
+    pub fn taker(&self, part: &Part, existing: &[i32], slots: &Room) -> Option<i32> {
+        let racks = |id: i32| self.spread(existing.iter().copied().chain([id]));
+        let candidates = || self.takers().filter(|id| !existing.contains(id));
+        let most = candidates().map(racks).max()?;
 
         // Wait for a busy broker, because a substitute would permanently host too much of the topic.
         let order = |id: &i32| (self.held_of(part, *id), self.led_of(part, *id), self.held(*id), *id);
-        free().filter(|id| racks(*id) == most).min_by_key(order).filter(|id| room.is_left_on(*id))
+        candidates().filter(|id| racks(*id) == most).min_by_key(order).filter(|id| slots.is_left_on(*id))
     }
 
     /// The number of replicas on a broker.

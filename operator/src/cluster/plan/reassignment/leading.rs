@@ -27,29 +27,29 @@ pub fn of_topic<'a, P: Iterator<Item = (usize, &'a Part)>>(
     parts: impl Fn() -> P,
 ) -> Option<Path> {
     let (_, any) = parts().next()?;
-    let led = |id: i32| layout.led_of(any, id);
-    let is_wanting = |id: &i32| layout.beside_share(any, *id) == Ordering::Less;
-    let mut wanting: Vec<i32> = brokers.iter().copied().filter(is_wanting).collect();
-    wanting.sort_by_key(|id| led(*id));
-    wanting.into_iter().find_map(|to| path(parts(), to, led, |_, _, _| true))
+    let leader_count = |id: i32| layout.led_of(any, id);
+    let is_underloaded = |id: &i32| layout.beside_share(any, *id) == Ordering::Less;
+    let mut underloaded: Vec<i32> = brokers.iter().copied().filter(is_underloaded).collect();
+    underloaded.sort_by_key(|id| leader_count(*id));
+    underloaded.into_iter().find_map(|to| path(parts(), to, leader_count, |_, _, _| true))
 }
 
 /// Finds a path to `to` from the reachable broker with the most leaderships, if that evens them out.
 pub fn path<'a>(
     parts: impl Iterator<Item = (usize, &'a Part)>,
     to: i32,
-    led: impl Fn(i32) -> usize,
+    leader_count: impl Fn(i32) -> usize,
     may_pass: impl Fn(&Part, i32, i32) -> bool,
 ) -> Option<Path> {
     let reached = givers(parts, to, may_pass);
     let others = reached.keys().copied().filter(|id| *id != to);
-    let most = others.max_by_key(|id| (led(*id), Reverse(*id)))?;
-    if led(most) < led(to) + 2 {
+    let busiest = others.max_by_key(|id| (leader_count(*id), Reverse(*id)))?;
+    if leader_count(busiest) < leader_count(to) + 2 {
         return None;
     }
 
     let mut path = Vec::new();
-    let mut from = most;
+    let mut from = busiest;
     while let Some(Some((part, leader))) = reached.get(&from) {
         path.push((*part, *leader));
         from = *leader;

@@ -60,11 +60,11 @@ pub struct Plan {
 
 impl Plan {
     /// A plan that does nothing and keeps the existing record.
-    pub fn waiting(given: &Reassignment, why: impl Into<String>) -> Self {
-        let record = given.record.clone();
-        let is_under_way = !given.record.is_empty();
-        let balance = given.balance.as_ref().and(given.balance_status.clone());
-        Self { record, waits: Some(why.into()), is_under_way, balance, ..Self::default() }
+    pub fn waiting(resource: &Reassignment, why: impl Into<String>) -> Self {
+        let record = resource.record.clone();
+        let is_in_progress = !resource.record.is_empty();
+        let balance = resource.balance.as_ref().and(resource.balance_status.clone());
+        Self { record, waits: Some(why.into()), is_under_way: is_in_progress, balance, ..Self::default() }
     }
 
     /// Whether the plan sends any request to the brokers.
@@ -82,14 +82,14 @@ impl Plan {
     }
 
     /// Describes the reassignments for users, or returns `None` if there are none.
-    pub fn told(&self, wish: Rebalance) -> Option<String> {
+    pub fn told(&self, rebalance: Rebalance) -> Option<String> {
         if let Some(status) = self.balance.as_ref().filter(|_| self.record.balancing) {
             let error = self.waits.as_ref().map(|why| format!("; waiting: {why}")).unwrap_or_default();
             return Some(format!("balancing the load; {}{error}", status.message));
         }
 
         let new: Vec<_> = self.record.filling.iter().map(ToString::to_string).collect();
-        if new.is_empty() || wish == Rebalance::Never {
+        if new.is_empty() || rebalance == Rebalance::Never {
             let count = self.record.partitions.len();
             return (count > 0).then(|| format!("changing the replication factor of {count} partition(s)"));
         }
@@ -119,43 +119,43 @@ fn target_replicas(partition: &PartitionImage) -> Vec<i32> {
 }
 
 /// Plans the reassignments of one reconciliation.
-pub fn plan(situation: &Situation<'_>) -> Plan {
-    let Situation { image, given, .. } = situation;
-    let record = &given.record;
-    let is_resized = resize::is_due(image, &situation.sizes(&situation.leaving));
-    if record.is_empty() && situation.leaving.is_empty() && !is_resized && given.balance.is_none() {
+pub fn plan(inputs: &Situation<'_>) -> Plan {
+    let Situation { image, given: resource, .. } = inputs;
+    let record = &resource.record;
+    let is_resized = resize::is_due(image, &inputs.sizes(&inputs.leaving));
+    if record.is_empty() && inputs.leaving.is_empty() && !is_resized && resource.balance.is_none() {
         return Plan::default();
     }
     if image.offset().saturating_add(1) < record.metadata_offset {
-        return Plan::waiting(given, "the operator's metadata does not show its latest reassignments yet");
+        return Plan::waiting(resource, "the operator's metadata does not show its latest reassignments yet");
     }
 
-    let refused = misfit(situation);
-    let leaving = if refused.is_some() { BTreeSet::new() } else { situation.leaving.clone() };
-    let sizes = situation.sizes(&leaving);
+    let rejection = misfit(inputs);
+    let leaving = if rejection.is_some() { BTreeSet::new() } else { inputs.leaving.clone() };
+    let factors = inputs.sizes(&leaving);
     let mut filling: BTreeSet<i32> =
-        record.filling.iter().copied().filter(|id| situation.staying.contains(id)).collect();
+        record.filling.iter().copied().filter(|id| inputs.staying.contains(id)).collect();
 
-    let is_filling = |filling: &BTreeSet<i32>| !filling.is_empty() && given.rebalance == Rebalance::Auto;
-    let is_shrinking_or_resized = is_resized || !situation.leaving.is_empty();
-    let is_balancing = balance::is_active(situation, is_shrinking_or_resized || is_filling(&filling));
+    let is_filling = |filling: &BTreeSet<i32>| !filling.is_empty() && resource.rebalance == Rebalance::Auto;
+    let is_shrinking_or_resized = is_resized || !inputs.leaving.is_empty();
+    let is_balancing = balance::is_active(inputs, is_shrinking_or_resized || is_filling(&filling));
     // A balancing move to a new broker is not one that fills it.
     let filled = if record.balancing { &BTreeSet::new() } else { &filling };
-    let under_way = UnderWay::new(image, &record.partitions, &leaving, filled, &sizes, is_balancing);
+    let ongoing = UnderWay::new(image, &record.partitions, &leaving, filled, &factors, is_balancing);
     let elect = elections(image, &record.partitions);
-    let mut next = next(situation, &leaving, &filling, &sizes, &under_way, elect.is_empty());
+    let mut next = next(inputs, &leaving, &filling, &factors, &ongoing, elect.is_empty());
     if next.is_filled {
         filling.clear();
     }
 
     let is_filling = is_filling(&filling);
     let is_scaling = is_filling || is_shrinking_or_resized || !next.begin.is_empty();
-    let balance = balance::plan(situation, &under_way, !elect.is_empty(), is_scaling);
+    let balance = balance::plan(inputs, &ongoing, !elect.is_empty(), is_scaling);
     next.begin.extend(balance.begin);
 
-    let moves = [under_way.going, next.begin.clone()].concat();
-    let named = moves.iter().map(|it| name(&it.topic, it.partition));
-    let others = under_way.obsolete.iter().chain(&elect).map(|(topic, index)| name(topic, *index));
+    let moves = [ongoing.going, next.begin.clone()].concat();
+    let named = moves.iter().map(|planned| name(&planned.topic, planned.partition));
+    let others = ongoing.obsolete.iter().chain(&elect).map(|(topic, index)| name(topic, *index));
     let mut plan = Plan {
         record: ReassignmentStatus {
             filling: filling.into_iter().collect(),
@@ -165,15 +165,15 @@ pub fn plan(situation: &Situation<'_>) -> Plan {
             ..ReassignmentStatus::default()
         },
         begin: next.begin,
-        cancel: under_way.obsolete,
+        cancel: ongoing.obsolete,
         elect,
-        refused,
+        refused: rejection,
         waits: next.waits,
         balance: balance.status,
         ..Plan::default()
     };
 
-    set(situation, &leaving, &moves, &mut plan);
+    set(inputs, &leaving, &moves, &mut plan);
     if plan.record.is_empty() {
         plan.record.metadata_offset = 0;
     }
@@ -195,55 +195,55 @@ struct Next {
 /// Replication factors change first, because a decrease leaves less to move. Then removed brokers are
 /// drained. New brokers are filled when nothing else is moving.
 fn next(
-    situation: &Situation<'_>,
+    inputs: &Situation<'_>,
     leaving: &BTreeSet<i32>,
     filling: &BTreeSet<i32>,
-    sizes: &ReplicationFactors,
-    under_way: &UnderWay,
-    is_led: bool,
+    factors: &ReplicationFactors,
+    ongoing: &UnderWay,
+    are_leaders_elected: bool,
 ) -> Next {
-    let is_resized = resize::is_due(situation.image, sizes);
+    let is_resized = resize::is_due(inputs.image, factors);
     let is_due = !leaving.is_empty() || !filling.is_empty() || is_resized;
-    let waits = situation.waits().filter(|_| is_due);
-    if waits.is_some() || !under_way.obsolete.is_empty() {
-        return Next { waits, ..Next::default() };
+    let wait_reason = inputs.waits().filter(|_| is_due);
+    if wait_reason.is_some() || !ongoing.obsolete.is_empty() {
+        return Next { waits: wait_reason, ..Next::default() };
     }
 
-    let mut layout = Layout::new(situation.image, &situation.takers());
-    let mut room = Room::beside(under_way.going.len(), under_way.going.iter().flat_map(Move::added));
-    let mut begin = resize::moves(&mut layout, sizes, &mut room);
-    begin.extend(empty::moves(&mut layout, leaving, &mut room));
+    let mut layout = Layout::new(inputs.image, &inputs.takers());
+    let mut slots = Room::beside(ongoing.going.len(), ongoing.going.iter().flat_map(Move::added));
+    let mut begin = resize::moves(&mut layout, factors, &mut slots);
+    begin.extend(empty::moves(&mut layout, leaving, &mut slots));
 
-    let is_at_rest = begin.is_empty() && situation.leaving.is_empty() && is_led;
-    if !is_at_rest || filling.is_empty() || situation.given.rebalance == Rebalance::Never {
+    let is_idle = begin.is_empty() && inputs.leaving.is_empty() && are_leaders_elected;
+    if !is_idle || filling.is_empty() || inputs.given.rebalance == Rebalance::Never {
         return Next { begin, ..Next::default() };
     }
-    if let Some(other) = &under_way.other {
-        let waits =
+    if let Some(other) = &ongoing.other {
+        let wait_reason =
             Some(format!("partition {other} has a reassignment in progress that the operator did not start"));
-        return Next { waits, ..Next::default() };
+        return Next { waits: wait_reason, ..Next::default() };
     }
 
-    let begin = fill::moves(&mut layout, filling, &mut room);
-    let is_filled = begin.is_empty() && under_way.going.is_empty();
+    let begin = fill::moves(&mut layout, filling, &mut slots);
+    let is_filled = begin.is_empty() && ongoing.going.is_empty();
     Next { begin, waits: None, is_filled }
 }
 
 /// Plans the cordons and throttles for these moves.
-fn set(situation: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan: &mut Plan) {
-    let Situation { image, given, stopped, .. } = situation;
-    let record = &given.record;
+fn set(inputs: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan: &mut Plan) {
+    let Situation { image, given: resource, stopped, .. } = inputs;
+    let record = &resource.record;
     let cordoned = leaving.difference(stopped).copied().collect();
     let copying: BTreeSet<i32> = moves
         .iter()
-        .filter(|it| it.added().next().is_some())
-        .flat_map(|it| it.from.iter().copied().chain(it.added()))
+        .filter(|planned| planned.added().next().is_some())
+        .flat_map(|planned| planned.from.iter().copied().chain(planned.added()))
         .collect();
 
     let ids = |names: &[Str]| names.iter().filter_map(|name| name.parse().ok()).collect();
     let cordons = settings::cordons(image, &cordoned, &record.cordoned);
     plan.record.cordoned = ids(&cordons.noted);
-    let rates = settings::rates(image, &copying, given.throttle, &record.throttled_brokers);
+    let rates = settings::rates(image, &copying, resource.throttle, &record.throttled_brokers);
     plan.record.throttled_brokers = ids(&rates.noted);
     let throttled = settings::throttled(image, moves.iter(), &record.throttled_topics);
     plan.record.throttled_topics = throttled.noted.iter().map(ToString::to_string).collect();
@@ -251,41 +251,41 @@ fn set(situation: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan:
 }
 
 /// Reports a topic whose replication factor exceeds the number of remaining brokers.
-fn misfit(situation: &Situation<'_>) -> Option<String> {
-    let able = situation.takers().len();
-    let sizes = situation.sizes(&situation.leaving);
+fn misfit(inputs: &Situation<'_>) -> Option<String> {
+    let eligible = inputs.takers().len();
+    let sizes = inputs.sizes(&inputs.leaving);
 
     // Count the target replicas, so that ongoing reassignments do not inflate the number.
     let replicas = |partition: &PartitionImage| {
         let replicas = target_replicas(partition);
-        replicas.iter().any(|id| situation.leaving.contains(id)).then_some(replicas.len())
+        replicas.iter().any(|id| inputs.leaving.contains(id)).then_some(replicas.len())
     };
-    let topics = situation.image.topics.iter();
+    let topics = inputs.image.topics.iter();
     let mut most = topics.filter_map(|topic| {
-        let has = topic.partitions.values().filter_map(|it| replicas(it)).max()?;
-        Some((topic, sizes.get(&topic.name).copied().unwrap_or(has)))
+        let current = topic.partitions.values().filter_map(|partition| replicas(partition)).max()?;
+        Some((topic, sizes.get(&topic.name).copied().unwrap_or(current)))
     });
-    let (topic, replicas) = most.find(|(_, replicas)| *replicas > able)?;
+    let (topic, replicas) = most.find(|(_, replicas)| *replicas > eligible)?;
 
-    let brokers = match able {
+    let brokers = match eligible {
         1 => "only 1 eligible broker would remain".to_owned(),
-        _ => format!("only {able} eligible brokers would remain"),
+        _ => format!("only {eligible} eligible brokers would remain"),
     };
     Some(format!("topic {} has replication factor {replicas}, but {brokers}", topic.name))
 }
 
 /// The partitions whose reassignment by the operator has finished, and whose preferred leader could lead but
 /// does not.
-fn elections(image: &MetadataImage, noted: &[String]) -> Vec<(Str, i32)> {
+fn elections(image: &MetadataImage, recorded: &[String]) -> Vec<(Str, i32)> {
     let partition = |name: &String| {
         let (topic, index) = parse_name(name)?;
         let topic = image.topics.by_name(topic)?;
         Some((topic.name.clone(), index, topic.partitions.get(&index)?))
     };
 
-    let moved = noted.iter().filter_map(partition);
-    let is_due = |it| metadata::claimant(image, it).is_some();
-    moved.filter(|(_, _, it)| is_due(it)).map(|(topic, index, _)| (topic, index)).collect()
+    let moved = recorded.iter().filter_map(partition);
+    let is_due = |state| metadata::claimant(image, state).is_some();
+    moved.filter(|(_, _, state)| is_due(state)).map(|(topic, index, _)| (topic, index)).collect()
 }
 
 #[cfg(test)]

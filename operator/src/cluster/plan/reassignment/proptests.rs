@@ -33,7 +33,10 @@ fn pass(world: &mut World, dice: &mut Dice) -> Plan {
     let plan = world.plan();
     let others: Vec<_> =
         world.moving().into_iter().filter(|(topic, index)| is_foreign(world, topic, *index)).collect();
-    assert!(!plan.cancel.iter().any(|it| others.contains(it)), "somebody else's");
+    assert!(
+        !plan.cancel.iter().any(|partition| others.contains(partition)),
+        "canceled a user's reassignment"
+    );
 
     if !dice.one_in(8) {
         world.take(&plan);
@@ -44,9 +47,9 @@ fn pass(world: &mut World, dice: &mut Dice) -> Plan {
     world.given.record = plan.record.clone();
     let settings = dice.below(plan.settings.len() + 1);
     let begun = dice.below(plan.begin.len() + 1);
-    plan.settings.iter().take(settings).for_each(|it| world.take_setting(it));
+    plan.settings.iter().take(settings).for_each(|setting| world.take_setting(setting));
     if settings == plan.settings.len() {
-        plan.begin.iter().take(begun).for_each(|it| world.begin(it));
+        plan.begin.iter().take(begun).for_each(|planned| world.begin(planned));
     }
     plan
 }
@@ -58,13 +61,17 @@ fn is_foreign(world: &World, topic: &str, index: i32) -> bool {
 /// Checks the invariants that must hold after every step.
 fn check(world: &World, factors: &BTreeMap<(Str, i32), usize>) {
     assert!(world.moving().len() <= AT_ONCE + 1);
-    for (topic, index, it) in world.partitions() {
-        let had = factors[&(topic.clone(), index)];
-        let asked = world.asked.get(topic).copied().unwrap_or(had);
-        let has = headed_for(it);
-        assert_eq!(it.replicas.iter().collect::<BTreeSet<_>>().len(), it.replicas.len(), "two on one broker");
-        assert!(has == had || has == asked, "{topic}-{index}");
-        assert!(it.isr.len() >= had.min(asked), "a copy less in sync");
+    for (topic, index, partition) in world.partitions() {
+        let original = factors[&(topic.clone(), index)];
+        let requested = world.asked.get(topic).copied().unwrap_or(original);
+        let target = headed_for(partition);
+        assert_eq!(
+            partition.replicas.iter().collect::<BTreeSet<_>>().len(),
+            partition.replicas.len(),
+            "two on one broker"
+        );
+        assert!(target == original || target == requested, "{topic}-{index}");
+        assert!(partition.isr.len() >= original.min(requested), "the ISR shrank");
     }
 }
 
@@ -81,17 +88,19 @@ fn run(seed: u64) {
     let mut world = World::new(&ids);
     lay(&mut world, &mut dice, brokers);
 
-    let factors: BTreeMap<_, _> =
-        world.partitions().map(|(topic, index, it)| ((topic.clone(), index), it.replicas.len())).collect();
+    let factors: BTreeMap<_, _> = world
+        .partitions()
+        .map(|(topic, index, partition)| ((topic.clone(), index), partition.replicas.len()))
+        .collect();
     let spread: BTreeMap<_, _> = world
         .partitions()
-        .map(|(topic, index, it)| ((topic.clone(), index), racks(&world, &it.replicas)))
+        .map(|(topic, index, partition)| ((topic.clone(), index), racks(&world, &partition.replicas)))
         .collect();
 
-    let mine = ConfigResource::topic("t0".into());
-    let has_own = dice.one_in(3);
-    if has_own {
-        world.set(mine.clone(), "leader.replication.throttled.replicas", Some("0:0"));
+    let user_topic = ConfigResource::topic("t0".into());
+    let has_user_throttle = dice.one_in(3);
+    if has_user_throttle {
+        world.set(user_topic.clone(), "leader.replication.throttled.replicas", Some("0:0"));
         let moved = world.partition("t0", 0).replicas.clone();
         if moved.len() > 1 {
             let to = moved.iter().rev().copied().collect();
@@ -101,11 +110,11 @@ fn run(seed: u64) {
 
     let added: Vec<i32> = (brokers..brokers + dice.below(4)).map(|id| i32::try_from(id).unwrap()).collect();
     added.iter().for_each(|id| world.added(*id, rack(usize::try_from(*id).unwrap())));
-    let gone: BTreeSet<i32> =
+    let removed: BTreeSet<i32> =
         (0..dice.below(3)).map(|_| i32::try_from(dice.below(brokers)).unwrap()).collect();
-    let goes = world.staying.len() > gone.len();
-    gone.iter().filter(|_| goes).for_each(|id| world.leave(*id));
-    let changes_its_mind = dice.one_in(4);
+    let can_remove = world.staying.len() > removed.len();
+    removed.iter().filter(|_| can_remove).for_each(|id| world.leave(*id));
+    let is_reverted = dice.one_in(4);
     let topics: Vec<Str> = world.image.topics.iter().map(|topic| topic.name.clone()).collect();
     let resized = topics.into_iter().filter(|_| dice.one_in(4)).collect::<Vec<_>>();
     world.asked =
@@ -113,7 +122,7 @@ fn run(seed: u64) {
 
     let mut quiet = 0;
     for step in 0.. {
-        assert!(step < 3000, "seed {seed}: no end: {:?}", world.plan());
+        assert!(step < 3000, "seed {seed}: does not converge: {:?}", world.plan());
         let plan = pass(&mut world, &mut dice);
         check(&world, &factors);
 
@@ -122,7 +131,7 @@ fn run(seed: u64) {
                 world.finish(&topic, index);
             }
         }
-        if changes_its_mind && step == 3 {
+        if is_reverted && step == 3 {
             let back = std::mem::take(&mut world.leaving);
             world.staying.extend(back);
         }
@@ -134,28 +143,36 @@ fn run(seed: u64) {
     }
 
     // If a scale-down is reverted, the replicas that have already moved stay on their new brokers.
-    at_rest(&world, seed, &added, if changes_its_mind { None } else { Some(&spread) });
-    let is_own = |resource: &ConfigResource| has_own && *resource == mine;
+    at_rest(&world, seed, &added, if is_reverted { None } else { Some(&spread) });
+    let is_own = |resource: &ConfigResource| has_user_throttle && *resource == user_topic;
     let cordoned =
         |resource: &ConfigResource| world.leaving.iter().any(|id| *resource == ConfigResource::broker(*id));
     assert!(
-        world.image.configs.iter().all(|(it, _)| is_own(it) || cordoned(it)),
-        "seed {seed}: something is left"
+        world.image.configs.iter().all(|(resource, _)| is_own(resource) || cordoned(resource)),
+        "seed {seed}: a config was left behind"
     );
-    assert!(!has_own || world.image.configs.get(&mine).is_some_and(|values| values.len() == 1));
+    assert!(
+        !has_user_throttle || world.image.configs.get(&user_topic).is_some_and(|values| values.len() == 1)
+    );
 }
 
 fn at_rest(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(Str, i32), usize>>) {
-    let is_refused = world.plan().refused.is_some();
+    let is_rejected = world.plan().refused.is_some();
     let staying: Vec<i32> = world.staying.iter().copied().collect();
-    for (topic, index, it) in world.partitions() {
-        let size = world.asked.get(topic).copied().unwrap_or(it.replicas.len());
-        assert_eq!(it.replicas.len(), size, "seed {seed}: {topic}-{index}");
-        assert!(is_refused || !it.replicas.iter().any(|id| world.leaving.contains(id)), "seed {seed}");
+    for (topic, index, partition) in world.partitions() {
+        let size = world.asked.get(topic).copied().unwrap_or(partition.replicas.len());
+        assert_eq!(partition.replicas.len(), size, "seed {seed}: {topic}-{index}");
+        assert!(
+            is_rejected || !partition.replicas.iter().any(|id| world.leaving.contains(id)),
+            "seed {seed}"
+        );
         let Some(spread) = spread else { continue };
         let before = spread[&(topic.clone(), index)];
-        let possible = racks(world, &staying).min(it.replicas.len()).min(before);
-        assert!(racks(world, &it.replicas) >= possible, "seed {seed}: {topic}-{index} is spread less");
+        let possible = racks(world, &staying).min(partition.replicas.len()).min(before);
+        assert!(
+            racks(world, &partition.replicas) >= possible,
+            "seed {seed}: {topic}-{index} spans fewer racks"
+        );
     }
 
     if !world.leaving.is_empty() || racks(world, &staying) > 1 {
@@ -163,8 +180,8 @@ fn at_rest(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(St
     }
 
     let total = |of: fn((usize, usize)) -> usize| staying.iter().map(|id| of(world.has(*id))).sum::<usize>();
-    let replicas = total(|it| it.0);
-    let leaders = total(|it| it.1);
+    let replicas = total(|partition| partition.0);
+    let leaders = total(|partition| partition.1);
     // Of each topic a broker may have one more than an even share.
     let rounded = world.image.topics.iter().count();
     for id in added {
@@ -179,13 +196,13 @@ fn at_rest(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(St
 }
 
 #[test]
-fn brokers_come_and_go_in_random_clusters() {
+fn adding_and_removing_brokers_keeps_the_invariants() {
     let seeds = std::env::var("OTTLA_SEEDS").ok().and_then(|it| it.parse().ok()).unwrap_or(100);
     (0..seeds).for_each(run);
 }
 
 #[test]
-fn three_even_brokers_that_become_five_are_even() {
+fn scaling_from_three_to_five_brokers_stays_balanced() {
     let mut world = World::new(&[(0, None), (1, None), (2, None)]);
     let orders = [[0, 1, 2], [1, 2, 0], [2, 0, 1], [0, 2, 1], [1, 0, 2], [2, 1, 0]];
     let partitions: Vec<&[i32]> = (0..60).map(|n| orders[n % 6].as_slice()).collect();
@@ -203,7 +220,7 @@ fn three_even_brokers_that_become_five_are_even() {
     }
     for topic in ["a", "b"] {
         let partitions = &world.image.topics.by_name(topic).unwrap().partitions;
-        let held = |id| partitions.values().filter(|it| it.replicas.contains(&id)).count();
+        let held = |id| partitions.values().filter(|partition| partition.replicas.contains(&id)).count();
         let most = (0..5).map(held).max().unwrap();
         let least = (0..5).map(held).min().unwrap();
         assert!(most - least <= partitions.len() / 5, "{topic}: {least} to {most}");
@@ -213,7 +230,7 @@ fn three_even_brokers_that_become_five_are_even() {
 /// By topic, the difference between the brokers' highest and lowest leader counts.
 fn unevenness(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
     let of = |topic: &ottla_quorum::image::TopicImage| {
-        let leads = |id: &i32| topic.partitions.values().filter(|it| it.leader == *id).count();
+        let leads = |id: &i32| topic.partitions.values().filter(|partition| partition.leader == *id).count();
         let led: Vec<_> = brokers.iter().map(leads).collect();
         led.iter().max().unwrap() - led.iter().min().unwrap()
     };
@@ -221,7 +238,7 @@ fn unevenness(world: &World, brokers: &[i32]) -> BTreeMap<Str, usize> {
 }
 
 #[test]
-fn a_broker_that_comes_and_goes_leaves_each_topic_evenly_led() {
+fn leaders_stay_balanced_per_topic_when_a_broker_is_added_and_removed() {
     for seed in 0..60 {
         let mut dice = Dice::new(seed);
         let mut world = World::new(&[(0, None), (1, None), (2, None)]);
@@ -242,7 +259,7 @@ fn a_broker_that_comes_and_goes_leaves_each_topic_evenly_led() {
 }
 
 #[test]
-fn a_new_broker_leads_its_share_of_busy_topics_and_not_the_offsets_of_groups_alone() {
+fn a_new_broker_leads_its_share_of_every_topic() {
     let mut world = World::new(&[(0, None), (1, None), (2, None)]);
     let orders = [[0, 1, 2], [1, 2, 0], [2, 0, 1]];
     let partitions: Vec<&[i32]> = (0..50).map(|n| orders[n % 3].as_slice()).collect();
@@ -255,7 +272,7 @@ fn a_new_broker_leads_its_share_of_busy_topics_and_not_the_offsets_of_groups_alo
 
     for (topic, share) in [("orders", 3), ("payments", 6), ("__consumer_offsets", 12)] {
         let partitions = &world.image.topics.by_name(topic).unwrap().partitions;
-        let led = partitions.values().filter(|it| it.leader == 3).count();
+        let led = partitions.values().filter(|partition| partition.leader == 3).count();
         assert!((share..=share + 1).contains(&led), "{topic}: {led}");
     }
 }

@@ -10,15 +10,19 @@ use ottla_quorum::{MetadataImage, image::PartitionImage};
 use std::cmp::Reverse;
 
 /// Plans as many moves as there are free slots.
-pub fn moves(layout: &mut Layout, sizes: &ReplicationFactors, room: &mut Room) -> Vec<Move> {
-    let moves = room.fill(layout, |layout, part, room| resized(layout, part, *sizes.get(&part.topic)?, room));
-    moves.into_iter().map(|(_, it)| it).collect()
+pub fn moves(layout: &mut Layout, factors: &ReplicationFactors, slots: &mut Room) -> Vec<Move> {
+    let moves = slots.fill(layout, |layout, part, free_slots| {
+        resized(layout, part, *factors.get(&part.topic)?, free_slots)
+    });
+    moves.into_iter().map(|(_, planned)| planned).collect()
 }
 
 /// Whether any partition's target replica count differs from its desired replication factor.
-pub fn is_due(image: &MetadataImage, sizes: &ReplicationFactors) -> bool {
-    let topics = sizes.iter().filter_map(|(name, size)| Some((image.topics.by_name(name)?, *size)));
-    topics.into_iter().any(|(topic, size)| topic.partitions.values().any(|it| headed_for(it) != size))
+pub fn is_due(image: &MetadataImage, factors: &ReplicationFactors) -> bool {
+    let topics = factors.iter().filter_map(|(name, size)| Some((image.topics.by_name(name)?, *size)));
+    topics
+        .into_iter()
+        .any(|(topic, size)| topic.partitions.values().any(|partition| headed_for(partition) != size))
 }
 
 /// A partition's replica count once its ongoing reassignment has finished.
@@ -28,7 +32,7 @@ pub fn headed_for(partition: &PartitionImage) -> usize {
 
 /// The partition's replicas after adding or removing some to reach `size`. Returns `None` if no change is
 /// needed or no target broker is available now.
-fn resized(layout: &Layout, part: &Part, size: usize, room: &Room) -> Option<Vec<i32>> {
+fn resized(layout: &Layout, part: &Part, size: usize, slots: &Room) -> Option<Vec<i32>> {
     if part.is_moving || size == 0 || part.replicas.len() == size {
         return None;
     }
@@ -38,7 +42,7 @@ fn resized(layout: &Layout, part: &Part, size: usize, room: &Room) -> Option<Vec
         replicas.remove(dispensable(layout, &replicas)?);
     }
     while replicas.len() < size {
-        replicas.push(layout.taker(part, &replicas, room)?);
+        replicas.push(layout.taker(part, &replicas, slots)?);
     }
     Some(replicas)
 }
@@ -48,7 +52,7 @@ fn resized(layout: &Layout, part: &Part, size: usize, room: &Room) -> Option<Vec
 fn dispensable(layout: &Layout, replicas: &[i32]) -> Option<usize> {
     let order = |(place, id): &(usize, i32)| {
         let others = replicas.iter().copied().filter(|other| other != id);
-        let stays = layout.takers().any(|taker| taker == *id);
+        let stays = layout.takers().any(|eligible| eligible == *id);
         (Reverse(layout.spread(others)), stays, *place == 0, Reverse(layout.held(*id)), Reverse(*place))
     };
 

@@ -17,10 +17,10 @@ pub struct Room {
 
 impl Room {
     /// The capacity left while `partitions` are moving. `incoming` has the target broker of each new replica.
-    pub fn beside(partitions: usize, taking: impl Iterator<Item = i32>) -> Self {
-        let mut room = Self { partitions: AT_ONCE.saturating_sub(partitions), taking: BTreeMap::new() };
-        taking.for_each(|broker| *room.taking.entry(broker).or_default() += 1);
-        room
+    pub fn beside(partitions: usize, incoming: impl Iterator<Item = i32>) -> Self {
+        let mut slots = Self { partitions: AT_ONCE.saturating_sub(partitions), taking: BTreeMap::new() };
+        incoming.for_each(|broker| *slots.taking.entry(broker).or_default() += 1);
+        slots
     }
 
     /// Whether one more partition may move.
@@ -46,18 +46,18 @@ impl Room {
                 break;
             }
 
-            let to = layout.parts.get(part).and_then(|it| wanted(layout, it, self));
-            if let Some(begun) = to.and_then(|to| layout.settle(part, to)) {
-                self.take(&begun);
-                moves.push((part, begun));
+            let to = layout.parts.get(part).and_then(|partition| wanted(layout, partition, self));
+            if let Some(planned) = to.and_then(|to| layout.settle(part, to)) {
+                self.take(&planned);
+                moves.push((part, planned));
             }
         }
         moves
     }
 
     /// Reserves the slots for a move.
-    pub fn take(&mut self, begun: &Move) {
-        self.take_copies(begun.added());
+    pub fn take(&mut self, planned: &Move) {
+        self.take_copies(planned.added());
     }
 
     /// Reserves the slots for one partition with new replicas on `brokers`.

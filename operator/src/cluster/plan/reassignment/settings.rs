@@ -38,63 +38,65 @@ pub fn has_traces(image: &MetadataImage) -> bool {
 }
 
 /// Cordons `brokers`, and uncordons all other `owned` brokers.
-pub fn cordons(image: &MetadataImage, brokers: &BTreeSet<i32>, noted: &[i32]) -> Settings {
+pub fn cordons(image: &MetadataImage, brokers: &BTreeSet<i32>, owned: &[i32]) -> Settings {
     let wanted = brokers.iter().map(|id| (ConfigResource::broker(*id), ["*".to_owned()])).collect();
-    own(image, CORDON, &wanted, noted.iter().map(|id| ConfigResource::broker(*id)))
+    own(image, CORDON, &wanted, owned.iter().map(|id| ConfigResource::broker(*id)))
 }
 
 /// Limits throttled replication on `brokers` to `rate` bytes per second in each direction. A cluster-wide
 /// default rate counts as a user's value, and is not overridden.
-pub fn rates(image: &MetadataImage, brokers: &BTreeSet<i32>, rate: u64, noted: &[i32]) -> Settings {
-    let of_all = image.configs.default_broker();
-    let is_free = !RATES.iter().any(|key| of_all.contains_key(*key));
+pub fn rates(image: &MetadataImage, brokers: &BTreeSet<i32>, rate: u64, owned: &[i32]) -> Settings {
+    let defaults = image.configs.default_broker();
+    let is_free = !RATES.iter().any(|key| defaults.contains_key(*key));
     let brokers = brokers.iter().filter(|_| is_free);
     let wanted = brokers.map(|id| (ConfigResource::broker(*id), [rate.to_string(), rate.to_string()]));
-    own(image, RATES, &wanted.collect(), noted.iter().map(|id| ConfigResource::broker(*id)))
+    own(image, RATES, &wanted.collect(), owned.iter().map(|id| ConfigResource::broker(*id)))
 }
 
 /// Throttles the source and target replicas of `moves`.
 pub fn throttled<'a>(
     image: &MetadataImage,
     moves: impl Iterator<Item = &'a Move>,
-    noted: &[String],
+    owned: &[String],
 ) -> Settings {
     let mut named: BTreeMap<ConfigResource, [Vec<String>; 2]> = BTreeMap::new();
-    for it in moves.filter(|it| it.added().next().is_some()) {
-        let [sources, targets] = named.entry(ConfigResource::topic(it.topic.clone())).or_default();
-        sources.extend(it.from.iter().map(|id| format!("{}:{id}", it.partition)));
-        targets.extend(it.added().map(|id| format!("{}:{id}", it.partition)));
+    for planned_move in moves.filter(|planned| planned.added().next().is_some()) {
+        let [sources, targets] = named.entry(ConfigResource::topic(planned_move.topic.clone())).or_default();
+        sources.extend(planned_move.from.iter().map(|id| format!("{}:{id}", planned_move.partition)));
+        targets.extend(planned_move.added().map(|id| format!("{}:{id}", planned_move.partition)));
     }
 
     let wanted = named.into_iter().map(|(topic, lists)| (topic, lists.map(|list| list.join(","))));
-    let noted = noted.iter().map(|name| ConfigResource::topic(Str::from(name.as_str())));
-    own(image, THROTTLED, &wanted.collect(), noted)
+    let owned = owned.iter().map(|name| ConfigResource::topic(Str::from(name.as_str())));
+    own(image, THROTTLED, &wanted.collect(), owned)
 }
 
 fn own<const N: usize>(
     image: &MetadataImage,
     keys: [&'static str; N],
     wanted: &BTreeMap<ConfigResource, [String; N]>,
-    noted: impl Iterator<Item = ConfigResource>,
+    owned: impl Iterator<Item = ConfigResource>,
 ) -> Settings {
-    let noted: BTreeSet<ConfigResource> = noted.collect();
+    let owned: BTreeSet<ConfigResource> = owned.collect();
     let mut settings = Settings::default();
-    for resource in noted.iter().chain(wanted.keys().filter(|it| !noted.contains(it))) {
+    for resource in owned.iter().chain(wanted.keys().filter(|resource| !owned.contains(resource))) {
         let present = image.configs.get(resource);
         let value = |key: &str| present.and_then(|values| values.get(key)).map(|value| value.to_string());
         let is_set = keys.iter().any(|key| value(key).is_some());
-        if !exists(image, resource) || (!noted.contains(resource) && is_set) {
+        if !exists(image, resource) || (!owned.contains(resource) && is_set) {
             continue;
         }
 
-        let wish = wanted.get(resource);
-        if wish.is_none() && !is_set {
+        let desired = wanted.get(resource);
+        if desired.is_none() && !is_set {
             continue;
         }
 
-        let wishes =
-            keys.iter().enumerate().map(|(place, key)| (*key, wish.and_then(|it| it.get(place)).cloned()));
-        let changes = wishes.filter(|(key, wish)| value(key) != *wish);
+        let entries = keys
+            .iter()
+            .enumerate()
+            .map(|(place, key)| (*key, desired.and_then(|values| values.get(place)).cloned()));
+        let changes = entries.filter(|(key, desired_value)| value(key) != *desired_value);
         settings.changes.extend(changes.map(|(key, value)| Setting {
             resource: resource.clone(),
             key,

@@ -66,7 +66,7 @@ impl<'a> Situation<'a> {
         observed: &Observed,
         restart: &restart::Plan,
         leaving: &[LeavingNode],
-        asked: ReplicationFactors,
+        requested: ReplicationFactors,
         image: &'a MetadataImage,
     ) -> Self {
         let brokers = || leaving.iter().filter(|node| node.is_broker);
@@ -74,7 +74,7 @@ impl<'a> Situation<'a> {
         Self {
             image,
             given: cluster.reassignment.clone(),
-            asked,
+            asked: requested,
             offsets: properties::offsets_replicas(cluster),
             transactions: properties::transactions_replicas(cluster),
             share_state: properties::share_state_replicas(cluster),
@@ -101,36 +101,36 @@ impl<'a> Situation<'a> {
         let internal = internal
             .into_iter()
             .chain(INTERNAL_TOPICS.map(|topic| (topic, self.tiering)))
-            .filter_map(|(topic, asked)| Some((topic.into(), self.of_internal(topic, asked, brokers)?)));
+            .filter_map(|(topic, desired)| Some((topic.into(), self.of_internal(topic, desired, brokers)?)));
 
-        let asked = self.asked.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
-        asked.map(|(topic, size)| (topic.clone(), *size)).chain(internal).collect()
+        let feasible = self.asked.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
+        feasible.map(|(topic, size)| (topic.clone(), *size)).chain(internal).collect()
     }
 
     /// An increase beyond the brokers that stay would never finish, and would block scaling and balancing.
     fn is_feasible(&self, topic: &str, size: usize) -> bool {
         let mut partitions =
-            self.image.topics.by_name(topic).into_iter().flat_map(|it| it.partitions.values());
-        size <= self.staying.len() || partitions.all(|it| headed_for(it) >= size)
+            self.image.topics.by_name(topic).into_iter().flat_map(|found| found.partitions.values());
+        size <= self.staying.len() || partitions.all(|partition| headed_for(partition) >= size)
     }
 
     /// An internal topic's factor decreases only if there are too few `brokers`, and increases only if
     /// rebalancing is enabled.
-    fn of_internal(&self, topic: &str, asked: usize, brokers: usize) -> Option<usize> {
+    fn of_internal(&self, topic: &str, desired: usize, brokers: usize) -> Option<usize> {
         let partitions = self.image.topics.by_name(topic)?.partitions.values();
-        let has = partitions.map(|partition| headed_for(partition)).max()?;
-        let wanted = if self.given.rebalance == Rebalance::Never { has } else { has.max(asked) };
+        let current = partitions.map(|partition| headed_for(partition)).max()?;
+        let wanted = if self.given.rebalance == Rebalance::Never { current } else { current.max(desired) };
         Some(wanted.min(brokers)).filter(|size| *size > 0)
     }
 
     /// The brokers that may receive replicas: those in the spec, unless a user has cordoned their
     /// directories.
     pub fn takers(&self) -> BTreeSet<i32> {
-        let is_open = |id: &&i32| {
+        let is_eligible = |id: &&i32| {
             let broker = self.image.broker(**id);
             self.given.record.cordoned.contains(id) || broker.is_none_or(|broker| broker.takes_partitions())
         };
-        self.staying.iter().filter(is_open).copied().collect()
+        self.staying.iter().filter(is_eligible).copied().collect()
     }
 
     /// The reason why no reassignment may start now.
@@ -153,7 +153,7 @@ impl<'a> Situation<'a> {
 /// cannot restart.
 fn lags(image: &MetadataImage, broker: i32) -> bool {
     let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
-    partitions.any(|it| it.replicas.contains(&broker) && !it.isr.contains(&broker))
+    partitions.any(|partition| partition.replicas.contains(&broker) && !partition.isr.contains(&broker))
 }
 
 /// Unready nodes must recover before replicas move.
@@ -173,7 +173,7 @@ mod tests {
     use ottla_api::ids::NodeId;
 
     #[test]
-    fn the_offsets_of_groups_have_as_many_replicas_as_brokers_allow() {
+    fn the_offsets_topic_has_as_many_replicas_as_the_brokers_allow() {
         let mut world = World::new(&[(0, None), (1, None), (2, None)]);
         world.topic("orders", &[&[0, 1, 2]]);
         world.topic(OFFSETS, &[&[0], &[0]]);
@@ -195,11 +195,11 @@ mod tests {
     }
 
     #[test]
-    fn the_states_of_transactions_and_share_groups_follow_the_brokers_too() {
-        for (topic, asked) in [(TRANSACTIONS, (3, 1)), (SHARE_STATE, (1, 3))] {
+    fn the_transaction_and_share_state_topics_follow_the_broker_count() {
+        for (topic, factors) in [(TRANSACTIONS, (3, 1)), (SHARE_STATE, (1, 3))] {
             let mut world = World::new(&[(0, None), (1, None), (2, None)]);
             world.topic(topic, &[&[0], &[0]]);
-            (world.transactions, world.share_state) = asked;
+            (world.transactions, world.share_state) = factors;
             world.given.rebalance = Rebalance::Auto;
             world.settled();
             assert_eq!(world.partition(topic, 1).replicas.len(), 3, "{topic}");
@@ -224,12 +224,12 @@ mod tests {
     }
 
     #[test]
-    fn nodes_take_a_changed_spec_first_unless_that_waits_for_a_broker_that_leaves() {
+    fn a_rolling_restart_has_priority_unless_a_removed_broker_blocks_it() {
         let resource = cluster(|_| {});
         let observed = volumes_there(&resource);
         let cluster = validated(&resource, &observed).unwrap();
         let restart = restart::Plan { is_asked: true, ..restart::Plan::default() };
-        let gone = LeavingNode {
+        let removed = LeavingNode {
             id: NodeId(1),
             pool: "main".to_owned(),
             name: "demo-main-1".to_owned(),
@@ -240,13 +240,14 @@ mod tests {
         };
         let mut world = World::new(&[(0, None), (1, None)]);
         world.topic("orders", &[&[0, 1]]);
-        let busy = |world: &World| {
-            let gone = std::slice::from_ref(&gone);
-            Situation::new(&cluster, &observed, &restart, gone, ReplicationFactors::new(), &world.image).busy
+        let blocker = |world: &World| {
+            let removed = std::slice::from_ref(&removed);
+            Situation::new(&cluster, &observed, &restart, removed, ReplicationFactors::new(), &world.image)
+                .busy
         };
 
-        assert_eq!(busy(&world).as_deref(), Some("a rolling restart must finish first"));
+        assert_eq!(blocker(&world).as_deref(), Some("a rolling restart must finish first"));
         world.in_sync("orders", 0, &[0]);
-        assert_eq!(busy(&world), None);
+        assert_eq!(blocker(&world), None);
     }
 }

@@ -12,14 +12,18 @@ fn set(resource: ConfigResource, key: &'static str, value: &str) -> Setting {
 }
 
 #[test]
-fn a_broker_that_leaves_is_cordoned_and_emptied_under_a_throttle_of_which_nothing_remains() {
+fn cordons_throttles_and_drains_a_removed_broker_and_then_cleans_up() {
     let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("orders", &[&[3, 0], &[1, 3], &[0, 1]]);
     world.leave(3);
 
     let plan = world.plan();
-    let moved: Vec<_> = plan.begin.iter().map(|it| (it.partition, it.to.clone())).collect();
-    assert_eq!(moved, [(0, vec![2, 0]), (1, vec![1, 2])], "to who has least; the third partition stays");
+    let moved: Vec<_> = plan.begin.iter().map(|planned| (planned.partition, planned.to.clone())).collect();
+    assert_eq!(
+        moved,
+        [(0, vec![2, 0]), (1, vec![1, 2])],
+        "to the emptiest broker; the third partition stays"
+    );
     assert_eq!(plan.record.partitions, ["orders-0", "orders-1"]);
     let topic = ConfigResource::topic("orders".into());
     for expected in [
@@ -33,7 +37,7 @@ fn a_broker_that_leaves_is_cordoned_and_emptied_under_a_throttle_of_which_nothin
     }
 
     world.take(&plan);
-    assert_eq!(world.plan().begin, [], "what moves is waited for");
+    assert_eq!(world.plan().begin, [], "ongoing moves finish first");
     world.settled();
     assert_eq!(world.has(3).0, 0);
     assert_eq!(world.image.configs.topic("orders").len(), 0);
@@ -48,7 +52,7 @@ fn a_broker_that_leaves_is_cordoned_and_emptied_under_a_throttle_of_which_nothin
 }
 
 #[test]
-fn replicas_that_would_not_fit_keep_every_broker_and_nothing_is_begun() {
+fn rejects_a_scale_down_below_the_replication_factor() {
     let mut world = World::new(&PLAIN);
     world.topic("fine", &[&[0, 1]]);
     world.topic("orders", &[&[0, 1, 2]]);
@@ -63,7 +67,7 @@ fn replicas_that_would_not_fit_keep_every_broker_and_nothing_is_begun() {
 }
 
 #[test]
-fn what_was_begun_is_taken_back_when_the_spec_goes_back() {
+fn cancels_reassignments_when_a_scale_down_is_reverted() {
     let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("orders", &[&[3, 0], &[1, 3]]);
     let before = world.image.topics.clone();
@@ -88,7 +92,7 @@ fn what_was_begun_is_taken_back_when_the_spec_goes_back() {
 }
 
 #[test]
-fn what_users_set_or_move_is_left_alone() {
+fn leaves_manual_throttles_and_reassignments_alone() {
     let mut world = World::new(&[(0, None), (1, None), (2, None), (3, None)]);
     world.topic("mine", &[&[0, 1]]);
     world.topic("orders", &[&[3, 0]]);
@@ -100,28 +104,32 @@ fn what_users_set_or_move_is_left_alone() {
     world.leave(3);
 
     let plan = world.plan();
-    assert!(plan.cancel.is_empty() && plan.begin.iter().all(|it| &*it.topic == "orders"), "{plan:?}");
-    let is_theirs = |it: &Setting| it.resource == orders || it.resource == ConfigResource::broker(0);
+    assert!(
+        plan.cancel.is_empty() && plan.begin.iter().all(|planned| &*planned.topic == "orders"),
+        "{plan:?}"
+    );
+    let is_theirs =
+        |setting: &Setting| setting.resource == orders || setting.resource == ConfigResource::broker(0);
     assert!(!plan.settings.iter().any(is_theirs), "{:?}", plan.settings);
 
     world.stopped.insert(3);
     world.settled();
-    assert_eq!(world.has(3).0, 0, "what was moved there meanwhile is moved off, too");
-    assert_eq!(world.image.configs.broker(0).get(RATE).map(|it| &**it), Some("77"));
+    assert_eq!(world.has(3).0, 0, "the manually moved replica is drained too");
+    assert_eq!(world.image.configs.broker(0).get(RATE).map(|rate| &**rate), Some("77"));
     assert_eq!(world.image.configs.topic("orders").len(), 1);
     assert_eq!(world.image.configs.iter().count(), 2);
 }
 
 #[test]
-fn a_new_broker_waits_for_others_moves_and_for_nodes_that_are_not_ready() {
+fn filling_a_new_broker_waits_for_manual_reassignments_and_unready_nodes() {
     let mut world = World::new(&PLAIN);
     world.topic("orders", &[&[0, 1], &[1, 2], &[2, 0], &[0, 1], &[1, 2], &[2, 0]]);
     world.added(3, None);
     world.busy = Some("pod demo-main-1-0 is not ready".to_owned());
     let plan = world.plan();
     assert!(!plan.has_requests() && plan.record.filling == [3]);
-    let told = "rebalancing partitions onto new brokers (3); waiting: pod demo-main-1-0 is not ready";
-    assert_eq!(plan.told(Rebalance::Auto).as_deref(), Some(told));
+    let expected = "rebalancing partitions onto new brokers (3); waiting: pod demo-main-1-0 is not ready";
+    assert_eq!(plan.told(Rebalance::Auto).as_deref(), Some(expected));
 
     world.busy = None;
     world.begin(&Move { topic: "orders".into(), partition: 0, from: vec![0, 1], to: vec![0, 2] });
@@ -139,7 +147,7 @@ fn a_new_broker_waits_for_others_moves_and_for_nodes_that_are_not_ready() {
 }
 
 #[test]
-fn with_rebalance_never_a_new_broker_stays_as_it_is_until_that_changes() {
+fn a_new_broker_stays_empty_while_rebalance_is_never() {
     let mut world = World::new(&PLAIN);
     world.topic("orders", &[&[0], &[1], &[2], &[0], &[1], &[2], &[0], &[1], &[2]]);
     world.added(3, None);
@@ -153,14 +161,14 @@ fn with_rebalance_never_a_new_broker_stays_as_it_is_until_that_changes() {
 }
 
 #[test]
-fn topics_get_as_many_replicas_as_they_are_to_have_where_that_spreads_them_most() {
+fn replication_factor_changes_maximize_the_rack_spread() {
     let mut world = World::new(&[(0, Some("a")), (1, Some("a")), (2, Some("b")), (3, Some("b"))]);
     world.topic("orders", &[&[0], &[2]]);
     world.topic("bills", &[&[0, 2, 1]]);
     world.asked = [("orders".into(), 2), ("bills".into(), 2)].into();
 
     let plan = world.plan();
-    let moved = |plan: &Plan| plan.begin.iter().map(|it| it.to.clone()).collect::<Vec<_>>();
+    let moved = |plan: &Plan| plan.begin.iter().map(|planned| planned.to.clone()).collect::<Vec<_>>();
     assert_eq!(moved(&plan), [vec![0, 2], vec![0, 3], vec![2, 1]], "{plan:?}");
     assert_eq!(plan.record.partitions.len(), 3);
 
@@ -170,18 +178,21 @@ fn topics_get_as_many_replicas_as_they_are_to_have_where_that_spreads_them_most(
     assert_eq!(
         world.plan().cancel.len(),
         2,
-        "it is to have one after all; of the others nobody says anything"
+        "orders is back to one replica, and bills has no requested factor"
     );
 
     world.asked.clear();
     world.finish_all();
     world.settled();
-    assert_eq!(world.partitions().map(|(.., it)| it.replicas.len()).collect::<Vec<_>>(), [2, 2, 2]);
+    assert_eq!(
+        world.partitions().map(|(.., partition)| partition.replicas.len()).collect::<Vec<_>>(),
+        [2, 2, 2]
+    );
     assert_eq!(world.plan(), Plan::default());
 }
 
 #[test]
-fn a_broker_may_leave_where_a_topic_is_to_have_fewer_replicas() {
+fn lowering_the_replication_factor_unblocks_a_scale_down() {
     let mut world = World::new(&PLAIN);
     world.topic("orders", &[&[0, 1, 2], &[2, 0, 1]]);
     world.leave(2);
@@ -190,21 +201,21 @@ fn a_broker_may_leave_where_a_topic_is_to_have_fewer_replicas() {
     world.asked = [("orders".into(), 2)].into();
     let plan = world.plan();
     assert_eq!(plan.refused, None);
-    assert!(plan.begin.iter().all(|it| it.to.len() == 2 && !it.to.contains(&2)), "{plan:?}");
+    assert!(plan.begin.iter().all(|planned| planned.to.len() == 2 && !planned.to.contains(&2)), "{plan:?}");
 
     world.settled();
     assert_eq!(world.has(2), (0, 0));
 }
 
 #[test]
-fn who_placed_everything_on_purpose_is_not_corrected() {
+fn keeps_an_uneven_placement_if_no_broker_is_new() {
     let mut world = World::new(&PLAIN);
     world.topic("orders", &[&[0], &[0], &[0], &[0], &[0], &[0], &[0], &[0]]);
     assert_eq!(world.plan(), Plan::default(), "no broker is new");
 }
 
 #[test]
-fn nothing_is_planned_from_metadata_that_lacks_what_was_begun() {
+fn waits_until_the_metadata_shows_the_latest_reassignments() {
     let mut world = World::new(&PLAIN);
     world.topic("orders", &[&[2], &[1]]);
     world.leave(2);
@@ -217,13 +228,13 @@ fn nothing_is_planned_from_metadata_that_lacks_what_was_begun() {
 }
 
 #[test]
-fn brokers_are_new_where_the_cluster_was_there_before_them() {
+fn a_broker_is_new_if_it_joins_an_existing_cluster() {
     let mut resource = fixtures::cluster(|_| {});
     let brokers = BTreeSet::from([0, 1]);
     let filling = |resource: &ottla_api::KafkaCluster, image: &MetadataImage| {
-        let mut given = Reassignment::of(resource).unwrap();
-        given.note_added(&brokers, image);
-        given.record.filling
+        let mut reassignment = Reassignment::of(resource).unwrap();
+        reassignment.note_added(&brokers, image);
+        reassignment.record.filling
     };
 
     let mut world = World::new(&[(1, None)]);
@@ -232,7 +243,7 @@ fn brokers_are_new_where_the_cluster_was_there_before_them() {
     assert_eq!(
         filling(&resource, &world.image),
         [0],
-        "it is no broker yet, and there are partitions already"
+        "it is not registered yet, and there are partitions already"
     );
 
     let status = ottla_api::KafkaClusterStatus { node_ids: vec![0], ..Default::default() };
@@ -242,16 +253,16 @@ fn brokers_are_new_where_the_cluster_was_there_before_them() {
 }
 
 #[test]
-fn more_replicas_than_brokers_stay_do_not_block_a_scale_down() {
-    for asked in [3, 11] {
+fn an_infeasible_replication_factor_does_not_block_a_scale_down() {
+    for requested in [3, 11] {
         let mut world = World::new(&PLAIN);
         world.topic("orders", &[&[0], &[2]]);
-        world.asked = [("orders".into(), asked)].into();
+        world.asked = [("orders".into(), requested)].into();
         world.leave(2);
         assert_eq!(world.plan().refused, None);
 
         world.settled();
         assert_eq!(world.has(2), (0, 0));
-        assert!(world.partitions().all(|(.., it)| it.replicas.len() == 1));
+        assert!(world.partitions().all(|(.., partition)| partition.replicas.len() == 1));
     }
 }

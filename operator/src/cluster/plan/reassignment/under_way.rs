@@ -22,19 +22,21 @@ impl UnderWay {
     /// Classifies the reassignments in `image`. `recorded` names the partitions that the operator is moving.
     pub fn new(
         image: &MetadataImage,
-        noted: &[String],
+        recorded: &[String],
         leaving: &BTreeSet<i32>,
         filling: &BTreeSet<i32>,
         sizes: &ReplicationFactors,
         is_balancing: bool,
     ) -> Self {
-        let noted: BTreeSet<&str> = noted.iter().map(String::as_str).collect();
+        let recorded: BTreeSet<&str> = recorded.iter().map(String::as_str).collect();
         let mut found = Self::default();
         for topic in image.topics.iter() {
             let size = sizes.get(&topic.name).copied();
-            for (index, partition) in topic.partitions.iter().filter(|(_, it)| it.is_reassigning()) {
+            for (index, partition) in
+                topic.partitions.iter().filter(|(_, partition)| partition.is_reassigning())
+            {
                 let name = name(&topic.name, *index);
-                if !noted.contains(name.as_str()) {
+                if !recorded.contains(name.as_str()) {
                     found.other.get_or_insert(name);
                 } else if is_obsolete(partition, leaving, filling, size, is_balancing) {
                     found.obsolete.push((topic.name.clone(), *index));

@@ -110,11 +110,11 @@ impl World {
     }
 
     pub fn situation(&self) -> Situation<'_> {
-        let mut given = self.given.clone();
-        given.note_added(&self.staying, &self.image);
+        let mut resource = self.given.clone();
+        resource.note_added(&self.staying, &self.image);
         Situation {
             image: &self.image,
-            given,
+            given: resource,
             staying: self.staying.clone(),
             leaving: self.leaving.clone(),
             stopped: self.stopped.clone(),
@@ -139,27 +139,27 @@ impl World {
     pub fn take(&mut self, plan: &Plan) {
         self.given.record = plan.record.clone();
         self.given.balance_status = plan.balance.clone();
-        plan.settings.iter().for_each(|it| self.take_setting(it));
+        plan.settings.iter().for_each(|setting| self.take_setting(setting));
         plan.cancel.iter().for_each(|(topic, index)| self.cancel(topic, *index));
-        plan.begin.iter().for_each(|it| self.begin(it));
+        plan.begin.iter().for_each(|planned| self.begin(planned));
         plan.elect.iter().for_each(|(topic, index)| self.elect(topic, *index));
     }
 
-    pub fn take_setting(&mut self, it: &Setting) {
-        self.set(it.resource.clone(), it.key, it.value.as_deref());
+    pub fn take_setting(&mut self, setting: &Setting) {
+        self.set(setting.resource.clone(), setting.key, setting.value.as_deref());
     }
 
-    pub fn begin(&mut self, it: &Move) {
-        let before = self.partition(&it.topic, it.partition).clone();
-        assert!(!before.is_reassigning(), "{it:?}");
+    pub fn begin(&mut self, planned: &Move) {
+        let before = self.partition(&planned.topic, planned.partition).clone();
+        assert!(!before.is_reassigning(), "{planned:?}");
 
         let without = |all: &[i32], some: &[i32]| -> Vec<i32> {
             all.iter().copied().filter(|id| !some.contains(id)).collect()
         };
-        let adding = without(&it.to, &before.replicas);
-        let removing = without(&before.replicas, &it.to);
-        self.change(&it.topic, it.partition, |change| {
-            change.replicas = Some([it.to.clone(), removing.clone()].concat());
+        let adding = without(&planned.to, &before.replicas);
+        let removing = without(&before.replicas, &planned.to);
+        self.change(&planned.topic, planned.partition, |change| {
+            change.replicas = Some([planned.to.clone(), removing.clone()].concat());
             change.adding_replicas = Some(adding);
             change.removing_replicas = Some(removing);
         });
@@ -210,11 +210,11 @@ impl World {
         self.change(topic, index, |change| change.isr = Some(isr.to_vec()));
     }
 
-    fn change(&mut self, topic: &str, index: i32, how: impl FnOnce(&mut PartitionChangeRecord)) {
+    fn change(&mut self, topic: &str, index: i32, edit: impl FnOnce(&mut PartitionChangeRecord)) {
         let topic_id = self.image.topics.by_name(topic).unwrap().id;
         let mut change =
             PartitionChangeRecord { partition_id: index, topic_id, ..PartitionChangeRecord::default() };
-        how(&mut change);
+        edit(&mut change);
         self.write(change);
     }
 
@@ -224,31 +224,39 @@ impl World {
 
     pub fn partitions(&self) -> impl Iterator<Item = (&Str, i32, &Arc<PartitionImage>)> {
         let topics = self.image.topics.iter();
-        topics.flat_map(|topic| topic.partitions.iter().map(|(index, it)| (&topic.name, *index, it)))
+        topics.flat_map(|topic| {
+            topic.partitions.iter().map(|(index, partition)| (&topic.name, *index, partition))
+        })
     }
 
     pub fn moving(&self) -> Vec<(Str, i32)> {
-        let moving = self.partitions().filter(|(_, _, it)| it.is_reassigning());
+        let moving = self.partitions().filter(|(_, _, partition)| partition.is_reassigning());
         moving.map(|(topic, index, _)| (topic.clone(), index)).collect()
     }
 
     /// A broker's replica count and preferred leader count.
     pub fn has(&self, broker: i32) -> (usize, usize) {
-        let held = self.partitions().filter(|(_, _, it)| it.replicas.contains(&broker)).count();
-        (held, self.partitions().filter(|(_, _, it)| it.preferred_leader() == Some(broker)).count())
+        let replicas =
+            self.partitions().filter(|(_, _, partition)| partition.replicas.contains(&broker)).count();
+        (
+            replicas,
+            self.partitions()
+                .filter(|(_, _, partition)| partition.preferred_leader() == Some(broker))
+                .count(),
+        )
     }
 
     /// Reconciles until nothing is left to do, completing all reassignments after each round. Returns the
     /// number of rounds that sent requests.
     pub fn settled(&mut self) -> usize {
-        for pass in 0..1000 {
+        for round in 0..1000 {
             let plan = self.plan();
             self.take(&plan);
             self.finish_all();
             if !plan.has_requests() {
-                return pass;
+                return round;
             }
         }
-        panic!("no end: {:?}", self.plan());
+        panic!("does not converge: {:?}", self.plan());
     }
 }

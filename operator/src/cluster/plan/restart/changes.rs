@@ -40,11 +40,11 @@ fn between(present: &PodTemplateSpec, rendered: &NodeWorkload) -> Vec<String> {
 }
 
 /// Deduplicates and truncates the list. Uses `fallback` if it is empty.
-fn told(mut found: Vec<String>, otherwise: &str) -> Vec<String> {
+fn told(mut found: Vec<String>, fallback: &str) -> Vec<String> {
     let mut seen = BTreeSet::new();
     found.retain(|field| seen.insert(field.clone()));
     if found.is_empty() {
-        found.push(otherwise.to_owned());
+        found.push(fallback.to_owned());
     }
 
     let more = found.len().saturating_sub(AT_MOST);
@@ -91,8 +91,8 @@ fn differing(path: &str, old: &Value, new: &Value, found: &mut Vec<String>) {
         }
         (Value::Array(old), Value::Array(new)) => match (named(old), named(new)) {
             (Some(old), Some(new)) => {
-                let gone = old.keys().filter(|name| !new.contains_key(*name));
-                found.extend(gone.map(|name| format!("{}[{name}]", said(path))));
+                let removed = old.keys().filter(|name| !new.contains_key(*name));
+                found.extend(removed.map(|name| format!("{}[{name}]", said(path))));
                 for (name, item) in new {
                     differing(
                         &format!("{path}[{name}]"),
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_that_is_to_go_tells_all_but_its_configuration() {
+    fn an_outdated_pod_lists_all_changes_except_individual_properties() {
         let rendered = |change: fn(&mut Value)| {
             let cluster = validated(&cluster(change), &Observed::default()).unwrap();
             workload(&cluster, &Observed::default(), &Addresses::default()).nodes.remove(0)
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_is_told_by_field() {
+    fn lists_changes_by_field() {
         assert_eq!(
             between(|s| s["image"] = json!("ottla-broker:2")),
             ["image ottla-broker:1 to ottla-broker:2"]
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_named_is_a_change_of_the_pod_and_a_long_list_is_cut() {
+    fn falls_back_to_pod_and_truncates_long_lists() {
         assert_eq!(between(|_| {}), ["pod"]);
         let many = between(|s| (0..20).for_each(|i| s["config"][format!("a.{i:02}")] = json!(1)));
         assert_eq!((many.len(), many.last().unwrap().as_str()), (11, "10 more"));

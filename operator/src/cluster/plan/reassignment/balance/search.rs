@@ -79,7 +79,7 @@ impl BalanceSearch {
     /// Whether all brokers are within the tolerance.
     pub fn is_balanced(&self, goal: Goal) -> bool {
         let band = Band { goal, width: self.tolerance };
-        self.model.levels(goal).iter().all(|it| band.excess(*it) <= 0.0 && band.deficit(*it) <= 0.0)
+        self.model.levels(goal).iter().all(|level| band.excess(*level) <= 0.0 && band.deficit(*level) <= 0.0)
     }
 
     /// Whether a step would help a broker that is beyond the tolerance.
@@ -98,7 +98,7 @@ impl BalanceSearch {
         let mut steps = Vec::new();
         let mut stuck = BTreeSet::new();
         while steps.len() < MAX_STEPS
-            && self.batch.as_ref().is_none_or(|it| it.room.is_left())
+            && self.batch.as_ref().is_none_or(|batch| batch.room.is_left())
             && let Some(step) = self.next(self.final_band(goal), &mut stuck)
         {
             self.take(step);
@@ -133,10 +133,14 @@ impl BalanceSearch {
         let levels = self.model.levels(band.goal);
         for source in &levels {
             let mut targets: Vec<_> =
-                levels.iter().rev().filter(|it| band.calls_for_step(*source, **it)).collect();
+                levels.iter().rev().filter(|level| band.calls_for_step(*source, **level)).collect();
             // Traffic between racks costs money.
-            targets.sort_by_key(|it| {
-                (band.deficit(**it) <= 0.0, it.ratio() >= 1.0, !self.model.have_same_rack(source.id, it.id))
+            targets.sort_by_key(|level| {
+                (
+                    band.deficit(**level) <= 0.0,
+                    level.ratio() >= 1.0,
+                    !self.model.have_same_rack(source.id, level.id),
+                )
             });
 
             for target in targets {
@@ -156,19 +160,20 @@ impl BalanceSearch {
     fn best(&self, band: Band, source: LoadLevel, target: LoadLevel) -> Option<usize> {
         let leveling = (source.ratio() - target.ratio()) / (1.0 / source.share + 1.0 / target.share);
         let needs = [band.excess(source), band.deficit(target)];
-        let ideal = needs.into_iter().filter(|it| *it > 0.0).fold(leveling, f64::min);
-        let held = &self.model.brokers.get(&source.id)?.partitions;
-        let useful = (SMALLEST * source.load / held.len() as f64).max(1.0)..=2.0 * leveling * MARGIN;
+        let ideal = needs.into_iter().filter(|need| *need > 0.0).fold(leveling, f64::min);
+        let hosted = &self.model.brokers.get(&source.id)?.partitions;
+        let useful = (SMALLEST * source.load / hosted.len() as f64).max(1.0)..=2.0 * leveling * MARGIN;
         let spare_traffic = self.spare_traffic(source.id, target.id);
 
         let mut best: Option<((bool, f64), usize)> = None;
-        for number in held {
+        for number in hosted {
             let partition = self.model.partitions.get(*number)?;
             let weight = band.goal.weight(partition.load) as f64;
             let is_leader = partition.replicas.first() == Some(&source.id);
             let cost = (is_leader, (weight - ideal).abs());
-            let is_free =
-                || !partition.is_fixed && self.batch.as_ref().is_none_or(|it| !it.taken.contains(number));
+            let is_free = || {
+                !partition.is_fixed && self.batch.as_ref().is_none_or(|batch| !batch.taken.contains(number))
+            };
             let is_possible = || match band.goal {
                 Goal::Traffic => is_leader && partition.replicas.contains(&target.id),
                 Goal::Disk => {
@@ -177,7 +182,11 @@ impl BalanceSearch {
                 }
             };
 
-            if useful.contains(&weight) && best.is_none_or(|it| cost < it.0) && is_free() && is_possible() {
+            if useful.contains(&weight)
+                && best.is_none_or(|best_so_far| cost < best_so_far.0)
+                && is_free()
+                && is_possible()
+            {
                 best = Some((cost, *number));
             }
         }
@@ -189,13 +198,13 @@ impl BalanceSearch {
     fn spare_traffic(&self, from: i32, to: i32) -> f64 {
         let band = self.final_band(Goal::Traffic);
         let levels = self.model.levels(Goal::Traffic);
-        let source = levels.iter().find(|it| it.id == from).map_or(0.0, |it| -band.deficit(*it));
-        let target = levels.iter().find(|it| it.id == to).map_or(0.0, |it| -band.excess(*it));
+        let source = levels.iter().find(|level| level.id == from).map_or(0.0, |level| -band.deficit(*level));
+        let target = levels.iter().find(|level| level.id == to).map_or(0.0, |level| -band.excess(*level));
         source.min(target).max(IDLE_BYTES_PER_SECOND as f64)
     }
 
     fn can_copy(&self, partition: &PartitionModel, from: i32, to: i32) -> bool {
-        let Some(space) = self.model.brokers.get(&to).map(|it| it.space) else { return false };
+        let Some(space) = self.model.brokers.get(&to).map(|broker| broker.space) else { return false };
 
         let load = partition.load;
         let received = self.received.get(&to).copied().unwrap_or_default();

@@ -15,7 +15,7 @@ const GIB: u64 = 1 << 30;
 const RACKS: [&str; 3] = ["a", "b", "c"];
 
 fn world(brokers: i32, has_racks: bool, settings: Value) -> World {
-    let racks = RACKS.iter().cycle().map(|it| has_racks.then_some(*it));
+    let racks = RACKS.iter().cycle().map(|rack| has_racks.then_some(*rack));
     let mut world = World::new(&(0..brokers).zip(racks).collect::<Vec<_>>());
     world.given.throttle = 50 * MIB;
     world.given.balance = Some(BalanceSettings::of(&serde_json::from_value(settings).unwrap()).unwrap());
@@ -56,8 +56,8 @@ fn loads(world: &World) -> [BTreeMap<i32, f64>; 2] {
 /// The least amount that must move to bring all loads within 20% of the mean.
 fn necessary(loads: &BTreeMap<i32, f64>) -> f64 {
     let mean = loads.values().sum::<f64>() / loads.len() as f64;
-    let excess: f64 = loads.values().map(|it| (it - 1.2 * mean).max(0.0)).sum();
-    excess.max(loads.values().map(|it| (0.8 * mean - it).max(0.0)).sum())
+    let excess: f64 = loads.values().map(|load| (load - 1.2 * mean).max(0.0)).sum();
+    excess.max(loads.values().map(|load| (0.8 * mean - load).max(0.0)).sum())
 }
 
 /// Reconciles until nothing is requested, and returns the bytes copied. `is_killed` stops an operator after
@@ -71,8 +71,9 @@ fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
             continue;
         }
 
-        for it in plan.begin.iter().filter(|it| it.added().next().is_some()) {
-            copied += world.load.as_ref().unwrap().partitions[&*it.topic][&it.partition].size;
+        for planned_move in plan.begin.iter().filter(|planned| planned.added().next().is_some()) {
+            copied +=
+                world.load.as_ref().unwrap().partitions[&*planned_move.topic][&planned_move.partition].size;
         }
 
         world.take(&plan);
@@ -108,17 +109,22 @@ fn skewed(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
 fn assert_converges(world: &mut World, seed: u64, is_killed: impl FnMut() -> bool) {
     let needed = necessary(&loads(world)[0]);
     let copied = settle(world, is_killed) as f64;
-    assert_eq!(loads(world).map(|it| necessary(&it)), [0.0; 2], "seed {seed}: {:?}", status(world));
+    assert_eq!(
+        loads(world).map(|by_broker| necessary(&by_broker)),
+        [0.0; 2],
+        "seed {seed}: {:?}",
+        status(world)
+    );
     println!("seed {seed}: copied {:.3} times the necessary bytes", copied / needed);
     assert!(copied <= 1.3 * needed, "seed {seed}: copied {copied} bytes, needed {needed}");
     for (topic, index, partition) in world.partitions() {
         let racks: BTreeSet<_> = partition.replicas.iter().map(|id| id % 3).collect();
         assert_eq!((racks.len(), partition.replicas.len()), (3, 3), "seed {seed}: {topic}-{index}");
     }
-    assert!(world.given.record.is_empty() && world.image.configs.iter().all(|(_, it)| it.is_empty()));
+    assert!(world.given.record.is_empty() && world.image.configs.iter().all(|(_, values)| values.is_empty()));
 
     let mut random = fastrand::Rng::with_seed(seed);
-    for it in load(world).partitions.values_mut().flat_map(|it| it.values_mut()) {
+    for it in load(world).partitions.values_mut().flat_map(|topic| topic.values_mut()) {
         (it.size, it.rate_out) =
             (it.size / 100 * random.u64(99..=101), it.rate_out / 100 * random.u64(95..=105));
     }
@@ -169,7 +175,7 @@ fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
         ("Proposed", 200, 100)
     );
     let traffic: Vec<_> =
-        status.brokers.iter().map(|it| (it.traffic >> 21, it.traffic_after >> 21)).collect();
+        status.brokers.iter().map(|broker| (broker.traffic >> 21, broker.traffic_after >> 21)).collect();
     assert_eq!(traffic, [(12, 4), (0, 4), (0, 4)]);
     assert_eq!((status.replica_moves, status.brokers[2].disk_bytes_after >> 30), (7, 7));
 }
@@ -178,8 +184,8 @@ fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
 fn leaders_change_first_and_copies_are_throttled() {
     let mut world = uneven(json!({"mode": "auto"}));
     let first = world.plan();
-    assert!(first.settings.is_empty() && first.begin.iter().all(|it| it.to == [1, 0]), "{first:?}");
-    while world.plan().begin.iter().all(|it| it.added().next().is_none()) {
+    assert!(first.settings.is_empty() && first.begin.iter().all(|planned| planned.to == [1, 0]), "{first:?}");
+    while world.plan().begin.iter().all(|planned| planned.added().next().is_none()) {
         assert!(world.plan().has_requests());
         world.take(&world.plan());
     }
@@ -194,7 +200,11 @@ fn leaders_change_first_and_copies_are_throttled() {
     assert_eq!(cancelled(Situation { is_draining: true, ..world.situation() }), 7);
     assert_eq!(cancelled(Situation { busy: Some("a rolling restart".to_owned()), ..world.situation() }), 7);
     let mut faster = (*world.load.clone().unwrap()).clone();
-    faster.partitions.values_mut().flat_map(|it| it.values_mut()).for_each(|it| it.rate_in = 25 * MIB);
+    faster
+        .partitions
+        .values_mut()
+        .flat_map(|topic| topic.values_mut())
+        .for_each(|partition| partition.rate_in = 25 * MIB);
     assert_eq!(cancelled(Situation { load: Some(Arc::new(faster)), ..world.situation() }), 7);
 
     world.given.balance.as_mut().unwrap().mode = BalanceMode::Propose;
@@ -214,26 +224,34 @@ fn the_budget_lasts_for_one_day() {
 }
 
 #[test]
-fn everything_else_comes_first() {
+fn balancing_waits_for_all_other_operations() {
     type Change = fn(&mut World);
     let cases: [(Change, &str); 5] = [
-        (|it| it.busy = Some("a rolling restart must finish first".to_owned()), "rolling restart"),
-        (|it| it.in_sync("orders", 3, &[0]), "orders-3 is under-replicated"),
+        (|world| world.busy = Some("a rolling restart must finish first".to_owned()), "rolling restart"),
+        (|world| world.in_sync("orders", 3, &[0]), "orders-3 is under-replicated"),
         (
-            |it| {
-                it.begin(&super::Move { topic: "orders".into(), partition: 1, from: vec![], to: vec![0, 2] });
+            |world| {
+                world.begin(&super::Move {
+                    topic: "orders".into(),
+                    partition: 1,
+                    from: vec![],
+                    to: vec![0, 2],
+                });
             },
             "did not start",
         ),
-        (|it| it.asked = [("orders".into(), 3)].into(), "replication factor change"),
-        (|it| load(it).space.retain(|id, _| *id != 2), "load reports from all brokers"),
+        (|world| world.asked = [("orders".into(), 3)].into(), "replication factor change"),
+        (|world| load(world).space.retain(|id, _| *id != 2), "load reports from all brokers"),
     ];
 
     for (change, expected) in cases {
         let mut world = uneven(json!({"mode": "auto"}));
         change(&mut world);
         let plan = world.plan();
-        assert!(!plan.record.balancing && plan.begin.iter().all(|it| it.to.len() == 3), "{expected}");
+        assert!(
+            !plan.record.balancing && plan.begin.iter().all(|planned| planned.to.len() == 3),
+            "{expected}"
+        );
         assert!(plan.balance.as_ref().unwrap().message.contains(expected), "{:?}", plan.balance);
     }
 }
@@ -258,7 +276,7 @@ fn what_cannot_or_must_not_move_stays_and_is_named() {
     topic(
         &mut even,
         "even",
-        &[replicas; 2].concat().into_iter().map(|it| (it, GIB, MIB)).collect::<Vec<_>>(),
+        &[replicas; 2].concat().into_iter().map(|assignment| (assignment, GIB, MIB)).collect::<Vec<_>>(),
     );
     load(&mut even).space.get_mut(&3).unwrap().headroom = 0;
     let message = limited(even);

@@ -166,7 +166,8 @@ mod tests {
         assert!(file(&plain).contains("replica.selector.class=org.apache"));
 
         let off = cluster(|spec| {
-            (spec["rack"], spec["config"]) = (json!({}), json!({"replica.selector.class": ""}));
+            spec["rack"] = json!({});
+            spec["config"] = json!({"replica.selector.class": ""});
         });
         assert!(!file(&validated(&off, &Observed::default()).unwrap()).contains("replica.selector"));
     }

@@ -34,12 +34,12 @@ type Verdict = (ConditionType, Option<(&'static str, String)>);
 
 /// Fills in `status`, and returns the conditions that are known now. The others keep their last value.
 pub async fn report(
-    found: &Findings<'_>,
+    findings: &Findings<'_>,
     status: &mut KafkaClusterStatus,
     context: &Context,
 ) -> Vec<Condition> {
-    let cluster = found.cluster;
-    let previous = found.resource.status.as_ref();
+    let cluster = findings.cluster;
+    let previous = findings.resource.status.as_ref();
     if cluster.backup.stores().next().is_none() {
         return Vec::new();
     }
@@ -53,17 +53,17 @@ pub async fn report(
     for (type_, reason, message) in
         restore_events(previous.and_then(|status| status.restore.as_ref()), &restore)
     {
-        event(context, &found.resource.object_ref(&()), type_, reason, message).await;
+        event(context, &findings.resource.object_ref(&()), type_, reason, message).await;
     }
     status.restore = (is_requested || restore.affects_topics()).then_some(restore);
 
-    let scheduled = act::backup::schedule_drill(cluster, found.observed, context).await;
+    let scheduled = act::backup::schedule_drill(cluster, findings.observed, context).await;
     if let Some(applied) = &cluster.backup.backup {
         let location = applied.store.backup_location(cluster.cluster_id);
         let known =
             previous.and_then(|status| status.backup.clone()).filter(|backup| backup.location == location);
         let backup = status.backup.insert(ClusterBackupStatus { location, ..known.unwrap_or_default() });
-        status.warnings.extend(earlier_backups::warning(found, &backup.location, context).await);
+        status.warnings.extend(earlier_backups::warning(findings, &backup.location, context).await);
 
         if cluster.mode == Mode::Paused {
             // The reports of stopping brokers must not replace the result of the last point.
@@ -71,14 +71,14 @@ pub async fn report(
                 context.clusters.reading(&cluster.key(), |reading| reading.last_point.clone()).flatten();
             let point = progress.map(|receiver| receiver.borrow().clone());
             verdicts.extend(point.and_then(|point| report_last_point(point, backup, &mut status.warnings)));
-        } else if backup.newest_point.is_none() && !is_rolled_out(found, &applied.store) {
+        } else if backup.newest_point.is_none() && !is_rolled_out(findings, &applied.store) {
             // The brokers' reports may be about the previous store.
             let pending = Some(("BackupPending", "not all brokers run with this store yet".to_owned()));
             context.clusters.update_reading(&cluster.key(), |reading| {
-                reading
-                    .backup
-                    .iter_mut()
-                    .for_each(|health| (health.window, health.problem) = (None, pending.clone()));
+                reading.backup.iter_mut().for_each(|health| {
+                    health.window = None;
+                    health.problem = pending.clone();
+                });
             });
             verdicts.push((ConditionType::BackupCurrent, pending));
         } else if let Some(health) = health {
@@ -86,17 +86,17 @@ pub async fn report(
             verdicts.push((ConditionType::BackupCurrent, health.problem));
             // After a rollback of the brokers, an earlier problem must not stay forever.
             let type_ = ConditionType::BackupHealthy;
-            if health.reports_maintenance || conditions::of(type_, found.conditions()).is_some() {
+            if health.reports_maintenance || conditions::of(type_, findings.conditions()).is_some() {
                 verdicts.push((type_, health.maintenance_problem));
             }
         }
 
-        if let Ok(state) = observe::backup::export_state(found.resource, &backup.location, context).await {
+        if let Ok(state) = observe::backup::export_state(findings.resource, &backup.location, context).await {
             state.clone_into(&mut backup.secrets);
         }
 
         let drilled = match scheduled {
-            Ok(()) => drill::result(found, backup, context).await,
+            Ok(()) => drill::result(findings, backup, context).await,
             Err(error) => error.refusal().map(|message| Err((drill::NOT_SCHEDULED, message))),
         };
         verdicts.extend(drilled.map(|result| (ConditionType::DrillSucceeded, result.err())));
@@ -104,7 +104,7 @@ pub async fn report(
 
     let mut all = Vec::new();
     for (type_, problem) in verdicts {
-        all.push(reporting::about(found.resource, type_, problem, context).await);
+        all.push(reporting::about(findings.resource, type_, problem, context).await);
     }
     all
 }
@@ -134,8 +134,8 @@ fn report_last_point(
     }
 }
 
-fn is_rolled_out(found: &Findings<'_>, store: &AppliedStore) -> bool {
-    let observed = found.observed;
+fn is_rolled_out(findings: &Findings<'_>, store: &AppliedStore) -> bool {
+    let observed = findings.observed;
     let wanted = store.properties_for(StorePurpose::Backup, store.base_prefix());
     let has_store = |node: &Node| {
         let file = named(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::CONFIG_FILE)?;
@@ -146,7 +146,7 @@ fn is_rolled_out(found: &Findings<'_>, store: &AppliedStore) -> bool {
         Some(is_current && pod::is_ready(pod) && lines.all(|line| file.lines().any(|it| it == line)))
     };
 
-    found.cluster.brokers().all(|node| has_store(node) == Some(true))
+    findings.cluster.brokers().all(|node| has_store(node) == Some(true))
 }
 
 fn restored(restore: &RestoreStatus, is_requested: bool, health: Option<&BackupHealth>) -> Option<Verdict> {

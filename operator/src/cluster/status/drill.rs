@@ -24,15 +24,16 @@ pub type DrillVerdict = Result<(), (&'static str, String)>;
 
 /// Updates `backup`. `None` keeps the condition as it is.
 pub async fn result(
-    found: &Findings<'_>,
+    findings: &Findings<'_>,
     backup: &mut ClusterBackupStatus,
     context: &Context,
 ) -> Option<DrillVerdict> {
     let now = clock::now();
-    let selector = build::drill::selector(found.cluster);
-    let drills = observe::drill::read(found.resource, &selector, context.writer.client(), now).await.ok()?;
+    let selector = build::drill::selector(findings.cluster);
+    let drills =
+        observe::drill::read(findings.resource, &selector, context.writer.client(), now).await.ok()?;
 
-    let old = conditions::of(ConditionType::DrillSucceeded, found.conditions());
+    let old = conditions::of(ConditionType::DrillSucceeded, findings.conditions());
     judge(drills, old.map(|condition| condition.reason.as_str()), backup, now)
 }
 

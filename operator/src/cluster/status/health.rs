@@ -25,10 +25,10 @@ pub enum Trouble {
 }
 
 /// Checks the metadata of an otherwise ready cluster, and tracks how long a problem has lasted.
-pub fn trouble(found: &Findings<'_>, context: &Context) -> Option<Trouble> {
-    let key = found.cluster.key();
-    let is_ready = outcome(found).state == State::Ready;
-    let worst = is_ready.then(|| worst(found.cluster, context.metadata.image(&key).as_deref())).flatten();
+pub fn trouble(findings: &Findings<'_>, context: &Context) -> Option<Trouble> {
+    let key = findings.cluster.key();
+    let is_ready = outcome(findings).state == State::Ready;
+    let worst = is_ready.then(|| worst(findings.cluster, context.metadata.image(&key).as_deref())).flatten();
     let Some(worst) = worst else {
         context.clusters.update(&key, |state| state.troubles.clear(ConditionType::Ready));
         return None;
@@ -39,7 +39,7 @@ pub fn trouble(found: &Findings<'_>, context: &Context) -> Option<Trouble> {
         .update(&key, |state| state.troubles.lasts((ConditionType::Ready, worst.reason), Instant::now()));
     Some(match is_persistent {
         true => Trouble::Lasting(worst),
-        false => Trouble::Passing { told_before: told(found.conditions()) },
+        false => Trouble::Passing { told_before: told(findings.conditions()) },
     })
 }
 

@@ -50,54 +50,56 @@ const TOPICS_AFTER: Duration = Duration::from_millis(500);
 /// # Errors
 /// When the status cannot be written.
 pub async fn tell(
-    mut found: Findings<'_>,
+    mut findings: Findings<'_>,
     volumes: volumes::Report,
     context: &Context,
 ) -> Result<Duration, WriteError> {
-    tell_news(&found, context).await;
+    tell_news(&findings, context).await;
 
-    found.trouble = health::trouble(&found, context);
-    let outcome = outcome(&found);
-    let mut status = found.status();
+    findings.trouble = health::trouble(&findings, context);
+    let outcome = outcome(&findings);
+    let mut status = findings.status();
     let reported =
-        found.rejection.as_ref().map_or_else(|| outcome.clone(), |rejection| rejection.outcome(&outcome));
-    let is_settled = reported.state == State::Ready && found.done.restart.to_come.is_none();
-    let until_finalization = raise_features(&found, &mut status, is_settled, context).await;
+        findings.rejection.as_ref().map_or_else(|| outcome.clone(), |rejection| rejection.outcome(&outcome));
+    let is_settled = reported.state == State::Ready && findings.done.restart.to_come.is_none();
+    let until_finalization = raise_features(&findings, &mut status, is_settled, context).await;
 
-    let unreachable = unreachable(&status, &found);
-    let config_problem = found.done.not_in_effect();
+    let unreachable = unreachable(&status, &findings);
+    let config_problem = findings.done.not_in_effect();
     let mut extra_conditions = vec![
-        reporting::about(found.resource, ConditionType::ListenersReady, unreachable.clone(), context).await,
-        reporting::about(found.resource, ConditionType::ConfigurationApplied, config_problem, context).await,
+        reporting::about(findings.resource, ConditionType::ListenersReady, unreachable.clone(), context)
+            .await,
+        reporting::about(findings.resource, ConditionType::ConfigurationApplied, config_problem, context)
+            .await,
     ];
-    if let Some(rejection) = &found.rejection {
+    if let Some(rejection) = &findings.rejection {
         extra_conditions
             .iter_mut()
             .for_each(|condition| condition.observed_generation = rejection.last_valid);
     }
 
     extra_conditions.push(volumes.condition);
-    extra_conditions.extend(transactions::condition(&found, context).await);
-    extra_conditions.extend(tiering::conditions(&found, context).await);
-    status.tiered_storage = tiering::status(&found, context);
-    extra_conditions.extend(Box::pin(backup::report(&found, &mut status, context)).await);
+    extra_conditions.extend(transactions::condition(&findings, context).await);
+    extra_conditions.extend(tiering::conditions(&findings, context).await);
+    status.tiered_storage = tiering::status(&findings, context);
+    extra_conditions.extend(Box::pin(backup::report(&findings, &mut status, context)).await);
 
-    let image = context.metadata.image(&found.cluster.key());
-    status.warnings.extend(replication::min_isr_warning(&found, image.as_deref()));
-    status.warnings.extend(tiering::missing_store_warning(&found, image.as_deref()));
-    status.warnings.extend(tiering::broker_warning(&found, context));
+    let image = context.metadata.image(&findings.cluster.key());
+    status.warnings.extend(replication::min_isr_warning(&findings, image.as_deref()));
+    status.warnings.extend(tiering::missing_store_warning(&findings, image.as_deref()));
+    status.warnings.extend(tiering::broker_warning(&findings, context));
 
-    let outages = outage::find(&found, image.as_deref(), unreachable);
-    let (degraded, grace_left) = outage::report(&found, &outages, &reported, context).await;
+    let outages = outage::find(&findings, image.as_deref(), unreachable);
+    let (degraded, grace_left) = outage::report(&findings, &outages, &reported, context).await;
     extra_conditions.extend(degraded);
-    extra_conditions.extend(image.and_then(|image| replication::condition(&found, &image)));
+    extra_conditions.extend(image.and_then(|image| replication::condition(&findings, &image)));
 
-    reporting::write(found.resource, status, &reported, extra_conditions, context).await?;
+    reporting::write(findings.resource, status, &reported, extra_conditions, context).await?;
     if outcome.state != State::Progressing {
-        context.triggers.call(found.cluster.key(), TOPICS_AFTER);
+        context.triggers.call(findings.cluster.key(), TOPICS_AFTER);
     }
 
-    let until_window = match &found.done.restart.held {
+    let until_window = match &findings.done.restart.held {
         Some(Held::Closed { wait, .. }) => Some(*wait),
         _ => None,
     };
@@ -106,21 +108,21 @@ pub async fn tell(
         .into_iter()
         .chain(until_window)
         .chain(until_finalization)
-        .chain(found.done.secured.again);
-    Ok(due.chain(grace_left).fold(again(&found, &outcome, resync(context)), Duration::min))
+        .chain(findings.done.secured.again);
+    Ok(due.chain(grace_left).fold(again(&findings, &outcome, resync(context)), Duration::min))
 }
 
 /// Publishes events for the changes that were made.
-async fn tell_news(found: &Findings<'_>, context: &Context) {
-    let object = found.resource.object_ref(&());
-    let done = found.done;
+async fn tell_news(findings: &Findings<'_>, context: &Context) {
+    let object = findings.resource.object_ref(&());
+    let done = findings.done;
     let ca_replaced =
         done.authority.iter().map(|message| (EventType::Warning, "AdminAuthorityReplaced", message));
     let addresses = done.told.news.iter().map(|message| (EventType::Normal, "AddressChanged", message));
     let configured =
         done.configured.news.iter().map(|message| (EventType::Normal, "ConfigurationChanged", message));
 
-    let before = protections::before(found.resource);
+    let before = protections::before(findings.resource);
     let staged = done
         .secured
         .status
@@ -148,22 +150,22 @@ fn resync(context: &Context) -> Duration {
 }
 
 /// The delay until the next reconciliation, unless a watch triggers one earlier.
-fn again(found: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration {
-    let done = found.done;
+fn again(findings: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration {
+    let done = findings.done;
     match outcome.state {
-        _ if matches!(found.trouble, Some(Trouble::Passing { .. })) => ROLLING,
+        _ if matches!(findings.trouble, Some(Trouble::Passing { .. })) => ROLLING,
         State::Stopped => resync,
         _ if done.moves.is_under_way || done.restart.is_asked || done.restart.is_settling => ROLLING,
         _ if !done.told.news.is_empty()
             || !done.told.uncertified.is_empty()
-            || found.observed.pods.iter().any(pod::is_leaving) =>
+            || findings.observed.pods.iter().any(pod::is_leaving) =>
         {
             ROLLING
         }
         // The controllers have not noticed yet that they lost the majority.
-        _ if done.voters.is_some() && found.minority().is_some() => ROLLING,
+        _ if done.voters.is_some() && findings.minority().is_some() => ROLLING,
         // The voters could not be queried, so a quorum change may still be pending.
-        _ if done.voters.is_none() && found.cluster.nodes.len() > 1 => reporting::UNDER_WAY,
+        _ if done.voters.is_none() && findings.cluster.nodes.len() > 1 => reporting::UNDER_WAY,
         // No watch reports a new permission or CRD.
         _ if matches!(done.addresses.routes.reason(), Some("RouteForbidden" | "GatewayApiMissing")) => {
             reporting::UNDER_WAY
@@ -177,15 +179,15 @@ fn again(found: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration 
 /// Finalizes the feature levels when that is due, which rules out a rollback to an older release. Otherwise
 /// returns the remaining wait.
 async fn raise_features(
-    found: &Findings<'_>,
+    findings: &Findings<'_>,
     status: &mut KafkaClusterStatus,
     is_settled: bool,
     context: &Context,
 ) -> Option<Duration> {
-    let before = found.resource.status.as_ref().and_then(|status| status.finalization.as_ref());
-    let result = finalization::carry_out(found.cluster, before, is_settled, context).await;
+    let before = findings.resource.status.as_ref().and_then(|status| status.finalization.as_ref());
+    let result = finalization::carry_out(findings.cluster, before, is_settled, context).await;
     for (reason, message) in result.news {
-        let object = found.resource.object_ref(&());
+        let object = findings.resource.object_ref(&());
         report::event(context, &object, EventType::Normal, reason, message).await;
     }
 
@@ -194,24 +196,27 @@ async fn raise_features(
 }
 
 /// The reason and message if clients cannot reach every broker on every listener.
-fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'static str, String)> {
+fn unreachable(status: &KafkaClusterStatus, findings: &Findings<'_>) -> Option<(&'static str, String)> {
     let pending = status.listeners.iter().filter(|listener| !listener.pending.is_empty());
     let pending: Vec<_> = pending
         .map(|listener| format!("listener {}: {}", listener.name, listener.pending.join(", ")))
         .collect();
     if !pending.is_empty() {
-        return Some((found.done.addresses.routes.reason().unwrap_or("AddressPending"), pending.join("; ")));
+        return Some((
+            findings.done.addresses.routes.reason().unwrap_or("AddressPending"),
+            pending.join("; "),
+        ));
     }
 
     let failures = |(id, error): (&NodeId, &String)| {
         format!("failed to update the advertised listeners of node {id}: {error}; will retry")
     };
-    let failures: Vec<_> = found.done.told.unreached.iter().map(failures).collect();
+    let failures: Vec<_> = findings.done.told.unreached.iter().map(failures).collect();
     if !failures.is_empty() {
         return Some(("BrokerUnreached", failures.join("; ")));
     }
 
-    if let Some(id) = found.done.told.ending.first() {
+    if let Some(id) = findings.done.told.ending.first() {
         let message = format!(
             "node {id} presents a certificate that expires within two weeks, and has not loaded the \
              renewed one from its Secret; check the node's log for the error"
@@ -220,7 +225,7 @@ fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'s
     }
 
     let uncertified = |id: &NodeId| format!("node {id} has no certificate for its new address yet");
-    let uncertified: Vec<_> = found.done.told.uncertified.iter().map(uncertified).collect();
+    let uncertified: Vec<_> = findings.done.told.uncertified.iter().map(uncertified).collect();
     (!uncertified.is_empty()).then(|| ("CertificatePending", uncertified.join("; ")))
 }
 

@@ -13,17 +13,17 @@ use ottla_api::{conditions::Outcome, names};
 pub const UNSCHEDULABLE: &str = "PodUnschedulable";
 
 /// Reports the first unbound PVC that will not become bound without intervention.
-pub fn volume_not_bound(found: &Findings<'_>) -> Option<Outcome> {
-    let Observed { claims, storage_classes, .. } = found.observed;
-    started(found).find_map(|node| claim_problem(node, claims, storage_classes.as_ref()))
+pub fn volume_not_bound(findings: &Findings<'_>) -> Option<Outcome> {
+    let Observed { claims, storage_classes, .. } = findings.observed;
+    started(findings).find_map(|node| claim_problem(node, claims, storage_classes.as_ref()))
 }
 
 /// Reports the first node that is not ready, and how many others are not. Nodes that are down for a rolling
 /// restart are skipped, because the others keep serving.
-pub fn pod_not_ready(found: &Findings<'_>) -> Option<Outcome> {
-    let restarting = &found.done.restart.away;
-    let others = started(found).filter(|node| !restarting.contains(&node.id));
-    let mut problems = others.filter_map(|node| pod_problem(node, found.observed));
+pub fn pod_not_ready(findings: &Findings<'_>) -> Option<Outcome> {
+    let restarting = &findings.done.restart.away;
+    let others = started(findings).filter(|node| !restarting.contains(&node.id));
+    let mut problems = others.filter_map(|node| pod_problem(node, findings.observed));
 
     let mut first = problems.next()?;
     match problems.count() {
@@ -35,8 +35,8 @@ pub fn pod_not_ready(found: &Findings<'_>) -> Option<Outcome> {
 }
 
 /// All nodes except the new brokers that wait for their route.
-fn started<'a>(found: &'a Findings<'_>) -> impl Iterator<Item = &'a Node> {
-    found.cluster.nodes.iter().filter(|node| !found.done.addresses.routes.held.contains_key(&node.id))
+fn started<'a>(findings: &'a Findings<'_>) -> impl Iterator<Item = &'a Node> {
+    findings.cluster.nodes.iter().filter(|node| !findings.done.addresses.routes.held.contains_key(&node.id))
 }
 
 fn claim_problem(

@@ -14,10 +14,10 @@ const LOW_MIN_ISR: &str = "spec.config: the cluster-wide min.insync.replicas is 
     replicas and set min.insync.replicas: 2, or set it to 1 if that is intended";
 
 /// `None` if there has never been such a topic. It emits no event, because one replica may be intended.
-pub fn condition(found: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
+pub fn condition(findings: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
     let type_ = ConditionType::TopicsReplicated;
-    let before = found.conditions();
-    let problem = message(image).filter(|_| found.cluster.brokers().count() > 1);
+    let before = findings.conditions();
+    let problem = message(image).filter(|_| findings.cluster.brokers().count() > 1);
     if problem.is_none() {
         conditions::of(type_, before)?;
     }
@@ -29,22 +29,22 @@ pub fn condition(found: &Findings<'_>, image: &MetadataImage) -> Option<Conditio
         is_replicated,
         cause,
         before,
-        found.resource.metadata.generation,
+        findings.resource.metadata.generation,
         clock::now(),
     ))
 }
 
 /// The entry of `status.warnings` for a cluster that has outgrown its `min.insync.replicas`. The operator
 /// cannot tell that from a value set by hand, so it only warns.
-pub fn min_isr_warning(found: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
-    let before = found
+pub fn min_isr_warning(findings: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
+    let before = findings
         .resource
         .status
         .iter()
         .flat_map(|status| &status.warnings)
         .any(|warning| warning == LOW_MIN_ISR);
-    let is_low = image.map_or(before, |image| size_defaults::has_low_min_isr(found.cluster, image));
-    (is_low && !found.done.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
+    let is_low = image.map_or(before, |image| size_defaults::has_low_min_isr(findings.cluster, image));
+    (is_low && !findings.done.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
 }
 
 fn message(image: &MetadataImage) -> Option<String> {

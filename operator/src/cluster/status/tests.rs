@@ -20,8 +20,8 @@ use std::collections::BTreeSet;
 /// The status and outcome of reconciling a cluster that has no status yet.
 pub fn fold(cluster: &ValidatedCluster, observed: &Observed, done: &Done) -> (KafkaClusterStatus, Outcome) {
     let resource = crate::fixtures::cluster(|_| {});
-    let found = Findings::new(&resource, cluster, observed, done);
-    (found.status(), outcome(&found))
+    let findings = Findings::new(&resource, cluster, observed, done);
+    (findings.status(), outcome(&findings))
 }
 
 fn ports() -> Addresses {

@@ -72,8 +72,10 @@ fn initial() -> ValidatedCluster {
 /// Whether a change of the initial spec restarts the brokers, and its warnings.
 fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bool) -> (bool, String) {
     let state = |choice: &mut BackupChoice| {
-        (choice.applied, choice.is_restored) = (initial().backup, is_restored);
-        (choice.reads_own, choice.reads_other) = (is_downloading, is_downloading);
+        choice.applied = initial().backup;
+        choice.is_restored = is_restored;
+        choice.reads_own = is_downloading;
+        choice.reads_other = is_downloading;
     };
     let changed = resolved(change, state).unwrap();
 
@@ -146,8 +148,10 @@ fn brokers_keep_a_store_that_they_download_from() {
 
 #[test]
 fn the_backup_store_can_be_corrected_during_the_download_from_another() {
-    let downloading =
-        |choice: &mut BackupChoice| (choice.applied, choice.reads_other) = (initial().backup, true);
+    let downloading = |choice: &mut BackupChoice| {
+        choice.applied = initial().backup;
+        choice.reads_other = true;
+    };
     let corrected = resolved(|spec| spec["backup"]["store"] = json!("other"), downloading).unwrap();
     assert_ne!(build::drill::selector(&corrected), build::drill::selector(&initial()));
     assert_eq!(corrected.backup.backup.unwrap().store.bucket(), "s3://other");
@@ -157,7 +161,8 @@ fn the_backup_store_can_be_corrected_during_the_download_from_another() {
 fn a_refused_change_of_a_shared_store_does_not_move_the_backup() {
     for (tiered, bucket) in [("moved", "s3://new"), ("unrelated", "s3://moved")] {
         let resource = fixtures::cluster(|spec| {
-            (spec["backup"], spec["tieredStorage"]) = (json!({"store": "moved"}), json!({"store": tiered}));
+            spec["backup"] = json!({"store": "moved"});
+            spec["tieredStorage"] = json!({"store": tiered});
         });
         let mut cluster = fixtures::validated(&resource, &Observed::default()).unwrap();
         let (from, to, obstacle, id) = Default::default();

@@ -165,7 +165,8 @@ fn a_dedicated_controller_gets_the_flag_but_no_store() {
     let [first, second] = ["first", "second"].map(|bucket| {
         let add_controller = |spec: &mut Value| {
             let mut pool = spec["nodePools"][0].clone();
-            (pool["name"], pool["roles"]) = (json!("voters"), json!(["controller"]));
+            pool["name"] = json!("voters");
+            pool["roles"] = json!(["controller"]);
             spec["nodePools"].as_array_mut().unwrap().push(pool);
         };
         tiered(s3(bucket), add_controller).unwrap()
@@ -184,7 +185,8 @@ fn the_internal_topics_fit_the_number_of_brokers_unless_the_spec_decides() {
         [(1, json!({}), (1, 1)), (2, json!({}), (2, 1)), (5, json!({}), (3, 2)), (5, own, (2, 1))]
     {
         let cluster = tiered(s3("b"), |spec| {
-            (spec["nodePools"][0]["replicas"], spec["config"]) = (json!(brokers), own)
+            spec["nodePools"][0]["replicas"] = json!(brokers);
+            spec["config"] = own;
         });
         let config = config(&cluster.unwrap(), 0);
         assert_eq!((config.metadata_replication_factor, config.metadata_min_isr), expected);

@@ -103,16 +103,16 @@ fn computes_addresses_for_each_listener_type() {
             ["[${env:OTTLA_POD_IP}]:9092", "[${env:OTTLA_POD_IP}]:9092", "10.244.1.5:9092,[fd01::5]:9092"],
         ),
     ] {
-        let world = world(listener(type_));
-        assert_eq!(world.told(), expected.map(|e| Some(e.to_owned())), "{type_}");
+        let setup = world(listener(type_));
+        assert_eq!(setup.told(), expected.map(|e| Some(e.to_owned())), "{type_}");
 
         let now = match type_ {
             "nodeport" => ["172.18.0.2:31005", "[fd00::2]:31006"],
             "pod-ip" => ["10.244.1.5:9092", "[fd01::5]:9092"],
             _ => [expected[0], expected[1]],
         };
-        assert_eq!(world.now(), now.map(|e| Some(e.to_owned())), "{type_}, running");
-        assert!(world.pending().is_empty(), "{type_}");
+        assert_eq!(setup.now(), now.map(|e| Some(e.to_owned())), "{type_}, running");
+        assert!(setup.pending().is_empty(), "{type_}");
     }
 }
 
@@ -122,13 +122,13 @@ fn overrides_replace_the_assigned_addresses() {
         let mut spec = listener(type_);
         spec["advertised"] =
             json!([{"node": 0, "host": "zero.example", "port": 443}, {"node": 1, "host": "[fd00::1]"}]);
-        let world = world(spec);
-        let [zero, one, bootstrap] = world.told();
+        let setup = world(spec);
+        let [zero, one, bootstrap] = setup.told();
         assert_eq!(zero.as_deref(), Some("zero.example:443"), "{type_}");
         let port = if type_ == "nodeport" { 31_006 } else { 9092 };
         assert_eq!(one, Some(format!("[fd00::1]:{port}")), "{type_}");
         assert_eq!(bootstrap, Some(format!("zero.example:443,[fd00::1]:{port}")), "{type_}");
-        assert_eq!(world.now(), [zero, one], "{type_}, running");
+        assert_eq!(setup.now(), [zero, one], "{type_}, running");
     }
 
     let mut mapped = listener("cluster-ip");
@@ -142,10 +142,10 @@ fn overrides_replace_the_assigned_addresses() {
 fn unassigned_addresses_are_reported_as_pending_and_not_advertised() {
     for type_ in TYPES {
         let is_known = matches!(type_, "internal" | "pod-ip");
-        let world = World { addresses: Addresses::default(), ..world(listener(type_)) };
-        assert_eq!(world.told()[0].is_some(), is_known, "{type_}");
+        let setup = World { addresses: Addresses::default(), ..world(listener(type_)) };
+        assert_eq!(setup.told()[0].is_some(), is_known, "{type_}");
 
-        let pending = world.pending();
+        let pending = setup.pending();
         assert_eq!(pending.len(), if is_known { 0 } else { 3 }, "{type_}");
         let names = ["demo-clients-bootstrap", "demo-main-0-clients", "demo-main-1-clients"];
         for (message, name) in pending.iter().zip(names) {
@@ -163,11 +163,11 @@ fn unassigned_addresses_are_reported_as_pending_and_not_advertised() {
 fn a_load_balancer_that_is_not_needed_is_not_waited_for() {
     let mut spec = listener("loadbalancer");
     spec["advertised"] = json!([{"node": 0, "host": "zero.example"}]);
-    let world = World { addresses: Addresses::default(), ..world(spec) };
+    let setup = World { addresses: Addresses::default(), ..world(spec) };
 
-    let pending = world.pending();
+    let pending = setup.pending();
     assert_eq!(pending, ["Service demo-main-1-clients: waiting for a load balancer address"]);
-    assert_eq!(world.told()[2].as_deref(), Some("zero.example:9092"));
+    assert_eq!(setup.told()[2].as_deref(), Some("zero.example:9092"));
 }
 
 #[test]
@@ -206,24 +206,24 @@ fn advertises_the_first_preferred_address_of_the_kubernetes_node() {
         world(spec)
     };
 
-    let world = prefers(json!(["ExternalDNS", "ExternalIP", "Hostname"]));
+    let setup = prefers(json!(["ExternalDNS", "ExternalIP", "Hostname"]));
     let unwrap_all = |now: [Option<String>; 2]| now.map(Option::unwrap);
-    assert_eq!(unwrap_all(world.now()), ["203.0.113.2:31005", "m1:31006"]);
-    assert_eq!(world.at(0, When::Start(Some(&world.observed.pods[0]))).as_deref(), Some("203.0.113.2:31005"));
-    assert_eq!(world.told()[2].as_deref(), Some("203.0.113.2:31004,m1:31004"));
-    assert!(world.addresses.warnings(&world.cluster, &world.observed).is_empty());
+    assert_eq!(unwrap_all(setup.now()), ["203.0.113.2:31005", "m1:31006"]);
+    assert_eq!(setup.at(0, When::Start(Some(&setup.observed.pods[0]))).as_deref(), Some("203.0.113.2:31005"));
+    assert_eq!(setup.told()[2].as_deref(), Some("203.0.113.2:31004,m1:31004"));
+    assert!(setup.addresses.warnings(&setup.cluster, &setup.observed).is_empty());
 
-    let world = prefers(json!(["ExternalIP"]));
-    assert_eq!(unwrap_all(world.now()), ["203.0.113.2:31005", "[fd00::2]:31006"]);
-    let warnings = world.addresses.warnings(&world.cluster, &world.observed);
+    let setup = prefers(json!(["ExternalIP"]));
+    assert_eq!(unwrap_all(setup.now()), ["203.0.113.2:31005", "[fd00::2]:31006"]);
+    let warnings = setup.addresses.warnings(&setup.cluster, &setup.observed);
     assert!(
         warnings.len() == 1 && warnings[0].contains("Kubernetes node m1 has no address of these types"),
         "{warnings:?}"
     );
 
-    let without_node_access = Addresses { kube_nodes: None, ..world.addresses.clone() };
-    let world = World { addresses: without_node_access, ..world };
-    assert_eq!(unwrap_all(world.now()), ["172.18.0.2:31005", "[fd00::2]:31006"]);
-    let warnings = world.addresses.warnings(&world.cluster, &world.observed);
+    let without_node_access = Addresses { kube_nodes: None, ..setup.addresses.clone() };
+    let setup = World { addresses: without_node_access, ..setup };
+    assert_eq!(unwrap_all(setup.now()), ["172.18.0.2:31005", "[fd00::2]:31006"]);
+    let warnings = setup.addresses.warnings(&setup.cluster, &setup.observed);
     assert!(warnings.len() == 1 && warnings[0].contains("no permission to read Nodes"), "{warnings:?}");
 }

@@ -20,7 +20,8 @@ fn served(change: impl FnOnce(&mut Value)) -> (Observed, ValidatedCluster, Workl
     };
 
     let (_, first) = render(&observed, &cluster(|_| {}));
-    (observed.config_maps, observed.stateful_sets) = (config_maps(&first), stateful_sets(&first));
+    observed.config_maps = config_maps(&first);
+    observed.stateful_sets = stateful_sets(&first);
     let (cluster, workload) = render(&observed, &cluster(change));
     (observed, cluster, workload)
 }

@@ -11,15 +11,17 @@ const WARNING_DAYS: i64 = 7;
 const MAX_LISTED: usize = 5;
 
 /// The entry for `status.warnings`. `location` is that of the cluster's own backup.
-pub async fn warning(found: &Findings<'_>, location: &str, context: &Context) -> Option<String> {
-    if !is_new(found) {
+pub async fn warning(findings: &Findings<'_>, location: &str, context: &Context) -> Option<String> {
+    if !is_new(findings) {
         return None;
     }
 
     let previous =
-        found.resource.status.as_ref()?.warnings.iter().find(|warning| warning.starts_with(STARTED_EMPTY));
-    let reading =
-        context.clusters.reading(&found.cluster.key(), |reading| reading.earlier_backups.clone()).flatten();
+        findings.resource.status.as_ref()?.warnings.iter().find(|warning| warning.starts_with(STARTED_EMPTY));
+    let reading = context
+        .clusters
+        .reading(&findings.cluster.key(), |reading| reading.earlier_backups.clone())
+        .flatten();
     let Some(reading) = reading.filter(|reading| reading.location == location) else {
         return previous.cloned();
     };
@@ -27,18 +29,19 @@ pub async fn warning(found: &Findings<'_>, location: &str, context: &Context) ->
     let warning = message(&reading.backups)?;
     let is_certain = reading.backups.iter().any(|backup| backup.is_named);
     if is_certain && previous != Some(&warning) {
-        let object = found.resource.object_ref(&());
+        let object = findings.resource.object_ref(&());
         event(context, &object, EventType::Warning, "EarlierBackupFound", warning.clone()).await;
     }
     Some(warning)
 }
 
 /// A `KafkaCluster` on retained or adopted PVCs is as old as they are.
-fn is_new(found: &Findings<'_>) -> bool {
-    let objects = found.observed.claims.iter().map(|pvc| &pvc.metadata).chain([&found.resource.metadata]);
+fn is_new(findings: &Findings<'_>) -> bool {
+    let objects =
+        findings.observed.claims.iter().map(|pvc| &pvc.metadata).chain([&findings.resource.metadata]);
     let created = objects.filter_map(|metadata| Some(metadata.creation_timestamp.as_ref()?.0)).min();
-    found.resource.spec.adoption.is_none()
-        && created.is_some_and(|at| found.observed.at.duration_since(at).as_hours() < 24 * WARNING_DAYS)
+    findings.resource.spec.adoption.is_none()
+        && created.is_some_and(|at| findings.observed.at.duration_since(at).as_hours() < 24 * WARNING_DAYS)
 }
 
 fn message(backups: &[EarlierBackup]) -> Option<String> {

@@ -34,38 +34,38 @@ type CurrentOutages = BTreeMap<OutageKey, String>;
 
 /// The outages at this moment. `listeners` has the reason and message of a false `ListenersReady`.
 pub fn find(
-    found: &Findings<'_>,
+    findings: &Findings<'_>,
     image: Option<&MetadataImage>,
     listeners: Option<(&'static str, String)>,
 ) -> CurrentOutages {
-    if found.cluster.mode == Mode::Paused {
+    if findings.cluster.mode == Mode::Paused {
         return CurrentOutages::new();
     }
 
     let mut outages = match image {
-        Some(image) => offline_partitions(found, image),
-        None => without_metadata(found).into_iter().collect(),
+        Some(image) => offline_partitions(findings, image),
+        None => without_metadata(findings).into_iter().collect(),
     };
     if let Some((reason, message)) = listeners
-        && let Some(grace) = listener_grace(found, reason)
+        && let Some(grace) = listener_grace(findings, reason)
     {
         outages.insert(OutageKey { reason, grace, broker: None }, message);
     }
-    outages.extend(missing_service(found));
+    outages.extend(missing_service(findings));
     outages
 }
 
 /// Returns `Degraded` if an outage has outlasted its grace period, and the time until the next one does.
 pub async fn report(
-    found: &Findings<'_>,
+    findings: &Findings<'_>,
     outages: &CurrentOutages,
     outcome: &Outcome,
     context: &Context,
 ) -> (Option<Condition>, Option<Duration>) {
     let keys = Vec::from_iter(outages.keys().copied());
     let left =
-        context.clusters.update(&found.cluster.key(), |state| state.outages.track(&keys, Instant::now()));
-    let previous = found.conditions();
+        context.clusters.update(&findings.cluster.key(), |state| state.outages.track(&keys, Instant::now()));
+    let previous = findings.conditions();
 
     // A restart of the operator must not withdraw a report.
     let mut lasting = BTreeMap::new();
@@ -80,10 +80,10 @@ pub async fn report(
         && *reason != outcome.reason
         && reported(previous, reason).is_none()
     {
-        event(context, &found.resource.object_ref(&()), EventType::Warning, reason, message.clone()).await;
+        event(context, &findings.resource.object_ref(&()), EventType::Warning, reason, message.clone()).await;
     }
 
-    let generation = found.resource.metadata.generation;
+    let generation = findings.resource.metadata.generation;
     let condition = degraded.map(|problem| {
         conditions::about(ConditionType::Degraded, true, Some(problem), previous, generation, clock::now())
     });
@@ -113,8 +113,8 @@ fn reported<'a>(conditions: &'a [Condition], reason: &str) -> Option<&'a str> {
         .map(|(_, message)| message)
 }
 
-fn offline_partitions(found: &Findings<'_>, image: &MetadataImage) -> CurrentOutages {
-    let down = down_brokers(found);
+fn offline_partitions(findings: &Findings<'_>, image: &MetadataImage) -> CurrentOutages {
+    let down = down_brokers(findings);
     let mut count = 0_usize;
     let mut examples = BTreeMap::new();
     for topic in image.topics.iter() {
@@ -136,11 +136,11 @@ fn offline_partitions(found: &Findings<'_>, image: &MetadataImage) -> CurrentOut
 }
 
 /// With no controller to ask, either every broker is down, or the last report stands.
-fn without_metadata(found: &Findings<'_>) -> Option<(OutageKey, String)> {
-    let down = down_brokers(found);
-    let brokers: Vec<_> = found.cluster.brokers().map(|node| node.id.0).collect();
+fn without_metadata(findings: &Findings<'_>) -> Option<(OutageKey, String)> {
+    let down = down_brokers(findings);
+    let brokers: Vec<_> = findings.cluster.brokers().map(|node| node.id.0).collect();
     let has_served =
-        found.observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED));
+        findings.observed.stateful_sets.iter().any(|set| set.annotations().contains_key(names::SERVED));
     if has_served && brokers.iter().all(|id| down.contains_key(id)) {
         return Some((
             offline_key(&brokers, &down)?,
@@ -148,7 +148,7 @@ fn without_metadata(found: &Findings<'_>) -> Option<(OutageKey, String)> {
         ));
     }
 
-    let message = reported(found.conditions(), OFFLINE)?;
+    let message = reported(findings.conditions(), OFFLINE)?;
     Some((OutageKey { reason: OFFLINE, grace: SHORT_GRACE, broker: None }, message.to_owned()))
 }
 
@@ -159,13 +159,13 @@ fn candidates(partition: &PartitionImage) -> Vec<i32> {
 }
 
 /// The nodes that are not ready, each with its grace period. A node in a rolling restart needs none.
-fn down_brokers(found: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
-    let grace = |id: i32| match found.cluster.nodes.iter().find(|node| node.id.0 == id) {
-        Some(node) if nodes::is_stuck(node, found.observed) => Some(STUCK_POD_GRACE),
-        Some(node) if found.done.restart.away.contains(&node.id) => None,
+fn down_brokers(findings: &Findings<'_>) -> BTreeMap<i32, Option<Duration>> {
+    let grace = |id: i32| match findings.cluster.nodes.iter().find(|node| node.id.0 == id) {
+        Some(node) if nodes::is_stuck(node, findings.observed) => Some(STUCK_POD_GRACE),
+        Some(node) if findings.done.restart.away.contains(&node.id) => None,
         _ => Some(LONG_GRACE),
     };
-    found.nodes.iter().filter(|node| !node.ready).map(|node| (node.id, grace(node.id))).collect()
+    findings.nodes.iter().filter(|node| !node.ready).map(|node| (node.id, grace(node.id))).collect()
 }
 
 /// Any of `brokers` can end the outage, so the longest grace period applies. `None` in a rolling restart.
@@ -178,8 +178,8 @@ fn offline_key(brokers: &[i32], down: &BTreeMap<i32, Option<Duration>>) -> Optio
 }
 
 /// Clients of an adopted cluster use its inherited Services. The operator normally re-creates one at once.
-fn missing_service(found: &Findings<'_>) -> Option<(OutageKey, String)> {
-    let inherited = &found.observed.inherited;
+fn missing_service(findings: &Findings<'_>) -> Option<(OutageKey, String)> {
+    let inherited = &findings.observed.inherited;
     let mut recorded = inherited.record.as_ref()?.data.as_ref()?.keys();
     let name = recorded.find(|name| inherited.services.iter().all(|service| service.name_any() != **name))?;
 
@@ -188,10 +188,10 @@ fn missing_service(found: &Findings<'_>) -> Option<(OutageKey, String)> {
 }
 
 /// `None` if this reason of `ListenersReady` is no outage of a listener.
-fn listener_grace(found: &Findings<'_>, reason: &str) -> Option<Duration> {
+fn listener_grace(findings: &Findings<'_>, reason: &str) -> Option<Duration> {
     // A Gateway may report a Service as unresolved while its broker restarts.
-    let is_restart = found.done.addresses.routes.problems.values().all(|problem| problem.is_accepted)
-        && found.nodes.iter().any(|node| !node.ready);
+    let is_restart = findings.done.addresses.routes.problems.values().all(|problem| problem.is_accepted)
+        && findings.nodes.iter().any(|node| !node.ready);
 
     match reason {
         "RoutePending" | "RouteRejected" if is_restart => None,

@@ -29,8 +29,8 @@ impl Situation {
 
     /// The grace period of each outage, in seconds.
     fn graces(&self, image: Option<&MetadataImage>, listeners: Option<&'static str>) -> Vec<u64> {
-        let found = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
-        let outages = find(&found, image, listeners.map(|reason| (reason, String::new())));
+        let findings = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
+        let outages = find(&findings, image, listeners.map(|reason| (reason, String::new())));
         outages.keys().map(|outage| outage.grace.as_secs()).collect()
     }
 }

@@ -47,9 +47,9 @@ const ORDER: [Finding; 16] = [
 ];
 
 /// The outcome of a reconciliation. If no other outcome applies, the cluster is ready.
-pub fn outcome(found: &Findings<'_>) -> Outcome {
-    let outcome = ORDER.iter().find_map(|finding| finding(found)).unwrap_or_else(|| ready(found));
-    let hint = former_controllers(found).or_else(|| ephemeral::hint(found));
+pub fn outcome(findings: &Findings<'_>) -> Outcome {
+    let outcome = ORDER.iter().find_map(|finding| finding(findings)).unwrap_or_else(|| ready(findings));
+    let hint = former_controllers(findings).or_else(|| ephemeral::hint(findings));
     match hint.filter(|_| outcome.state == State::Progressing) {
         Some(hint) => Outcome { message: format!("{}; {hint}", outcome.message), ..outcome },
         None => outcome,
@@ -61,13 +61,13 @@ fn progressing(reason: &'static str, message: String) -> Outcome {
     Outcome { reason, message, state: State::ReadyProgressing }
 }
 
-fn paused(found: &Findings<'_>) -> Option<Outcome> {
-    if found.cluster.mode != Mode::Paused {
+fn paused(findings: &Findings<'_>) -> Option<Outcome> {
+    if findings.cluster.mode != Mode::Paused {
         return None;
     }
 
-    let pods: Vec<_> = found.observed.pods.iter().map(ResourceExt::name_any).collect();
-    if pods.is_empty() && found.observed.stateful_sets.iter().all(|set| pause::replicas(set) == 0) {
+    let pods: Vec<_> = findings.observed.pods.iter().map(ResourceExt::name_any).collect();
+    if pods.is_empty() && findings.observed.stateful_sets.iter().all(|set| pause::replicas(set) == 0) {
         let message =
             "hibernated by spec.mode: all nodes are stopped; volumes, IDs and addresses are kept".to_owned();
         return Some(Outcome { reason: "Paused", message, state: State::Stopped });
@@ -81,22 +81,22 @@ fn paused(found: &Findings<'_>) -> Option<Outcome> {
 
 /// Too many controllers have failed, and the quorum no longer responds. The first node's problem is reported
 /// as the cause. A cluster that is merely starting does not count.
-fn quorum_lost(found: &Findings<'_>) -> Option<Outcome> {
-    let (serving, majority) = found.minority().filter(|_| found.done.voters.is_none())?;
-    let cause = volume_not_bound(found).or_else(|| pod_not_ready(found))?;
+fn quorum_lost(findings: &Findings<'_>) -> Option<Outcome> {
+    let (serving, majority) = findings.minority().filter(|_| findings.done.voters.is_none())?;
+    let cause = volume_not_bound(findings).or_else(|| pod_not_ready(findings))?;
     let is_failure = cause.state == State::Degraded || cause.reason == UNSCHEDULABLE;
 
     let message = format!(
         "{serving} of {} controllers are ready, but {majority} are needed to elect leaders and change \
          topics: {}",
-        found.voters.len(),
+        findings.voters.len(),
         cause.message
     );
     is_failure.then(|| Outcome::degraded("QuorumLost", message, false))
 }
 
-fn route_pending(found: &Findings<'_>) -> Option<Outcome> {
-    let (id, problem) = found.done.addresses.routes.held.iter().next()?;
+fn route_pending(findings: &Findings<'_>) -> Option<Outcome> {
+    let (id, problem) = findings.done.addresses.routes.held.iter().next()?;
     let message = format!("broker {id} starts once its route is accepted: {}", problem.message());
     Some(match problem.reason {
         "RoutePending" => progressing(problem.reason, message),
@@ -104,8 +104,8 @@ fn route_pending(found: &Findings<'_>) -> Option<Outcome> {
     })
 }
 
-fn foreign_claim(found: &Findings<'_>) -> Option<Outcome> {
-    let claim = found.observed.foreign_claims.first()?;
+fn foreign_claim(findings: &Findings<'_>) -> Option<Outcome> {
+    let claim = findings.observed.foreign_claims.first()?;
     let label = names::CLUSTER;
     let message = format!(
         "PVC {claim} has this cluster's label {label}, but its name matches none of the cluster's nodes, \
@@ -114,8 +114,8 @@ fn foreign_claim(found: &Findings<'_>) -> Option<Outcome> {
     Some(Outcome::degraded("ClaimConflict", message, true))
 }
 
-fn scale_down_blocked(found: &Findings<'_>) -> Option<Outcome> {
-    let done = found.done;
+fn scale_down_blocked(findings: &Findings<'_>) -> Option<Outcome> {
+    let done = findings.done;
     let (id, reason) = done.scale_down.held.iter().find(|(id, _)| done.scale_down.blocked.contains(id))?;
     let pool = done.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
 
@@ -126,8 +126,8 @@ fn scale_down_blocked(found: &Findings<'_>) -> Option<Outcome> {
     Some(Outcome::degraded("ScaleDownBlocked", message, true))
 }
 
-fn quorum_changing(found: &Findings<'_>) -> Option<Outcome> {
-    let message = match found.done.quorum.as_ref()? {
+fn quorum_changing(findings: &Findings<'_>) -> Option<Outcome> {
+    let message = match findings.done.quorum.as_ref()? {
         quorum::Plan::Settled => return None,
         quorum::Plan::Waits(reason) => format!("waiting to change the controller quorum: {reason}"),
         quorum::Plan::Step(quorum::Step::Add { id, .. }) => format!("added controller {id} to the voters"),
@@ -138,54 +138,54 @@ fn quorum_changing(found: &Findings<'_>) -> Option<Outcome> {
     Some(progressing("QuorumChanging", message))
 }
 
-fn scaling_down(found: &Findings<'_>) -> Option<Outcome> {
-    let (id, reason) = found.done.scale_down.held.iter().next()?;
+fn scaling_down(findings: &Findings<'_>) -> Option<Outcome> {
+    let (id, reason) = findings.done.scale_down.held.iter().next()?;
     Some(progressing("ScalingDown", format!("node {id} {reason}")))
 }
 
-fn restarting(found: &Findings<'_>) -> Option<Outcome> {
-    let restart = &found.done.restart;
+fn restarting(findings: &Findings<'_>) -> Option<Outcome> {
+    let restart = &findings.done.restart;
     let starting = restart.away.iter().filter(|id| !restart.pending.contains_key(id));
     let starting = starting.map(|id| format!("node {id} is starting with the new spec"));
-    let message = || starting.chain(pending(found)).collect::<Vec<_>>().join("; ");
+    let message = || starting.chain(pending(findings)).collect::<Vec<_>>().join("; ");
 
     let is_in_progress = restart.is_asked || !restart.away.is_empty();
     is_in_progress.then(|| progressing("Restarting", message()))
 }
 
-fn rebalancing(found: &Findings<'_>) -> Option<Outcome> {
-    let moves = found.done.moves.told(found.cluster.reassignment.rebalance);
+fn rebalancing(findings: &Findings<'_>) -> Option<Outcome> {
+    let moves = findings.done.moves.told(findings.cluster.reassignment.rebalance);
     moves.map(|message| progressing("Rebalancing", message))
 }
 
 /// Between the last replica move and the restart that follows, the spec is not in effect yet.
-fn defaults_pending(found: &Findings<'_>) -> Option<Outcome> {
-    let restart = &found.done.restart;
+fn defaults_pending(findings: &Findings<'_>) -> Option<Outcome> {
+    let restart = &findings.done.restart;
     let message =
         "a rolling restart will follow, to apply the replication defaults for the new number of brokers";
     let is_next =
-        found.cluster.replication_defaults.pending && restart.awaits_scaling && restart.to_come.is_some();
+        findings.cluster.replication_defaults.pending && restart.awaits_scaling && restart.to_come.is_some();
     is_next.then(|| progressing("Restarting", message.to_owned()))
 }
 
 /// The reason why each pending node has not restarted yet.
-fn pending(found: &Findings<'_>) -> impl Iterator<Item = String> {
+fn pending(findings: &Findings<'_>) -> impl Iterator<Item = String> {
     let pending = |(id, reason): (&NodeId, &String)| format!("node {id} {reason}");
-    found.done.restart.pending.iter().map(pending)
+    findings.done.restart.pending.iter().map(pending)
 }
 
 /// A new cluster is not ready until its dynamic config has been applied once, so that no topic is created
 /// with the wrong defaults. After a later spec change, it is progressing until the config is applied.
-fn configuration_pending(found: &Findings<'_>) -> Option<Outcome> {
-    let (reason, message) = found.done.not_in_effect()?;
-    let before = found.conditions();
+fn configuration_pending(findings: &Findings<'_>) -> Option<Outcome> {
+    let (reason, message) = findings.done.not_in_effect()?;
+    let before = findings.conditions();
     let was_applied = conditions::holds(ConditionType::ConfigurationApplied, before);
 
     match reason {
         PENDING | UNREACHED if !was_applied && !conditions::is_ready(before) => {
             Some(Outcome::progressing(reason, message))
         }
-        PENDING | UNREACHED if conditions::carried_out(before) != found.resource.metadata.generation => {
+        PENDING | UNREACHED if conditions::carried_out(before) != findings.resource.metadata.generation => {
             Some(progressing(reason, message))
         }
         NOT_IN_FORCE => Some(Outcome::degraded(reason, message, true)),
@@ -193,15 +193,15 @@ fn configuration_pending(found: &Findings<'_>) -> Option<Outcome> {
     }
 }
 
-fn trouble(found: &Findings<'_>) -> Option<Outcome> {
-    match found.trouble.as_ref()? {
+fn trouble(findings: &Findings<'_>) -> Option<Outcome> {
+    match findings.trouble.as_ref()? {
         Trouble::Lasting(outcome) => Some(outcome.clone()),
         Trouble::Passing { told_before } => told_before.clone(),
     }
 }
 
-fn store_not_applied(found: &Findings<'_>) -> Option<Outcome> {
-    let problem = found.cluster.store_problem.as_ref()?;
+fn store_not_applied(findings: &Findings<'_>) -> Option<Outcome> {
+    let problem = findings.cluster.store_problem.as_ref()?;
     Some(Outcome::degraded(
         problem.reason(),
         format!("brokers keep their previous store settings: {problem}"),
@@ -209,12 +209,12 @@ fn store_not_applied(found: &Findings<'_>) -> Option<Outcome> {
     ))
 }
 
-fn ready(found: &Findings<'_>) -> Outcome {
-    let restart = &found.done.restart;
+fn ready(findings: &Findings<'_>) -> Outcome {
+    let restart = &findings.done.restart;
     let is_blocked = |rollout: &RolloutStatus| rollout.state == RolloutState::Held && rollout.node.is_some();
     let (rest, is_held) = match &restart.held {
         Some(held) => (vec![format!("the spec change is not applied yet: {held}")], true),
-        None => (pending(found).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
+        None => (pending(findings).collect(), restart.rollout.as_ref().is_some_and(is_blocked)),
     };
 
     let message = [vec!["all nodes are ready".to_owned()], rest].concat().join("; ");
@@ -223,18 +223,19 @@ fn ready(found: &Findings<'_>) -> Outcome {
 
 /// A cluster that is recreated from retained PVCs with different nodes may wait forever for its old
 /// controllers. This hint names them while no voter is known.
-fn former_controllers(found: &Findings<'_>) -> Option<String> {
-    let cluster = found.cluster;
+fn former_controllers(findings: &Findings<'_>) -> Option<String> {
+    let cluster = findings.cluster;
     let is_initial_voter = |claim: &&PersistentVolumeClaim| {
         claim.annotations().get(names::FIRST_VOTER).is_some_and(|value| value == "true")
     };
-    let claimed = found.observed.claims.iter().filter(is_initial_voter).map(ResourceExt::name_any);
+    let claimed = findings.observed.claims.iter().filter(is_initial_voter).map(ResourceExt::name_any);
     let nodes = claimed.filter_map(|claim| names::claimed(&cluster.name, &claim));
     let initial: BTreeSet<_> = nodes.map(|(_, pool, id)| names::node(&cluster.name, &pool, id)).collect();
 
     let is_missing = |node: &&String| cluster.controllers().all(|controller| controller.name != **node);
     let missing: Vec<_> = initial.iter().filter(is_missing).map(String::as_str).collect();
-    let blocks_quorum = found.voters.is_empty() && !missing.is_empty() && missing.len() * 2 >= initial.len();
+    let blocks_quorum =
+        findings.voters.is_empty() && !missing.is_empty() && missing.len() * 2 >= initial.len();
     blocks_quorum.then(|| {
         format!(
             "retained PVCs belong to controllers {}, which are missing from spec.nodePools; if the cluster \

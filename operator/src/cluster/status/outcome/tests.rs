@@ -26,8 +26,8 @@ impl World {
     }
 
     fn outcome(&self) -> Outcome {
-        let found = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
-        outcome(&Findings { trouble: self.trouble.clone(), ..found })
+        let findings = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
+        outcome(&Findings { trouble: self.trouble.clone(), ..findings })
     }
 
     fn set_phase(&mut self, phase: &str) {
@@ -41,57 +41,57 @@ impl World {
 
 #[test]
 fn reports_the_finding_with_the_highest_priority() {
-    let mut world = World::ready();
+    let mut fixture = World::ready();
     let node = NodeId(0);
-    world.cluster.mode = Mode::Paused;
-    world.resource.status = Some(KafkaClusterStatus { voters: vec![0, 1, 2], ..Default::default() });
-    world.set_phase("Lost");
-    world.set_pod(json!({"containerStatuses": [{
+    fixture.cluster.mode = Mode::Paused;
+    fixture.resource.status = Some(KafkaClusterStatus { voters: vec![0, 1, 2], ..Default::default() });
+    fixture.set_phase("Lost");
+    fixture.set_pod(json!({"containerStatuses": [{
         "name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 3,
         "state": {"waiting": {"reason": "CrashLoopBackOff"}},
     }]}));
-    world.observed.foreign_claims.push("data-0-other-main-0".to_owned());
-    world.done.scale_down.held.insert(node, "leaves".to_owned());
-    world.done.scale_down.blocked.insert(node);
-    world.done.quorum = Some(quorum::Plan::Waits("x".to_owned()));
-    world.done.restart.is_asked = true;
-    world.done.moves.record.filling = vec![0];
-    world.done.configured.lacks = Some((PENDING, "x".to_owned()));
-    world.trouble = Some(Trouble::Lasting(Outcome::degraded("BrokerFenced", "x", true)));
-    world.done.restart.held = Some(Held::Paused);
+    fixture.observed.foreign_claims.push("data-0-other-main-0".to_owned());
+    fixture.done.scale_down.held.insert(node, "leaves".to_owned());
+    fixture.done.scale_down.blocked.insert(node);
+    fixture.done.quorum = Some(quorum::Plan::Waits("x".to_owned()));
+    fixture.done.restart.is_asked = true;
+    fixture.done.moves.record.filling = vec![0];
+    fixture.done.configured.lacks = Some((PENDING, "x".to_owned()));
+    fixture.trouble = Some(Trouble::Lasting(Outcome::degraded("BrokerFenced", "x", true)));
+    fixture.done.restart.held = Some(Held::Paused);
 
     type Fix = fn(&mut World);
     let order: [(&str, Fix); 14] = [
-        ("Pausing", |world| world.cluster.mode = Mode::Running),
-        ("QuorumLost", |world| world.done.voters = Some(vec![0, 1, 2])),
-        ("VolumeLost", |world| world.set_phase("Bound")),
-        ("PodFailing", |world| world.set_pod(tests::ready())),
-        ("ClaimConflict", |world| world.observed.foreign_claims.clear()),
-        ("ScaleDownBlocked", |world| world.done.scale_down.blocked.clear()),
-        ("QuorumChanging", |world| world.done.quorum = None),
-        ("ScalingDown", |world| world.done.scale_down.held.clear()),
-        ("Restarting", |world| world.done.restart.is_asked = false),
-        ("Rebalancing", |world| world.done.moves.record.filling.clear()),
-        (PENDING, |world| world.done.configured.lacks = None),
-        ("BrokerFenced", |world| world.trouble = None),
-        ("RolloutHeld", |world| world.done.restart.held = None),
+        ("Pausing", |fixture| fixture.cluster.mode = Mode::Running),
+        ("QuorumLost", |fixture| fixture.done.voters = Some(vec![0, 1, 2])),
+        ("VolumeLost", |fixture| fixture.set_phase("Bound")),
+        ("PodFailing", |fixture| fixture.set_pod(tests::ready())),
+        ("ClaimConflict", |fixture| fixture.observed.foreign_claims.clear()),
+        ("ScaleDownBlocked", |fixture| fixture.done.scale_down.blocked.clear()),
+        ("QuorumChanging", |fixture| fixture.done.quorum = None),
+        ("ScalingDown", |fixture| fixture.done.scale_down.held.clear()),
+        ("Restarting", |fixture| fixture.done.restart.is_asked = false),
+        ("Rebalancing", |fixture| fixture.done.moves.record.filling.clear()),
+        (PENDING, |fixture| fixture.done.configured.lacks = None),
+        ("BrokerFenced", |fixture| fixture.trouble = None),
+        ("RolloutHeld", |fixture| fixture.done.restart.held = None),
         ("Ready", |_| {}),
     ];
 
     for (reason, fix) in order {
-        assert_eq!(world.outcome().reason, reason);
-        mend(&mut world);
+        assert_eq!(fixture.outcome().reason, reason);
+        mend(&mut fixture);
     }
 }
 
 #[test]
 fn unapplied_dynamic_config_delays_readiness() {
-    let mut world = World::ready();
+    let mut fixture = World::ready();
     let ready = |generation| Outcome::ready("x").conditions(&[], generation, jiff::Timestamp::UNIX_EPOCH);
     let mut state = |reason, conditions| {
-        world.resource.status = Some(KafkaClusterStatus { conditions, ..Default::default() });
-        world.done.configured.lacks = Some((reason, "x".to_owned()));
-        world.outcome().state
+        fixture.resource.status = Some(KafkaClusterStatus { conditions, ..Default::default() });
+        fixture.done.configured.lacks = Some((reason, "x".to_owned()));
+        fixture.outcome().state
     };
 
     assert_eq!(state(PENDING, Vec::new()), State::Progressing, "it has never been in effect");
@@ -102,31 +102,31 @@ fn unapplied_dynamic_config_delays_readiness() {
 
 #[test]
 fn a_transient_problem_is_reported_only_if_it_was_before() {
-    let mut world = World::ready();
-    world.trouble = Some(Trouble::Passing { told_before: None });
-    assert_eq!(world.outcome().reason, "Ready");
+    let mut fixture = World::ready();
+    fixture.trouble = Some(Trouble::Passing { told_before: None });
+    assert_eq!(fixture.outcome().reason, "Ready");
 
     let last_reported = Some(Outcome::degraded("BrokerFenced", "x", true));
-    world.trouble = Some(Trouble::Passing { told_before: last_reported });
-    assert_eq!(world.outcome().reason, "BrokerFenced");
+    fixture.trouble = Some(Trouble::Passing { told_before: last_reported });
+    assert_eq!(fixture.outcome().reason, "BrokerFenced");
 }
 
 #[test]
 fn names_missing_controllers_of_retained_pvcs() {
-    let mut world = World::ready();
+    let mut fixture = World::ready();
     let hint = "belong to controllers demo-main-0, which are missing from spec.nodePools";
-    let has_hint = |world: &World| world.outcome().message.contains(hint);
-    world.observed.claims = claims(&world.resource);
-    world.observed.pods.clear();
-    assert!(!has_hint(&world), "the controllers are unchanged");
+    let has_hint = |fixture: &World| fixture.outcome().message.contains(hint);
+    fixture.observed.claims = claims(&fixture.resource);
+    fixture.observed.pods.clear();
+    assert!(!has_hint(&fixture), "the controllers are unchanged");
 
     let renamed = cluster(|spec| spec["nodePools"][0]["name"] = "other".into());
-    world.cluster = validated(&renamed, &world.observed).unwrap();
-    assert_eq!(world.outcome().state, State::Progressing);
-    assert!(has_hint(&world));
+    fixture.cluster = validated(&renamed, &fixture.observed).unwrap();
+    assert_eq!(fixture.outcome().state, State::Progressing);
+    assert!(has_hint(&fixture));
 
-    world.done.voters = Some(vec![0]);
-    assert!(!has_hint(&world), "its voters are known");
+    fixture.done.voters = Some(vec![0]);
+    assert!(!has_hint(&fixture), "its voters are known");
 }
 
 #[test]
@@ -144,16 +144,16 @@ fn hibernated_and_paused_are_the_same_mode() {
 
 #[test]
 fn a_majority_of_the_voters_on_one_kubernetes_node_is_a_warning() {
-    let mut world = World::ready();
-    world.resource = cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
-    world.cluster = validated(&world.resource, &Observed::default()).unwrap();
-    world.observed = crate::fixtures::volumes_there(&world.resource);
-    world.done.voters = Some(vec![0, 1, 2]);
+    let mut fixture = World::ready();
+    fixture.resource = cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
+    fixture.cluster = validated(&fixture.resource, &Observed::default()).unwrap();
+    fixture.observed = crate::fixtures::volumes_there(&fixture.resource);
+    fixture.done.voters = Some(vec![0, 1, 2]);
     let mut warnings = |hosts: [&str; 3]| {
-        for (pod, host) in world.observed.pods.iter_mut().zip(hosts) {
+        for (pod, host) in fixture.observed.pods.iter_mut().zip(hosts) {
             pod.spec.as_mut().unwrap().node_name = Some(host.to_owned());
         }
-        Findings::new(&world.resource, &world.cluster, &world.observed, &world.done).status().warnings
+        Findings::new(&fixture.resource, &fixture.cluster, &fixture.observed, &fixture.done).status().warnings
     };
 
     assert!(warnings(["a", "b", "c"]).is_empty());

@@ -17,8 +17,8 @@ use crate::configuration::current_config;
 use crate::partition::{Partition, TopicPartition};
 
 impl ReplicaManager {
-    /// Makes this broker's partitions those of `new`; only what differs from `old` is touched.
-    /// Waits for file I/O, but leaves replicas on a blocked disk to [`Self::create_missing`].
+    /// Updates the hosted partitions to match `new`, touching only those that differ from `old`. Waits for
+    /// file I/O, but leaves replicas on a blocked disk to [`Self::create_missing`].
     pub fn apply(self: &Arc<Self>, old: &MetadataImage, new: &MetadataImage, now: TimestampMs) {
         let brokers_changed = self.context.set_cluster(&new.cluster);
         let layers_changed = old.configs.default_broker() != new.configs.default_broker()
@@ -43,8 +43,9 @@ impl ReplicaManager {
             let is_new = |index: i32| before.is_none_or(|before| !before.partitions.contains_key(&index));
             self.apply_topic(new, topic, &is_new, reconfigured, now);
         }
+
         if self.finish_changes(new, now) && has_backlog {
-            // The caller starts fetchers only for what differs between the two images.
+            // The caller starts fetchers only for partitions that differ between the two images.
             self.deferred.wake();
         }
 
@@ -54,7 +55,7 @@ impl ReplicaManager {
         }
     }
 
-    /// `is_new` says of a partition whether it was not in the metadata before.
+    /// `is_new` returns whether a partition index was absent from the previous image.
     fn apply_topic(
         &self,
         image: &MetadataImage,
@@ -69,6 +70,7 @@ impl ReplicaManager {
             let hosted = self.get(&name).filter(|partition| partition.topic_id() == topic.id);
             let here = state.replicas.contains(&self.config.node_id);
             let leadership = leadership(&self.config, (*index, state), &config);
+
             match hosted {
                 Some(partition) if here => {
                     self.update(&partition, reconfigured.then_some(&config.log), leadership);
@@ -184,17 +186,19 @@ impl ReplicaManager {
                 self.apply_topic(image, topic, &|_| false, false, now);
             }
         }
+
         if self.finish_changes(image, now) || self.changes.has_pending() {
-            // No new image tells the controller about their directories.
+            // Without a new image, nothing else would trigger reporting their directories to the controller.
             self.moves.placements.notify_one();
         }
     }
 
-    /// Hosts a partition from now on; `state` is what the metadata says of it.
+    /// Starts hosting a partition, whose metadata is `state`.
     pub(super) fn insert(&self, partition: Arc<Partition>, state: Option<&PartitionImage>) {
         let name = partition.name().clone();
         let hosted = Arc::clone(&partition);
         self.hosted.write().entry(name.topic).or_default().insert(name.partition, hosted);
+
         self.context.due.mark_high_watermarks();
         self.note_place(&partition, state);
     }
@@ -230,6 +234,7 @@ fn changed_topics<'a>(old: &'a MetadataImage, new: &'a MetadataImage) -> Vec<&'a
         .filter(|it| [resource_type::TOPIC, resource_type::BACKUP].contains(&it.resource_type));
     let mut topics: Vec<_> = resources.filter_map(|resource| new.topics.by_name(&resource.name)).collect();
     topics.extend(new.topics.changed_since(&old.topics));
+
     topics.sort_by_key(|topic| &topic.name);
     topics.dedup_by_key(|topic| topic.id);
     topics

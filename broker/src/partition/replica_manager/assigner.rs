@@ -1,8 +1,8 @@
 //! Reports each partition's log directory to the controller (AssignReplicasToDirs). It does not block or read
 //! a clock, so both tokio (`node::monitor`) and the simulation can drive it.
 //!
-//! The driver calls [`Assigner::turn`] at startup and at the deadline. Without a deadline, it calls it after
-//! each new image and when [`ReplicaManager::places_changed`] returns.
+//! The driver calls [`Assigner::next_request`] at startup and at the deadline. Without a deadline, it calls
+//! it after each new image and when [`ReplicaManager::assignments_changed`] returns.
 
 use std::collections::BTreeMap;
 
@@ -16,18 +16,17 @@ use tracing::warn;
 
 use super::{Placement, ReplicaManager};
 
-/// Pause between two attempts, in ms.
 const AGAIN_MS: i64 = 1_000;
 
-/// Repeats the request until the controller has taken it.
+/// Retries the request until the controller accepts it.
 #[derive(Debug, Default)]
 pub(crate) struct Assigner {
     again_at: Option<Millis>,
 }
 
 impl Assigner {
-    /// The request to send, if `image` does not say where partitions lie. Its answer goes to
-    /// [`Assigner::answered`] before the next turn.
+    /// The request to send if any directory assignment in `image` is outdated. Pass its response to
+    /// [`Assigner::handle_response`] before calling this again.
     pub(crate) fn turn(
         &mut self,
         partitions: &ReplicaManager,
@@ -39,18 +38,19 @@ impl Assigner {
         (!misplaced.is_empty()).then(|| request(partitions.config.node_id, broker_epoch, &misplaced))
     }
 
-    /// Takes the controller's answer.
+    /// Schedules a retry if the request failed.
     pub(crate) fn answered(&mut self, answer: Result<AssignReplicasToDirsResponse, PeerError>, now: Millis) {
         let error = match answer {
             Ok(response) if response.error_code == 0 => return,
             Ok(response) => ErrorCode::try_from(response.error_code).unwrap_or_default().to_string(),
             Err(error) => error.to_string(),
         };
+
         warn!(error, "failed to report log directory assignments to the controller; retrying");
         self.again_at = Some(now.plus(AGAIN_MS));
     }
 
-    /// When a request that failed is repeated.
+    /// The time at which a failed request is retried.
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
         self.again_at
     }
@@ -62,6 +62,7 @@ fn request(broker_id: i32, broker_epoch: i64, places: &[Placement]) -> AssignRep
         let partition = PartitionData { partition_index: *partition_index, ..Default::default() };
         by_directory.entry(*directory).or_default().entry(*topic_id).or_default().push(partition);
     }
+
     let topic = |(topic_id, partitions)| TopicData { topic_id, partitions, ..Default::default() };
     let directory = |(id, topics): (Uuid, BTreeMap<_, _>)| DirectoryData {
         id,

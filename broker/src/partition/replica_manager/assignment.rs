@@ -8,12 +8,13 @@ use ottla_wire::Uuid;
 use crate::config::{BrokerLayers, Config, TopicConfig};
 use crate::partition::{Leadership, Throttled, has_tiering_state, is_internal};
 
-/// A topic's config, with what this broker and the cluster set for all topics.
+/// A topic's effective config, including broker and cluster defaults.
 pub(crate) fn topic_config(config: &Config, image: &MetadataImage, topic: &str) -> TopicConfig {
     let broker = image.configs.broker(config.node_id);
     let cluster = image.configs.default_broker();
     let layers = BrokerLayers { broker: &*broker, cluster: &*cluster, fixed: &config.settings };
     let mut resolved = TopicConfig::resolve(&layers, &*image.configs.topic(topic));
+
     if is_internal(topic) || has_tiering_state(topic) {
         resolved.log.tiering = None;
     }
@@ -34,6 +35,7 @@ pub(super) fn leadership(
     } else {
         state.replicas.len() - state.adding_replicas.len()
     };
+
     Leadership {
         leader: state.leader,
         here: state.leader == config.node_id,
@@ -51,7 +53,7 @@ pub(super) fn leadership(
     }
 }
 
-/// Whether an entry of `*.replication.throttled.replicas` (`*` or `partition:broker`) is about this replica.
+/// Whether an entry of `*.replication.throttled.replicas` (`*` or `partition:broker`) matches this replica.
 fn names(entry: &str, partition: i32, broker: i32) -> bool {
     let is = |text: &str, number: i32| text.parse() == Ok(number);
     entry == "*" || entry.split_once(':').is_some_and(|(of, on)| is(of, partition) && is(on, broker))
@@ -62,14 +64,14 @@ pub(super) fn is_named(assigned: Option<Uuid>) -> bool {
     assigned.is_some_and(|id| ![directory_id::UNASSIGNED, directory_id::MIGRATING].contains(&id))
 }
 
-/// Whether this replica leads with what it has, or may be elected with it.
+/// Whether this replica may lead with its current log: it is in the ISR, the ELR or the last known ELR.
 pub(super) fn counts(state: &PartitionImage, id: i32) -> bool {
     [&state.isr, &state.elr, &state.last_known_elr].iter().any(|replicas| replicas.contains(&id))
 }
 
-/// Whether this replica is in sync with what it has in a directory that this broker does not have. Made anew
-/// and empty it would still count as in sync. Only a replica that is not in sync is made anew after its disk
-/// was replaced.
+/// Whether this replica is in the ISR and assigned to a specific directory. If that directory is missing, the
+/// replica must not be recreated, because its empty log would count as in sync. After a disk replacement,
+/// only out-of-sync replicas are recreated.
 pub(super) fn counts_elsewhere(state: &PartitionImage, id: i32) -> bool {
     is_named(state.directory_of(id)) && state.isr.contains(&id)
 }

@@ -3,7 +3,7 @@
 //! simulation can drive it.
 //!
 //! Each log directory has its own tasks, and each task its own driver, so none delays another. A driver calls
-//! [`BackgroundTask::turn`] at the deadline and when the task is notified. It runs the returned job on a
+//! [`BackgroundTask::next_job`] at the deadline and when the task is notified. It runs the returned job on a
 //! thread that may block, and then calls [`BackgroundTask::done`].
 
 use std::sync::Arc;
@@ -18,14 +18,13 @@ use super::checkpoints::Kind;
 use crate::partition::LogDirectory;
 use crate::storage::FileSystem;
 
-/// How often deleted files whose delay is over are looked for.
+/// Interval between checks for files whose deletion delay has passed.
 const PURGE: Duration = Duration::from_secs(10);
-/// How often the file systems are asked for their space.
 const LOOK: Duration = Duration::from_secs(1);
-/// Longer intervals mean never.
+/// An interval of at least this length disables a task.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Work that waits for disks. It takes the time at which it begins.
+/// Blocking work. Its argument is the wall-clock time at which it starts.
 pub(crate) type Job = Box<dyn FnOnce(TimestampMs) + Send>;
 
 type Task = Arc<dyn Fn(&ReplicaManager, TimestampMs) + Send + Sync>;
@@ -43,14 +42,14 @@ pub(crate) struct BackgroundTask {
 
 /// Determines when a task runs.
 enum Schedule {
-    /// The task runs again so many ms after it has ended.
+    /// Runs with a fixed delay, in ms, after the end of each run.
     Repeat(Task, i64),
     SyncNew(watch::Receiver<()>, Arc<LogDirectory>),
     Move(watch::Receiver<()>),
 }
 
 impl BackgroundTask {
-    /// All background tasks of a broker that starts `now`. Its log directories lie on `file_systems`.
+    /// All background tasks of a broker that starts `now`, with its log directories on `file_systems`.
     pub(crate) fn all(
         partitions: &Arc<ReplicaManager>,
         file_systems: Vec<Arc<FileSystem>>,
@@ -61,14 +60,16 @@ impl BackgroundTask {
         let repeated = repeated.map(|(name, first, every, task)| {
             Self::new(name, partitions, Schedule::Repeat(task, ms(every)), now.plus(ms(first)))
         });
+
         let sync_new = partitions.directories.iter().map(|directory| {
             let schedule = Schedule::SyncNew(partitions.new.noted.subscribe(), Arc::clone(directory));
             Self::new("new partitions", partitions, schedule, now)
         });
+
         repeated.chain(sync_new).chain(Self::movers(partitions, now)).collect()
     }
 
-    /// `num.replica.alter.log.dirs.threads` moves go on at a time.
+    /// One task per concurrent move, as set by `num.replica.alter.log.dirs.threads`.
     pub(super) fn movers(partitions: &Arc<ReplicaManager>, now: Millis) -> impl Iterator<Item = Self> {
         let threads = partitions.config.replication.alter_log_dirs_threads.max(1);
         let threads = if partitions.directories().len() < 2 { 0 } else { threads };
@@ -103,7 +104,7 @@ impl BackgroundTask {
         }
     }
 
-    /// The job has ended.
+    /// Schedules the next run after a job has finished.
     pub(crate) fn done(&mut self, now: Millis) {
         self.deadline = match self.schedule {
             Schedule::Repeat(_, every) => Some(now.plus(every)),
@@ -112,7 +113,7 @@ impl BackgroundTask {
         };
     }
 
-    /// When the next turn is due, unless the background task is called before.
+    /// The time of the next run, unless the task is notified earlier.
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
         self.deadline
     }
@@ -121,7 +122,7 @@ impl BackgroundTask {
     pub(crate) async fn called(&mut self) {
         match &mut self.schedule {
             Schedule::Repeat(..) => std::future::pending().await,
-            // This cannot fail: the senders are in the partitions, which the background task keeps.
+            // This cannot fail, because the task keeps the replica manager, which owns the senders, alive.
             Schedule::SyncNew(calls, _) | Schedule::Move(calls) => drop(calls.changed().await),
         }
     }

@@ -176,6 +176,7 @@ impl ReplicaManager {
                 partitions.changes.changed.notify_all();
             }
         };
+
         std::thread::Builder::new().name("replica-changes".into()).spawn(drain).map(drop)
     }
 

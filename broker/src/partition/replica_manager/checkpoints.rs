@@ -57,7 +57,6 @@ impl CheckpointFiles {
     }
 }
 
-/// The checkpoint files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     RecoveryPoint,
@@ -72,15 +71,15 @@ impl Kind {
     fn of(self, partition: &Partition) -> Option<Offset> {
         match self {
             Self::RecoveryPoint => partition.inspect(LogView::recovery_checkpoint),
-            // Only a start that does not follow from the first segment needs to be written down.
+            // A start offset of 0 is the default and needs no entry.
             Self::LogStart => Some(partition.log_start_offset()).filter(|offset| *offset > Offset::ZERO),
             Self::HighWatermark => Some(partition.high_watermark()),
             Self::Cleaner => partition.cleaned_up_to(),
         }
     }
 
-    /// The same of a copy that is being filled. Its log start is the original's, which clients may have been
-    /// told.
+    /// The offset to checkpoint for a future replica. It uses the original's log start offset, which clients
+    /// may have seen.
     fn of_copy(self, moving: &Move) -> Option<Offset> {
         match self {
             Self::RecoveryPoint => Some(moving.recovery_point()),
@@ -103,17 +102,18 @@ impl Kind {
 impl ReplicaManager {
     /// Writes the log start offsets of these partitions now, and returns whether that worked.
     pub fn checkpoint_log_starts(&self, partitions: &[Arc<Partition>]) -> bool {
-        // The moves come first, as in `checkpoint_in`.
+        // Read the moves first, as in `checkpoint_in`.
         let moves = self.moves.all();
         let mut directories: Vec<_> = partitions.iter().map(|it| it.directory()).collect();
         let moving = moves.iter().filter(|it| partitions.iter().any(|one| Arc::ptr_eq(one, it.partition())));
         directories.extend(moving.map(|it| Arc::clone(it.target())));
+
         let mut concerned =
             self.directories.iter().filter(|it| directories.iter().any(|one| Arc::ptr_eq(one, it)));
         concerned.all(|directory| self.checkpoint_in(directory, Kind::LogStart).is_ok())
     }
 
-    /// Checkpoints what the metadata stops saying about these restored partitions once their download ends.
+    /// Checkpoints the offsets of restored partitions, which the metadata drops once their download ends.
     ///
     /// # Errors
     /// A disk failed.
@@ -133,13 +133,13 @@ impl ReplicaManager {
         !is_needed || self.checkpoint_log_starts(std::slice::from_ref(partition))
     }
 
-    /// Writes down what cuts have lowered, so that records can be appended again to these logs; whether it
-    /// worked.
+    /// Checkpoints the offsets that truncations have lowered, which unblocks appends to those logs. Returns
+    /// whether that succeeded.
     pub fn note_cuts(&self) -> bool {
         self.note_cuts_of(self.all())
     }
 
-    /// As [`Self::note_cuts`], but waits only for the disks of these partitions.
+    /// Like [`Self::checkpoint_truncations`], but waits only for the disks of these partitions.
     pub fn note_cuts_of(&self, partitions: impl IntoIterator<Item = Arc<Partition>>) -> bool {
         let unnoted = |partition: Arc<Partition>| partition.unnoted_cuts().map(|cuts| (partition, cuts));
         let cut: Vec<_> = partitions.into_iter().filter_map(unnoted).collect();
@@ -155,6 +155,7 @@ impl ReplicaManager {
             let is_outdated =
                 |kind: &Kind| here.iter().any(|(partition, _)| self.tells_too_much(*kind, partition));
             let mut outdated = Kind::ALL.into_iter().filter(is_outdated);
+
             if outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
                 here.iter().for_each(|(partition, cuts)| partition.cuts_are_noted(*cuts));
             } else {
@@ -162,10 +163,11 @@ impl ReplicaManager {
                 noted = false;
             }
         }
+
         noted
     }
 
-    /// Does that again if it did not work before: leaders of these partitions cannot append until then.
+    /// Retries a failed checkpoint of truncations. The affected leaders cannot append until it succeeds.
     pub(super) fn note_cuts_again(&self, directory: &LogDirectory) {
         if self.checkpoints.of(directory).is_some_and(|it| it.has_unnoted_cuts.swap(false, Ordering::AcqRel))
         {
@@ -173,20 +175,21 @@ impl ReplicaManager {
         }
     }
 
-    /// If a recovery has ended a log before what is noted of it, that counts as a cut.
+    /// Treats each log that recovery has ended below its checkpointed offsets as truncated.
     pub(super) fn note_recoveries(&self) {
         let all = self.all();
         let is_cut = |partition: &&Arc<Partition>| {
             Kind::ALL.into_iter().any(|kind| self.tells_too_much(kind, partition))
         };
         let cut: Vec<_> = all.iter().filter(is_cut).collect();
+
         if !cut.is_empty() {
             cut.iter().for_each(|partition| partition.was_cut_by_recovery());
             self.note_cuts();
         }
     }
 
-    /// Whether the file on disk says more of the partition than its log has.
+    /// Whether the checkpoint on disk claims records that the partition's log does not have.
     fn tells_too_much(&self, kind: Kind, partition: &Partition) -> bool {
         let files = self.checkpoints.lock(&partition.directory());
         files.is_some_and(|mut files| {
@@ -198,7 +201,7 @@ impl ReplicaManager {
         })
     }
 
-    /// Writes down how far each log was cleaned. Where that fails, more is cleaned again after a restart.
+    /// Checkpoints the cleaner offsets. A failure only causes extra cleaning after a restart.
     pub fn checkpoint_cleaning(&self, directory: &LogDirectory) {
         drop(self.checkpoint_in(directory, Kind::Cleaner));
     }
@@ -234,7 +237,9 @@ impl ReplicaManager {
             return Ok(());
         }
         let Some(mut files) = self.checkpoints.lock(directory) else { return Ok(()) };
-        // The moves come first: one that ends in between is noted in both directories, never in none.
+
+        // Read the moves first, so that a partition whose move ends concurrently is checkpointed in both
+        // directories rather than in neither.
         let moves = self.moves.all();
         let hosted = self.hosted_in(directory);
         let copies = moves.iter().filter(|moving| std::ptr::eq(Arc::as_ptr(moving.target()), directory));
@@ -245,12 +250,14 @@ impl ReplicaManager {
             ((name.topic.to_string(), name.partition), offset)
         });
         let offsets: BTreeMap<_, _> = offsets.collect();
+
         if self.checkpoints.is_closing.load(Ordering::SeqCst)
             && matches!(kind, Kind::RecoveryPoint | Kind::Cleaner)
         {
             let source = std::io::Error::other("the broker is shutting down");
             return Err(LogError::Io { action: "checkpoint", path: directory.path().to_owned(), source });
         }
+
         kind.file(&mut files).write(offsets).inspect_err(|error| {
             warn!(
                 directory = %directory.path().display(), ?kind, %error,
@@ -259,19 +266,21 @@ impl ReplicaManager {
         })
     }
 
-    /// Removes what the checkpoints say of an older topic's partition of the same name, before a new one is
-    /// created. Otherwise the new records would seem to lie before the old log start after a crash. Returns
-    /// false if the checkpoints cannot be written now.
+    /// Removes the checkpoint entries of an older topic's partition before one with the same name is created.
+    /// Otherwise the old log start offset would hide the new records after a crash. Returns false if the
+    /// checkpoints cannot be written now.
     pub(super) fn forget_older(&self, directory: &Arc<LogDirectory>, name: &TopicPartition) -> bool {
         let tell = || self.checkpoints.lock(directory).is_some_and(|files| files.tell_of(name));
         if !tell() {
             return true;
         }
+
         let written: Result<(), _> =
             Kind::ALL.map(|kind| self.checkpoint_in(directory, kind)).into_iter().collect();
         if !tell() {
             return true;
         }
+
         match written {
             Err(error) if error.is_no_space() => {
                 error!(partition = %name, %error, "failed to create partition: the disk is full. \

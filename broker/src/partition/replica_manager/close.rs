@@ -15,16 +15,16 @@ use super::changes::Outcome;
 use crate::partition::in_parallel::in_parallel;
 use crate::partition::{Checkpoints, LogDirectory, Partition};
 
-/// If more logs than this are not on disk yet, they share one sync of their file system. That sync also
-/// writes what other programs wrote there: with three brokers on one disk under load it took 6 s for 100
-/// logs, and syncs one by one took 1 to 3 s.
+/// With more unsynced logs than this, one file system sync replaces the individual syncs. It also writes
+/// other processes' dirty pages: with three loaded brokers on one disk, it took 6 s for 100 logs, compared
+/// with 1 to 3 s for individual syncs.
 const FEW: usize = 500;
-/// How often to look whether the disk has failed while waiting for it.
+/// Interval between checks for a disk failure while waiting for a flush.
 const A_MOMENT: Duration = Duration::from_millis(100);
 
 impl ReplicaManager {
-    /// Closes everything for good: flush, producer snapshots, checkpoints, and the mark of a clean shutdown
-    /// where all of it worked. `threads` logs at a time.
+    /// Closes all logs, `threads` at a time. Flushes them, writes producer snapshots and checkpoints, and
+    /// writes the clean shutdown marker in each directory where all of that succeeded.
     pub fn close(&self, broker_epoch: i64, threads: usize, now: TimestampMs) {
         let unclean = Unclean::default();
         self.close_unhosted(&unclean, now);
@@ -33,17 +33,20 @@ impl ReplicaManager {
         let all = self.all();
         let mut offsets = Closed::before(&all);
         offsets.rows.extend(self.moves.all().iter().filter_map(|moving| close_copy(moving, &unclean, now)));
+
         let unsynced = |partition: &&Arc<Partition>| partition.look(Log::is_unsynced).unwrap_or(false);
         if all.iter().filter(unsynced).count() > FEW {
             self.close_together(&all, &unclean, threads, now);
         } else {
             in_parallel(all, threads, |partition| close_one(&partition, &unclean, now));
         }
+
         for directory in &self.directories {
-            // What is not on disk must not be noted as if it were: the next start recovers it.
+            // Unflushed data must not be checkpointed as durable. The next startup recovers it.
             if directory.is_offline() || unclean.has(directory) {
                 continue;
             }
+
             let Some(mut checkpoints) = self.checkpoints.lock(directory) else { continue };
             if let Err(error) = offsets.write(directory, &mut checkpoints, broker_epoch) {
                 warn!(
@@ -70,7 +73,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Writes everything, makes it durable with one sync of each file system, and puts it in place.
+    /// Stages the files of all logs, syncs each file system once, and then moves the files into place.
     fn close_together(&self, all: &[Arc<Partition>], unclean: &Unclean, threads: usize, now: TimestampMs) {
         for directory in self.directories() {
             let here: Vec<_> = all.iter().filter(|partition| partition.lies_in(directory)).cloned().collect();
@@ -85,8 +88,8 @@ impl ReplicaManager {
     }
 }
 
-/// Takes the log out of the partition after a flush that is under way has ended: the log has to know whether
-/// it failed. A flush on a failed disk may never end, and is not waited for.
+/// Detaches the log once any running flush has finished, because the log must record whether that failed.
+/// Does not wait on a failed disk, where the flush may never finish.
 fn take(partition: &Partition) -> Option<Log> {
     let mut none_under_way = None;
     while none_under_way.is_none() && !partition.directory().is_offline() {
@@ -95,12 +98,13 @@ fn take(partition: &Partition) -> Option<Log> {
     partition.close()
 }
 
-/// Takes the log out and writes into its files what was only in memory.
+/// Detaches the log and writes its in-memory state to files, without syncing.
 fn stage(partition: &Partition, unclean: &Unclean) -> Option<Log> {
     let mut log = take(partition)?;
     if partition.directory().is_offline() {
         return None;
     }
+
     match log.stage_close() {
         Ok(()) => Some(log),
         Err(error) => {
@@ -112,7 +116,7 @@ fn stage(partition: &Partition, unclean: &Unclean) -> Option<Log> {
 
 type Staged = (Arc<Partition>, Log);
 
-/// Makes durable what the logs of a directory wrote.
+/// Makes the staged files of a directory's logs durable.
 fn settle(
     directory: &LogDirectory,
     staged: Vec<Staged>,
@@ -127,6 +131,7 @@ fn settle(
     if let Err(error) = tree.sync() {
         return directory.fence(&format!("failed to sync: {error}"));
     }
+
     let mut replaced = false;
     for (partition, log) in staged {
         match log.publish() {
@@ -134,6 +139,7 @@ fn settle(
             Err(error) => unclean.note(&partition, &error),
         }
     }
+
     if replaced && let Err(error) = tree.sync() {
         directory.fence(&format!("failed to sync: {error}"));
     }
@@ -146,7 +152,7 @@ fn close_one(partition: &Partition, unclean: &Unclean, now: TimestampMs) {
     }
 }
 
-/// A copy that is still to be filled, and where it ends.
+/// Closes the copy of an unfinished move, and returns its offsets.
 fn close_copy(moving: &Move, unclean: &Unclean, now: TimestampMs) -> Option<Row> {
     let name = moving.partition().name();
     let target = moving.target();
@@ -154,6 +160,7 @@ fn close_copy(moving: &Move, unclean: &Unclean, now: TimestampMs) -> Option<Row>
     if target.is_offline() {
         return None;
     }
+
     let end = copy.end_offset();
     let high_watermark = moving.high_watermark();
     let start = moving.partition().log_start_offset();
@@ -165,6 +172,7 @@ fn close_copy(moving: &Move, unclean: &Unclean, now: TimestampMs) -> Option<Row>
         target.judge(name, &error);
         unclean.0.lock().push(Arc::clone(target));
     }
+
     Some((Arc::clone(target), (name.topic.to_string(), name.partition), start, end, high_watermark))
 }
 
@@ -174,7 +182,7 @@ fn finish(partition: &Partition, closed: Result<(), LogError>, unclean: &Unclean
     }
 }
 
-/// Directories in which not everything is on disk: they must not be marked as clean.
+/// Directories with unflushed data, which must not be marked as clean.
 #[derive(Default)]
 struct Unclean(Mutex<Vec<Arc<LogDirectory>>>);
 
@@ -196,7 +204,7 @@ impl Unclean {
 /// A partition's directory, name, log start, log end and high watermark.
 type Row = (Arc<LogDirectory>, (String, i32), Offset, Offset, Offset);
 
-/// Where the partitions ended, for the checkpoints.
+/// The partitions' offsets at shutdown, for the checkpoints.
 struct Closed {
     rows: Vec<Row>,
 }
@@ -227,6 +235,7 @@ impl Closed {
         let starts = mine().filter(|row| row.2 > Offset::ZERO);
         checkpoints.log_start.write(starts.map(|row| (row.1.clone(), row.2)).collect())?;
         checkpoints.high_watermark.write(mine().map(|row| (row.1.clone(), row.4)).collect())?;
+
         CleanShutdown { broker_epoch }.write(&**directory.disk(), directory.path())
     }
 }

@@ -45,7 +45,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Removes a log that has its name for it, after `file.delete.delay.ms`.
+    /// Schedules an already renamed log for removal after `file.delete.delay.ms`.
     pub(super) fn remove_later(&self, log: Log, now: TimestampMs) {
         let due = TimestampMs(now.0.saturating_add(log.config().file_delete_delay_ms));
         self.deleted.0.lock().push(DeletedLog { log, due });
@@ -55,6 +55,7 @@ impl ReplicaManager {
     pub(super) fn remove_deleted(&self, directory: &LogDirectory, now: TimestampMs) {
         let is_due = |it: &mut DeletedLog| it.due <= now && it.log.dir().parent() == Some(directory.path());
         let due: Vec<_> = self.deleted.0.lock().extract_if(.., is_due).collect();
+
         for DeletedLog { log, .. } in due {
             let path = log.dir().to_owned();
             match log.delete() {

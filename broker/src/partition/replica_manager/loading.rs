@@ -22,7 +22,7 @@ use crate::partition::in_parallel::in_parallel;
 use crate::partition::{BrokerContext, Leadership, LogDirectory, Partition, TopicPartition};
 use crate::quota::ReplicationQuotas;
 
-/// A copy of a partition that is still to be filled, and the directory in which it lies.
+/// The log directory and the log of a future replica.
 type Copy = (Arc<LogDirectory>, Box<Log>);
 
 /// One log to open.
@@ -31,29 +31,28 @@ struct Job {
     topic_id: Uuid,
     directory: Arc<LogDirectory>,
     topic: TopicConfig,
-    /// Absent if the partition is not there yet.
+    /// `None` if the partition must be created.
     noted: Option<Noted>,
     restored: Option<(Offset, Offset)>,
-    /// A copy of it, in the directory that it was being moved to.
+    /// The future replica of an interrupted move.
     copy: Option<Resumed>,
     leadership: Leadership,
 }
 
-/// What became of a job.
 enum Opened {
     Partition(Arc<Partition>, Option<Copy>),
-    /// The partition was to be created, and may be later.
+    /// The disk is too full to create the partition. That is retried later.
     NoSpaceForNew,
     NoSpace(LogError),
 }
 
 impl ReplicaManager {
-    /// Opens the logs of all partitions that `image` places here, in parallel, and creates those that are
-    /// missing. A directory that fails is fenced, the others go on.
+    /// Opens the logs of all partitions that `image` assigns to this broker, in parallel, and creates the
+    /// missing ones. A directory that fails is taken offline, and loading continues in the others.
     ///
     /// # Errors
-    /// A disk is so full that a log which is there cannot be opened. Everything stays as it is then: what is
-    /// noted of that log must not be forgotten.
+    /// A disk is too full to open an existing log. Loading then stops, so that the log's checkpoint entries
+    /// are not lost.
     pub fn load(
         config: Arc<Config>,
         directories: Vec<Arc<LogDirectory>>,
@@ -64,13 +63,15 @@ impl ReplicaManager {
         let quotas = ReplicationQuotas::new(&config.replication);
         let mut context = BrokerContext::new(config.node_id, max_lag_ms, Arc::clone(&image.cluster))
             .with_replication_quotas(quotas);
+
         let devices: BTreeSet<_> = directories.iter().map(|it| it.file_system().device()).collect();
         context.has_follower_fetching = config.replication.rack_aware;
         context.has_several_disks = devices.len() > 1;
+
         Self::load_in(Arc::new(context), config, directories, image, now)
     }
 
-    /// The same with a context of one's own.
+    /// Like `load`, with a caller-provided context.
     ///
     /// # Errors
     /// As [`ReplicaManager::load`].
@@ -84,16 +85,20 @@ impl ReplicaManager {
         let now_configured = current_config(&config, image);
         context.quotas.limit(&now_configured.replication);
         cordon(&directories, &now_configured);
+
         let mut found = look_into(&directories);
         let jobs = jobs(&config, &directories, &mut found, image);
         let is_new = |job: &&Job| job.noted.is_none();
         let created: Vec<_> =
             jobs.iter().filter(is_new).map(|job| (Arc::clone(&job.directory), job.name.clone())).collect();
-        // First: a partition of a new topic is made where that of an older one of the same name may be.
+
+        // Do this first, because a new partition may need the path of an older topic with the same name.
         found.iter_mut().for_each(Found::set_strays_aside);
+
         let per_directory = usize::try_from(now_configured.log.recovery_threads).unwrap_or(1).max(1);
         let threads = if context.is_one_thread { 1 } else { per_directory * directories.len() };
         let (opened, lacks_space) = open_all(jobs, threads, &context, now)?;
+
         let partitions = Self::with(context, config, directories, found);
         if lacks_space {
             partitions.shortage.note();
@@ -101,6 +106,7 @@ impl ReplicaManager {
         for (partition, copy) in opened {
             partitions.take_in(partition, copy, image);
         }
+
         for (directory, name) in &created {
             partitions.forget_older(directory, name);
         }
@@ -108,7 +114,7 @@ impl ReplicaManager {
         Ok(Arc::new(partitions))
     }
 
-    /// None yet, in directories after a look into them.
+    /// Creates a manager for the scanned directories that hosts no partitions yet.
     fn with(
         context: Arc<BrokerContext>,
         config: Arc<Config>,
@@ -144,7 +150,7 @@ impl ReplicaManager {
     }
 }
 
-/// What lies in the directories that are online. One that cannot be read is fenced.
+/// Scans the online directories, and takes unreadable ones offline.
 fn look_into(directories: &[Arc<LogDirectory>]) -> Vec<Found> {
     let look = |directory: &Arc<LogDirectory>| {
         Found::look(directory).inspect_err(|error| directory.fence(&error.to_string())).ok()
@@ -152,7 +158,7 @@ fn look_into(directories: &[Arc<LogDirectory>]) -> Vec<Found> {
     directories.iter().filter(|directory| !directory.is_offline()).filter_map(look).collect()
 }
 
-/// What is to be opened, and where.
+/// Lists the logs to open or create, with their directories.
 fn jobs(
     config: &Arc<Config>,
     directories: &[Arc<LogDirectory>],
@@ -166,19 +172,21 @@ fn jobs(
             if !state.replicas.contains(&config.node_id) {
                 continue;
             }
+
             let name = TopicPartition::new(topic.name.clone(), *index);
             let all_online = !directories.iter().any(|directory| directory.is_offline());
             let place = find_place(found, &name, topic.id, state, config.node_id, all_online);
             let Some((place, noted, copy)) = place else {
                 error!(partition = %name, "partition is offline because its log directory is offline (see \
                      docs/operations/disks.md#recover-from-a-failed-disk)");
-                // Otherwise its disk was replaced. The copy of an unfinished move then becomes a stray, or it
-                // would keep the replica from being created after another one is elected.
+                // With no directory offline, the disk was replaced. The copy of an unfinished move must then
+                // become a stray, or it would block creating the replica after another one is elected.
                 if directories.iter().any(|directory| directory.is_offline()) {
                     found.iter_mut().for_each(|found| found.leave(&name));
                 }
                 continue;
             };
+
             place.will_open();
             let leadership = leadership(config, (*index, state), &resolved);
             let restored = ottla_backup::state::restored_offsets(image, &topic.name, *index);
@@ -191,8 +199,8 @@ fn jobs(
     jobs
 }
 
-/// Where a partition is, and what is there of it. One that is nowhere is to be made in the directory that the
-/// image names, else in the emptiest. `None` if it may lie in a directory that cannot be read.
+/// Finds a partition's directory, checkpointed state and future replica. A missing partition goes in its
+/// assigned directory, or else the emptiest one. Returns `None` if it may be in an unreadable directory.
 fn find_place(
     found: &mut [Found],
     name: &TopicPartition,
@@ -211,12 +219,14 @@ fn find_place(
             copy,
         ));
     }
-    // The metadata may name another directory than the one in which the log lies: a move has begun, or one
-    // was taken back and the controller has not heard of that.
+
+    // The log may not be in its assigned directory, if a move is in progress or its cancellation has not
+    // reached the controller.
     let has_copy = || found.iter().any(|found| found.has_copy(name, topic_id));
     if !all_online && (counts(state, node_id) || has_copy()) {
         return None;
     }
+
     let named = found.iter().find(|found| Some(found.directory.id()) == assigned);
     let may_be_lost = !all_online || counts_elsewhere(state, node_id);
     let emptiest = || found.iter().min_by_key(|found| (found.directory.is_cordoned(), found.len()));
@@ -226,7 +236,7 @@ fn find_place(
 
 type OpenedPartition = (Arc<Partition>, Option<Copy>);
 
-/// Does all jobs. Says also whether partitions could not be created for want of space.
+/// Runs all jobs. Also returns whether a full disk prevented creating any partition.
 fn open_all(
     jobs: Vec<Job>,
     threads: usize,
@@ -246,7 +256,7 @@ fn open_all(
 }
 
 impl Job {
-    /// Opens the log; `None` where its directory has failed.
+    /// Opens the log. Returns `None` if its directory has failed.
     fn run(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<Opened> {
         let directory = Arc::clone(&self.directory);
         let opened = if directory.is_offline() { None } else { self.open(context, now) };
@@ -259,6 +269,7 @@ impl Job {
         let is_new = noted.is_none();
         let Noted { opening, high_watermark } = noted.unwrap_or_default();
         let config = topic.log.clone();
+
         let opened = match is_new {
             true => partition_dir::create(&directory, &name, topic_id, topic.log, restored, now),
             false => partition_dir::open(
@@ -270,6 +281,7 @@ impl Job {
                 now,
             ),
         };
+
         match opened {
             Ok(log) => {
                 let copy = copy.and_then(|copy| copy.open(&name, topic_id, config, now));

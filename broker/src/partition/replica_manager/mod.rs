@@ -98,7 +98,7 @@ impl ReplicaManager {
         hosted.values().flat_map(BTreeMap::values).filter(|it| it.lies_in(directory)).cloned().collect()
     }
 
-    /// What the partitions share.
+    /// The state shared by all partitions.
     pub fn context(&self) -> &Arc<BrokerContext> {
         &self.context
     }
@@ -113,7 +113,7 @@ impl ReplicaManager {
         self.context.due.take(PeriodicTask::AttachTier)
     }
 
-    /// Waits until a follower among those cannot continue without tiered storage.
+    /// Waits until a follower that is not yet attached to tiered storage cannot continue without it.
     pub async fn tier_needed(&self) {
         self.context.due.tier_needed.notified().await;
     }
@@ -128,7 +128,7 @@ impl ReplicaManager {
         current_config(&self.config, image).remote_storage.allows_gaps
     }
 
-    /// Lets leaders propose ISRs without replicas that lag too long.
+    /// Proposes removing lagging followers from the ISRs of the partitions that this broker leads.
     pub fn shrink_isrs(&self) {
         // This skips paused leaders: their followers may be unable to read, and must stay in the ISR.
         self.context.due.take(PeriodicTask::IsrCheck).for_each(|partition| partition.shrink_isr());
@@ -146,7 +146,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Wakes up everybody who waits for partitions of fenced directories.
+    /// Cancels moves to offline directories, and wakes all requests that wait on their partitions.
     pub fn directories_failed(&self) {
         self.forget_impossible_moves();
         for partition in self.all().iter().filter(|partition| partition.directory().is_offline()) {

@@ -22,17 +22,16 @@ use crate::partition::{LogDirectory, Partition};
 /// More new partitions than this at once in a log directory are left to the kernel.
 pub(in crate::partition) const FEW: usize = 32;
 
-/// New partitions whose entries nobody has synced.
+/// New partitions whose directory entries are not synced yet.
 #[derive(Debug, Default)]
 pub(super) struct NewPartitions {
     /// By the log directory in which they were created.
     unsynced: Mutex<BTreeMap<PathBuf, Vec<Arc<Partition>>>>,
-    /// Calls the background tasks that sync them.
+    /// Wakes the background tasks that sync them.
     pub(super) noted: watch::Sender<()>,
 }
 
 impl NewPartitions {
-    /// One more.
     pub(super) fn note(&self, partition: Arc<Partition>) {
         self.unsynced.lock().entry(partition.directory().path().to_owned()).or_default().push(partition);
         self.noted.send_replace(());
@@ -40,8 +39,8 @@ impl NewPartitions {
 }
 
 impl ReplicaManager {
-    /// Makes the partitions durable that were made since the last time, where these are few. Waits for the
-    /// disk; what fails fences the directory.
+    /// Syncs the partitions created since the last call, unless there are too many. Blocks on the disk. A
+    /// failure takes the directory offline.
     pub(crate) fn sync_new(&self, directory: &LogDirectory) {
         let new = self.new.unsynced.lock().remove(directory.path()).unwrap_or_default();
         if new.len() <= FEW {
@@ -56,7 +55,7 @@ fn sync(directory: &LogDirectory, partition: &Partition) {
         Ok(()) => {
             partition.with_log(Log::names_are_synced);
         }
-        // Deleted meanwhile, under another name now.
+        // The partition has since been renamed for deletion.
         Err(LogError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => directory.fence(&format!("{}: {error}", partition.name())),
     }

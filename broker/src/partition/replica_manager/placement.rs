@@ -13,22 +13,23 @@ use super::assignment::{counts, counts_elsewhere, is_named};
 use crate::config::Config;
 use crate::partition::{LogDirectory, Partition, TopicPartition};
 
-/// A replica's place: topic, partition, and `directory.id`.
+/// A replica's directory assignment: topic ID, partition index and `directory.id`.
 pub type Placement = (Uuid, i32, Uuid);
 
-/// With a single directory: partitions that the metadata had in another one when they were opened or made
-/// here.
+/// On a broker with one log directory, the partitions that were assigned to a different directory when they
+/// were opened or created.
 #[derive(Debug, Default)]
 pub(super) struct Misplaced(Mutex<BTreeSet<TopicPartition>>);
 
 impl ReplicaManager {
-    /// Whether a partition that is not hosted may lie in a directory that cannot be read. To make it anew
-    /// elsewhere would lose what is in it.
+    /// Whether a partition that is not hosted may be in an unreadable directory. Recreating it elsewhere
+    /// would lose its data.
     pub(super) fn may_lie_offline(&self, name: &TopicPartition, state: &PartitionImage) -> bool {
         let any_offline = || self.directories.iter().any(|directory| directory.is_offline());
         if self.moves.is_left(name) || (any_offline() && counts(state, self.config.node_id)) {
             return true;
         }
+
         let assigned = state.directory_of(self.config.node_id);
         let online =
             |directory: &Arc<LogDirectory>| !directory.is_offline() && Some(directory.id()) == assigned;
@@ -36,8 +37,8 @@ impl ReplicaManager {
             && (any_offline() || counts_elsewhere(state, self.config.node_id))
     }
 
-    /// The directory that the image names if it is online. Otherwise the emptiest one: those that are not
-    /// cordoned come first, then those that are not paused, then those with room.
+    /// The assigned directory if it is online. Otherwise the one with the fewest partitions, avoiding
+    /// cordoned, paused and full directories, in that order of priority.
     pub(super) fn choose_directory(&self, state: &PartitionImage) -> Option<Arc<LogDirectory>> {
         let assigned = state.directory_of(self.config.node_id);
         let online = || self.directories.iter().filter(|directory| !directory.is_offline());
@@ -53,7 +54,7 @@ impl ReplicaManager {
         named.or_else(|| online().min_by_key(|directory| order(directory))).cloned()
     }
 
-    /// Notes a partition that the metadata has in a directory that this broker does not have.
+    /// Records a partition that is assigned to a directory that this broker does not have.
     pub(super) fn note_place(&self, partition: &Partition, state: Option<&PartitionImage>) {
         let assigned = state.and_then(|state| state.directory_of(self.config.node_id));
         if self.directories.len() < 2 && is_named(assigned) && assigned != Some(partition.directory().id()) {
@@ -61,8 +62,8 @@ impl ReplicaManager {
         }
     }
 
-    /// The partitions that lie in another directory than `image` says, or are about to, with where that is.
-    /// With a single directory there are none, unless it took the place of another.
+    /// The actual or upcoming directory of each partition whose assignment in `image` differs. With a single
+    /// log directory, there are none unless it has replaced another one.
     pub fn misplaced(&self, image: &MetadataImage) -> Vec<Placement> {
         let noted = |partition: &Partition| {
             let name = partition.name();
@@ -74,9 +75,11 @@ impl ReplicaManager {
             let lies = self.moves.place_of(partition, noted);
             (noted != lies).then(|| (partition.topic_id(), name.partition, lies))
         };
+
         if self.directories.len() > 1 {
             return self.all().iter().filter_map(placement).chain(self.misplaced_creations(image)).collect();
         }
+
         let mut elsewhere = self.misplaced.0.lock();
         let untold = |partition: Arc<Partition>| noted(&partition) != Some(partition.directory().id());
         elsewhere.retain(|name| self.get(name).is_some_and(untold));
@@ -103,7 +106,7 @@ impl ReplicaManager {
     }
 }
 
-/// Tells the directories which of them get no new partitions (KIP-1066).
+/// Marks the directories that get no new partitions (KIP-1066).
 pub(super) fn cordon(directories: &[Arc<LogDirectory>], config: &Config) {
     for directory in directories {
         let cordoned = config.cordoned_log_dirs.iter().any(|path| path == directory.path());

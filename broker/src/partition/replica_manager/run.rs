@@ -9,7 +9,7 @@ use super::BackgroundTask;
 use crate::timer;
 
 impl BackgroundTask {
-    /// Starts the background task's task. It ends with `stopping`, once the work in hand is done.
+    /// Spawns the driver. When `stopping` is canceled, it finishes the current job and exits.
     pub(crate) fn spawn(self, stopping: &CancellationToken, tracker: &TaskTracker) {
         tracker.spawn(self.run(stopping.clone()));
     }
@@ -22,6 +22,7 @@ impl BackgroundTask {
                 () = stopping.cancelled() => return,
                 () = timer::wait(self.called(), deadline) => {}
             }
+
             let Some(job) = self.turn(clock::monotonic()) else { continue };
             if tokio::task::spawn_blocking(move || job(clock::now())).await.is_err() {
                 warn!(

@@ -11,10 +11,10 @@ use tokio::sync::Notify;
 use super::ReplicaManager;
 use crate::partition::LogDirectory;
 
-/// How often retention runs while a disk is full, whatever `log.retention.check.interval.ms` says.
+/// The retention interval while a disk is full, regardless of `log.retention.check.interval.ms`.
 const RETENTION_MS: i64 = 2_000;
 
-/// Whether partitions are missing because there was no room for them.
+/// Tracks whether a full disk has prevented creating partitions.
 #[derive(Debug, Default)]
 pub(super) struct Shortage {
     missing: AtomicBool,
@@ -24,29 +24,28 @@ pub(super) struct Shortage {
 }
 
 impl Shortage {
-    /// A partition is missing.
     pub(super) fn note(&self) {
         self.missing.store(true, Ordering::Release);
     }
 
-    /// Whether any was noted since this was last asked.
+    /// Returns and clears the flag for missing partitions.
     pub(super) fn take(&self) -> bool {
         self.missing.swap(false, Ordering::AcqRel)
     }
 }
 
 impl ReplicaManager {
-    /// Whether partitions are missing because there was no room for them.
+    /// Whether a full disk has prevented creating partitions.
     pub fn lack_space(&self) -> bool {
         self.shortage.missing.load(Ordering::Acquire)
     }
 
-    /// Returns when there is room for missing partitions: [`ReplicaManager::create_missing`].
+    /// Waits until there is enough space to call [`ReplicaManager::create_missing`].
     pub async fn space_returned(&self) {
         self.shortage.over.notified().await;
     }
 
-    /// After a check of the directory's free space: frees some, or reports that there is some again.
+    /// Runs after each free space check. Frees space if it is low, or signals that it is available again.
     pub(in crate::partition) fn on_space(&self, directory: &LogDirectory, now: TimestampMs) {
         if directory.is_offline() {
             return;
@@ -67,6 +66,7 @@ impl ReplicaManager {
             self.shortage.retained.lock().insert(directory.path().to_owned(), now);
             self.retain_in(directory, now);
         }
+
         self.purge_now(directory);
     }
 }

@@ -20,7 +20,7 @@ impl ReplicaManager {
         self.directories.iter().for_each(|directory| self.retain_in(directory, now));
     }
 
-    /// Deletes segments that are too old, too much, or below the log start.
+    /// Deletes the segments that exceed the retention time or size, or are below the log start offset.
     pub(super) fn retain_in(&self, directory: &LogDirectory, now: TimestampMs) {
         visit(self.hosted_in(directory), "retention", |partition| {
             let start = partition.log_start_offset();
@@ -28,6 +28,7 @@ impl ReplicaManager {
             if !self.persist_tiered_start(partition) {
                 return Ok(());
             }
+
             let retain = |log: &mut Log| match log.config().tiering {
                 Some(_) if log.start_offset() > start => Ok(0),
                 _ => log.retain(now, high_watermark),
@@ -38,7 +39,8 @@ impl ReplicaManager {
                 self.persist_tiered_start(partition);
                 info!(partition = %partition.name(), segments = deleted, "retention deleted old log segments");
 
-                // A hold gives way only when space is short. The disk could fill up during the delete delay.
+                // Segments under a retention hold are deleted only when space is low, so skip the delete
+                // delay, during which the disk could fill up.
                 let is_held = partition.look(|log| log.config().held_below_epoch.is_some()) == Some(true);
                 if is_held && directory.file_system().is_mostly_full() {
                     partition.purge_files(TimestampMs(i64::MAX))?;
@@ -48,7 +50,7 @@ impl ReplicaManager {
         });
     }
 
-    /// Flushes the logs whose `flush.ms` or `flush.messages` asks for it.
+    /// Flushes the logs that have reached `flush.ms` or `flush.messages`.
     pub fn flush_due(&self, directory: &LogDirectory, now: TimestampMs) {
         visit(self.hosted_in(directory), "flush", |partition| {
             match partition.look(|log| log.should_flush(now)) {
@@ -58,7 +60,7 @@ impl ReplicaManager {
         });
     }
 
-    /// Writes the resume points that are due, and then the recovery points, without which they do not count.
+    /// Writes the resume points that are due, and then the recovery points that make them usable.
     pub(in crate::partition) fn checkpoint_recovery(&self, directory: &LogDirectory, now: TimestampMs) {
         let due = self.context.due.take_in(directory, PeriodicTask::ResumePoint);
         for (index, batch) in due.chunks(RESUME_POINTS_PER_CHECKPOINT).enumerate() {
@@ -67,6 +69,7 @@ impl ReplicaManager {
             }
             visit(batch.iter().cloned(), "resume point", |partition| write_resume_point(partition, now));
         }
+
         drop(self.checkpoint_in(directory, Kind::RecoveryPoint));
     }
 
@@ -110,6 +113,7 @@ fn visit(
         if partition.directory().is_offline() {
             continue;
         }
+
         if let Err(error) = work(&partition) {
             warn!(partition = %partition.name(), task, %error, "background task failed on the \
                 partition's log; check the disk's health and free space");

@@ -1,4 +1,4 @@
-//! Partitions as an image and a configuration want them.
+//! Tests that partitions follow the static and dynamic configuration.
 
 use std::collections::HashSet;
 use std::io;
@@ -40,6 +40,7 @@ fn image(partitions: i32, replicas: &[i32]) -> MetadataImage {
         directories: vec![ID; replicas.len()],
         ..Default::default()
     };
+
     image.apply(&topic.into()).unwrap();
     for index in 0..partitions {
         image.apply(&partition(index).into()).unwrap();
@@ -73,7 +74,7 @@ fn append(partitions: &ReplicaManager, acks: RequiredAcks) -> ErrorCode {
     appended.map_or_else(|error| error.code(), |_| ErrorCode::None)
 }
 
-/// With as few replicas as are in sync the minimum is theirs, as in Kafka.
+/// As in Kafka, the minimum is capped at the number of replicas.
 #[test]
 fn acks_all_needs_as_many_replicas_in_sync_as_configured() {
     const KEY: &str = "min.insync.replicas";
@@ -84,6 +85,7 @@ fn acks_all_needs_as_many_replicas_in_sync_as_configured() {
         image.apply(&record).unwrap();
         image
     };
+
     for (settings, image, expected) in [
         (&[][..], nothing.clone(), ErrorCode::None),
         (&node, nothing.clone(), ErrorCode::NotEnoughReplicas),
@@ -104,13 +106,15 @@ fn the_minimum_in_sync_changes_while_the_broker_runs() {
     let old = image(1, &[1, 2]);
     let (_dir, partitions) = load(&[], &old, Arc::new(StdDisk));
     assert_eq!(append(&partitions, RequiredAcks::All), ErrorCode::None);
+
     let mut new = old.clone();
     new.apply(&set(resource_type::BROKER, "", "min.insync.replicas", "2")).unwrap();
     partitions.apply(&old, &new, NOW);
     assert_eq!(append(&partitions, RequiredAcks::All), ErrorCode::NotEnoughReplicas);
 }
 
-/// A disk on which a log's directory is made only when so many threads want one, or after a while.
+/// A disk that records the threads that create directories. Each blocks until `wanted` threads have arrived,
+/// or until a timeout.
 #[derive(Debug)]
 struct Crowd {
     wanted: usize,
@@ -188,10 +192,12 @@ fn logs_are_opened_by_as_many_threads_as_configured() {
         assert_eq!(partitions.all().len(), 8);
         crowd.threads.lock().len()
     };
+
     let mut image = image(8, &[1]);
     assert_eq!(threads(&[], &image), 2);
     assert_eq!(threads(&[(KEY, "1")], &image), 1);
     assert_eq!(threads(&[(KEY, "5")], &image), 5);
+
     image.apply(&set(resource_type::BROKER, "", KEY, "4")).unwrap();
     assert_eq!(threads(&[], &image), 4, "as it was changed while the broker ran");
 }
@@ -203,9 +209,11 @@ fn a_replica_that_fetches_nothing_is_out_of_sync_after_the_configured_time() {
         let record = RegisterBrokerRecord { broker_id, broker_epoch: 1, fenced: false, ..Default::default() };
         image.apply(&MetadataRecord::from(record)).unwrap();
     }
+
     let isr = Some(vec![1, 2]);
     let change = PartitionChangeRecord { topic_id: ID, partition_id: 0, isr, ..Default::default() };
     image.apply(&change.into()).unwrap();
+
     for (lag, is_out) in [("1", true), ("3600000", false)] {
         let (_dir, partitions) = load(
             &[("replica.lag.time.max.ms", lag), ("replica.fetch.wait.max.ms", "1")],
@@ -213,6 +221,7 @@ fn a_replica_that_fetches_nothing_is_out_of_sync_after_the_configured_time() {
             Arc::new(StdDisk),
         );
         assert_eq!(append(&partitions, RequiredAcks::Leader), ErrorCode::None);
+
         std::thread::sleep(Duration::from_millis(20));
         partitions.shrink_isrs();
         let proposed = partitions.context().proposals.take();

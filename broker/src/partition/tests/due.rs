@@ -20,9 +20,11 @@ fn the_isr_is_checked_for_as_long_as_a_follower_is_behind() {
     let _idle = fixture.create(1);
     let both = Some(vec![NODE, 2]);
     fixture.change(PartitionChangeRecord { replicas: both.clone(), isr: both, ..Default::default() });
+
     for end in [0, 1] {
         fixture.partitions.shrink_isrs();
         assert_eq!(due(&fixture, PeriodicTask::IsrCheck), [0]);
+
         let offset = Offset(end);
         let log_start = Offset(0);
         let at = clock::monotonic();
@@ -39,10 +41,12 @@ fn a_partition_is_purged_until_its_deleted_files_are_gone() {
     let now = clock::now();
     let partition = fixture.create(0);
     let _idle = fixture.create(1);
+
     append(&partition, 3).unwrap();
     partition.with_log(|log| log.roll(now)).unwrap().unwrap();
     partition.delete_records(None).unwrap();
     fixture.partitions.retain(now);
+
     for (delay, is_left) in [(0, true), (3_600_000, false)] {
         fixture.partitions.purge_files(&fixture.directories[0], TimestampMs(now.0 + delay));
         let files = StdDisk.list(&fixture.dir.path().join("d0/t-0")).unwrap();
@@ -58,11 +62,14 @@ fn high_watermarks_are_checkpointed_after_every_change_and_only_then() {
         assert!(!fixture.partitions.context().due.take_high_watermarks());
         std::fs::read_to_string(fixture.dir.path().join("d0").join(HIGH_WATERMARK)).unwrap()
     };
+
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     assert_eq!(checkpoint(&fixture), "0\n1\nt 0 0\n");
+
     append(&partition, 3).unwrap();
     assert_eq!(checkpoint(&fixture), "0\n1\nt 0 3\n");
+
     let other = Some(vec![2]);
     fixture.change(PartitionChangeRecord {
         leader: 2,
@@ -81,10 +88,12 @@ fn an_idle_log_is_flushed_once_and_a_pass_after_the_shutdown_keeps_its_recovery_
         fixture.partitions.checkpoint_recovery(&fixture.directories[0], clock::now());
         std::fs::read_to_string(fixture.dir.path().join("d0").join(RECOVERY_POINT)).unwrap()
     };
+
     for recovery_point in [0, 10_000, 10_000] {
         assert_eq!(checkpoint(), format!("0\n1\nt 0 {recovery_point}\n"));
     }
     assert!(due(&fixture, PeriodicTask::ResumePoint).is_empty());
+
     fixture.partitions.close(1, 1, clock::now());
     assert_eq!(checkpoint(), "0\n1\nt 0 10000\n");
 }

@@ -33,6 +33,7 @@ impl Scenario {
             let both = Some(vec![NODE, FOLLOWER]);
             fixture.change(PartitionChangeRecord { replicas: both.clone(), isr: both, ..Default::default() });
         }
+
         let request =
             FetchRequest { min_bytes: 1, session_epoch: 0, topics: from(0, 0), ..Default::default() };
         Self { fixture, partition, rng, producer: (0, 0), sessions: Sessions::new(1, seed), request }
@@ -42,6 +43,7 @@ impl Scenario {
         let partition = &self.partition;
         let now = clock::now();
         let (producer_id, sequence) = self.producer;
+
         match self.rng.below(20) {
             0 => drop(append(partition, 1).unwrap()),
             1 => {
@@ -86,6 +88,7 @@ impl Scenario {
         let find = |_: &PartitionKey| Ok(Arc::clone(&partition));
         self.request.isolation_level ^= i8::from(self.rng.one_in(20));
         let context = self.fixture.partitions.context();
+
         let mut fetch = ServedFetch::begin(find, &self.sessions, self.request.clone(), context).unwrap();
         let mut reading = fetch.read();
         if !fetch.pending.is_complete(&reading) {
@@ -98,10 +101,12 @@ impl Scenario {
             }
         }
         fetch.missed_change(find).map_or(Ok(()), Err)?;
+
         let is_committed = self.request.isolation_level == 1;
         let next = if is_committed { partition.last_stable_offset() } else { partition.high_watermark() };
         let moves = fetch.pending.is_complete(&reading);
         self.request.topics = if moves { from(next.0, partition.leadership().epoch) } else { Vec::new() };
+
         self.change();
         self.request.session_id = fetch.finish(&self.sessions, reading).session_id;
         self.request.session_epoch += 1;

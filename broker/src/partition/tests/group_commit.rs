@@ -16,7 +16,7 @@ async fn committed(partitions: &[Arc<Partition>], end: i64) -> Vec<Result<(), Pr
     futures::future::join_all(waits).await
 }
 
-/// Appends to the first, whose flush waits, and then to the others.
+/// Appends to every partition while the first partition's flush is blocked.
 fn append_to_all(fixture: &Fixture, partitions: &[Arc<Partition>], then: impl FnOnce()) {
     fixture.disks[0].while_syncs_wait(|| {
         for partition in partitions {
@@ -32,17 +32,18 @@ async fn what_several_partitions_append_during_a_flush_is_durable_with_the_next_
     let mut fixture = Fixture::new(1, &[DURABLE]);
     let partitions = create(&mut fixture, 8);
     for partition in &partitions {
-        // The first flush syncs the names, too.
+        // The first flush also syncs the directory entries.
         append(partition, 1).unwrap();
         partition.wait_committed(Offset(1)).await.unwrap();
     }
+
     let before = fixture.disks[0].syncs();
     append_to_all(&fixture, &partitions, || ());
     assert!(committed(&partitions, 2).await.iter().all(Result::is_ok));
     assert_eq!(fixture.disks[0].syncs() - before, 2, "the first one's, and one for the others");
 }
 
-/// Several syncs at once take no longer than one on a disk behind a network.
+/// On network storage, concurrent syncs take no longer than one.
 #[tokio::test(flavor = "multi_thread")]
 async fn where_syncs_take_long_a_follower_does_not_wait_for_one_that_is_under_way() {
     let mut fixture = Fixture::new(1, &[DURABLE]);
@@ -51,6 +52,7 @@ async fn where_syncs_take_long_a_follower_does_not_wait_for_one_that_is_under_wa
     disk.set_sync_time(Duration::from_millis(10));
     append(&partitions[0], 1).unwrap();
     partitions[0].wait_committed(Offset(1)).await.unwrap();
+
     let wait_for = |syncs| {
         let end = Instant::now() + Duration::from_secs(20);
         while disk.syncs_kept_waiting() < syncs {
@@ -58,6 +60,7 @@ async fn where_syncs_take_long_a_follower_does_not_wait_for_one_that_is_under_wa
             std::thread::sleep(Duration::from_millis(1));
         }
     };
+
     let follower = disk.while_syncs_wait(|| {
         append(&partitions[0], 1).unwrap();
         wait_for(1);
@@ -67,6 +70,7 @@ async fn where_syncs_take_long_a_follower_does_not_wait_for_one_that_is_under_wa
         wait_for(2);
         fetcher
     });
+
     follower.join().unwrap();
     assert_eq!(partitions[1].look(ottla_log::Log::recovery_point), Some(Offset(1)));
 }
@@ -79,12 +83,14 @@ async fn a_sync_that_fails_acknowledges_none_of_its_round() {
         let partitions = partitions.clone();
         tokio::spawn(async move { committed(&partitions, 1).await }).await.unwrap()
     };
+
     append_to_all(&fixture, &partitions, || fixture.disks[0].set_sync_fails(true));
     let told = async {
         fixture.failures.notified().await;
         fixture.partitions.directories_failed();
     };
     let (acknowledged, ()) = tokio::join!(waiting, told);
+
     let codes: Vec<_> = acknowledged.into_iter().map(|ack| ack.unwrap_err().code()).collect();
     assert_eq!(codes, [ErrorCode::KafkaStorageError; 4]);
     assert!(partitions.iter().all(|partition| partition.high_watermark() == Offset(0)));
@@ -101,12 +107,14 @@ fn a_partition_that_has_moved_since_is_flushed_where_it_is() {
         for partition in &partitions {
             append(partition, 1).unwrap();
         }
+
         let ends = away.iter().map(|partition| partition.log_end_offset()).collect::<Vec<_>>();
         other.flush_together(partitions.clone());
         for (partition, end) in away.iter().zip(ends) {
             assert_eq!(partition.look(ottla_log::Log::recovery_point), Some(end), "seed {seed}");
         }
     }
+
     partitions.iter().for_each(|partition| drop(partition.close()));
     fixture.disks.iter().for_each(|disk| disk.cut_power(7).unwrap());
     fixture.reload();
@@ -125,11 +133,12 @@ async fn what_was_acknowledged_survives_where_several_syncs_are_under_way() {
     survives_whoever_flushed_it(Duration::from_millis(4)).await;
 }
 
-/// Leaders that append, followers' fetchers that wait, and housekeeping, all at once.
+/// Runs leader appends, follower flushes and periodic flushes concurrently, then cuts the power.
 async fn survives_whoever_flushed_it(sync_time: Duration) {
     let mut fixture = Fixture::new(2, &[DURABLE]);
     fixture.disks.iter().for_each(|disk| disk.set_sync_time(sync_time));
     let partitions = create(&mut fixture, 6);
+
     let append_much = |partition: Arc<Partition>| async move {
         let mut acked = 0;
         for _ in 0..60 {
@@ -147,6 +156,7 @@ async fn survives_whoever_flushed_it(sync_time: Duration) {
     for _ in 0..20 {
         fixture.partitions.flush_due(&fixture.directories[0], clock::now());
     }
+
     let mut acked = Vec::new();
     for leader in leaders {
         acked.push(leader.await.unwrap());
@@ -154,6 +164,7 @@ async fn survives_whoever_flushed_it(sync_time: Duration) {
     for follower in followers {
         follower.await.unwrap();
     }
+
     partitions.iter().for_each(|partition| drop(partition.close()));
     fixture.disks.iter().for_each(|disk| disk.cut_power(3).unwrap());
     fixture.reload();
@@ -169,9 +180,11 @@ async fn a_single_replica_reports_no_latest_offset_until_its_recovered_log_is_fl
     let before = fixture.create(0);
     append(&before, 3).unwrap();
     before.wait_committed(Offset(3)).await.unwrap();
+
     fixture.reload();
     let partition = fixture.partitions.find("t", 0).unwrap();
     assert_eq!((partition.high_watermark(), partition.is_settled()), (Offset(0), false));
+
     partition.flush(clock::now()).unwrap();
     assert_eq!((partition.high_watermark(), partition.is_settled()), (Offset(3), true));
 }

@@ -68,15 +68,15 @@ impl ReplicaManager {
         for (index, state) in &topic.partitions {
             let name = TopicPartition::new(topic.name.clone(), *index);
             let hosted = self.get(&name).filter(|partition| partition.topic_id() == topic.id);
-            let here = state.replicas.contains(&self.config.node_id);
+            let is_replica = state.replicas.contains(&self.config.node_id);
             let leadership = leadership(&self.config, (*index, state), &config);
 
             match hosted {
-                Some(partition) if here => {
+                Some(partition) if is_replica => {
                     self.update(&partition, reconfigured.then_some(&config.log), leadership);
                 }
                 Some(_) => self.delete(name, now),
-                None if here && (is_new(*index) || !self.may_lie_offline(&name, state)) => {
+                None if is_replica && (is_new(*index) || !self.may_lie_offline(&name, state)) => {
                     self.create(name, image, &config, now);
                 }
                 None => {}
@@ -231,7 +231,7 @@ fn changed_topics<'a>(old: &'a MetadataImage, new: &'a MetadataImage) -> Vec<&'a
     let resources = new
         .configs
         .changed_since(&old.configs)
-        .filter(|it| [resource_type::TOPIC, resource_type::BACKUP].contains(&it.resource_type));
+        .filter(|resource| [resource_type::TOPIC, resource_type::BACKUP].contains(&resource.resource_type));
     let mut topics: Vec<_> = resources.filter_map(|resource| new.topics.by_name(&resource.name)).collect();
     topics.extend(new.topics.changed_since(&old.topics));
 

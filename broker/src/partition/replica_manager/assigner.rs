@@ -39,8 +39,8 @@ impl Assigner {
     }
 
     /// Schedules a retry if the request failed.
-    pub(crate) fn answered(&mut self, answer: Result<AssignReplicasToDirsResponse, PeerError>, now: Millis) {
-        let error = match answer {
+    pub(crate) fn answered(&mut self, result: Result<AssignReplicasToDirsResponse, PeerError>, now: Millis) {
+        let error = match result {
             Ok(response) if response.error_code == 0 => return,
             Ok(response) => ErrorCode::try_from(response.error_code).unwrap_or_default().to_string(),
             Err(error) => error.to_string(),
@@ -56,9 +56,9 @@ impl Assigner {
     }
 }
 
-fn request(broker_id: i32, broker_epoch: i64, places: &[Placement]) -> AssignReplicasToDirsRequest {
+fn request(broker_id: i32, broker_epoch: i64, placements: &[Placement]) -> AssignReplicasToDirsRequest {
     let mut by_directory: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
-    for (topic_id, partition_index, directory) in places {
+    for (topic_id, partition_index, directory) in placements {
         let partition = PartitionData { partition_index: *partition_index, ..Default::default() };
         by_directory.entry(*directory).or_default().entry(*topic_id).or_default().push(partition);
     }

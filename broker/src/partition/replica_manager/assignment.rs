@@ -28,7 +28,8 @@ pub(super) fn leadership(
     (index, state): (i32, &PartitionImage),
     topic: &TopicConfig,
 ) -> Leadership {
-    let named = |replicas: &[String]| replicas.iter().any(|replica| names(replica, index, config.node_id));
+    let is_listed =
+        |replicas: &[String]| replicas.iter().any(|replica| names(replica, index, config.node_id));
     let configured = usize::try_from(topic.min_insync_replicas).unwrap_or(1);
     let at_most = if is_enforced(Invariant::CountAdding) {
         usize::MAX
@@ -47,16 +48,17 @@ pub(super) fn leadership(
         min_isr: configured.min(at_most),
         flushed: topic.log.flush_messages == 1,
         throttled: Throttled {
-            leading: named(&topic.leader_throttled_replicas),
-            following: named(&topic.follower_throttled_replicas),
+            leading: is_listed(&topic.leader_throttled_replicas),
+            following: is_listed(&topic.follower_throttled_replicas),
         },
     }
 }
 
 /// Whether an entry of `*.replication.throttled.replicas` (`*` or `partition:broker`) matches this replica.
 fn names(entry: &str, partition: i32, broker: i32) -> bool {
-    let is = |text: &str, number: i32| text.parse() == Ok(number);
-    entry == "*" || entry.split_once(':').is_some_and(|(of, on)| is(of, partition) && is(on, broker))
+    let equals = |text: &str, number: i32| text.parse() == Ok(number);
+    entry == "*"
+        || entry.split_once(':').is_some_and(|(index, id)| equals(index, partition) && equals(id, broker))
 }
 
 /// Whether a replica is assigned to one particular directory.

@@ -96,8 +96,8 @@ impl BackgroundTask {
             }
             Schedule::Move(_) => match partitions.moves.take_one(now) {
                 Ok(moving) => Some(Box::new(move |wall| partitions.advance(&moving, wall, now))),
-                Err(rested) => {
-                    self.deadline = rested;
+                Err(backoff_end) => {
+                    self.deadline = backoff_end;
                     None
                 }
             },
@@ -123,7 +123,7 @@ impl BackgroundTask {
         match &mut self.schedule {
             Schedule::Repeat(..) => std::future::pending().await,
             // This cannot fail, because the task keeps the replica manager, which owns the senders, alive.
-            Schedule::SyncNew(calls, _) | Schedule::Move(calls) => drop(calls.changed().await),
+            Schedule::SyncNew(signal, _) | Schedule::Move(signal) => drop(signal.changed().await),
         }
     }
 }
@@ -133,7 +133,8 @@ fn periodic(
     file_systems: Vec<Arc<FileSystem>>,
 ) -> impl Iterator<Item = Periodic> {
     let half_lag = Duration::from_millis(partitions.context().max_lag_ms.unsigned_abs() / 2);
-    let isr_check: Periodic = ("lagging replicas", half_lag, half_lag, Arc::new(|it, _| it.shrink_isrs()));
+    let isr_check: Periodic =
+        ("lagging replicas", half_lag, half_lag, Arc::new(|manager, _| manager.shrink_isrs()));
 
     let upkeep = partitions.directories.iter().flat_map(|directory| upkeep(partitions, directory));
     file_systems.into_iter().map(space_check).chain(upkeep).chain([isr_check])
@@ -142,8 +143,10 @@ fn periodic(
 fn space_check(file_system: Arc<FileSystem>) -> Periodic {
     let check: Task = Arc::new(move |partitions, now| {
         file_system.look();
-        let directories =
-            partitions.directories.iter().filter(|it| Arc::ptr_eq(it.file_system(), &file_system));
+        let directories = partitions
+            .directories
+            .iter()
+            .filter(|directory| Arc::ptr_eq(directory.file_system(), &file_system));
         directories.for_each(|directory| partitions.on_space(directory, now));
     });
     ("space", LOOK, LOOK, check)
@@ -153,24 +156,24 @@ fn space_check(file_system: Arc<FileSystem>) -> Periodic {
 fn upkeep(partitions: &ReplicaManager, directory: &Arc<LogDirectory>) -> [Periodic; 7] {
     let log = &partitions.config.log;
     let delay = partitions.config.log.initial_delay;
-    let producers = partitions.config.producers.expiration_check_interval;
-    let often = log.high_watermark_checkpoint_interval;
+    let expiry_interval = partitions.config.producers.expiration_check_interval;
+    let watermark_interval = log.high_watermark_checkpoint_interval;
 
     let task = |work: fn(&ReplicaManager, &LogDirectory, TimestampMs)| -> Task {
         let directory = Arc::clone(directory);
         Arc::new(move |partitions, now| work(partitions, &directory, now))
     };
     let recovery_points = task(ReplicaManager::checkpoint_recovery);
-    let log_starts = task(|it, directory, _| drop(it.checkpoint_in(directory, Kind::LogStart)));
-    let high_watermarks = task(|it, directory, _| it.checkpoint_high_watermarks(directory));
+    let log_starts = task(|manager, directory, _| drop(manager.checkpoint_in(directory, Kind::LogStart)));
+    let high_watermarks = task(|manager, directory, _| manager.checkpoint_high_watermarks(directory));
 
     [
         ("retention", delay, log.retention_check_interval, task(ReplicaManager::retain_in)),
         ("flush", delay, log.flush_check_interval, task(ReplicaManager::flush_due)),
         ("purge", PURGE, PURGE, task(ReplicaManager::purge_files)),
-        ("producer expiry", producers, producers, task(ReplicaManager::expire_producers)),
+        ("producer expiry", expiry_interval, expiry_interval, task(ReplicaManager::expire_producers)),
         ("recovery points", delay, log.recovery_checkpoint_interval, recovery_points),
         ("log starts", delay, log.start_checkpoint_interval, log_starts),
-        ("high watermarks", often, often, high_watermarks),
+        ("high watermarks", watermark_interval, watermark_interval, high_watermarks),
     ]
 }

@@ -85,8 +85,8 @@ impl ChangeQueues {
     /// The replicas that are yet to be created, each with the directory that it waits for.
     pub(super) fn pending_creations(&self) -> Vec<(TopicPartition, Arc<LogDirectory>)> {
         let state = self.state.lock();
-        let creations = state.pending.iter().filter(|(_, it)| it.is_creation || it.is_awaited);
-        creations.map(|(name, it)| (name.clone(), Arc::clone(&it.directory))).collect()
+        let creations = state.pending.iter().filter(|(_, change)| change.is_creation || change.is_awaited);
+        creations.map(|(name, change)| (name.clone(), Arc::clone(&change.directory))).collect()
     }
 
     pub(super) fn has_pending(&self) -> bool {
@@ -112,7 +112,9 @@ impl ChangeQueues {
 
     /// Advances the time by [`STALL_TICK`].
     pub(super) fn tick(&self) {
-        for queue in self.state.lock().queues.values_mut().filter(|it| it.is_started && !it.is_blocked()) {
+        for queue in
+            self.state.lock().queues.values_mut().filter(|queue| queue.is_started && !queue.is_blocked())
+        {
             queue.ticks_waited += 1;
         }
         self.changed.notify_all();

@@ -49,11 +49,11 @@ impl CheckpointFiles {
 
     /// Locks the files of a directory. One that was offline at the start may have none.
     pub(super) fn lock(&self, directory: &LogDirectory) -> Option<MutexGuard<'_, Checkpoints>> {
-        self.of(directory).map(|it| it.files.lock())
+        self.of(directory).map(|entry| entry.files.lock())
     }
 
     fn of(&self, directory: &LogDirectory) -> Option<&DirectoryFiles> {
-        self.directories.iter().find(|it| std::ptr::eq(Arc::as_ptr(&it.directory), directory))
+        self.directories.iter().find(|entry| std::ptr::eq(Arc::as_ptr(&entry.directory), directory))
     }
 }
 
@@ -104,13 +104,17 @@ impl ReplicaManager {
     pub fn checkpoint_log_starts(&self, partitions: &[Arc<Partition>]) -> bool {
         // Read the moves first, as in `checkpoint_in`.
         let moves = self.moves.all();
-        let mut directories: Vec<_> = partitions.iter().map(|it| it.directory()).collect();
-        let moving = moves.iter().filter(|it| partitions.iter().any(|one| Arc::ptr_eq(one, it.partition())));
-        directories.extend(moving.map(|it| Arc::clone(it.target())));
+        let mut directories: Vec<_> = partitions.iter().map(|partition| partition.directory()).collect();
+        let moving = moves
+            .iter()
+            .filter(|moving| partitions.iter().any(|partition| Arc::ptr_eq(partition, moving.partition())));
+        directories.extend(moving.map(|moving| Arc::clone(moving.target())));
 
-        let mut concerned =
-            self.directories.iter().filter(|it| directories.iter().any(|one| Arc::ptr_eq(one, it)));
-        concerned.all(|directory| self.checkpoint_in(directory, Kind::LogStart).is_ok())
+        let mut affected = self
+            .directories
+            .iter()
+            .filter(|directory| directories.iter().any(|other| Arc::ptr_eq(other, directory)));
+        affected.all(|directory| self.checkpoint_in(directory, Kind::LogStart).is_ok())
     }
 
     /// Checkpoints the offsets of restored partitions, which the metadata drops once their download ends.
@@ -118,9 +122,13 @@ impl ReplicaManager {
     /// # Errors
     /// A disk failed.
     pub fn checkpoint_restored(&self, partitions: &[Arc<Partition>]) -> Result<(), LogError> {
-        let mut concerned = self.directories.iter().filter(|it| partitions.iter().any(|one| one.lies_in(it)));
-        concerned.try_for_each(|it| {
-            self.checkpoint_in(it, Kind::RecoveryPoint).and(self.checkpoint_in(it, Kind::LogStart))
+        let mut affected = self
+            .directories
+            .iter()
+            .filter(|directory| partitions.iter().any(|partition| partition.lies_in(directory)));
+        affected.try_for_each(|directory| {
+            self.checkpoint_in(directory, Kind::RecoveryPoint)
+                .and(self.checkpoint_in(directory, Kind::LogStart))
         })
     }
 
@@ -141,35 +149,41 @@ impl ReplicaManager {
 
     /// Like [`Self::checkpoint_truncations`], but waits only for the disks of these partitions.
     pub fn note_cuts_of(&self, partitions: impl IntoIterator<Item = Arc<Partition>>) -> bool {
-        let unnoted = |partition: Arc<Partition>| partition.unnoted_cuts().map(|cuts| (partition, cuts));
-        let cut: Vec<_> = partitions.into_iter().filter_map(unnoted).collect();
+        let pending = |partition: Arc<Partition>| partition.unnoted_cuts().map(|count| (partition, count));
+        let truncated: Vec<_> = partitions.into_iter().filter_map(pending).collect();
 
         // A truncation is counted before its view is published. It holds the log's lock until then.
-        for (partition, _) in &cut {
+        for (partition, _) in &truncated {
             partition.look(|_| ());
         }
 
-        let mut noted = true;
-        for DirectoryFiles { directory, has_unnoted_cuts, .. } in &self.checkpoints.directories {
-            let here: Vec<_> = cut.iter().filter(|(partition, _)| partition.lies_in(directory)).collect();
+        let mut succeeded = true;
+        for DirectoryFiles { directory, has_unnoted_cuts: needs_truncation_retry, .. } in
+            &self.checkpoints.directories
+        {
+            let in_directory: Vec<_> =
+                truncated.iter().filter(|(partition, _)| partition.lies_in(directory)).collect();
             let is_outdated =
-                |kind: &Kind| here.iter().any(|(partition, _)| self.tells_too_much(*kind, partition));
+                |kind: &Kind| in_directory.iter().any(|(partition, _)| self.tells_too_much(*kind, partition));
             let mut outdated = Kind::ALL.into_iter().filter(is_outdated);
 
             if outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
-                here.iter().for_each(|(partition, cuts)| partition.cuts_are_noted(*cuts));
+                in_directory.iter().for_each(|(partition, count)| partition.cuts_are_noted(*count));
             } else {
-                has_unnoted_cuts.store(true, Ordering::Release);
-                noted = false;
+                needs_truncation_retry.store(true, Ordering::Release);
+                succeeded = false;
             }
         }
 
-        noted
+        succeeded
     }
 
     /// Retries a failed checkpoint of truncations. The affected leaders cannot append until it succeeds.
     pub(super) fn note_cuts_again(&self, directory: &LogDirectory) {
-        if self.checkpoints.of(directory).is_some_and(|it| it.has_unnoted_cuts.swap(false, Ordering::AcqRel))
+        if self
+            .checkpoints
+            .of(directory)
+            .is_some_and(|files| files.has_unnoted_cuts.swap(false, Ordering::AcqRel))
         {
             self.note_cuts_of(self.hosted_in(directory));
         }
@@ -178,13 +192,13 @@ impl ReplicaManager {
     /// Treats each log that recovery has ended below its checkpointed offsets as truncated.
     pub(super) fn note_recoveries(&self) {
         let all = self.all();
-        let is_cut = |partition: &&Arc<Partition>| {
+        let is_truncated = |partition: &&Arc<Partition>| {
             Kind::ALL.into_iter().any(|kind| self.tells_too_much(kind, partition))
         };
-        let cut: Vec<_> = all.iter().filter(is_cut).collect();
+        let truncated: Vec<_> = all.iter().filter(is_truncated).collect();
 
-        if !cut.is_empty() {
-            cut.iter().for_each(|partition| partition.was_cut_by_recovery());
+        if !truncated.is_empty() {
+            truncated.iter().for_each(|partition| partition.was_cut_by_recovery());
             self.note_cuts();
         }
     }
@@ -193,11 +207,11 @@ impl ReplicaManager {
     fn tells_too_much(&self, kind: Kind, partition: &Partition) -> bool {
         let files = self.checkpoints.lock(&partition.directory());
         files.is_some_and(|mut files| {
-            let noted = kind.file(&mut files).get(partition.name());
+            let checkpointed = kind.file(&mut files).get(partition.name());
             let actual = kind.of(partition);
             // In a tiered log, a lower start offset claims remote records.
-            noted > actual
-                || (kind == Kind::LogStart && noted < actual && partition.is_tiered() == Some(true))
+            checkpointed > actual
+                || (kind == Kind::LogStart && checkpointed < actual && partition.is_tiered() == Some(true))
         })
     }
 
@@ -244,8 +258,8 @@ impl ReplicaManager {
         let hosted = self.hosted_in(directory);
         let copies = moves.iter().filter(|moving| std::ptr::eq(Arc::as_ptr(moving.target()), directory));
         let copies = copies.filter_map(|moving| Some((moving.partition(), kind.of_copy(moving)?)));
-        let mine = hosted.iter().filter_map(|partition| Some((partition, kind.of(partition)?)));
-        let offsets = copies.chain(mine).map(|(partition, offset)| {
+        let originals = hosted.iter().filter_map(|partition| Some((partition, kind.of(partition)?)));
+        let offsets = copies.chain(originals).map(|(partition, offset)| {
             let name = partition.name();
             ((name.topic.to_string(), name.partition), offset)
         });
@@ -270,14 +284,14 @@ impl ReplicaManager {
     /// Otherwise the old log start offset would hide the new records after a crash. Returns false if the
     /// checkpoints cannot be written now.
     pub(super) fn forget_older(&self, directory: &Arc<LogDirectory>, name: &TopicPartition) -> bool {
-        let tell = || self.checkpoints.lock(directory).is_some_and(|files| files.tell_of(name));
-        if !tell() {
+        let has_entry = || self.checkpoints.lock(directory).is_some_and(|files| files.tell_of(name));
+        if !has_entry() {
             return true;
         }
 
         let written: Result<(), _> =
             Kind::ALL.map(|kind| self.checkpoint_in(directory, kind)).into_iter().collect();
-        if !tell() {
+        if !has_entry() {
             return true;
         }
 

@@ -76,9 +76,10 @@ impl ReplicaManager {
     /// Stages the files of all logs, syncs each file system once, and then moves the files into place.
     fn close_together(&self, all: &[Arc<Partition>], unclean: &Unclean, threads: usize, now: TimestampMs) {
         for directory in self.directories() {
-            let here: Vec<_> = all.iter().filter(|partition| partition.lies_in(directory)).cloned().collect();
-            let staged = Mutex::new(Vec::with_capacity(here.len()));
-            in_parallel(here, threads, |partition| {
+            let hosted: Vec<_> =
+                all.iter().filter(|partition| partition.lies_in(directory)).cloned().collect();
+            let staged = Mutex::new(Vec::with_capacity(hosted.len()));
+            in_parallel(hosted, threads, |partition| {
                 staged.lock().extend(stage(&partition, unclean).map(|log| (partition, log)));
             });
             if !directory.is_offline() {
@@ -91,9 +92,9 @@ impl ReplicaManager {
 /// Detaches the log once any running flush has finished, because the log must record whether that failed.
 /// Does not wait on a failed disk, where the flush may never finish.
 fn take(partition: &Partition) -> Option<Log> {
-    let mut none_under_way = None;
-    while none_under_way.is_none() && !partition.directory().is_offline() {
-        none_under_way = partition.flush_turn_within(A_MOMENT);
+    let mut flush_guard = None;
+    while flush_guard.is_none() && !partition.directory().is_offline() {
+        flush_guard = partition.flush_turn_within(A_MOMENT);
     }
     partition.close()
 }
@@ -230,11 +231,11 @@ impl Closed {
         checkpoints: &mut Checkpoints,
         broker_epoch: i64,
     ) -> Result<(), LogError> {
-        let mine = || self.rows.iter().filter(|row| Arc::ptr_eq(&row.0, directory));
-        checkpoints.recovery_point.write(mine().map(|row| (row.1.clone(), row.3)).collect())?;
-        let starts = mine().filter(|row| row.2 > Offset::ZERO);
+        let rows = || self.rows.iter().filter(|row| Arc::ptr_eq(&row.0, directory));
+        checkpoints.recovery_point.write(rows().map(|row| (row.1.clone(), row.3)).collect())?;
+        let starts = rows().filter(|row| row.2 > Offset::ZERO);
         checkpoints.log_start.write(starts.map(|row| (row.1.clone(), row.2)).collect())?;
-        checkpoints.high_watermark.write(mine().map(|row| (row.1.clone(), row.4)).collect())?;
+        checkpoints.high_watermark.write(rows().map(|row| (row.1.clone(), row.4)).collect())?;
 
         CleanShutdown { broker_epoch }.write(&**directory.disk(), directory.path())
     }

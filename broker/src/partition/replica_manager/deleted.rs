@@ -53,7 +53,9 @@ impl ReplicaManager {
 
     /// Removes the files of the directory's deleted partitions whose delay is over.
     pub(super) fn remove_deleted(&self, directory: &LogDirectory, now: TimestampMs) {
-        let is_due = |it: &mut DeletedLog| it.due <= now && it.log.dir().parent() == Some(directory.path());
+        let is_due = |deleted: &mut DeletedLog| {
+            deleted.due <= now && deleted.log.dir().parent() == Some(directory.path())
+        };
         let due: Vec<_> = self.deleted.0.lock().extract_if(.., is_due).collect();
 
         for DeletedLog { log, .. } in due {

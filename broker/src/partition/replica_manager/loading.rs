@@ -64,7 +64,8 @@ impl ReplicaManager {
         let mut context = BrokerContext::new(config.node_id, max_lag_ms, Arc::clone(&image.cluster))
             .with_replication_quotas(quotas);
 
-        let devices: BTreeSet<_> = directories.iter().map(|it| it.file_system().device()).collect();
+        let devices: BTreeSet<_> =
+            directories.iter().map(|directory| directory.file_system().device()).collect();
         context.has_follower_fetching = config.replication.rack_aware;
         context.has_several_disks = devices.len() > 1;
 
@@ -82,24 +83,24 @@ impl ReplicaManager {
         image: &MetadataImage,
         now: TimestampMs,
     ) -> Result<Arc<Self>, LogError> {
-        let now_configured = current_config(&config, image);
-        context.quotas.limit(&now_configured.replication);
-        cordon(&directories, &now_configured);
+        let effective_config = current_config(&config, image);
+        context.quotas.limit(&effective_config.replication);
+        cordon(&directories, &effective_config);
 
-        let mut found = look_into(&directories);
-        let jobs = jobs(&config, &directories, &mut found, image);
+        let mut scans = look_into(&directories);
+        let jobs = jobs(&config, &directories, &mut scans, image);
         let is_new = |job: &&Job| job.noted.is_none();
         let created: Vec<_> =
             jobs.iter().filter(is_new).map(|job| (Arc::clone(&job.directory), job.name.clone())).collect();
 
         // Do this first, because a new partition may need the path of an older topic with the same name.
-        found.iter_mut().for_each(Found::set_strays_aside);
+        scans.iter_mut().for_each(Found::set_strays_aside);
 
-        let per_directory = usize::try_from(now_configured.log.recovery_threads).unwrap_or(1).max(1);
+        let per_directory = usize::try_from(effective_config.log.recovery_threads).unwrap_or(1).max(1);
         let threads = if context.is_one_thread { 1 } else { per_directory * directories.len() };
         let (opened, lacks_space) = open_all(jobs, threads, &context, now)?;
 
-        let partitions = Self::with(context, config, directories, found);
+        let partitions = Self::with(context, config, directories, scans);
         if lacks_space {
             partitions.shortage.note();
         }
@@ -119,10 +120,10 @@ impl ReplicaManager {
         context: Arc<BrokerContext>,
         config: Arc<Config>,
         directories: Vec<Arc<LogDirectory>>,
-        mut found: Vec<Found>,
+        mut scans: Vec<Found>,
     ) -> Self {
-        let left = found.iter_mut().flat_map(Found::take_left).collect();
-        let checkpoints = found.into_iter().map(|found| (found.directory, found.checkpoints)).collect();
+        let left = scans.iter_mut().flat_map(Found::take_left).collect();
+        let checkpoints = scans.into_iter().map(|scan| (scan.directory, scan.checkpoints)).collect();
         Self {
             config,
             context,
@@ -152,17 +153,17 @@ impl ReplicaManager {
 
 /// Scans the online directories, and takes unreadable ones offline.
 fn look_into(directories: &[Arc<LogDirectory>]) -> Vec<Found> {
-    let look = |directory: &Arc<LogDirectory>| {
+    let scan = |directory: &Arc<LogDirectory>| {
         Found::look(directory).inspect_err(|error| directory.fence(&error.to_string())).ok()
     };
-    directories.iter().filter(|directory| !directory.is_offline()).filter_map(look).collect()
+    directories.iter().filter(|directory| !directory.is_offline()).filter_map(scan).collect()
 }
 
 /// Lists the logs to open or create, with their directories.
 fn jobs(
     config: &Arc<Config>,
     directories: &[Arc<LogDirectory>],
-    found: &mut [Found],
+    scans: &mut [Found],
     image: &MetadataImage,
 ) -> Vec<Job> {
     let mut jobs = Vec::new();
@@ -175,14 +176,14 @@ fn jobs(
 
             let name = TopicPartition::new(topic.name.clone(), *index);
             let all_online = !directories.iter().any(|directory| directory.is_offline());
-            let place = find_place(found, &name, topic.id, state, config.node_id, all_online);
-            let Some((place, noted, copy)) = place else {
+            let place = find_place(scans, &name, topic.id, state, config.node_id, all_online);
+            let Some((place, checkpointed, copy)) = place else {
                 error!(partition = %name, "partition is offline because its log directory is offline (see \
                      docs/operations/disks.md#recover-from-a-failed-disk)");
                 // With no directory offline, the disk was replaced. The copy of an unfinished move must then
                 // become a stray, or it would block creating the replica after another one is elected.
                 if directories.iter().any(|directory| directory.is_offline()) {
-                    found.iter_mut().for_each(|found| found.leave(&name));
+                    scans.iter_mut().for_each(|scan| scan.leave(&name));
                 }
                 continue;
             };
@@ -193,7 +194,16 @@ fn jobs(
             let directory = place;
             let topic_id = topic.id;
             let topic = resolved.clone();
-            jobs.push(Job { name, topic_id, directory, topic, noted, restored, copy, leadership });
+            jobs.push(Job {
+                name,
+                topic_id,
+                directory,
+                topic,
+                noted: checkpointed,
+                restored,
+                copy,
+                leadership,
+            });
         }
     }
     jobs
@@ -222,15 +232,15 @@ fn find_place(
 
     // The log may not be in its assigned directory, if a move is in progress or its cancellation has not
     // reached the controller.
-    let has_copy = || found.iter().any(|found| found.has_copy(name, topic_id));
+    let has_copy = || found.iter().any(|scan| scan.has_copy(name, topic_id));
     if !all_online && (counts(state, node_id) || has_copy()) {
         return None;
     }
 
-    let named = found.iter().find(|found| Some(found.directory.id()) == assigned);
+    let assigned_dir = found.iter().find(|scan| Some(scan.directory.id()) == assigned);
     let may_be_lost = !all_online || counts_elsewhere(state, node_id);
-    let emptiest = || found.iter().min_by_key(|found| (found.directory.is_cordoned(), found.len()));
-    let place = named.or_else(|| if may_be_lost { None } else { emptiest() })?;
+    let emptiest = || found.iter().min_by_key(|scan| (scan.directory.is_cordoned(), scan.len()));
+    let place = assigned_dir.or_else(|| if may_be_lost { None } else { emptiest() })?;
     Some((Arc::clone(&place.directory), None, None))
 }
 
@@ -265,9 +275,9 @@ impl Job {
     }
 
     fn open(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<Opened> {
-        let Self { name, topic_id, directory, topic, noted, restored, copy, leadership } = self;
-        let is_new = noted.is_none();
-        let Noted { opening, high_watermark } = noted.unwrap_or_default();
+        let Self { name, topic_id, directory, topic, noted: checkpointed, restored, copy, leadership } = self;
+        let is_new = checkpointed.is_none();
+        let Noted { opening, high_watermark } = checkpointed.unwrap_or_default();
         let config = topic.log.clone();
 
         let opened = match is_new {

@@ -95,7 +95,12 @@ impl ReplicaManager {
     /// The partitions in one log directory.
     fn hosted_in(&self, directory: &LogDirectory) -> Vec<Arc<Partition>> {
         let hosted = self.hosted.read();
-        hosted.values().flat_map(BTreeMap::values).filter(|it| it.lies_in(directory)).cloned().collect()
+        hosted
+            .values()
+            .flat_map(BTreeMap::values)
+            .filter(|partition| partition.lies_in(directory))
+            .cloned()
+            .collect()
     }
 
     /// The state shared by all partitions.
@@ -142,7 +147,10 @@ impl ReplicaManager {
         directory.stalls().tick(self.context.stall_timeout(), sectors_written);
 
         if was_paused && directory.stalls().state() < before {
-            self.all().iter().filter(|it| it.lies_in(directory)).for_each(|it| it.wake_fetches());
+            self.all()
+                .iter()
+                .filter(|partition| partition.lies_in(directory))
+                .for_each(|partition| partition.wake_fetches());
         }
     }
 
@@ -157,7 +165,8 @@ impl ReplicaManager {
 
 impl SpoolDirectories for ReplicaManager {
     fn usable(&self) -> Vec<(PathBuf, Arc<FileSystem>)> {
-        let online = self.directories.iter().filter(|it| !it.is_offline() && !it.is_paused());
-        online.map(|it| (it.path().to_owned(), Arc::clone(it.file_system()))).collect()
+        let online =
+            self.directories.iter().filter(|directory| !directory.is_offline() && !directory.is_paused());
+        online.map(|directory| (directory.path().to_owned(), Arc::clone(directory.file_system()))).collect()
     }
 }

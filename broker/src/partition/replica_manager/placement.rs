@@ -42,7 +42,7 @@ impl ReplicaManager {
     pub(super) fn choose_directory(&self, state: &PartitionImage) -> Option<Arc<LogDirectory>> {
         let assigned = state.directory_of(self.config.node_id);
         let online = || self.directories.iter().filter(|directory| !directory.is_offline());
-        let named = online().find(|directory| Some(directory.id()) == assigned);
+        let assigned_dir = online().find(|directory| Some(directory.id()) == assigned);
         let order = |directory: &Arc<LogDirectory>| {
             (
                 directory.is_cordoned(),
@@ -51,7 +51,7 @@ impl ReplicaManager {
                 directory.hosted(),
             )
         };
-        named.or_else(|| online().min_by_key(|directory| order(directory))).cloned()
+        assigned_dir.or_else(|| online().min_by_key(|directory| order(directory))).cloned()
     }
 
     /// Records a partition that is assigned to a directory that this broker does not have.
@@ -65,25 +65,26 @@ impl ReplicaManager {
     /// The actual or upcoming directory of each partition whose assignment in `image` differs. With a single
     /// log directory, there are none unless it has replaced another one.
     pub fn misplaced(&self, image: &MetadataImage) -> Vec<Placement> {
-        let noted = |partition: &Partition| {
+        let assigned = |partition: &Partition| {
             let name = partition.name();
             image.partition(&name.topic, name.partition)?.directory_of(self.config.node_id)
         };
         let placement = |partition: &Arc<Partition>| {
             let name = partition.name();
-            let noted = noted(partition)?;
-            let lies = self.moves.place_of(partition, noted);
-            (noted != lies).then(|| (partition.topic_id(), name.partition, lies))
+            let assigned = assigned(partition)?;
+            let actual = self.moves.place_of(partition, assigned);
+            (assigned != actual).then(|| (partition.topic_id(), name.partition, actual))
         };
 
         if self.directories.len() > 1 {
             return self.all().iter().filter_map(placement).chain(self.misplaced_creations(image)).collect();
         }
 
-        let mut elsewhere = self.misplaced.0.lock();
-        let untold = |partition: Arc<Partition>| noted(&partition) != Some(partition.directory().id());
-        elsewhere.retain(|name| self.get(name).is_some_and(untold));
-        elsewhere.iter().filter_map(|name| placement(&self.get(name)?)).collect()
+        let mut misplaced = self.misplaced.0.lock();
+        let is_unreported =
+            |partition: Arc<Partition>| assigned(&partition) != Some(partition.directory().id());
+        misplaced.retain(|name| self.get(name).is_some_and(is_unreported));
+        misplaced.iter().filter_map(|name| placement(&self.get(name)?)).collect()
     }
 
     /// The controller hands over a replica whose creation hangs only if it knows the directory. A postponed

@@ -34,7 +34,7 @@ fn deleting_a_locked_log_ends_its_leadership_and_does_not_pause_the_metadata() {
 
     partition.with_log(|_| {
         let reassigned = PartitionChangeRecord { leader: 2, replicas, isr, ..Default::default() };
-        watched(&mut fixture, |it| it.change(reassigned));
+        watched(&mut fixture, |fixture| fixture.change(reassigned));
         assert!(fixture.partitions.find("t", 0).is_none() && partition.check_leader(-1).is_err());
         append(&fixture.create(1), 1).unwrap();
     });
@@ -81,7 +81,7 @@ fn overtaken_creation(newer: impl FnOnce(&mut Fixture)) -> Arc<Partition> {
     let mut fixture = with_earlier_replica(1);
 
     fixture.disks[0].clone().while_syncs_wait(|| {
-        watched(&mut fixture, |it| it.change(assign(NODE)));
+        watched(&mut fixture, |fixture| fixture.change(assign(NODE)));
         newer(&mut fixture);
         assert!(fixture.partitions.find("t", 0).is_none());
     });
@@ -95,7 +95,7 @@ fn overtaken_creation(newer: impl FnOnce(&mut Fixture)) -> Arc<Partition> {
 
 #[test]
 fn a_delayed_replica_starts_with_the_newest_metadata() {
-    assert_eq!(overtaken_creation(|it| it.elect(-1)).leadership().leader, -1);
+    assert_eq!(overtaken_creation(|fixture| fixture.elect(-1)).leadership().leader, -1);
     assert_ne!(overtaken_creation(Fixture::recreate).topic_id(), TOPIC);
 }
 

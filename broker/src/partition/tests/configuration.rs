@@ -79,16 +79,16 @@ fn append(partitions: &ReplicaManager, acks: RequiredAcks) -> ErrorCode {
 fn acks_all_needs_as_many_replicas_in_sync_as_configured() {
     const KEY: &str = "min.insync.replicas";
     let node = [(KEY, "2")];
-    let nothing = image(1, &[1, 2]);
+    let base = image(1, &[1, 2]);
     let with = |record: MetadataRecord| {
-        let mut image = nothing.clone();
+        let mut image = base.clone();
         image.apply(&record).unwrap();
         image
     };
 
     for (settings, image, expected) in [
-        (&[][..], nothing.clone(), ErrorCode::None),
-        (&node, nothing.clone(), ErrorCode::NotEnoughReplicas),
+        (&[][..], base.clone(), ErrorCode::None),
+        (&node, base.clone(), ErrorCode::NotEnoughReplicas),
         (&node, image(1, &[1]), ErrorCode::None),
         (&[], with(set(resource_type::TOPIC, "t", KEY, "2")), ErrorCode::NotEnoughReplicas),
         (&node, with(set(resource_type::TOPIC, "t", KEY, "1")), ErrorCode::None),
@@ -102,7 +102,7 @@ fn acks_all_needs_as_many_replicas_in_sync_as_configured() {
 }
 
 #[test]
-fn the_minimum_in_sync_changes_while_the_broker_runs() {
+fn min_insync_replicas_is_dynamic() {
     let old = image(1, &[1, 2]);
     let (_dir, partitions) = load(&[], &old, Arc::new(StdDisk));
     assert_eq!(append(&partitions, RequiredAcks::All), ErrorCode::None);
@@ -187,10 +187,10 @@ impl Disk for Crowd {
 fn logs_are_opened_by_as_many_threads_as_configured() {
     const KEY: &str = "num.recovery.threads.per.data.dir";
     let threads = |settings: &[(&str, &str)], image: &MetadataImage| {
-        let crowd = Arc::new(Crowd { wanted: 8, threads: Mutex::default(), more: Condvar::new() });
-        let (_dir, partitions) = load(settings, image, Arc::clone(&crowd) as Arc<dyn Disk>);
+        let disk = Arc::new(Crowd { wanted: 8, threads: Mutex::default(), more: Condvar::new() });
+        let (_dir, partitions) = load(settings, image, Arc::clone(&disk) as Arc<dyn Disk>);
         assert_eq!(partitions.all().len(), 8);
-        crowd.threads.lock().len()
+        disk.threads.lock().len()
     };
 
     let mut image = image(8, &[1]);
@@ -199,7 +199,7 @@ fn logs_are_opened_by_as_many_threads_as_configured() {
     assert_eq!(threads(&[(KEY, "5")], &image), 5);
 
     image.apply(&set(resource_type::BROKER, "", KEY, "4")).unwrap();
-    assert_eq!(threads(&[], &image), 4, "as it was changed while the broker ran");
+    assert_eq!(threads(&[], &image), 4, "the dynamic value applies");
 }
 
 #[test]

@@ -188,14 +188,14 @@ fn a_new_high_watermark_ends_one_poll_of_each_follower_if_consumers_read_from_th
 
         for end in 1..=3 {
             append(&partition, 1).unwrap();
-            assert!(followers.iter_mut().all(|it| it.fetch(end - 1, || ())));
+            assert!(followers.iter_mut().all(|follower| follower.fetch(end - 1, || ())));
 
             let [between_fetches, waiting, last] = &mut followers;
             assert!(!between_fetches.fetch(end, || ()));
             assert_eq!(waiting.fetch(end, || assert_eq!(last.fetch(end, || ()), is_on)), is_on);
             assert_eq!(between_fetches.fetch(end, || ()), is_on);
 
-            assert!(!followers.iter_mut().any(|it| it.fetch(end, || ())), "no busy loop");
+            assert!(!followers.iter_mut().any(|follower| follower.fetch(end, || ())), "no busy loop");
         }
     }
 }

@@ -28,7 +28,7 @@ fn append_to_all(fixture: &Fixture, partitions: &[Arc<Partition>], then: impl Fn
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_several_partitions_append_during_a_flush_is_durable_with_the_next_sync() {
+async fn appends_during_a_flush_share_the_next_sync() {
     let mut fixture = Fixture::new(1, &[DURABLE]);
     let partitions = create(&mut fixture, 8);
     for partition in &partitions {
@@ -45,7 +45,7 @@ async fn what_several_partitions_append_during_a_flush_is_durable_with_the_next_
 
 /// On network storage, concurrent syncs take no longer than one.
 #[tokio::test(flavor = "multi_thread")]
-async fn where_syncs_take_long_a_follower_does_not_wait_for_one_that_is_under_way() {
+async fn a_follower_starts_a_concurrent_round_when_syncs_are_slow() {
     let mut fixture = Fixture::new(1, &[DURABLE]);
     let partitions = create(&mut fixture, 2);
     let disk = fixture.disks[0].clone();
@@ -85,11 +85,11 @@ async fn a_sync_that_fails_acknowledges_none_of_its_round() {
     };
 
     append_to_all(&fixture, &partitions, || fixture.disks[0].set_sync_fails(true));
-    let told = async {
+    let handle_failure = async {
         fixture.failures.notified().await;
         fixture.partitions.directories_failed();
     };
-    let (acknowledged, ()) = tokio::join!(waiting, told);
+    let (acknowledged, ()) = tokio::join!(waiting, handle_failure);
 
     let codes: Vec<_> = acknowledged.into_iter().map(|ack| ack.unwrap_err().code()).collect();
     assert_eq!(codes, [ErrorCode::KafkaStorageError; 4]);
@@ -97,20 +97,20 @@ async fn a_sync_that_fails_acknowledges_none_of_its_round() {
 }
 
 #[test]
-fn a_partition_that_has_moved_since_is_flushed_where_it_is() {
+fn a_moved_partition_is_flushed_in_its_current_directory() {
     let mut fixture = Fixture::new(2, &[]);
     let partitions = create(&mut fixture, 4);
     for (seed, other) in fixture.directories.iter().enumerate() {
-        let (away, here): (Vec<_>, Vec<_>) =
-            partitions.iter().cloned().partition(|one| !Arc::ptr_eq(&one.directory(), other));
-        assert_eq!((away.len(), here.len()), (2, 2));
+        let (elsewhere, here): (Vec<_>, Vec<_>) =
+            partitions.iter().cloned().partition(|partition| !Arc::ptr_eq(&partition.directory(), other));
+        assert_eq!((elsewhere.len(), here.len()), (2, 2));
         for partition in &partitions {
             append(partition, 1).unwrap();
         }
 
-        let ends = away.iter().map(|partition| partition.log_end_offset()).collect::<Vec<_>>();
+        let ends = elsewhere.iter().map(|partition| partition.log_end_offset()).collect::<Vec<_>>();
         other.flush_together(partitions.clone());
-        for (partition, end) in away.iter().zip(ends) {
+        for (partition, end) in elsewhere.iter().zip(ends) {
             assert_eq!(partition.look(ottla_log::Log::recovery_point), Some(end), "seed {seed}");
         }
     }
@@ -124,12 +124,12 @@ fn a_partition_that_has_moved_since_is_flushed_where_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn what_was_acknowledged_survives_whoever_flushed_it() {
+async fn acknowledged_records_survive_power_loss() {
     survives_whoever_flushed_it(Duration::ZERO).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn what_was_acknowledged_survives_where_several_syncs_are_under_way() {
+async fn acknowledged_records_survive_power_loss_with_concurrent_rounds() {
     survives_whoever_flushed_it(Duration::from_millis(4)).await;
 }
 
@@ -139,7 +139,7 @@ async fn survives_whoever_flushed_it(sync_time: Duration) {
     fixture.disks.iter().for_each(|disk| disk.set_sync_time(sync_time));
     let partitions = create(&mut fixture, 6);
 
-    let append_much = |partition: Arc<Partition>| async move {
+    let produce = |partition: Arc<Partition>| async move {
         let mut acked = 0;
         for _ in 0..60 {
             let appended = append(&partition, 1).unwrap();
@@ -148,7 +148,8 @@ async fn survives_whoever_flushed_it(sync_time: Duration) {
         }
         acked
     };
-    let leaders: Vec<_> = partitions.iter().cloned().map(|one| tokio::spawn(append_much(one))).collect();
+    let leaders: Vec<_> =
+        partitions.iter().cloned().map(|partition| tokio::spawn(produce(partition))).collect();
     let followers = std::iter::repeat_with(|| partitions.clone()).take(3).map(|partitions| {
         tokio::task::spawn_blocking(move || (0..60).for_each(|_| flush_together(partitions.iter())))
     });
@@ -169,8 +170,8 @@ async fn survives_whoever_flushed_it(sync_time: Duration) {
     fixture.disks.iter().for_each(|disk| disk.cut_power(3).unwrap());
     fixture.reload();
     for (partition, acked) in partitions.iter().zip(acked) {
-        let again = fixture.partitions.get(partition.name()).unwrap();
-        assert_eq!(again.log_end_offset(), Offset(acked), "{}", partition.name());
+        let reloaded = fixture.partitions.get(partition.name()).unwrap();
+        assert_eq!(reloaded.log_end_offset(), Offset(acked), "{}", partition.name());
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests of log directory moves, including disk failures and power loss.
 
+mod power_loss;
+
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -234,8 +236,6 @@ fn values(partition: &Partition) -> Vec<String> {
     }
     all
 }
-
-const DURABLE: &[(&str, &str)] = &[("log.flush.interval.messages", "1"), ("log.segment.bytes", "1048576")];
 
 #[test]
 fn a_partition_moves_while_it_is_written_to() {
@@ -707,84 +707,6 @@ fn the_metadata_chooses_between_duplicate_logs() {
     assert!(fixture.lies_in(1));
     assert_eq!(fixture.values(), fixture.expected);
     assert!(fixture.names(0)[0].ends_with("-stray"), "the other log is kept");
-}
-
-/// Cuts the power after `changes` disk operations of a move. After the restart, each committed record must
-/// exist exactly once, and the move must complete. Returns whether it had finished before the power loss.
-fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every: usize) -> bool {
-    let mut fixture = Fixture::new(overrides);
-    (0..10).for_each(|_| assert!(fixture.append()));
-    fixture.partition().flush(NOW).unwrap();
-    fixture.partitions.directories().iter().for_each(|directory| fixture.partitions.sync_new(directory));
-    fixture.partitions.checkpoint_all().unwrap();
-
-    let durable = fixture.partition().leadership().flushed;
-    let mut committed = 10;
-    fixture.disk.set_changes_left(Some(changes));
-    let began = fixture.move_to(1).is_ok();
-    let mut finished = false;
-    for at in 0..60 {
-        if !began || fixture.partitions.directories().iter().any(|directory| directory.is_offline()) {
-            break;
-        }
-        finished = fixture.step().is_none();
-        fixture.note_places();
-        if at % append_every == 0 {
-            fixture.append();
-        }
-        if durable {
-            committed = committed.max(usize::try_from(fixture.partition().high_watermark().0).unwrap());
-        }
-    }
-
-    let image = fixture.image.clone();
-    fixture.partitions = Fixture::new(&[]).partitions;
-    fixture.disk.set_changes_left(None);
-    fixture.disk.cut_power(seed).unwrap();
-    fixture.disk = FaultyDisk::new(fixture.dir.path()).unwrap();
-    fixture.image = image;
-    let files: Vec<_> = (0..3).flat_map(|directory| fixture.files(directory)).collect();
-    fixture.reload();
-
-    let found = fixture.values();
-    assert!(found.len() >= committed, "{} of {committed} are left of {files:#?}", found.len());
-    assert_eq!(found, fixture.expected[..found.len()]);
-    let named = |directory| fixture.names(directory).iter().filter(|name| *name == "t-0").count();
-    assert_eq!((0..3).map(named).sum::<usize>(), 1, "there is one log");
-
-    fixture.expected.truncate(found.len());
-    fixture.note_places();
-    if fixture.lies_in(0) && fixture.step().is_none() {
-        fixture.move_to(1).unwrap();
-    }
-    assert!(fixture.finish(4) && fixture.lies_in(1));
-    assert_eq!(fixture.values(), fixture.expected);
-    finished
-}
-
-#[test]
-fn power_loss_at_any_step_leaves_one_log_with_all_committed_records() {
-    let fixed_seed = std::env::var("OTTLA_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
-    for (overrides, append_every) in [(DURABLE, 1), (DURABLE, 7), (&[], 3)] {
-        let mut finished = false;
-        for changes in 0..400 {
-            let seeds = fixed_seed.map_or(vec![0, 1, 2], |seed| vec![seed]);
-            finished = seeds.into_iter().all(|seed| {
-                std::panic::catch_unwind(|| power_cut(overrides, changes, seed, append_every)).unwrap_or_else(
-                    |panic| {
-                        eprintln!(
-                            "failed with OTTLA_SEED={seed}, {changes} changes, an append every {append_every}"
-                        );
-                        std::panic::resume_unwind(panic)
-                    },
-                )
-            });
-            if finished {
-                break;
-            }
-        }
-        assert!(finished, "the last run finished its move");
-    }
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The active controller's periodic work: fences brokers whose sessions expired, restores preferred leaders
 //! and, if configured, elects unclean leaders for offline partitions.
 //!
-//! Each of these is a `Duty`. If one fails to write its records, the others still run, and it is retried.
+//! Each of these is a `PeriodicTask`. If one fails to write its records, the others still run, and it is
+//! retried.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,39 +17,37 @@ use crate::metadata::leader_preference::ServingTimes;
 use crate::metadata::view::View;
 use crate::partitions::elections;
 
-/// Something that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Duty {
-    /// Fence a broker whose session is over.
+    /// Fence a broker whose session has expired.
     Fence {
-        /// The broker.
         id: i32,
-        /// Its epoch.
         epoch: i64,
     },
-    /// Give leadership back to preferred replicas.
+    /// Move leadership back to the preferred replicas.
     Rebalance,
     /// Elect any live replica for partitions without a leader.
     ElectUncleanly,
 }
 
-/// When each duty is due.
+/// Tracks when each periodic task is next due.
 #[derive(Debug)]
 pub(crate) struct Upkeep {
     rebalance_every_ms: Option<i64>,
     unclean_every_ms: i64,
     rebalance_at: i64,
     unclean_at: i64,
-    /// The brokers at the last [`Upkeep::limit_skew`].
+    /// The brokers as of the last [`Self::limit_skew`].
     cluster: Option<Arc<ClusterImage>>,
 }
 
 impl Upkeep {
-    /// All duties are due for the first time after their interval.
+    /// Each task first runs after one full interval.
     pub(crate) fn new(elections: &Elections, now: i64) -> Self {
         let millis = |interval: Duration| i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
         let rebalance_every_ms = elections.auto_rebalance.then(|| millis(elections.rebalance_interval));
         let unclean_every_ms = millis(elections.unclean_interval);
+
         Self {
             rebalance_every_ms,
             unclean_every_ms,
@@ -58,24 +57,27 @@ impl Upkeep {
         }
     }
 
-    /// When the next duty is due.
+    /// When the next task is due.
     pub(crate) fn next_due(&self, brokers: &Brokers) -> i64 {
         let rebalance = self.rebalance_every_ms.map(|_| self.rebalance_at);
         let due = [brokers.next_look(), rebalance, Some(self.unclean_at)];
         due.into_iter().flatten().min().unwrap_or(i64::MAX)
     }
 
-    /// If a broker leaves while another has just returned, elections pass over the latter, and one broker may
-    /// come to lead everything. So leadership is rebalanced as soon as clients have found the returned one.
+    /// If a broker fails just after another has recovered, elections skip the recovered one, and a single
+    /// broker may end up leading everything. This schedules a rebalance for as soon as clients have
+    /// reconnected to the recovered broker.
     pub(crate) fn limit_skew(&mut self, image: &MetadataImage, service: &ServingTimes, now: i64) {
         if self.cluster.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image.cluster)) {
             return;
         }
+
         let is_inactive = |id: i32| image.active_broker(id).is_none();
         let has_lost_broker = match self.cluster.replace(Arc::clone(&image.cluster)) {
             Some(before) => before.brokers.values().any(|it| it.is_active() && is_inactive(it.id)),
             None => image.cluster.brokers.values().any(|it| !it.is_active()),
         };
+
         let active = image.cluster.brokers.values().filter(|it| it.is_active());
         let waits = active.map(|it| service.until_found(it.id)).filter(|wait| *wait > 0);
         if let Some(wait) = waits.min().filter(|_| has_lost_broker) {
@@ -83,10 +85,11 @@ impl Upkeep {
         }
     }
 
-    /// The duties that are due. Handle the heartbeats that have arrived before calling this.
+    /// Returns the tasks that are due. Process pending heartbeats before calling this.
     pub(crate) fn due(&mut self, brokers: &mut Brokers, now: i64) -> Vec<Duty> {
         let mut duties: Vec<Duty> =
             brokers.expired(now).into_iter().map(|(id, epoch)| Duty::Fence { id, epoch }).collect();
+
         if let Some(every) = self.rebalance_every_ms.filter(|_| now >= self.rebalance_at) {
             self.rebalance_at = now.saturating_add(every);
             duties.push(Duty::Rebalance);
@@ -95,11 +98,12 @@ impl Upkeep {
             self.unclean_at = now.saturating_add(self.unclean_every_ms);
             duties.push(Duty::ElectUncleanly);
         }
+
         duties
     }
 
-    /// Notes that the records of a duty were written. If more remains, the duty is due again at once, or
-    /// earlier than its interval says.
+    /// Called once a task's records are written. If work remains, the task is rescheduled before its usual
+    /// interval.
     pub(crate) fn done(
         &mut self,
         duty: Duty,
@@ -137,7 +141,7 @@ impl Duty {
     /// The records to write.
     pub(crate) fn records(self, view: &View<'_>) -> Vec<MetadataRecord> {
         match self {
-            // A broker that has registered anew or was removed is not fenced.
+            // Skip a broker that has since registered again or been unregistered.
             Self::Fence { id, epoch } => registration::fence_broker(view, id, epoch)
                 .map_or_else(|_| Vec::new(), |fenced| fenced.records),
             Self::Rebalance => elections::rebalance(view),

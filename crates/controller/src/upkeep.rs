@@ -20,10 +20,7 @@ use crate::partitions::elections;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Duty {
     /// Fence a broker whose session has expired.
-    Fence {
-        id: i32,
-        epoch: i64,
-    },
+    Fence { id: i32, epoch: i64 },
     /// Move leadership back to the preferred replicas.
     Rebalance,
     /// Elect any live replica for partitions without a leader.
@@ -45,15 +42,15 @@ impl Upkeep {
     /// Each task first runs after one full interval.
     pub(crate) fn new(elections: &Elections, now: i64) -> Self {
         let millis = |interval: Duration| i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
-        let rebalance_every_ms = elections.auto_rebalance.then(|| millis(elections.rebalance_interval));
-        let unclean_every_ms = millis(elections.unclean_interval);
+        let rebalance_interval_ms = elections.auto_rebalance.then(|| millis(elections.rebalance_interval));
+        let unclean_interval_ms = millis(elections.unclean_interval);
 
         Self {
-            rebalance_every_ms,
-            unclean_every_ms,
+            rebalance_every_ms: rebalance_interval_ms,
+            unclean_every_ms: unclean_interval_ms,
             cluster: None,
-            rebalance_at: now.saturating_add(rebalance_every_ms.unwrap_or_default()),
-            unclean_at: now.saturating_add(unclean_every_ms),
+            rebalance_at: now.saturating_add(rebalance_interval_ms.unwrap_or_default()),
+            unclean_at: now.saturating_add(unclean_interval_ms),
         }
     }
 
@@ -67,19 +64,21 @@ impl Upkeep {
     /// If a broker fails just after another has recovered, elections skip the recovered one, and a single
     /// broker may end up leading everything. This schedules a rebalance for as soon as clients have
     /// reconnected to the recovered broker.
-    pub(crate) fn limit_skew(&mut self, image: &MetadataImage, service: &ServingTimes, now: i64) {
+    pub(crate) fn limit_skew(&mut self, image: &MetadataImage, uptimes: &ServingTimes, now: i64) {
         if self.cluster.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image.cluster)) {
             return;
         }
 
         let is_inactive = |id: i32| image.active_broker(id).is_none();
         let has_lost_broker = match self.cluster.replace(Arc::clone(&image.cluster)) {
-            Some(before) => before.brokers.values().any(|it| it.is_active() && is_inactive(it.id)),
-            None => image.cluster.brokers.values().any(|it| !it.is_active()),
+            Some(before) => {
+                before.brokers.values().any(|broker| broker.is_active() && is_inactive(broker.id))
+            }
+            None => image.cluster.brokers.values().any(|broker| !broker.is_active()),
         };
 
-        let active = image.cluster.brokers.values().filter(|it| it.is_active());
-        let waits = active.map(|it| service.until_found(it.id)).filter(|wait| *wait > 0);
+        let active = image.cluster.brokers.values().filter(|broker| broker.is_active());
+        let waits = active.map(|broker| uptimes.until_found(broker.id)).filter(|wait| *wait > 0);
         if let Some(wait) = waits.min().filter(|_| has_lost_broker) {
             self.rebalance_at = self.rebalance_at.min(now.saturating_add(wait));
         }
@@ -87,33 +86,33 @@ impl Upkeep {
 
     /// Returns the tasks that are due. Process pending heartbeats before calling this.
     pub(crate) fn due(&mut self, brokers: &mut Brokers, now: i64) -> Vec<Duty> {
-        let mut duties: Vec<Duty> =
+        let mut tasks: Vec<Duty> =
             brokers.expired(now).into_iter().map(|(id, epoch)| Duty::Fence { id, epoch }).collect();
 
-        if let Some(every) = self.rebalance_every_ms.filter(|_| now >= self.rebalance_at) {
-            self.rebalance_at = now.saturating_add(every);
-            duties.push(Duty::Rebalance);
+        if let Some(interval) = self.rebalance_every_ms.filter(|_| now >= self.rebalance_at) {
+            self.rebalance_at = now.saturating_add(interval);
+            tasks.push(Duty::Rebalance);
         }
         if now >= self.unclean_at {
             self.unclean_at = now.saturating_add(self.unclean_every_ms);
-            duties.push(Duty::ElectUncleanly);
+            tasks.push(Duty::ElectUncleanly);
         }
 
-        duties
+        tasks
     }
 
     /// Called once a task's records are written. If work remains, the task is rescheduled before its usual
     /// interval.
     pub(crate) fn done(
         &mut self,
-        duty: Duty,
+        task: Duty,
         records: usize,
         view: &View<'_>,
         brokers: &mut Brokers,
         now: i64,
     ) {
-        let is_full = records >= elections::MAX_AT_ONCE;
-        match duty {
+        let hit_limit = records >= elections::MAX_AT_ONCE;
+        match task {
             Duty::Fence { id, epoch } => {
                 if records > 0 {
                     tracing::warn!(
@@ -125,13 +124,13 @@ impl Upkeep {
                 }
                 brokers.end(id);
             }
-            Duty::Rebalance if is_full => self.rebalance_at = now,
+            Duty::Rebalance if hit_limit => self.rebalance_at = now,
             Duty::Rebalance => {
                 if let Some(wait) = elections::until_balanced(view) {
                     self.rebalance_at = self.rebalance_at.min(now.saturating_add(wait));
                 }
             }
-            Duty::ElectUncleanly if is_full => self.unclean_at = now,
+            Duty::ElectUncleanly if hit_limit => self.unclean_at = now,
             Duty::ElectUncleanly => {}
         }
     }

@@ -324,9 +324,9 @@ impl World {
         let Some(name) = names.get(self.random.below(names.len())).cloned() else { return };
 
         if self.random.one_in(2) {
-            let wanted = CreatePartitionsTopic { name, count: 4, ..Default::default() };
+            let requested = CreatePartitionsTopic { name, count: 4, ..Default::default() };
             let request =
-                CreatePartitionsRequest { topics: vec![wanted], timeout_ms: 1000, ..Default::default() };
+                CreatePartitionsRequest { topics: vec![requested], timeout_ms: 1000, ..Default::default() };
             let created = self.controller.decide(|view, _, _| {
                 Ok(topics::create_partitions(
                     view.image,

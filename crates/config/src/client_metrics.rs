@@ -9,21 +9,21 @@ use crate::value::Value;
 
 const INTERVALS_MS: RangeInclusive<i32> = 100..=3_600_000;
 
-/// Why configs are no subscription.
+/// An invalid subscription config.
 #[derive(Debug, thiserror::Error)]
 pub enum SubscriptionError {
-    /// Subscriptions have no such key.
+    /// The property is unknown.
     #[error("unknown client metrics property {0}: valid properties are metrics, interval.ms and match")]
     Unknown(String),
     /// The interval is out of bounds.
     #[error("invalid value {0} for interval.ms: must be between 100 and 3600000")]
     Interval(i64),
-    /// A value cannot be read.
+    /// A value cannot be parsed.
     #[error("invalid value for {key}: {reason}")]
     Invalid {
-        /// Its key.
+        /// The property name.
         key: &'static str,
-        /// What is wrong.
+        /// Why the value is invalid.
         reason: String,
     },
 }
@@ -35,7 +35,7 @@ pub struct Subscription {
     pub prefixes: Vec<String>,
     /// The push interval in milliseconds.
     pub interval_ms: i32,
-    /// Each with its place in [`Self::SELECTORS`]. A client has to match all.
+    /// Each pattern with its selector's index in [`Self::SELECTORS`]. A client must match all of them.
     patterns: Vec<(usize, Pattern)>,
 }
 
@@ -52,10 +52,10 @@ impl Subscription {
         "client_source_port",
     ];
 
-    /// Reads a resource's configs.
+    /// Parses a resource's configs.
     ///
     /// # Errors
-    /// A key is unknown, or its value does not fit.
+    /// A property is unknown, or its value is invalid.
     pub fn read(configs: &dyn Lookup) -> Result<Self, SubscriptionError> {
         let mut read =
             Self { prefixes: Vec::new(), interval_ms: Self::DEFAULT_INTERVAL_MS, patterns: Vec::new() };
@@ -76,10 +76,11 @@ impl Subscription {
                 _ => return Err(SubscriptionError::Unknown(name.into())),
             }
         }
+
         Ok(read)
     }
 
-    /// Whether a client matches. `facts` are its attributes in the order of [`Self::SELECTORS`].
+    /// Whether a client matches. Its `attributes` must be in the order of [`Self::SELECTORS`].
     pub fn matches(&self, facts: &[String]) -> bool {
         self.patterns.iter().all(|(at, pattern)| facts.get(*at).is_some_and(|fact| pattern.matches(fact)))
     }
@@ -89,6 +90,7 @@ fn pattern(text: &str) -> Result<(usize, Pattern), String> {
     let parts = text.split_once('=').filter(|(_, rest)| !rest.is_empty() && !rest.contains('='));
     let (selector, expression) =
         parts.ok_or_else(|| format!("{text} is not in the form SELECTOR=EXPRESSION"))?;
+
     let at = Subscription::SELECTORS.iter().position(|it| *it == selector.trim());
     let at = at.ok_or_else(|| {
         format!("unknown selector {selector}: expected one of {}", Subscription::SELECTORS.join(", "))

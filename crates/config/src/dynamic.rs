@@ -1,5 +1,5 @@
-//! Configuration that changes while the broker runs: the layers in which a value is looked up (KIP-226), and
-//! the checks on a change before it is written to the metadata log.
+//! Dynamic configuration (KIP-226): the precedence of config layers, and the validation of changes before
+//! they are written to the metadata log.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -9,27 +9,27 @@ use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::keys::{self, Key, Scope, UpdateMode};
 use crate::value::{Type, list};
 
-/// Where an effective value comes from; the numbers are those of DescribeConfigs responses.
+/// The source of an effective value. The numbers are those in DescribeConfigs responses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 pub enum ConfigSource {
-    /// The topic's own.
+    /// A topic-level override.
     DynamicTopic = 1,
-    /// Set on this broker while it ran.
+    /// A dynamic per-broker config.
     DynamicBroker = 2,
-    /// Set for all brokers while they ran.
+    /// A dynamic cluster-wide default.
     DynamicDefaultBroker = 3,
     /// File, environment or command line.
     StaticBroker = 4,
     /// Kafka's default.
     Default = 5,
-    /// The subscription's own.
+    /// A client metrics subscription's config.
     DynamicClientMetrics = 7,
-    /// The group's own.
+    /// A group-level override.
     DynamicGroup = 8,
 }
 
-/// Values by key, as the metadata image keeps them.
+/// Read access to a map of configs, such as those in the metadata image.
 pub trait Lookup {
     /// The value of a key.
     fn lookup(&self, key: &str) -> Option<&str>;
@@ -47,7 +47,7 @@ impl<K: Borrow<str> + Ord, V: AsRef<str>> Lookup for BTreeMap<K, V> {
     }
 }
 
-/// Nothing set.
+/// An empty set of configs.
 #[derive(Debug, Clone, Copy)]
 pub struct Nothing;
 
@@ -61,35 +61,35 @@ impl Lookup for Nothing {
     }
 }
 
-/// One place where a value, or a synonym of it, is set.
+/// One source of a config's value, as in the synonyms of a DescribeConfigs response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synonym {
-    /// The key under which it is set.
+    /// The property name in that source.
     pub name: &'static str,
-    /// The value there.
+    /// The value in that source.
     pub value: String,
-    /// Where.
+    /// The config layer.
     pub source: ConfigSource,
 }
 
-/// The layers of a broker's configuration, strongest first.
+/// The layers of a broker's configuration, highest precedence first.
 #[derive(Clone, Copy)]
 pub struct BrokerLayers<'a> {
-    /// Configs of the broker resource with this node's id.
+    /// This node's dynamic per-broker configs.
     pub broker: &'a dyn Lookup,
-    /// Configs of the broker resource without a name: of all brokers.
+    /// The dynamic cluster-wide defaults.
     pub cluster: &'a dyn Lookup,
-    /// What the node was started with.
+    /// The static configuration from startup.
     pub fixed: &'a Settings,
 }
 
 impl<'a> BrokerLayers<'a> {
-    /// Only what the node was started with.
+    /// Layers without any dynamic configs.
     pub fn fixed(fixed: &'a Settings) -> BrokerLayers<'a> {
         BrokerLayers { broker: &Nothing, cluster: &Nothing, fixed }
     }
 
-    /// Everywhere that one of these keys is set, strongest first, and their defaults.
+    /// All values of these properties, including their defaults, highest precedence first.
     pub fn synonyms(&self, names: &[&'static str]) -> Vec<Synonym> {
         type Layer<'b> = (ConfigSource, &'b dyn Fn(&str) -> Option<String>);
         let layers: [Layer<'_>; 4] = [
@@ -98,6 +98,7 @@ impl<'a> BrokerLayers<'a> {
             (ConfigSource::StaticBroker, &|name| self.fixed.text(name).map(str::to_owned)),
             (ConfigSource::Default, &|name| keys::broker(name)?.default_text().map(str::to_owned)),
         ];
+
         let at = |(source, get): Layer<'_>| {
             let found = names.iter().filter_map(|name| Some(Synonym { name, value: get(name)?, source }));
             found.collect::<Vec<_>>()
@@ -106,22 +107,22 @@ impl<'a> BrokerLayers<'a> {
     }
 }
 
-/// The stored values of known keys that cannot be read. Another release may have written them. The caller has
-/// to report them. Where such a value would decide what is deleted from a topic, nothing is deleted (see
-/// `topic`).
+/// Returns an error for each stored value of a known property that is invalid, for the caller to report.
+/// Another release may have written such values. If one of them controls the deletion of a topic's data,
+/// nothing is deleted (see `topic`).
 pub fn unreadable(scope: Scope, configs: &dyn Lookup) -> Vec<ConfigError> {
     let judged = |name: &str| check(keys::find(scope, name)?, configs.lookup(name)?).err();
     configs.keys().into_iter().filter_map(judged).collect()
 }
 
-/// The text to store for a value. It is normalised, so that everybody who reads it later understands the
-/// same. An invalid value is returned as it is, to be refused.
+/// Normalizes a value for storage, so that all later readers parse it the same way. An invalid value is
+/// returned unchanged, for validation to reject.
 pub fn stored(scope: Scope, key: &str, value: &str) -> String {
     let understood = keys::find(scope, key).and_then(|key| key.understood(value).ok());
     understood.unwrap_or_else(|| value.to_owned())
 }
 
-/// Whether a key may change while this broker runs: listeners cannot yet.
+/// Whether a property can be updated without a restart. Listeners cannot be yet.
 pub fn is_dynamic(key: &Key) -> bool {
     key.mode != UpdateMode::ReadOnly && !matches!(key.name, "listeners" | "listener.security.protocol.map")
 }
@@ -131,7 +132,7 @@ pub fn is_dynamic(key: &Key) -> bool {
 pub enum BrokerScope {
     /// One broker.
     PerBroker,
-    /// All of them.
+    /// The cluster-wide default for all brokers.
     Cluster,
 }
 
@@ -144,24 +145,24 @@ pub(super) fn changed<'a>(
     set.filter(|(key, value)| before.lookup(key) != Some(value))
 }
 
-/// Only the errors that were not there before a change.
+/// Fails with the errors in `after` that are not in `before`.
 pub(super) fn only_new(before: Vec<ConfigError>, after: Vec<ConfigError>) -> Result<(), ConfigErrors> {
     let new: Vec<_> = after.into_iter().filter(|error| !before.contains(error)).collect();
     if new.is_empty() { Ok(()) } else { Err(ConfigErrors(new)) }
 }
 
-/// Checks one key of a topic before it is written. See [`crate::validate_topic_configs`] for all of them.
+/// Validates one topic config before it is written. [`crate::validate_topic_configs`] validates a whole set.
 ///
 /// # Errors
-/// An unknown key, or a value that does not fit.
+/// The property is unknown, or the value is invalid.
 pub fn validate_topic_config(key: &str, value: &str) -> Result<(), ConfigError> {
     check(keys::topic(key).ok_or_else(|| unknown(Scope::Topic, key))?, value)
 }
 
-/// The list after APPEND of `value` (KIP-339): elements that are there already are not added again.
+/// Applies the APPEND operation (KIP-339), skipping elements that are already in the list.
 ///
 /// # Errors
-/// An unknown key, or one that is no list.
+/// The property is unknown or not a list.
 pub fn list_append(
     scope: Scope,
     key: &str,
@@ -177,10 +178,10 @@ pub fn list_append(
     Ok(elements.join(","))
 }
 
-/// The list after SUBTRACT of `value`.
+/// Applies the SUBTRACT operation.
 ///
 /// # Errors
-/// An unknown key, or one that is no list.
+/// The property is unknown or not a list.
 pub fn list_subtract(
     scope: Scope,
     key: &str,
@@ -193,7 +194,7 @@ pub fn list_subtract(
     Ok(elements.join(","))
 }
 
-/// A list without a value of its own starts from the default of its key.
+/// The current elements, or the property's default if it is not set.
 fn current_list(scope: Scope, name: &str, current: Option<&str>) -> Result<Vec<String>, ConfigError> {
     let key = keys::find(scope, name).ok_or_else(|| unknown(scope, name))?;
     if key.value_type != Type::List {
@@ -201,6 +202,7 @@ fn current_list(scope: Scope, name: &str, current: Option<&str>) -> Result<Vec<S
             "{name} is not a list: APPEND and SUBTRACT apply only to list properties"
         )));
     }
+
     Ok(list(current.or(key.default_text()).unwrap_or_default()))
 }
 

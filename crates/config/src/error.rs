@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration.
+//! Configuration errors, and the origins of the settings that they refer to.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -11,13 +11,13 @@ use ottla_log::properties::PropertiesError;
 /// Where a setting comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// A properties file.
+    /// A properties file and a line number.
     File(Arc<Path>, usize),
     /// `--override`.
     Override,
     /// An environment variable of this name.
     Environment(String),
-    /// Assumed by a node without `process.roles`, which is both broker and controller.
+    /// A default for a node without `process.roles`, which is both broker and controller.
     SingleNode,
     /// A request to alter a broker's or a topic's configuration.
     Request,
@@ -35,58 +35,58 @@ impl fmt::Display for Origin {
     }
 }
 
-/// One thing that is wrong.
+/// A single configuration error.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ConfigError {
-    /// Kafka has no such key.
+    /// Kafka has no such property.
     #[error("{origin}unknown property {key}{}", suggest(*suggestion))]
     Unknown {
-        /// The key.
+        /// The property name.
         key: String,
-        /// Where it is.
+        /// Where the property was set.
         origin: Origin,
-        /// A known key that looks like it.
+        /// A known property with a similar name.
         suggestion: Option<&'static str>,
     },
-    /// An older Kafka had this key, and starting without it would not do what was meant.
+    /// The property was removed from Kafka, and ignoring it would change the intended behavior.
     #[error("{origin}{key} is no longer supported: {advice}")]
     Removed {
-        /// The key.
+        /// The property name.
         key: String,
-        /// Where it is.
+        /// Where the property was set.
         origin: Origin,
         /// What to do instead.
         advice: &'static str,
     },
-    /// The value does not fit the key.
+    /// The value is invalid for the property.
     #[error("{origin}invalid value {value:?} for {key}: {reason}")]
     Invalid {
-        /// The key.
+        /// The property name.
         key: String,
         /// The value, hidden if it is a secret.
         value: String,
-        /// What it should be.
+        /// The requirement that the value violates.
         reason: String,
-        /// Where it is.
+        /// Where the property was set.
         origin: Origin,
     },
-    /// Keys that do not fit together, or one that is needed.
+    /// Properties conflict with each other, or a required one is missing.
     #[error("{0}")]
     Conflict(String),
-    /// A key that may not be changed this way while the broker runs.
+    /// The property cannot be updated dynamically, or not in this scope.
     #[error("{key} cannot be changed {how}")]
     NotDynamic {
-        /// The key.
+        /// The property name.
         key: String,
-        /// "while the broker runs", "for all brokers at once".
+        /// The rest of the message, such as "as a cluster-wide default: set it per broker".
         how: &'static str,
     },
-    /// The file is not a properties file.
+    /// The file is not a valid properties file.
     #[error("{}: {error}", path.display())]
     Properties {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The syntax error.
         error: PropertiesError,
     },
     /// The file cannot be read.
@@ -94,7 +94,7 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// The operating system's reason.
+        /// The I/O error message.
         reason: String,
     },
 }
@@ -103,7 +103,7 @@ fn suggest(name: Option<&'static str>) -> String {
     name.map_or_else(String::new, |name| format!("; did you mean {name}?"))
 }
 
-/// Everything that is wrong with a configuration, at least one thing.
+/// All errors found in a configuration. Never empty.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub struct ConfigErrors(pub Vec<ConfigError>);
 

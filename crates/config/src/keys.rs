@@ -1,8 +1,9 @@
-//! Every configuration key that Kafka 4.4 knows, and which of them this broker uses.
+//! The catalog of all Kafka 4.4 properties, and which of them this broker implements.
 //!
-//! `keys.tsv` holds facts asked of Apache's own classes (`keys/`). `in_use.tsv` names the keys that drive
-//! behaviour here, each with our documentation and the test that proves the claim; every other key is
-//! accepted, checked and warned about. `removed.tsv` holds keys of older Kafkas with what to do instead.
+//! `keys.tsv` has the definitions extracted from Apache Kafka's classes (see `keys/`). `in_use.tsv` lists the
+//! implemented properties, each with its documentation and the test that proves its effect. All others are
+//! accepted and validated, with a warning. `removed.tsv` lists properties that Kafka has removed, with
+//! migration advice.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -10,12 +11,12 @@ use std::sync::LazyLock;
 use crate::listener;
 use crate::value::{self, Type, Valid, Value};
 
-/// Who may do everything, separated by semicolons.
+/// The principals that bypass ACLs, separated by semicolons.
 pub(super) const SUPER_USERS: &str = "super.users";
-/// Whether everybody may use what no access control entry is about.
+/// Whether resources without any ACL are accessible to all users.
 pub(super) const ALLOW_WITHOUT_ACLS: &str = "allow.everyone.if.no.acl.found";
 
-/// What a key configures.
+/// The type of resource that a property applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
     /// `server.properties` and broker resources.
@@ -24,82 +25,82 @@ pub enum Scope {
     Topic,
     /// Group resources.
     Group,
-    /// Subscriptions to the metrics of clients.
+    /// Client metrics subscriptions.
     ClientMetrics,
 }
 
-/// How a key may change while the broker runs.
+/// A property's dynamic update mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateMode {
-    /// Only by a restart.
+    /// Requires a restart.
     ReadOnly,
-    /// On one broker.
+    /// Can be updated per broker.
     PerBroker,
-    /// On one broker or as the default of all.
+    /// Can be updated per broker or as a cluster-wide default.
     ClusterWide,
 }
 
-/// Whether a key does anything in this broker.
+/// Whether this broker implements a property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// It drives behaviour.
+    /// The property takes effect.
     InUse,
-    /// It is known and checked, and has no effect.
+    /// The property is validated, but ignored.
     NoEffect,
 }
 
-/// Who sees a key.
+/// How Kafka exposes a property.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Visibility {
     /// Documented by Kafka.
     Public,
-    /// Known to Kafka, not documented.
+    /// Defined by Kafka, but not documented.
     Internal,
     /// Exists only as a dynamic broker config, not in `server.properties`.
     DynamicOnly,
 }
 
-/// The value of a key that nobody set.
+/// A property's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DefaultValue {
-    /// Has to be set.
+    /// There is no default, and the property must be set.
     Required,
-    /// Nothing.
+    /// The default is null.
     Null,
-    /// This text.
+    /// The default, as text.
     Text(&'static str),
 }
 
-/// One configuration key.
+/// The definition of a configuration property.
 #[derive(Debug, Clone)]
 pub struct Key {
-    /// What it configures.
+    /// The type of resource that it applies to.
     pub scope: Scope,
     /// Kafka's name.
     pub name: &'static str,
     /// Type of the value.
     pub value_type: Type,
-    /// Value when nothing is set.
+    /// The default value.
     pub default: DefaultValue,
     /// Values that are allowed.
     pub valid: Valid,
-    /// How it may change.
+    /// The dynamic update mode.
     pub mode: UpdateMode,
-    /// Who sees it.
+    /// Whether it is public, internal or dynamic-only.
     pub visibility: Visibility,
-    /// For a key of topics or groups the broker keys that give its default; for a broker key all keys of the
-    /// same meaning. Strongest first.
+    /// For a topic or group property, the broker properties that provide its default. For a broker property,
+    /// all properties with the same meaning. Highest precedence first.
     pub synonyms: Vec<&'static str>,
-    /// In use or not.
+    /// Whether this broker implements it.
     pub status: Status,
-    /// The test that fails if a key in use stops having an effect; empty for others.
+    /// The test that fails if the property stops having an effect. Empty if it is not implemented.
     pub proof: &'static str,
-    /// One sentence, ours.
+    /// Ottla's own short description.
     pub doc: &'static str,
 }
 
 impl Key {
-    /// Passwords are never shown.
+    /// Whether the value is a password, which must never be shown.
     pub fn is_sensitive(&self) -> bool {
         self.value_type == Type::Password
     }
@@ -112,11 +113,10 @@ impl Key {
         }
     }
 
-    /// Reads and checks a value. Where Kafka does so, an element that a list has twice counts once
-    /// (KIP-1161).
+    /// Parses and validates a value. List elements are deduplicated where Kafka does so (KIP-1161).
     ///
     /// # Errors
-    /// The reason why the text is no value of this key, with the allowed range.
+    /// Why the value is invalid, including the allowed range.
     pub fn parse(&self, text: &str) -> Result<Value, String> {
         let value = match (self.value_type.parse(text)?, &self.valid) {
             (Value::List(list), Valid::List { .. }) => Value::List(value::distinct(list)),
@@ -126,8 +126,8 @@ impl Key {
         Ok(value)
     }
 
-    /// The value as normalised text: without blanks around it and without repeated elements. This is what is
-    /// stored, since other readers are less tolerant.
+    /// Normalizes a value by trimming whitespace and removing duplicate list elements. This form is stored,
+    /// because other readers are less tolerant.
     ///
     /// # Errors
     /// As [`Key::parse`].
@@ -141,7 +141,7 @@ impl Key {
     }
 }
 
-/// What to do about a key that an older Kafka had.
+/// A property that Kafka has removed.
 #[derive(Debug, Clone, Copy)]
 pub struct Removed {
     /// A name, or a prefix ending in a dot.
@@ -149,9 +149,9 @@ pub struct Removed {
     /// Whether a node always ignores it with a warning. The others are ignored only in a file that sets
     /// `process.roles`, and so is meant for KRaft.
     pub ignored: bool,
-    /// What to do.
+    /// The advice to include in the warning.
     pub advice: &'static str,
-    /// What to do where a node does not start with it.
+    /// The advice to include in the error, when the property prevents startup.
     pub remedy: &'static str,
 }
 
@@ -176,45 +176,46 @@ static REMOVED: LazyLock<Vec<Removed>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The key of that name.
+/// Looks up a property by scope and name.
 pub fn find(scope: Scope, name: &str) -> Option<&'static Key> {
     KEYS.get(&scope)?.get(name)
 }
 
-/// The broker key of that name.
+/// Looks up a broker property.
 pub fn broker(name: &str) -> Option<&'static Key> {
     find(Scope::Broker, name)
 }
 
-/// The broker key that `listener.name.<listener>.[<mechanism>.]<key>` overrides.
+/// The broker property that `listener.name.<listener>.[<mechanism>.]<key>` overrides.
 pub fn of_listener_override(name: &str) -> Option<&'static Key> {
     listener::overridden(name).and_then(|_| broker(listener::without_prefixes(name)))
 }
 
-/// The topic key of that name.
+/// Looks up a topic property.
 pub fn topic(name: &str) -> Option<&'static Key> {
     find(Scope::Topic, name)
 }
 
-/// All keys of a scope, by name.
+/// All properties of a scope, sorted by name.
 pub fn all(scope: Scope) -> impl Iterator<Item = &'static Key> {
     KEYS.get(&scope).into_iter().flat_map(BTreeMap::values)
 }
 
-/// What to do about a key of an older Kafka.
+/// Looks up a property that Kafka has removed.
 pub fn removed(name: &str) -> Option<&'static Removed> {
     REMOVED.iter().find(|removed| {
         if removed.name.ends_with('.') { name.starts_with(removed.name) } else { name == removed.name }
     })
 }
 
-/// The known key that is most like `name`, if one is close enough for "did you mean". For a topic key among a
-/// broker's settings this is the broker key that gives its default.
+/// The most similar known property, if one is close enough for a "did you mean" hint. For a topic property in
+/// a broker's settings, returns the broker property that provides its default.
 pub fn nearest(scope: Scope, name: &str) -> Option<&'static str> {
     if let Some(synonym) = topic(name).filter(|_| scope == Scope::Broker).and_then(|key| key.synonyms.first())
     {
         return Some(synonym);
     }
+
     let limit = 1 + name.len() / 8;
     all(scope)
         .filter(|key| key.name.len().abs_diff(name.len()) <= limit)
@@ -246,7 +247,7 @@ pub(super) fn scope(text: &str) -> Scope {
     }
 }
 
-/// Keys whose names Kafka leaves open: overrides per listener, and the settings of plugins.
+/// Whether Kafka accepts `name` without defining it: per-listener overrides and plugin settings.
 pub fn passes_through(name: &str) -> bool {
     const PREFIXES: [&str; 6] = [
         listener::OVERRIDES,
@@ -273,6 +274,7 @@ fn key(row: &Row, in_use: &BTreeMap<(Scope, &'static str), (&'static str, &'stat
     let scope = scope(column(row, 0));
     let name = column(row, 1);
     let used = in_use.get(&(scope, name));
+
     Key {
         scope,
         name,
@@ -320,6 +322,7 @@ pub(super) fn distance(a: &[u8], b: &[u8]) -> usize {
             *first = i + 1;
         }
     }
+
     row.last().copied().unwrap_or_default()
 }
 

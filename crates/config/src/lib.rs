@@ -1,8 +1,9 @@
-//! Configuration: every key of Kafka 4.4, typed and validated.
+//! Configuration: all properties of Kafka 4.4, typed and validated.
 //!
-//! [`Sources`] (file, environment, `--override`) become [`Settings`] (text with its origin, each key checked
-//! by itself against [`keys`]), and those one [`Config`] (typed, cross-checked), which the rest of the broker
-//! reads. Errors are reported once, at the start, each with the key, the reason and the place.
+//! [`Sources`] (file, environment, `--override`) are merged into [`Settings`]: text values with their
+//! origins, each validated against [`keys`]. These become the typed and cross-checked [`Config`] that the
+//! rest of the broker reads. Errors are reported together at startup, each with the property, the reason and
+//! the origin.
 
 mod broker;
 mod client_metrics;
@@ -65,7 +66,7 @@ pub use syntax::{jaas, re2};
 pub use topic::{TopicConfig, topic_synonyms, topic_value, validate_topic_configs};
 pub use value::{PARTITION_LIMITS, partition_limits};
 
-/// What a node is configured to be and do.
+/// A node's validated configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// `node.id` (or `broker.id`).
@@ -74,28 +75,28 @@ pub struct Config {
     pub roles: Roles,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// `listeners`: what is bound, controller listeners included.
+    /// `listeners`: the addresses to bind, including controller listeners.
     pub listeners: Vec<Listener>,
-    /// What is registered for clients and brokers: `advertised.listeners`, or from `listeners`; no controller
-    /// listener.
+    /// The addresses advertised to clients and brokers: `advertised.listeners`, or derived from `listeners`.
+    /// Excludes controller listeners.
     pub advertised_listeners: Vec<Listener>,
-    /// What is registered for controllers and put into the quorum's voter set.
+    /// The addresses in the controller's registration and in the quorum's voter set.
     pub advertised_controller_listeners: Vec<Listener>,
     /// `controller.listener.names`.
     pub controller_listener_names: Vec<ListenerName>,
     /// `inter.broker.listener.name`.
     pub inter_broker_listener_name: ListenerName,
-    /// How access is decided; `None` where everybody may do everything.
+    /// The authorizer's settings, or `None` if authorization is disabled.
     pub authorizer: Option<AuthorizerConfig>,
-    /// How clients say who they are, on listeners with SASL.
+    /// Client authentication on SASL listeners.
     pub sasl: Sasl,
-    /// TLS of listeners that have it.
+    /// The settings of each TLS listener.
     pub tls: BTreeMap<ListenerName, ListenerTls>,
     /// `ottla.security.config.path`: see [`Config::with_security`].
     pub security_file: Option<PathBuf>,
-    /// How brokers are called.
+    /// TLS and SASL for connections to brokers.
     pub to_brokers: Calls,
-    /// How controllers are called.
+    /// TLS and SASL for connections to controllers.
     pub to_controllers: Calls,
     /// Metadata quorum.
     pub quorum: Quorum,
@@ -105,7 +106,7 @@ pub struct Config {
     pub metadata_log_dir: PathBuf,
     /// `cordoned.log.dirs`: those of `log_dirs` that get no new partitions (KIP-1066).
     pub cordoned_log_dirs: Vec<PathBuf>,
-    /// Elections that the controller holds by itself.
+    /// The controller's periodic leader elections.
     pub elections: Elections,
     /// Defaults of new topics.
     pub topics: Topics,
@@ -113,15 +114,15 @@ pub struct Config {
     pub offsets: Offsets,
     /// Consumer groups.
     pub group: Group,
-    /// `__transaction_state`, and the life of transactions.
+    /// `__transaction_state` and transaction timeouts.
     pub transaction_coordinator: TransactionCoordinator,
     /// Connections and requests.
     pub network: Network,
     /// Fetches.
     pub fetch: Fetch,
-    /// Replicas of partitions.
+    /// Partition replication.
     pub replication: Replication,
-    /// What is done to logs in the background.
+    /// Background log maintenance.
     pub log: LogTasks,
     /// The log cleaner.
     pub cleaner: Cleaner,
@@ -135,39 +136,39 @@ pub struct Config {
     pub producers: Producers,
     /// How quotas are measured.
     pub quotas: Quotas,
-    /// `ottla.http.listener`: host (empty: all addresses) and port of health and metrics; `None` if switched
-    /// off.
+    /// `ottla.http.listener`: the host and port for health checks and metrics, or `None` if disabled. An
+    /// empty host binds all addresses.
     pub http: Option<(String, u16)>,
-    /// Which of these ports are open by default only, because nobody configured them.
+    /// The ports that are defaults rather than explicitly configured.
     pub default_ports: DefaultPorts,
     /// The admin port.
     pub admin: AdminPort,
-    /// `ottla.nodes.plaintext.enable`: whether nodes with a certificate speak plain text, too.
+    /// `ottla.nodes.plaintext.enable`: whether a node with a certificate also allows plaintext between nodes.
     pub takes_plain_text_from_nodes: bool,
     /// `ottla.nodes.tls.skip.sasl`: whether a node certificate replaces the SASL login between nodes.
     pub node_tls_skips_sasl: bool,
-    /// `ottla.stop.patience.ms`: how long a broker that is to stop goes on serving if others cannot do
-    /// without it.
+    /// `ottla.stop.patience.ms`: the longest time that a broker delays its shutdown while the cluster would
+    /// be unavailable without it.
     pub stop_patience: Duration,
-    /// The cluster id that the log directories must have. `CLUSTER_ID` in the environment also has empty
-    /// directories formatted with it; `OTTLA_CLUSTER_ID` does not.
+    /// The cluster ID that the log directories must have. If it comes from the environment variable
+    /// `CLUSTER_ID`, empty directories are formatted with it. `OTTLA_CLUSTER_ID` does not trigger formatting.
     pub cluster_id: Option<String>,
-    /// Whether empty log directories are formatted at start: when started without a file of settings, without
-    /// roles, or with a cluster id in the environment.
+    /// Whether to format empty log directories at startup. True if there is no properties file,
+    /// `process.roles` is not set, or `CLUSTER_ID` is set.
     pub format_if_empty: bool,
-    /// This host's name, advertised where a listener has none.
+    /// The local host name, advertised for listeners without a host.
     pub host_name: String,
     /// All static settings, for DescribeConfigs and the defaults of topics.
     pub settings: Settings,
 }
 
-/// Ports that a node opens although nobody configured them. If another process has one of them, perhaps
-/// another node on this machine, the node starts without it.
+/// The ports that a node binds by default, without explicit configuration. If one is already in use, perhaps
+/// by another node on the same host, the node still starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DefaultPorts {
-    /// That of `ottla.http.listener`.
+    /// The port of `ottla.http.listener`.
     pub http: bool,
-    /// That of the controller, on a node without `process.roles`. Any other port does as well.
+    /// The controller port of a node without `process.roles`, which can fall back to any free port.
     pub controller: bool,
 }
 
@@ -180,10 +181,10 @@ pub struct Roles {
     pub controller: bool,
 }
 
-/// `ottla.admin.*`: the port for questions about the node and for changes while it runs.
+/// `ottla.admin.*`: the port for status queries and runtime changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AdminPort {
-    /// `ottla.admin.listener`: host (empty: all addresses) and port; `None` if switched off.
+    /// `ottla.admin.listener`: the host and port, or `None` if disabled. An empty host binds all addresses.
     pub listener: Option<(String, u16)>,
     /// `ottla.admin.tls.certificate.path`.
     pub certificate: PathBuf,
@@ -196,7 +197,7 @@ pub struct AdminPort {
 /// The metadata quorum and its log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
-    /// `controller.quorum.voters`: the static voters, if the quorum is of the static kind.
+    /// `controller.quorum.voters`: the voters of a static quorum.
     pub voters: Vec<Voter>,
     /// `controller.quorum.bootstrap.servers`.
     pub bootstrap_servers: Vec<(String, u16)>,
@@ -204,7 +205,7 @@ pub struct Quorum {
     pub auto_join: bool,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub snapshot_after_bytes: u64,
-    /// `metadata.log.max.snapshot.interval.ms`; zero is never.
+    /// `metadata.log.max.snapshot.interval.ms`; zero disables time-based snapshots.
     pub snapshot_interval: Duration,
     /// `metadata.log.segment.bytes`.
     pub segment_bytes: i32,
@@ -230,7 +231,7 @@ pub struct Quorum {
     pub session_timeout: Duration,
 }
 
-/// Elections of leaders that the active controller holds by itself.
+/// The active controller's periodic leader elections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Elections {
     /// `auto.leader.rebalance.enable`.
@@ -244,11 +245,11 @@ pub struct Elections {
 /// A static voter.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voter {
-    /// Its node id.
+    /// The node ID.
     pub id: i32,
-    /// Its controller listener's host.
+    /// The controller listener's host.
     pub host: String,
-    /// And port.
+    /// The controller listener's port.
     pub port: u16,
 }
 
@@ -288,7 +289,7 @@ pub struct Offsets {
     pub load_buffer_bytes: i32,
 }
 
-/// `__transaction_state`, and the life of transactions.
+/// The settings for `__transaction_state` and transaction timeouts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransactionCoordinator {
     /// `transaction.state.log.num.partitions`.
@@ -314,15 +315,15 @@ pub struct TransactionCoordinator {
 /// Connections and requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Network {
-    /// `socket.send.buffer.bytes`; `None` (-1) leaves it to the system.
+    /// `socket.send.buffer.bytes`; `None` (-1) uses the OS default.
     pub send_buffer_bytes: Option<i32>,
-    /// `socket.receive.buffer.bytes`; `None` (-1) leaves it to the system.
+    /// `socket.receive.buffer.bytes`; `None` (-1) uses the OS default.
     pub receive_buffer_bytes: Option<i32>,
     /// `socket.listen.backlog.size`.
     pub backlog: i32,
     /// `socket.request.max.bytes`.
     pub max_request_bytes: i32,
-    /// `connections.max.idle.ms`; `None` (negative) is never.
+    /// `connections.max.idle.ms`; `None` (negative) disables the timeout.
     pub max_idle: Option<Duration>,
     /// `max.connections`, if it is set.
     pub max_connections: Option<i32>,
@@ -330,7 +331,7 @@ pub struct Network {
     pub max_connections_per_ip: i32,
     /// `max.connections.per.ip.overrides`.
     pub max_connections_overrides: Vec<(String, i32)>,
-    /// `queued.max.request.bytes`; `None` (-1) leaves it to the broker.
+    /// `queued.max.request.bytes`; with `None` (-1), the broker chooses the limit.
     pub queued_max_bytes: Option<i64>,
     /// `telemetry.max.bytes`.
     pub max_telemetry_bytes: i32,
@@ -349,12 +350,12 @@ pub struct Fetch {
     pub client_racks: ClientRacks,
 }
 
-/// How followers fetch, and how leaders judge them.
+/// The settings for follower fetching, ISR membership and replication throttling.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replication {
     /// `num.replica.fetchers`: connections to each leader.
     pub fetchers: usize,
-    /// `replica.fetch.max.bytes`: of one partition in a response.
+    /// `replica.fetch.max.bytes`: the limit per partition in a response.
     pub fetch_max_bytes: i32,
     /// `replica.fetch.min.bytes`.
     pub fetch_min_bytes: i32,
@@ -362,36 +363,36 @@ pub struct Replication {
     pub response_max_bytes: i32,
     /// `replica.fetch.wait.max.ms`.
     pub fetch_max_wait: Duration,
-    /// `replica.socket.timeout.ms`: a broker that does not answer for so long is given up.
+    /// `replica.socket.timeout.ms`: the timeout for a broker's response.
     pub socket_timeout: Duration,
-    /// `replica.fetch.backoff.ms`: the longest rest after an error.
+    /// `replica.fetch.backoff.ms`: the maximum backoff after an error.
     pub fetch_backoff: Duration,
-    /// `replica.lag.time.max.ms`: a follower that has not caught up for so long is out of sync.
+    /// `replica.lag.time.max.ms`: a follower that has not caught up within this time is out of sync.
     pub max_lag: Duration,
     /// `leader.replication.throttled.rate`: bytes per second to out-of-sync replicas of throttled partitions.
     pub leader_throttled_rate: i64,
     /// `follower.replication.throttled.rate`: bytes per second that this broker's out-of-sync replicas of
     /// throttled partitions fetch.
     pub follower_throttled_rate: i64,
-    /// `replication.quota.window.num`: samples that these rates are made of.
+    /// `replication.quota.window.num`: the number of samples for these rates.
     pub quota_windows: u32,
     /// `replication.quota.window.size.seconds`: length of a sample.
     pub quota_window: Duration,
     /// `replica.alter.log.dirs.io.max.bytes.per.second`: for moves of replicas between directories.
     pub alter_log_dirs_rate: i64,
-    /// `alter.log.dirs.replication.quota.window.num`: samples that this rate is made of.
+    /// `alter.log.dirs.replication.quota.window.num`: the number of samples for this rate.
     pub alter_log_dirs_windows: u32,
     /// `alter.log.dirs.replication.quota.window.size.seconds`: length of a sample.
     pub alter_log_dirs_window: Duration,
-    /// `num.replica.alter.log.dirs.threads`: how many partitions are moved at a time; if it is not set, as
-    /// many as there are log directories.
+    /// `num.replica.alter.log.dirs.threads`: the number of concurrent moves. Defaults to the number of log
+    /// directories.
     pub alter_log_dirs_threads: usize,
     /// `replica.selector.class`: whether consumers are sent to a replica in their rack. There is no other
     /// selector.
     pub rack_aware: bool,
 }
 
-/// What is done to logs in the background.
+/// The settings for background log maintenance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogTasks {
     /// `log.retention.check.interval.ms`.
@@ -408,27 +409,27 @@ pub struct LogTasks {
     pub high_watermark_checkpoint_interval: Duration,
     /// `num.recovery.threads.per.data.dir`.
     pub recovery_threads: i32,
-    /// `ottla.disk.reserve.bytes`: space on each file system that clients may not fill. `None` (-1) depends
-    /// on its size, 0 is none.
+    /// `ottla.disk.reserve.bytes`: space on each file system that clients may not fill. `None` (-1) derives
+    /// it from the file system's size, and 0 disables it.
     pub disk_reserve_bytes: Option<u64>,
 }
 
-/// The log cleaner: what compacts logs in the background.
+/// The settings for log compaction.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Cleaner {
     /// `log.cleaner.enable`.
     pub enable: bool,
     /// `log.cleaner.threads`.
     pub threads: usize,
-    /// `log.cleaner.dedupe.buffer.size`: bytes of the offset maps of all threads.
+    /// `log.cleaner.dedupe.buffer.size`: the total size of all threads' offset maps.
     pub dedupe_bytes: usize,
     /// `log.cleaner.io.buffer.load.factor`: how full a map may become.
     pub load_factor: f64,
-    /// `log.cleaner.io.buffer.size`: bytes of the buffers of all threads.
+    /// `log.cleaner.io.buffer.size`: the total size of all threads' I/O buffers.
     pub io_bytes: usize,
-    /// `log.cleaner.io.max.bytes.per.second`: read and written, by all threads.
+    /// `log.cleaner.io.max.bytes.per.second`: reads plus writes, across all threads.
     pub max_bytes_per_second: f64,
-    /// `log.cleaner.backoff.ms`: how long a thread rests that finds nothing to clean.
+    /// `log.cleaner.backoff.ms`: how long a thread sleeps when there is nothing to clean.
     pub backoff: Duration,
 }
 
@@ -441,20 +442,20 @@ pub struct Producers {
     pub expiration_check_interval: Duration,
     /// `transaction.partition.verification.enable`.
     pub verifies_transactions: bool,
-    /// `add.partitions.to.txn.retry.backoff.ms`: the longest pause between two attempts.
+    /// `add.partitions.to.txn.retry.backoff.ms`: the maximum backoff between attempts.
     pub add_partitions_backoff: Duration,
-    /// `add.partitions.to.txn.retry.backoff.max.ms`: the time for all attempts.
+    /// `add.partitions.to.txn.retry.backoff.max.ms`: the total time for all attempts.
     pub add_partitions_patience: Duration,
 }
 
 /// How quotas are measured.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quotas {
-    /// `quota.window.num`: samples that a rate is made of.
+    /// `quota.window.num`: the number of samples per rate.
     pub windows: u32,
     /// `quota.window.size.seconds`: length of a sample.
     pub window: Duration,
-    /// `controller.quota.window.num`: samples that make the burst of a quota of mutations.
+    /// `controller.quota.window.num`: the number of samples, which determines the burst of a mutation quota.
     pub mutation_windows: u32,
     /// `controller.quota.window.size.seconds`.
     pub mutation_window: Duration,
@@ -473,7 +474,7 @@ impl Config {
     /// Reads, checks and resolves all sources.
     ///
     /// # Errors
-    /// Everything that is wrong: with single keys, or else with how they fit together.
+    /// All invalid properties or, if there are none, the conflicts between properties.
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
         let mut warnings = Vec::new();
         let mut settings = Settings::gather(sources, &mut warnings)?;
@@ -481,26 +482,31 @@ impl Config {
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }
+
         settings.mirror("node.id", "broker.id");
         let assumed = node::assume_single_node(&mut settings);
         let mut config = build::config(&settings, &sources.host_name)?;
+
         let mut unmet = key_checks::of_unknown_listeners(&settings, &settings);
         unmet.extend(key_checks::unmet_variables(&config, &sources.environment));
         if !unmet.is_empty() {
             return Err(ConfigErrors(unmet));
         }
+
         let mut odd = conflicts::tolerated(&settings);
         odd.extend(topic::tiering::conflicting_defaults(&settings));
         if sources.is_judged() && !odd.is_empty() {
             return Err(ConfigErrors(odd));
         }
         warnings.extend(odd.iter().map(ToString::to_string));
+
         config.default_ports.controller = assumed == Assumed::NodeWithController;
         config.cluster_id = environment::cluster_id(&sources.environment).map(str::to_owned);
         config.format_if_empty =
             assumed != Assumed::Nothing || sources.file.is_none() || config.cluster_id.is_some();
         let expected = || environment::expected_cluster_id(&sources.environment).map(str::to_owned);
         config.cluster_id = config.cluster_id.or_else(expected);
+
         Ok(Loaded { config, warnings })
     }
 
@@ -510,7 +516,7 @@ impl Config {
         all.into_iter().any(|listener| listener.host == host)
     }
 
-    /// Has the system choose the port of the controller: for a node that is a whole cluster.
+    /// Lets the OS choose the controller's port. Only for a single-node cluster.
     pub fn let_controller_choose_port(&mut self) {
         let is_controller =
             |listener: &&mut Listener| self.controller_listener_names.contains(&listener.name);
@@ -518,20 +524,19 @@ impl Config {
         self.advertised_controller_listeners.iter_mut().for_each(|listener| listener.port = 0);
     }
 
-    /// A node started with nothing: broker and controller, port 9092, data in `./data`.
+    /// The configuration without any settings: broker and controller, port 9092, data in `./data`.
     pub fn default_single_node() -> Config {
         Config::load(&Sources { host_name: "localhost".into(), ..Sources::default() })
             .expect("the defaults are valid, as a test shows")
             .config
     }
 
-    /// The layers of a broker's configuration without anything that was changed while it ran.
+    /// The broker's config layers, without dynamic configs.
     pub fn layers(&self) -> BrokerLayers<'_> {
         BrokerLayers::fixed(&self.settings)
     }
 
-    /// Reads properties written as `key=value` lines, over the defaults of a single node. For tests and
-    /// tools.
+    /// Applies `overrides` to the single-node defaults. For tests and tools.
     ///
     /// # Errors
     /// As [`Config::load`].

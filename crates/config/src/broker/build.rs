@@ -1,4 +1,4 @@
-//! From checked settings to the typed [`Config`].
+//! Builds the typed [`Config`] from validated settings.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,12 +17,12 @@ use crate::{
 
 /// Directories that get no new partitions.
 pub(crate) const CORDONED: &str = "cordoned.log.dirs";
-/// All of them.
+/// The `cordoned.log.dirs` value that selects all directories.
 const ALL: &str = "*";
-/// The only `replica.selector.class` that there is. Without it consumers always read from the leader.
+/// The only supported `replica.selector.class`. Without it, consumers always fetch from the leader.
 pub const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
-/// Resolves settings of which each is valid by itself.
+/// Builds the config and runs the cross-property checks. Each setting must already be valid on its own.
 pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, ConfigErrors> {
     let read = Reader(settings);
     let mut errors = Vec::new();
@@ -42,6 +42,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
         errors.push(error);
         None
     });
+
     errors.extend(conflicts::refused(&read));
     let node = match node::resolve(&read, host_name) {
         Ok(node) if errors.is_empty() => node,
@@ -51,6 +52,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
             return Err(ConfigErrors(errors));
         }
     };
+
     let sasl = sasl::sasl(&read, &node.listeners)?;
     let tls = ssl::tls(&read, &node.listeners)?;
     let to_brokers = match node.roles.broker {
@@ -60,6 +62,7 @@ pub(crate) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
     let controllers = node.controller_names.first();
     let to_controllers = controllers.map(|name| inter_node::to_controllers(&read, &node.protocols, name));
     let to_controllers = to_controllers.transpose()?.unwrap_or_default();
+
     let default_ports = DefaultPorts { http: !read.is_set("ottla.http.listener"), controller: false };
     Ok(Config {
         host_name: host_name.to_owned(),
@@ -80,6 +83,7 @@ fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
     let first = log_dirs.first().cloned().unwrap_or_default();
     let cordoned = read.list(CORDONED);
     let all = cordoned.iter().any(|dir| dir == ALL);
+
     Config {
         cordoned_log_dirs: match all {
             true => log_dirs.clone(),
@@ -87,7 +91,7 @@ fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
         },
         node_id: node.id,
         roles: node.roles,
-        // It is empty where an environment variable takes it from a label that is missing.
+        // The value is empty if an environment variable refers to a missing label.
         rack: read.optional_text("broker.rack").filter(|rack| !rack.is_empty()),
         listeners: node.listeners,
         advertised_listeners: node.advertised,
@@ -151,7 +155,7 @@ impl Network {
     }
 }
 
-/// Whether these are directories of a node that can be cordoned: its own, or [`ALL`] alone.
+/// Whether `cordoned` is a subset of `log_dirs`, or just [`ALL`].
 pub(crate) fn may_be_cordoned(cordoned: &[String], log_dirs: &[PathBuf]) -> bool {
     let is_own = |dir: &String| log_dirs.iter().any(|own| own.as_os_str() == dir.as_str());
     matches!(cordoned, [all] if all == ALL) || cordoned.iter().all(is_own)
@@ -252,7 +256,8 @@ fn connection_overrides(read: &Reader<'_>) -> Result<Vec<(String, i32)>, ConfigE
         let (host, limit) = pair.rsplit_once(':')?;
         Some((host.trim().to_owned(), limit.trim().parse().ok().filter(|limit: &i32| *limit >= 0)?))
     };
-    // As Kafka, not minding a comma at the end.
+
+    // Allow a trailing comma, as Kafka does.
     let pairs = crate::value::list(&read.text(KEY)).into_iter().filter(|pair| !pair.is_empty());
     let pairs = pairs.map(pair).collect::<Option<Vec<_>>>();
     pairs.ok_or_else(|| read.invalid(KEY, "must be a list of address:limit".into()))
@@ -338,12 +343,13 @@ fn quotas(read: &Reader<'_>) -> Quotas {
     }
 }
 
-/// Host and port of a listener that does not speak Kafka's protocol.
+/// The host and port of a non-Kafka listener, or `None` if it is disabled.
 fn own_listener(read: &Reader<'_>, key: &str) -> Result<Option<(String, u16)>, ConfigError> {
     let text = read.text(key);
     if text.is_empty() {
         return Ok(None);
     }
+
     let address = host_and_port(&text);
     address
         .map(Some)
@@ -359,6 +365,7 @@ fn admin(read: &Reader<'_>) -> Result<AdminPort, ConfigError> {
         key: path("ottla.admin.tls.key.path"),
         authorities: path("ottla.admin.tls.ca.path"),
     };
+
     let lacks =
         [&port.certificate, &port.key, &port.authorities].iter().any(|path| path.as_os_str().is_empty());
     match port.listener.is_some() && lacks {

@@ -55,6 +55,7 @@ mod tests {
         let racks = ClientRacks::new(&pairs, vec!["internal".to_owned()]);
         let rack =
             |listener, address: &str| racks.rack_of(listener, address.parse().unwrap()).map(|it| &**it);
+
         assert_eq!(rack("INTERNAL", "10.0.0.1"), Some("a"));
         assert_eq!(rack("INTERNAL", "10.1.255.1"), Some("b"));
         assert_eq!(rack("INTERNAL", "::ffff:10.1.0.1"), Some("b"));

@@ -9,7 +9,7 @@ use crate::storage::remote_storage;
 use crate::topic::in_topic_unit;
 use crate::{ConfigError, Origin, Settings};
 
-/// Conflicts with which no node starts.
+/// Conflicts that prevent the node from starting.
 pub(crate) fn refused(read: &Reader<'_>) -> Vec<ConfigError> {
     let long = |key: &str| read.number::<i64>(key);
     told([
@@ -47,9 +47,8 @@ pub(crate) fn refused(read: &Reader<'_>) -> Vec<ConfigError> {
     ])
 }
 
-/// Conflicts with which a node starts, as Kafka does, although it will hardly do what is wanted. At a start
-/// they are only warnings. They are errors when somebody changes the configuration, or checks a file before a
-/// node has it.
+/// Conflicts that are probably mistakes, but that Kafka starts with. They are warnings at startup, and errors
+/// in a dynamic config change or when a file is validated before deployment.
 pub(crate) fn tolerated(settings: &Settings) -> Vec<ConfigError> {
     let read = Reader(settings);
     let long = |key: &str| read.number::<i64>(key);
@@ -63,6 +62,7 @@ pub(crate) fn tolerated(settings: &Settings) -> Vec<ConfigError> {
             "group.min.session.timeout.ms must not be more than group.max.session.timeout.ms",
         ),
     ]);
+
     errors.extend(unfit_for_topics(settings));
     errors.extend(remote_storage::invalid_metadata_settings(&read));
     errors
@@ -73,7 +73,8 @@ fn told<const N: usize>(checks: [(bool, &str); N]) -> Vec<ConfigError> {
     broken.map(|(_, text)| ConfigError::Conflict(text.into())).collect()
 }
 
-/// Broker keys whose value no topic may have as its default. Topics ignore it and take the next weaker one.
+/// Broker values that are invalid as topic defaults. Topics ignore them and use the next value in precedence
+/// order.
 fn unfit_for_topics(settings: &Settings) -> Vec<ConfigError> {
     let layers = BrokerLayers::fixed(settings);
     let unfit = |key: &'static keys::Key| {
@@ -83,5 +84,6 @@ fn unfit_for_topics(settings: &Settings) -> Vec<ConfigError> {
         let origin = settings.get(synonym.name).map_or(Origin::Request, |setting| setting.origin.clone());
         Some(ConfigError::Invalid { key: synonym.name.to_owned(), value: synonym.value, reason, origin })
     };
+
     keys::all(Scope::Topic).filter_map(unfit).collect()
 }

@@ -1,4 +1,4 @@
-//! Who a node is: id, roles, listeners and the quorum it belongs to, and how these have to fit together.
+//! Resolves and cross-checks a node's ID, roles, listeners and quorum settings.
 
 use crate::listener::{self, ProtocolMap, check_ports, host_and_port, protocol_map};
 use crate::reader::Reader;
@@ -7,7 +7,7 @@ use crate::{
     value,
 };
 
-/// The part of a configuration that says who the node is.
+/// The node's identity, listeners and quorum membership.
 pub(crate) struct Node {
     pub(crate) id: i32,
     pub(crate) roles: Roles,
@@ -24,23 +24,24 @@ pub(crate) struct Node {
 const CONTROLLER: &str = "CONTROLLER";
 const CONTROLLER_PORT: u16 = 9093;
 
-/// What [`assume_single_node`] has made up.
+/// The defaults that `apply_single_node_defaults` filled in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Assumed {
-    /// Nothing: the node was told its roles.
+    /// `process.roles` is set, so no defaults were applied.
     Nothing,
-    /// That it is a whole cluster.
+    /// The node runs as a single-node cluster.
     Node,
-    /// And where its controller listens.
+    /// As `Node`, and a controller listener was added too.
     NodeWithController,
 }
 
-/// Where `process.roles` is not set, the node is a whole cluster: broker and controller, its data in
-/// `./data`. Whatever else is set stays.
+/// Without `process.roles`, configures a single-node cluster: a combined broker and controller with its data
+/// in `./data`. Explicit settings are kept.
 pub(crate) fn assume_single_node(settings: &mut Settings) -> Assumed {
     if settings.is_set("process.roles") {
         return Assumed::Nothing;
     }
+
     if !settings.is_set("listeners") && !settings.is_set("advertised.listeners") {
         settings.assume("advertised.listeners", "PLAINTEXT://localhost:9092");
     }
@@ -50,8 +51,9 @@ pub(crate) fn assume_single_node(settings: &mut Settings) -> Assumed {
     if !settings.is_set("log.dir") {
         settings.assume("log.dirs", "data");
     }
-    // Kafka's default of 3 would leave a cluster of one without consumer groups.
+    // With Kafka's default of 3, consumer groups would not work on a single node.
     settings.assume("offsets.topic.replication.factor", "1");
+
     assume_controller_listener(settings)
 }
 
@@ -59,6 +61,7 @@ fn assume_controller_listener(settings: &mut Settings) -> Assumed {
     settings.assume("controller.listener.names", CONTROLLER);
     let name = settings.text("controller.listener.names").unwrap_or(CONTROLLER);
     let name = name.split(',').next().unwrap_or(CONTROLLER).trim().to_uppercase();
+
     let listeners = settings.text("listeners").unwrap_or("PLAINTEXT://:9092").to_owned();
     let bound = listeners.split(',').find_map(|entry| {
         let (listener, address) = entry.trim().split_once("://")?;
@@ -71,6 +74,7 @@ fn assume_controller_listener(settings: &mut Settings) -> Assumed {
         }
         Some(address) => format!("localhost:{}", address.map_or(CONTROLLER_PORT, |(_, port)| port)),
     };
+
     let listens = bound.is_some();
     if !listens {
         extend(settings, "listeners", &listeners, &format!("{name}://{servers}"));
@@ -78,14 +82,16 @@ fn assume_controller_listener(settings: &mut Settings) -> Assumed {
     if !settings.is_set("controller.quorum.voters") {
         settings.assume("controller.quorum.bootstrap.servers", &servers);
     }
+
     const MAP: &str = "listener.security.protocol.map";
     if let Some(protocols) = settings.text(MAP).map(str::to_owned).filter(|map| !names(map, &name)) {
         extend(settings, MAP, &protocols, &format!("{name}:PLAINTEXT"));
     }
+
     if listens { Assumed::Node } else { Assumed::NodeWithController }
 }
 
-/// The first port from [`CONTROLLER_PORT`] on that none of these listeners has.
+/// The lowest port, starting at [`CONTROLLER_PORT`], that none of these listeners uses.
 fn free_port(listeners: &str) -> u16 {
     let is_taken = |port: u16| listeners.split(',').any(|it| it.trim().ends_with(&format!(":{port}")));
     (CONTROLLER_PORT..u16::MAX).find(|port| !is_taken(*port)).unwrap_or(CONTROLLER_PORT)
@@ -102,26 +108,30 @@ fn names(map: &str, name: &str) -> bool {
         .any(|pair| pair.trim().rsplit_once(':').is_some_and(|(key, _)| key.eq_ignore_ascii_case(name)))
 }
 
-/// Reads and cross-checks the node's keys.
+/// Reads and cross-checks the node's properties.
 pub(crate) fn resolve(read: &Reader<'_>, host_name: &str) -> Result<Node, ConfigErrors> {
     let id = node_id(read)?;
     let roles = roles(read)?;
+
     if read.list("controller.listener.names").is_empty() {
         return Err(conflict(
             "controller.listener.names is required when process.roles is set: the usual value is CONTROLLER",
         )
         .into());
     }
+
     let controller_names: Vec<_> =
         read.list("controller.listener.names").iter().map(|name| ListenerName::new(name)).collect();
     let protocols = protocols(read, &controller_names)?;
     let listeners = parse_listeners(read, "listeners", &read.list("listeners"), &protocols)?;
     check_ports(&listeners).map_err(|reason| read.invalid("listeners", reason))?;
+
     let voters = voters(read)?;
     let own_vote = voters.iter().find(|voter| voter.id == id);
     let (advertised, advertised_controllers) = advertised(read, &listeners, &protocols, own_vote, host_name)?
         .into_iter()
         .partition(|listener| !controller_names.contains(&listener.name));
+
     let node = Node {
         id,
         roles,
@@ -134,6 +144,7 @@ pub(crate) fn resolve(read: &Reader<'_>, host_name: &str) -> Result<Node, Config
         controller_names,
         protocols,
     };
+
     check_controllers(read, &node)?;
     check_broker(read, &node)?;
     check_quorum(read, &node)?;
@@ -144,6 +155,7 @@ fn node_id(read: &Reader<'_>) -> Result<i32, ConfigError> {
     if !read.is_set("node.id") {
         return Err(conflict("node.id is required when process.roles is set"));
     }
+
     let id: i32 = read.number("node.id");
     if read.number::<i32>("broker.id") < 0 {
         return Err(
@@ -155,6 +167,7 @@ fn node_id(read: &Reader<'_>) -> Result<i32, ConfigError> {
             "node.id and broker.id are synonyms but have different values: remove broker.id",
         ));
     }
+
     Ok(id)
 }
 
@@ -169,7 +182,7 @@ fn roles(read: &Reader<'_>) -> Result<Roles, ConfigError> {
     }
 }
 
-/// `listener.security.protocol.map`; unless it is set, controller listeners are PLAINTEXT too.
+/// Parses `listener.security.protocol.map`. If it is not set, controller listeners default to PLAINTEXT.
 fn protocols(read: &Reader<'_>, controllers: &[ListenerName]) -> Result<ProtocolMap, ConfigError> {
     const KEY: &str = "listener.security.protocol.map";
     let mut map = protocol_map(&read.text(KEY)).map_err(|reason| read.invalid(KEY, reason))?;
@@ -190,9 +203,9 @@ fn parse_listeners(
     listener::listeners(&entries.join(","), protocols).map_err(|reason| read.invalid(key, reason))
 }
 
-/// The addresses to advertise: those of `advertised.listeners` or, if there are none, of `listeners`.
-/// Controller listeners that are missing are added. An empty host becomes this host's name. The controller of
-/// a static voter is advertised as `controller.quorum.voters` names it.
+/// The addresses to advertise: `advertised.listeners`, or `listeners` if that is empty. Missing controller
+/// listeners are added. An empty host becomes the local host name, except that a static voter's controller
+/// listener uses its address from `controller.quorum.voters`.
 fn advertised(
     read: &Reader<'_>,
     listeners: &[Listener],
@@ -222,6 +235,7 @@ fn advertised(
             ));
         }
     }
+
     let derive_all = explicit.is_empty();
     let controllers = read.list("controller.listener.names");
     let is_controller =
@@ -232,6 +246,7 @@ fn advertised(
             all.push(derived(read, bound, is_controller(bound))?);
         }
     }
+
     let first = controllers.first().map(|name| ListenerName::new(name));
     for listener in &mut all {
         if let Some(voter) =
@@ -244,6 +259,7 @@ fn advertised(
             host_name.clone_into(&mut listener.host);
         }
     }
+
     Ok(all)
 }
 
@@ -270,6 +286,7 @@ fn inter_broker(read: &Reader<'_>) -> Result<ListenerName, ConfigError> {
             "inter.broker.listener.name and security.inter.broker.protocol are both set: set only one",
         ));
     }
+
     Ok(ListenerName::new(&name.unwrap_or_else(|| read.text("security.inter.broker.protocol"))))
 }
 
@@ -281,8 +298,10 @@ fn voters(read: &Reader<'_>) -> Result<Vec<Voter>, ConfigError> {
         let id = id.parse().ok().filter(|id: &i32| *id >= 0)?;
         (!host.is_empty()).then_some(Voter { id, host, port })
     };
+
     let voters = value::distinct(read.list(KEY)).iter().map(voter).collect::<Option<Vec<_>>>();
     let voters = voters.ok_or_else(|| read.invalid(KEY, "must be a list of ID@HOST:PORT".into()))?;
+
     let twice =
         voters.iter().enumerate().find(|(i, voter)| voters.iter().take(*i).any(|other| other.id == voter.id));
     match twice {
@@ -316,6 +335,7 @@ fn check_controllers(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> 
             format!("{name} must not be in listeners, because this node is not a controller"),
         ));
     }
+
     if node.controller_names.contains(&node.inter_broker) {
         return Err(read.invalid(
             KEY,
@@ -338,6 +358,7 @@ fn check_broker(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> {
             Err(read.invalid("listeners", "a controller-only node can have only controller listeners".into()))
         };
     }
+
     if bound == 0 {
         return Err(read.invalid(
             "listeners",
@@ -364,10 +385,12 @@ fn check_quorum(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> {
         }
         return Ok(());
     }
+
     let votes = node.voters.iter().any(|voter| voter.id == node.id);
     if votes == node.roles.controller {
         return Ok(());
     }
+
     let reason = if votes {
         format!("node {} is listed as a voter, so process.roles must contain controller", node.id)
     } else {

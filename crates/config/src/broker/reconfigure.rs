@@ -10,18 +10,18 @@ use crate::value::list;
 use crate::{Config, Settings, topic};
 
 impl Config {
-    /// This configuration with the changes that were made while the broker ran: first those for all brokers,
-    /// then those for this one. Values that cannot be read (another version may have written them) are left
-    /// out, and [`crate::unreadable`] names them.
+    /// Returns this configuration with the dynamic configs applied: the cluster-wide defaults first, then
+    /// this broker's overrides. Invalid values, which another version may have written, are skipped.
+    /// [`crate::invalid_stored_values`] lists them.
     ///
     /// # Errors
-    /// When values do not fit together, which can happen because each resource is checked by itself when it
-    /// changes.
+    /// The values conflict. That is possible because each resource is validated separately when it changes.
     pub fn with_dynamic(&self, cluster: &dyn Lookup, broker: &dyn Lookup) -> Result<Config, ConfigErrors> {
         let mut settings = self.settings.clone();
         for layer in [cluster, broker] {
             lay_over(&mut settings, layer, |key, value| key != build::CORDONED || self.may_cordon(value));
         }
+
         Ok(Config {
             cluster_id: self.cluster_id.clone(),
             format_if_empty: self.format_if_empty,
@@ -31,14 +31,14 @@ impl Config {
         })
     }
 
-    /// Whether this node can have this value of `cordoned.log.dirs`. Which directories other nodes have is
-    /// not known here.
+    /// Whether `value` is a valid `cordoned.log.dirs` for this node. Other nodes' directories are not known
+    /// here.
     pub fn may_cordon(&self, value: &str) -> bool {
         build::may_be_cordoned(&list(value), &self.log_dirs)
     }
 }
 
-/// Sets those values of `configs` that this broker can read and that may change while it runs.
+/// Applies the valid, dynamically updatable values in `configs` that pass `should_apply`.
 fn lay_over(settings: &mut Settings, configs: &dyn Lookup, is_meant: impl Fn(&str, &str) -> bool) {
     for name in configs.keys() {
         let Some(key) = keys::broker(name).filter(|key| is_dynamic(key)) else { continue };
@@ -49,10 +49,10 @@ fn lay_over(settings: &mut Settings, configs: &dyn Lookup, is_meant: impl Fn(&st
     }
 }
 
-/// Checks one key of a broker resource before it is written.
+/// Validates one dynamic broker config before it is written.
 ///
 /// # Errors
-/// An unknown key, one that may not be changed this way, or a value that does not fit.
+/// The property is unknown or not dynamic in this scope, or the value is invalid.
 pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Result<(), ConfigError> {
     key_checks::refusal(key, value, &Origin::Request).map_or(Ok(()), Err)?;
     let Some(known) = keys::broker(key) else {
@@ -64,6 +64,7 @@ pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Res
         }
         return if passes_through(key) { Ok(()) } else { Err(unknown(Scope::Broker, key)) };
     };
+
     if !is_dynamic(known) {
         return Err(ConfigError::NotDynamic {
             key: key.into(),
@@ -76,14 +77,15 @@ pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Res
             how: "as a cluster-wide default: set it per broker",
         });
     }
+
     check(known, value)
 }
 
-/// Checks a change of a broker resource's configs. Values that do not change are not checked: another release
-/// may have written them. `cluster` has the cluster-wide defaults, which one broker's values can rely on.
+/// Validates a change to a broker resource's configs. Unchanged values are skipped, because another release
+/// may have written them. `cluster` has the cluster-wide defaults, which per-broker values may depend on.
 ///
 /// # Errors
-/// Everything that is wrong with what changes, and with how it fits to the rest.
+/// All invalid new values, or else all conflicts that the change introduces.
 pub fn validate_broker_configs(
     config: &Config,
     cluster: &dyn Lookup,
@@ -96,10 +98,12 @@ pub fn validate_broker_configs(
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
+
     let faults = |configs: &dyn Lookup| {
         let mut settings = config.settings.clone();
-        // `cordoned.log.dirs` names directories of the broker that it is for, which may be another one.
+        // Skip `cordoned.log.dirs`, which may refer to another broker's directories.
         lay_over(&mut settings, configs, |key, _| key != build::CORDONED);
+
         let refused = build::config(&settings, &config.host_name).err();
         let mut errors = refused.map(|errors| errors.0).unwrap_or_default();
         errors.extend(conflicts::tolerated(&settings));
@@ -109,5 +113,6 @@ pub fn validate_broker_configs(
         errors.extend(topic::tiering::conflicting_defaults(&settings));
         errors
     };
+
     only_new(faults(before), faults(after))
 }

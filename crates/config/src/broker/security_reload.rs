@@ -1,5 +1,5 @@
-//! The keys of security that change while a node runs: those in the file `ottla.security.config.path`, and
-//! over them those that requests have set for this broker.
+//! Reloads security properties without a restart. They come from the file at `ottla.security.config.path`,
+//! and dynamic per-broker configs override them.
 
 use super::{build, validation};
 use crate::listener::{OVERRIDES, without_prefixes};
@@ -7,11 +7,11 @@ use crate::security::{authorizer, oauth, sasl, ssl};
 use crate::{Config, ConfigError, ConfigErrors, Lookup, Origin, Settings, is_dynamic, keys};
 
 impl Config {
-    /// This configuration with the `text` of its security file, and with the dynamic configs of this
-    /// `broker`. The `settings` of the result have the file's keys.
+    /// Returns this configuration with the security file's `text` and the dynamic `broker` configs applied.
+    /// The result's `settings` include the file's properties.
     ///
     /// # Errors
-    /// The file has a key that cannot change like this, or the result is not valid.
+    /// The file has a property that cannot be reloaded, or the resulting configuration is invalid.
     pub fn with_security(&self, text: &[u8], broker: &dyn Lookup) -> Result<Config, ConfigErrors> {
         let fixed = self.with_file(text)?;
         let mut settings = fixed.clone();
@@ -19,6 +19,7 @@ impl Config {
             settings.set(key, broker.lookup(key).unwrap_or_default(), Origin::Request);
         }
         let config = build::config(&settings, &self.host_name)?;
+
         let calls = |config: &Config| {
             [&config.to_brokers, &config.to_controllers].map(|it| {
                 (it.tls.is_some(), it.login.clone().filter(|_| !self.node_tls_skips_sasl || it.tls.is_some()))
@@ -28,6 +29,7 @@ impl Config {
             let reason = "the protocol and credentials for connections between nodes cannot change without a restart: set them in server.properties";
             return Err(ConfigError::Conflict(reason.to_owned()).into());
         }
+
         Ok(Config { settings: fixed, ..config })
     }
 
@@ -41,6 +43,7 @@ impl Config {
     fn with_file(&self, text: &[u8]) -> Result<Settings, ConfigErrors> {
         let mut file = Settings::default();
         file.add_text(self.security_file.as_deref().unwrap_or("security.properties".as_ref()), text)?;
+
         let mut settings = self.settings.clone();
         for (key, setting) in file.iter() {
             let is_login = self.node_tls_skips_sasl && key.starts_with("sasl.mechanism.");
@@ -54,8 +57,10 @@ impl Config {
             }
             settings.set(key, &setting.value, setting.origin.clone());
         }
+
         let mut errors = validation::judge(&mut settings, false, &mut Vec::new());
-        // Keys of `server.properties` may outlast a listener that the file's map no longer has.
+        // Check only the file's properties: `server.properties` may still have overrides for a listener that
+        // the file has removed from the protocol map.
         let unknown = crate::security::key_checks::of_unknown_listeners(&settings, &file);
         errors.extend(unknown);
         if errors.is_empty() { Ok(settings) } else { Err(ConfigErrors(errors)) }
@@ -79,8 +84,8 @@ fn belongs_in_file(key: &str) -> bool {
     is_of_listeners(key) || keys::is_authorizer_key(key) || OTHERS.contains(&key)
 }
 
-/// Whether a request that sets this key on a broker changes the security of its listeners. As in Kafka, no
-/// request changes the authorizer or the identity provider.
+/// Whether `key` is a listener security property that can be set as a dynamic broker config. As in Kafka, the
+/// authorizer and the identity provider cannot be changed this way.
 pub fn is_security_by_request(key: &str) -> bool {
     is_of_listeners(key) && keys::broker(without_prefixes(key)).is_some_and(is_dynamic)
 }
@@ -122,9 +127,11 @@ mod tests {
             ("listener.name.out.sasl.enabled.mechanisms", "SCRAM-SHA-256"),
             ("listener.name.out.ottla.anonymous.enable", "true"),
         ]);
+
         let config = open().with_security(CLOSED.as_bytes(), &set).unwrap();
         let listener = &config.sasl.listeners[&ListenerName::new("out")];
         assert!(listener.mechanisms.keys().eq([&crate::Mechanism::ScramSha256]) && !listener.takes_anonymous);
+
         for key in ["super.users", "listener.name.out.oauthbearer.sasl.oauthbearer.jwks.endpoint.url"] {
             assert!(!is_security_by_request(key), "{key}");
         }

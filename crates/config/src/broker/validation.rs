@@ -12,21 +12,22 @@ use crate::storage::{backup, remote_storage};
 use crate::value::{self, Type, Valid};
 
 enum Verdict {
-    /// It stays, with this value and these warnings.
+    /// The normalized value, and any warnings.
     Kept(String, Vec<String>),
-    /// It is ignored, with this warning.
+    /// The property is dropped with this warning.
     PassedOver(String),
     Refused(ConfigError),
 }
 
-/// Judges all settings. If `strictly`, keys that a node would ignore are refused, but for a few of older
-/// Kafkas.
+/// Validates and normalizes all settings. In `strict` mode, properties that a node would ignore are errors,
+/// except for a few that were removed from Kafka.
 pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<String>) -> Vec<ConfigError> {
-    // A file without roles may be meant for a cluster with ZooKeeper.
+    // A file without `process.roles` may have been written for a ZooKeeper cluster.
     let strictly_removed = strictly || !settings.is_set("process.roles");
     let has_authorizer = settings.text(authorizer::CLASS).is_some_and(|class| !class.is_empty());
-    // The security file may name one at any time.
+    // The security file may enable an authorizer at any time.
     let has_authorizer = has_authorizer || settings.is_set("ottla.security.config.path");
+
     let mut errors = Vec::new();
     let original = settings.clone();
     settings.amend(|name, setting| {
@@ -34,6 +35,7 @@ pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
             errors.push(error);
             return None;
         }
+
         let verdict = match keys::broker(name).filter(|key| key.visibility != Visibility::DynamicOnly) {
             Some(key) => known(key, setting),
             None if keys::is_authorizer_key(name) && !has_authorizer => unknown(name, setting, strictly),
@@ -60,6 +62,7 @@ pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
                 None => unknown(name, setting, strictly || name.starts_with("ottla.restore.")),
             },
         };
+
         match verdict {
             Verdict::Kept(value, more) => {
                 warnings.extend(more);
@@ -87,6 +90,7 @@ fn known(key: &Key, setting: &Setting) -> Verdict {
             origin: setting.origin.clone(),
         })
     };
+
     let value = match key.understood(&setting.value) {
         Ok(value) => value,
         Err(reason) => return refused(reason),
@@ -94,6 +98,7 @@ fn known(key: &Key, setting: &Setting) -> Verdict {
     if let Some(reason) = authorizer::refusal(&value).filter(|_| key.name == authorizer::CLASS) {
         return refused(reason);
     }
+
     let mut warnings = Vec::new();
     if has_repeats(key, &setting.value) {
         warnings.push(format!("{}{}: ignoring duplicate entries in {value}", setting.origin, key.name));
@@ -105,7 +110,8 @@ fn known(key: &Key, setting: &Setting) -> Verdict {
     Verdict::Kept(value, warnings)
 }
 
-/// What to know about an ignored key that protects something in Kafka. Released versions start with these.
+/// The extra warning for an ignored property that is a safeguard in Kafka. These cannot be errors, because
+/// released versions start with them.
 fn risk_of_ignoring(key: &str) -> Option<&'static str> {
     Some(match key {
         "create.topic.policy.class.name" | "alter.config.policy.class.name" => {
@@ -117,7 +123,7 @@ fn risk_of_ignoring(key: &str) -> Option<&'static str> {
     })
 }
 
-/// Whether elements of a list are dropped from the value because they are there already.
+/// Whether `value` is a list with duplicates that normalization removes.
 pub fn has_repeats(key: &Key, value: &str) -> bool {
     let elements = || value::list(value);
     key.value_type == Type::List
@@ -132,10 +138,12 @@ fn unknown(name: &str, setting: &Setting, strictly: bool) -> Verdict {
         let origin = setting.origin.clone();
         return Verdict::Refused(ConfigError::Unknown { key, origin, suggestion });
     }
+
     if keys::is_authorizer_key(name) {
         let reason = format!("{} is not set, so every client has full access", authorizer::CLASS);
         return Verdict::PassedOver(format!("{}{name} is ignored: {reason}", setting.origin));
     }
+
     let meant = suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"));
     Verdict::PassedOver(format!("{}{name} is ignored: unknown property{meant}", setting.origin))
 }

@@ -1,4 +1,4 @@
-//! What a broker allows groups, and the configs that a group has of its own.
+//! The broker's defaults and limits for groups, and per-group config overrides.
 
 pub(crate) mod share;
 
@@ -10,7 +10,7 @@ use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::keys::{self, Key, Scope};
 use crate::reader::Reader;
 
-/// Groups.
+/// The group coordinator's settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Group {
     /// `group.min.session.timeout.ms`.
@@ -29,29 +29,29 @@ pub struct Group {
     pub share: ShareGroups,
 }
 
-/// What consumer, share and streams groups each have, under `group.KIND`. Times are milliseconds.
+/// The settings that consumer, share and streams groups each have under `group.KIND`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Membership {
     /// `session.timeout.ms`.
     pub session_timeout_ms: i32,
-    /// What a group may have instead.
+    /// The allowed range for a group's override.
     pub session_timeouts: Bounds,
     /// `heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i32,
-    /// What a group may have instead.
+    /// The allowed range for a group's override.
     pub heartbeat_intervals: Bounds,
     /// `assignment.interval.ms`.
     pub assignment_interval_ms: i32,
-    /// What a group may have instead.
+    /// The allowed range for a group's override.
     pub assignment_intervals: Bounds,
     /// `max.size`.
     pub max_size: i32,
 }
 
-/// Groups of Kafka Streams (KIP-1071). Times are milliseconds.
+/// The settings for streams groups (KIP-1071).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StreamsGroups {
-    /// `group.coordinator.rebalance.protocols` has `streams`.
+    /// Whether `group.coordinator.rebalance.protocols` includes `streams`.
     pub is_enabled: bool,
     /// Sessions, heartbeats and size.
     pub membership: Membership,
@@ -61,7 +61,7 @@ pub struct StreamsGroups {
     pub standby_replicas: i32,
     /// `group.streams.max.standby.replicas`.
     pub max_standby_replicas: i32,
-    /// `group.streams.rack.aware.assignment.tags`, with commas between them.
+    /// `group.streams.rack.aware.assignment.tags`, comma-separated.
     pub rack_tags: String,
     /// `group.streams.task.offset.interval.ms`.
     pub task_offset_interval_ms: i32,
@@ -69,11 +69,11 @@ pub struct StreamsGroups {
     pub acceptable_recovery_lag: i64,
 }
 
-/// Groups of the consumer protocol (KIP-848). Times are milliseconds.
+/// The settings for groups that use the consumer protocol (KIP-848).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a setting of its own")]
 pub struct ConsumerGroups {
-    /// `group.coordinator.rebalance.protocols` has `consumer`.
+    /// Whether `group.coordinator.rebalance.protocols` includes `consumer`.
     pub is_enabled: bool,
     /// Sessions, heartbeats and size.
     pub membership: Membership,
@@ -85,11 +85,11 @@ pub struct ConsumerGroups {
     pub assignors: Vec<String>,
     /// `group.consumer.migration.policy` is `upgrade` or `bidirectional`.
     pub upgrades: bool,
-    /// It is `downgrade` or `bidirectional`.
+    /// `group.consumer.migration.policy` is `downgrade` or `bidirectional`.
     pub downgrades: bool,
 }
 
-/// The least and the most that a group may have for a config.
+/// The inclusive minimum and maximum for a group-level override.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds(pub i32, pub i32);
 
@@ -99,7 +99,7 @@ impl Bounds {
         Self(bound("min"), bound("max"))
     }
 
-    /// The value within the bounds that is nearest.
+    /// Clamps `value` to the bounds.
     pub fn nearest(self, value: i32) -> i32 {
         value.min(self.1).max(self.0)
     }
@@ -169,7 +169,7 @@ impl ConsumerGroups {
     }
 }
 
-/// Everywhere that a group's key is set, strongest first, down to its default.
+/// All values of a group config, highest precedence first and ending with its default.
 pub fn group_synonyms(key: &Key, layers: &BrokerLayers<'_>, own: &dyn Lookup) -> Vec<Synonym> {
     let at = |source, value: &str| Synonym { name: key.name, value: value.to_owned(), source };
     let default = key.default_text().filter(|_| key.synonyms.is_empty());
@@ -180,11 +180,12 @@ pub fn group_synonyms(key: &Key, layers: &BrokerLayers<'_>, own: &dyn Lookup) ->
         .collect()
 }
 
-/// Checks a change of a group's configs. Settings that do not change are not checked: the broker's bounds may
-/// have been others when they were made.
+/// Validates a change to a group's configs. Unchanged values are skipped, because the broker's bounds may
+/// have been different when they were set.
 ///
 /// # Errors
-/// Unknown keys, values outside of the broker's bounds, a session that ends between two heartbeats.
+/// A property is unknown, a value is outside the broker's bounds, or the session timeout does not exceed the
+/// heartbeat interval.
 pub fn validate_group_configs(
     layers: &BrokerLayers<'_>,
     before: &dyn Lookup,
@@ -201,10 +202,11 @@ pub fn validate_group_configs(
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
+
     only_new(conflicts(layers, before), conflicts(layers, after))
 }
 
-/// What the type of a key does not say.
+/// Checks the constraints on string values that the property's type does not express.
 fn check_text(key: &Key, value: &str) -> Result<(), ConfigError> {
     let reason = match key.name {
         "share.auto.offset.reset" if OffsetReset::parse(value).is_none() => {
@@ -223,11 +225,13 @@ fn invalid(key: &Key, value: &str, reason: String) -> ConfigError {
     ConfigError::Invalid { key: key.name.into(), value: value.into(), reason, origin: Origin::Request }
 }
 
-/// `consumer.x` lies between `group.consumer.min.x` and `group.consumer.max.x`, and so for other kinds.
+/// Checks that `consumer.x` is between `group.consumer.min.x` and `group.consumer.max.x`, and likewise for
+/// the other group types.
 fn check_bounds(key: &Key, value: &str, layers: &BrokerLayers<'_>) -> Result<(), ConfigError> {
     let (Some((kind, rest)), Ok(number)) = (key.name.split_once('.'), value.trim().parse::<i64>()) else {
         return Ok(());
     };
+
     let rest = rest.strip_prefix("num.").unwrap_or(rest);
     for (end, sign, words) in [("min", -1, "at least"), ("max", 1, "at most")] {
         let Some(bound) = keys::broker(&format!("group.{kind}.{end}.{rest}")) else { continue };

@@ -1,4 +1,4 @@
-//! Share groups (KIP-932), and the topic with the state of their partitions.
+//! The settings for share groups (KIP-932) and the share coordinator's state topic.
 
 use super::{Bounds, Membership};
 use crate::reader::Reader;
@@ -8,11 +8,11 @@ use crate::reader::Reader;
 pub struct ShareGroups {
     /// Sessions, heartbeats and size.
     pub membership: Membership,
-    /// `group.share.delivery.count.limit`, and what a group may have instead.
+    /// `group.share.delivery.count.limit`, and the allowed range for a group's override.
     pub delivery_limit: (i32, Bounds),
-    /// `group.share.record.lock.duration.ms`, and what a group may have instead.
+    /// `group.share.record.lock.duration.ms`, and the allowed range for a group's override.
     pub lock_ms: (i32, Bounds),
-    /// `group.share.partition.max.record.locks`, and what a group may have instead.
+    /// `group.share.partition.max.record.locks`, and the allowed range for a group's override.
     pub max_locks: (i32, Bounds),
     /// `group.share.max.share.sessions`.
     pub max_sessions: i32,
@@ -24,7 +24,7 @@ pub struct ShareGroups {
     pub coordinator: ShareCoordinator,
 }
 
-/// `__share_group_state`. Times are milliseconds.
+/// The settings for the share coordinator and `__share_group_state`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShareCoordinator {
     /// `share.coordinator.state.topic.num.partitions`.
@@ -81,20 +81,20 @@ impl ShareCoordinator {
     }
 }
 
-/// `share.auto.offset.reset`: where a share group begins in a partition.
+/// `share.auto.offset.reset`: where a share group starts to consume a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// At its end.
+    /// At the latest offset.
     #[default]
     Latest,
-    /// At its start.
+    /// At the earliest offset.
     Earliest,
-    /// With the records of the last so many milliseconds.
+    /// At the first record that is at most this many milliseconds old.
     ByDuration(i64),
 }
 
 impl OffsetReset {
-    /// Reads the config's value.
+    /// Parses the config value.
     pub fn parse(text: &str) -> Option<Self> {
         match text.trim() {
             "latest" => Some(Self::Latest),
@@ -104,7 +104,7 @@ impl OffsetReset {
     }
 }
 
-/// Reads `PnDTnHnMn.nS`, as Java's `Duration` has it.
+/// Parses the `PnDTnHnMn.nS` format of Java's `Duration`.
 fn duration_ms(text: &str) -> Option<i64> {
     let text = text.to_ascii_uppercase();
     let text = text.strip_prefix('P').filter(|it| !it.is_empty() && !it.ends_with('T'))?;
@@ -115,6 +115,7 @@ fn duration_ms(text: &str) -> Option<i64> {
 /// Adds up numbers that are each followed by a unit, in the order of `units`.
 fn sum(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
     let digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit()).then(|| text.parse::<i64>().ok())?;
+
     let mut total = 0_i64;
     for (unit, ms) in units {
         let Some((number, rest)) = text.split_once(*unit) else { continue };
@@ -124,6 +125,7 @@ fn sum(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
         total = total.checked_add(digits(whole)?.checked_mul(*ms)?)?.checked_add(thousandths)?;
         text = rest;
     }
+
     text.is_empty().then_some(total)
 }
 
@@ -139,6 +141,7 @@ mod tests {
         {
             assert_eq!(read(text), Some(OffsetReset::ByDuration(ms)), "{text}");
         }
+
         for text in ["", "P", "PT", "P1H", "PT1S1M", "-PT1S", "PT-1S", "PT1.5H", "P1W", "P999999999999999D"] {
             assert_eq!(read(text), None, "{text}");
         }

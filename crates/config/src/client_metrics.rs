@@ -57,32 +57,34 @@ impl Subscription {
     /// # Errors
     /// A property is unknown, or its value is invalid.
     pub fn read(configs: &dyn Lookup) -> Result<Self, SubscriptionError> {
-        let mut read =
+        let mut subscription =
             Self { prefixes: Vec::new(), interval_ms: Self::DEFAULT_INTERVAL_MS, patterns: Vec::new() };
         for name in configs.keys() {
             let key = keys::find(Scope::ClientMetrics, name);
             let key = key.ok_or_else(|| SubscriptionError::Unknown(name.into()))?;
             let invalid = |reason| SubscriptionError::Invalid { key: key.name, reason };
             match (name, key.parse(configs.lookup(name).unwrap_or_default()).map_err(invalid)?) {
-                ("metrics", Value::List(prefixes)) => read.prefixes = prefixes,
+                ("metrics", Value::List(prefixes)) => subscription.prefixes = prefixes,
                 ("match", Value::List(all)) => {
-                    read.patterns =
-                        all.iter().map(|it| pattern(it).map_err(invalid)).collect::<Result<_, _>>()?;
+                    subscription.patterns =
+                        all.iter().map(|entry| pattern(entry).map_err(invalid)).collect::<Result<_, _>>()?;
                 }
                 ("interval.ms", Value::Number(ms)) => {
                     let within = i32::try_from(ms).ok().filter(|ms| INTERVALS_MS.contains(ms));
-                    read.interval_ms = within.ok_or(SubscriptionError::Interval(ms))?;
+                    subscription.interval_ms = within.ok_or(SubscriptionError::Interval(ms))?;
                 }
                 _ => return Err(SubscriptionError::Unknown(name.into())),
             }
         }
 
-        Ok(read)
+        Ok(subscription)
     }
 
     /// Whether a client matches. Its `attributes` must be in the order of [`Self::SELECTORS`].
-    pub fn matches(&self, facts: &[String]) -> bool {
-        self.patterns.iter().all(|(at, pattern)| facts.get(*at).is_some_and(|fact| pattern.matches(fact)))
+    pub fn matches(&self, attributes: &[String]) -> bool {
+        self.patterns
+            .iter()
+            .all(|(index, pattern)| attributes.get(*index).is_some_and(|value| pattern.matches(value)))
     }
 }
 
@@ -91,9 +93,9 @@ fn pattern(text: &str) -> Result<(usize, Pattern), String> {
     let (selector, expression) =
         parts.ok_or_else(|| format!("{text} is not in the form SELECTOR=EXPRESSION"))?;
 
-    let at = Subscription::SELECTORS.iter().position(|it| *it == selector.trim());
-    let at = at.ok_or_else(|| {
+    let index = Subscription::SELECTORS.iter().position(|name| *name == selector.trim());
+    let index = index.ok_or_else(|| {
         format!("unknown selector {selector}: expected one of {}", Subscription::SELECTORS.join(", "))
     })?;
-    Ok((at, Pattern::new(expression.trim()).map_err(|error| error.to_string())?))
+    Ok((index, Pattern::new(expression.trim()).map_err(|error| error.to_string())?))
 }

@@ -85,8 +85,8 @@ pub struct BrokerLayers<'a> {
 
 impl<'a> BrokerLayers<'a> {
     /// Layers without any dynamic configs.
-    pub fn fixed(fixed: &'a Settings) -> BrokerLayers<'a> {
-        BrokerLayers { broker: &Nothing, cluster: &Nothing, fixed }
+    pub fn fixed(static_settings: &'a Settings) -> BrokerLayers<'a> {
+        BrokerLayers { broker: &Nothing, cluster: &Nothing, fixed: static_settings }
     }
 
     /// All values of these properties, including their defaults, highest precedence first.
@@ -99,11 +99,11 @@ impl<'a> BrokerLayers<'a> {
             (ConfigSource::Default, &|name| keys::broker(name)?.default_text().map(str::to_owned)),
         ];
 
-        let at = |(source, get): Layer<'_>| {
+        let values_in = |(source, get): Layer<'_>| {
             let found = names.iter().filter_map(|name| Some(Synonym { name, value: get(name)?, source }));
             found.collect::<Vec<_>>()
         };
-        layers.into_iter().flat_map(at).collect()
+        layers.into_iter().flat_map(values_in).collect()
     }
 }
 
@@ -111,15 +111,15 @@ impl<'a> BrokerLayers<'a> {
 /// Another release may have written such values. If one of them controls the deletion of a topic's data,
 /// nothing is deleted (see `topic`).
 pub fn unreadable(scope: Scope, configs: &dyn Lookup) -> Vec<ConfigError> {
-    let judged = |name: &str| check(keys::find(scope, name)?, configs.lookup(name)?).err();
-    configs.keys().into_iter().filter_map(judged).collect()
+    let validate = |name: &str| check(keys::find(scope, name)?, configs.lookup(name)?).err();
+    configs.keys().into_iter().filter_map(validate).collect()
 }
 
 /// Normalizes a value for storage, so that all later readers parse it the same way. An invalid value is
 /// returned unchanged, for validation to reject.
 pub fn stored(scope: Scope, key: &str, value: &str) -> String {
-    let understood = keys::find(scope, key).and_then(|key| key.understood(value).ok());
-    understood.unwrap_or_else(|| value.to_owned())
+    let normalized = keys::find(scope, key).and_then(|key| key.understood(value).ok());
+    normalized.unwrap_or_else(|| value.to_owned())
 }
 
 /// Whether a property can be updated without a restart. Listeners cannot be yet.
@@ -188,9 +188,9 @@ pub fn list_subtract(
     current: Option<&str>,
     value: &str,
 ) -> Result<String, ConfigError> {
-    let gone = list(value);
+    let removed = list(value);
     let mut elements = current_list(scope, key, current)?;
-    elements.retain(|element| !gone.contains(element));
+    elements.retain(|element| !removed.contains(element));
     Ok(elements.join(","))
 }
 

@@ -484,26 +484,26 @@ impl Config {
         }
 
         settings.mirror("node.id", "broker.id");
-        let assumed = node::assume_single_node(&mut settings);
+        let defaults = node::assume_single_node(&mut settings);
         let mut config = build::config(&settings, &sources.host_name)?;
 
-        let mut unmet = key_checks::of_unknown_listeners(&settings, &settings);
-        unmet.extend(key_checks::unmet_variables(&config, &sources.environment));
-        if !unmet.is_empty() {
-            return Err(ConfigErrors(unmet));
+        let mut security_errors = key_checks::of_unknown_listeners(&settings, &settings);
+        security_errors.extend(key_checks::unmet_variables(&config, &sources.environment));
+        if !security_errors.is_empty() {
+            return Err(ConfigErrors(security_errors));
         }
 
-        let mut odd = conflicts::tolerated(&settings);
-        odd.extend(topic::tiering::conflicting_defaults(&settings));
-        if sources.is_judged() && !odd.is_empty() {
-            return Err(ConfigErrors(odd));
+        let mut tolerated = conflicts::tolerated(&settings);
+        tolerated.extend(topic::tiering::conflicting_defaults(&settings));
+        if sources.is_judged() && !tolerated.is_empty() {
+            return Err(ConfigErrors(tolerated));
         }
-        warnings.extend(odd.iter().map(ToString::to_string));
+        warnings.extend(tolerated.iter().map(ToString::to_string));
 
-        config.default_ports.controller = assumed == Assumed::NodeWithController;
+        config.default_ports.controller = defaults == Assumed::NodeWithController;
         config.cluster_id = environment::cluster_id(&sources.environment).map(str::to_owned);
         config.format_if_empty =
-            assumed != Assumed::Nothing || sources.file.is_none() || config.cluster_id.is_some();
+            defaults != Assumed::Nothing || sources.file.is_none() || config.cluster_id.is_some();
         let expected = || environment::expected_cluster_id(&sources.environment).map(str::to_owned);
         config.cluster_id = config.cluster_id.or_else(expected);
 

@@ -157,8 +157,8 @@ impl Network {
 
 /// Whether `cordoned` is a subset of `log_dirs`, or just [`ALL`].
 pub(crate) fn may_be_cordoned(cordoned: &[String], log_dirs: &[PathBuf]) -> bool {
-    let is_own = |dir: &String| log_dirs.iter().any(|own| own.as_os_str() == dir.as_str());
-    matches!(cordoned, [all] if all == ALL) || cordoned.iter().all(is_own)
+    let is_log_dir = |dir: &String| log_dirs.iter().any(|log_dir| log_dir.as_os_str() == dir.as_str());
+    matches!(cordoned, [all] if all == ALL) || cordoned.iter().all(is_log_dir)
 }
 
 pub(crate) fn log_dirs(read: &Reader<'_>) -> Vec<PathBuf> {
@@ -366,9 +366,9 @@ fn admin(read: &Reader<'_>) -> Result<AdminPort, ConfigError> {
         authorities: path("ottla.admin.tls.ca.path"),
     };
 
-    let lacks =
+    let is_missing_tls_file =
         [&port.certificate, &port.key, &port.authorities].iter().any(|path| path.as_os_str().is_empty());
-    match port.listener.is_some() && lacks {
+    match port.listener.is_some() && is_missing_tls_file {
         true => Err(read.invalid(
             KEY,
             "needs ottla.admin.tls.certificate.path, ottla.admin.tls.key.path and ottla.admin.tls.ca.path"

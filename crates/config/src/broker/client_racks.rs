@@ -29,19 +29,20 @@ impl ClientRacks {
     }
 
     fn new(pairs: &[String], listeners: Vec<String>) -> Self {
-        let pairs = pairs.iter().filter_map(|it| subnet_and_rack(it));
+        let pairs = pairs.iter().filter_map(|pair| subnet_and_rack(pair));
         let racks: HashMap<_, _> = pairs.map(|(subnet, rack)| (subnet, Str::from(rack))).collect();
         Self { prefix_lengths: racks.keys().map(IpNet::prefix_len).collect(), racks, listeners }
     }
 
     /// The rack of the smallest subnet that contains `address`.
     pub fn rack_of(&self, listener: &str, address: IpAddr) -> Option<&Str> {
-        let applies =
-            self.listeners.is_empty() || self.listeners.iter().any(|it| it.eq_ignore_ascii_case(listener));
+        let applies = self.listeners.is_empty()
+            || self.listeners.iter().any(|name| name.eq_ignore_ascii_case(listener));
         // A dual-stack socket reports IPv4 clients as mapped IPv6 addresses.
         let address = applies.then(|| address.to_canonical())?;
-        let mut subnets = self.prefix_lengths.iter().rev().filter_map(|it| IpNet::new(address, *it).ok());
-        subnets.find_map(|it| self.racks.get(&it.trunc()))
+        let mut subnets =
+            self.prefix_lengths.iter().rev().filter_map(|length| IpNet::new(address, *length).ok());
+        subnets.find_map(|subnet| self.racks.get(&subnet.trunc()))
     }
 }
 

@@ -69,15 +69,15 @@ pub(crate) fn tolerated(settings: &Settings) -> Vec<ConfigError> {
 }
 
 fn told<const N: usize>(checks: [(bool, &str); N]) -> Vec<ConfigError> {
-    let broken = checks.into_iter().filter(|(holds, _)| !holds);
-    broken.map(|(_, text)| ConfigError::Conflict(text.into())).collect()
+    let failed = checks.into_iter().filter(|(passed, _)| !passed);
+    failed.map(|(_, text)| ConfigError::Conflict(text.into())).collect()
 }
 
 /// Broker values that are invalid as topic defaults. Topics ignore them and use the next value in precedence
 /// order.
 fn unfit_for_topics(settings: &Settings) -> Vec<ConfigError> {
     let layers = BrokerLayers::fixed(settings);
-    let unfit = |key: &'static keys::Key| {
+    let check_default = |key: &'static keys::Key| {
         let synonym = layers.synonyms(&key.synonyms).into_iter().next()?;
         let reason =
             key.parse(&in_topic_unit(&synonym)).err().filter(|_| synonym.source != ConfigSource::Default)?;
@@ -85,5 +85,5 @@ fn unfit_for_topics(settings: &Settings) -> Vec<ConfigError> {
         Some(ConfigError::Invalid { key: synonym.name.to_owned(), value: synonym.value, reason, origin })
     };
 
-    keys::all(Scope::Topic).filter_map(unfit).collect()
+    keys::all(Scope::Topic).filter_map(check_default).collect()
 }

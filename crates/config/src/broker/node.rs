@@ -75,8 +75,8 @@ fn assume_controller_listener(settings: &mut Settings) -> Assumed {
         Some(address) => format!("localhost:{}", address.map_or(CONTROLLER_PORT, |(_, port)| port)),
     };
 
-    let listens = bound.is_some();
-    if !listens {
+    let has_listener = bound.is_some();
+    if !has_listener {
         extend(settings, "listeners", &listeners, &format!("{name}://{servers}"));
     }
     if !settings.is_set("controller.quorum.voters") {
@@ -88,12 +88,12 @@ fn assume_controller_listener(settings: &mut Settings) -> Assumed {
         extend(settings, MAP, &protocols, &format!("{name}:PLAINTEXT"));
     }
 
-    if listens { Assumed::Node } else { Assumed::NodeWithController }
+    if has_listener { Assumed::Node } else { Assumed::NodeWithController }
 }
 
 /// The lowest port, starting at [`CONTROLLER_PORT`], that none of these listeners uses.
 fn free_port(listeners: &str) -> u16 {
-    let is_taken = |port: u16| listeners.split(',').any(|it| it.trim().ends_with(&format!(":{port}")));
+    let is_taken = |port: u16| listeners.split(',').any(|entry| entry.trim().ends_with(&format!(":{port}")));
     (CONTROLLER_PORT..u16::MAX).find(|port| !is_taken(*port)).unwrap_or(CONTROLLER_PORT)
 }
 
@@ -127,10 +127,11 @@ pub(crate) fn resolve(read: &Reader<'_>, host_name: &str) -> Result<Node, Config
     check_ports(&listeners).map_err(|reason| read.invalid("listeners", reason))?;
 
     let voters = voters(read)?;
-    let own_vote = voters.iter().find(|voter| voter.id == id);
-    let (advertised, advertised_controllers) = advertised(read, &listeners, &protocols, own_vote, host_name)?
-        .into_iter()
-        .partition(|listener| !controller_names.contains(&listener.name));
+    let local_voter = voters.iter().find(|voter| voter.id == id);
+    let (advertised, advertised_controllers) =
+        advertised(read, &listeners, &protocols, local_voter, host_name)?
+            .into_iter()
+            .partition(|listener| !controller_names.contains(&listener.name));
 
     let node = Node {
         id,
@@ -210,7 +211,7 @@ fn advertised(
     read: &Reader<'_>,
     listeners: &[Listener],
     protocols: &ProtocolMap,
-    own_vote: Option<&Voter>,
+    local_voter: Option<&Voter>,
     host_name: &str,
 ) -> Result<Vec<Listener>, ConfigError> {
     const KEY: &str = "advertised.listeners";
@@ -250,7 +251,7 @@ fn advertised(
     let first = controllers.first().map(|name| ListenerName::new(name));
     for listener in &mut all {
         if let Some(voter) =
-            own_vote.filter(|_| listener.host.is_empty() && first.as_ref() == Some(&listener.name))
+            local_voter.filter(|_| listener.host.is_empty() && first.as_ref() == Some(&listener.name))
         {
             voter.host.clone_into(&mut listener.host);
             listener.port = voter.port;
@@ -302,9 +303,9 @@ fn voters(read: &Reader<'_>) -> Result<Vec<Voter>, ConfigError> {
     let voters = value::distinct(read.list(KEY)).iter().map(voter).collect::<Option<Vec<_>>>();
     let voters = voters.ok_or_else(|| read.invalid(KEY, "must be a list of ID@HOST:PORT".into()))?;
 
-    let twice =
+    let duplicate =
         voters.iter().enumerate().find(|(i, voter)| voters.iter().take(*i).any(|other| other.id == voter.id));
-    match twice {
+    match duplicate {
         Some((_, voter)) => {
             Err(read.invalid(KEY, format!("node {} is listed twice, with different addresses", voter.id)))
         }
@@ -386,12 +387,12 @@ fn check_quorum(read: &Reader<'_>, node: &Node) -> Result<(), ConfigError> {
         return Ok(());
     }
 
-    let votes = node.voters.iter().any(|voter| voter.id == node.id);
-    if votes == node.roles.controller {
+    let is_voter = node.voters.iter().any(|voter| voter.id == node.id);
+    if is_voter == node.roles.controller {
         return Ok(());
     }
 
-    let reason = if votes {
+    let reason = if is_voter {
         format!("node {} is listed as a voter, so process.roles must contain controller", node.id)
     } else {
         format!(

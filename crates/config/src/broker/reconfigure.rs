@@ -39,11 +39,11 @@ impl Config {
 }
 
 /// Applies the valid, dynamically updatable values in `configs` that pass `should_apply`.
-fn lay_over(settings: &mut Settings, configs: &dyn Lookup, is_meant: impl Fn(&str, &str) -> bool) {
+fn lay_over(settings: &mut Settings, configs: &dyn Lookup, should_apply: impl Fn(&str, &str) -> bool) {
     for name in configs.keys() {
         let Some(key) = keys::broker(name).filter(|key| is_dynamic(key)) else { continue };
         let value = configs.lookup(name).and_then(|value| key.understood(value).ok());
-        if let Some(value) = value.filter(|value| is_meant(name, value)) {
+        if let Some(value) = value.filter(|value| should_apply(name, value)) {
             settings.set(name, &value, Origin::Request);
         }
     }
@@ -93,19 +93,19 @@ pub fn validate_broker_configs(
     after: &dyn Lookup,
     scope: BrokerScope,
 ) -> Result<(), ConfigErrors> {
-    let judged = |(key, value)| validate_broker_config(key, value, scope).err();
-    let errors: Vec<_> = changed(before, after).filter_map(judged).collect();
+    let validate = |(key, value)| validate_broker_config(key, value, scope).err();
+    let errors: Vec<_> = changed(before, after).filter_map(validate).collect();
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
 
-    let faults = |configs: &dyn Lookup| {
+    let errors_with = |configs: &dyn Lookup| {
         let mut settings = config.settings.clone();
         // Skip `cordoned.log.dirs`, which may refer to another broker's directories.
         lay_over(&mut settings, configs, |key, _| key != build::CORDONED);
 
-        let refused = build::config(&settings, &config.host_name).err();
-        let mut errors = refused.map(|errors| errors.0).unwrap_or_default();
+        let build_errors = build::config(&settings, &config.host_name).err();
+        let mut errors = build_errors.map(|errors| errors.0).unwrap_or_default();
         errors.extend(conflicts::tolerated(&settings));
         if scope == BrokerScope::PerBroker {
             lay_over(&mut settings, cluster, |key, _| configs.lookup(key).is_none());
@@ -114,5 +114,5 @@ pub fn validate_broker_configs(
         errors
     };
 
-    only_new(faults(before), faults(after))
+    only_new(errors_with(before), errors_with(after))
 }

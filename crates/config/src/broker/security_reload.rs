@@ -13,24 +13,27 @@ impl Config {
     /// # Errors
     /// The file has a property that cannot be reloaded, or the resulting configuration is invalid.
     pub fn with_security(&self, text: &[u8], broker: &dyn Lookup) -> Result<Config, ConfigErrors> {
-        let fixed = self.with_file(text)?;
-        let mut settings = fixed.clone();
+        let static_settings = self.with_file(text)?;
+        let mut settings = static_settings.clone();
         for key in broker.keys().into_iter().filter(|key| is_security_by_request(key)) {
             settings.set(key, broker.lookup(key).unwrap_or_default(), Origin::Request);
         }
         let config = build::config(&settings, &self.host_name)?;
 
-        let calls = |config: &Config| {
-            [&config.to_brokers, &config.to_controllers].map(|it| {
-                (it.tls.is_some(), it.login.clone().filter(|_| !self.node_tls_skips_sasl || it.tls.is_some()))
+        let inter_node_security = |config: &Config| {
+            [&config.to_brokers, &config.to_controllers].map(|link| {
+                (
+                    link.tls.is_some(),
+                    link.login.clone().filter(|_| !self.node_tls_skips_sasl || link.tls.is_some()),
+                )
             })
         };
-        if calls(&config) != calls(self) {
+        if inter_node_security(&config) != inter_node_security(self) {
             let reason = "the protocol and credentials for connections between nodes cannot change without a restart: set them in server.properties";
             return Err(ConfigError::Conflict(reason.to_owned()).into());
         }
 
-        Ok(Config { settings: fixed, ..config })
+        Ok(Config { settings: static_settings, ..config })
     }
 
     /// Whether `key` is an override for a listener that this node does not have. Kafka stores such a dynamic
@@ -109,26 +112,26 @@ mod tests {
 
     #[test]
     fn overrides_for_a_missing_listener_are_recognized() {
-        let lacks = |prefix: &str| open().lacks_listener_of(&format!("{prefix}ssl.client.auth"));
-        assert!(!lacks("") && !lacks("listener.name.out."));
-        assert!(lacks("listener.name.outside.") && lacks("listener.name.OUT."));
+        let is_unknown = |prefix: &str| open().lacks_listener_of(&format!("{prefix}ssl.client.auth"));
+        assert!(!is_unknown("") && !is_unknown("listener.name.out."));
+        assert!(is_unknown("listener.name.outside.") && is_unknown("listener.name.OUT."));
     }
 
     #[test]
-    fn the_file_is_read_as_people_save_it() {
+    fn accepts_a_bom_crlf_and_trailing_spaces() {
         for text in [CLOSED.to_owned(), format!("\u{feff}{}", CLOSED.replace('\n', " \r\n"))] {
             assert_eq!(open().with_security(text.as_bytes(), &Nothing).unwrap().sasl.listeners.len(), 1);
         }
     }
 
     #[test]
-    fn a_request_changes_mechanisms_and_lets_nobody_in_unasked() {
-        let set = BTreeMap::from([
+    fn dynamic_configs_change_mechanisms_but_cannot_allow_anonymous_access() {
+        let dynamic = BTreeMap::from([
             ("listener.name.out.sasl.enabled.mechanisms", "SCRAM-SHA-256"),
             ("listener.name.out.ottla.anonymous.enable", "true"),
         ]);
 
-        let config = open().with_security(CLOSED.as_bytes(), &set).unwrap();
+        let config = open().with_security(CLOSED.as_bytes(), &dynamic).unwrap();
         let listener = &config.sasl.listeners[&ListenerName::new("out")];
         assert!(listener.mechanisms.keys().eq([&crate::Mechanism::ScramSha256]) && !listener.takes_anonymous);
 
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_protect_nothing_is_refused_by_name() {
+    fn rejects_ineffective_security_settings_with_a_specific_error() {
         let oauth = "sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url=file:/keys\n";
         for (lines, expected) in [
             ("num.partitions=3", "num.partitions is not a security property"),

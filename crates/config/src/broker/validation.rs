@@ -21,9 +21,9 @@ enum Verdict {
 
 /// Validates and normalizes all settings. In `strict` mode, properties that a node would ignore are errors,
 /// except for a few that were removed from Kafka.
-pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<String>) -> Vec<ConfigError> {
+pub(crate) fn judge(settings: &mut Settings, strict: bool, warnings: &mut Vec<String>) -> Vec<ConfigError> {
     // A file without `process.roles` may have been written for a ZooKeeper cluster.
-    let strictly_removed = strictly || !settings.is_set("process.roles");
+    let reject_removed = strict || !settings.is_set("process.roles");
     let has_authorizer = settings.text(authorizer::CLASS).is_some_and(|class| !class.is_empty());
     // The security file may enable an authorizer at any time.
     let has_authorizer = has_authorizer || settings.is_set("ottla.security.config.path");
@@ -36,9 +36,9 @@ pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
             return None;
         }
 
-        let verdict = match keys::broker(name).filter(|key| key.visibility != Visibility::DynamicOnly) {
+        let validation = match keys::broker(name).filter(|key| key.visibility != Visibility::DynamicOnly) {
             Some(key) => known(key, setting),
-            None if keys::is_authorizer_key(name) && !has_authorizer => unknown(name, setting, strictly),
+            None if keys::is_authorizer_key(name) && !has_authorizer => unknown(name, setting, strict),
             None if keys::is_authorizer_key(name) || sasl::reads(name) || ssl::reads(name) => {
                 Verdict::Kept(setting.value.clone(), Vec::new())
             }
@@ -50,7 +50,7 @@ pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
                 Verdict::Kept(setting.value.clone(), vec![warning])
             }
             None => match keys::removed(name) {
-                Some(removed) if removed.ignored || !strictly_removed => {
+                Some(removed) if removed.ignored || !reject_removed => {
                     Verdict::PassedOver(format!("{}{name} is ignored: {}", setting.origin, removed.advice))
                 }
                 Some(removed) => Verdict::Refused(ConfigError::Removed {
@@ -59,11 +59,11 @@ pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
                     advice: removed.remedy,
                 }),
                 // A mistyped time would restore the wrong point.
-                None => unknown(name, setting, strictly || name.starts_with("ottla.restore.")),
+                None => unknown(name, setting, strict || name.starts_with("ottla.restore.")),
             },
         };
 
-        match verdict {
+        match validation {
             Verdict::Kept(value, more) => {
                 warnings.extend(more);
                 Some(value)
@@ -82,7 +82,7 @@ pub(crate) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
 }
 
 fn known(key: &Key, setting: &Setting) -> Verdict {
-    let refused = |reason: String| {
+    let reject = |reason: String| {
         Verdict::Refused(ConfigError::Invalid {
             key: key.name.to_owned(),
             value: if key.is_sensitive() { "[hidden]".into() } else { setting.value.clone() },
@@ -93,10 +93,10 @@ fn known(key: &Key, setting: &Setting) -> Verdict {
 
     let value = match key.understood(&setting.value) {
         Ok(value) => value,
-        Err(reason) => return refused(reason),
+        Err(reason) => return reject(reason),
     };
     if let Some(reason) = authorizer::refusal(&value).filter(|_| key.name == authorizer::CLASS) {
-        return refused(reason);
+        return reject(reason);
     }
 
     let mut warnings = Vec::new();
@@ -131,9 +131,9 @@ pub fn has_repeats(key: &Key, value: &str) -> bool {
         && value::distinct(elements()).len() < elements().len()
 }
 
-fn unknown(name: &str, setting: &Setting, strictly: bool) -> Verdict {
+fn unknown(name: &str, setting: &Setting, strict: bool) -> Verdict {
     let suggestion = keys::nearest(Scope::Broker, name);
-    if strictly || suggestion == Some(authorizer::CLASS) {
+    if strict || suggestion == Some(authorizer::CLASS) {
         let key = name.to_owned();
         let origin = setting.origin.clone();
         return Verdict::Refused(ConfigError::Unknown { key, origin, suggestion });
@@ -144,6 +144,6 @@ fn unknown(name: &str, setting: &Setting, strictly: bool) -> Verdict {
         return Verdict::PassedOver(format!("{}{name} is ignored: {reason}", setting.origin));
     }
 
-    let meant = suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"));
-    Verdict::PassedOver(format!("{}{name} is ignored: unknown property{meant}", setting.origin))
+    let hint = suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"));
+    Verdict::PassedOver(format!("{}{name} is ignored: unknown property{hint}", setting.origin))
 }

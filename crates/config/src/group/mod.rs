@@ -150,7 +150,7 @@ impl StreamsGroups {
 }
 
 fn is_enabled(read: &Reader<'_>, protocol: &str) -> bool {
-    read.list("group.coordinator.rebalance.protocols").iter().any(|it| it == protocol)
+    read.list("group.coordinator.rebalance.protocols").iter().any(|name| name == protocol)
 }
 
 impl ConsumerGroups {
@@ -170,13 +170,14 @@ impl ConsumerGroups {
 }
 
 /// All values of a group config, highest precedence first and ending with its default.
-pub fn group_synonyms(key: &Key, layers: &BrokerLayers<'_>, own: &dyn Lookup) -> Vec<Synonym> {
-    let at = |source, value: &str| Synonym { name: key.name, value: value.to_owned(), source };
+pub fn group_synonyms(key: &Key, layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> Vec<Synonym> {
+    let synonym = |source, value: &str| Synonym { name: key.name, value: value.to_owned(), source };
     let default = key.default_text().filter(|_| key.synonyms.is_empty());
-    let own = own.lookup(key.name).map(|value| at(ConfigSource::DynamicGroup, value));
-    own.into_iter()
+    let overrides = overrides.lookup(key.name).map(|value| synonym(ConfigSource::DynamicGroup, value));
+    overrides
+        .into_iter()
         .chain(layers.synonyms(&key.synonyms))
-        .chain(default.map(|it| at(ConfigSource::Default, it)))
+        .chain(default.map(|text| synonym(ConfigSource::Default, text)))
         .collect()
 }
 
@@ -191,14 +192,14 @@ pub fn validate_group_configs(
     before: &dyn Lookup,
     after: &dyn Lookup,
 ) -> Result<(), ConfigErrors> {
-    let judged = |(name, value): (&str, &str)| match keys::find(Scope::Group, name) {
+    let validate = |(name, value): (&str, &str)| match keys::find(Scope::Group, name) {
         Some(key) => check(key, value)
             .and_then(|()| check_text(key, value))
             .and_then(|()| check_bounds(key, value, layers))
             .err(),
         None => Some(unknown(Scope::Group, name)),
     };
-    let errors: Vec<_> = changed(before, after).filter_map(judged).collect();
+    let errors: Vec<_> = changed(before, after).filter_map(validate).collect();
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
@@ -233,21 +234,22 @@ fn check_bounds(key: &Key, value: &str, layers: &BrokerLayers<'_>) -> Result<(),
     };
 
     let rest = rest.strip_prefix("num.").unwrap_or(rest);
-    for (end, sign, words) in [("min", -1, "at least"), ("max", 1, "at most")] {
+    for (end, sign, comparison) in [("min", -1, "at least"), ("max", 1, "at most")] {
         let Some(bound) = keys::broker(&format!("group.{kind}.{end}.{rest}")) else { continue };
         if let Some(limit) = first_number(&layers.synonyms(&[bound.name]))
-            .filter(|it| number.saturating_sub(*it).signum() == sign)
+            .filter(|threshold| number.saturating_sub(*threshold).signum() == sign)
         {
             let reason =
-                format!("must be {words} {limit}, the limit set by the broker property {}", bound.name);
+                format!("must be {comparison} {limit}, the limit set by the broker property {}", bound.name);
             return Err(invalid(key, value, reason));
         }
     }
     Ok(())
 }
 
-fn conflicts(layers: &BrokerLayers<'_>, own: &dyn Lookup) -> Vec<ConfigError> {
-    let number = |name: &str| first_number(&group_synonyms(keys::find(Scope::Group, name)?, layers, own));
+fn conflicts(layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> Vec<ConfigError> {
+    let number =
+        |name: &str| first_number(&group_synonyms(keys::find(Scope::Group, name)?, layers, overrides));
     let conflict = |kind: &str| {
         let session = format!("{kind}.session.timeout.ms");
         let heartbeat = format!("{kind}.heartbeat.interval.ms");
@@ -257,6 +259,6 @@ fn conflicts(layers: &BrokerLayers<'_>, own: &dyn Lookup) -> Vec<ConfigError> {
     ["consumer", "share", "streams"].into_iter().filter_map(conflict).collect()
 }
 
-fn first_number(found: &[Synonym]) -> Option<i64> {
-    found.iter().find_map(|synonym| synonym.value.trim().parse().ok())
+fn first_number(synonyms: &[Synonym]) -> Option<i64> {
+    synonyms.iter().find_map(|synonym| synonym.value.trim().parse().ok())
 }

@@ -107,14 +107,15 @@ impl OffsetReset {
 /// Parses the `PnDTnHnMn.nS` format of Java's `Duration`.
 fn duration_ms(text: &str) -> Option<i64> {
     let text = text.to_ascii_uppercase();
-    let text = text.strip_prefix('P').filter(|it| !it.is_empty() && !it.ends_with('T'))?;
+    let text = text.strip_prefix('P').filter(|rest| !rest.is_empty() && !rest.ends_with('T'))?;
     let (days, time) = text.split_once('T').unwrap_or((text, ""));
     sum(days, &[('D', 86_400_000)])?.checked_add(sum(time, &[('H', 3_600_000), ('M', 60_000), ('S', 1_000)])?)
 }
 
 /// Adds up numbers that are each followed by a unit, in the order of `units`.
 fn sum(mut text: &str, units: &[(char, i64)]) -> Option<i64> {
-    let digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit()).then(|| text.parse::<i64>().ok())?;
+    let digits =
+        |text: &str| text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse::<i64>().ok())?;
 
     let mut total = 0_i64;
     for (unit, ms) in units {
@@ -134,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_as_java_writes_them() {
+    fn parses_java_durations() {
         let read = |text: &str| OffsetReset::parse(&format!("by_duration:{text}"));
         for (text, ms) in
             [("P1D", 86_400_000), ("pt1h2m", 3_720_000), ("PT1.5S", 1_500), ("P1DT1S", 86_401_000)]

@@ -7,16 +7,17 @@ use std::net::{IpAddr, Ipv6Addr};
 pub enum Hosts {
     /// `*`.
     All,
-    /// An address as Java writes it.
+    /// A single address, in Java's text format.
     One(IpAddr),
-    /// A range like `10.0.0.0/8` (KIP-1274): an address, and how many of its first bits count.
+    /// A CIDR range such as `10.0.0.0/8` (KIP-1274): the network address and the prefix length.
     Range(IpAddr, u8),
-    /// Anything else, such as a host's name: Kafka never resolves it.
+    /// Any other text, which matches no client. This includes host names, because Kafka does not resolve
+    /// them.
     Nobody,
 }
 
 impl Hosts {
-    /// Reads the text of an entry.
+    /// Parses an ACL's host field.
     pub fn of(text: &str) -> Self {
         if text == "*" {
             return Self::All;
@@ -24,11 +25,12 @@ impl Hosts {
         if let Some((network, bits)) = text.split_once('/') {
             return range(network, bits).map_or(Self::Nobody, |(network, bits)| Self::Range(network, bits));
         }
+
         let address = text.parse().ok().filter(|address| java_text(*address) == text);
         address.map_or(Self::Nobody, Self::One)
     }
 
-    /// Whether a client's address is one of these.
+    /// Whether the pattern matches a client's address.
     pub fn contains(self, client: IpAddr) -> bool {
         match (self, client) {
             (Self::All, _) => true,
@@ -51,7 +53,7 @@ fn range(network: &str, bits: &str) -> Option<(IpAddr, u8)> {
     Some((network, bits))
 }
 
-/// An address as Java writes it: `0:0:0:0:0:0:0:1`, where Rust writes `::1`.
+/// Formats an address like Java: `0:0:0:0:0:0:0:1` instead of `::1`.
 pub fn java_text(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => address.to_string(),
@@ -88,6 +90,7 @@ mod tests {
         assert!(contains("0.0.0.0/0", "200.1.2.3") && !contains("0.0.0.0/0", "::1"));
         assert!(contains("10.1.2.3/32", "10.1.2.3") && !contains("10.1.2.3/32", "10.1.2.2"));
         assert!(contains("2001:db8::/32", "2001:db8:ffff::1") && !contains("2001:db8::/32", "2001:db9::1"));
+
         for wrong in ["10.0.0.0/33", "10.0.0/8", "10.0.0.0/", "/8", "::/129", "10.0.0.0/-1", "a/8"] {
             assert_eq!(Hosts::of(wrong), Hosts::Nobody, "{wrong}");
         }

@@ -8,8 +8,8 @@ use ottla_config::{Calls, Config, Mechanism, NodeLogin};
 use super::reload::{InForce, Reload, Reloading};
 use super::tls::{ClientTlsStores, NodeTls, TlsError};
 
-/// How other nodes are called, and how they may come. Nodes that have a certificate for each other speak TLS
-/// wherever both have one (`docs/decisions/0019`); otherwise it is as Kafka's keys say.
+/// Security settings for inbound and outbound inter-node connections. Two nodes use TLS if both have a node
+/// certificate (`docs/decisions/0019`). Otherwise Kafka's standard properties apply.
 #[derive(Clone, Debug, Default)]
 pub struct NodeLinks {
     certificate: Option<InForce<NodeTls>>,
@@ -18,16 +18,16 @@ pub struct NodeLinks {
     to_controllers: Security,
 }
 
-/// Files that a node follows.
+/// The files that a node reloads at run time.
 pub(super) type Followed = Vec<Box<dyn Reload>>;
 
 impl NodeLinks {
-    /// Those of a node that starts with `config`, and has `current` later on. Adds their files to `followed`.
-    /// Blocks.
+    /// Builds the settings from the startup `config` and the reloadable `current` config. Adds their files to
+    /// `watched`. Blocks on I/O.
     ///
     /// # Errors
-    /// A certificate that Kafka's keys name cannot be used. One for the admin port does not stop the start:
-    /// the node's clients need it.
+    /// A certificate configured through Kafka's properties is invalid. An invalid node certificate does not
+    /// prevent startup, because the node must still serve its clients.
     pub(super) fn of(
         config: &Config,
         current: &InForce<Config>,
@@ -41,12 +41,14 @@ impl NodeLinks {
                      it is loaded as soon as its files are valid. If this persists, check that they are \
                      mounted");
             }
+
             followed.push(Box::new(files));
             links.certificate = Some(Arc::clone(&in_force));
             let settings = move || Some(Arc::clone(&in_force.load().as_ref()?.client));
             links.by_certificate =
                 Some(Encryption::new(settings, true).replacing_login(config.node_tls_skips_sasl));
         }
+
         let mut security = |calls: fn(&Config) -> &Calls| -> Result<Security, TlsError> {
             let mut encryption = links.by_certificate.clone();
             if calls(config).tls.is_some() {
@@ -56,12 +58,14 @@ impl NodeLinks {
                 followed.push(Box::new(files));
                 encryption = Some(Encryption::new(move || in_force.load_full(), true));
             }
+
             let with_file = current.load_full();
             Ok(Security {
                 encryption,
                 login: calls(with_file.as_deref().unwrap_or(config)).login.as_ref().map(login),
             })
         };
+
         let to_brokers = security(|it| &it.to_brokers)?;
         let to_controllers = security(|it| &it.to_controllers)?;
         Ok(Self { to_brokers, to_controllers, ..links })
@@ -72,17 +76,17 @@ impl NodeLinks {
         self.certificate.as_ref()
     }
 
-    /// Says whether nodes that speak no TLS are called in plain text, where this one has a certificate.
+    /// Sets whether a node with a certificate may fall back to plaintext for peers without TLS.
     pub(super) fn allow_plain_text(&self, is_allowed: bool) {
         self.by_certificate.iter().for_each(|encryption| encryption.set_needed(!is_allowed));
     }
 
-    /// How brokers are called.
+    /// The settings for connections to brokers.
     pub fn to_brokers(&self) -> Security {
         self.to_brokers.clone()
     }
 
-    /// How controllers are called.
+    /// The settings for connections to controllers.
     pub fn to_controllers(&self) -> Security {
         self.to_controllers.clone()
     }
@@ -90,11 +94,12 @@ impl NodeLinks {
 
 fn login(login: &NodeLogin) -> Arc<Login> {
     let mechanism = match login.mechanism {
-        // The configuration refuses OAUTHBEARER between nodes.
+        // Config validation rejects OAUTHBEARER for inter-node connections.
         Mechanism::Plain | Mechanism::OAuthBearer => Proof::Plain,
         Mechanism::ScramSha256 => Proof::ScramSha256,
         Mechanism::ScramSha512 => Proof::ScramSha512,
     };
+
     Arc::new(Login {
         mechanism,
         user: login.user.clone(),

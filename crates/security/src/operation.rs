@@ -2,10 +2,10 @@
 
 use std::fmt;
 
-/// What a principal does to a resource. The numbers are Kafka's `AclOperation` codes.
+/// An operation on a resource. The discriminants are Kafka's `AclOperation` codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Operation {
-    /// Every operation. Only access control entries say so.
+    /// Matches every operation. Only used in ACLs.
     All = 2,
     /// Consume.
     Read = 3,
@@ -15,21 +15,21 @@ pub enum Operation {
     Create = 5,
     /// Delete.
     Delete = 6,
-    /// Change, partitions for example.
+    /// Modify the resource, for example by adding partitions.
     Alter = 7,
-    /// See that it exists, and its layout.
+    /// Read the resource's metadata.
     Describe = 8,
-    /// What brokers do among themselves.
+    /// Send inter-broker requests.
     ClusterAction = 9,
-    /// See its configuration.
+    /// Read the resource's configuration.
     DescribeConfigs = 10,
-    /// Change its configuration.
+    /// Change the resource's configuration.
     AlterConfigs = 11,
     /// Produce with a producer id.
     IdempotentWrite = 12,
     /// Create delegation tokens for a user.
     CreateTokens = 13,
-    /// See a user's delegation tokens.
+    /// List a user's delegation tokens.
     DescribeTokens = 14,
     /// Take part in two-phase commits.
     TwoPhaseCommit = 15,
@@ -59,7 +59,7 @@ impl Operation {
     }
 }
 
-/// As Kafka's logs name it.
+/// The name in Kafka's logs.
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -81,7 +81,7 @@ impl fmt::Display for Operation {
     }
 }
 
-/// What a principal acts on.
+/// A resource that ACLs apply to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Resource<'a> {
     /// A topic, by name.
@@ -99,7 +99,7 @@ pub enum Resource<'a> {
 }
 
 impl<'a> Resource<'a> {
-    /// What kind of resource it is.
+    /// The resource's type.
     pub fn kind(self) -> ResourceType {
         match self {
             Self::Topic(_) => ResourceType::Topic,
@@ -111,7 +111,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// The name that access control entries call it by.
+    /// The resource name that ACLs match against.
     pub fn name(self) -> &'a str {
         match self {
             Self::Topic(name)
@@ -127,7 +127,7 @@ impl<'a> Resource<'a> {
 /// The only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER: &str = "kafka-cluster";
 
-/// Kinds of resources. The numbers are Kafka's `ResourceType` codes.
+/// The type of a resource. The discriminants are Kafka's `ResourceType` codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ResourceType {
     /// Topics.
@@ -140,7 +140,7 @@ pub enum ResourceType {
     TransactionalId = 5,
     /// Delegation tokens.
     DelegationToken = 6,
-    /// Users on whose behalf others create or see delegation tokens.
+    /// Users, as the owners of delegation tokens that other principals create or describe.
     User = 7,
 }
 
@@ -166,7 +166,7 @@ impl ResourceType {
     }
 }
 
-/// As Kafka's audit log names it.
+/// The name in Kafka's authorizer log.
 impl fmt::Display for ResourceType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -14,14 +14,14 @@ use super::reload::{Files, InForce};
 use super::revocation::{RevocationWatch, Revocations};
 use super::tls::{Leaf, NodeTls, Stores, TlsError};
 
-/// What a listener does with a connection that lacks something.
+/// How a listener treats a connection without TLS or without authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Demand {
-    /// It serves it.
+    /// The connection is accepted.
     None,
-    /// It serves it, and notes who it was.
+    /// The connection is accepted and recorded as a violation.
     Trial,
-    /// It ends it.
+    /// The connection is closed.
     Enforced,
 }
 
@@ -31,13 +31,13 @@ impl Demand {
     }
 }
 
-/// What a listener asks of its clients.
+/// A listener's security requirements for its clients.
 pub struct Policy {
-    /// How it shakes hands; `None` if it speaks no TLS.
+    /// The TLS settings, or `None` without TLS.
     pub handshake: Option<Handshake>,
-    /// Its mechanisms; `None` if it has no SASL.
+    /// The SASL settings, or `None` without SASL.
     pub sasl: Option<Arc<ListenerSasl>>,
-    /// Judges the tokens of OAUTHBEARER.
+    /// Validates OAUTHBEARER tokens.
     pub validator: Option<Arc<Validator>>,
     /// Whether a node certificate replaces the SASL login.
     pub tls_skips_sasl: bool,
@@ -45,7 +45,7 @@ pub struct Policy {
     authentication: Demand,
 }
 
-/// The TLS of a listener.
+/// A listener's TLS handshake settings, and its mapping from certificates to principals.
 pub struct Handshake(Peers);
 
 enum Peers {
@@ -62,7 +62,7 @@ impl Handshake {
         }
     }
 
-    /// Watches for the revocation of a client's certificate. Those of nodes are never revoked.
+    /// Watches for the revocation of a client certificate. Node certificates are never revoked.
     pub fn watch(&self, certificate: &CertificateDer<'_>) -> Option<RevocationWatch> {
         match &self.0 {
             Peers::Clients { revocations, .. } => RevocationWatch::new(certificate, revocations),
@@ -70,7 +70,7 @@ impl Handshake {
         }
     }
 
-    /// Who has shown this certificate; `None` if no rule gives it a name.
+    /// Maps a peer's certificate to a principal. Returns `None` if no mapping rule matches.
     pub fn principal(&self, certificate: &CertificateDer<'static>) -> Option<Principal> {
         match &self.0 {
             Peers::Clients { rules, .. } => {
@@ -84,7 +84,7 @@ impl Handshake {
 }
 
 impl Policy {
-    /// What becomes of a connection that lacks this.
+    /// How the listener treats a connection that does not meet the given requirement.
     #[inline]
     pub fn demand(&self, lack: Lack) -> Demand {
         match lack {
@@ -93,7 +93,7 @@ impl Policy {
         }
     }
 
-    /// When the certificate that clients see ends, in seconds since 1970.
+    /// When the listener's certificate expires, in seconds since the Unix epoch.
     pub fn certificate_end(&self) -> Option<i64> {
         self.leaf().map(Leaf::not_after)
     }
@@ -115,7 +115,8 @@ impl Policy {
         let (settings, leaf) = stores.server(tls, revoked, now)?;
         self.handshake =
             Some(Handshake(Peers::Clients { settings: Arc::new(settings), rules, leaf, revocations }));
-        // Nobody shows a certificate in plain text.
+
+        // A required client certificate rules out plaintext.
         self.encryption = Demand::unless(tls.takes_plain_text && tls.client_auth != ClientAuth::Required);
         self.authentication = match tls.client_auth {
             ClientAuth::None | ClientAuth::Requested => Demand::None,
@@ -128,8 +129,9 @@ impl Policy {
     fn add_sasl(&mut self, sasl: &ListenerSasl, former: Option<&Self>) -> Result<(), TlsError> {
         self.sasl = Some(Arc::new(sasl.clone()));
         self.authentication = Demand::unless(sasl.takes_anonymous);
+
         if let Some(oauth) = &sasl.oauth {
-            // The former one has the provider's keys.
+            // Reuse the previous validator, which has the provider's keys cached.
             let kept = former.and_then(|it| it.validator.clone()).filter(|it| it.settings() == oauth);
             self.validator = Some(kept.map_or_else(|| Validator::new(oauth).map(Arc::new), Ok)?);
         }
@@ -143,19 +145,19 @@ impl std::fmt::Debug for Policy {
     }
 }
 
-/// Where a listener's policy comes from.
+/// The sources of a listener's policy.
 pub(super) struct ListenerFiles {
     pub(super) listener: ListenerName,
     pub(super) config: InForce<Config>,
-    /// The node's own certificate, if other nodes call this listener.
+    /// The node certificate, if this is an inter-broker or controller listener.
     pub(super) among_nodes: Option<InForce<NodeTls>>,
     pub(super) revocations: Revocations,
 }
 
-/// A new revocation list makes a new policy, whose empty session cache sends clients through the verifier.
+/// A new revocation list creates a new policy. Its TLS session cache is empty, so clients are verified again.
 type TlsContents = (ListenerTls, Stores, Arc<RevocationList>);
 
-/// All that a policy is made of.
+/// The inputs of a policy, which are compared to detect changes.
 #[derive(PartialEq)]
 pub(super) struct ListenerContents {
     tls: Option<TlsContents>,
@@ -179,6 +181,7 @@ impl Files for ListenerFiles {
         let revoked = Arc::clone(&self.revocations.borrow());
         let tls =
             config.tls.get(&self.listener).map(|tls| Stores::read(tls).map(|it| (tls.clone(), it, revoked)));
+
         Ok(ListenerContents {
             tls: tls.transpose()?,
             sasl: config.sasl.listeners.get(&self.listener).cloned(),
@@ -201,12 +204,15 @@ impl Files for ListenerFiles {
             encryption: if contents.refuses_plain_nodes { Demand::Enforced } else { Demand::None },
             authentication: Demand::None,
         };
+
         if let Some(tls) = &contents.tls {
             policy.add_tls(tls, self.revocations.clone(), now)?;
         }
         if let Some(sasl) = &contents.sasl {
             policy.add_sasl(sasl, former)?;
         }
+
+        // Never replace a valid certificate with one that is expired or not yet valid.
         let serves_well = former.and_then(Policy::leaf).is_some_and(|leaf| leaf.check_time(now).is_ok());
         if let Some(leaf) = policy.leaf().filter(|_| serves_well) {
             leaf.check_time(now)?;

@@ -4,36 +4,36 @@ use std::fmt;
 
 use ottla_wire::Str;
 
-/// The type of nodes. No user has it.
+/// The principal type of cluster nodes. Users never have it.
 const NODE: &str = "Node";
 
-/// How a client has proven who it is.
+/// How a client has authenticated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Evidence {
-    /// It has not.
+    /// The client is anonymous.
     None,
-    /// By a certificate, a password, or the word of an identity provider.
+    /// With a certificate, a password or an OAuth token.
     Own,
-    /// By a delegation token, with which it gets no further tokens.
+    /// With a delegation token, which does not permit creating more tokens.
     Delegated,
 }
 
 /// A Kafka principal: a type (`User`) and a name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Principal {
-    /// The principal's type: `User` for whoever is no node.
+    /// The principal type: `User`, except for cluster nodes.
     pub kind: Str,
     /// The name within the type.
     pub name: Str,
 }
 
 impl Principal {
-    /// A user, as all are whom this node has authenticated.
+    /// A `User` principal, which every authenticated client has.
     pub fn user(name: Str) -> Self {
         Self { kind: Str::from_static("User"), name }
     }
 
-    /// A node of this cluster, or its operator: it has shown a certificate of the cluster's own authority.
+    /// A node of this cluster or its operator, which has presented a certificate signed by the cluster CA.
     pub fn node(name: Str) -> Self {
         Self { kind: Str::from_static(NODE), name }
     }
@@ -44,18 +44,18 @@ impl Principal {
         &*self.kind == NODE
     }
 
-    /// Who a client on an unauthenticated listener is.
+    /// The principal of unauthenticated clients.
     pub fn anonymous() -> Self {
         Self::user(Str::from_static("ANONYMOUS"))
     }
 
-    /// Reads `Type:name`; the name may have colons.
+    /// Parses `Type:name`. The name may contain colons.
     pub fn parse(text: &str) -> Option<Self> {
         let (kind, name) = text.split_once(':')?;
         Some(Self { kind: kind.into(), name: name.into() })
     }
 
-    /// Whether access control entries mean every principal by it.
+    /// Whether this is `User:*`, which matches every principal in an ACL.
     pub fn is_everybody(&self) -> bool {
         &*self.kind == "User" && &*self.name == "*"
     }

@@ -9,25 +9,24 @@ use arc_swap::ArcSwapOption;
 use rustls::pki_types::UnixTime;
 use tracing::{info, warn};
 
-/// The settings for new connections. Empty until the files were valid once.
+/// The current settings for new connections. Empty until the first successful load.
 pub type InForce<S> = Arc<ArcSwapOption<S>>;
 
 /// Files with keys, certificates or properties.
 pub(super) trait Files: Send + 'static {
-    /// What is in them.
+    /// The raw contents, which are compared to detect changes.
     type Contents: PartialEq + Send;
-    /// What it comes to.
+    /// The settings built from the contents.
     type Settings: Send + Sync;
-    /// Why they have no effect.
     type Error: std::fmt::Display;
 
-    /// What they are, for the log: "certificates of this node".
+    /// A description for log messages, such as "certificates of this node".
     fn title(&self) -> String;
 
-    /// Reads them. Blocks.
+    /// Reads the files. Blocks on I/O.
     fn read(&self) -> Result<Self::Contents, Self::Error>;
 
-    /// The settings that they come to now, in place of the `former` ones.
+    /// Builds the settings that will replace `previous`.
     fn settings(
         &self,
         contents: &Self::Contents,
@@ -36,50 +35,52 @@ pub(super) trait Files: Send + 'static {
     ) -> Result<Self::Settings, Self::Error>;
 }
 
-/// A [`Reloading`] of any files.
+/// A type-erased [`Reloader`].
 pub(super) trait Reload: Send {
-    /// Puts the files into force if they are new and valid. Returns why they have no effect. Blocks.
+    /// Applies the files if they have changed and are valid. Returns the error message, if any. Blocks on
+    /// I/O.
     fn reload(&mut self) -> Option<String>;
 }
 
-/// Keeps the settings in force up to date with the files.
+/// Keeps the current settings in sync with their files.
 pub(super) struct Reloading<F: Files> {
     pub(super) files: F,
     in_force: InForce<F::Settings>,
     contents: Option<F::Contents>,
-    /// Why the files had no effect when they were last read, and whether that was logged.
+    /// The error of the last reload, and whether it has been logged.
     failure: Option<(String, bool)>,
 }
 
 impl<F: Files> Reloading<F> {
-    /// Nothing is in force yet.
+    /// The returned settings stay empty until the first load.
     pub(super) fn new(files: F) -> (Self, InForce<F::Settings>) {
         let in_force: InForce<F::Settings> = Arc::default();
         (Self { files, in_force: Arc::clone(&in_force), contents: None, failure: None }, in_force)
     }
 
-    /// What the files held when they last took effect.
+    /// The contents from the last successful load.
     pub(super) fn contents(&self) -> Option<&F::Contents> {
         self.contents.as_ref()
     }
 
-    /// Puts the files into force. Returns whether they were new. Blocks.
+    /// Reads and applies the files. Returns whether they had changed. Blocks on I/O.
     ///
     /// # Errors
-    /// They have no effect.
+    /// The files are unreadable or invalid. The previous settings stay in effect.
     pub(super) fn load(&mut self) -> Result<bool, F::Error> {
         let contents = self.files.read()?;
         if self.contents.as_ref() == Some(&contents) {
             return Ok(false);
         }
+
         let settings = self.files.settings(&contents, self.in_force.load().as_deref(), UnixTime::now())?;
         self.in_force.store(Some(Arc::new(settings)));
         self.contents = Some(contents);
         Ok(true)
     }
 
-    /// Logs a failure only when it occurs twice in a row: the first reading may have met the files while they
-    /// were being replaced.
+    /// Logs a failure only when it occurs twice in a row, because the first read may have raced with an
+    /// update.
     fn note_failure(&mut self, why: String) {
         let before = self.failure.take().filter(|(before, _)| *before == why);
         if let Some((_, false)) = before {
@@ -91,6 +92,7 @@ impl<F: Files> Reloading<F> {
             warn!(%why, "failed to load the {}; {remains}. Correct the files or settings; they are reloaded \
                 automatically", self.files.title());
         }
+
         self.failure = Some((why, before.is_some()));
     }
 }
@@ -106,6 +108,7 @@ impl<F: Files> Reload for Reloading<F> {
             }
             Err(error) => self.note_failure(error.to_string()),
         }
+
         self.failure.as_ref().map(|(why, _)| format!("{}: {why}", self.files.title()))
     }
 }

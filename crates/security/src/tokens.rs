@@ -1,5 +1,5 @@
-//! The passwords of delegation tokens (KIP-48). The metadata holds none: each node derives them from a
-//! token's id and `delegation.token.secret.key`.
+//! Derives the passwords of delegation tokens (KIP-48). They are not stored in the metadata: each node
+//! computes them from the token ID and `delegation.token.secret.key`.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,13 +17,13 @@ use parking_lot::Mutex;
 use super::sasl::{FEWEST_ITERATIONS, Identity, ScramCredential};
 use super::{Evidence, Principal};
 
-/// Derives the passwords of tokens.
+/// Derives the HMACs and SCRAM credentials of delegation tokens.
 #[derive(Debug)]
 pub struct Tokens {
-    /// How long tokens last.
+    /// The token configuration, including lifetimes.
     pub settings: DelegationTokens,
     key: hmac::Key,
-    /// Of the tokens that were used here. Each takes milliseconds to derive.
+    /// A cache for the tokens used on this node, because deriving a credential takes milliseconds.
     credentials: Mutex<HashMap<(Str, Mechanism), ScramCredential>>,
 }
 
@@ -33,23 +33,23 @@ impl Tokens {
         Self { settings, key, credentials: Mutex::default() }
     }
 
-    /// The secret of a token. Its password is this in Base64.
+    /// A token's HMAC. The token's password is its Base64 encoding.
     pub fn hmac(&self, id: &str) -> Bytes {
         Bytes::copy_from_slice(hmac::sign(&self.key, id.as_bytes()).as_ref())
     }
 
-    /// The token with this secret.
+    /// Finds a token by its HMAC.
     pub fn find<'a>(&self, security: &'a SecurityImage, secret: &[u8]) -> Option<&'a DelegationTokenRecord> {
         security.tokens.values().find(|it| hmac::verify(&self.key, it.token_id.as_bytes(), secret).is_ok())
     }
 
-    /// What is left of a token's time at `now`, in ms since 1970; `None` once it has ended.
+    /// A token's remaining lifetime at `now` (ms since the Unix epoch). `None` if it has expired.
     pub fn time_left(token: &DelegationTokenRecord, now: i64) -> Option<Duration> {
         let left = token.expiration_timestamp.min(token.max_timestamp).saturating_sub(now);
         (left > 0).then(|| Duration::from_millis(left.unsigned_abs()))
     }
 
-    /// What the holder of a token must prove, and who it is then.
+    /// The SCRAM credential of an unexpired token, and the identity that it authenticates.
     pub fn login(
         &self,
         security: &SecurityImage,
@@ -61,12 +61,15 @@ impl Tokens {
         let principal = Principal::parse(&token.owner).filter(|owner| !owner.is_node())?;
         let identity =
             Identity { principal, evidence: Evidence::Delegated, lasts: Some(Self::time_left(token, now)?) };
+
         let key = (token.token_id.clone(), mechanism);
         if let Some(known) = self.credentials.lock().get(&key) {
             return Some((known.clone(), identity));
         }
+
         let password = BASE64.encode(self.hmac(id));
         let credential = ScramCredential::of_password(mechanism, &password, id.into(), FEWEST_ITERATIONS);
+
         let mut credentials = self.credentials.lock();
         credentials.retain(|(id, _), _| security.tokens.contains_key(id));
         credentials.insert(key, credential.clone());

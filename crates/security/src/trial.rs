@@ -12,18 +12,17 @@ use parking_lot::Mutex;
 
 use super::{Operation, Principal, Resource};
 
-/// The most denials that are remembered.
 const DENIALS: usize = 4096;
-/// The most clients that are remembered for one listener and one lack.
+/// The limit for each combination of listener and unmet requirement.
 const CLIENTS: usize = 32;
-/// Names are cut to so many characters. Those of topics are shorter.
+/// Longer names are truncated. Every valid topic name fits.
 const LONGEST: usize = 255;
 
-/// What trials have seen.
+/// The violations observed in permissive mode.
 #[derive(Debug)]
 pub struct Trial {
     began: Millis,
-    /// Kept apart, so that a crowd on one listener does not hide the last client of another.
+    /// Separate per listener, so that many clients on one listener cannot evict those of another.
     clients: Mutex<BTreeMap<(ListenerName, Lack), Recent<OpenClient>>>,
     denials: Mutex<Recent<Denial>>,
     denied: AtomicU64,
@@ -35,7 +34,7 @@ impl Trial {
         Self { began: now, clients: Mutex::default(), denials, denied: AtomicU64::new(0) }
     }
 
-    /// Notes a client that the listener would have refused.
+    /// Records a client that the listener would have rejected.
     pub fn note_client(
         &self,
         listener: &ListenerName,
@@ -50,11 +49,12 @@ impl Trial {
             address: address.to_string(),
             client_id: short(client_id),
         };
+
         let mut clients = self.clients.lock();
         clients.entry((listener.clone(), lacks)).or_insert_with(|| Recent::new(CLIENTS)).note(client, now);
     }
 
-    /// Notes what the authorizer would have refused. Returns whether that is new.
+    /// Records a request that the authorizer would have denied. Returns whether this denial is new.
     pub(super) fn note_denial(
         &self,
         principal: &Principal,
@@ -72,7 +72,7 @@ impl Trial {
         self.denials.lock().note(denial, now)
     }
 
-    /// How often the authorizer would have refused.
+    /// The number of times that the authorizer would have denied access.
     pub fn denied(&self) -> u64 {
         self.denied.load(Ordering::Relaxed)
     }
@@ -91,7 +91,7 @@ fn short(name: &str) -> String {
     name.chars().take(LONGEST).map(|it| if it.is_control() { '?' } else { it }).collect()
 }
 
-/// When things were last seen. The one that was seen last is always among them.
+/// A bounded map from items to the time they were last seen. It always contains the most recent item.
 #[derive(Debug)]
 struct Recent<T> {
     seen: BTreeMap<T, Millis>,
@@ -103,14 +103,15 @@ impl<T: Ord + Clone> Recent<T> {
         Self { seen: BTreeMap::new(), most }
     }
 
-    /// Returns whether the thing is new.
+    /// Returns whether the item is new.
     fn note(&mut self, thing: T, now: Millis) -> bool {
         if self.seen.len() >= self.most && !self.seen.contains_key(&thing) {
-            // The older half goes at once, so that a flood of names costs little each.
+            // Evict the older half in one step, so that the amortized cost per insert stays low.
             let mut times: Vec<_> = self.seen.values().copied().collect();
             let middle = *times.select_nth_unstable(self.most / 2).1;
             self.seen.retain(|_, at| *at > middle);
         }
+
         self.seen.insert(thing, now).is_none()
     }
 
@@ -129,6 +130,7 @@ mod tests {
     fn a_crowd_takes_bounded_memory_and_hides_no_other_listener() {
         let trial = Trial::new(Millis(0));
         let address = IpAddr::from([127, 0, 0, 1]);
+
         trial.note_client(&ListenerName::new("quiet"), Lack::Tls, address, "nightly\n", Millis(0));
         for at in 1..=10_000 {
             trial.note_client(
@@ -139,6 +141,7 @@ mod tests {
                 Millis(at),
             );
         }
+
         let seen = trial.report(Millis(10_000)).open_clients;
         assert!(seen.len() <= CLIENTS + 1 && seen.iter().all(|it| it.what.client_id.len() <= LONGEST));
         assert_eq!(seen[0].ago_ms, 0);

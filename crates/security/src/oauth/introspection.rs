@@ -1,4 +1,4 @@
-//! Asks the identity provider about a token (RFC 7662). The connections of one client share one answer.
+//! Token introspection (RFC 7662). Responses are cached, so that a client's connections share one request.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -14,18 +14,17 @@ use tokio::sync::OnceCell;
 
 use super::{Claims, Provider, TokenError};
 
-/// How long answers are kept at most. A token that the provider takes back counts for so long.
+/// The cache is cleared after this time. A revoked token can be accepted for up to this long.
 const KEPT: Duration = Duration::from_secs(60);
-/// The most answers that are kept.
 const ANSWERS: usize = 1024;
 
 type Answer = Arc<OnceCell<Result<Claims, TokenError>>>;
 
-/// Asks one provider.
+/// A client for one identity provider's introspection endpoint.
 pub(super) struct Introspection {
     provider: Provider,
     authorization: String,
-    /// By the hash of their token, and since when they are collected.
+    /// Responses by token hash, and the time at which the cache was last cleared.
     answers: Mutex<(HashMap<String, Answer>, Instant)>,
 }
 
@@ -36,7 +35,7 @@ impl Introspection {
         Self { provider, authorization: format!("Basic {login}"), answers }
     }
 
-    /// The claims of a token that the provider calls active.
+    /// Returns the token's claims if the provider reports it as active.
     pub(super) async fn ask(&self, token: &str) -> Result<Claims, TokenError> {
         let hash = fingerprint(token.as_bytes());
         let answer = self.answer(&hash).get_or_init(|| self.request(token)).await.clone();
@@ -57,6 +56,7 @@ impl Introspection {
     async fn request(&self, token: &str) -> Result<Claims, TokenError> {
         let form = format!("token={}&token_type_hint=access_token", escaped(token));
         let answer = self.provider.post(form, &self.authorization).await?;
+
         let unreadable =
             |_| TokenError::Provider("the introspection response is not a JSON object".to_owned());
         let claims: Claims = serde_json::from_slice(&answer).map_err(unreadable)?;

@@ -1,8 +1,7 @@
-//! The keys that an identity provider publishes (RFC 7517), and the tokens that it has signed with them.
+//! Fetches an identity provider's signing keys (JWKS, RFC 7517), and verifies token signatures with them.
 //!
-//! From the first token on, keys are refreshed in the background. A login waits for the provider only if its
-//! token names an unknown key. One request is under way at a time, with a pause after it, so that false
-//! tokens do not flood the provider.
+//! The first token starts a background refresh. A login waits for the provider only if its token refers to an
+//! unknown key. Requests are serialized and rate-limited, so that forged tokens cannot flood the provider.
 
 use std::sync::{Arc, Once, Weak};
 use std::time::{Duration, Instant};
@@ -16,16 +15,14 @@ use tracing::warn;
 
 use super::{Claims, Provider, TokenError};
 
-/// The least time between two requests for the keys.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The longest pause after a failed refresh.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Public keys for signatures.
+/// Public keys for verifying signatures.
 pub struct KeySet(Vec<(Jwk, DecodingKey)>);
 
 impl KeySet {
-    /// Reads a JWKS. Keys of unknown kinds are left out, and so are shared secrets: everybody can read them.
+    /// Parses a JWKS. Skips unknown key types, and also symmetric keys, which are not secret once published.
     pub fn read(json: &[u8]) -> Option<Self> {
         let set: Value =
             serde_json::from_slice(json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)).ok()?;
@@ -35,40 +32,43 @@ impl KeySet {
             let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
             (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
         };
+
         Some(Self(set.get("keys")?.as_array()?.iter().filter_map(usable).collect()))
     }
 
-    /// The claims of a token that one of the keys has signed.
+    /// Verifies the token's signature and returns its claims.
     ///
     /// # Errors
-    /// None of them has.
+    /// The token is malformed, or is not signed by any of the keys.
     pub fn verify(&self, token: &str) -> Result<Claims, TokenError> {
         let header = header(token)?;
         let is_named = |jwk: &Jwk| header.kid.is_none() || jwk.common.key_id == header.kid;
         let mut named = self.0.iter().filter(|(jwk, _)| is_named(jwk)).peekable();
         named.peek().ok_or(TokenError::UnknownKey)?;
-        // `claims` judges what the token says.
+
+        // The `claims` module validates the claims.
         let mut signature_alone = Validation::new(header.alg);
         (signature_alone.validate_exp, signature_alone.validate_aud) = (false, false);
         signature_alone.required_spec_claims.clear();
+
         let mut fitting = named.filter(|(_, key)| key.family() == header.alg.family());
         let verified = fitting.find_map(|(_, key)| jsonwebtoken::decode(token, key, &signature_alone).ok());
         verified.map(|token| token.claims).ok_or(TokenError::Signature)
     }
 }
 
-/// The header of a token that needs no extension of JWS.
+/// Decodes a token's header. Rejects tokens with critical JWS extensions.
 fn header(token: &str) -> Result<Header, TokenError> {
     jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(TokenError::Malformed)
 }
 
-/// The keys of one provider, as far as they are known.
+/// A cache of one provider's signing keys.
 pub(super) struct PublishedKeys {
     provider: Provider,
     refresh: Duration,
     known: ArcSwapOption<KeySet>,
     refresher: Once,
-    /// Locked while a request is under way.
+    /// Locked while a request is in flight.
     last: Mutex<Option<Attempt>>,
 }
 
@@ -88,16 +88,19 @@ impl PublishedKeys {
         }
     }
 
-    /// The claims of a token that the provider has signed. Known keys count while the provider is away.
+    /// Verifies the token's signature and returns its claims. Cached keys stay valid while the provider is
+    /// down.
     pub(super) async fn verify(self: &Arc<Self>, token: &str) -> Result<Claims, TokenError> {
         header(token)?;
         let by_known =
             || self.known.load().as_ref().map_or(Err(TokenError::UnknownKey), |it| it.verify(token));
         self.refresher.call_once(|| drop(tokio::spawn(Self::keep_fresh(Arc::downgrade(self), self.refresh))));
+
         let verdict = by_known();
         if verdict != Err(TokenError::UnknownKey) {
             return verdict;
         }
+
         let fetched = self.fetch().await;
         match by_known() {
             Err(TokenError::UnknownKey) => fetched.and(Err(TokenError::UnknownKey)),
@@ -115,7 +118,7 @@ impl PublishedKeys {
         }
     }
 
-    /// Waits for the next answer of the provider. All who wait share it.
+    /// Fetches the keys. Concurrent callers share one request.
     async fn fetch(&self) -> Result<(), TokenError> {
         let wanted = Instant::now();
         let mut last = self.last.lock().await;
@@ -124,6 +127,7 @@ impl PublishedKeys {
             Some(attempt) => tokio::time::sleep_until((attempt.ended + PAUSE).into()).await,
             None => {}
         }
+
         let no_keys = || {
             TokenError::Provider("sasl.oauthbearer.jwks.endpoint.url did not return a valid JWKS".to_owned())
         };
@@ -133,6 +137,7 @@ impl PublishedKeys {
             warn!(%error, "failed to refresh the identity provider's signing keys; keeping any cached keys. \
                 Check the provider and sasl.oauthbearer.jwks.endpoint.url");
         }
+
         *last = Some(Attempt { ended: Instant::now(), outcome: outcome.clone() });
         outcome
     }

@@ -18,39 +18,38 @@ pub use keys::KeySet;
 use keys::PublishedKeys;
 use provider::Provider;
 
-/// The longest token, in bytes. Those with hundreds of groups have a quarter of it.
+/// Maximum token size in bytes, four times that of a token with hundreds of groups.
 const LONGEST_TOKEN: usize = 64 * 1024;
 
-/// What a token says.
 type Claims = serde_json::Map<String, serde_json::Value>;
 
-/// Why a token does not count. No message holds a part of the token.
+/// The reason for rejecting a token. The messages never include any part of the token.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Its size.
+    /// The token exceeds the size limit.
     #[error("the token is longer than {LONGEST_TOKEN} bytes")]
     TooLong,
-    /// Its form.
+    /// The token cannot be parsed.
     #[error("the token is not a signed JWT")]
     Malformed,
-    /// Its key.
+    /// The signing key is not in the JWKS.
     #[error("the token's signing key was not found at sasl.oauthbearer.jwks.endpoint.url")]
     UnknownKey,
-    /// Its signature.
+    /// Signature verification failed.
     #[error("the token's signature is invalid, or its algorithm does not match the signing key")]
     Signature,
-    /// The provider's verdict.
+    /// Introspection reports the token as inactive.
     #[error("the identity provider reports that the token is not active")]
     Inactive,
-    /// What it says.
+    /// A claim is missing or invalid.
     #[error("the token {0}")]
     Claim(&'static str),
-    /// Nobody knows whether it counts.
+    /// The provider request failed, so the token could not be validated.
     #[error("request to the identity provider failed: {0}")]
     Provider(String),
 }
 
-/// Judges the tokens of one listener.
+/// Validates the bearer tokens of one listener.
 pub struct Validator {
     settings: OAuth,
     token_validator: TokenValidator,
@@ -63,7 +62,8 @@ enum TokenValidator {
 }
 
 impl Validator {
-    /// The provider is not asked before the first token comes, so that a node starts without it.
+    /// Does not contact the provider until the first token arrives, so a node can start while the provider is
+    /// down.
     pub(super) fn new(settings: &OAuth) -> Result<Self, TlsError> {
         let provider = |url| Provider::new(url, settings.authorities.as_deref());
         let token_validator = match &settings.check {
@@ -81,19 +81,21 @@ impl Validator {
         &self.settings
     }
 
-    /// Whose token it is.
+    /// Validates a token and returns its holder's identity.
     ///
     /// # Errors
-    /// It does not count, or the provider cannot say.
+    /// The token is invalid, or the provider request failed.
     pub async fn validate(&self, bearer: &Bearer) -> Result<Identity, TokenError> {
         let token = &bearer.token.0;
         if token.len() > LONGEST_TOKEN {
             return Err(TokenError::TooLong);
         }
+
         let claims = match &self.token_validator {
             TokenValidator::Keys(keys) => keys.verify(token).await?,
             TokenValidator::Introspection(introspection) => introspection.ask(token).await?,
         };
+
         let identity = claims::judge(&claims, &self.settings, clock::now())?;
         if bearer.on_behalf_of.as_deref().is_some_and(|name| name != &*identity.principal.name) {
             return Err(TokenError::Claim("belongs to a different user than the requested authorization ID"));

@@ -1,4 +1,5 @@
-//! Requests to one URL of an identity provider, bounded in number, time and size. Redirects are not followed.
+//! An HTTP client for one identity provider URL, with limits on concurrency, duration and response size. It
+//! does not follow redirects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +22,9 @@ use tokio_util::either::Either;
 use super::TokenError;
 use crate::tls::TlsError;
 
-/// For a request with its wait for a turn. Java's clients give a new connection ten seconds.
+/// Includes the wait for a permit. Java clients allow ten seconds for connection setup.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// The most requests that are under way.
 const AT_ONCE: usize = 16;
-/// The longest answer, in bytes.
 const LONGEST_ANSWER: usize = 1 << 20;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -38,7 +37,7 @@ pub(super) struct Provider {
 }
 
 impl Provider {
-    /// `authorities` is PEM. Without it the public ones count.
+    /// `ca_pem` contains the trusted CAs. The default is the public root CAs.
     pub(super) fn new(url: &str, authorities: Option<&str>) -> Result<Self, TlsError> {
         let store = "ottla.oauthbearer.truststore.certificates".to_owned();
         let truststore = match authorities {
@@ -47,6 +46,7 @@ impl Provider {
             }
             None => Truststore::of_anchors(webpki_roots::TLS_SERVER_ROOTS),
         };
+
         let verifier = Arc::new(ServerVerifier { truststore, checks_host: true });
         let config =
             ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
@@ -57,7 +57,7 @@ impl Provider {
         Ok(Self { url: url.to_owned(), tls, turns: Semaphore::new(AT_ONCE) })
     }
 
-    /// What is at the URL, which may be that of a file.
+    /// Fetches the URL, which may be a `file:` URL.
     pub(super) async fn get(&self) -> Result<Bytes, TokenError> {
         match self.url.strip_prefix("file:") {
             Some(path) => tokio::fs::read(path).await.map(Bytes::from).map_err(|error| self.failed(&error)),
@@ -65,20 +65,21 @@ impl Provider {
         }
     }
 
-    /// The answer to a form.
+    /// Posts a form and returns the response body.
     pub(super) async fn post(&self, form: String, authorization: &str) -> Result<Bytes, TokenError> {
         let request = Request::builder().method(Method::POST).header(AUTHORIZATION, authorization);
         self.ask(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded"), form).await
     }
 
     async fn ask(&self, request: Builder, body: String) -> Result<Bytes, TokenError> {
-        // Boxed, so that logins by other mechanisms do not carry its memory.
+        // Boxed, so that this large future does not inflate the login future of other mechanisms.
         let answer = tokio::time::timeout(DEADLINE, Box::pin(self.exchange(request, body))).await;
         answer.map_err(|_| self.failed(&"request timed out"))?.map_err(|error| self.failed(&error))
     }
 
     async fn exchange(&self, request: Builder, body: String) -> Result<Bytes, Failure> {
         let _turn = self.turns.acquire().await?;
+
         let url: Uri = self.url.parse()?;
         let authority = url.authority().ok_or("the URL has no host")?;
         let host = authority.host().trim_matches(['[', ']']);
@@ -93,6 +94,7 @@ impl Provider {
             }
             false => Either::Right(socket),
         };
+
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let request = request
             .uri(url.path_and_query().map_or("/", |it| it.as_str()))
@@ -100,6 +102,7 @@ impl Provider {
             .header(ACCEPT, "application/json")
             .header(USER_AGENT, "ottla")
             .body(Full::new(Bytes::from(body)))?;
+
         // The connection ends when this drops the sender.
         let answer = async move {
             let response = sender.send_request(request).await?;

@@ -5,10 +5,10 @@ use ottla_config::Secret;
 use super::Bearer;
 use super::scram::unescaped;
 
-/// What a client is told of a token that does not count. The node's log has the reason.
+/// The response to an invalid token. The reason appears only in the node's log.
 pub(super) const INVALID: &str = r#"{"status":"invalid_token"}"#;
 
-/// Reads `n,[a=NAME],^Aauth=Bearer TOKEN^A[KEY=VALUE^A]^A`.
+/// Parses `n,[a=NAME],^Aauth=Bearer TOKEN^A[KEY=VALUE^A]^A`.
 pub(super) fn read(message: &[u8]) -> Option<Bearer> {
     let (header, pairs) = std::str::from_utf8(message).ok()?.strip_prefix("n,")?.split_once(",\x01")?;
     let on_behalf_of = if header.is_empty() { None } else { Some(unescaped(header.strip_prefix("a=")?)?) };
@@ -28,6 +28,7 @@ mod tests {
         let found =
             read(b"n,a=user@example.com,\x01host=server.example.com\x01auth=Bearer vF9d==\x01\x01").unwrap();
         assert_eq!((&*found.token.0, found.on_behalf_of.as_deref()), ("vF9d==", Some("user@example.com")));
+
         for wrong in [
             "",
             "\x01",

@@ -12,12 +12,12 @@ use super::{Evidence, Principal};
 
 pub use scram::ScramCredential;
 
-/// How often passwords are hashed at least.
+/// The minimum iteration count of a SCRAM credential.
 pub const FEWEST_ITERATIONS: i32 = 4096;
-/// How often they are at most.
+/// The maximum iteration count of a SCRAM credential.
 pub const MOST_ITERATIONS: i32 = 16384;
 
-/// The mechanism that metadata records call by this number.
+/// Converts a mechanism code from a metadata record.
 pub fn scram_mechanism(code: i8) -> Option<Mechanism> {
     match code {
         1 => Some(Mechanism::ScramSha256),
@@ -26,14 +26,14 @@ pub fn scram_mechanism(code: i8) -> Option<Mechanism> {
     }
 }
 
-/// The number of a mechanism in metadata records.
+/// A SCRAM mechanism's code in metadata records.
 pub fn scram_code(mechanism: Mechanism) -> i8 {
     if mechanism == Mechanism::ScramSha512 { 2 } else { 1 }
 }
 
-/// Who there is, and by what they are known.
+/// Looks up the stored credentials of users.
 pub trait Credentials {
-    /// The password of a user of PLAIN.
+    /// A user's password for SASL/PLAIN.
     fn password(&self, user: &str) -> Option<&str>;
 
     /// Whether PLAIN checks passwords against the SCRAM credentials instead.
@@ -41,67 +41,67 @@ pub trait Credentials {
         false
     }
 
-    /// What is stored of a user's password for SCRAM.
+    /// A user's SCRAM credential.
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential>;
 
-    /// The same of a delegation token, and whom it stands for.
+    /// A delegation token's SCRAM credential, and the identity that it authenticates.
     fn delegated(&self, _mechanism: Mechanism, _id: &str) -> Option<(ScramCredential, Identity)> {
         None
     }
 }
 
-/// Who a client has proven to be.
+/// The identity of an authenticated client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// Who.
+    /// The authenticated principal.
     pub principal: Principal,
-    /// By what.
+    /// How the client authenticated.
     pub evidence: Evidence,
-    /// How long the proof holds; `None` for ever.
+    /// The remaining lifetime of the credential. `None` if it does not expire.
     pub lasts: Option<Duration>,
 }
 
 impl Identity {
-    /// A user with a proof of its own that does not end.
+    /// A directly authenticated user whose credential does not expire.
     pub fn user(name: &str) -> Self {
         Self { principal: Principal::user(name.into()), evidence: Evidence::Own, lasts: None }
     }
 }
 
-/// A token of OAUTHBEARER, which nobody has checked yet.
+/// An OAUTHBEARER token that has not been validated yet.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Bearer {
     /// The token.
     pub token: ottla_config::Secret,
-    /// Whom the client wants to act for, if it says so.
+    /// The requested SASL authorization ID, if any.
     pub on_behalf_of: Option<String>,
 }
 
-/// One client's authentication by one mechanism.
+/// The server-side state of one SASL exchange.
 #[derive(Debug)]
 pub enum Exchange {
-    /// A single message.
+    /// PLAIN, which has one client message.
     Plain,
-    /// Two messages.
+    /// SCRAM, which has two client messages.
     Scram(Box<scram::Scram>),
-    /// A single message with a token.
+    /// OAUTHBEARER, which has one client message with the token.
     Bearer,
-    /// The token was invalid. The client confirms that it was told so, and is denied then.
+    /// The token was invalid. Authentication fails once the client has acknowledged the error.
     Rejected,
 }
 
-/// What a message of the client leads to.
+/// The result of evaluating a client message.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The client has to answer this.
+    /// Send this challenge, and wait for the client's response.
     Challenge(Vec<u8>),
-    /// The client is this user, and gets a last message.
+    /// Authentication succeeded. Contains the identity and the final server message.
     Authenticated(Identity, Vec<u8>),
-    /// The identity provider has to vouch for this. [`Exchange::judged`] takes its verdict.
+    /// Validate the token with the identity provider, and pass the result to [`Exchange::token_validated`].
     Check(Bearer),
 }
 
-/// The client has not proven who it is. It is told why, in Kafka's words.
+/// Authentication failed. The message matches Kafka's, and is sent to the client.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Denied(pub String);
@@ -111,7 +111,7 @@ impl Denied {
         Self(reason.to_owned())
     }
 
-    /// What SCRAM tells, whatever was wrong. Nobody learns from it which users there are.
+    /// The same error for every kind of invalid credential, so that it does not reveal which users exist.
     fn invalid(mechanism: Mechanism) -> Self {
         Self(format!(
             "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
@@ -120,7 +120,7 @@ impl Denied {
 }
 
 impl Exchange {
-    /// Begins.
+    /// Starts an exchange for `mechanism`.
     pub fn new(mechanism: Mechanism) -> Self {
         match mechanism {
             Mechanism::Plain => Self::Plain,
@@ -131,10 +131,10 @@ impl Exchange {
         }
     }
 
-    /// Takes the client's next message.
+    /// Evaluates the client's next message.
     ///
     /// # Errors
-    /// The client is denied. The exchange is over.
+    /// Authentication failed, which ends the exchange.
     pub fn take(&mut self, message: &[u8], known: &dyn Credentials) -> Result<Step, Denied> {
         match self {
             Self::Plain => plain::authenticate(message, known),
@@ -146,7 +146,7 @@ impl Exchange {
         }
     }
 
-    /// Takes the verdict on a token: whose it is, if it is valid.
+    /// Continues after token validation. `identity` is `None` if the token is invalid.
     pub fn judged(&mut self, verdict: Option<Identity>) -> Step {
         *self = Self::Rejected;
         verdict

@@ -1,10 +1,10 @@
-//! PLAIN: a name and a password (RFC 4616).
+//! SASL/PLAIN: authentication with a user name and a password (RFC 4616).
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 
 use super::{Credentials, Denied, Identity, Step};
 
-/// Checks the client's only message: whom it wants to act for, its name and its password.
+/// Validates the client's only message, which contains the authorization ID, user name and password.
 pub(super) fn authenticate(message: &[u8], known: &dyn Credentials) -> Result<Step, Denied> {
     let text = String::from_utf8_lossy(message);
     let parts: Vec<_> = text.splitn(4, '\0').collect();
@@ -18,6 +18,7 @@ pub(super) fn authenticate(message: &[u8], known: &dyn Credentials) -> Result<St
     if password.is_empty() {
         return Err(Denied::because("Authentication failed: password not specified"));
     }
+
     let is_right = if known.plain_uses_scram() {
         super::scram::verify_password(user, password, known)
     } else {
@@ -27,11 +28,13 @@ pub(super) fn authenticate(message: &[u8], known: &dyn Credentials) -> Result<St
     if !is_right {
         return Err(Denied::because("Authentication failed: Invalid username or password"));
     }
+
     if !on_behalf_of.is_empty() && on_behalf_of != user {
         return Err(Denied::because(
             "Authentication failed: Client requested an authorization id that is different from username",
         ));
     }
+
     Ok(Step::Authenticated(Identity::user(user), Vec::new()))
 }
 
@@ -60,6 +63,7 @@ mod tests {
         let ada = Step::Authenticated(Identity::user("ada"), Vec::new());
         assert_eq!(told("\0ada\0lovelace").as_ref(), Ok(&ada));
         assert_eq!(told("ada\0ada\0lovelace").as_ref(), Ok(&ada));
+
         for (message, expected) in [
             ("\0ada\0lovelac", "Invalid username or password"),
             ("\0bob\0lovelace", "Invalid username or password"),

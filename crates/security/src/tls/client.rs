@@ -12,9 +12,9 @@ use crate::reload::{Files, InForce};
 
 /// The keystore and truststore for connecting to a listener of other nodes.
 pub struct ClientTlsStores {
-    /// The configuration that names them.
+    /// The configuration that specifies the stores.
     pub config: InForce<Config>,
-    /// Which nodes are called.
+    /// Selects the settings for connections to brokers or to controllers.
     pub calls: fn(&Config) -> &Calls,
 }
 
@@ -43,10 +43,12 @@ impl Files for ClientTlsStores {
         if former.is_some() {
             opened.leaf.check_time(now)?;
         }
+
         let own = Arc::new(opened.own);
         let config = ClientConfig::builder_with_provider(Arc::clone(&opened.provider))
             .with_protocol_versions(&opened.versions)
             .map_err(TlsError::Settings)?;
+
         let truststore = stores.truststore(tls)?.unwrap_or_default();
         let verifier = ServerVerifier { truststore, checks_host: tls.checks_names };
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));

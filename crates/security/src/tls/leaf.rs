@@ -8,7 +8,7 @@ use x509_parser::certificate::Validity;
 
 use super::TlsError;
 
-/// What a certificate says.
+/// The subject, subject alternative names and validity period of a leaf certificate.
 pub struct Leaf {
     subject: String,
     names: BTreeSet<String>,
@@ -16,7 +16,7 @@ pub struct Leaf {
 }
 
 impl Leaf {
-    /// Reads DER.
+    /// Parses a DER-encoded certificate.
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();
@@ -28,22 +28,24 @@ impl Leaf {
         })
     }
 
-    /// Its end, in seconds since 1970.
+    /// The expiry time, in seconds since the Unix epoch.
     pub fn not_after(&self) -> i64 {
         self.validity.not_after.timestamp()
     }
 
-    /// Refuses a certificate that has ended or not begun.
+    /// Rejects a certificate that is expired or not yet valid.
     pub fn check_time(&self, now: UnixTime) -> Result<(), TlsError> {
         let Validity { not_before, not_after } = &self.validity;
         let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
         if (not_before.timestamp()..=not_after.timestamp()).contains(&now) {
             return Ok(());
         }
+
         Err(TlsError::Unfit(format!("is expired or not yet valid (valid from {not_before} to {not_after})")))
     }
 
-    /// Refuses a certificate by which clients may not recognise the node (KIP-978).
+    /// Rejects a replacement certificate with a different subject or a missing alternative name, which
+    /// clients might not accept, unless the settings allow it (KIP-978).
     pub fn check_follows(&self, former: &Self, settings: &ListenerTls) -> Result<(), TlsError> {
         let old = &former.subject;
         let new = &self.subject;
@@ -52,6 +54,7 @@ impl Leaf {
                 "has subject {new} instead of {old}, and ssl.allow.dn.changes is false"
             )));
         }
+
         match former.names.difference(&self.names).next().filter(|_| !settings.names_may_change) {
             Some(name) => Err(TlsError::Unfit(format!(
                 "lacks the subject alternative name {name}, and ssl.allow.san.changes is false"

@@ -11,18 +11,18 @@ use rustls::{ClientConfig, ServerConfig};
 
 use crate::reload::Files;
 
-/// Why the files have no effect.
+/// An error from loading the node certificate files.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// One cannot be read.
+    /// A file cannot be read.
     #[error("{path}: {source}")]
     Io {
         /// The file.
         path: String,
-        /// The system's reason.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// What is in them is of no use.
+    /// The certificate, key or CA bundle is invalid.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
@@ -35,14 +35,14 @@ pub struct Contents {
     authorities: Vec<u8>,
 }
 
-/// What the certificate comes to, where it is shown.
+/// The TLS configurations that use the node certificate.
 #[derive(Debug)]
 pub struct NodeTls {
-    /// The admin port lets in the operator alone.
+    /// For the admin port, which accepts only the operator.
     pub admin: Arc<ServerConfig>,
-    /// Listeners for nodes let in whoever has a certificate of the same authority.
+    /// For inter-node listeners, which accept any certificate from the same CA.
     pub listener: Arc<ServerConfig>,
-    /// To call other nodes.
+    /// For outbound connections to other nodes.
     pub client: Arc<ClientConfig>,
 }
 
@@ -74,6 +74,7 @@ impl Files for AdminPort {
     ) -> Result<NodeTls, FileError> {
         let identity = Identity::read(&contents.certificate, &contents.key, &contents.authorities)?;
         identity.check(Purpose::Server, now)?;
+
         Ok(NodeTls {
             admin: Arc::new(identity.server(now)?),
             listener: Arc::new(identity.listener()?),

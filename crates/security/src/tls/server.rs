@@ -17,7 +17,7 @@ use rustls::{ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use super::Leaf;
 use crate::revocation::RevocationVerifier;
 
-/// Why a listener cannot have TLS.
+/// An error in a listener's TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read.
@@ -25,15 +25,15 @@ pub enum TlsError {
     Io {
         /// The file.
         path: String,
-        /// The system's reason.
+        /// The underlying error.
         source: std::io::Error,
     },
-    /// What is in a store is none.
+    /// A keystore or truststore cannot be parsed.
     #[error("{store} {source}")]
     Store {
-        /// The file, or the key that has it.
+        /// The file or property that contains the store.
         store: String,
-        /// What is wrong.
+        /// The underlying error.
         source: StoreError,
     },
     /// The keystore lacks a key, or a certificate for it.
@@ -42,25 +42,25 @@ pub enum TlsError {
     /// The key or its certificate cannot be used.
     #[error("{0}: {1}")]
     Key(String, PkixError),
-    /// The certificate must not take the place of the one in force.
+    /// The certificate is not a valid replacement for the current one.
     #[error("the certificate {0}")]
     Unfit(String),
-    /// A rule cannot be read.
+    /// A principal mapping rule cannot be parsed.
     #[error("ssl.principal.mapping.rules: {0}")]
     Rules(MappingRuleError),
-    /// What is asked for does not go together.
+    /// The TLS settings are incompatible with each other.
     #[error("{0}")]
     Settings(rustls::Error),
 }
 
-/// The bytes of a listener's two stores.
+/// The raw contents of a listener's keystore and truststore.
 #[derive(PartialEq, Eq)]
 pub struct Stores {
     keys: Vec<u8>,
     trusted: Option<Vec<u8>>,
 }
 
-/// A node's own certificate, and what the settings say besides.
+/// A parsed keystore, with the configured cipher suites and protocol versions.
 pub(super) struct Opened {
     pub(super) own: OwnKeys,
     pub(super) leaf: Leaf,
@@ -69,19 +69,19 @@ pub(super) struct Opened {
 }
 
 impl Stores {
-    /// Reads the files. Blocks.
+    /// Reads the stores. Blocks on I/O.
     ///
     /// # Errors
-    /// One cannot be read.
+    /// A file cannot be read.
     pub fn read(settings: &ListenerTls) -> Result<Self, TlsError> {
         let trusted = settings.truststore.as_ref().map(bytes).transpose()?;
         Ok(Self { keys: bytes(&settings.keystore)?, trusted })
     }
 
-    /// The node's own certificate, with what the settings say besides.
+    /// Parses the keystore, and resolves the cipher suites and protocol versions.
     ///
     /// # Errors
-    /// They cannot be used.
+    /// The keystore is invalid, or has no usable key and certificate.
     pub(super) fn open(
         &self,
         settings: &ListenerTls,
@@ -92,6 +92,7 @@ impl Stores {
         let key_password = settings.key_password.as_ref().map(|it| &*it.0);
         let keystore = stores::read_keystore(&self.keys, password(store), key_password)
             .map_err(|source| TlsError::Store { store: name(store), source })?;
+
         let provider = provider(&settings.cipher_suites);
         let own = OwnKeys::new(keystore, role, &provider, now).map_err(|error| match error {
             PkixError::NoKey | PkixError::NoCertificate => TlsError::NoKey(name(store)),
@@ -100,8 +101,10 @@ impl Stores {
         if let Some(warning) = own.ambiguity() {
             tracing::warn!("keystore {} {warning}", name(store));
         }
+
         let leaf = own.best().cert.first().and_then(|certificate| Leaf::of(certificate));
         let leaf = leaf.ok_or_else(|| TlsError::NoKey(name(store)))?;
+
         let all = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
         let wanted = all.into_iter().filter(|(name, _)| settings.versions.contains(name));
         let versions = wanted.map(|(_, version)| version).collect();
@@ -116,14 +119,15 @@ impl Stores {
         let Some((store, bytes)) = settings.truststore.as_ref().zip(self.trusted.as_ref()) else {
             return Ok(None);
         };
+
         let read = stores::read_truststore(bytes, password(store));
         read.map(Some).map_err(|source| TlsError::Store { store: name(store), source })
     }
 
-    /// The settings of a listener, and the certificate that it shows.
+    /// Builds a listener's TLS configuration. Also returns the certificate that it presents.
     ///
     /// # Errors
-    /// They cannot be used.
+    /// A store or a setting is invalid.
     pub(crate) fn server(
         &self,
         settings: &ListenerTls,
@@ -131,7 +135,8 @@ impl Stores {
         now: UnixTime,
     ) -> Result<(ServerConfig, Leaf), TlsError> {
         let Opened { own, leaf, provider, versions } = self.open(settings, PeerRole::Server, now)?;
-        // Where no client is asked, nobody needs the truststore to be readable.
+
+        // Without client authentication, the truststore does not need to be valid.
         let truststore =
             if settings.client_auth == ClientAuth::None { None } else { self.truststore(settings)? };
         let is_required = settings.client_auth == ClientAuth::Required;
@@ -142,7 +147,8 @@ impl Stores {
             }),
             None => WebPkiClientVerifier::no_client_auth(),
         };
-        // Sessions to be resumed are this configuration's own: what another one let in is asked anew.
+
+        // Each configuration has its own session cache, so clients are verified again after a reload.
         let config = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions);
         let config = config.map_err(TlsError::Settings)?.with_client_cert_verifier(verifier);
         Ok((config.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own.best())))), leaf))
@@ -172,10 +178,10 @@ fn name(store: &Store) -> String {
     }
 }
 
-/// The library of cryptography with the wanted cipher suites, all if none is named.
+/// A crypto provider restricted to the `wanted` cipher suites, or with all suites if the list is empty.
 fn provider(wanted: &[&str]) -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
-    // Java calls those of TLS 1.3 without the version.
+    // Java's names for the TLS 1.3 suites omit the version.
     let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
     provider.cipher_suites.retain(|suite| wanted.is_empty() || wanted.contains(&&*name(suite)));
     Arc::new(provider)

@@ -1,5 +1,5 @@
-//! SCRAM: the client proves that it knows the password, and the node that it knows the client (RFC 5802,
-//! 7677). Neither sends anything from which the password could be found.
+//! SASL/SCRAM (RFC 5802, RFC 7677). The client proves that it knows the password, and the server that it has
+//! the user's credential. The password itself is never sent.
 
 use std::num::NonZeroU32;
 use std::sync::LazyLock;
@@ -13,48 +13,47 @@ use ottla_config::Mechanism;
 
 use super::{Credentials, Denied, Identity, Step};
 
-/// Bytes of a nonce.
 const NONCE: usize = 24;
-/// Iterations that are told for users that there are not: the least that users have.
+/// The iteration count reported for unknown users: the minimum that a real user can have.
 const ITERATIONS: i32 = super::FEWEST_ITERATIONS;
 
-/// What is stored of a password.
+/// The stored form of a SCRAM password.
 #[derive(Clone)]
 pub struct ScramCredential {
-    /// Made the password's hash different from that of the same password elsewhere.
+    /// The salt for the password hash.
     pub salt: Vec<u8>,
-    /// The client proves that it knows what this is the hash of.
+    /// The hash of the client key. It verifies the client's proof.
     pub stored_key: Vec<u8>,
-    /// By this the node proves that it knows the client.
+    /// Signs the server's final message.
     pub server_key: Vec<u8>,
-    /// How often the password was hashed.
+    /// The iteration count of the password hash.
     pub iterations: i32,
 }
 
-/// One authentication.
+/// The server side of one SCRAM exchange.
 #[derive(Debug)]
 pub struct Scram {
     mechanism: Mechanism,
     begun: Option<Begun>,
 }
 
-/// What the first messages said.
+/// The state after the client-first and server-first messages.
 #[derive(Debug)]
 struct Begun {
     identity: Identity,
     credential: ScramCredential,
-    /// The header by which the client began, to be repeated.
+    /// The client's GS2 header, which its final message must repeat.
     header: String,
-    /// Both nonces, the client's first.
+    /// The client nonce followed by the server nonce.
     nonce: String,
-    /// What older versions of librdkafka repeat: the client's nonce once more before both. It holds the
-    /// server's nonce, so that it cannot come from another exchange.
+    /// Older versions of librdkafka prepend the client nonce a second time. This is safe to accept: it
+    /// includes the server nonce, so it cannot be replayed from another exchange.
     doubled_nonce: String,
-    /// The client's and the server's first message, which the proof is about.
+    /// The client-first and server-first messages, which the proof covers.
     messages: String,
 }
 
-/// Without the keys.
+/// Omits the keys.
 impl std::fmt::Debug for ScramCredential {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ScramCredential").field("iterations", &self.iterations).finish_non_exhaustive()
@@ -72,6 +71,7 @@ impl Scram {
         if let Some(begun) = self.begun.take() {
             return begun.finish(self.mechanism, text).ok_or_else(invalid);
         }
+
         let mut random = [0; NONCE];
         rand::fill(&mut random).map_err(|_| invalid())?;
         let (begun, challenge) = Begun::new(self.mechanism, text, &BASE64.encode(random), known)?;
@@ -81,7 +81,7 @@ impl Scram {
 }
 
 impl Begun {
-    /// From the client's first message, `n,[a=NAME],n=NAME,r=NONCE`; and what is answered.
+    /// Parses the client-first message, `n,[a=NAME],n=NAME,r=NONCE`. Also returns the server-first message.
     fn new(
         mechanism: Mechanism,
         first: &str,
@@ -98,6 +98,7 @@ impl Begun {
         let own = own.ok_or_else(invalid)?;
         let nonce = format!("{own}{random}");
         let doubled_nonce = format!("{own}{nonce}");
+
         if !on_behalf_of.is_empty()
             && on_behalf_of.strip_prefix("a=").and_then(unescaped) != Some(user.clone())
         {
@@ -105,6 +106,7 @@ impl Begun {
                 "Authentication failed: Client requested an authorization id that is different from username",
             ));
         }
+
         let found = match fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
             true => known.delegated(mechanism, &user),
             false => known.scram(mechanism, &user).map(|known| (known, Identity::user(&user))),
@@ -112,6 +114,7 @@ impl Begun {
         let nobody = || (ScramCredential::of_nobody(mechanism, &user), Identity::user(&user));
         let (credential, identity) =
             found.filter(|(known, _)| known.iterations >= ITERATIONS).unwrap_or_else(nobody);
+
         let challenge =
             format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
         let messages = format!("{bare},{challenge}");
@@ -119,7 +122,7 @@ impl Begun {
         Ok((Self { identity, credential, header, nonce, doubled_nonce, messages }, challenge))
     }
 
-    /// Checks the client's last message, `c=HEADER,r=NONCE,p=PROOF`.
+    /// Verifies the client-final message, `c=HEADER,r=NONCE,p=PROOF`.
     fn finish(&self, mechanism: Mechanism, last: &str) -> Option<Step> {
         let (signed, proof) = last.rsplit_once(",p=")?;
         let mut fields = signed.split(',');
@@ -127,6 +130,7 @@ impl Begun {
         let nonce = fields.next()?.strip_prefix("r=")?;
         let repeats =
             header == self.header.as_bytes() && (nonce == self.nonce || nonce == self.doubled_nonce);
+
         let messages = format!("{},{signed}", self.messages);
         let hash = hash(mechanism);
         let signature = hash.sign(&self.credential.stored_key, messages.as_bytes());
@@ -134,6 +138,7 @@ impl Begun {
         let client_key: Vec<_> = proof.iter().zip(&signature).map(|(proof, sign)| proof ^ sign).collect();
         let is_known =
             verify_slices_are_equal(&hash.stored_key(&client_key), &self.credential.stored_key).is_ok();
+
         let own = BASE64.encode(hash.sign(&self.credential.server_key, messages.as_bytes()));
         let last = format!("v={own}").into_bytes();
         (repeats && is_known).then(|| Step::Authenticated(self.identity.clone(), last))
@@ -141,29 +146,30 @@ impl Begun {
 }
 
 impl ScramCredential {
-    /// From a password that was hashed with the salt so often.
+    /// Derives the keys from a password that is already hashed with `salt` and `iterations`.
     pub fn of(mechanism: Mechanism, salted: &[u8], salt: Vec<u8>, iterations: i32) -> Self {
         let hash = hash(mechanism);
         let stored_key = hash.stored_key(&hash.client_key(salted));
         Self { salt, stored_key, server_key: hash.server_key(salted), iterations }
     }
 
-    /// From a password.
+    /// Derives the keys from a plaintext password.
     pub fn of_password(mechanism: Mechanism, password: &str, salt: Vec<u8>, iterations: i32) -> Self {
         let rounds = u32::try_from(iterations).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN);
         let salted = hash(mechanism).salted(password, &salt, rounds);
         Self::of(mechanism, &salted, salt, iterations)
     }
 
-    /// What a user that there is not could have. Nobody learns from the answer that there is none: it is the
-    /// same each time, and no password fits.
+    /// A fake credential, so that the challenge does not reveal that the user is unknown. It is the same on
+    /// each attempt, and matches no password.
     fn of_nobody(mechanism: Mechanism, user: &str) -> Self {
         static SECRET: LazyLock<[u8; 32]> = LazyLock::new(|| {
             let mut secret = [0; 32];
-            // Without randomness no nonce is made, and nobody gets here.
+            // If the random source is broken, nonce generation has already failed.
             let _ = rand::fill(&mut secret);
             secret
         });
+
         let derived = |what: &str| hash(mechanism).sign(&*SECRET, format!("{what} {user}").as_bytes());
         let mut salt = BASE64.encode(derived("salt")).into_bytes();
         salt.truncate(25);
@@ -171,8 +177,8 @@ impl ScramCredential {
     }
 }
 
-/// Checks a password against the user's strongest credential. An unknown user costs a hash too, so that the
-/// response time does not reveal who exists.
+/// Checks a password against the user's strongest credential. It also computes a hash for an unknown user, so
+/// that the response time does not reveal which users exist.
 pub(super) fn verify_password(user: &str, password: &str, known: &dyn Credentials) -> bool {
     let [strongest, other] = [Mechanism::ScramSha512, Mechanism::ScramSha256];
     let stored = |mechanism| Some((mechanism, known.scram(mechanism, user)?));
@@ -180,6 +186,7 @@ pub(super) fn verify_password(user: &str, password: &str, known: &dyn Credential
         .or_else(|| stored(other))
         .filter(|(_, it)| (ITERATIONS..=super::MOST_ITERATIONS).contains(&it.iterations))
         .unwrap_or_else(|| (strongest, ScramCredential::of_nobody(strongest, user)));
+
     let given = ScramCredential::of_password(mechanism, password, stored.salt, stored.iterations);
     verify_slices_are_equal(&given.stored_key, &stored.stored_key).is_ok()
 }
@@ -191,7 +198,7 @@ fn hash(mechanism: Mechanism) -> ScramHash {
     }
 }
 
-/// A name as SCRAM writes it: a comma is `=2C`, an equals sign `=3D`.
+/// Unescapes a SCRAM name, in which `=2C` is a comma and `=3D` an equals sign.
 pub(super) fn unescaped(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut plain = parts.next()?.to_owned();

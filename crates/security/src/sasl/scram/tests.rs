@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Everybody has the password `pencil`.
+/// Every listed user has the password `pencil`.
 struct Users(&'static [&'static str]);
 
 fn salted(mechanism: Mechanism, salt: &[u8], password: &str) -> Vec<u8> {
@@ -35,10 +35,12 @@ fn the_exchange_of_the_rfc() {
         challenge,
         "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
     );
+
     let last = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                 p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
     let proof = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
     assert_eq!(begun.finish(mechanism, last), Some(Step::Authenticated(Identity::user("user"), proof)));
+
     let nonce = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     for wrong in [
         last.replace("p=d", "p=e"),
@@ -53,7 +55,7 @@ fn the_exchange_of_the_rfc() {
     }
 }
 
-/// What a client says last, with this password.
+/// Builds the client-final message for `password`.
 fn last(mechanism: Mechanism, first: &str, challenge: &str, password: &str) -> String {
     let nonce = challenge.split(',').next().unwrap();
     let signed = format!("c=biws,{nonce}");
@@ -61,7 +63,7 @@ fn last(mechanism: Mechanism, first: &str, challenge: &str, password: &str) -> S
     proven(mechanism, challenge, &signed, &messages, password)
 }
 
-/// The same with a proof over these messages.
+/// Builds a client-final message whose proof covers `messages`.
 fn proven(mechanism: Mechanism, challenge: &str, signed: &str, messages: &str, password: &str) -> String {
     let salt = BASE64.decode(&challenge.split(',').nth(1).unwrap()[2..]).unwrap();
     let salted = salted(mechanism, &salt, password);
@@ -78,8 +80,10 @@ fn clients_that_repeat_their_nonce_twice_are_let_in() {
     let mechanism = Mechanism::ScramSha256;
     let first = "n,,n=ada,r=abc";
     let (begun, challenge) = Begun::new(mechanism, first, "xyz", &Users(&["ada"])).unwrap();
+
     let answer = last(mechanism, first, &challenge.replace("r=abcxyz", "r=abcabcxyz"), "pencil");
     assert_eq!(begun.finish(mechanism, &answer), None, "the proof is about the server's message as it came");
+
     let signed = "c=biws,r=abcabcxyz";
     let messages = format!("{},{challenge},{signed}", &first[3..]);
     assert!(begun.finish(mechanism, &proven(mechanism, &challenge, signed, &messages, "pencil")).is_some());
@@ -103,6 +107,7 @@ fn a_password_lets_in_by_either_hash_and_a_wrong_one_does_not() {
                 matches!(authenticated, Ok(Step::Authenticated(found, _)) if *found.principal.name == *user)
             );
         }
+
         let denied = Err(Denied::invalid(mechanism));
         assert_eq!(authenticate(mechanism, "n,,n=ada,r=abc", "pen"), denied);
         assert_eq!(authenticate(mechanism, "n,,n=bob,r=abc", "pencil"), denied, "no such user");
@@ -119,6 +124,7 @@ fn who_is_not_there_has_the_same_salt_each_time() {
         let first = format!("n,,n={user},r=abc");
         Begun::new(Mechanism::ScramSha256, &first, "x", &Users(&[])).unwrap().1
     };
+
     assert_eq!(challenge("bob"), challenge("bob"));
     assert_ne!(challenge("bob"), challenge("carl"));
 }

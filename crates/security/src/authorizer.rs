@@ -52,11 +52,11 @@ impl Authorizer {
         }
     }
 
-    pub(super) fn of(settings: &ottla_config::AuthorizerConfig, trial: &Arc<Trial>) -> Self {
+    pub(super) fn of(settings: &ottla_config::AuthorizerConfig, violations: &Arc<Trial>) -> Self {
         settings.super_users.iter().for_each(|user| warn_if_misspelled(user, "super.users"));
         let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
-        let trial = settings.is_trial.then(|| Arc::clone(trial));
-        Self { trial, ..Self::new(super_users, settings.allows_without_acls) }
+        let violations = settings.is_trial.then(|| Arc::clone(violations));
+        Self { trial: violations, ..Self::new(super_users, settings.allows_without_acls) }
     }
 
     /// The index of this image's ACLs. The first call after a change rebuilds it.
@@ -130,9 +130,11 @@ impl Authorizer {
         let indexed = self.indexed(security);
         let rule = self.rule(&indexed.acls, client, operation, resource);
 
-        if let Some(trial) = self.trial.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut) {
+        if let Some(violations) =
+            self.trial.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut)
+        {
             if purpose == Purpose::Access
-                && trial.note_denial(client.principal, operation, resource, clock::monotonic())
+                && violations.note_denial(client.principal, operation, resource, clock::monotonic())
             {
                 audit::tell_trial(client, operation, resource, &rule);
             }

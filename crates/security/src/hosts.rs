@@ -48,8 +48,8 @@ impl Hosts {
 
 fn range(network: &str, bits: &str) -> Option<(IpAddr, u8)> {
     let network: IpAddr = network.parse().ok()?;
-    let most = if network.is_ipv4() { 32 } else { 128 };
-    let bits = bits.parse().ok().filter(|bits| *bits <= most)?;
+    let max_bits = if network.is_ipv4() { 32 } else { 128 };
+    let bits = bits.parse().ok().filter(|bits| *bits <= max_bits)?;
     Some((network, bits))
 }
 
@@ -74,25 +74,25 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_compared_as_java_writes_them() {
+    fn addresses_are_compared_in_javas_text_format() {
         assert!(contains("*", "10.1.2.3") && contains("*", "fe80::1"));
         assert!(contains("10.1.2.3", "10.1.2.3") && !contains("10.1.2.3", "10.1.2.4"));
         assert!(contains("0:0:0:0:0:0:0:1", "::1"));
-        assert!(!contains("::1", "::1"), "Kafka compares texts");
+        assert!(!contains("::1", "::1"), "Kafka compares strings");
         assert!(!contains("localhost", "127.0.0.1"), "names are never resolved");
         assert!(!contains("010.1.2.3", "10.1.2.3"));
     }
 
     #[test]
-    fn ranges_hold_their_first_and_last_address() {
+    fn ranges_include_their_first_and_last_address() {
         assert!(contains("10.0.0.0/8", "10.0.0.0") && contains("10.0.0.0/8", "10.255.255.255"));
         assert!(!contains("10.0.0.0/8", "11.0.0.0") && !contains("10.0.0.0/8", "::ffff:1"));
         assert!(contains("0.0.0.0/0", "200.1.2.3") && !contains("0.0.0.0/0", "::1"));
         assert!(contains("10.1.2.3/32", "10.1.2.3") && !contains("10.1.2.3/32", "10.1.2.2"));
         assert!(contains("2001:db8::/32", "2001:db8:ffff::1") && !contains("2001:db8::/32", "2001:db9::1"));
 
-        for wrong in ["10.0.0.0/33", "10.0.0/8", "10.0.0.0/", "/8", "::/129", "10.0.0.0/-1", "a/8"] {
-            assert_eq!(Hosts::of(wrong), Hosts::Nobody, "{wrong}");
+        for invalid in ["10.0.0.0/33", "10.0.0/8", "10.0.0.0/", "/8", "::/129", "10.0.0.0/-1", "a/8"] {
+            assert_eq!(Hosts::of(invalid), Hosts::Nobody, "{invalid}");
         }
     }
 }

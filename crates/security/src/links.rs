@@ -31,20 +31,20 @@ impl NodeLinks {
     pub(super) fn of(
         config: &Config,
         current: &InForce<Config>,
-        followed: &mut Followed,
+        watched: &mut Followed,
     ) -> Result<Self, TlsError> {
         let mut links = Self::default();
         if !config.admin.certificate.as_os_str().is_empty() {
-            let (mut files, in_force) = Reloading::new(config.admin.clone());
+            let (mut files, tls) = Reloading::new(config.admin.clone());
             if let Err(error) = files.load() {
                 tracing::warn!(%error, "this node has no certificate for connections to other nodes yet; \
                      it is loaded as soon as its files are valid. If this persists, check that they are \
                      mounted");
             }
 
-            followed.push(Box::new(files));
-            links.certificate = Some(Arc::clone(&in_force));
-            let settings = move || Some(Arc::clone(&in_force.load().as_ref()?.client));
+            watched.push(Box::new(files));
+            links.certificate = Some(Arc::clone(&tls));
+            let settings = move || Some(Arc::clone(&tls.load().as_ref()?.client));
             links.by_certificate =
                 Some(Encryption::new(settings, true).replacing_login(config.node_tls_skips_sasl));
         }
@@ -52,22 +52,21 @@ impl NodeLinks {
         let mut security = |calls: fn(&Config) -> &Calls| -> Result<Security, TlsError> {
             let mut encryption = links.by_certificate.clone();
             if calls(config).tls.is_some() {
-                let (mut files, in_force) =
-                    Reloading::new(ClientTlsStores { config: Arc::clone(current), calls });
+                let (mut files, tls) = Reloading::new(ClientTlsStores { config: Arc::clone(current), calls });
                 files.load()?;
-                followed.push(Box::new(files));
-                encryption = Some(Encryption::new(move || in_force.load_full(), true));
+                watched.push(Box::new(files));
+                encryption = Some(Encryption::new(move || tls.load_full(), true));
             }
 
-            let with_file = current.load_full();
+            let latest = current.load_full();
             Ok(Security {
                 encryption,
-                login: calls(with_file.as_deref().unwrap_or(config)).login.as_ref().map(login),
+                login: calls(latest.as_deref().unwrap_or(config)).login.as_ref().map(login),
             })
         };
 
-        let to_brokers = security(|it| &it.to_brokers)?;
-        let to_controllers = security(|it| &it.to_controllers)?;
+        let to_brokers = security(|config| &config.to_brokers)?;
+        let to_controllers = security(|config| &config.to_controllers)?;
         Ok(Self { to_brokers, to_controllers, ..links })
     }
 

@@ -26,8 +26,8 @@ pub enum Demand {
 }
 
 impl Demand {
-    fn unless(is_lenient: bool) -> Self {
-        if is_lenient { Self::Trial } else { Self::Enforced }
+    fn unless(is_permissive: bool) -> Self {
+        if is_permissive { Self::Trial } else { Self::Enforced }
     }
 }
 
@@ -126,14 +126,16 @@ impl Policy {
         Ok(())
     }
 
-    fn add_sasl(&mut self, sasl: &ListenerSasl, former: Option<&Self>) -> Result<(), TlsError> {
+    fn add_sasl(&mut self, sasl: &ListenerSasl, previous: Option<&Self>) -> Result<(), TlsError> {
         self.sasl = Some(Arc::new(sasl.clone()));
         self.authentication = Demand::unless(sasl.takes_anonymous);
 
         if let Some(oauth) = &sasl.oauth {
             // Reuse the previous validator, which has the provider's keys cached.
-            let kept = former.and_then(|it| it.validator.clone()).filter(|it| it.settings() == oauth);
-            self.validator = Some(kept.map_or_else(|| Validator::new(oauth).map(Arc::new), Ok)?);
+            let reused = previous
+                .and_then(|policy| policy.validator.clone())
+                .filter(|validator| validator.settings() == oauth);
+            self.validator = Some(reused.map_or_else(|| Validator::new(oauth).map(Arc::new), Ok)?);
         }
         Ok(())
     }
@@ -179,8 +181,10 @@ impl Files for ListenerFiles {
         let config =
             self.config.load_full().ok_or_else(|| TlsError::NoKey("the configuration".to_owned()))?;
         let revoked = Arc::clone(&self.revocations.borrow());
-        let tls =
-            config.tls.get(&self.listener).map(|tls| Stores::read(tls).map(|it| (tls.clone(), it, revoked)));
+        let tls = config
+            .tls
+            .get(&self.listener)
+            .map(|tls| Stores::read(tls).map(|stores| (tls.clone(), stores, revoked)));
 
         Ok(ListenerContents {
             tls: tls.transpose()?,
@@ -193,7 +197,7 @@ impl Files for ListenerFiles {
     fn settings(
         &self,
         contents: &ListenerContents,
-        former: Option<&Policy>,
+        previous: Option<&Policy>,
         now: UnixTime,
     ) -> Result<Policy, TlsError> {
         let mut policy = Policy {
@@ -209,12 +213,13 @@ impl Files for ListenerFiles {
             policy.add_tls(tls, self.revocations.clone(), now)?;
         }
         if let Some(sasl) = &contents.sasl {
-            policy.add_sasl(sasl, former)?;
+            policy.add_sasl(sasl, previous)?;
         }
 
         // Never replace a valid certificate with one that is expired or not yet valid.
-        let serves_well = former.and_then(Policy::leaf).is_some_and(|leaf| leaf.check_time(now).is_ok());
-        if let Some(leaf) = policy.leaf().filter(|_| serves_well) {
+        let previous_is_valid =
+            previous.and_then(Policy::leaf).is_some_and(|leaf| leaf.check_time(now).is_ok());
+        if let Some(leaf) = policy.leaf().filter(|_| previous_is_valid) {
             leaf.check_time(now)?;
         }
         Ok(policy)

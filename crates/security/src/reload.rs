@@ -30,7 +30,7 @@ pub(super) trait Files: Send + 'static {
     fn settings(
         &self,
         contents: &Self::Contents,
-        former: Option<&Self::Settings>,
+        previous: Option<&Self::Settings>,
         now: UnixTime,
     ) -> Result<Self::Settings, Self::Error>;
 }
@@ -54,8 +54,8 @@ pub(super) struct Reloading<F: Files> {
 impl<F: Files> Reloading<F> {
     /// The returned settings stay empty until the first load.
     pub(super) fn new(files: F) -> (Self, InForce<F::Settings>) {
-        let in_force: InForce<F::Settings> = Arc::default();
-        (Self { files, in_force: Arc::clone(&in_force), contents: None, failure: None }, in_force)
+        let current: InForce<F::Settings> = Arc::default();
+        (Self { files, in_force: Arc::clone(&current), contents: None, failure: None }, current)
     }
 
     /// The contents from the last successful load.

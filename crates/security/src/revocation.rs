@@ -90,7 +90,7 @@ pub(super) struct RevocationSource {
 impl RevocationSource {
     /// Reads the list in the directory of `security_file`. Blocks.
     pub(super) fn load(security_file: Option<&Path>) -> Result<Self, RevocationError> {
-        let path = security_file.map(|it| it.with_file_name(REVOCATION_FILE));
+        let path = security_file.map(|file| file.with_file_name(REVOCATION_FILE));
         let (mut file, loaded) = Reloading::new(ListFile(path));
         file.load()?;
         let source = Self { file, loaded, sender: watch::Sender::default() };
@@ -110,7 +110,7 @@ impl RevocationSource {
 
     fn publish(&self) {
         let loaded = self.loaded.load_full();
-        if let Some(loaded) = loaded.filter(|it| !Arc::ptr_eq(&it.list, &self.sender.borrow())) {
+        if let Some(loaded) = loaded.filter(|latest| !Arc::ptr_eq(&latest.list, &self.sender.borrow())) {
             self.sender.send_replace(Arc::clone(&loaded.list));
         }
     }
@@ -189,7 +189,7 @@ impl ClientCertVerifier for RevocationVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.inner.verify_client_cert(leaf, intermediates, now)?;
-        if !self.list.subjects.is_empty() && Issued::of(leaf).is_some_and(|it| it.is_in(&self.list)) {
+        if !self.list.subjects.is_empty() && Issued::of(leaf).is_some_and(|issued| issued.is_in(&self.list)) {
             return Err(CertificateError::Revoked.into());
         }
         Ok(verified)

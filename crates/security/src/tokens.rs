@@ -40,7 +40,10 @@ impl Tokens {
 
     /// Finds a token by its HMAC.
     pub fn find<'a>(&self, security: &'a SecurityImage, secret: &[u8]) -> Option<&'a DelegationTokenRecord> {
-        security.tokens.values().find(|it| hmac::verify(&self.key, it.token_id.as_bytes(), secret).is_ok())
+        security
+            .tokens
+            .values()
+            .find(|token| hmac::verify(&self.key, token.token_id.as_bytes(), secret).is_ok())
     }
 
     /// A token's remaining lifetime at `now` (ms since the Unix epoch). `None` if it has expired.
@@ -63,8 +66,8 @@ impl Tokens {
             Identity { principal, evidence: Evidence::Delegated, lasts: Some(Self::time_left(token, now)?) };
 
         let key = (token.token_id.clone(), mechanism);
-        if let Some(known) = self.credentials.lock().get(&key) {
-            return Some((known.clone(), identity));
+        if let Some(cached) = self.credentials.lock().get(&key) {
+            return Some((cached.clone(), identity));
         }
 
         let password = BASE64.encode(self.hmac(id));

@@ -80,7 +80,7 @@ impl Trial {
     pub(super) fn report(&self, now: Millis) -> AccessReport {
         AccessReport {
             watched_ms: now.since(self.began).unsigned_abs(),
-            open_clients: self.clients.lock().values().flat_map(|it| it.latest(now)).collect(),
+            open_clients: self.clients.lock().values().flat_map(|recent| recent.latest(now)).collect(),
             denials: self.denials.lock().latest(now),
             ..AccessReport::default()
         }
@@ -88,7 +88,7 @@ impl Trial {
 }
 
 fn short(name: &str) -> String {
-    name.chars().take(LONGEST).map(|it| if it.is_control() { '?' } else { it }).collect()
+    name.chars().take(LONGEST).map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
 /// A bounded map from items to the time they were last seen. It always contains the most recent item.
@@ -99,24 +99,25 @@ struct Recent<T> {
 }
 
 impl<T: Ord + Clone> Recent<T> {
-    fn new(most: usize) -> Self {
-        Self { seen: BTreeMap::new(), most }
+    fn new(capacity: usize) -> Self {
+        Self { seen: BTreeMap::new(), most: capacity }
     }
 
     /// Returns whether the item is new.
-    fn note(&mut self, thing: T, now: Millis) -> bool {
-        if self.seen.len() >= self.most && !self.seen.contains_key(&thing) {
+    fn note(&mut self, item: T, now: Millis) -> bool {
+        if self.seen.len() >= self.most && !self.seen.contains_key(&item) {
             // Evict the older half in one step, so that the amortized cost per insert stays low.
             let mut times: Vec<_> = self.seen.values().copied().collect();
             let middle = *times.select_nth_unstable(self.most / 2).1;
             self.seen.retain(|_, at| *at > middle);
         }
 
-        self.seen.insert(thing, now).is_none()
+        self.seen.insert(item, now).is_none()
     }
 
     fn latest(&self, now: Millis) -> Vec<Seen<T>> {
-        let mut all: Vec<_> = self.seen.iter().map(|(it, at)| (now.since(*at).unsigned_abs(), it)).collect();
+        let mut all: Vec<_> =
+            self.seen.iter().map(|(item, at)| (now.since(*at).unsigned_abs(), item)).collect();
         all.sort_unstable_by_key(|(ago_ms, _)| *ago_ms);
         all.into_iter().take(AT_MOST).map(|(ago_ms, what)| Seen { what: what.clone(), ago_ms }).collect()
     }
@@ -127,13 +128,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crowd_takes_bounded_memory_and_hides_no_other_listener() {
-        let trial = Trial::new(Millis(0));
+    fn a_busy_listener_uses_bounded_memory_and_evicts_no_other_clients() {
+        let violations = Trial::new(Millis(0));
         let address = IpAddr::from([127, 0, 0, 1]);
 
-        trial.note_client(&ListenerName::new("quiet"), Lack::Tls, address, "nightly\n", Millis(0));
+        violations.note_client(&ListenerName::new("quiet"), Lack::Tls, address, "nightly\n", Millis(0));
         for at in 1..=10_000 {
-            trial.note_client(
+            violations.note_client(
                 &ListenerName::new("busy"),
                 Lack::Tls,
                 address,
@@ -142,9 +143,14 @@ mod tests {
             );
         }
 
-        let seen = trial.report(Millis(10_000)).open_clients;
-        assert!(seen.len() <= CLIENTS + 1 && seen.iter().all(|it| it.what.client_id.len() <= LONGEST));
+        let seen = violations.report(Millis(10_000)).open_clients;
+        assert!(
+            seen.len() <= CLIENTS + 1 && seen.iter().all(|client| client.what.client_id.len() <= LONGEST)
+        );
         assert_eq!(seen[0].ago_ms, 0);
-        assert_eq!(seen.last().map(|it| (&*it.what.client_id, it.ago_ms)), Some(("nightly?", 10_000)));
+        assert_eq!(
+            seen.last().map(|client| (&*client.what.client_id, client.ago_ms)),
+            Some(("nightly?", 10_000))
+        );
     }
 }

@@ -16,33 +16,33 @@ const LONGEST: f64 = 365.0 * 86_400.0;
 
 /// Returns the identity of the token's holder, with its session lifetime.
 pub(super) fn judge(claims: &Claims, expected: &OAuth, now: TimestampMs) -> Result<Identity, TokenError> {
-    let demand = |holds: bool, otherwise| if holds { Ok(()) } else { Err(TokenError::Claim(otherwise)) };
+    let require = |is_met: bool, reason| if is_met { Ok(()) } else { Err(TokenError::Claim(reason)) };
     let text = |name: &str| claims.get(name).and_then(Value::as_str);
-    let until = |name: &str| Some(claims.get(name)?.as_f64()? - now.0 as f64 / 1000.0);
+    let seconds_until = |name: &str| Some(claims.get(name)?.as_f64()? - now.0 as f64 / 1000.0);
 
     let skew = expected.clock_skew.as_secs_f64();
-    let left = until("exp").ok_or(TokenError::Claim("has no expiration time (exp)"))?;
-    demand(left > -skew, "has expired")?;
-    demand(until("nbf").is_none_or(|wait| wait <= skew), "is not valid yet (nbf)")?;
+    let remaining = seconds_until("exp").ok_or(TokenError::Claim("has no expiration time (exp)"))?;
+    require(remaining > -skew, "has expired")?;
+    require(seconds_until("nbf").is_none_or(|wait| wait <= skew), "is not valid yet (nbf)")?;
 
-    let is_of_issuer = expected.issuer.is_none() || text("iss") == expected.issuer.as_deref();
-    demand(is_of_issuer, "issuer does not match sasl.oauthbearer.expected.issuer")?;
-    demand(
+    let issuer_matches = expected.issuer.is_none() || text("iss") == expected.issuer.as_deref();
+    require(issuer_matches, "issuer does not match sasl.oauthbearer.expected.issuer")?;
+    require(
         is_for(claims.get("aud"), &expected.audiences),
         "audience does not match sasl.oauthbearer.expected.audience",
     )?;
 
     let user = text(&expected.user_claim).map(str::trim).unwrap_or_default();
-    demand(!user.is_empty(), "has no user name in the claim set by sasl.oauthbearer.sub.claim.name")?;
+    require(!user.is_empty(), "has no user name in the claim set by sasl.oauthbearer.sub.claim.name")?;
 
     Ok(Identity {
-        lasts: Some(Duration::from_secs_f64(left.clamp(SHORTEST, LONGEST))),
+        lasts: Some(Duration::from_secs_f64(remaining.clamp(SHORTEST, LONGEST))),
         ..Identity::user(user)
     })
 }
 
 fn is_for(audience: Option<&Value>, expected: &[String]) -> bool {
-    let is_expected = |named: &Value| expected.iter().any(|it| named == it);
+    let is_expected = |value: &Value| expected.iter().any(|name| value == name);
     match audience {
         _ if expected.is_empty() => true,
         Some(Value::Array(several)) => several.iter().any(is_expected),

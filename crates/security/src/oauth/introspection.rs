@@ -31,35 +31,35 @@ pub(super) struct Introspection {
 impl Introspection {
     pub(super) fn new(provider: Provider, client: &str, secret: &Secret) -> Self {
         let login = BASE64.encode(format!("{}:{}", escaped(client), escaped(&secret.0)));
-        let answers = Mutex::new((HashMap::new(), Instant::now()));
-        Self { provider, authorization: format!("Basic {login}"), answers }
+        let cache = Mutex::new((HashMap::new(), Instant::now()));
+        Self { provider, authorization: format!("Basic {login}"), answers: cache }
     }
 
     /// Returns the token's claims if the provider reports it as active.
     pub(super) async fn ask(&self, token: &str) -> Result<Claims, TokenError> {
         let hash = fingerprint(token.as_bytes());
-        let answer = self.answer(&hash).get_or_init(|| self.request(token)).await.clone();
-        if let Err(TokenError::Provider(_)) = answer {
+        let result = self.answer(&hash).get_or_init(|| self.request(token)).await.clone();
+        if let Err(TokenError::Provider(_)) = result {
             self.answers.lock().0.remove(&hash);
         }
-        answer
+        result
     }
 
     fn answer(&self, hash: &str) -> Answer {
-        let (answers, since) = &mut *self.answers.lock();
-        if answers.len() >= ANSWERS || since.elapsed() >= KEPT {
-            (*answers, *since) = (HashMap::new(), Instant::now());
+        let (entries, since) = &mut *self.answers.lock();
+        if entries.len() >= ANSWERS || since.elapsed() >= KEPT {
+            (*entries, *since) = (HashMap::new(), Instant::now());
         }
-        Arc::clone(answers.entry(hash.to_owned()).or_default())
+        Arc::clone(entries.entry(hash.to_owned()).or_default())
     }
 
     async fn request(&self, token: &str) -> Result<Claims, TokenError> {
         let form = format!("token={}&token_type_hint=access_token", escaped(token));
-        let answer = self.provider.post(form, &self.authorization).await?;
+        let body = self.provider.post(form, &self.authorization).await?;
 
         let unreadable =
             |_| TokenError::Provider("the introspection response is not a JSON object".to_owned());
-        let claims: Claims = serde_json::from_slice(&answer).map_err(unreadable)?;
+        let claims: Claims = serde_json::from_slice(&body).map_err(unreadable)?;
         if claims.get("active") == Some(&Value::Bool(true)) { Ok(claims) } else { Err(TokenError::Inactive) }
     }
 }

@@ -42,24 +42,27 @@ impl KeySet {
     /// The token is malformed, or is not signed by any of the keys.
     pub fn verify(&self, token: &str) -> Result<Claims, TokenError> {
         let header = header(token)?;
-        let is_named = |jwk: &Jwk| header.kid.is_none() || jwk.common.key_id == header.kid;
-        let mut named = self.0.iter().filter(|(jwk, _)| is_named(jwk)).peekable();
-        named.peek().ok_or(TokenError::UnknownKey)?;
+        let matches_kid = |jwk: &Jwk| header.kid.is_none() || jwk.common.key_id == header.kid;
+        let mut candidates = self.0.iter().filter(|(jwk, _)| matches_kid(jwk)).peekable();
+        candidates.peek().ok_or(TokenError::UnknownKey)?;
 
         // The `claims` module validates the claims.
-        let mut signature_alone = Validation::new(header.alg);
-        (signature_alone.validate_exp, signature_alone.validate_aud) = (false, false);
-        signature_alone.required_spec_claims.clear();
+        let mut signature_only = Validation::new(header.alg);
+        (signature_only.validate_exp, signature_only.validate_aud) = (false, false);
+        signature_only.required_spec_claims.clear();
 
-        let mut fitting = named.filter(|(_, key)| key.family() == header.alg.family());
-        let verified = fitting.find_map(|(_, key)| jsonwebtoken::decode(token, key, &signature_alone).ok());
+        let mut compatible = candidates.filter(|(_, key)| key.family() == header.alg.family());
+        let verified = compatible.find_map(|(_, key)| jsonwebtoken::decode(token, key, &signature_only).ok());
         verified.map(|token| token.claims).ok_or(TokenError::Signature)
     }
 }
 
 /// Decodes a token's header. Rejects tokens with critical JWS extensions.
 fn header(token: &str) -> Result<Header, TokenError> {
-    jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(TokenError::Malformed)
+    jsonwebtoken::decode_header(token)
+        .ok()
+        .filter(|header| header.crit.is_none())
+        .ok_or(TokenError::Malformed)
 }
 
 /// A cache of one provider's signing keys.
@@ -92,19 +95,19 @@ impl PublishedKeys {
     /// down.
     pub(super) async fn verify(self: &Arc<Self>, token: &str) -> Result<Claims, TokenError> {
         header(token)?;
-        let by_known =
-            || self.known.load().as_ref().map_or(Err(TokenError::UnknownKey), |it| it.verify(token));
+        let verify_cached =
+            || self.known.load().as_ref().map_or(Err(TokenError::UnknownKey), |keys| keys.verify(token));
         self.refresher.call_once(|| drop(tokio::spawn(Self::keep_fresh(Arc::downgrade(self), self.refresh))));
 
-        let verdict = by_known();
-        if verdict != Err(TokenError::UnknownKey) {
-            return verdict;
+        let result = verify_cached();
+        if result != Err(TokenError::UnknownKey) {
+            return result;
         }
 
         let fetched = self.fetch().await;
-        match by_known() {
+        match verify_cached() {
             Err(TokenError::UnknownKey) => fetched.and(Err(TokenError::UnknownKey)),
-            verdict => verdict,
+            result => result,
         }
     }
 
@@ -120,10 +123,10 @@ impl PublishedKeys {
 
     /// Fetches the keys. Concurrent callers share one request.
     async fn fetch(&self) -> Result<(), TokenError> {
-        let wanted = Instant::now();
+        let requested_at = Instant::now();
         let mut last = self.last.lock().await;
         match &*last {
-            Some(attempt) if attempt.ended >= wanted => return attempt.outcome.clone(),
+            Some(attempt) if attempt.ended >= requested_at => return attempt.outcome.clone(),
             Some(attempt) => tokio::time::sleep_until((attempt.ended + PAUSE).into()).await,
             None => {}
         }

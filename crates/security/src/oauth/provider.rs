@@ -38,9 +38,9 @@ pub(super) struct Provider {
 
 impl Provider {
     /// `ca_pem` contains the trusted CAs. The default is the public root CAs.
-    pub(super) fn new(url: &str, authorities: Option<&str>) -> Result<Self, TlsError> {
+    pub(super) fn new(url: &str, ca_pem: Option<&str>) -> Result<Self, TlsError> {
         let store = "ottla.oauthbearer.truststore.certificates".to_owned();
-        let truststore = match authorities {
+        let truststore = match ca_pem {
             Some(pem) => {
                 read_truststore(pem.as_bytes(), None).map_err(|source| TlsError::Store { store, source })?
             }
@@ -73,12 +73,12 @@ impl Provider {
 
     async fn ask(&self, request: Builder, body: String) -> Result<Bytes, TokenError> {
         // Boxed, so that this large future does not inflate the login future of other mechanisms.
-        let answer = tokio::time::timeout(DEADLINE, Box::pin(self.exchange(request, body))).await;
-        answer.map_err(|_| self.failed(&"request timed out"))?.map_err(|error| self.failed(&error))
+        let result = tokio::time::timeout(DEADLINE, Box::pin(self.exchange(request, body))).await;
+        result.map_err(|_| self.failed(&"request timed out"))?.map_err(|error| self.failed(&error))
     }
 
     async fn exchange(&self, request: Builder, body: String) -> Result<Bytes, Failure> {
-        let _turn = self.turns.acquire().await?;
+        let _permit = self.turns.acquire().await?;
 
         let url: Uri = self.url.parse()?;
         let authority = url.authority().ok_or("the URL has no host")?;
@@ -89,29 +89,29 @@ impl Provider {
         let stream = match is_tls {
             true => {
                 let connected = self.tls.connect(ServerName::try_from(host.to_owned())?, socket).await;
-                let in_words = |error| std::io::Error::other(ottla_client::describe_io_error(&error));
-                Either::Left(connected.map_err(in_words)?)
+                let describe = |error| std::io::Error::other(ottla_client::describe_io_error(&error));
+                Either::Left(connected.map_err(describe)?)
             }
             false => Either::Right(socket),
         };
 
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let request = request
-            .uri(url.path_and_query().map_or("/", |it| it.as_str()))
+            .uri(url.path_and_query().map_or("/", |path| path.as_str()))
             .header(HOST, authority.as_str())
             .header(ACCEPT, "application/json")
             .header(USER_AGENT, "ottla")
             .body(Full::new(Bytes::from(body)))?;
 
         // The connection ends when this drops the sender.
-        let answer = async move {
+        let read_body = async move {
             let response = sender.send_request(request).await?;
             if !response.status().is_success() {
                 return Err(format!("HTTP status {}", response.status()).into());
             }
             Ok(Limited::new(response.into_body(), LONGEST_ANSWER).collect().await?.to_bytes())
         };
-        tokio::join!(answer, connection).0
+        tokio::join!(read_body, connection).0
     }
 
     fn failed(&self, reason: &dyn std::fmt::Display) -> TokenError {

@@ -11,12 +11,13 @@ pub(super) const INVALID: &str = r#"{"status":"invalid_token"}"#;
 /// Parses `n,[a=NAME],^Aauth=Bearer TOKEN^A[KEY=VALUE^A]^A`.
 pub(super) fn read(message: &[u8]) -> Option<Bearer> {
     let (header, pairs) = std::str::from_utf8(message).ok()?.strip_prefix("n,")?.split_once(",\x01")?;
-    let on_behalf_of = if header.is_empty() { None } else { Some(unescaped(header.strip_prefix("a=")?)?) };
+    let authorization_id =
+        if header.is_empty() { None } else { Some(unescaped(header.strip_prefix("a=")?)?) };
     let auth = pairs.strip_suffix("\x01\x01")?.split('\x01').find_map(|pair| pair.strip_prefix("auth="))?;
     let (scheme, token) = auth.split_once(' ')?;
     scheme
         .eq_ignore_ascii_case("bearer")
-        .then(|| Bearer { token: Secret(token.trim().to_owned()), on_behalf_of })
+        .then(|| Bearer { token: Secret(token.trim().to_owned()), on_behalf_of: authorization_id })
 }
 
 #[cfg(test)]
@@ -29,14 +30,14 @@ mod tests {
             read(b"n,a=user@example.com,\x01host=server.example.com\x01auth=Bearer vF9d==\x01\x01").unwrap();
         assert_eq!((&*found.token.0, found.on_behalf_of.as_deref()), ("vF9d==", Some("user@example.com")));
 
-        for wrong in [
+        for invalid in [
             "",
             "\x01",
             "n,,\x01auth=Basic a\x01\x01",
             "n,,\x01auth=Bearer a",
             "y,,\x01auth=Bearer a\x01\x01",
         ] {
-            assert_eq!(read(wrong.as_bytes()), None, "{wrong:?}");
+            assert_eq!(read(invalid.as_bytes()), None, "{invalid:?}");
         }
     }
 }

@@ -135,10 +135,10 @@ impl Exchange {
     ///
     /// # Errors
     /// Authentication failed, which ends the exchange.
-    pub fn take(&mut self, message: &[u8], known: &dyn Credentials) -> Result<Step, Denied> {
+    pub fn take(&mut self, message: &[u8], credentials: &dyn Credentials) -> Result<Step, Denied> {
         match self {
-            Self::Plain => plain::authenticate(message, known),
-            Self::Scram(scram) => scram.take(message, known),
+            Self::Plain => plain::authenticate(message, credentials),
+            Self::Scram(scram) => scram.take(message, credentials),
             Self::Bearer => {
                 bearer::read(message).map(Step::Check).ok_or_else(|| Denied::invalid(Mechanism::OAuthBearer))
             }
@@ -147,9 +147,11 @@ impl Exchange {
     }
 
     /// Continues after token validation. `identity` is `None` if the token is invalid.
-    pub fn judged(&mut self, verdict: Option<Identity>) -> Step {
+    pub fn judged(&mut self, identity: Option<Identity>) -> Step {
         *self = Self::Rejected;
-        verdict
-            .map_or_else(|| Step::Challenge(bearer::INVALID.into()), |it| Step::Authenticated(it, Vec::new()))
+        identity.map_or_else(
+            || Step::Challenge(bearer::INVALID.into()),
+            |user| Step::Authenticated(user, Vec::new()),
+        )
     }
 }

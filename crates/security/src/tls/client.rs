@@ -36,15 +36,15 @@ impl Files for ClientTlsStores {
     fn settings(
         &self,
         (tls, stores): &Self::Contents,
-        former: Option<&ClientConfig>,
+        previous: Option<&ClientConfig>,
         now: UnixTime,
     ) -> Result<ClientConfig, TlsError> {
         let opened = stores.open(tls, PeerRole::Client, now)?;
-        if former.is_some() {
+        if previous.is_some() {
             opened.leaf.check_time(now)?;
         }
 
-        let own = Arc::new(opened.own);
+        let keys = Arc::new(opened.own);
         let config = ClientConfig::builder_with_provider(Arc::clone(&opened.provider))
             .with_protocol_versions(&opened.versions)
             .map_err(TlsError::Settings)?;
@@ -52,6 +52,6 @@ impl Files for ClientTlsStores {
         let truststore = stores.truststore(tls)?.unwrap_or_default();
         let verifier = ServerVerifier { truststore, checks_host: tls.checks_names };
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
-        Ok(config.with_client_cert_resolver(own))
+        Ok(config.with_client_cert_resolver(keys))
     }
 }

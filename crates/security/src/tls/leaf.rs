@@ -20,7 +20,11 @@ impl Leaf {
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();
-        let names = names.iter().flat_map(|it| &it.value.general_names).map(ToString::to_string).collect();
+        let names = names
+            .iter()
+            .flat_map(|extension| &extension.value.general_names)
+            .map(ToString::to_string)
+            .collect();
         Some(Self {
             subject: certificate.subject().to_string(),
             names,
@@ -46,8 +50,8 @@ impl Leaf {
 
     /// Rejects a replacement certificate with a different subject or a missing alternative name, which
     /// clients might not accept, unless the settings allow it (KIP-978).
-    pub fn check_follows(&self, former: &Self, settings: &ListenerTls) -> Result<(), TlsError> {
-        let old = &former.subject;
+    pub fn check_follows(&self, previous: &Self, settings: &ListenerTls) -> Result<(), TlsError> {
+        let old = &previous.subject;
         let new = &self.subject;
         if old != new && !settings.subject_may_change {
             return Err(TlsError::Unfit(format!(
@@ -55,7 +59,7 @@ impl Leaf {
             )));
         }
 
-        match former.names.difference(&self.names).next().filter(|_| !settings.names_may_change) {
+        match previous.names.difference(&self.names).next().filter(|_| !settings.names_may_change) {
             Some(name) => Err(TlsError::Unfit(format!(
                 "lacks the subject alternative name {name}, and ssl.allow.san.changes is false"
             ))),

@@ -89,7 +89,7 @@ impl Stores {
         now: UnixTime,
     ) -> Result<Opened, TlsError> {
         let store = &settings.keystore;
-        let key_password = settings.key_password.as_ref().map(|it| &*it.0);
+        let key_password = settings.key_password.as_ref().map(|secret| &*secret.0);
         let keystore = stores::read_keystore(&self.keys, password(store), key_password)
             .map_err(|source| TlsError::Store { store: name(store), source })?;
 
@@ -157,7 +157,7 @@ impl Stores {
 
 fn password(store: &Store) -> Option<&str> {
     match store {
-        Store::File { password, .. } => password.as_ref().map(|it| &*it.0),
+        Store::File { password, .. } => password.as_ref().map(|secret| &*secret.0),
         Store::Text(_) => None,
     }
 }

@@ -65,17 +65,17 @@ impl Scram {
         Self { mechanism, begun: None }
     }
 
-    pub(super) fn take(&mut self, message: &[u8], known: &dyn Credentials) -> Result<Step, Denied> {
+    pub(super) fn take(&mut self, message: &[u8], credentials: &dyn Credentials) -> Result<Step, Denied> {
         let invalid = || Denied::invalid(self.mechanism);
         let text = std::str::from_utf8(message).map_err(|_| invalid())?;
-        if let Some(begun) = self.begun.take() {
-            return begun.finish(self.mechanism, text).ok_or_else(invalid);
+        if let Some(first_round) = self.begun.take() {
+            return first_round.finish(self.mechanism, text).ok_or_else(invalid);
         }
 
         let mut random = [0; NONCE];
         rand::fill(&mut random).map_err(|_| invalid())?;
-        let (begun, challenge) = Begun::new(self.mechanism, text, &BASE64.encode(random), known)?;
-        self.begun = Some(begun);
+        let (first_round, challenge) = Begun::new(self.mechanism, text, &BASE64.encode(random), credentials)?;
+        self.begun = Some(first_round);
         Ok(Step::Challenge(challenge.into_bytes()))
     }
 }
@@ -86,21 +86,22 @@ impl Begun {
         mechanism: Mechanism,
         first: &str,
         random: &str,
-        known: &dyn Credentials,
+        credentials: &dyn Credentials,
     ) -> Result<(Self, String), Denied> {
         let invalid = || Denied::invalid(mechanism);
-        let (on_behalf_of, bare) =
+        let (authorization_id, bare) =
             first.strip_prefix("n,").and_then(|rest| rest.split_once(',')).ok_or_else(invalid)?;
         let mut fields = bare.split(',').skip_while(|field| field.starts_with("m="));
         let user =
             fields.next().and_then(|field| unescaped(field.strip_prefix("n=")?)).ok_or_else(invalid)?;
-        let own = fields.next().and_then(|field| field.strip_prefix("r=")).filter(|nonce| !nonce.is_empty());
-        let own = own.ok_or_else(invalid)?;
-        let nonce = format!("{own}{random}");
-        let doubled_nonce = format!("{own}{nonce}");
+        let client_nonce =
+            fields.next().and_then(|field| field.strip_prefix("r=")).filter(|nonce| !nonce.is_empty());
+        let client_nonce = client_nonce.ok_or_else(invalid)?;
+        let nonce = format!("{client_nonce}{random}");
+        let doubled_nonce = format!("{client_nonce}{nonce}");
 
-        if !on_behalf_of.is_empty()
-            && on_behalf_of.strip_prefix("a=").and_then(unescaped) != Some(user.clone())
+        if !authorization_id.is_empty()
+            && authorization_id.strip_prefix("a=").and_then(unescaped) != Some(user.clone())
         {
             return Err(Denied::because(
                 "Authentication failed: Client requested an authorization id that is different from username",
@@ -108,17 +109,17 @@ impl Begun {
         }
 
         let found = match fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
-            true => known.delegated(mechanism, &user),
-            false => known.scram(mechanism, &user).map(|known| (known, Identity::user(&user))),
+            true => credentials.delegated(mechanism, &user),
+            false => credentials.scram(mechanism, &user).map(|stored| (stored, Identity::user(&user))),
         };
-        let nobody = || (ScramCredential::of_nobody(mechanism, &user), Identity::user(&user));
+        let unknown_user = || (ScramCredential::of_nobody(mechanism, &user), Identity::user(&user));
         let (credential, identity) =
-            found.filter(|(known, _)| known.iterations >= ITERATIONS).unwrap_or_else(nobody);
+            found.filter(|(stored, _)| stored.iterations >= ITERATIONS).unwrap_or_else(unknown_user);
 
         let challenge =
             format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
         let messages = format!("{bare},{challenge}");
-        let header = format!("n,{on_behalf_of},");
+        let header = format!("n,{authorization_id},");
         Ok((Self { identity, credential, header, nonce, doubled_nonce, messages }, challenge))
     }
 
@@ -128,7 +129,7 @@ impl Begun {
         let mut fields = signed.split(',');
         let header = BASE64.decode(fields.next()?.strip_prefix("c=")?).ok()?;
         let nonce = fields.next()?.strip_prefix("r=")?;
-        let repeats =
+        let matches_first_round =
             header == self.header.as_bytes() && (nonce == self.nonce || nonce == self.doubled_nonce);
 
         let messages = format!("{},{signed}", self.messages);
@@ -136,12 +137,12 @@ impl Begun {
         let signature = hash.sign(&self.credential.stored_key, messages.as_bytes());
         let proof = BASE64.decode(proof).ok().filter(|proof| proof.len() == signature.len())?;
         let client_key: Vec<_> = proof.iter().zip(&signature).map(|(proof, sign)| proof ^ sign).collect();
-        let is_known =
+        let is_proof_valid =
             verify_slices_are_equal(&hash.stored_key(&client_key), &self.credential.stored_key).is_ok();
 
-        let own = BASE64.encode(hash.sign(&self.credential.server_key, messages.as_bytes()));
-        let last = format!("v={own}").into_bytes();
-        (repeats && is_known).then(|| Step::Authenticated(self.identity.clone(), last))
+        let server_signature = BASE64.encode(hash.sign(&self.credential.server_key, messages.as_bytes()));
+        let last = format!("v={server_signature}").into_bytes();
+        (matches_first_round && is_proof_valid).then(|| Step::Authenticated(self.identity.clone(), last))
     }
 }
 
@@ -170,7 +171,7 @@ impl ScramCredential {
             secret
         });
 
-        let derived = |what: &str| hash(mechanism).sign(&*SECRET, format!("{what} {user}").as_bytes());
+        let derived = |label: &str| hash(mechanism).sign(&*SECRET, format!("{label} {user}").as_bytes());
         let mut salt = BASE64.encode(derived("salt")).into_bytes();
         salt.truncate(25);
         Self { salt, stored_key: derived("stored"), server_key: derived("server"), iterations: ITERATIONS }
@@ -179,12 +180,12 @@ impl ScramCredential {
 
 /// Checks a password against the user's strongest credential. It also computes a hash for an unknown user, so
 /// that the response time does not reveal which users exist.
-pub(super) fn verify_password(user: &str, password: &str, known: &dyn Credentials) -> bool {
+pub(super) fn verify_password(user: &str, password: &str, credentials: &dyn Credentials) -> bool {
     let [strongest, other] = [Mechanism::ScramSha512, Mechanism::ScramSha256];
-    let stored = |mechanism| Some((mechanism, known.scram(mechanism, user)?));
+    let stored = |mechanism| Some((mechanism, credentials.scram(mechanism, user)?));
     let (mechanism, stored) = stored(strongest)
         .or_else(|| stored(other))
-        .filter(|(_, it)| (ITERATIONS..=super::MOST_ITERATIONS).contains(&it.iterations))
+        .filter(|(_, credential)| (ITERATIONS..=super::MOST_ITERATIONS).contains(&credential.iterations))
         .unwrap_or_else(|| (strongest, ScramCredential::of_nobody(strongest, user)));
 
     let given = ScramCredential::of_password(mechanism, password, stored.salt, stored.iterations);

@@ -26,11 +26,11 @@ impl Credentials for Users {
 }
 
 #[test]
-fn the_exchange_of_the_rfc() {
+fn matches_the_rfc_7677_example() {
     let mechanism = Mechanism::ScramSha256;
     let first = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
     let random = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-    let (begun, challenge) = Begun::new(mechanism, first, random, &Users(&["user"])).unwrap();
+    let (first_round, challenge) = Begun::new(mechanism, first, random, &Users(&["user"])).unwrap();
     assert_eq!(
         challenge,
         "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
@@ -39,10 +39,10 @@ fn the_exchange_of_the_rfc() {
     let last = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                 p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
     let proof = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
-    assert_eq!(begun.finish(mechanism, last), Some(Step::Authenticated(Identity::user("user"), proof)));
+    assert_eq!(first_round.finish(mechanism, last), Some(Step::Authenticated(Identity::user("user"), proof)));
 
     let nonce = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-    for wrong in [
+    for invalid in [
         last.replace("p=d", "p=e"),
         last.replace("c=biws", "c=eSws"),
         // CVE-2024-56128: a proof for another exchange.
@@ -51,7 +51,7 @@ fn the_exchange_of_the_rfc() {
         "c=biws,p=".to_owned(),
         String::new(),
     ] {
-        assert_eq!(begun.finish(mechanism, &wrong), None, "{wrong}");
+        assert_eq!(first_round.finish(mechanism, &invalid), None, "{invalid}");
     }
 }
 
@@ -76,29 +76,31 @@ fn proven(mechanism: Mechanism, challenge: &str, signed: &str, messages: &str, p
 
 /// librdkafka before 2.7.
 #[test]
-fn clients_that_repeat_their_nonce_twice_are_let_in() {
+fn accepts_a_duplicated_client_nonce() {
     let mechanism = Mechanism::ScramSha256;
     let first = "n,,n=ada,r=abc";
-    let (begun, challenge) = Begun::new(mechanism, first, "xyz", &Users(&["ada"])).unwrap();
+    let (first_round, challenge) = Begun::new(mechanism, first, "xyz", &Users(&["ada"])).unwrap();
 
-    let answer = last(mechanism, first, &challenge.replace("r=abcxyz", "r=abcabcxyz"), "pencil");
-    assert_eq!(begun.finish(mechanism, &answer), None, "the proof is about the server's message as it came");
+    let response = last(mechanism, first, &challenge.replace("r=abcxyz", "r=abcabcxyz"), "pencil");
+    assert_eq!(first_round.finish(mechanism, &response), None, "the proof must cover the original challenge");
 
     let signed = "c=biws,r=abcabcxyz";
     let messages = format!("{},{challenge},{signed}", &first[3..]);
-    assert!(begun.finish(mechanism, &proven(mechanism, &challenge, signed, &messages, "pencil")).is_some());
+    assert!(
+        first_round.finish(mechanism, &proven(mechanism, &challenge, signed, &messages, "pencil")).is_some()
+    );
 }
 
 fn authenticate(mechanism: Mechanism, first: &str, password: &str) -> Result<Step, Denied> {
     let users = Users(&["ada", "a,b=c"]);
     let mut scram = Scram::new(mechanism);
-    let Step::Challenge(challenge) = scram.take(first.as_bytes(), &users)? else { panic!("too soon") };
+    let Step::Challenge(challenge) = scram.take(first.as_bytes(), &users)? else { panic!("no challenge") };
     let challenge = String::from_utf8(challenge).unwrap();
     scram.take(last(mechanism, first, &challenge, password).as_bytes(), &users)
 }
 
 #[test]
-fn a_password_lets_in_by_either_hash_and_a_wrong_one_does_not() {
+fn both_mechanisms_accept_only_the_correct_password() {
     for mechanism in [Mechanism::ScramSha256, Mechanism::ScramSha512] {
         for (name, user) in [("ada", "ada"), ("a=2Cb=3Dc", "a,b=c")] {
             let first = format!("n,,n={name},r=abc");
@@ -119,7 +121,7 @@ fn a_password_lets_in_by_either_hash_and_a_wrong_one_does_not() {
 }
 
 #[test]
-fn who_is_not_there_has_the_same_salt_each_time() {
+fn an_unknown_user_gets_a_stable_salt() {
     let challenge = |user: &str| {
         let first = format!("n,,n={user},r=abc");
         Begun::new(Mechanism::ScramSha256, &first, "x", &Users(&[])).unwrap().1
@@ -131,7 +133,7 @@ fn who_is_not_there_has_the_same_salt_each_time() {
 
 proptest! {
     #[test]
-    fn whatever_comes_nobody_is_let_in_without_the_password(
+    fn arbitrary_messages_never_authenticate(
         first in "n,,n=ada,r=[a-z]{1,3}|[ -~]{0,20}",
         second in "c=biws,r=[a-z]{1,3},p=[A-Za-z0-9+/]{0,44}=?|[ -~]{0,20}",
     ) {

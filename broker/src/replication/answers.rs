@@ -1,5 +1,5 @@
-//! For tests: lets the shipped code of `api::fetch` answer followers without a broker around it, and tells
-//! what logs hold.
+//! Test helpers that serve fetches with the production code in `api::fetch`, without a full broker, and that
+//! inspect log contents.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt as _;
@@ -29,7 +29,7 @@ pub(crate) struct ServedFetch {
 }
 
 impl ServedFetch {
-    /// Takes in a fetch, and notes how far a follower is.
+    /// Starts serving a fetch, and records the follower's progress.
     pub(crate) fn begin(
         find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
         sessions: &Sessions,
@@ -40,13 +40,14 @@ impl ServedFetch {
         let limits = Limits::within(i32::MAX, version, &request);
         let session = (request.session_id, request.session_epoch);
         let (wanted, forgotten) = fetch::partitions(request);
+
         let begun = sessions
             .begin(session, true, wanted, &forgotten, Instant::now())
             .map_err(|error| FetchResponse { error_code: error.code(), ..Default::default() })?;
         Ok(Self { context: Arc::clone(context), pending: PendingFetch::new(begun, limits, 0, context, find) })
     }
 
-    /// What the broker has for the client now.
+    /// Reads the data that is currently available to the client.
     pub(crate) fn read(&self) -> Reading {
         self.read_targets(&self.pending.targets)
     }
@@ -67,7 +68,7 @@ impl ServedFetch {
         matches!(&self.pending.session, Context::Incremental(session) if session.idle().is_none())
     }
 
-    /// Reads the partitions that the session skips, and describes the first that has news.
+    /// Reads the partitions that the session skips, and describes the first one with an unreported change.
     pub(crate) fn missed_change(
         &self,
         find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
@@ -78,6 +79,7 @@ impl ServedFetch {
             let partition = find(&wanted.key);
             let reading = self.read_targets(&[FetchTarget { wanted, partition }]);
             let (key, data) = &reading.answers[0];
+
             let is_missed = match ErrorCode::try_from(data.error_code).unwrap() {
                 ErrorCode::None => reading.bytes > 0 || (data.high_watermark, data.log_start_offset) != known,
                 // A failed directory is announced a moment later, and an outdated broker epoch not at all.
@@ -88,9 +90,10 @@ impl ServedFetch {
         })
     }
 
-    /// The answer, with its records in memory.
+    /// Builds the response, with its records in memory.
     pub(crate) fn finish(self, sessions: &Sessions, reading: Reading) -> FetchResponse {
         let (session_id, rows) = self.pending.finish(sessions, reading, &self.context, Instant::now());
+
         let mut responses = Vec::new();
         for (key, mut data) in rows {
             data.records = data.records.map(|records| Records::Bytes(in_memory(records)));
@@ -102,7 +105,7 @@ impl ServedFetch {
     }
 }
 
-/// The answer of a leader of `t`, at once.
+/// Serves a fetch for topic `t` without waiting.
 pub(super) fn fetch(
     partitions: &ReplicaManager,
     sessions: &Sessions,
@@ -119,7 +122,7 @@ pub(super) fn fetch(
     }
 }
 
-/// Where logs begin or end, for followers.
+/// Serves a follower's ListOffsets request for log start or end offsets.
 pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let row = |topic: &Str, asked: &ListOffsetsPartition| {
         let partition = partitions.find(topic, asked.partition_index);
@@ -133,6 +136,7 @@ pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsReq
         let offset = partition.map_or(Offset(-1), |partition| {
             if is_end { partition.log_end_offset() } else { partition.log_start_offset() }
         });
+
         ListOffsetsPartitionResponse {
             partition_index: asked.partition_index,
             error_code: checked.err().map_or(0, ErrorCode::code),
@@ -140,6 +144,7 @@ pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsReq
             ..Default::default()
         }
     };
+
     let topic = |topic: &ListOffsetsTopic| ListOffsetsTopicResponse {
         name: topic.name.clone(),
         partitions: topic.partitions.iter().map(|asked| row(&topic.name, asked)).collect(),
@@ -148,11 +153,12 @@ pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsReq
     ListOffsetsResponse { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
 }
 
-/// Does the work as a follower that breaks a rule: it goes on where its log ends, whatever its history.
+/// Runs the work like a faulty follower that ignores divergence and continues from its log end offset.
 pub(crate) fn run_without_cuts(work: LogWork, partitions: &ReplicaManager, now: TimestampMs) -> Positions {
     let LogWork::Slow(commands) = work else { return work.run(partitions, now) };
     let is_cut = |command: &Command| matches!(command.action, Action::Truncate { .. });
     let (cuts, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_cut);
+
     let mut reached = carry_out(partitions, others, now);
     for command in cuts {
         let mut position = partitions.get(&command.name).and_then(|it| it.follower_position(now).ok());
@@ -162,7 +168,7 @@ pub(crate) fn run_without_cuts(work: LogWork, partitions: &ReplicaManager, now: 
     Positions::Finished(reached)
 }
 
-/// How many deferred commands of the work have such an action.
+/// Counts the deferred commands whose action matches `predicate`.
 pub(crate) fn count(work: &LogWork, is_such: impl Fn(&Action) -> bool) -> usize {
     let LogWork::Slow(commands) = work else { return 0 };
     commands.iter().filter(|command| is_such(&command.action)).count()
@@ -179,7 +185,7 @@ fn in_memory(records: Records) -> Bytes {
     }
 }
 
-/// All bytes of the batches from the one with `start` on, below `end`.
+/// The raw batches from the one that contains `start` up to `end`.
 pub(crate) fn content(partition: &Partition, start: Offset, end: Offset) -> Vec<Bytes> {
     let mut found = Vec::new();
     let mut at = start;

@@ -1,4 +1,4 @@
-//! Connections to other brokers, by the listener that brokers use among themselves.
+//! Connections to other brokers over the inter-broker listener.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use ottla_quorum::MetadataImage;
 use ottla_security::connect_to_node;
 use ottla_wire::{Request, Str};
 
-/// Longest answer of a broker, in bytes: its first batch may be larger than what was asked for.
+/// Effectively unlimited, because a response's first batch may exceed the requested size.
 const LONGEST_ANSWER: usize = i32::MAX as usize;
 
-/// What the metadata says now.
+/// Returns the current metadata image.
 type Image = Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>;
 
-/// Where other brokers are, and how they are spoken to.
+/// Creates connections to other brokers.
 #[derive(Clone)]
 pub struct Connections {
     image: Image,
@@ -25,14 +25,14 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// To the brokers of the newest `image`, at the addresses that they have on `listener`. A broker that
-    /// does not answer within `deadline` (`replica.socket.timeout.ms`) is given up.
+    /// Connects to the brokers' `listener` addresses in the latest `image`. Requests time out after
+    /// `deadline` (`replica.socket.timeout.ms`).
     pub fn new(image: Image, listener: Str, client_id: Str, deadline: Duration, security: Security) -> Self {
         let options = Options { client_id, deadline, longest_answer: LONGEST_ANSWER, security };
         Self { image, listener, options }
     }
 
-    /// The same, but a broker is given up after `deadline` at the latest.
+    /// Caps the request timeout at `deadline`.
     #[must_use]
     pub fn within(mut self, deadline: Duration) -> Self {
         self.options.deadline = deadline.min(self.options.deadline);
@@ -54,7 +54,7 @@ impl Connect for Connections {
     }
 }
 
-/// One broker.
+/// A lazily opened connection to one broker.
 #[derive(Debug)]
 pub struct Broker {
     node: i32,
@@ -85,8 +85,7 @@ impl Peer for Broker {
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
         let told = |error: CallError| PeerError(error.to_string());
-        // Taken out while it is in use: a call that is broken off halfway leaves no half-read connection
-        // behind.
+        // Take the connection for the call, so that a canceled call drops it instead of leaving it half read.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
@@ -94,6 +93,7 @@ impl Peer for Broker {
                 connect_to_node(&self.address()?, options).await.map_err(told)?
             }
         };
+
         let result = connection.send_for(build).await;
         if result.as_ref().err().is_none_or(CallError::is_harmless) {
             self.connection = Some(connection);
@@ -159,6 +159,7 @@ mod tests {
         let second = third_fails().await;
         let newest = Arc::new(Mutex::new(image(&first.0)));
         let mut peer = connections(&newest).peer(1);
+
         let mut succeeded = Vec::new();
         for _ in 0..3 {
             succeeded.push(peer.call(|_| MetadataRequest::default()).await.is_ok());
@@ -166,6 +167,7 @@ mod tests {
         }
         assert_eq!(succeeded, [true, true, false]);
         assert_eq!((first.1.load(Ordering::SeqCst), second.1.load(Ordering::SeqCst)), (1, 0));
+
         peer.call(|_| MetadataRequest::default()).await.expect("the broker is found at its new address");
         assert_eq!(second.1.load(Ordering::SeqCst), 1);
     }
@@ -179,6 +181,7 @@ mod tests {
             made_for = Some(version);
             MetadataRequest::default()
         };
+
         peer.call(request).await.expect("answered");
         assert_eq!(made_for, Some(4));
     }
@@ -208,6 +211,7 @@ mod tests {
                 deadline,
                 Security::default(),
             );
+
             let mut peer = connections.peer(1);
             let call = peer.call(|_| MetadataRequest::default());
             let ended = tokio::time::timeout(Duration::from_millis(500), call).await;

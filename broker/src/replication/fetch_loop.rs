@@ -1,9 +1,9 @@
-//! The loop of one fetcher, in steps: take orders, ask the leader, change the logs as it answers. The steps
-//! wait for nothing and read no clock. `run` drives them on tokio, and the simulations drive the same steps.
+//! One replica fetcher's loop as a state machine: apply assignment changes, fetch from the leader, and update
+//! the logs. It does not block or read a clock, so both tokio (`run`) and the simulations can drive it.
 //!
-//! A driver calls [`FetchLoop::turn`], carries out the [`Output`], and reports what came of it before the
-//! next turn. It may stop between any two steps: what was fetched and not appended is fetched again.
-//! Only [`Output::Background`] runs beside the loop.
+//! A driver calls [`FetchLoop::next_action`], executes the [`FetchAction`], and reports its result before the
+//! next call. It may stop between any two steps, because records that were not appended are fetched again.
+//! Only [`FetchAction::Background`] runs concurrently with the loop.
 
 use std::mem::{replace, take};
 use std::sync::Arc;
@@ -22,13 +22,13 @@ use super::session::FollowedKey;
 use super::slow_work::SlowWork;
 use crate::partition::{FollowerPosition, LogDirectory, ReplicaManager, TopicPartition};
 
-/// How long a fetch may still take once there is another partition to fetch, in ms. A leader without new
-/// records answers late.
+/// Grace period for an in-flight fetch once a partition is added. Without new records, the leader would delay
+/// its response.
 const LAST_MOMENT_MS: i64 = 10;
 /// How often a paused fetcher checks whether its disk has recovered, in ms.
 const STALL_BACKOFF_MS: i64 = 100;
 
-/// What the supervisor tells a fetcher while it runs.
+/// Assignment changes from the supervisor to a running fetcher.
 #[derive(Debug, Default)]
 pub(crate) struct Orders {
     changes: Mutex<Vec<(FollowedKey, Option<Followed>)>>,
@@ -38,13 +38,13 @@ pub(crate) struct Orders {
 }
 
 impl Orders {
-    /// Follow the partition, or with `None` follow it no more.
+    /// Queues adding or updating a partition, or removing it if `followed` is `None`.
     pub(super) fn give(&self, key: FollowedKey, followed: Option<Followed>) {
         self.changes.lock().push((key, followed));
         self.changed.notify_one();
     }
 
-    /// Returns when there may be new orders.
+    /// Waits until there may be new changes.
     pub(crate) async fn given(&self) {
         self.changed.notified().await;
     }
@@ -54,28 +54,30 @@ impl Orders {
     }
 }
 
-/// What the driver does next.
+/// The driver's next action.
 #[derive(Debug)]
 pub(crate) enum Output {
-    /// Send this, [fitted](super::requests::fit) to the version, and call [`FetchLoop::fetched`]. Until the
-    /// answer comes, ask [`FetchLoop::gives_up`] at each order and at the deadline.
+    /// Send this request, [adapted](super::requests::adapt_to_version) to the version, and call
+    /// [`FetchLoop::on_fetch_response`]. While waiting, check [`FetchLoop::should_abandon_fetch`] at each
+    /// assignment change and at the deadline.
     Fetch(FetchRequest),
-    /// Send both, and call [`FetchLoop::bounded`]. They ask where logs end, and where they begin.
+    /// Send the requests for the latest and earliest offsets, and call [`FetchLoop::on_bounds_responses`].
     Bounds([ListOffsetsRequest; 2]),
-    /// Run this, and call [`FetchLoop::worked`].
+    /// Run this, and call [`FetchLoop::on_work_done`].
     Work(LogWork),
-    /// Start this on another thread, and go on. Once it has ended, call [`FetchLoop::worked`] before a turn.
+    /// Start this on another thread and continue. Once it has finished, call [`FetchLoop::on_work_done`]
+    /// before the next action.
     Background(LogWork),
-    /// Wait for an order, for the end of background work, or for the deadline.
+    /// Wait for an assignment change, the end of background work, or the deadline.
     Wait,
 }
 
-/// Where the loop goes on.
+/// The loop's next stage.
 #[derive(Debug, Default)]
 enum Stage {
     #[default]
     TakeOrders,
-    /// The leader is asked between any two looks at the orders, so that no stream of orders holds up fetches.
+    /// A request follows each batch of assignment changes, so that constant changes cannot starve fetching.
     Ask,
     CarryOut(Vec<Command>),
 }
@@ -89,13 +91,13 @@ pub(crate) struct FetchLoop {
     pub(crate) directory: Option<Arc<LogDirectory>>,
     fetcher: Fetcher,
     slow_work: SlowWork,
-    /// Orders that wait for their partitions' background work, which changes where the logs end.
+    /// Assignment changes that wait for their partitions' background work, which changes the log end offsets.
     postponed: Vec<(FollowedKey, Option<Followed>)>,
     stage: Stage,
     deadline: Option<Millis>,
     connected: bool,
-    /// The last answer was given up. The next one is waited for, however many partitions are added meanwhile:
-    /// otherwise an answer that takes long, from afar or with many records, might never arrive.
+    /// The last fetch was abandoned, so the next one is not, even if partitions are added. Otherwise a slow
+    /// response, from a distant leader or with many records, might never arrive.
     gave_up: bool,
 }
 
@@ -122,12 +124,12 @@ impl FetchLoop {
         Self { directory, ..self }
     }
 
-    /// The next thing to do. Leaders know by `broker_epoch` which start of this broker fetches.
+    /// Returns the next action. `broker_epoch` identifies this broker's incarnation to the leader.
     pub(crate) fn turn(&mut self, broker_epoch: i64, now: Millis) -> Output {
         self.deadline = None;
         if self.directory.as_ref().is_some_and(|it| it.is_stalled()) {
             self.deadline = Some(now.plus(STALL_BACKOFF_MS));
-            // This wait can consume the wakeup of an order.
+            // This wait can consume the notification of an assignment change.
             self.take_orders_before_asking();
             return Output::Wait;
         }
@@ -146,17 +148,18 @@ impl FetchLoop {
         }
     }
 
-    /// When a wait ends, or when a fetch is given up.
+    /// The time at which a wait ends or a fetch is abandoned.
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
         self.deadline
     }
 
-    /// Whether the fetch under way is waited for no longer. That is so if it is slow and there are other
-    /// partitions to fetch: their producers would wait for it.
+    /// Whether to abandon the in-flight fetch. A slow fetch is abandoned when partitions are added, because
+    /// it would delay their producers.
     pub(crate) fn gives_up(&mut self, now: Millis) -> bool {
         if self.gave_up || !self.orders.name_more_to_follow() {
             return false;
         }
+
         self.gave_up = *self.deadline.get_or_insert(now.plus(LAST_MOMENT_MS)) <= now;
         if self.gave_up {
             self.fetcher.given_up();
@@ -164,7 +167,7 @@ impl FetchLoop {
         self.gave_up
     }
 
-    /// Takes the answer to [`Output::Fetch`].
+    /// Handles the response to [`FetchAction::Fetch`].
     pub(crate) fn fetched(&mut self, answer: Result<FetchResponse, PeerError>, now: Millis) {
         self.gave_up = false;
         if let Some(response) = self.answered(answer, now) {
@@ -172,14 +175,14 @@ impl FetchLoop {
         }
     }
 
-    /// Takes the answers to [`Output::Bounds`].
+    /// Handles the responses to [`FetchAction::Bounds`].
     pub(crate) fn bounded(&mut self, answers: Result<[ListOffsetsResponse; 2], PeerError>, now: Millis) {
         if let Some([latest, earliest]) = self.answered(answers, now) {
             self.stage = Stage::CarryOut(self.fetcher.bounded(&latest, &earliest, now));
         }
     }
 
-    /// Takes the outcome of [`Output::Work`] or [`Output::Background`].
+    /// Handles the result of [`FetchAction::Work`] or [`FetchAction::Background`].
     pub(crate) fn worked(&mut self, positions: Positions, now: Millis) {
         match positions {
             Positions::Found(found) => {
@@ -222,6 +225,7 @@ impl FetchLoop {
         if changes.is_empty() {
             return None;
         }
+
         self.stage = Stage::Ask;
         Some(Output::Work(LogWork::Find(changes)))
     }
@@ -238,6 +242,7 @@ impl FetchLoop {
             true => self.fetcher.hold(|name| is_throttled(partitions, name)),
             false => self.fetcher.hold_nothing(),
         }
+
         match self.fetcher.step(now) {
             Step::Fetch(mut request) => {
                 request.max_wait_ms = request.max_wait_ms.min(self.slow_work.max_wait_ms(now));
@@ -257,6 +262,7 @@ impl FetchLoop {
         if !quota.is_limited() {
             return;
         }
+
         for command in commands {
             if let Action::Append { records, .. } = &command.action
                 && is_throttled(&self.partitions, &command.name)
@@ -266,7 +272,7 @@ impl FetchLoop {
         }
     }
 
-    /// Logs once that the leader cannot be reached, and once that it answers again.
+    /// Backs off after a failure. Logs only when the leader becomes unreachable or reachable again.
     fn answered<R>(&mut self, answer: Result<R, PeerError>, now: Millis) -> Option<R> {
         let was_connected = replace(&mut self.connected, answer.is_ok());
         match &answer {

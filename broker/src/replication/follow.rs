@@ -1,4 +1,4 @@
-//! Doing to followers' logs what a leader's answers ask for.
+//! Executes the fetcher's commands on the follower logs.
 
 use std::sync::Arc;
 
@@ -14,18 +14,18 @@ use crate::partition::{
 /// More bytes than this are not appended on a thread that serves connections.
 const LARGE: usize = 1 << 20;
 
-/// What a fetcher needs done to its logs.
+/// Log operations that a fetcher hands to its driver.
 #[derive(Debug)]
 pub(crate) enum LogWork {
-    /// Find where the logs of newly followed partitions end. Those with `None` are followed no more.
+    /// Look up the fetch positions of added partitions. Those with `None` are removed.
     Find(Vec<(FollowedKey, Option<Followed>)>),
-    /// Change logs as the leader has answered, but defer the commands that could hold up the others.
+    /// Execute commands, but defer any that could delay the others.
     CarryOut(Vec<Command>),
-    /// Carry out deferred commands, however long that takes.
+    /// Execute deferred commands, which may block.
     Slow(Vec<Command>),
 }
 
-/// From where to fetch each log after [`LogWork`]; `None` where that failed.
+/// Each log's fetch position after [`LogWork`], or `None` where the work failed.
 #[derive(Debug)]
 pub(crate) enum Positions {
     Found(Vec<(FollowedKey, Option<(Followed, FollowerPosition)>)>),
@@ -37,6 +37,7 @@ impl LogWork {
     /// Whether the work takes long or waits for a disk.
     pub(crate) fn may_block(&self, partitions: &ReplicaManager) -> bool {
         let Self::CarryOut(commands) = self else { return true };
+
         let mut bytes = 0;
         commands.iter().any(|command| {
             let Action::Append { records, .. } = &command.action else { return true };
@@ -46,13 +47,13 @@ impl LogWork {
         })
     }
 
-    /// Does the work.
     pub(crate) fn run(self, partitions: &ReplicaManager, now: TimestampMs) -> Positions {
         let position = |key, followed: Followed| {
             let position = find(partitions, &key, &followed.name)?.follower_position(now).ok()?;
             Some((followed, position))
         };
         let found = |(key, followed): (_, Option<_>)| (key, followed.and_then(|it| position(key, it)));
+
         match self {
             Self::Find(changes) => Positions::Found(changes.into_iter().map(found).collect()),
             Self::CarryOut(commands) => append_quickly(partitions, commands, now),
@@ -61,12 +62,12 @@ impl LogWork {
     }
 }
 
-/// The partition, if it is the one of that topic.
+/// The hosted partition, if its topic ID matches.
 fn find(partitions: &ReplicaManager, key: &FollowedKey, name: &TopicPartition) -> Option<Arc<Partition>> {
     partitions.get(name).filter(|partition| partition.topic_id() == key.topic_id)
 }
 
-/// Carries out the appends that only write to the page cache, and defers the other commands.
+/// Executes the appends that only write to the page cache, and defers the other commands.
 fn append_quickly(partitions: &ReplicaManager, commands: Vec<Command>, now: TimestampMs) -> Positions {
     let mut outcomes = Vec::with_capacity(commands.len());
     let mut deferred = Vec::new();
@@ -93,8 +94,8 @@ fn append_quickly(partitions: &ReplicaManager, commands: Vec<Command>, now: Time
     Positions::Reached { reached: positions(outcomes, now), deferred }
 }
 
-/// Carries out all commands, and says from where to fetch each log then; `None` for those that failed. Cuts
-/// are noted on disk before anything is appended to these logs.
+/// Executes all commands. Returns each log's new fetch position, or `None` if its command failed. Truncations
+/// are checkpointed before anything more is appended to those logs.
 pub fn carry_out(
     partitions: &ReplicaManager,
     commands: Vec<Command>,
@@ -110,12 +111,13 @@ pub fn carry_out(
             Err(error) => {
                 tell(&command, &error);
                 cut |= matches!(error, FollowError::NotNoted);
-                // An earlier command cut the log and then failed: fetching goes on where the log ends now.
+                // An earlier command truncated the log and then failed, so continue from the new log end.
                 matches!(error, FollowError::Moved { .. })
             }
         });
         outcomes.push((command, done));
     }
+
     let concerned = outcomes.iter().filter_map(|(command, _)| find(partitions, &command.key, &command.name));
     if cut && !partitions.note_cuts_of(concerned) {
         warn!(
@@ -123,6 +125,7 @@ pub fn carry_out(
              it succeeds. Check this broker's disk health and free space"
         );
     }
+
     positions(outcomes, now)
 }
 
@@ -134,6 +137,7 @@ fn act(
 ) -> Result<(), FollowError> {
     let epoch = command.leader_epoch;
     let asked = (command.fetch_offset, command.last_epoch);
+
     match &command.action {
         Action::Append { from, records, leader } => {
             let append = |from| partition.append_as_follower(epoch, from, records.clone(), *leader, now);
@@ -185,7 +189,7 @@ fn tell(command: &Command, error: &FollowError) {
 
 type Outcome = (Command, Option<Arc<Partition>>);
 
-/// From where to fetch the logs. Those of which only what is on disk counts are flushed together before.
+/// The logs' fetch positions. Logs with durable acknowledgments are first flushed together.
 fn positions(outcomes: Vec<Outcome>, now: TimestampMs) -> Vec<(Command, Option<FollowerPosition>)> {
     flush_together(outcomes.iter().filter_map(|(_, partition)| partition.as_ref()));
     let position = |(command, partition): Outcome| {

@@ -1,4 +1,4 @@
-//! Partitions over disks that fail: several log directories, durability, leader epochs.
+//! Partition tests on faulty disks: multiple log directories, durability and leader epochs.
 
 mod blocked_changes;
 mod configuration;
@@ -34,7 +34,7 @@ use crate::storage::FileSystem;
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 const NODE: i32 = 1;
 
-/// A broker's partitions, without a broker.
+/// A standalone replica manager.
 struct Fixture {
     dir: TempDir,
     config: Arc<Config>,
@@ -46,7 +46,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// As many log directories; none of the topic's partitions are there yet.
+    /// Creates the given number of log directories and a topic without partitions.
     fn new(directories: usize, overrides: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let paths: Vec<PathBuf> =
@@ -54,6 +54,7 @@ impl Fixture {
         let text = paths.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(",");
         let config = Config::from_overrides(&[&[("log.dirs", &*text)], overrides].concat()).unwrap();
         paths.iter().for_each(|path| std::fs::create_dir(path).unwrap());
+
         let disks: Vec<FaultyDisk> = paths.iter().map(|path| FaultyDisk::new(path).unwrap()).collect();
         let failures = Arc::new(Notify::new());
         let directory = |(path, disk): (&PathBuf, &FaultyDisk)| {
@@ -63,9 +64,11 @@ impl Fixture {
             LogDirectory::new(path.clone(), id, disk, file_system, Arc::clone(&failures))
         };
         let directories: Vec<_> = paths.iter().zip(&disks).map(directory).collect();
+
         let mut image = MetadataImage::empty("cluster".into());
         let topic = TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() };
         image.apply(&topic.into()).unwrap();
+
         let config = Arc::new(config);
         let partitions =
             ReplicaManager::load(Arc::clone(&config), directories.clone(), &image, clock::now()).unwrap();
@@ -93,7 +96,7 @@ impl Fixture {
         self.partitions.apply(&old, &self.image, clock::now());
     }
 
-    /// In place of the topic one of the same name, at once.
+    /// Deletes and recreates the topic in one metadata update.
     fn recreate(&mut self) {
         let old = self.image.clone();
         let topic_id = Uuid::from_bytes([8; 16]);
@@ -103,20 +106,20 @@ impl Fixture {
         self.partitions.apply(&old, &self.image, clock::now());
     }
 
-    /// As after a restart.
+    /// Reloads the partitions from disk, as after a restart.
     fn reload(&mut self) {
         let config = Arc::clone(&self.config);
         let directories = self.directories.clone();
         self.partitions = ReplicaManager::load(config, directories, &self.image, clock::now()).unwrap();
     }
 
-    /// The checkpoint of partition 0.
+    /// The leader epoch checkpoint of partition 0.
     fn epochs(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("d0/t-0").join(LEADER_EPOCH)).unwrap()
     }
 }
 
-/// A partition that this node leads alone.
+/// A partition whose only replica is on this node.
 fn led(partition_id: i32) -> PartitionRecord {
     let replicas = vec![NODE];
     let isr = vec![NODE];
@@ -152,12 +155,15 @@ fn a_leaders_epoch_begins_at_the_logs_end_when_it_is_elected() {
         partition.end_offset_for_epoch(LeaderEpoch(epoch)).map(|(epoch, offset)| (epoch.0, offset.0))
     };
     assert_eq!(end(&partition, 0), Some((0, 0)), "before anything is appended");
+
     append(&partition, 3).unwrap();
     fixture.elect(NODE);
     assert_eq!((end(&partition, 0), end(&partition, 1)), (Some((0, 3)), Some((1, 3))));
+
     append(&partition, 2).unwrap();
     fixture.elect(2);
     assert_eq!(end(&partition, 2), None, "a follower learns of epochs from batches");
+
     fixture.elect(NODE);
     fixture.elect(NODE);
     assert_eq!((end(&partition, 3), end(&partition, 4)), (Some((1, 5)), Some((4, 5))), "3 has no records");
@@ -176,19 +182,22 @@ fn a_leaders_epoch_begins_at_the_logs_end_when_it_is_elected() {
     assert_eq!(fixture.epochs(), "0\n3\n0 0\n1 3\n4 5\n", "nothing is written for epochs without records");
 }
 
-/// The controller takes whoever leaves the ISR below the minimum for one that has everything: nothing may be
-/// acknowledged without it.
+/// When the ISR shrinks below the minimum, the controller assumes that the removed replica has all committed
+/// records. So nothing may be acknowledged without it.
 #[test]
 fn replicas_that_are_being_added_count_for_the_minimum_in_sync() {
     let mut fixture = Fixture::new(1, &[("min.insync.replicas", "2")]);
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
+
     let replicas = Some(vec![NODE, 2, 3]);
     let adding_replicas = Some(vec![2, 3]);
     fixture.change(PartitionChangeRecord { replicas, adding_replicas, ..Default::default() });
     assert_eq!(append(&partition, 1).unwrap_err().code(), ErrorCode::NotEnoughReplicas);
+
     fixture.change(PartitionChangeRecord { isr: Some(vec![NODE, 2]), ..Default::default() });
     append(&partition, 1).unwrap();
+
     fixture.change(PartitionChangeRecord { isr: Some(vec![NODE]), ..Default::default() });
     assert_eq!(append(&partition, 1).unwrap_err().code(), ErrorCode::NotEnoughReplicas);
     assert_eq!(partition.high_watermark(), Offset(1), "the other would lead without the second record");
@@ -202,6 +211,7 @@ async fn a_directory_that_fails_is_fenced_and_the_others_go_on() {
     assert!(!Arc::ptr_eq(&bad.directory(), &good.directory()), "the emptiest directory takes the next");
     append(&bad, 1).unwrap();
     append(&good, 1).unwrap();
+
     let failing = fixture.directories.iter().position(|one| Arc::ptr_eq(one, &bad.directory())).unwrap();
     fixture.disks[failing].set_sync_fails(true);
     assert!(bad.flush(clock::now()).is_err());
@@ -212,6 +222,7 @@ async fn a_directory_that_fails_is_fenced_and_the_others_go_on() {
     assert_eq!(read.unwrap_err().code(), ErrorCode::KafkaStorageError);
     assert_eq!(append(&good, 1).unwrap().base_offset, Offset(1));
     assert_eq!(good.read(Offset(0), 1000, Isolation::LogEnd, true).unwrap().high_watermark, Offset(2));
+
     fixture.disks[failing].set_sync_fails(false);
     assert!(append(&bad, 1).is_err(), "fenced for good");
     for index in 2..5 {
@@ -236,6 +247,7 @@ async fn with_flush_messages_1_what_is_acknowledged_is_on_disk() {
                 partition.wait_committed(Offset(appended.last_offset.0 + 1)).await.unwrap();
                 assert_eq!(partition.high_watermark(), Offset(acknowledged));
             }
+
             drop(partition.close());
             fixture.disks[0].cut_power(seed).unwrap();
             fixture.reload();
@@ -244,12 +256,13 @@ async fn with_flush_messages_1_what_is_acknowledged_is_on_disk() {
         }
         lost
     };
+
     assert_eq!(lost("1").await, 0);
     assert!(lost("1000").await > 0, "the power cuts of this test lose what is not flushed");
 }
 
-/// A power cut right after takes none of their names; many are left to the kernel, and what is empty is made
-/// anew.
+/// Only a small number of new partitions is synced eagerly. More are left to the kernel, and any that are
+/// lost are recreated at startup.
 #[test]
 fn the_names_of_few_new_partitions_survive_a_power_cut_once_they_are_settled() {
     let survivors = |count: i32, settled: bool, seed: u64| {
@@ -258,6 +271,7 @@ fn the_names_of_few_new_partitions_survive_a_power_cut_once_they_are_settled() {
         if settled {
             fixture.partitions.sync_new(&fixture.directories[0]);
         }
+
         made.iter().for_each(|partition| drop(partition.close()));
         fixture.disks[0].cut_power(seed).unwrap();
         let is_kept = |index: &i32| {
@@ -266,12 +280,14 @@ fn the_names_of_few_new_partitions_survive_a_power_cut_once_they_are_settled() {
             metadata.is_some_and(|metadata| metadata.topic_id == TOPIC.to_string())
         };
         let kept = (0..count).filter(is_kept).count();
+
         fixture.reload();
         for index in 0..count {
             append(&fixture.partitions.find("t", index).unwrap(), 1).unwrap();
         }
         kept
     };
+
     let many = i32::try_from(replica_manager::FEW).unwrap() + 3;
     for seed in 0..10 {
         assert_eq!(survivors(3, true, seed), 3, "seed {seed}");
@@ -289,6 +305,7 @@ fn a_partition_whose_topic_was_not_durable_is_taken_for_the_images() {
     drop(fixture.create(0).close());
     let path = fixture.dir.path().join("d0/t-0").join(PartitionMetadata::FILE);
     std::fs::write(&path, "").unwrap();
+
     fixture.reload();
     append(&fixture.partitions.find("t", 0).unwrap(), 1).unwrap();
     let written = PartitionMetadata::read(&StdDisk, path.parent().unwrap()).unwrap();
@@ -301,6 +318,7 @@ async fn with_flush_messages_1_a_failed_fsync_acknowledges_nothing() {
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
     partition.wait_committed(Offset(1)).await.unwrap();
+
     fixture.disks[0].set_sync_fails(true);
     let appended = append(&partition, 1).unwrap();
     let waiting = partition.wait_committed(Offset(appended.last_offset.0 + 1));
@@ -309,6 +327,7 @@ async fn with_flush_messages_1_a_failed_fsync_acknowledges_nothing() {
         fixture.partitions.directories_failed();
     };
     let (acknowledged, ()) = tokio::join!(waiting, told);
+
     assert_eq!(acknowledged.unwrap_err().code(), ErrorCode::KafkaStorageError);
     assert_eq!(partition.high_watermark(), Offset(1));
 }
@@ -319,6 +338,7 @@ async fn with_flush_messages_1_a_second_flush_does_not_take_the_first_ones_word(
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
     partition.wait_committed(Offset(1)).await.unwrap();
+
     let a_moment = || std::thread::sleep(std::time::Duration::from_millis(50));
     let second = fixture.disks[0].while_syncs_wait(|| {
         append(&partition, 1).unwrap();
@@ -330,6 +350,7 @@ async fn with_flush_messages_1_a_second_flush_does_not_take_the_first_ones_word(
         assert_eq!(partition.high_watermark(), Offset(1), "no fsync has come to its end");
         second
     });
+
     second.join().unwrap();
     partition.wait_committed(Offset(2)).await.unwrap();
 }
@@ -341,8 +362,10 @@ fn a_new_topic_of_an_old_name_does_not_take_up_the_old_ones_checkpoints() {
     append(&partition, 9).unwrap();
     partition.delete_records(Some(Offset(5))).unwrap();
     assert!(fixture.partitions.checkpoint_log_starts(&fixture.partitions.all()));
+
     fixture.recreate();
     append(&fixture.partitions.find("t", 0).unwrap(), 3).unwrap();
+
     // Killed before the next checkpoints.
     fixture.reload();
     let partition = fixture.partitions.find("t", 0).unwrap();
@@ -360,6 +383,7 @@ fn a_full_disk_refuses_clients_there_and_the_others_go_on() {
         fixture.disks[at].set_space_left(left);
         fixture.directories.iter().for_each(|directory| directory.file_system().look());
     };
+
     space(Some(900_000));
     let refused = append(&full, 1).unwrap_err();
     assert_eq!(refused.code(), ErrorCode::KafkaStorageError);
@@ -367,6 +391,7 @@ fn a_full_disk_refuses_clients_there_and_the_others_go_on() {
     append(&other, 1).unwrap();
     assert!(full.read(Offset(0), 1000, Isolation::LogEnd, true).is_ok(), "it can be read");
     assert_eq!(full.delete_records(None).unwrap(), Offset(1), "and deleted from");
+
     let commit = |partition: &Arc<Partition>| {
         let mut batch = BatchBuilder::new(0);
         batch.push(Record { timestamp: clock::now().0, value: Some(Bytes::new()), ..Record::default() });
@@ -375,17 +400,19 @@ fn a_full_disk_refuses_clients_there_and_the_others_go_on() {
     commit(&full).unwrap();
     space(Some(400_000));
     assert_eq!(commit(&full).unwrap_err().code(), ErrorCode::KafkaStorageError);
+
     for index in 2..5 {
         let next = fixture.create(index);
         assert!(Arc::ptr_eq(&next.directory(), &other.directory()), "new partitions keep away from it");
     }
     assert!(!full.directory().is_offline());
+
     fixture.disks[at].set_space_left(None);
     fixture.directories[at].file_system().look();
     append(&full, 1).unwrap();
 }
 
-/// Several batches of a producer are on their way; the disk has room again after the first was refused.
+/// A producer has several batches in flight, and disk space is freed after the first one is rejected.
 #[test]
 fn what_follows_a_refused_batch_waits_for_it() {
     let mut fixture = Fixture::new(1, &[]);
@@ -396,9 +423,11 @@ fn what_follows_a_refused_batch_waits_for_it() {
         let sent = partition.append(batch.build(), Origin::Client, RequiredAcks::All, clock::now());
         sent.map(|appended| appended.base_offset).map_err(|error| error.code())
     };
+
     assert_eq!(send(0), Ok(Offset(0)));
     fixture.disks[0].set_space_left(Some(10));
     assert_eq!(send(1), Err(ErrorCode::KafkaStorageError));
+
     fixture.disks[0].set_space_left(None);
     assert_eq!(send(2), Err(ErrorCode::KafkaStorageError), "not out of order");
     assert_eq!([send(1), send(2), send(3)], [Ok(Offset(1)), Ok(Offset(2)), Ok(Offset(3))]);
@@ -414,6 +443,7 @@ async fn a_partition_without_room_is_created_when_there_is_some() {
     fixture.partitions.apply(&old, &fixture.image, clock::now());
     assert!(fixture.partitions.find("t", 0).is_none() && fixture.partitions.lack_space());
     assert!(!fixture.directories[0].path().join("t-0").exists(), "nothing is left of it");
+
     let look = |partitions: &ReplicaManager| {
         partitions.directories().iter().for_each(|directory| directory.file_system().look());
         partitions.on_space(&partitions.directories()[0], clock::now());
@@ -421,32 +451,36 @@ async fn a_partition_without_room_is_created_when_there_is_some() {
     look(&fixture.partitions);
     fixture.disks[0].set_space_left(None);
     look(&fixture.partitions);
+
     fixture.partitions.space_returned().await;
     fixture.partitions.create_missing(&fixture.image, clock::now());
     append(&fixture.partitions.find("t", 0).unwrap(), 1).unwrap();
     assert!(!fixture.partitions.lack_space() && !fixture.directories[0].is_offline());
 }
 
-/// What could not be written at the stop must not be noted as if it were on disk.
+/// Data that could not be written at shutdown must not be recorded as durable.
 #[test]
 fn a_stop_on_a_full_disk_is_not_a_clean_one() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     append(&partition, 3).unwrap();
+
     fixture.disks[0].set_space_left(Some(20));
     fixture.partitions.close(1, 1, clock::now());
     assert!(!is_clean(partition.directory().path()));
+
     fixture.disks[0].set_space_left(None);
     fixture.reload();
     assert_eq!(fixture.partitions.find("t", 0).unwrap().log_end_offset(), Offset(3));
 }
 
-/// What the flush has taken along would count as durable, whatever becomes of it.
+/// Otherwise the records of that flush would be considered durable even if it failed.
 #[test]
 fn a_stop_waits_for_a_flush_under_way() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
+
     let threads = fixture.disks[0].while_syncs_wait(|| {
         let flushed = Arc::clone(&partition);
         let partitions = Arc::clone(&fixture.partitions);
@@ -459,11 +493,12 @@ fn a_stop_waits_for_a_flush_under_way() {
         assert!(partition.look(|_| ()).is_some(), "closed before the flush has told what came of it");
         [flushing, closing]
     });
+
     threads.into_iter().for_each(|thread| thread.join().unwrap());
     assert!(is_clean(partition.directory().path()));
 }
 
-/// Metadata is taken over for all partitions of a changed topic, one after the other.
+/// A topic change is applied to all its partitions in sequence, so one locked log would delay the rest.
 #[test]
 fn who_leads_as_before_is_not_waited_for_while_its_log_is_cut() {
     let partition = Fixture::new(1, &[]).create(0);
@@ -486,22 +521,25 @@ fn a_log_that_cannot_be_opened_for_want_of_space_stays_as_it_is() {
     append(&partition, 3).unwrap();
     partition.with_log(|log| log.roll(clock::now())).unwrap().unwrap();
     drop(partition.close());
+
     let index = partition.directory().path().join("t-0/00000000000000000000.index");
     std::fs::remove_file(index).unwrap();
-    // Of a finished segment: it has to be written again.
+    // Loading must rewrite these files for the rolled segment.
     std::fs::remove_file(partition.directory().path().join("t-0").join(LEADER_EPOCH)).unwrap();
+
     fixture.disks[0].set_space_left(Some(0));
     let config = Arc::clone(&fixture.config);
     let directories = fixture.directories.clone();
     let loaded = ReplicaManager::load(config, directories, &fixture.image, clock::now());
     assert!(loaded.is_err_and(|error| error.is_no_space()));
     assert!(!fixture.directories[0].is_offline());
+
     fixture.disks[0].set_space_left(None);
     fixture.reload();
     assert_eq!(fixture.partitions.find("t", 0).unwrap().log_end_offset(), Offset(3));
 }
 
-/// Its disk was replaced: the registration under a new directory has taken it out of the ISR.
+/// After a disk replacement, registering the new directory removes the replica from the ISR.
 #[test]
 fn a_replica_whose_directory_is_gone_is_made_anew_unless_it_counts_as_having_everything() {
     let gone = Uuid::from_bytes([99; 16]);
@@ -513,6 +551,7 @@ fn a_replica_whose_directory_is_gone_is_made_anew_unless_it_counts_as_having_eve
         let record = PartitionRecord { replicas, isr, directories, leader: other, ..led(index) };
         fixture.image.apply(&record.into()).unwrap();
     }
+
     fixture.reload();
     let made = |fixture: &Fixture| [0, 1, 2].map(|index| fixture.partitions.find("t", index).is_some());
     assert_eq!(made(&fixture), [true, false, true], "what is in sync may lie in the directory that is gone");
@@ -527,8 +566,7 @@ fn a_replica_whose_directory_is_gone_is_made_anew_unless_it_counts_as_having_eve
     assert_eq!(made(&fixture), [true; 3], "in sync no more");
 }
 
-/// What a follower has may differ from the leader's log below that log's start, where no epoch tells of it
-/// any more.
+/// The logs may differ below the leader's log start offset, where leader epochs can no longer reveal it.
 #[test]
 fn a_follower_that_ends_within_the_leaders_first_batch_goes_back_to_where_that_begins() {
     let mut fixture = Fixture::new(1, &[]);
@@ -548,19 +586,22 @@ fn a_follower_that_ends_within_the_leaders_first_batch_goes_back_to_where_that_b
         fixture.partitions.note_cuts();
         followed
     };
+
     follow(0, batch(0, 2)).unwrap();
     follow(2, batch(2, 1)).unwrap();
     let refused = follow(3, batch(2, 2));
     assert!(matches!(refused, Err(FollowError::BeginsBefore(Offset(2)))), "{refused:?}");
+
     assert_eq!(partition.begin_at(epoch, Offset(2), clock::now()).unwrap(), Offset(2));
     fixture.partitions.note_cuts();
     follow(2, batch(2, 2)).unwrap();
     assert_eq!(partition.log_end_offset(), Offset(4));
+
     let refused = follow(4, batch(1, 1));
     assert!(matches!(refused, Err(FollowError::Append(_))), "{refused:?}");
 }
 
-/// Two threads that move the high watermark and then tell of it: whoever tells last tells of the newest.
+/// Two threads race to raise and publish the high watermark. The newest value must be published last.
 #[test]
 fn whoever_waits_for_the_high_watermark_is_told_where_it_is_in_the_end() {
     let mut fixture = Fixture::new(1, &[]);
@@ -569,6 +610,7 @@ fn whoever_waits_for_the_high_watermark_is_told_where_it_is_in_the_end() {
     fixture.image.apply(&PartitionRecord { isr: replicas.clone(), replicas, ..led(0) }.into()).unwrap();
     fixture.partitions.apply(&old, &fixture.image, clock::now());
     let partition = fixture.partitions.find("t", 0).unwrap();
+
     let both = std::sync::Barrier::new(2);
     let outdated = AtomicUsize::new(0);
     let rounds = 20_000;
@@ -585,11 +627,12 @@ fn whoever_waits_for_the_high_watermark_is_told_where_it_is_in_the_end() {
             };
             partition.follower_fetched(&fetch, 0);
             both.wait();
-            // Not asserted here: the other thread would wait for this one for ever.
+            // A failed assertion here would leave the other thread at the barrier forever.
             let told = partition.committed_under(LeaderEpoch(0));
             outdated.fetch_add(usize::from(told != Some(partition.high_watermark())), Ordering::Relaxed);
         }
     };
+
     append(&partition, 2 * usize::try_from(rounds).unwrap()).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| fetch(1));

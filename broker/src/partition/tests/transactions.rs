@@ -1,4 +1,5 @@
-//! Transactions in one partition: guards, markers, the last stable offset, and what survives a change.
+//! Transactions in one partition: verification guards, markers, the last stable offset, restarts and leader
+//! changes.
 
 use futures::FutureExt as _;
 use ottla_common::transaction::{Guard, Marker};
@@ -60,11 +61,13 @@ fn a_marker_voids_the_guard_of_a_batch_that_comes_too_late() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     assert_eq!(write(&partition, 0, 0, None), ErrorCode::InvalidTxnState);
+
     let late = guard(&partition, 0, 0, false);
     partition.append_marker(abort(0, 1), NOW).unwrap();
     let next = guard(&partition, 0, 0, false);
     assert_eq!(write(&partition, 0, 0, late), ErrorCode::InvalidTxnState, "the next guard is another");
     assert_eq!(partition.last_stable_offset(), Offset(1));
+
     assert_eq!(write(&partition, 0, 0, next), ErrorCode::None);
     assert_eq!((guard(&partition, 0, 1, false), write(&partition, 0, 1, None)), (None, ErrorCode::None));
 }
@@ -74,11 +77,13 @@ fn in_version_2_the_next_transaction_is_verified_while_the_marker_is_on_its_way(
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     begin(&partition);
+
     let next = guard(&partition, 1, 0, true);
     partition.append_marker(abort(1, 2), NOW).unwrap();
     let old = partition.begin_verification(PRODUCER, 0, 1, true, NOW);
     assert_eq!(old.unwrap_err().code(), ErrorCode::InvalidProducerEpoch);
     assert_eq!(write(&partition, 1, 0, next), ErrorCode::None);
+
     let again = partition.append_marker(abort(1, 2), NOW);
     assert_eq!(again.unwrap_err().code(), ErrorCode::InvalidProducerEpoch, "it would end the next one");
     let former = partition.append_marker(Marker { coordinator_epoch: 2, ..abort(2, 2) }, NOW);
@@ -92,8 +97,10 @@ fn what_follows_a_batch_that_could_not_be_verified_waits_for_it() {
     let partition = fixture.create(0);
     guard(&partition, 0, 0, false);
     assert_eq!(write(&partition, 0, 1, guard(&partition, 0, 1, false)), ErrorCode::OutOfOrderSequenceNumber);
+
     partition.note_unverified(&ottla_wire::batch::BatchHeader::parse(&data(0, 0, 0)).unwrap(), NOW);
     assert_eq!(write(&partition, 0, 1, guard(&partition, 0, 1, false)), ErrorCode::NotEnoughReplicas);
+
     begin(&partition);
     assert_eq!(write(&partition, 0, 1, None), ErrorCode::None);
 }
@@ -104,6 +111,7 @@ fn a_coordinator_writes_into_transactions_without_sequences() {
     let partition = fixture.create(0);
     let commit =
         |guard| partition.append_verified(data(0, 4, -1), Origin::Coordinator, RequiredAcks::All, guard, NOW);
+
     assert_eq!(commit(None).unwrap_err().code(), ErrorCode::InvalidTxnState);
     commit(guard(&partition, 4, -1, true)).unwrap();
     assert!(!commit(guard(&partition, 4, -1, true)).unwrap().duplicate);
@@ -115,10 +123,12 @@ fn a_guard_outlives_a_new_epoch_but_not_another_leader() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = replicated(&mut fixture);
     let before = guard(&partition, 0, 0, false);
+
     fixture.elect(OTHER);
     assert!(partition.begin_verification(PRODUCER, 0, 0, false, NOW).is_err());
     fixture.elect(NODE);
     assert_eq!(write(&partition, 0, 0, before), ErrorCode::NotLeaderOrFollower);
+
     let after = guard(&partition, 0, 0, false);
     fixture.elect(NODE);
     assert_eq!(write(&partition, 0, 0, after), ErrorCode::None);
@@ -129,6 +139,7 @@ fn a_guard_does_not_outlive_a_leader_that_this_broker_never_saw() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = replicated(&mut fixture);
     let before = guard(&partition, 0, 0, false);
+
     let mut later = crate::partition::Leadership::clone(&partition.leadership());
     later.epoch += 2;
     partition.update(None, later);
@@ -146,17 +157,20 @@ fn a_follower_shows_a_transaction_when_its_marker_is_committed_and_opens_it_agai
         let leader = LeaderBounds { high_watermark: Offset(committed), log_start: Offset::ZERO };
         partition.append_as_follower(epoch, partition.log_end_offset(), records, leader, NOW).unwrap();
     };
+
     let mut marker = abort(0, 1).batch(NOW).to_vec();
     ottla_wire::batch::patch_base_offset(&mut marker, 1).unwrap();
     follow(data(0, 0, 0), 0);
     follow(marker.into(), 1);
     assert_eq!(partition.last_stable_offset(), Offset(0));
+
     let waiter = Arc::new(Waiter::new(500));
     let isolation = Isolation::ReadCommitted;
     partition.watch(Arc::downgrade(&waiter), isolation, partition.told(isolation));
     follow(Bytes::new(), 2);
     assert!(waiter.woken().now_or_never().is_some());
     assert_eq!((partition.last_stable_offset(), aborted(&partition)), (Offset(2), vec![(0, 1)]));
+
     partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(1)), NOW).unwrap();
     assert_eq!((partition.last_stable_offset(), partition.high_watermark()), (Offset(0), Offset(1)));
     assert_eq!(partition.look(|log| log.aborted_transactions(Offset(0), Offset(9)).unwrap()), Some(vec![]));
@@ -173,8 +187,10 @@ fn who_waits_for_committed_records_wakes_with_the_marker_and_not_before() {
     };
     let committed = waiting(Isolation::ReadCommitted);
     let any = waiting(Isolation::ReadUncommitted);
+
     begin(&partition);
     assert!(any.woken().now_or_never().is_some() && committed.woken().now_or_never().is_none());
+
     partition.append_marker(Marker { commit: true, ..abort(0, 1) }, NOW).unwrap();
     assert!(committed.woken().now_or_never().is_some(), "although a marker has fewer bytes than it wants");
 }
@@ -185,13 +201,16 @@ fn an_open_transaction_survives_a_restart_and_the_deletion_of_its_first_record()
     let partition = fixture.create(0);
     begin(&partition);
     assert_eq!(write(&partition, 0, 1, None), ErrorCode::None);
+
     drop(partition);
     fixture.reload();
     let partition = fixture.partitions.find("t", 0).unwrap();
     assert_eq!((partition.last_stable_offset(), guard(&partition, 0, 2, false)), (Offset(0), None));
     assert_eq!(partition.oldest_transaction_time(), Some(NOW));
+
     partition.delete_records(Some(Offset(1))).unwrap();
     assert_eq!(partition.last_stable_offset(), Offset(1));
+
     partition.append_marker(abort(0, 1), NOW).unwrap();
     assert_eq!((partition.last_stable_offset(), partition.oldest_transaction_time()), (Offset(3), None));
 }
@@ -212,6 +231,7 @@ fn markers_stay_while_a_replica_is_out_of_sync() {
     partition.append_marker(abort(1, 2), NOW).unwrap();
     partition.append_marker(abort(2, 2), NOW).unwrap();
     partition.with_log(|log| log.roll(NOW).and_then(|()| log.flush(NOW))).unwrap().unwrap();
+
     let first_after_cleanings = || {
         for _ in 0..4 {
             let cleaning = partition.begin_cleaning(&partition.cleanable(NOW).unwrap().unwrap());
@@ -220,9 +240,11 @@ fn markers_stay_while_a_replica_is_out_of_sync() {
         }
         partition.look(|log| log.read(Offset::ZERO, 1, Offset::MAX, true).unwrap().first_offset.0)
     };
+
     let both = || Some(vec![NODE, OTHER]);
     fixture.change(PartitionChangeRecord { replicas: both(), ..Default::default() });
     assert_eq!(first_after_cleanings(), Some(1), "the aborted record goes all the same");
+
     fixture.change(PartitionChangeRecord { isr: both(), ..Default::default() });
     assert_eq!(first_after_cleanings(), Some(2));
 }
@@ -240,12 +262,15 @@ fn a_follower_fetches_an_open_transaction_again_if_another_leader_may_have_remov
         assert!(matches!(followed, Ok(()) | Err(FollowError::Moved { .. })), "{followed:?}");
         (partition.log_end_offset().0, partition.last_stable_offset().0)
     };
+
     follow(plain(0));
     follow(data(1, 0, 0));
     assert_eq!(follow(plain(5)), (6, 1), "who sent the record has its marker");
+
     fixture.elect(OTHER);
     assert_eq!(follow(plain(6)), (7, 1), "nothing is missing");
     assert_eq!(follow([plain(7), plain(9)].concat().into()), (1, 1));
+
     assert!(fixture.partitions.note_cuts());
     follow(data(1, 0, 0));
     assert_eq!(follow(plain(9)), (10, 1), "once is enough");

@@ -1,4 +1,4 @@
-//! What lies beside a log on disk says nothing that the log has not, however it came to end earlier.
+//! Tests that checkpoints never exceed the log's end after a truncation or a recovery.
 
 use std::collections::BTreeMap;
 
@@ -19,13 +19,14 @@ fn keyed(base: i64, epoch: i32, keys: std::ops::Range<i32>) -> Bytes {
     batch.build()
 }
 
-/// Writes keys that are new in as many batches, and cleans all of it.
+/// Appends one batch per key, then compacts the whole log.
 fn write_and_clean(partition: &Arc<Partition>, keys: std::ops::Range<i32>) {
     let now = clock::now();
     for key in keys {
         let batch = keyed(0, 0, key..key + 1);
         partition.append(batch, Origin::Client, RequiredAcks::Leader, now).unwrap();
     }
+
     partition.with_log(|log| log.roll(now).and_then(|()| log.flush(now))).unwrap().unwrap();
     clean(partition);
 }
@@ -38,7 +39,7 @@ fn clean(partition: &Arc<Partition>) {
     partition.end_cleaning();
 }
 
-/// What the checkpoint files tell of `t-0`.
+/// The checkpointed offsets of `t-0`, by file name.
 fn noted(fixture: &Fixture) -> BTreeMap<&'static str, i64> {
     let read = |name: &'static str| {
         let path = fixture.dir.path().join("d0").join(name);
@@ -58,7 +59,7 @@ fn a_cut_lowers_all_that_is_noted_beside_the_log() {
     let before = [(RECOVERY_POINT, 10), (LOG_START, 6), (HIGH_WATERMARK, 10), (CLEANER_OFFSET, 10)];
     assert_eq!(noted(&fixture), before.into());
 
-    // Somebody leads who has three of the records and goes on in another way.
+    // The new leader's log diverges after three records.
     fixture.elect(2);
     let epoch = partition.leadership().epoch;
     partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(3)), clock::now()).unwrap();
@@ -68,6 +69,7 @@ fn a_cut_lowers_all_that_is_noted_beside_the_log() {
     let leader = LeaderBounds { high_watermark: Offset(23), log_start: Offset(0) };
     let records = keyed(3, epoch, 20..40);
     partition.append_as_follower(epoch, Offset(3), records, leader, clock::now()).unwrap();
+
     // Killed before the next checkpoints.
     fixture.reload();
     let partition = fixture.partitions.find("t", 0).unwrap();
@@ -82,18 +84,20 @@ fn a_recovery_that_ends_a_log_earlier_is_as_a_cut() {
     write_and_clean(&partition, 0..10);
     fixture.partitions.checkpoint_all().unwrap();
     drop(partition.close());
-    // The disk lost what it had taken: the third record and all after it.
+
+    // Simulate a disk that lost flushed data, from the third record on.
     let path = fixture.dir.path().join("d0/t-0");
     let log = std::fs::OpenOptions::new().write(true).open(path.join(format!("{:020}.log", 0))).unwrap();
     log.set_len(log.metadata().unwrap().len() / 10 * 2 + 5).unwrap();
     std::fs::remove_file(path.join(format!("{:020}.log", 10))).unwrap();
+
     fixture.reload();
     let partition = fixture.partitions.find("t", 0).unwrap();
     assert_eq!((partition.log_end_offset(), partition.cleaned_up_to()), (Offset(2), None));
     assert!(noted(&fixture).values().all(|offset| *offset <= 2), "{:?}", noted(&fixture));
 }
 
-/// Until that is done a crash would take for cut off, deleted or clean what is written now.
+/// Otherwise new records could be treated as flushed, deleted or clean after a crash.
 #[test]
 fn nothing_is_written_to_a_log_before_its_cut_is_noted() {
     let mut fixture = Fixture::new(1, &[("ottla.disk.reserve.bytes", "0")]);
@@ -101,14 +105,17 @@ fn nothing_is_written_to_a_log_before_its_cut_is_noted() {
     (0..3).for_each(|_| _ = append(&partition, 1).unwrap());
     partition.flush(clock::now()).unwrap();
     fixture.partitions.checkpoint_all().unwrap();
+
     fixture.elect(2);
     let epoch = partition.leadership().epoch;
     partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(1)), clock::now()).unwrap();
     fixture.disks[0].set_space_left(Some(0));
     assert!(!fixture.partitions.note_cuts());
+
     fixture.disks[0].set_space_left(None);
     fixture.elect(NODE);
     assert_eq!(append(&partition, 1).unwrap_err().code(), ErrorCode::KafkaStorageError);
+
     fixture.partitions.on_space(&fixture.directories[0], clock::now());
     assert_eq!(append(&partition, 1).unwrap().base_offset, Offset(1));
     assert_eq!(noted(&fixture)[RECOVERY_POINT], 1);

@@ -1,9 +1,9 @@
-//! What one connection to a leader fetches, and what the leader's answers mean. Pure: no log, no connection,
-//! no clock.
+//! Builds the requests for one connection to a leader, and interprets the responses. It is pure: it uses no
+//! log, connection or clock.
 //!
-//! The fetcher asks for a followed partition from where its log ends. It turns an answer into a [`Command`]
-//! for that log; its caller carries the command out and says with [`Fetcher::done`] where the log ends then.
-//! An answer counts only for the epoch and offset that the fetcher asked with.
+//! The fetcher requests each partition from its log end offset, and turns the response into a [`LogCommand`].
+//! The caller executes the command and reports the new position with [`Fetcher::complete_command`]. A
+//! response is valid only for the leader epoch and offset in its request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +21,13 @@ use super::requests;
 use super::session::{FollowedKey, Session};
 use crate::partition::{FollowerPosition, LeaderBounds, TopicPartition};
 
-/// The first rest, in ms, after a failure that is likely over in a moment: the leader starts, or has not
-/// heard yet that it leads. Each further rest is twice as long. Producers wait for the followers meanwhile.
+/// Initial backoff after a failure that is usually brief, such as a leader that is starting or has not yet
+/// learned of its election. It doubles with each failure, and starts low because producers wait for
+/// followers.
 const FIRST_REST_MS: i64 = 10;
 /// How often a follower checks whether its bootstrap from tiered storage is done, before the pause doubles.
 const BOOTSTRAP_CHECKS: u32 = 12;
-/// How often a pause is doubled at most; eleven minutes then.
+/// Caps the exponential backoff at about eleven minutes.
 const MOST_DOUBLED: u32 = 16;
 
 /// A partition that another broker leads.
@@ -39,8 +40,8 @@ pub struct Followed {
 }
 
 impl Followed {
-    /// Whom the broker `node_id` follows for a partition: the leader's id, if another broker leads it and
-    /// this one has a replica.
+    /// Returns the leader's ID and the assignment, if broker `node_id` is a follower of the partition and it
+    /// has a leader.
     pub fn by(node_id: i32, topic: &Str, index: i32, state: &PartitionImage) -> Option<(i32, Self)> {
         let leads = state.leader >= 0 && state.leader != node_id;
         let follows = leads && state.replicas.contains(&node_id);
@@ -50,89 +51,90 @@ impl Followed {
     }
 }
 
-/// How to fetch (`replica.fetch.*`).
+/// The `replica.fetch.*` settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchSettings {
     /// This broker.
     pub node_id: i32,
     /// How long a leader may wait for `min_bytes`, in ms.
     pub max_wait_ms: i32,
-    /// What a leader waits for.
+    /// The minimum response size that the leader waits for.
     pub min_bytes: i32,
-    /// The most in one answer; at least one batch comes.
+    /// The maximum response size. At least one batch is always returned.
     pub max_bytes: i32,
-    /// The most of one partition.
+    /// The maximum bytes per partition.
     pub partition_max_bytes: i32,
-    /// How long a partition rests after an error at most, in ms.
+    /// The maximum backoff after an error.
     pub backoff_ms: i64,
 }
 
 impl FetchSettings {
-    /// How long to rest after that many failures in a row, and one more.
+    /// The backoff for a failure that follows `failures` consecutive earlier ones.
     pub(super) fn rest_ms(&self, failures: u32) -> i64 {
         (FIRST_REST_MS << failures.min(MOST_DOUBLED)).min(self.backoff_ms)
     }
 }
 
-/// What to do next.
+/// The fetcher's next request or wait.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// Send this, [fitted](requests::fit) to the version; then [`Fetcher::fetched`], or [`Fetcher::failed`].
+    /// Send this request, [adapted](requests::adapt_to_version) to the version. Then call
+    /// [`Fetcher::on_fetch_response`] or [`Fetcher::on_request_failed`].
     Fetch(FetchRequest),
-    /// Send both; then [`Fetcher::bounded`], or [`Fetcher::failed`].
+    /// Send both requests. Then call [`Fetcher::on_bounds_responses`] or [`Fetcher::on_request_failed`].
     Bounds {
-        /// Asks where logs end.
+        /// Requests the log end offsets.
         latest: ListOffsetsRequest,
-        /// Asks where they begin.
+        /// Requests the log start offsets.
         earliest: ListOffsetsRequest,
     },
-    /// Nothing until then, or until something changes.
+    /// Wait until this time, or until something changes.
     Wait(Option<Millis>),
 }
 
-/// What is to be done to a log.
+/// A change to one follower log, with the fetch position that it is based on.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Command {
-    /// Whose.
+    /// The partition, by topic ID.
     pub key: FollowedKey,
-    /// By its name.
+    /// The partition, by topic name.
     pub name: TopicPartition,
-    /// The epoch under which the leader said so.
+    /// The leader epoch in the request.
     pub leader_epoch: i32,
-    /// Where the log ended when the leader was asked.
+    /// The log end offset at the time of the request.
     pub fetch_offset: Offset,
-    /// The epoch of its last record then.
+    /// The leader epoch of the log's last record at that time.
     pub last_epoch: LeaderEpoch,
-    /// What.
+    /// The change to make.
     pub action: Action,
 }
 
 /// A change of a follower's log.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Action {
-    /// Append what was fetched.
+    /// Append the fetched records.
     Append {
-        /// From here on.
+        /// The fetch offset.
         from: Offset,
-        /// Batches, maybe none; the last may be cut off.
+        /// Zero or more batches. The last may be incomplete.
         records: Bytes,
         /// The leader's bounds.
         leader: LeaderBounds,
     },
-    /// Cut back to what the leader has.
+    /// Truncate a diverged log.
     Truncate {
         /// The leader's largest epoch up to the follower's last.
         epoch: LeaderEpoch,
-        /// Where that ends.
+        /// That epoch's end offset on the leader.
         end: Offset,
     },
     /// The next records are only in tiered storage.
     Bootstrap,
-    /// The follower's end is not within the leader's log.
+    /// The follower's log end offset is outside the leader's range.
     Fit {
-        /// Where that begins.
+        /// The leader's log start offset.
         start: Offset,
-        /// Where it ends.
+        /// The leader's log end offset.
         end: Offset,
     },
 }
@@ -141,22 +143,20 @@ pub enum Action {
 #[derive(Debug)]
 pub struct Fetcher {
     settings: FetchSettings,
-    /// Which start of this broker fetches.
     broker_epoch: i64,
     partitions: BTreeMap<FollowedKey, FollowedPartition>,
-    /// The partitions that have changed since the last fetch, or that it left out. A step looks only at
-    /// these.
+    /// The partitions that changed since the last fetch or were omitted from it. A step examines only these.
     unsettled: BTreeSet<FollowedKey>,
     session: Session,
     resting_until: Millis,
-    /// Requests in a row without an answer.
+    /// Consecutive requests without a response.
     failures: u32,
-    /// Whether any partition is held.
+    /// Whether any partition is currently throttled.
     holds: bool,
 }
 
 impl Fetcher {
-    /// Without partitions.
+    /// Creates a fetcher with no partitions.
     pub fn new(settings: FetchSettings) -> Self {
         let partitions = BTreeMap::new();
         let session = Session::default();
@@ -178,19 +178,19 @@ impl Fetcher {
         self.broker_epoch = epoch;
     }
 
-    /// Fetches a partition from `position` on, or goes on under another epoch.
+    /// Starts fetching a partition from `position`, or updates its leader epoch.
     pub fn follow(&mut self, key: FollowedKey, followed: Followed, position: FollowerPosition) {
         self.partitions.insert(key, FollowedPartition::new(followed, position));
         self.unsettled.insert(key);
     }
 
-    /// Fetches a partition no more.
+    /// Stops fetching a partition.
     pub fn forget(&mut self, key: &FollowedKey) {
         self.partitions.remove(key);
         self.unsettled.insert(*key);
     }
 
-    /// Leaves out those partitions for now, unless they are in sync: their quota is used up (KIP-73).
+    /// Omits throttled, out-of-sync partitions from fetches, because their quota is exceeded (KIP-73).
     pub fn hold(&mut self, throttled: impl Fn(&TopicPartition) -> bool) {
         self.holds = false;
         for (key, progress) in &mut self.partitions {
@@ -200,18 +200,19 @@ impl Fetcher {
         }
     }
 
-    /// The quota is not used up, or not any more.
+    /// Resumes fetching throttled partitions.
     pub fn hold_nothing(&mut self) {
         if self.holds {
             self.hold(|_| false);
         }
     }
 
-    /// What to do next.
+    /// Decides the next request or wait.
     pub fn step(&mut self, now: Millis) -> Step {
         if self.resting_until > now {
             return Step::Wait(Some(self.resting_until));
         }
+
         let mut wake = self.holds.then(|| now.plus(self.settings.backoff_ms));
         for key in &self.unsettled {
             let Some(progress) = self.partitions.get_mut(key) else { continue };
@@ -221,39 +222,42 @@ impl Fetcher {
                 _ => {}
             }
         }
+
         let is_lost = |partition: &&FollowedPartition| partition.state == FetchState::Lost;
         let unsettled = || self.unsettled.iter().filter_map(|key| self.partitions.get(key));
         let lost = unsettled().filter(is_lost).map(|partition| &partition.followed);
         if let Some((latest, earliest)) = requests::bounds(&self.settings, lost) {
             return Step::Bounds { latest, earliest };
         }
+
         if unsettled().filter(|it| it.next_ask().is_none()).count() == self.partitions.len() {
             return Step::Wait(wake);
         }
-        // The request ends in time for the partitions that rest.
+
+        // Shorten the long poll so that it ends when the earliest backoff does.
         let until = wake.map_or(i64::MAX, |wake| wake.since(now));
         let max_wait_ms = i32::try_from(until)
             .map_or(self.settings.max_wait_ms, |until| until.min(self.settings.max_wait_ms));
+
         let next_ask = |key: &FollowedKey| self.partitions.get(key).map(FollowedPartition::next_ask);
         let turn = self.session.turn(self.unsettled.iter().map(|key| (*key, next_ask(key).flatten())));
         self.unsettled.retain(|key| next_ask(key) == Some(None));
         Step::Fetch(requests::fetch(&self.settings, self.broker_epoch, turn, max_wait_ms))
     }
 
-    /// The answer is not waited for any more: the session is begun anew.
+    /// Abandons the in-flight fetch and resets the session.
     pub fn given_up(&mut self) {
         self.session.failed();
     }
 
-    /// There is no answer: the session is begun anew, after a rest.
+    /// Resets the session and backs off after a request got no response.
     pub fn failed(&mut self, now: Millis) {
         self.session.failed();
         self.resting_until = now.plus(self.settings.rest_ms(self.failures));
         self.failures = self.failures.saturating_add(1);
     }
 
-    /// The answer to a fetch: what is to be done to the logs. Each command is to be followed by
-    /// [`Fetcher::done`].
+    /// Turns a fetch response into log commands. Call [`Fetcher::complete_command`] after executing each.
     pub fn fetched(&mut self, response: FetchResponse, now: Millis) -> Vec<Command> {
         self.failures = 0;
         let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
@@ -269,6 +273,7 @@ impl Fetcher {
             }
             return Vec::new();
         }
+
         let mut commands = Vec::new();
         for topic in response.responses {
             for data in topic.partitions {
@@ -285,6 +290,7 @@ impl Fetcher {
             self.session.unheard(key);
             return None;
         };
+
         self.unsettled.insert(key);
         let error = ErrorCode::try_from(data.error_code).unwrap_or(ErrorCode::UnknownServerError);
         let action = match error {
@@ -298,10 +304,12 @@ impl Fetcher {
                 return None;
             }
         };
+
         if matches!(action, Action::Truncate { .. } | Action::Bootstrap) {
-            // The leader has to tell its bounds again once both histories are the same.
+            // The leader must resend its high watermark and log start offset once the logs match.
             self.session.unheard(key);
         }
+
         progress.state = FetchState::Busy;
         let Followed { name, leader_epoch } = progress.followed.clone();
         Some(Command {
@@ -314,7 +322,7 @@ impl Fetcher {
         })
     }
 
-    /// The answers to questions for bounds.
+    /// Turns the ListOffsets responses into commands for the partitions that are out of range.
     pub fn bounded(
         &mut self,
         latest: &ListOffsetsResponse,
@@ -326,6 +334,7 @@ impl Fetcher {
             let found = topic.partitions.iter().find(|it| it.partition_index == name.partition)?;
             (found.error_code == 0 && found.offset >= 0).then_some(Offset(found.offset))
         };
+
         let until = now.plus(self.settings.backoff_ms);
         let mut commands = Vec::new();
         for (key, progress) in self.partitions.iter_mut().filter(|(_, it)| it.state == FetchState::Lost) {
@@ -349,27 +358,31 @@ impl Fetcher {
         commands
     }
 
-    /// What a command came to: where the log goes on, `None` if it failed.
+    /// Records a command's result: the new fetch position, or `None` if it failed.
     pub fn done(&mut self, command: &Command, position: Option<FollowerPosition>, now: Millis) {
         if position.is_none() {
             self.session.unheard(command.key);
         }
+
         let Some(progress) = self.partitions.get_mut(&command.key) else { return };
         if progress.followed.leader_epoch != command.leader_epoch || progress.state != FetchState::Busy {
             return;
         }
+
         let mut until = now.plus(self.settings.backoff_ms);
         if matches!(command.action, Action::Bootstrap) {
             until = now.plus(self.settings.rest_ms(progress.refusals / BOOTSTRAP_CHECKS));
             progress.refusals = progress.refusals.saturating_add(1);
         }
+
         let moved = position.is_some_and(|position| position != progress.position);
         let rests = match command.action {
             Action::Append { .. } => position.is_none(),
-            // The same question at once would bring the same answer.
+            // Without progress, an immediate retry would get the same response.
             Action::Truncate { .. } | Action::Fit { .. } | Action::Bootstrap => !moved,
         };
         progress.state = if rests { FetchState::Resting(until) } else { FetchState::Fetching };
+
         if let Some(position) = position {
             progress.position = position;
         } else {

@@ -1,4 +1,4 @@
-//! What a fetcher asks, and what it makes of answers.
+//! Tests of the fetcher's requests and response handling.
 
 use ottla_wire::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse};
 use ottla_wire::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -42,7 +42,7 @@ fn asked(step: Step) -> FetchRequest {
     }
 }
 
-/// The partitions asked for, with their offsets.
+/// The requested partitions, with their fetch offsets.
 fn offsets(request: &FetchRequest) -> Vec<(i32, i64)> {
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|partition| (partition.partition, partition.fetch_offset)).collect()
@@ -67,7 +67,6 @@ fn failed(partition_index: i32, error: ErrorCode) -> PartitionData {
     PartitionData { error_code: error.code(), ..data(partition_index, b"") }
 }
 
-/// The leader's answer to a question for one of its bounds.
 fn told(offset: i64) -> ListOffsetsResponse {
     ListOffsetsResponse {
         topics: vec![ListOffsetsTopicResponse {
@@ -86,6 +85,7 @@ fn a_follower_says_who_it_is_and_where_it_goes_on() {
     let partition = &request.topics[0].partitions[0];
     assert_eq!((partition.current_leader_epoch, partition.fetch_offset), (3, 10));
     assert_eq!((partition.last_fetched_epoch, partition.log_start_offset), (2, 1));
+
     let old = fit(request, 14);
     assert_eq!((old.replica_id, old.replica_state.replica_id), (9, -1));
 }
@@ -99,6 +99,7 @@ fn what_was_fetched_is_appended_and_the_next_is_asked_for() {
     let append = |records| Action::Append { from: Offset(10), records, leader };
     assert_eq!(commands[0].action, append(Bytes::from_static(b"batch")));
     assert_eq!(commands[1].action, append(Bytes::new()), "it tells of the high watermark");
+
     fetcher.done(&commands[0], Some(at(15)), Millis(2));
     fetcher.done(&commands[1], Some(at(10)), Millis(2));
     let next = asked(fetcher.step(Millis(2)));
@@ -112,11 +113,14 @@ fn a_partition_whose_append_fails_rests_and_comes_back() {
     asked(fetcher.step(Millis(0)));
     let commands = fetcher.fetched(response(5, vec![data(0, b"batch")]), Millis(1));
     fetcher.done(&commands[0], None, Millis(100));
+
     let next = asked(fetcher.step(Millis(101)));
     assert_eq!((offsets(&next).len(), next.forgotten_topics_data[0].partitions.as_slice()), (0, &[0][..]));
     assert_eq!(next.max_wait_ms, 500);
+
     fetcher.fetched(response(5, vec![]), Millis(601));
     assert_eq!(asked(fetcher.step(Millis(700))).max_wait_ms, 400, "it is to come back in time");
+
     fetcher.fetched(response(5, vec![]), Millis(1100));
     assert_eq!(offsets(&asked(fetcher.step(Millis(1100)))), [(0, 10)]);
 }
@@ -129,6 +133,7 @@ fn a_history_that_diverges_is_cut() {
     let answer = PartitionData { diverging_epoch, ..data(0, b"") };
     let commands = fetcher.fetched(response(5, vec![answer]), Millis(1));
     assert_eq!(commands[0].action, Action::Truncate { epoch: LeaderEpoch(1), end: Offset(6) });
+
     fetcher.done(&commands[0], Some(at(6)), Millis(2));
     assert_eq!(offsets(&asked(fetcher.step(Millis(2)))), [(0, 6)]);
 }
@@ -138,12 +143,15 @@ fn outside_of_the_leaders_log_its_bounds_are_asked_for() {
     let mut fetcher = fetcher(2);
     asked(fetcher.step(Millis(0)));
     fetcher.fetched(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
+
     let Step::Bounds { latest, earliest } = fetcher.step(Millis(2)) else { panic!("bounds first") };
     assert_eq!((latest.replica_id, latest.topics[0].partitions.len()), (9, 1));
     assert_eq!(latest.topics[0].partitions[0].current_leader_epoch, 3);
     assert_eq!(earliest.topics[0].partitions[0].timestamp, -2);
+
     let commands = fetcher.bounded(&told(30), &told(20), Millis(3));
     assert_eq!(commands[0].action, Action::Fit { start: Offset(20), end: Offset(30) });
+
     fetcher.done(&commands[0], Some(at(20)), Millis(4));
     assert_eq!(offsets(&asked(fetcher.step(Millis(4)))), [(0, 20)]);
 }
@@ -153,6 +161,7 @@ fn a_fit_that_changes_nothing_is_not_repeated_at_once() {
     let mut fetcher = fetcher(1);
     asked(fetcher.step(Millis(0)));
     fetcher.fetched(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
+
     let commands = fetcher.bounded(&told(30), &told(0), Millis(3));
     fetcher.done(&commands[0], Some(at(10)), Millis(4));
     assert_eq!(fetcher.step(Millis(5)), Step::Wait(Some(Millis(1004))));
@@ -164,6 +173,7 @@ fn a_fenced_partition_waits_for_another_epoch() {
     asked(fetcher.step(Millis(0)));
     fetcher.fetched(response(5, vec![failed(0, ErrorCode::FencedLeaderEpoch)]), Millis(1));
     assert_eq!(fetcher.step(Millis(100_000)), Step::Wait(None));
+
     fetcher.follow(key(0), followed(0, 4), at(10));
     let next = asked(fetcher.step(Millis(100_001)));
     assert_eq!(next.topics[0].partitions[0].current_leader_epoch, 4);
@@ -175,6 +185,7 @@ fn an_answer_counts_only_for_the_epoch_it_was_asked_under() {
     asked(fetcher.step(Millis(0)));
     fetcher.follow(key(0), followed(0, 4), at(10));
     assert_eq!(fetcher.fetched(response(5, vec![data(0, b"batch")]), Millis(1)), []);
+
     fetcher.forget(&key(0));
     assert_eq!(fetcher.fetched(response(5, vec![data(0, b"batch")]), Millis(1)), []);
 }
@@ -185,6 +196,7 @@ fn what_came_while_a_partition_had_no_leader_is_asked_for_anew() {
     asked(fetcher.step(Millis(0)));
     fetcher.forget(&key(0));
     assert_eq!(fetcher.fetched(response(5, vec![data(0, b"")]), Millis(1)), []);
+
     fetcher.follow(key(0), followed(0, 4), at(10));
     let next = asked(fetcher.step(Millis(2)));
     assert_eq!((next.session_epoch, offsets(&next)), (0, vec![(0, 10), (1, 10)]), "the high watermark, too");
@@ -196,10 +208,12 @@ fn without_an_answer_the_session_begins_anew_after_a_rest() {
     asked(fetcher.step(Millis(0)));
     fetcher.fetched(response(5, vec![]), Millis(1));
     asked(fetcher.step(Millis(1)));
+
     fetcher.failed(Millis(2));
     assert_eq!(fetcher.step(Millis(3)), Step::Wait(Some(Millis(12))));
     let again = asked(fetcher.step(Millis(12)));
     assert_eq!((again.session_id, again.session_epoch, offsets(&again)), (5, 0, vec![(0, 10)]));
+
     let lost = FetchResponse { error_code: ErrorCode::FetchSessionIdNotFound.code(), ..Default::default() };
     fetcher.fetched(lost, Millis(1003));
     assert_eq!(asked(fetcher.step(Millis(1003))).session_id, 0, "at once");
@@ -218,6 +232,7 @@ fn a_leader_that_has_not_heard_yet_that_it_leads_is_asked_again_soon_and_then_le
         now = until;
     }
     assert_eq!(rests, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
+
     asked(fetcher.step(now));
     let commands = fetcher.fetched(response(5, vec![data(0, b"batch")]), now);
     fetcher.done(&commands[0], Some(at(15)), now);
@@ -236,6 +251,7 @@ fn a_leader_that_does_not_answer_is_asked_less_and_less_often() {
         rests.push(until.0);
     }
     assert_eq!(rests, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
+
     fetcher.fetched(response(5, vec![]), Millis(2000));
     fetcher.failed(Millis(2000));
     assert_eq!(fetcher.step(Millis(2000)), Step::Wait(Some(Millis(2010))));
@@ -255,5 +271,6 @@ fn a_bootstrap_is_checked_often_at_first_and_then_at_the_backoff() {
         pauses.push(until.since(now));
         now = until;
     }
+
     assert_eq!([pauses[0], pauses[20], pauses[99]], [10, 20, 1000]);
 }

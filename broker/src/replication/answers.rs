@@ -113,32 +113,32 @@ pub(super) fn fetch(
 ) -> FetchResponse {
     let find = |key: &PartitionKey| partitions.find("t", key.partition).ok_or(ErrorCode::UnknownTopicId);
     match ServedFetch::begin(find, sessions, request, partitions.context()) {
-        Ok(asked) => {
-            assert_eq!(asked.missed_change(find), None);
-            let reading = asked.read();
-            asked.finish(sessions, reading)
+        Ok(served) => {
+            assert_eq!(served.missed_change(find), None);
+            let reading = served.read();
+            served.finish(sessions, reading)
         }
-        Err(refusal) => refusal,
+        Err(rejection) => rejection,
     }
 }
 
 /// Serves a follower's ListOffsets request for log start or end offsets.
 pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsRequest) -> ListOffsetsResponse {
-    let row = |topic: &Str, asked: &ListOffsetsPartition| {
-        let partition = partitions.find(topic, asked.partition_index);
+    let row = |topic: &Str, query: &ListOffsetsPartition| {
+        let partition = partitions.find(topic, query.partition_index);
         let checked = match &partition {
             Some(partition) => {
-                partition.check_leader(asked.current_leader_epoch).map_err(|error| error.code())
+                partition.check_leader(query.current_leader_epoch).map_err(|error| error.code())
             }
             None => Err(ErrorCode::NotLeaderOrFollower),
         };
-        let is_end = asked.timestamp == -1;
+        let is_end = query.timestamp == -1;
         let offset = partition.map_or(Offset(-1), |partition| {
             if is_end { partition.log_end_offset() } else { partition.log_start_offset() }
         });
 
         ListOffsetsPartitionResponse {
-            partition_index: asked.partition_index,
+            partition_index: query.partition_index,
             error_code: checked.err().map_or(0, ErrorCode::code),
             offset: offset.0,
             ..Default::default()
@@ -147,7 +147,7 @@ pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsReq
 
     let topic = |topic: &ListOffsetsTopic| ListOffsetsTopicResponse {
         name: topic.name.clone(),
-        partitions: topic.partitions.iter().map(|asked| row(&topic.name, asked)).collect(),
+        partitions: topic.partitions.iter().map(|query| row(&topic.name, query)).collect(),
         ..Default::default()
     };
     ListOffsetsResponse { topics: request.topics.iter().map(topic).collect(), ..Default::default() }
@@ -156,12 +156,13 @@ pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsReq
 /// Runs the work like a faulty follower that ignores divergence and continues from its log end offset.
 pub(crate) fn run_without_cuts(work: LogWork, partitions: &ReplicaManager, now: TimestampMs) -> Positions {
     let LogWork::Slow(commands) = work else { return work.run(partitions, now) };
-    let is_cut = |command: &Command| matches!(command.action, Action::Truncate { .. });
-    let (cuts, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_cut);
+    let is_truncation = |command: &Command| matches!(command.action, Action::Truncate { .. });
+    let (truncations, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_truncation);
 
     let mut reached = carry_out(partitions, others, now);
-    for command in cuts {
-        let mut position = partitions.get(&command.name).and_then(|it| it.follower_position(now).ok());
+    for command in truncations {
+        let mut position =
+            partitions.get(&command.name).and_then(|partition| partition.follower_position(now).ok());
         position.iter_mut().for_each(|position| position.last_epoch = LeaderEpoch::NONE);
         reached.push((command, position));
     }
@@ -169,9 +170,9 @@ pub(crate) fn run_without_cuts(work: LogWork, partitions: &ReplicaManager, now: 
 }
 
 /// Counts the deferred commands whose action matches `predicate`.
-pub(crate) fn count(work: &LogWork, is_such: impl Fn(&Action) -> bool) -> usize {
+pub(crate) fn count(work: &LogWork, predicate: impl Fn(&Action) -> bool) -> usize {
     let LogWork::Slow(commands) = work else { return 0 };
-    commands.iter().filter(|command| is_such(&command.action)).count()
+    commands.iter().filter(|command| predicate(&command.action)).count()
 }
 
 fn in_memory(records: Records) -> Bytes {
@@ -210,10 +211,16 @@ pub(crate) fn content(partition: &Partition, start: Offset, end: Offset) -> Vec<
 pub(crate) fn outline(batches: &[Bytes]) -> String {
     let header = |bytes: &Bytes| BatchHeader::parse(bytes).unwrap();
     let headers = batches.iter().map(header);
-    let one = |it: BatchHeader| {
-        format!("{}-{}@{}#{:x}", it.base_offset, it.last_offset(), it.partition_leader_epoch, it.crc)
+    let describe = |batch: BatchHeader| {
+        format!(
+            "{}-{}@{}#{:x}",
+            batch.base_offset,
+            batch.last_offset(),
+            batch.partition_leader_epoch,
+            batch.crc
+        )
     };
-    format!("{:?}", headers.map(one).collect::<Vec<_>>())
+    format!("{:?}", headers.map(describe).collect::<Vec<_>>())
 }
 
 /// The last value of each batch, by its offset.

@@ -67,7 +67,8 @@ impl Broker {
         let image = (self.connections.image)();
         let listener = &self.connections.listener;
         let broker = image.broker(self.node);
-        let endpoint = broker.and_then(|broker| broker.endpoints.iter().find(|it| it.name == *listener));
+        let endpoint =
+            broker.and_then(|broker| broker.endpoints.iter().find(|endpoint| endpoint.name == *listener));
         let address = endpoint.map(|endpoint| address(&endpoint.host, endpoint.port));
         address.ok_or_else(|| {
             PeerError(format!(
@@ -84,13 +85,13 @@ impl Peer for Broker {
         &mut self,
         build: impl FnOnce(i16) -> R + Send,
     ) -> Result<R::Response, PeerError> {
-        let told = |error: CallError| PeerError(error.to_string());
+        let to_peer_error = |error: CallError| PeerError(error.to_string());
         // Take the connection for the call, so that a canceled call drops it instead of leaving it half read.
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
                 let options = self.connections.options.clone();
-                connect_to_node(&self.address()?, options).await.map_err(told)?
+                connect_to_node(&self.address()?, options).await.map_err(to_peer_error)?
             }
         };
 
@@ -98,7 +99,7 @@ impl Peer for Broker {
         if result.as_ref().err().is_none_or(CallError::is_harmless) {
             self.connection = Some(connection);
         }
-        result.map_err(told)
+        result.map_err(to_peer_error)
     }
 }
 
@@ -127,34 +128,34 @@ mod tests {
         };
         let record = RegisterBrokerRecord { broker_id: 1, end_points: vec![endpoint], ..Default::default() };
         let mut image = MetadataImage::empty("cluster".into());
-        image.apply(&MetadataRecord::RegisterBroker(record)).expect("it fits");
+        image.apply(&MetadataRecord::RegisterBroker(record)).expect("a valid record");
         Arc::new(image)
     }
 
     fn connections(newest: &Arc<Mutex<Arc<MetadataImage>>>) -> Connections {
         let newest = Arc::clone(newest);
-        let second = Duration::from_secs(10);
+        let timeout = Duration::from_secs(10);
         Connections::new(
             Arc::new(move || newest.lock().clone()),
             "INTERNAL".into(),
             "broker-2".into(),
-            second,
+            timeout,
             Security::default(),
         )
     }
 
     /// A broker that closes the connection at every third request.
     async fn third_fails() -> (String, Arc<AtomicUsize>) {
-        let asked = AtomicUsize::new(0);
-        let answer = move |key, version, id| {
-            let third = asked.fetch_add(1, Ordering::SeqCst) % 3 == 2;
+        let requests = AtomicUsize::new(0);
+        let respond = move |key, version, id| {
+            let third = requests.fetch_add(1, Ordering::SeqCst) % 3 == 2;
             (!third).then(|| framed(&MetadataResponse::default(), key, version, id))
         };
-        broker(4, Arc::new(answer)).await
+        broker(4, Arc::new(respond)).await
     }
 
     #[tokio::test]
-    async fn a_connection_is_kept_until_it_fails_and_the_next_goes_to_where_the_broker_is_then() {
+    async fn reuses_a_connection_until_it_fails_then_uses_the_current_address() {
         let first = third_fails().await;
         let second = third_fails().await;
         let newest = Arc::new(Mutex::new(image(&first.0)));
@@ -173,23 +174,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_request_is_made_for_the_version_that_both_know() {
+    async fn builds_the_request_for_the_negotiated_version() {
         let (address, _) = third_fails().await;
         let mut peer = connections(&Arc::new(Mutex::new(image(&address)))).peer(1);
-        let mut made_for = None;
+        let mut negotiated = None;
         let request = |version| {
-            made_for = Some(version);
+            negotiated = Some(version);
             MetadataRequest::default()
         };
 
         peer.call(request).await.expect("answered");
-        assert_eq!(made_for, Some(4));
+        assert_eq!(negotiated, Some(4));
     }
 
     #[tokio::test]
-    async fn who_is_not_in_the_metadata_is_named() {
+    async fn the_error_names_an_unregistered_broker() {
         let mut peer = connections(&Arc::new(Mutex::new(image("127.0.0.1:1")))).peer(7);
-        let error = peer.call(|_| MetadataRequest::default()).await.expect_err("nobody to ask");
+        let error = peer.call(|_| MetadataRequest::default()).await.expect_err("unknown broker");
         assert_eq!(
             error.to_string(),
             "broker 7 is not registered, or advertises no address for the inter-broker listener INTERNAL"
@@ -197,11 +198,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_broker_that_does_not_answer_is_given_up_after_the_configured_time() {
+    async fn a_request_times_out_after_the_socket_timeout() {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let address = silent.local_addr().expect("its own").to_string();
+        let address = silent.local_addr().expect("a local address").to_string();
         let short = [("replica.socket.timeout.ms", "50"), ("replica.fetch.wait.max.ms", "50")];
-        for (overrides, given_up) in [(&short[..], true), (&[], false)] {
+        for (overrides, times_out) in [(&short[..], true), (&[], false)] {
             let deadline = Config::from_overrides(overrides).expect("valid").replication.socket_timeout;
             let newest = image(&address);
             let connections = Connections::new(
@@ -215,7 +216,7 @@ mod tests {
             let mut peer = connections.peer(1);
             let call = peer.call(|_| MetadataRequest::default());
             let ended = tokio::time::timeout(Duration::from_millis(500), call).await;
-            assert_eq!(ended.is_ok_and(|answer| answer.is_err()), given_up);
+            assert_eq!(ended.is_ok_and(|result| result.is_err()), times_out);
         }
     }
 }

@@ -127,7 +127,7 @@ impl FetchLoop {
     /// Returns the next action. `broker_epoch` identifies this broker's incarnation to the leader.
     pub(crate) fn turn(&mut self, broker_epoch: i64, now: Millis) -> Output {
         self.deadline = None;
-        if self.directory.as_ref().is_some_and(|it| it.is_stalled()) {
+        if self.directory.as_ref().is_some_and(|directory| directory.is_stalled()) {
             self.deadline = Some(now.plus(STALL_BACKOFF_MS));
             // This wait can consume the notification of an assignment change.
             self.take_orders_before_asking();
@@ -168,16 +168,16 @@ impl FetchLoop {
     }
 
     /// Handles the response to [`FetchAction::Fetch`].
-    pub(crate) fn fetched(&mut self, answer: Result<FetchResponse, PeerError>, now: Millis) {
+    pub(crate) fn fetched(&mut self, result: Result<FetchResponse, PeerError>, now: Millis) {
         self.gave_up = false;
-        if let Some(response) = self.answered(answer, now) {
+        if let Some(response) = self.answered(result, now) {
             self.stage = Stage::CarryOut(self.fetcher.fetched(response, now));
         }
     }
 
     /// Handles the responses to [`FetchAction::Bounds`].
-    pub(crate) fn bounded(&mut self, answers: Result<[ListOffsetsResponse; 2], PeerError>, now: Millis) {
-        if let Some([latest, earliest]) = self.answered(answers, now) {
+    pub(crate) fn bounded(&mut self, result: Result<[ListOffsetsResponse; 2], PeerError>, now: Millis) {
+        if let Some([latest, earliest]) = self.answered(result, now) {
             self.stage = Stage::CarryOut(self.fetcher.bounded(&latest, &earliest, now));
         }
     }
@@ -273,9 +273,9 @@ impl FetchLoop {
     }
 
     /// Backs off after a failure. Logs only when the leader becomes unreachable or reachable again.
-    fn answered<R>(&mut self, answer: Result<R, PeerError>, now: Millis) -> Option<R> {
-        let was_connected = replace(&mut self.connected, answer.is_ok());
-        match &answer {
+    fn answered<R>(&mut self, result: Result<R, PeerError>, now: Millis) -> Option<R> {
+        let was_connected = replace(&mut self.connected, result.is_ok());
+        match &result {
             Ok(_) if was_connected => {}
             Ok(_) => info!(leader = self.leader, "resumed fetching from the leader"),
             Err(error) => {
@@ -286,7 +286,7 @@ impl FetchLoop {
                 self.fetcher.failed(now);
             }
         }
-        answer.ok()
+        result.ok()
     }
 }
 

@@ -42,8 +42,8 @@ impl LogWork {
         commands.iter().any(|command| {
             let Action::Append { records, .. } = &command.action else { return true };
             bytes += records.len();
-            let flushed = |partition: Arc<Partition>| partition.leadership().flushed;
-            bytes >= LARGE || find(partitions, &command.key, &command.name).is_some_and(flushed)
+            let needs_flush = |partition: Arc<Partition>| partition.leadership().flushed;
+            bytes >= LARGE || find(partitions, &command.key, &command.name).is_some_and(needs_flush)
         })
     }
 
@@ -52,7 +52,9 @@ impl LogWork {
             let position = find(partitions, &key, &followed.name)?.follower_position(now).ok()?;
             Some((followed, position))
         };
-        let found = |(key, followed): (_, Option<_>)| (key, followed.and_then(|it| position(key, it)));
+        let found = |(key, followed): (_, Option<_>)| {
+            (key, followed.and_then(|assignment| position(key, assignment)))
+        };
 
         match self {
             Self::Find(changes) => Positions::Found(changes.into_iter().map(found).collect()),
@@ -78,8 +80,15 @@ fn append_quickly(partitions: &ReplicaManager, commands: Vec<Command>, now: Time
         };
 
         let partition = find(partitions, &command.key, &command.name);
-        let appended = partition.as_ref().map(|it| {
-            it.append_fetched(command.leader_epoch, *from, records.clone(), *leader, AppendMode::Quick, now)
+        let appended = partition.as_ref().map(|partition| {
+            partition.append_fetched(
+                command.leader_epoch,
+                *from,
+                records.clone(),
+                *leader,
+                AppendMode::Quick,
+                now,
+            )
         });
         match appended {
             Some(Err(FollowError::WouldBlock)) => deferred.push(command),
@@ -101,16 +110,16 @@ pub fn carry_out(
     commands: Vec<Command>,
     now: TimestampMs,
 ) -> Vec<(Command, Option<FollowerPosition>)> {
-    let mut cut = false;
+    let mut needs_checkpoint = false;
     let mut outcomes = Vec::with_capacity(commands.len());
     for command in commands {
         let partition = find(partitions, &command.key, &command.name);
-        cut |= !matches!(command.action, Action::Append { .. });
+        needs_checkpoint |= !matches!(command.action, Action::Append { .. });
         let done = partition.filter(|partition| match act(partitions, partition, &command, now) {
             Ok(()) => true,
             Err(error) => {
                 tell(&command, &error);
-                cut |= matches!(error, FollowError::NotNoted);
+                needs_checkpoint |= matches!(error, FollowError::NotNoted);
                 // An earlier command truncated the log and then failed, so continue from the new log end.
                 matches!(error, FollowError::Moved { .. })
             }
@@ -118,8 +127,8 @@ pub fn carry_out(
         outcomes.push((command, done));
     }
 
-    let concerned = outcomes.iter().filter_map(|(command, _)| find(partitions, &command.key, &command.name));
-    if cut && !partitions.note_cuts_of(concerned) {
+    let affected = outcomes.iter().filter_map(|(command, _)| find(partitions, &command.key, &command.name));
+    if needs_checkpoint && !partitions.note_cuts_of(affected) {
         warn!(
             "failed to checkpoint log truncations; replication of the truncated partitions is paused until \
              it succeeds. Check this broker's disk health and free space"
@@ -136,7 +145,7 @@ fn act(
     now: TimestampMs,
 ) -> Result<(), FollowError> {
     let epoch = command.leader_epoch;
-    let asked = (command.fetch_offset, command.last_epoch);
+    let requested = (command.fetch_offset, command.last_epoch);
 
     match &command.action {
         Action::Append { from, records, leader } => {
@@ -150,9 +159,8 @@ fn act(
                 other => other,
             }
         }
-        Action::Truncate { epoch: known, end } => {
-            partition.truncate_if_at(asked, || partition.truncate_to_leader(epoch, (*known, *end), now))
-        }
+        Action::Truncate { epoch: diverging_epoch, end } => partition
+            .truncate_if_at(requested, || partition.truncate_to_leader(epoch, (*diverging_epoch, *end), now)),
         Action::Bootstrap if partition.log_end_offset() != command.fetch_offset => {
             Err(FollowError::Moved { asked: command.fetch_offset, end: partition.log_end_offset() })
         }
@@ -161,7 +169,7 @@ fn act(
             Ok(())
         }
         Action::Fit { start, end } => {
-            partition.truncate_if_at(asked, || partition.fit_into_leader(epoch, *start, *end, now))
+            partition.truncate_if_at(requested, || partition.fit_into_leader(epoch, *start, *end, now))
         }
     }
 }

@@ -177,7 +177,7 @@ fn a_leaders_epoch_begins_at_the_logs_end_when_it_is_elected() {
     assert_eq!(
         (end(&partition, 4), end(&partition, 6)),
         (Some((4, 6)), Some((6, 6))),
-        "a leader that starts"
+        "after a restart as leader"
     );
     assert_eq!(fixture.epochs(), "0\n3\n0 0\n1 3\n4 5\n", "nothing is written for epochs without records");
 }
@@ -204,15 +204,15 @@ fn replicas_that_are_being_added_count_for_the_minimum_in_sync() {
 }
 
 #[tokio::test]
-async fn a_directory_that_fails_is_fenced_and_the_others_go_on() {
+async fn a_failed_directory_goes_offline_without_affecting_others() {
     let mut fixture = Fixture::new(2, &[]);
     let bad = fixture.create(0);
     let good = fixture.create(1);
-    assert!(!Arc::ptr_eq(&bad.directory(), &good.directory()), "the emptiest directory takes the next");
+    assert!(!Arc::ptr_eq(&bad.directory(), &good.directory()), "the emptiest directory is chosen");
     append(&bad, 1).unwrap();
     append(&good, 1).unwrap();
 
-    let failing = fixture.directories.iter().position(|one| Arc::ptr_eq(one, &bad.directory())).unwrap();
+    let failing = fixture.directories.iter().position(|other| Arc::ptr_eq(other, &bad.directory())).unwrap();
     fixture.disks[failing].set_sync_fails(true);
     assert!(bad.flush(clock::now()).is_err());
     fixture.failures.notified().await;
@@ -224,19 +224,19 @@ async fn a_directory_that_fails_is_fenced_and_the_others_go_on() {
     assert_eq!(good.read(Offset(0), 1000, Isolation::LogEnd, true).unwrap().high_watermark, Offset(2));
 
     fixture.disks[failing].set_sync_fails(false);
-    assert!(append(&bad, 1).is_err(), "fenced for good");
+    assert!(append(&bad, 1).is_err(), "the directory stays offline");
     for index in 2..5 {
         let next = fixture.create(index);
-        assert!(Arc::ptr_eq(&next.directory(), &good.directory()), "new partitions keep away from it");
+        assert!(Arc::ptr_eq(&next.directory(), &good.directory()), "new partitions avoid it");
     }
 
     fixture.partitions.close(1, 2, clock::now());
     assert!(is_clean(good.directory().path()));
-    assert!(!is_clean(bad.directory().path()), "what a fenced directory holds is to be recovered");
+    assert!(!is_clean(bad.directory().path()), "a failed directory needs recovery");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_flush_messages_1_what_is_acknowledged_is_on_disk() {
+async fn with_flush_messages_1_acknowledged_records_are_on_disk() {
     let lost = async |flush_messages: &str| {
         let mut lost = 0;
         for seed in 0..30 {
@@ -258,21 +258,21 @@ async fn with_flush_messages_1_what_is_acknowledged_is_on_disk() {
     };
 
     assert_eq!(lost("1").await, 0);
-    assert!(lost("1000").await > 0, "the power cuts of this test lose what is not flushed");
+    assert!(lost("1000").await > 0, "the power cuts of this test lose unflushed records");
 }
 
 /// Only a small number of new partitions is synced eagerly. More are left to the kernel, and any that are
 /// lost are recreated at startup.
 #[test]
-fn the_names_of_few_new_partitions_survive_a_power_cut_once_they_are_settled() {
-    let survivors = |count: i32, settled: bool, seed: u64| {
+fn new_partitions_survive_power_loss_once_synced() {
+    let survivors = |count: i32, synced: bool, seed: u64| {
         let mut fixture = Fixture::new(1, &[]);
-        let made: Vec<_> = (0..count).map(|index| fixture.create(index)).collect();
-        if settled {
+        let created: Vec<_> = (0..count).map(|index| fixture.create(index)).collect();
+        if synced {
             fixture.partitions.sync_new(&fixture.directories[0]);
         }
 
-        made.iter().for_each(|partition| drop(partition.close()));
+        created.iter().for_each(|partition| drop(partition.close()));
         fixture.disks[0].cut_power(seed).unwrap();
         let is_kept = |index: &i32| {
             let path = fixture.dir.path().join(format!("d0/t-{index}"));
@@ -295,12 +295,12 @@ fn the_names_of_few_new_partitions_survive_a_power_cut_once_they_are_settled() {
     }
     assert!(
         (0..10).map(|seed| survivors(3, false, seed)).sum::<usize>() < 30,
-        "power cuts lose what is not settled"
+        "power cuts lose unsynced partitions"
     );
 }
 
 #[test]
-fn a_partition_whose_topic_was_not_durable_is_taken_for_the_images() {
+fn an_empty_partition_without_a_topic_id_adopts_the_id_in_the_metadata() {
     let mut fixture = Fixture::new(1, &[]);
     drop(fixture.create(0).close());
     let path = fixture.dir.path().join("d0/t-0").join(PartitionMetadata::FILE);
@@ -322,32 +322,32 @@ async fn with_flush_messages_1_a_failed_fsync_acknowledges_nothing() {
     fixture.disks[0].set_sync_fails(true);
     let appended = append(&partition, 1).unwrap();
     let waiting = partition.wait_committed(Offset(appended.last_offset.0 + 1));
-    let told = async {
+    let handle_failure = async {
         fixture.failures.notified().await;
         fixture.partitions.directories_failed();
     };
-    let (acknowledged, ()) = tokio::join!(waiting, told);
+    let (acknowledged, ()) = tokio::join!(waiting, handle_failure);
 
     assert_eq!(acknowledged.unwrap_err().code(), ErrorCode::KafkaStorageError);
     assert_eq!(partition.high_watermark(), Offset(1));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_flush_messages_1_a_second_flush_does_not_take_the_first_ones_word() {
+async fn with_flush_messages_1_a_second_flush_waits_for_the_first() {
     let mut fixture = Fixture::new(1, &[("log.flush.interval.messages", "1")]);
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
     partition.wait_committed(Offset(1)).await.unwrap();
 
-    let a_moment = || std::thread::sleep(std::time::Duration::from_millis(50));
+    let pause = || std::thread::sleep(std::time::Duration::from_millis(50));
     let second = fixture.disks[0].while_syncs_wait(|| {
         append(&partition, 1).unwrap();
-        a_moment();
+        pause();
         let partitions = Arc::clone(&fixture.partitions);
         let second =
             std::thread::spawn(move || partitions.flush_due(&partitions.directories()[0], clock::now()));
-        a_moment();
-        assert_eq!(partition.high_watermark(), Offset(1), "no fsync has come to its end");
+        pause();
+        assert_eq!(partition.high_watermark(), Offset(1), "no fsync has completed");
         second
     });
 
@@ -356,7 +356,7 @@ async fn with_flush_messages_1_a_second_flush_does_not_take_the_first_ones_word(
 }
 
 #[test]
-fn a_new_topic_of_an_old_name_does_not_take_up_the_old_ones_checkpoints() {
+fn a_recreated_topic_does_not_inherit_checkpoints() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     append(&partition, 9).unwrap();
@@ -373,21 +373,22 @@ fn a_new_topic_of_an_old_name_does_not_take_up_the_old_ones_checkpoints() {
 }
 
 #[test]
-fn a_full_disk_refuses_clients_there_and_the_others_go_on() {
+fn a_full_disk_rejects_client_writes_only_in_its_directory() {
     let mut fixture = Fixture::new(2, &[("ottla.disk.reserve.bytes", "1000000")]);
     let full = fixture.create(0);
     let other = fixture.create(1);
     append(&full, 1).unwrap();
-    let at = fixture.directories.iter().position(|one| Arc::ptr_eq(one, &full.directory())).unwrap();
+    let at =
+        fixture.directories.iter().position(|directory| Arc::ptr_eq(directory, &full.directory())).unwrap();
     let space = |left| {
         fixture.disks[at].set_space_left(left);
         fixture.directories.iter().for_each(|directory| directory.file_system().look());
     };
 
     space(Some(900_000));
-    let refused = append(&full, 1).unwrap_err();
-    assert_eq!(refused.code(), ErrorCode::KafkaStorageError);
-    assert!(refused.to_string().contains("ottla.disk.reserve.bytes"), "{refused}");
+    let error = append(&full, 1).unwrap_err();
+    assert_eq!(error.code(), ErrorCode::KafkaStorageError);
+    assert!(error.to_string().contains("ottla.disk.reserve.bytes"), "{error}");
     append(&other, 1).unwrap();
     assert!(full.read(Offset(0), 1000, Isolation::LogEnd, true).is_ok(), "it can be read");
     assert_eq!(full.delete_records(None).unwrap(), Offset(1), "and deleted from");
@@ -403,7 +404,7 @@ fn a_full_disk_refuses_clients_there_and_the_others_go_on() {
 
     for index in 2..5 {
         let next = fixture.create(index);
-        assert!(Arc::ptr_eq(&next.directory(), &other.directory()), "new partitions keep away from it");
+        assert!(Arc::ptr_eq(&next.directory(), &other.directory()), "new partitions avoid it");
     }
     assert!(!full.directory().is_offline());
 
@@ -414,7 +415,7 @@ fn a_full_disk_refuses_clients_there_and_the_others_go_on() {
 
 /// A producer has several batches in flight, and disk space is freed after the first one is rejected.
 #[test]
-fn what_follows_a_refused_batch_waits_for_it() {
+fn later_batches_are_rejected_until_a_rejected_one_is_resent() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     let send = |sequence: i32| {
@@ -435,7 +436,7 @@ fn what_follows_a_refused_batch_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_partition_without_room_is_created_when_there_is_some() {
+async fn partition_creation_resumes_when_space_is_freed() {
     let mut fixture = Fixture::new(1, &[("ottla.disk.reserve.bytes", "1000000")]);
     fixture.disks[0].set_space_left(Some(0));
     let old = fixture.image.clone();
@@ -444,13 +445,13 @@ async fn a_partition_without_room_is_created_when_there_is_some() {
     assert!(fixture.partitions.find("t", 0).is_none() && fixture.partitions.lack_space());
     assert!(!fixture.directories[0].path().join("t-0").exists(), "nothing is left of it");
 
-    let look = |partitions: &ReplicaManager| {
+    let check_space = |partitions: &ReplicaManager| {
         partitions.directories().iter().for_each(|directory| directory.file_system().look());
         partitions.on_space(&partitions.directories()[0], clock::now());
     };
-    look(&fixture.partitions);
+    check_space(&fixture.partitions);
     fixture.disks[0].set_space_left(None);
-    look(&fixture.partitions);
+    check_space(&fixture.partitions);
 
     fixture.partitions.space_returned().await;
     fixture.partitions.create_missing(&fixture.image, clock::now());
@@ -460,7 +461,7 @@ async fn a_partition_without_room_is_created_when_there_is_some() {
 
 /// Data that could not be written at shutdown must not be recorded as durable.
 #[test]
-fn a_stop_on_a_full_disk_is_not_a_clean_one() {
+fn a_shutdown_on_a_full_disk_is_unclean() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     append(&partition, 3).unwrap();
@@ -476,7 +477,7 @@ fn a_stop_on_a_full_disk_is_not_a_clean_one() {
 
 /// Otherwise the records of that flush would be considered durable even if it failed.
 #[test]
-fn a_stop_waits_for_a_flush_under_way() {
+fn shutdown_waits_for_a_running_flush() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
@@ -490,7 +491,7 @@ fn a_stop_waits_for_a_flush_under_way() {
         }
         let closing = std::thread::spawn(move || partitions.close(1, 1, clock::now()));
         std::thread::sleep(std::time::Duration::from_millis(50));
-        assert!(partition.look(|_| ()).is_some(), "closed before the flush has told what came of it");
+        assert!(partition.look(|_| ()).is_some(), "closed before the flush completed");
         [flushing, closing]
     });
 
@@ -500,22 +501,22 @@ fn a_stop_waits_for_a_flush_under_way() {
 
 /// A topic change is applied to all its partitions in sequence, so one locked log would delay the rest.
 #[test]
-fn who_leads_as_before_is_not_waited_for_while_its_log_is_cut() {
+fn an_unchanged_leadership_is_applied_without_the_log_lock() {
     let partition = Fixture::new(1, &[]).create(0);
-    let (told, done) = std::sync::mpsc::channel();
+    let (sender, done) = std::sync::mpsc::channel();
     let same = Arc::clone(&partition);
-    let while_it_is_cut = |_: &mut ottla_log::Log| {
+    let while_locked = |_: &mut ottla_log::Log| {
         std::thread::spawn(move || {
             same.update(None, (*same.leadership()).clone());
-            told.send(()).unwrap();
+            sender.send(()).unwrap();
         });
         done.recv_timeout(std::time::Duration::from_secs(20)).unwrap();
     };
-    partition.with_log(while_it_is_cut).unwrap();
+    partition.with_log(while_locked).unwrap();
 }
 
 #[test]
-fn a_log_that_cannot_be_opened_for_want_of_space_stays_as_it_is() {
+fn a_log_that_fails_to_open_on_a_full_disk_is_preserved() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     append(&partition, 3).unwrap();
@@ -541,7 +542,7 @@ fn a_log_that_cannot_be_opened_for_want_of_space_stays_as_it_is() {
 
 /// After a disk replacement, registering the new directory removes the replica from the ISR.
 #[test]
-fn a_replica_whose_directory_is_gone_is_made_anew_unless_it_counts_as_having_everything() {
+fn a_replica_whose_directory_is_gone_is_recreated_only_outside_the_isr() {
     let gone = Uuid::from_bytes([99; 16]);
     let other = 2;
     let mut fixture = Fixture::new(1, &[]);
@@ -553,8 +554,8 @@ fn a_replica_whose_directory_is_gone_is_made_anew_unless_it_counts_as_having_eve
     }
 
     fixture.reload();
-    let made = |fixture: &Fixture| [0, 1, 2].map(|index| fixture.partitions.find("t", index).is_some());
-    assert_eq!(made(&fixture), [true, false, true], "what is in sync may lie in the directory that is gone");
+    let hosted = |fixture: &Fixture| [0, 1, 2].map(|index| fixture.partitions.find("t", index).is_some());
+    assert_eq!(hosted(&fixture), [true, false, true], "an in-sync replica is not recreated");
     let here = fixture.directories[0].id();
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, here), (TOPIC, 2, here)]);
 
@@ -563,12 +564,12 @@ fn a_replica_whose_directory_is_gone_is_made_anew_unless_it_counts_as_having_eve
     let left = PartitionChangeRecord { partition_id: 1, topic_id: TOPIC, isr, ..Default::default() };
     fixture.image.apply(&left.into()).unwrap();
     fixture.partitions.apply(&old, &fixture.image, clock::now());
-    assert_eq!(made(&fixture), [true; 3], "in sync no more");
+    assert_eq!(hosted(&fixture), [true; 3], "it has left the ISR");
 }
 
 /// The logs may differ below the leader's log start offset, where leader epochs can no longer reveal it.
 #[test]
-fn a_follower_that_ends_within_the_leaders_first_batch_goes_back_to_where_that_begins() {
+fn a_follower_truncates_to_the_start_of_an_overlapping_batch() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     fixture.elect(2);
@@ -589,21 +590,21 @@ fn a_follower_that_ends_within_the_leaders_first_batch_goes_back_to_where_that_b
 
     follow(0, batch(0, 2)).unwrap();
     follow(2, batch(2, 1)).unwrap();
-    let refused = follow(3, batch(2, 2));
-    assert!(matches!(refused, Err(FollowError::BeginsBefore(Offset(2)))), "{refused:?}");
+    let rejected = follow(3, batch(2, 2));
+    assert!(matches!(rejected, Err(FollowError::BeginsBefore(Offset(2)))), "{rejected:?}");
 
     assert_eq!(partition.begin_at(epoch, Offset(2), clock::now()).unwrap(), Offset(2));
     fixture.partitions.note_cuts();
     follow(2, batch(2, 2)).unwrap();
     assert_eq!(partition.log_end_offset(), Offset(4));
 
-    let refused = follow(4, batch(1, 1));
-    assert!(matches!(refused, Err(FollowError::Append(_))), "{refused:?}");
+    let rejected = follow(4, batch(1, 1));
+    assert!(matches!(rejected, Err(FollowError::Append(_))), "{rejected:?}");
 }
 
 /// Two threads race to raise and publish the high watermark. The newest value must be published last.
 #[test]
-fn whoever_waits_for_the_high_watermark_is_told_where_it_is_in_the_end() {
+fn concurrent_updates_publish_the_latest_high_watermark() {
     let mut fixture = Fixture::new(1, &[]);
     let old = fixture.image.clone();
     let replicas = vec![NODE, 2];
@@ -611,12 +612,12 @@ fn whoever_waits_for_the_high_watermark_is_told_where_it_is_in_the_end() {
     fixture.partitions.apply(&old, &fixture.image, clock::now());
     let partition = fixture.partitions.find("t", 0).unwrap();
 
-    let both = std::sync::Barrier::new(2);
+    let barrier = std::sync::Barrier::new(2);
     let outdated = AtomicUsize::new(0);
     let rounds = 20_000;
     let fetch = |ends_with: i64| {
         for round in 0..rounds {
-            both.wait();
+            barrier.wait();
             let offset = Offset(2 * round + ends_with);
             let fetch = FollowerFetch {
                 replica: 2,
@@ -626,10 +627,10 @@ fn whoever_waits_for_the_high_watermark_is_told_where_it_is_in_the_end() {
                 at: Millis(0),
             };
             partition.follower_fetched(&fetch, 0);
-            both.wait();
+            barrier.wait();
             // A failed assertion here would leave the other thread at the barrier forever.
-            let told = partition.committed_under(LeaderEpoch(0));
-            outdated.fetch_add(usize::from(told != Some(partition.high_watermark())), Ordering::Relaxed);
+            let published = partition.committed_under(LeaderEpoch(0));
+            outdated.fetch_add(usize::from(published != Some(partition.high_watermark())), Ordering::Relaxed);
         }
     };
 

@@ -15,7 +15,7 @@ fn produce(partition: &Arc<Partition>, sequence: i32, mode: AppendMode) -> Resul
     let records = idempotent_batch(sequence);
     let acks = RequiredAcks::All;
     let appended = partition.append_from_client(records, acks, Verification::Skipped, mode, clock::now());
-    appended.map(|it| it.base_offset.0)
+    appended.map(|info| info.base_offset.0)
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn aborted(partition: &Partition) -> Vec<(i64, i64)> {
 }
 
 #[test]
-fn a_marker_voids_the_guard_of_a_batch_that_comes_too_late() {
+fn a_marker_invalidates_the_guard_of_a_late_batch() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     assert_eq!(write(&partition, 0, 0, None), ErrorCode::InvalidTxnState);
@@ -65,7 +65,7 @@ fn a_marker_voids_the_guard_of_a_batch_that_comes_too_late() {
     let late = guard(&partition, 0, 0, false);
     partition.append_marker(abort(0, 1), NOW).unwrap();
     let next = guard(&partition, 0, 0, false);
-    assert_eq!(write(&partition, 0, 0, late), ErrorCode::InvalidTxnState, "the next guard is another");
+    assert_eq!(write(&partition, 0, 0, late), ErrorCode::InvalidTxnState, "the old guard is invalid");
     assert_eq!(partition.last_stable_offset(), Offset(1));
 
     assert_eq!(write(&partition, 0, 0, next), ErrorCode::None);
@@ -73,7 +73,7 @@ fn a_marker_voids_the_guard_of_a_batch_that_comes_too_late() {
 }
 
 #[test]
-fn in_version_2_the_next_transaction_is_verified_while_the_marker_is_on_its_way() {
+fn in_version_2_the_next_transaction_is_verified_while_the_marker_is_in_flight() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     begin(&partition);
@@ -92,7 +92,7 @@ fn in_version_2_the_next_transaction_is_verified_while_the_marker_is_on_its_way(
 }
 
 #[test]
-fn what_follows_a_batch_that_could_not_be_verified_waits_for_it() {
+fn later_batches_are_rejected_until_an_unverified_one_is_resent() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     guard(&partition, 0, 0, false);
@@ -148,7 +148,7 @@ fn a_guard_does_not_outlive_a_leader_that_this_broker_never_saw() {
 }
 
 #[test]
-fn a_follower_shows_a_transaction_when_its_marker_is_committed_and_opens_it_again_with_a_cut() {
+fn a_follower_exposes_a_transaction_once_its_marker_commits_and_reopens_it_on_truncation() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = replicated(&mut fixture);
     fixture.elect(OTHER);
@@ -177,7 +177,7 @@ fn a_follower_shows_a_transaction_when_its_marker_is_committed_and_opens_it_agai
 }
 
 #[test]
-fn who_waits_for_committed_records_wakes_with_the_marker_and_not_before() {
+fn a_read_committed_fetch_is_woken_only_by_the_marker() {
     let mut fixture = Fixture::new(1, &[]);
     let partition = fixture.create(0);
     let waiting = |isolation| {
@@ -192,7 +192,7 @@ fn who_waits_for_committed_records_wakes_with_the_marker_and_not_before() {
     assert!(any.woken().now_or_never().is_some() && committed.woken().now_or_never().is_none());
 
     partition.append_marker(Marker { commit: true, ..abort(0, 1) }, NOW).unwrap();
-    assert!(committed.woken().now_or_never().is_some(), "although a marker has fewer bytes than it wants");
+    assert!(committed.woken().now_or_never().is_some(), "although the marker is below min_bytes");
 }
 
 #[test]
@@ -243,7 +243,7 @@ fn markers_stay_while_a_replica_is_out_of_sync() {
 
     let both = || Some(vec![NODE, OTHER]);
     fixture.change(PartitionChangeRecord { replicas: both(), ..Default::default() });
-    assert_eq!(first_after_cleanings(), Some(1), "the aborted record goes all the same");
+    assert_eq!(first_after_cleanings(), Some(1), "the aborted record is still removed");
 
     fixture.change(PartitionChangeRecord { isr: both(), ..Default::default() });
     assert_eq!(first_after_cleanings(), Some(2));
@@ -265,7 +265,7 @@ fn a_follower_fetches_an_open_transaction_again_if_another_leader_may_have_remov
 
     follow(plain(0));
     follow(data(1, 0, 0));
-    assert_eq!(follow(plain(5)), (6, 1), "who sent the record has its marker");
+    assert_eq!(follow(plain(5)), (6, 1), "a gap from the same leader is trusted");
 
     fixture.elect(OTHER);
     assert_eq!(follow(plain(6)), (7, 1), "nothing is missing");
@@ -273,5 +273,5 @@ fn a_follower_fetches_an_open_transaction_again_if_another_leader_may_have_remov
 
     assert!(fixture.partitions.note_cuts());
     follow(data(1, 0, 0));
-    assert_eq!(follow(plain(9)), (10, 1), "once is enough");
+    assert_eq!(follow(plain(9)), (10, 1), "the transaction is refetched only once");
 }

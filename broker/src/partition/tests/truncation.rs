@@ -50,7 +50,7 @@ fn noted(fixture: &Fixture) -> BTreeMap<&'static str, i64> {
 }
 
 #[test]
-fn a_cut_lowers_all_that_is_noted_beside_the_log() {
+fn truncation_lowers_all_checkpoints() {
     let mut fixture = Fixture::new(1, COMPACTED);
     let partition = fixture.create(0);
     write_and_clean(&partition, 0..10);
@@ -78,7 +78,7 @@ fn a_cut_lowers_all_that_is_noted_beside_the_log() {
 }
 
 #[test]
-fn a_recovery_that_ends_a_log_earlier_is_as_a_cut() {
+fn a_recovery_that_shortens_the_log_lowers_the_checkpoints() {
     let mut fixture = Fixture::new(1, COMPACTED);
     let partition = fixture.create(0);
     write_and_clean(&partition, 0..10);
@@ -99,7 +99,7 @@ fn a_recovery_that_ends_a_log_earlier_is_as_a_cut() {
 
 /// Otherwise new records could be treated as flushed, deleted or clean after a crash.
 #[test]
-fn nothing_is_written_to_a_log_before_its_cut_is_noted() {
+fn appends_are_rejected_until_a_truncation_is_checkpointed() {
     let mut fixture = Fixture::new(1, &[("ottla.disk.reserve.bytes", "0")]);
     let partition = fixture.create(0);
     (0..3).for_each(|_| _ = append(&partition, 1).unwrap());
@@ -122,7 +122,7 @@ fn nothing_is_written_to_a_log_before_its_cut_is_noted() {
 }
 
 #[test]
-fn a_truncation_in_progress_is_not_judged_by_the_view_from_before_it() {
+fn checkpointing_waits_for_a_running_truncation() {
     let mut fixture = Fixture::new(1, COMPACTED);
     let partition = fixture.create(0);
     write_and_clean(&partition, 0..10);

@@ -43,8 +43,8 @@ impl Followed {
     /// Returns the leader's ID and the assignment, if broker `node_id` is a follower of the partition and it
     /// has a leader.
     pub fn by(node_id: i32, topic: &Str, index: i32, state: &PartitionImage) -> Option<(i32, Self)> {
-        let leads = state.leader >= 0 && state.leader != node_id;
-        let follows = leads && state.replicas.contains(&node_id);
+        let has_other_leader = state.leader >= 0 && state.leader != node_id;
+        let follows = has_other_leader && state.replicas.contains(&node_id);
         let followed =
             || Self { name: TopicPartition::new(topic.clone(), index), leader_epoch: state.leader_epoch };
         follows.then(|| (state.leader, followed()))
@@ -160,14 +160,14 @@ impl Fetcher {
     pub fn new(settings: FetchSettings) -> Self {
         let partitions = BTreeMap::new();
         let session = Session::default();
-        let resting_until = Millis::default();
+        let backoff_until = Millis::default();
         Self {
             settings,
             broker_epoch: -1,
             partitions,
             unsettled: BTreeSet::new(),
             session,
-            resting_until,
+            resting_until: backoff_until,
             failures: 0,
             holds: false,
         }
@@ -223,14 +223,14 @@ impl Fetcher {
             }
         }
 
-        let is_lost = |partition: &&FollowedPartition| partition.state == FetchState::Lost;
-        let unsettled = || self.unsettled.iter().filter_map(|key| self.partitions.get(key));
-        let lost = unsettled().filter(is_lost).map(|partition| &partition.followed);
-        if let Some((latest, earliest)) = requests::bounds(&self.settings, lost) {
+        let is_out_of_range = |partition: &&FollowedPartition| partition.state == FetchState::Lost;
+        let dirty = || self.unsettled.iter().filter_map(|key| self.partitions.get(key));
+        let out_of_range = dirty().filter(is_out_of_range).map(|partition| &partition.followed);
+        if let Some((latest, earliest)) = requests::bounds(&self.settings, out_of_range) {
             return Step::Bounds { latest, earliest };
         }
 
-        if unsettled().filter(|it| it.next_ask().is_none()).count() == self.partitions.len() {
+        if dirty().filter(|partition| partition.next_ask().is_none()).count() == self.partitions.len() {
             return Step::Wait(wake);
         }
 
@@ -239,10 +239,10 @@ impl Fetcher {
         let max_wait_ms = i32::try_from(until)
             .map_or(self.settings.max_wait_ms, |until| until.min(self.settings.max_wait_ms));
 
-        let next_ask = |key: &FollowedKey| self.partitions.get(key).map(FollowedPartition::next_ask);
-        let turn = self.session.turn(self.unsettled.iter().map(|key| (*key, next_ask(key).flatten())));
-        self.unsettled.retain(|key| next_ask(key) == Some(None));
-        Step::Fetch(requests::fetch(&self.settings, self.broker_epoch, turn, max_wait_ms))
+        let next_params = |key: &FollowedKey| self.partitions.get(key).map(FollowedPartition::next_ask);
+        let delta = self.session.turn(self.unsettled.iter().map(|key| (*key, next_params(key).flatten())));
+        self.unsettled.retain(|key| next_params(key) == Some(None));
+        Step::Fetch(requests::fetch(&self.settings, self.broker_epoch, delta, max_wait_ms))
     }
 
     /// Abandons the in-flight fetch and resets the session.
@@ -263,12 +263,12 @@ impl Fetcher {
         let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
         if !self.session.answered(error, response.session_id) {
             debug!(%error, "the leader rejected a fetch request");
-            let about_session = [
+            let session_errors = [
                 ErrorCode::FetchSessionIdNotFound,
                 ErrorCode::InvalidFetchSessionEpoch,
                 ErrorCode::FetchSessionTopicIdError,
             ];
-            if !about_session.contains(&error) {
+            if !session_errors.contains(&error) {
                 self.resting_until = now.plus(self.settings.backoff_ms);
             }
             return Vec::new();
@@ -285,8 +285,8 @@ impl Fetcher {
     }
 
     fn row(&mut self, key: FollowedKey, data: PartitionData, now: Millis) -> Option<Command> {
-        let asked = self.session.asked(&key)?;
-        let Some(progress) = self.partitions.get_mut(&key).filter(|progress| progress.asks(asked)) else {
+        let requested = self.session.asked(&key)?;
+        let Some(progress) = self.partitions.get_mut(&key).filter(|progress| progress.asks(requested)) else {
             self.session.unheard(key);
             return None;
         };
@@ -331,13 +331,16 @@ impl Fetcher {
     ) -> Vec<Command> {
         let find = |response: &ListOffsetsResponse, name: &TopicPartition| {
             let topic = response.topics.iter().find(|topic| topic.name == name.topic)?;
-            let found = topic.partitions.iter().find(|it| it.partition_index == name.partition)?;
+            let found =
+                topic.partitions.iter().find(|partition| partition.partition_index == name.partition)?;
             (found.error_code == 0 && found.offset >= 0).then_some(Offset(found.offset))
         };
 
         let until = now.plus(self.settings.backoff_ms);
         let mut commands = Vec::new();
-        for (key, progress) in self.partitions.iter_mut().filter(|(_, it)| it.state == FetchState::Lost) {
+        for (key, progress) in
+            self.partitions.iter_mut().filter(|(_, progress)| progress.state == FetchState::Lost)
+        {
             let Followed { name, leader_epoch } = progress.followed.clone();
             match (find(earliest, &name), find(latest, &name)) {
                 (Some(start), Some(end)) => {
@@ -376,12 +379,12 @@ impl Fetcher {
         }
 
         let moved = position.is_some_and(|position| position != progress.position);
-        let rests = match command.action {
+        let backs_off = match command.action {
             Action::Append { .. } => position.is_none(),
             // Without progress, an immediate retry would get the same response.
             Action::Truncate { .. } | Action::Fit { .. } | Action::Bootstrap => !moved,
         };
-        progress.state = if rests { FetchState::Resting(until) } else { FetchState::Fetching };
+        progress.state = if backs_off { FetchState::Resting(until) } else { FetchState::Fetching };
 
         if let Some(position) = position {
             progress.position = position;

@@ -79,7 +79,7 @@ fn told(offset: i64) -> ListOffsetsResponse {
 }
 
 #[test]
-fn a_follower_says_who_it_is_and_where_it_goes_on() {
+fn a_fetch_has_the_replica_state_and_position() {
     let request = asked(fetcher(1).step(Millis(0)));
     assert_eq!((request.replica_state.replica_id, request.replica_state.replica_epoch), (9, 77));
     let partition = &request.topics[0].partitions[0];
@@ -91,14 +91,14 @@ fn a_follower_says_who_it_is_and_where_it_goes_on() {
 }
 
 #[test]
-fn what_was_fetched_is_appended_and_the_next_is_asked_for() {
+fn appends_fetched_records_and_advances_the_offset() {
     let mut fetcher = fetcher(2);
     asked(fetcher.step(Millis(0)));
     let commands = fetcher.fetched(response(5, vec![data(0, b"batch"), data(1, b"")]), Millis(1));
     let leader = LeaderBounds { high_watermark: Offset(8), log_start: Offset(0) };
     let append = |records| Action::Append { from: Offset(10), records, leader };
     assert_eq!(commands[0].action, append(Bytes::from_static(b"batch")));
-    assert_eq!(commands[1].action, append(Bytes::new()), "it tells of the high watermark");
+    assert_eq!(commands[1].action, append(Bytes::new()), "it carries the high watermark");
 
     fetcher.done(&commands[0], Some(at(15)), Millis(2));
     fetcher.done(&commands[1], Some(at(10)), Millis(2));
@@ -108,7 +108,7 @@ fn what_was_fetched_is_appended_and_the_next_is_asked_for() {
 }
 
 #[test]
-fn a_partition_whose_append_fails_rests_and_comes_back() {
+fn a_failed_append_is_retried_after_a_backoff() {
     let mut fetcher = fetcher(2);
     asked(fetcher.step(Millis(0)));
     let commands = fetcher.fetched(response(5, vec![data(0, b"batch")]), Millis(1));
@@ -119,19 +119,19 @@ fn a_partition_whose_append_fails_rests_and_comes_back() {
     assert_eq!(next.max_wait_ms, 500);
 
     fetcher.fetched(response(5, vec![]), Millis(601));
-    assert_eq!(asked(fetcher.step(Millis(700))).max_wait_ms, 400, "it is to come back in time");
+    assert_eq!(asked(fetcher.step(Millis(700))).max_wait_ms, 400, "ends with the backoff");
 
     fetcher.fetched(response(5, vec![]), Millis(1100));
     assert_eq!(offsets(&asked(fetcher.step(Millis(1100)))), [(0, 10)]);
 }
 
 #[test]
-fn a_history_that_diverges_is_cut() {
+fn a_diverging_epoch_causes_a_truncation() {
     let mut fetcher = fetcher(1);
     asked(fetcher.step(Millis(0)));
     let diverging_epoch = EpochEndOffset { epoch: 1, end_offset: 6, ..Default::default() };
-    let answer = PartitionData { diverging_epoch, ..data(0, b"") };
-    let commands = fetcher.fetched(response(5, vec![answer]), Millis(1));
+    let diverged = PartitionData { diverging_epoch, ..data(0, b"") };
+    let commands = fetcher.fetched(response(5, vec![diverged]), Millis(1));
     assert_eq!(commands[0].action, Action::Truncate { epoch: LeaderEpoch(1), end: Offset(6) });
 
     fetcher.done(&commands[0], Some(at(6)), Millis(2));
@@ -139,7 +139,7 @@ fn a_history_that_diverges_is_cut() {
 }
 
 #[test]
-fn outside_of_the_leaders_log_its_bounds_are_asked_for() {
+fn an_out_of_range_error_causes_list_offsets_requests() {
     let mut fetcher = fetcher(2);
     asked(fetcher.step(Millis(0)));
     fetcher.fetched(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
@@ -157,7 +157,7 @@ fn outside_of_the_leaders_log_its_bounds_are_asked_for() {
 }
 
 #[test]
-fn a_fit_that_changes_nothing_is_not_repeated_at_once() {
+fn an_offset_reset_without_progress_backs_off() {
     let mut fetcher = fetcher(1);
     asked(fetcher.step(Millis(0)));
     fetcher.fetched(response(5, vec![failed(0, ErrorCode::OffsetOutOfRange)]), Millis(1));
@@ -180,7 +180,7 @@ fn a_fenced_partition_waits_for_another_epoch() {
 }
 
 #[test]
-fn an_answer_counts_only_for_the_epoch_it_was_asked_under() {
+fn ignores_a_response_for_an_older_leader_epoch() {
     let mut fetcher = fetcher(1);
     asked(fetcher.step(Millis(0)));
     fetcher.follow(key(0), followed(0, 4), at(10));
@@ -191,7 +191,7 @@ fn an_answer_counts_only_for_the_epoch_it_was_asked_under() {
 }
 
 #[test]
-fn what_came_while_a_partition_had_no_leader_is_asked_for_anew() {
+fn a_response_discarded_while_leaderless_causes_a_full_fetch() {
     let mut fetcher = fetcher(2);
     asked(fetcher.step(Millis(0)));
     fetcher.forget(&key(0));
@@ -203,7 +203,7 @@ fn what_came_while_a_partition_had_no_leader_is_asked_for_anew() {
 }
 
 #[test]
-fn without_an_answer_the_session_begins_anew_after_a_rest() {
+fn a_failed_request_resets_the_session_after_a_backoff() {
     let mut fetcher = fetcher(1);
     asked(fetcher.step(Millis(0)));
     fetcher.fetched(response(5, vec![]), Millis(1));
@@ -220,18 +220,18 @@ fn without_an_answer_the_session_begins_anew_after_a_rest() {
 }
 
 #[test]
-fn a_leader_that_has_not_heard_yet_that_it_leads_is_asked_again_soon_and_then_less_often() {
+fn an_unknown_leader_epoch_causes_exponential_backoff() {
     let mut fetcher = fetcher(1);
     let mut now = Millis(0);
-    let mut rests = Vec::new();
+    let mut backoffs = Vec::new();
     for _ in 0..9 {
         asked(fetcher.step(now));
         fetcher.fetched(response(5, vec![failed(0, ErrorCode::UnknownLeaderEpoch)]), now);
-        let Step::Wait(Some(until)) = fetcher.step(now) else { panic!("a rest") };
-        rests.push(until.since(now));
+        let Step::Wait(Some(until)) = fetcher.step(now) else { panic!("expected a backoff") };
+        backoffs.push(until.since(now));
         now = until;
     }
-    assert_eq!(rests, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
+    assert_eq!(backoffs, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
 
     asked(fetcher.step(now));
     let commands = fetcher.fetched(response(5, vec![data(0, b"batch")]), now);
@@ -242,15 +242,15 @@ fn a_leader_that_has_not_heard_yet_that_it_leads_is_asked_again_soon_and_then_le
 }
 
 #[test]
-fn a_leader_that_does_not_answer_is_asked_less_and_less_often() {
+fn an_unreachable_leader_causes_exponential_backoff() {
     let mut fetcher = fetcher(1);
-    let mut rests = Vec::new();
+    let mut backoffs = Vec::new();
     for _ in 0..9 {
         fetcher.failed(Millis(0));
-        let Step::Wait(Some(until)) = fetcher.step(Millis(0)) else { panic!("a rest") };
-        rests.push(until.0);
+        let Step::Wait(Some(until)) = fetcher.step(Millis(0)) else { panic!("expected a backoff") };
+        backoffs.push(until.0);
     }
-    assert_eq!(rests, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
+    assert_eq!(backoffs, [10, 20, 40, 80, 160, 320, 640, 1000, 1000]);
 
     fetcher.fetched(response(5, vec![]), Millis(2000));
     fetcher.failed(Millis(2000));

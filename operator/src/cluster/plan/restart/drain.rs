@@ -1,6 +1,6 @@
-//! Lets nodes leave machines that `kubectl drain` or an autoscaler empties. Kubernetes leaves no trace of an
-//! eviction that a budget has refused, so the operator looks at the machines. It opens the budget of one node
-//! after the other, where the others do without it as they would for a restart.
+//! Allows evictions from Kubernetes nodes that `kubectl drain` or an autoscaler is draining. An eviction that
+//! a PDB blocks leaves no trace, so the operator watches the Kubernetes nodes instead. It opens the PDB of
+//! one Kafka node at a time, after the same availability checks as for a restart.
 
 use super::{
     Plan, ephemeral, risk,
@@ -24,13 +24,13 @@ use kube::ResourceExt;
 use ottla_api::{ids::NodeId, names};
 use std::collections::BTreeSet;
 
-/// Whether a node is to leave its machine.
+/// Whether any pod is on a Kubernetes node that is being drained.
 pub fn is_wished(observed: &Observed) -> bool {
     observed.pods.iter().any(|pod| emptied(pod, observed).is_some())
 }
 
-/// Says who may be evicted, and what the others wait for. A planned restart goes first, but not while
-/// somebody may be evicted at any moment.
+/// Decides which node may be evicted, and records why the others must wait. A planned restart has priority,
+/// unless another node's PDB is already open.
 pub fn take_part(
     plan: &mut Plan,
     cluster: &ValidatedCluster,
@@ -48,8 +48,9 @@ pub fn take_part(
         }
         return;
     }
+
     if observed.kube_nodes.is_none() && cluster.has_ephemeral_brokers() {
-        // Drains are invisible, so one budget covers all pods. It opens only if any of them can go.
+        // Drains cannot be detected, so one PDB covers all pods. It opens only if every pod is safe to evict.
         let is_spare = |v| ephemeral::can_discard(v, views, answers).is_ok();
         if views
             .iter()
@@ -59,10 +60,12 @@ pub fn take_part(
         }
         return;
     }
+
     let mut leaving: Vec<_> = views.iter().filter_map(|v| Some((v, machine(v, observed)?))).collect();
     leaving.sort_by_key(|(v, _)| order(v, answers));
     let rest = Rest::of(views, &leaving, observed);
     let is_waiting = !leaving.is_empty();
+
     for (view, machine) in leaving {
         let may_leave = match risk::unwanted(cluster, answers, view.node) {
             Some(cost) => Err(cost),
@@ -79,18 +82,19 @@ pub fn take_part(
         let pending = plan.pending.entry(view.node.id);
         pending.and_modify(|before| *before = format!("{before}; {told}")).or_insert(told);
     }
+
     plan.is_settling |= is_waiting && plan.evictable.is_empty();
 }
 
-/// All nodes, as whoever leaves sees them.
+/// The state of all nodes, for deciding whether one of them can be evicted.
 struct Rest<'a> {
-    /// They were evicted, and there is no other machine that they could go to: they are missed, and not
-    /// waited for.
+    /// Evicted nodes that cannot be scheduled anywhere else. They count as down, but the drain does not wait
+    /// for them.
     stranded: Vec<View<'a>>,
     others: Vec<View<'a>>,
-    /// Nodes whose budgets are open: they may be gone already.
+    /// Nodes whose PDBs are open. They may already have been evicted.
     open: BTreeSet<NodeId>,
-    /// Which machine is empty in part.
+    /// A Kubernetes node that is partly drained.
     begun: Option<&'a str>,
 }
 
@@ -113,18 +117,21 @@ impl<'a> Rest<'a> {
         if let Some(other) = self.open.iter().find(|id| **id != view.node.id) {
             return Err(format!("node {other} may be evicted at any moment by a drain"));
         }
-        // Of two machines that are emptied in turns each may keep a node whose counterpart has left the other
-        // one.
+
+        // Finish one drain first. Alternating between two Kubernetes nodes could deadlock, with each keeping
+        // a pod whose peer was evicted from the other.
         if let Some(begun) = self.begun.filter(|begun| *begun != machine) {
             return Err(format!("Kubernetes node {begun} is being drained first"));
         }
+
         for other in &self.stranded {
             Self::shares_nothing(view, other, answers)?;
         }
         can_restart(view, &self.others, answers, now)
     }
 
-    /// A moment after a node has gone it still counts as in sync, and as a voter that keeps up.
+    /// Checks that the two nodes share neither the quorum nor a partition. Kafka's state is not enough,
+    /// because a node that has just stopped still appears in sync and caught up.
     fn shares_nothing(view: &View<'_>, other: &View<'_>, answers: &KafkaState) -> Result<(), String> {
         let pod = names::pod(&other.node.name);
         if view.node.is_controller() && other.node.is_controller() {
@@ -135,6 +142,7 @@ impl<'a> Rest<'a> {
         if !view.node.is_broker() || !other.node.is_broker() {
             return Ok(());
         }
+
         let placement = answers.placement.as_ref().ok_or(
             "the controllers do not respond to the operator; check their pods, and that the operator can \
              reach them",
@@ -147,7 +155,7 @@ impl<'a> Rest<'a> {
     }
 }
 
-/// The machine that a node that serves is to leave.
+/// The Kubernetes node of a ready pod, if it is being drained.
 pub fn machine<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a str> {
     view.pod.filter(|pod| is_ready(pod)).and_then(|pod| emptied(pod, observed))
 }
@@ -157,7 +165,7 @@ fn emptied<'a>(pod: &'a Pod, observed: &Observed) -> Option<&'a str> {
     observed.kube_nodes.as_ref()?.is_emptied(machine).then_some(machine)
 }
 
-/// The machine that a node's volume was made for.
+/// The Kubernetes node for which a node's volume was provisioned.
 fn home<'a>(view: &View<'_>, observed: &'a Observed) -> Option<&'a str> {
     const SELECTED: &str = "volume.kubernetes.io/selected-node";
     let mut volumes = view.node.volumes.iter().map(|volume| volume.claim.clone());

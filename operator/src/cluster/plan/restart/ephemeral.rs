@@ -22,10 +22,12 @@ pub fn can_discard(view: &View<'_>, views: &[View<'_>], answers: &KafkaState) ->
     if !has_data(view) || is_alone || views.iter().filter(|it| has_data(it)).all(fails) {
         return Ok(());
     }
+
     if runs_controller(view) {
         let quorum = answers.quorum.as_ref().filter(|it| it.leader.is_some());
         keeps_quorum(view, views, quorum.ok_or("there is no active controller to rebuild it from")?)?;
     }
+
     let id = view.node.id.0;
     let image = answers.image.as_ref().ok_or("the operator has not loaded the cluster's metadata")?;
     let needed = metadata::lacking(image).find(|(.., it)| {
@@ -67,6 +69,7 @@ fn keeps_quorum(view: &View<'_>, views: &[View<'_>], quorum: &Quorum) -> Result<
     let others = quorum.voters.iter().filter(|it| it.id != view.node.id.0);
     let intact: Vec<_> =
         others.filter(|it| !is_down(it.id) && is_intact(it, quorum)).map(|it| it.id).collect();
+
     let mut controllers =
         views.iter().filter(|it| runs_controller(it)).map(|it| it.node).filter(|it| it.id != view.node.id);
     if let Some(other) = controllers.find(|it| view.is_ready() && !intact.contains(&it.id.0)) {
@@ -125,8 +128,10 @@ mod tests {
             let broker = json!({"name": "broker", "restartCount": 3, "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
             observed.pods[1].status = serde_json::from_value(json!({"containerStatuses": [broker]})).unwrap();
         }
+
         let cluster = validated(&ephemeral_cluster(3), &observed).unwrap();
         let workload = build::workload(&cluster, &observed, &Addresses::default());
+
         let mut image = MetadataImage::empty("id".into());
         let topic_id = Uuid::from_bytes([1; 16]);
         image.apply(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
@@ -135,6 +140,7 @@ mod tests {
         image
             .apply(&PartitionRecord { partition_id: 0, topic_id, replicas, isr, ..Default::default() }.into())
             .unwrap();
+
         let voters =
             vec![replica(0, 1, 5000), replica(1, 2, 9000), replica(2, 3, 9000)].split_off(first_voter);
         let quorum = Some(Quorum { leader: Some(2), voters, observers: observers.to_vec() });

@@ -1,5 +1,5 @@
-//! Whether nodes may take a changed spec at all now: a pause, somebody's consent, a window. Consent to the
-//! very plan opens all but a pause.
+//! Decides whether a rollout may proceed now, given `paused`, manual approval and maintenance windows.
+//! Approving the current plan overrides everything except a pause.
 
 use jiff::Timestamp;
 use ottla_api::rollout::{Approval, Day, Rollout, Window};
@@ -10,18 +10,18 @@ const WEEK: i64 = 7 * DAY;
 /// 1970 began on a Thursday.
 const FIRST_MONDAY: i64 = 4 * DAY;
 
-/// Why no node begins.
+/// The reason why a rollout cannot start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Held {
     /// `spec.rollout.paused`.
     Paused,
-    /// Nobody has consented to the plan with this id.
+    /// The plan with this ID has not been approved.
     Unapproved(String),
-    /// No window is open before this minute of the week, in UTC.
+    /// No maintenance window is open.
     Closed {
-        /// Counted from Monday.
+        /// The start of the next window, in minutes since Monday 00:00 UTC.
         until: i64,
-        /// From now.
+        /// The time until then.
         wait: Duration,
     },
 }
@@ -47,7 +47,7 @@ impl fmt::Display for Held {
     }
 }
 
-/// What holds the plan `id` at `now`, where `approved` is the plan that somebody has consented to.
+/// The blocker of plan `id` at `now`, if any. `approved` is the ID of the plan that the user has approved.
 pub fn held(rollout: &Rollout, approved: Option<&str>, id: &str, now: Timestamp) -> Option<Held> {
     if rollout.paused {
         return Some(Held::Paused);
@@ -69,13 +69,14 @@ fn closed(windows: &[Window], now: Timestamp) -> Option<Held> {
     if spans.iter().any(|(begin, length)| (minute - begin).rem_euclid(WEEK) < *length) {
         return None;
     }
+
     let until =
         spans.iter().map(|(begin, _)| *begin).min_by_key(|begin| (begin - minute).rem_euclid(WEEK))?;
     let wait = (until * 60 - seconds).rem_euclid(WEEK * 60);
     Some(Held::Closed { until, wait: Duration::from_secs(wait.unsigned_abs()) })
 }
 
-/// First minute in the week, and how many it lasts.
+/// For each of the window's days, its start in minutes since Monday and its length in minutes.
 fn spans(window: &Window) -> Vec<(i64, i64)> {
     let from = minutes(&window.from);
     let to = minutes(&window.to);
@@ -83,12 +84,13 @@ fn spans(window: &Window) -> Vec<(i64, i64)> {
         0 => DAY,
         length => length,
     };
+
     let is_meant = |day: &Day| window.days.is_empty() || window.days.contains(day);
     let days = (0..).zip(Day::ALL).filter(|(_, day)| is_meant(day));
     days.map(|(index, _)| (index * DAY + from, length)).collect()
 }
 
-/// Of `hours:minutes`, as the schema has it.
+/// Converts `hours:minutes`, the format that the CRD schema requires.
 fn minutes(time: &str) -> i64 {
     let (hours, minutes) = time.split_once(':').unwrap_or((time, "0"));
     let number = |text: &str| text.parse::<i64>().unwrap_or_default();
@@ -112,6 +114,7 @@ mod tests {
     fn consent_to_the_very_plan_opens_all_but_a_pause() {
         let now = "2026-12-18T12:00:00Z";
         assert_eq!(said(&Rollout::default(), None, now), None);
+
         let manual = rollout(json!({"approval": "manual", "windows": [{"from": "01:00", "to": "02:00"}]}));
         assert_eq!(
             said(&manual, None, now).unwrap(),
@@ -138,8 +141,10 @@ mod tests {
         ] {
             assert_eq!(said(&nights, None, now).is_none(), open, "{now}");
         }
+
         let told = said(&nights, None, "2026-12-18T23:00:00Z").unwrap();
         assert!(told.ends_with("windows: Saturday, 22:00 UTC"), "{told}");
+
         let Some(Held::Closed { wait, .. }) =
             held(&nights, None, "a1", "2026-12-19T21:59:30Z".parse().unwrap())
         else {
@@ -153,6 +158,7 @@ mod tests {
         let daily = rollout(json!({"windows": [{"from": "03:00", "to": "05:00"}]}));
         assert_eq!(said(&daily, None, "2026-12-23T04:00:00Z"), None);
         assert!(said(&daily, None, "2026-12-23T06:00:00Z").unwrap().ends_with("Thursday, 03:00 UTC"));
+
         let monday = rollout(json!({"windows": [{"days": ["Monday"], "from": "00:00", "to": "00:00"}]}));
         assert_eq!(said(&monday, None, "2026-12-21T23:59:59Z"), None);
         assert!(said(&monday, None, "2026-12-22T00:00:00Z").is_some());

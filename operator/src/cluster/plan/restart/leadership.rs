@@ -1,6 +1,5 @@
-//! Has a broker that was away lead again what it is the preferred leader of, before another one goes.
-//! Otherwise the broker that restarts last leads nothing. Kafka itself looks after that only every five
-//! minutes.
+//! Moves leadership back to a restarted broker before the next one restarts. Otherwise the last broker to
+//! restart would lead nothing, because Kafka itself rebalances leaders only every five minutes.
 
 use super::view::View;
 use crate::{cluster::spec::ValidatedCluster, metadata};
@@ -12,8 +11,8 @@ use ottla_wire::Str;
 /// later are left to Kafka's own leader rebalancing.
 const PREFERRED_LEADER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
-/// Partitions that are to go back to their preferred leaders now. None where the user has told Kafka to let
-/// them be.
+/// The partitions that need a preferred leader election now. Empty if `auto.leader.rebalance.enable` is
+/// false.
 pub fn due(
     cluster: &ValidatedCluster,
     views: &[View<'_>],
@@ -29,6 +28,7 @@ pub fn due(
     let Some(image) = image.filter(|_| !is_unwanted && views.iter().any(|v| is_back(v.node.id.0))) else {
         return Vec::new();
     };
+
     let all =
         image.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |(i, it)| (topic, *i, it)));
     let is_due = |it| metadata::claimant(image, it).is_some_and(is_back);

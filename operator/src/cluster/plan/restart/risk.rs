@@ -1,4 +1,4 @@
-//! What a node's restart costs however long one waits before it.
+//! The availability impact of restarting a node that no amount of waiting avoids.
 
 use crate::{
     cluster::{
@@ -13,7 +13,7 @@ use ottla_quorum::{MetadataImage, image::TopicImage};
 
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// For people; none where all goes on, as far as is known.
+/// Describes the impact for users, or returns `None` if there is no known impact.
 pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
     if let Some(loss) = super::ephemeral::loss(cluster, answers, node) {
         return Some(loss);
@@ -21,6 +21,7 @@ pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) ->
     if cluster.nodes.len() == 1 {
         return Some("the cluster is unavailable during the restart: it has only one node".to_owned());
     }
+
     let partitions = answers.image.as_deref().and_then(|image| unprotected(cluster, image, node.id.0));
     let quorum = answers.quorum.as_ref().filter(|quorum| is_needed(quorum, node.id.0));
     let quorum = quorum.map(|_| {
@@ -31,7 +32,7 @@ pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) ->
     (!both.is_empty()).then(|| both.join("; "))
 }
 
-/// The same where the user would rather wait than pay for it; for people.
+/// Describes the impact if it blocks the restart, as with `spec.rollout.unprotected: wait`.
 pub fn unwanted(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
     if node.ephemeral.is_some()
         && node.is_controller()
@@ -42,14 +43,16 @@ pub fn unwanted(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -
             3 controllers, or delete all pods of the cluster to start it empty";
         return Some(why.to_owned());
     }
+
     if cluster.rollout.unprotected == Unprotected::Proceed || cluster.nodes.len() == 1 {
         return None;
     }
+
     let cost = at_risk(cluster, answers, node)?;
     Some(format!("{cost}, and spec.rollout.unprotected is set to wait"))
 }
 
-/// Partitions that need all the replicas that they have.
+/// Describes the node's partitions that need every replica to meet `min.insync.replicas`.
 fn unprotected(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> Option<String> {
     let default = image.configs.default_broker().get(MIN_ISR).and_then(|value| value.parse().ok());
     let default = default.unwrap_or_else(|| properties::min_insync_replicas(cluster));
@@ -58,6 +61,7 @@ fn unprotected(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> 
         of(topic, node, own.unwrap_or(default))
     });
     let found: Vec<String> = found.collect();
+
     let first = found.first()?;
     Some(match found.len() - 1 {
         0 => format!("partition {first} would drop below min.insync.replicas without this node"),

@@ -9,29 +9,29 @@ use crate::{
 use jiff::{SignedDuration, Timestamp};
 use ottla_api::names;
 
-/// So long a pod is ready before the next one goes. Clients reach it only when every machine has its new
-/// address: kube-proxy takes in changes once a second, and later on a busy machine. Without the wait, clients
-/// find no address that works for a second or two.
+/// How long a pod must be ready before the next one restarts. Clients can reach it only once every Kubernetes
+/// node knows its new address, and kube-proxy syncs once a second, or later on a busy node. Without this
+/// delay, clients would have no working address for a second or two.
 pub const SETTLING: SignedDuration = SignedDuration::from_secs(4);
 
-/// The order in which nodes restart. First those that do not serve or lag behind: a restart may mend them,
-/// and others wait for that. Then those that are released already, then controllers, the active one last,
-/// then brokers.
+/// The restart order. Unready or lagging nodes come first, because a restart may fix them and they block the
+/// others. Then come nodes whose template is already updated, then controllers with the active one last, then
+/// brokers.
 pub fn order(view: &View<'_>, answers: &KafkaState) -> impl Ord + use<> {
     let id = view.node.id;
     let leader = answers.quorum.as_ref().and_then(|q| q.leader);
     (is_well(view, answers), !view.is_released(), !view.node.is_controller(), leader == Some(id.0), id)
 }
 
-/// It serves, and its replicas are in sync.
+/// Whether the node is ready and its replicas are in sync.
 fn is_well(view: &View<'_>, answers: &KafkaState) -> bool {
     let id = view.node.id.0;
     let lags = |placement: &Placement| placement.on(id).any(|p| !p.isr.contains(&id));
     view.is_ready() && !answers.placement.as_ref().is_some_and(lags)
 }
 
-/// Who is next: the first of those that are not well whose turn it may be, as several of them may wait for
-/// each other; else whoever is first at all.
+/// The next node to restart. Prefers the first unhealthy node that can restart now, because unhealthy nodes
+/// may block each other. Otherwise returns the first node in restart order.
 pub fn next<'a, 'b>(
     views: &'b [View<'a>],
     is_open: bool,
@@ -43,13 +43,14 @@ pub fn next<'a, 'b>(
     ill.or(due.first()).copied()
 }
 
-/// Who is to restart, in order.
+/// The nodes that need a restart, in order.
 fn due<'a, 'b>(views: &'b [View<'a>], is_open: bool, answers: &KafkaState) -> Vec<&'b View<'a>> {
     let is_changed = |v: &View<'_>| v.is_behind || (v.may_change() && v.is_running());
-    // Who does not serve takes what its set has, whatever is held.
+    // An unready node restarts with its StatefulSet's template even if the rollout is blocked.
     let is_mended = |v: &View<'_>| v.is_behind && !v.is_ready();
     let is_due =
         |v: &&View<'_>| v.kept.is_none() && (v.is_told || is_mended(v) || (is_open && is_changed(v)));
+
     let mut due: Vec<_> = views.iter().filter(is_due).collect();
     due.sort_by_key(|v| order(v, answers));
     due
@@ -67,8 +68,8 @@ pub struct RestartBatch<'a, 'b> {
 }
 
 impl<'a, 'b> RestartBatch<'a, 'b> {
-    /// Who may restart while others do. Nobody while one is away for another reason than a restart, or for
-    /// long.
+    /// The brokers that may join the restarts in progress. Empty if any node is stuck, or is down for another
+    /// reason than a restart.
     pub fn beside(&self) -> Vec<&'b View<'a>> {
         let now = self.now;
         let away: Vec<_> = self.views.iter().filter(|v| !v.is_ready() || v.is_settling(now)).collect();
@@ -80,21 +81,23 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
         }
     }
 
-    /// Who may restart together with `first`, whose turn it is.
+    /// The brokers that may restart together with `first`, which is the next node.
     pub fn along_with(&self, first: &'b View<'a>) -> Vec<&'b View<'a>> {
         if self.may_join(first) { self.joining(vec![first]) } else { Vec::new() }
     }
 
-    /// Who restarts together with those that are away: brokers that share no partition with them, nor with
-    /// each other. Those of the same rack come first, because replicas are spread over racks. Nobody joins
-    /// while there is no active controller to permit it.
+    /// Selects brokers that share no partition with the nodes that are `down`, nor with each other. Prefers
+    /// the same rack, because replicas are spread over racks. Selects none without an active controller to
+    /// grant permits.
     fn joining(&self, away: Vec<&'b View<'a>>) -> Vec<&'b View<'a>> {
         let is_led = self.answers.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
         let placement = self.answers.placement.as_ref().filter(|_| is_led);
         let Some(placement) = placement else { return Vec::new() };
+
         let mut due = due(self.views, self.is_open, self.answers);
         due.retain(|v| self.may_join(v) && away.iter().all(|other| other.node.id != v.node.id));
         due.sort_by_key(|v| !away.iter().any(|other| v.is_near(other)));
+
         let mut together = away;
         let mut joining = Vec::new();
         for view in due {
@@ -109,8 +112,8 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
         joining
     }
 
-    /// Brokers join only after one with the same request has come back with the change. So a change that does
-    /// not work costs a single node.
+    /// A broker joins a batch only after a canary with the same requested spec is ready with the change. So a
+    /// bad change takes down only one node.
     fn may_join(&self, view: &View<'_>) -> bool {
         let is_here = |v: &View<'_>| v.is_ready() && !v.is_settling(self.now);
         let proves = |v: &View<'_>| is_here(v) && v.is_done() && v.node.request == view.node.request;
@@ -132,11 +135,12 @@ pub fn can_restart(
     if Bug::UncheckedRestart.is_injected() {
         return Ok(());
     }
+
     let mut others = views.iter().filter(|v| v.node.id != view.node.id);
     let is_served = views.iter().any(|v| v.node.is_broker() && v.is_ready());
     let is_led = answers.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
-    // Where several do not serve, each may need the change: they are not waited for before they have it, nor
-    // for ever where they only serve together.
+    // Several unready nodes may all need the change. So an unready node does not wait for another that lacks
+    // the change, nor indefinitely for one that cannot become ready alone.
     let has_time = |v: &View<'_>| (is_served && is_led) || !v.is_stuck(now);
     let is_awaited = |v: &&View<'_>| view.is_ready() || (!(v.is_released() || v.may_change()) && has_time(v));
     if let Some(other) = others.clone().find(|v| !v.is_ready() && is_awaited(v)) {
@@ -146,34 +150,39 @@ pub fn can_restart(
             None => format!("pod {pod} is not ready"),
         });
     }
+
     if let Some(other) = others.clone().find(|v| v.is_settling(now)) {
         let pod = names::pod(&other.node.name);
         return Err(format!("pod {pod} has been ready for less than {} s", SETTLING.as_secs()));
     }
+
     ephemeral::can_discard(view, views, answers)?;
     if !is_served && !view.is_ready() {
-        // Nobody is served, and nobody answers.
+        // No broker is ready, so there is no availability to protect and no broker to query.
         return Ok(());
     }
+
     let id = view.node.id.0;
     if view.node.is_broker() && others.clone().any(|v| v.node.is_broker()) {
         let placement = answers.placement.as_ref().ok_or(
             "the controllers do not respond to the operator; check their pods, and that the operator can \
              reach them",
         )?;
-        // One that is left alone in sync and does not serve: the others cannot catch up before it does.
+        // Do not block an unready node that is the last in-sync replica. The others cannot catch up until it
+        // is ready.
         let counts = |p: &&Partition| view.is_ready() || (p.isr.contains(&id) && p.isr.len() > 1);
         if let Some(partition) = placement.on(id).filter(counts).find(|p| p.lacks_others_than(id)) {
             return Err(format!("partition {} has out-of-sync replicas on other brokers", partition.name));
         }
     }
+
     if view.node.is_controller() && others.any(|v| v.node.is_controller()) {
         may_lack_voter(view, views, answers, now)?;
     }
     Ok(())
 }
 
-/// Whether the quorum does without this controller.
+/// Checks that the quorum stays available without this controller.
 fn may_lack_voter(
     view: &View<'_>,
     views: &[View<'_>],
@@ -182,16 +191,17 @@ fn may_lack_voter(
 ) -> Result<(), String> {
     let quorum = answers.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
     let Some(quorum) = quorum else {
-        // Where too many do not serve there is no quorum before they have what mends them.
+        // If too many controllers are unready, there is no quorum until they restart with the fix.
         return if view.is_stuck(now) {
             Ok(())
         } else {
             Err("the active controller is unknown; check the controller pods".to_owned())
         };
     };
+
     let id = view.node.id.0;
     let (up, majority) = quorum.majority_without(id);
-    // Of two none can be done without, however long one waits: it is enough that the other one is well.
+    // With two controllers, any restart loses the majority. It is enough that the other one has caught up.
     let controllers = views.iter().filter(|v| v.node.is_controller()).count().max(quorum.voters.len());
     let is_counted = quorum.voters.iter().any(|v| v.id == id) && (view.is_ready() || quorum.keeps_up(id));
     if is_counted && up < majority.min(controllers.saturating_sub(1)) {

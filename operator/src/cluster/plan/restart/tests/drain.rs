@@ -1,15 +1,15 @@
-//! Machines that are emptied.
+//! Tests of evictions during Kubernetes node drains.
 
 use super::*;
 use crate::{cluster::build::pdb, kube_nodes::KubeNodes};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
-/// Where a pod runs.
+/// The spec of a pod that is scheduled on this Kubernetes node.
 pub(super) fn on(machine: &str) -> Option<PodSpec> {
     serde_json::from_value(json!({"nodeName": machine, "containers": []})).unwrap()
 }
 
-/// No machine takes the pod.
+/// Makes the pod unschedulable.
 pub(super) fn strand(pod: &mut Pod) {
     pod.spec = None;
     let status = pod.status.as_mut().unwrap();
@@ -19,7 +19,7 @@ pub(super) fn strand(pod: &mut Pod) {
 }
 
 impl World {
-    /// Each pod is on a machine of the list, in order; these are emptied.
+    /// Places the pods on `hosts`, in order, and marks the `draining` Kubernetes nodes.
     fn emptied(mut self, of_pods: &[&str], kube_nodes: &[&str]) -> Self {
         for (pod, machine) in self.observed.pods.iter_mut().zip(of_pods) {
             pod.spec = on(machine);
@@ -28,7 +28,7 @@ impl World {
         self
     }
 
-    /// Its volume was made for a machine.
+    /// Binds the node's volume to a Kubernetes node.
     pub(super) fn tie(&mut self, index: usize, machine: &str) {
         let claim = names::claim(&self.cluster.nodes[index].name, 0);
         let annotations = json!({"volume.kubernetes.io/selected-node": machine});
@@ -36,7 +36,7 @@ impl World {
         self.observed.claims.push(serde_json::from_value(claim).unwrap());
     }
 
-    /// It was evicted a moment ago, and no machine takes it: to the others it is still in sync.
+    /// Simulates a pod that was just evicted and is unschedulable. Kafka still reports it as in sync.
     fn strand(&mut self, index: usize) {
         let machine = self.observed.pods[index].spec.take().unwrap().node_name.unwrap();
         self.unready(index);
@@ -52,11 +52,12 @@ impl World {
 #[test]
 fn of_emptied_machines_one_node_leaves_after_the_other() {
     let mut world = world(three, |_| {}).emptied(&["a", "b", "c"], &["a", "b"]);
-    // The first one is the active controller, and goes last.
+    // Node 0 is the active controller, so it is evicted last.
     assert_eq!(world.evictable(), [1]);
     assert!(
         world.plan().pending[&NodeId(0)].contains("will be evicted from Kubernetes node a after another pod")
     );
+
     world.strand(1);
     assert_eq!(world.evictable(), [0; 0]);
     let told = &world.plan().pending[&NodeId(0)];
@@ -68,6 +69,7 @@ fn who_shares_nothing_with_a_node_that_has_no_machine_may_follow_it() {
     // Brokers 0 and 1, controllers 2, 3 and 4.
     let mut world = world(apart, |_| {}).emptied(&["a", "b", "a", "b", "c"], &["b"]);
     assert_eq!(world.evictable(), [3], "controllers go first");
+
     world.strand(3);
     assert_eq!(world.evictable(), [1]);
 }
@@ -78,6 +80,7 @@ fn a_controller_that_the_quorum_needs_stays_even_if_no_broker_is_left() {
     world.strand(0);
     world.strand(1);
     assert_eq!(world.evictable(), [2]);
+
     world.answers.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
     assert_eq!(world.evictable(), [0; 0], "one of the others is behind");
 }
@@ -86,11 +89,13 @@ fn a_controller_that_the_quorum_needs_stays_even_if_no_broker_is_left() {
 fn of_two_emptied_machines_one_is_empty_before_the_other_one_begins() {
     let mut world = world(apart, |_| {}).emptied(&["a", "b", "c", "a", "b"], &["a", "b"]);
     assert_eq!(world.evictable(), [3]);
+
     world.strand(3);
     assert_eq!(world.evictable(), [0]);
     for id in [1, 4] {
         assert!(world.plan().pending[&NodeId(id)].contains("Kubernetes node a is being drained first"));
     }
+
     world.strand(0);
     assert_eq!(world.evictable(), [0; 0]);
     for id in [1, 4] {
@@ -109,6 +114,7 @@ fn nobody_else_may_leave_while_somebody_may_be_gone_already() {
     let mut world = world(three, |_| {}).emptied(&["a", "b", "c"], &["a", "b"]);
     world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
     assert_eq!(world.evictable(), [0], "it has been told so");
+
     world.unready(0);
     assert_eq!(world.evictable(), [0; 0]);
 }
@@ -129,11 +135,13 @@ fn a_changed_spec_goes_first_and_not_while_somebody_may_be_evicted() {
     let mut world = world(three, more_partitions).emptied(&["a", "b", "c"], &["c"]);
     let plan = world.plan();
     world.written(&plan);
+
     world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(2)]));
     let plan = world.plan();
     assert_eq!((plan.restart(), plan.evictable.len()), (None, 0));
     let reason = plan.rollout.unwrap().reason.unwrap();
     assert_eq!(reason, "pod demo-main-2-0 may be evicted at any moment by a drain");
+
     world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::new());
     assert!(world.plan().restart().is_some());
 }
@@ -145,6 +153,7 @@ fn what_partitions_cannot_do_without_stays_where_the_user_would_rather_wait() {
     let mut metadata = Metadata::new(&[(0, None), (1, None)]);
     metadata.topic("audit", &[&[1]]);
     world.answers.image = Some(Arc::new(metadata.image));
+
     assert_eq!(world.evictable(), [3]);
     assert!(
         world.plan().pending[&NodeId(1)]

@@ -1,5 +1,5 @@
-//! Nodes that have lost something, or were broken by a change that is not asked for any more, while nobody
-//! may restart.
+//! Tests of repairs during a blocked rollout: nodes that have lost an object, or were broken by a change that
+//! has been reverted.
 
 use super::*;
 use crate::{cluster::observe::last_served, fixtures::Dice};
@@ -10,13 +10,13 @@ fn held(s: &mut Value) {
 }
 
 impl World {
-    /// Of each node's StatefulSet.
+    /// The template digest of each node's StatefulSet.
     fn templates(&self) -> BTreeMap<String, String> {
         let sets = self.observed.stateful_sets.iter();
         sets.map(|set| (set.name_any(), set.annotations()[names::TEMPLATE].clone())).collect()
     }
 
-    /// As the next pass finds it.
+    /// Deletes a node's StatefulSet, and updates the observed state as the next reconciliation would.
     fn lose_set(&mut self, node: usize) {
         let name = self.cluster.nodes[node].name.clone();
         self.observed.stateful_sets.retain(|set| set.name_any() != name);
@@ -25,7 +25,7 @@ impl World {
         self.observed.lost_sets = last_served::lost_sets("uid-demo", maps, sets);
     }
 
-    /// What the node is configured with from now on.
+    /// The properties file that the current plan writes for the node.
     fn configuration(&self, node: usize) -> String {
         let plan = self.plan();
         let maps = self.workload.config_maps(&plan.write, &plan.mend, &self.observed);
@@ -39,6 +39,7 @@ impl World {
 fn a_stateful_set_that_is_lost_is_made_again_as_it_was_until_there_is_consent() {
     let mut world = world(three, held);
     let before = world.templates();
+
     world.lose_set(1);
     let plan = world.plan();
     assert_eq!((ids(&plan), &plan.mend), (vec![], &BTreeMap::from([(NodeId(1), Keeps::Present)])));
@@ -56,6 +57,7 @@ fn a_config_map_that_is_lost_is_made_again_as_it_was() {
     let mut world = world(three, held);
     world.observed.config_maps.remove(1);
     assert!(!world.configuration(1).contains("num.partitions=7"));
+
     world.cluster.approved.insert(world.plan().to_come.unwrap().id);
     world.unready(1);
     world.crash(1);
@@ -74,15 +76,19 @@ fn a_wrong_change_that_is_taken_back_leaves_the_node_as_it_was_and_not_with_what
         let set = &wrong.workload.nodes[2].stateful_set;
         (set.metadata.annotations.clone(), set.spec.clone())
     };
+
     let notes = |key: &&str| [names::SERVED, names::FORMER].contains(key);
     let noted = world.observed.config_maps[2].annotations().clone();
     let noted = noted.into_iter().filter(|(key, _)| notes(&key.as_str()));
     world.observed.stateful_sets[2].annotations_mut().extend(noted);
+
     world.ends(2, json!({"waiting": {"reason": "ContainerCreating"}}));
     assert!(world.plan().mend.is_empty(), "it may yet come");
+
     world.ends(2, json!({"waiting": {"reason": "ImagePullBackOff"}}));
     let plan = world.plan();
     assert_eq!((ids(&plan), &plan.mend), (vec![], &BTreeMap::from([(NodeId(2), Keeps::Served)])));
+
     world.written(&plan);
     assert_eq!(world.templates(), before);
     assert!(!world.configuration(2).contains("num.partitions=7"));
@@ -106,17 +112,19 @@ fn a_cluster_that_has_never_served_takes_what_mends_it_without_consent() {
 fn a_disk_that_was_lost_is_formatted_though_the_plan_is_held() {
     let mut world = world(three, held);
     let before = world.templates();
+
     world.cluster.nodes[1].volumes[0].directory.id = ottla_api::ids::Uuid::from_bytes([77; 16]);
     world.crash(1);
     let plan = world.plan();
     assert_eq!((ids(&plan), &plan.mend), (vec![], &BTreeMap::from([(NodeId(1), Keeps::Present)])));
+
     world.written(&plan);
     assert_eq!(world.templates(), before);
     assert_eq!(world.plan().restart().unwrap().node, NodeId(1));
 }
 
-/// Nodes lose what they have at random while a plan is held: at the end all are as they were, and none that
-/// served was stopped.
+/// Deletes objects and crashes nodes at random while a rollout is blocked. In the end all nodes must be as
+/// before, and no ready node may have been stopped.
 #[test]
 fn whatever_is_lost_is_there_again_and_nothing_that_is_held_with_it() {
     for seed in 0..10 {
@@ -124,6 +132,7 @@ fn whatever_is_lost_is_there_again_and_nothing_that_is_held_with_it() {
         let mut world = world(if dice.one_in(2) { three } else { apart }, held);
         let before = world.templates();
         let nodes = world.cluster.nodes.len();
+
         for step in 0..60 {
             let index = dice.below(nodes);
             match dice.below(5) {
@@ -133,9 +142,11 @@ fn whatever_is_lost_is_there_again_and_nothing_that_is_held_with_it() {
                 2 => world.crash_if_there(index),
                 _ => {}
             }
+
             let plan = world.plan();
             assert!(plan.write.is_empty(), "seed {seed}: {plan:?}");
             assert!(plan.restarts.iter().all(|restart| !restart.is_ready), "seed {seed}: {plan:?}");
+
             world.written(&plan);
             for index in 0..nodes {
                 let set = world
@@ -146,6 +157,7 @@ fn whatever_is_lost_is_there_again_and_nothing_that_is_held_with_it() {
                 world.observed.pods[index] = pod(&set.unwrap().clone(), true);
             }
         }
+
         assert_eq!(world.templates(), before, "seed {seed}");
         assert_eq!(world.observed.config_maps.len(), nodes, "seed {seed}");
     }

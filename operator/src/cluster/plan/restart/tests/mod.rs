@@ -20,7 +20,7 @@ mod mending;
 mod proptests;
 mod resume;
 
-/// A cluster of nodes, what is rendered for it, what is there, and what the brokers say.
+/// A cluster's spec, rendered workload, observed objects and Kafka state.
 struct World {
     cluster: ValidatedCluster,
     workload: Workload,
@@ -43,7 +43,8 @@ fn apart(s: &mut Value) {
     s["nodePools"].as_array_mut().unwrap().push(controllers);
 }
 
-/// All serve with what `before` says, all is in sync, the first controller leads; then `after` is asked for.
+/// A healthy cluster that runs the spec `before` and has just been changed by `after`. The first controller
+/// is the leader.
 fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
     let old = validated(&cluster(&before), &Observed::default()).unwrap();
     let made = workload(&old, &Observed::default(), &Addresses::default());
@@ -57,6 +58,7 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
         observed.config_maps.push(node.config_map);
     }
     note(&old, &mut observed);
+
     let mut new = cluster(|s| {
         before(s);
         after(s);
@@ -67,6 +69,7 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
     new.status.get_or_insert_default().nodes = serde_json::from_value(nodes.collect()).unwrap();
     let cluster = validated(&new, &observed).unwrap();
     let workload = workload(&cluster, &observed, &Addresses::default());
+
     let voters: Vec<_> = cluster.controllers().map(|n| replica(n.id.0)).collect();
     let quorum = Quorum { leader: voters.first().map(|v| v.id), voters, observers: Vec::new() };
     let brokers: Vec<_> = cluster.brokers().map(|n| n.id.0).collect();
@@ -79,13 +82,14 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
     World { cluster, workload, observed, answers }
 }
 
-/// Nodes that serve have it noted with what.
+/// Records the last-served snapshot of each ready node.
 fn note(cluster: &ValidatedCluster, observed: &mut Observed) {
     let is_noted =
         |set: &StatefulSet| set.annotations().get(names::SERVED) == set.annotations().get(names::TEMPLATE);
     if observed.stateful_sets.iter().all(is_noted) {
         return;
     }
+
     for node in workload(cluster, observed, &Addresses::default()).nodes {
         let name = node.stateful_set.name_any();
         let noted = node
@@ -133,7 +137,7 @@ impl World {
         plan(&self.cluster, &self.workload, &self.observed, &self.answers)
     }
 
-    /// What a pass writes is there afterwards, and the StatefulSet controller knows it.
+    /// Applies the plan's writes, as already observed by the StatefulSet controller.
     fn written(&mut self, plan: &Plan) {
         let chosen = self.workload.nodes.iter().filter(|n| plan.write.contains(&n.id));
         let chosen = chosen.map(|node| node.stateful_set.clone());
@@ -146,12 +150,13 @@ impl World {
                 None => sets.push(new),
             }
         }
+
         self.observed.config_maps = self.workload.config_maps(&plan.write, &plan.mend, &self.observed);
         self.observed.lost_sets.clear();
         note(&self.cluster, &mut self.observed);
     }
 
-    /// So many seconds after the pod became ready.
+    /// Plans at this many seconds after the pod became ready.
     fn plan_after_ready(&mut self, index: usize, seconds: i64) -> Plan {
         let readied: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
         let status = self.observed.pods[index].status.as_mut().unwrap();
@@ -175,7 +180,7 @@ impl World {
         self.observed.pods[index] = pod(&set, false);
     }
 
-    /// The broker of the pod waits to be started again.
+    /// Puts the pod into `CrashLoopBackOff`.
     fn crash(&mut self, index: usize) {
         self.ends(index, json!({"waiting": {"reason": "CrashLoopBackOff"}}));
     }
@@ -189,7 +194,7 @@ impl World {
 }
 
 impl Plan {
-    /// Where one at most goes at a time.
+    /// The planned restart, of which there must be at most one.
     fn restart(&self) -> Option<Restart> {
         assert!(self.restarts.len() <= 1, "{:?}", self.restarts);
         self.restarts.first().cloned()
@@ -215,11 +220,13 @@ fn a_changed_spec_is_taken_by_one_node_after_the_other_the_active_controller_las
             let release = world.plan();
             assert_eq!(release.restart(), None, "first the template, then the pod");
             world.written(&release);
+
             let restart = world.plan().restart().expect("a released node restarts");
             let index = world.observed.pods.iter().position(|p| p.name_any() == restart.pod).unwrap();
             assert_eq!(restart.uid, format!("uid-{}", restart.pod));
             taken.push(world.cluster.nodes[index].id.0);
-            // While it is away, and while it starts, nobody else goes.
+
+            // No other node restarts until this one is ready again.
             let set = world.observed.stateful_sets[index].clone();
             world.observed.pods[index] = pod(&set, false);
             let meanwhile = world.plan();
@@ -228,6 +235,7 @@ fn a_changed_spec_is_taken_by_one_node_after_the_other_the_active_controller_las
             assert!(meanwhile.write.len() <= taken.len(), "{:?}", meanwhile.write);
             world.observed.pods[index] = pod(&set, true);
         }
+
         assert_eq!(taken, order);
         assert_eq!(world.plan().pending.len(), 0);
     }
@@ -239,6 +247,7 @@ fn who_waits_is_named_with_the_reason() {
     let release = world.plan();
     world.written(&release);
     world.unready(1);
+
     let plan = world.plan();
     assert!(plan.is_asked && plan.restart().is_none() && ids(&plan) == [1]);
     assert_eq!(plan.pending.len(), 2);
@@ -254,6 +263,7 @@ fn who_does_not_serve_goes_first_as_the_change_may_mend_it() {
     world.unready(2);
     let release = world.plan();
     assert_eq!(ids(&release), [2]);
+
     world.written(&release);
     let restart = world.plan().restart().unwrap();
     assert!(restart.is_running && !restart.is_ready && restart.node == NodeId(2), "{restart:?}");
@@ -264,6 +274,7 @@ fn where_none_serves_all_take_the_change_one_after_the_other() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.unready(index));
     let answers = std::mem::take(&mut world.answers);
+
     for (index, id) in [0, 1, 2].into_iter().enumerate() {
         let release = world.plan();
         assert_eq!(release.write.last(), Some(&NodeId(id)), "{release:?}");
@@ -271,6 +282,7 @@ fn where_none_serves_all_take_the_change_one_after_the_other() {
         assert_eq!(world.plan().restart().unwrap().node, NodeId(id));
         world.unready(index);
         assert_eq!((ids(&world.plan()).len(), world.plan().restart()), (index + 1, None), "it is waited for");
+
         let set = world.observed.stateful_sets[index].clone();
         world.observed.pods[index] = pod(&set, true);
         world.answers = answers.clone();
@@ -284,6 +296,7 @@ fn nodes_that_only_serve_together_are_not_waited_for_one_by_one_for_ever() {
     (0..3).for_each(|index| world.unready(index));
     world.answers = KafkaState::default();
     let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+
     for id in 0..3 {
         world.observed.at = made + SignedDuration::from_secs(61);
         let release = world.plan();
@@ -308,6 +321,7 @@ fn voters_that_are_stuck_take_what_mends_them_though_no_controller_is_active() {
     }
     world.answers.quorum = None;
     world.answers.placement.as_mut().unwrap().0[0].isr = vec![0];
+
     world.observed.at = made + SignedDuration::from_secs(59);
     assert!(world.plan().write.is_empty());
     world.observed.at = made + SignedDuration::from_secs(61);
@@ -328,6 +342,7 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
     let pairs = [vec![0, 1], vec![2, 3]];
     let partition = |replicas: Vec<i32>| Partition { name: "pairs".into(), isr: replicas.clone(), replicas };
     world.answers.placement = Some(Placement(pairs.map(partition).into()));
+
     let go = |world: &mut World, together: &[usize]| {
         let release = world.plan();
         world.written(&release);
@@ -338,12 +353,14 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
     let back = |world: &mut World, id: usize| {
         world.observed.pods[id] = pod(&world.observed.stateful_sets[id].clone(), true);
     };
+
     for first in [4, 0] {
         go(&mut world, &[first]);
         let meanwhile = world.plan();
         assert!(meanwhile.restarts.is_empty() && !meanwhile.write.contains(&NodeId(2)), "{meanwhile:?}");
         back(&mut world, first);
     }
+
     go(&mut world, &[1, 2]);
     let third = world.plan();
     assert!(third.restarts.is_empty() && !third.write.contains(&NodeId(3)), "{third:?}");
@@ -365,11 +382,13 @@ fn brokers_of_the_same_rack_are_the_first_to_go_together() {
         s["rollout"] = json!({"maxUnavailable": 2});
     });
     world.answers.placement = Some(Placement(Vec::new()));
+
     for node in [4, 0] {
         let release = world.plan();
         world.written(&release);
         world.observed.pods[node] = pod(&world.observed.stateful_sets[node].clone(), true);
     }
+
     for (pod, rack) in world.observed.pods.iter_mut().zip(["b", "a", "b", "a"]) {
         let labels = [(names::BROKER, "true"), (ZONE, rack)];
         pod.labels_mut().extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -388,6 +407,7 @@ fn a_change_is_not_proven_by_brokers_that_it_is_not_for() {
     };
     let mut world = world(shape, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
     world.answers.placement = Some(Placement(Vec::new()));
+
     let release = world.plan();
     world.written(&release);
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
@@ -405,6 +425,7 @@ fn whoever_is_not_to_restart_without_need_is_left_out_and_holds_up_nobody() {
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("audit", &[&[1]]);
     world.answers.image = Some(Arc::new(metadata.image));
+
     for id in [2, 0] {
         let release = world.plan();
         assert!(release.is_asked && release.write.contains(&NodeId(id)), "{release:?}");
@@ -412,6 +433,7 @@ fn whoever_is_not_to_restart_without_need_is_left_out_and_holds_up_nobody() {
         let index = usize::try_from(id).unwrap();
         world.observed.pods[index] = pod(&world.observed.stateful_sets[index].clone(), true);
     }
+
     let rest = world.plan();
     assert!(!rest.is_asked && !rest.write.contains(&NodeId(1)));
     let told = "is not being restarted: partition audit-0 would drop below min.insync.replicas without \
@@ -428,6 +450,7 @@ fn the_plan_tells_who_goes_when_for_what_and_what_it_costs() {
     assert_eq!(told, [3, 4, 2, 0, 1]);
     assert_eq!(plan.nodes[0].changes, ["config num.partitions"]);
     assert_eq!(plan.nodes[0].at_risk, None);
+
     world.answers.quorum.as_mut().unwrap().voters.truncate(2);
     let cost = world.plan().to_come.unwrap().nodes[1].at_risk.clone();
     assert_eq!(cost, None, "4 does not vote");
@@ -440,6 +463,7 @@ fn its_id_stays_until_all_have_taken_it_and_another_spec_has_another() {
     let mut world = world(three, more_partitions);
     let id = |world: &World| world.plan().to_come.unwrap().id;
     let first = id(&world);
+
     let release = world.plan();
     world.written(&release);
     assert_eq!(id(&world), first);
@@ -456,12 +480,14 @@ fn what_is_held_changes_no_node_not_even_one_that_does_not_run() {
         s["rollout"] = json!({"approval": "manual"});
     });
     world.crash(2);
+
     let held = world.plan();
     assert!(held.write.is_empty() && held.restart().is_none() && !held.is_asked);
     let id = held.to_come.unwrap().id;
     let rollout = held.rollout.unwrap();
     assert_eq!(rollout.state, RolloutState::Held);
     assert!(rollout.reason.unwrap().ends_with(&format!("ottla.dev/approve={id}")));
+
     world.cluster.approved.insert("another".to_owned());
     assert!(world.plan().write.is_empty());
     world.cluster.approved.insert(id);
@@ -478,6 +504,7 @@ fn a_change_that_was_taken_back_needs_no_consent_where_it_broke_a_node() {
         }
         world.observed.pods[2] = pod(&world.observed.stateful_sets[2], true);
         assert_eq!(ids(&world.plan()), [0, 1], "it serves all the same");
+
         world.crash(2);
         let undone = world.plan();
         assert_eq!(ids(&undone), [0, 1, 2]);
@@ -493,6 +520,7 @@ fn consent_is_enough_for_what_nobody_has_asked_for() {
     let plan = world.plan();
     assert!(plan.write.is_empty() && !plan.is_asked && plan.held.is_none());
     assert_eq!(plan.rollout.unwrap().state, RolloutState::Held);
+
     world.cluster.approved.insert(plan.to_come.unwrap().id);
     assert_eq!(ids(&world.plan()), [1]);
 }
@@ -504,10 +532,12 @@ fn a_pod_with_the_annotation_restarts_alone_whatever_is_held() {
         s["rollout"] = json!({"paused": true});
     });
     assert_eq!(world.plan().restart(), None);
+
     world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
     let plan = world.plan();
     assert_eq!(plan.restart().unwrap().node, NodeId(1));
     assert!(plan.write.is_empty(), "with the template that it has");
+
     world.unready(2);
     world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
     assert_eq!(world.plan().restart(), None, "not while another one is away");
@@ -523,7 +553,9 @@ fn all_nodes_restart_for_another_value_of_the_annotation_and_not_when_it_goes() 
         world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
         world.plan()
     };
+
     assert_eq!(ids(&ask(&mut world, Some("monday"))), [1]);
+
     world.observed.stateful_sets.iter_mut().zip(&world.workload.nodes).for_each(|(set, node)| {
         let status = set.status.take();
         *set = StatefulSet { status, ..node.stateful_set.clone() };
@@ -533,6 +565,7 @@ fn all_nodes_restart_for_another_value_of_the_annotation_and_not_when_it_goes() 
         pod.metadata.annotations =
             set.unwrap().spec.as_ref().unwrap().template.metadata.as_ref().unwrap().annotations.clone();
     }
+
     let after = ask(&mut world, None);
     assert_eq!((ids(&after), after.is_asked, after.to_come), (vec![0, 1, 2], false, None));
     assert!(ask(&mut world, Some("tuesday")).is_asked);
@@ -546,6 +579,7 @@ fn nobody_goes_until_the_last_one_has_been_ready_for_a_while() {
         assert!(plan.write.is_empty() && plan.restart().is_none());
         assert!(plan.pending[&NodeId(1)].contains("demo-main-2-0 has been ready for less than"), "{plan:?}");
     }
+
     for settled in [4, 3600, -3600] {
         assert_eq!(
             ids(&world.plan_after_ready(2, settled)),
@@ -563,6 +597,7 @@ fn a_broker_that_is_back_leads_again_before_another_one_goes() {
     metadata.lead("orders", 0, 1);
     metadata.lead("orders", 1, 2);
     world.answers.image = Some(Arc::new(metadata.image));
+
     let settling = world.plan_after_ready(2, 3);
     assert!(settling.lead.is_empty() && settling.is_settling);
 
@@ -584,6 +619,7 @@ fn nobody_goes_while_a_replica_elsewhere_is_not_in_sync() {
     world.answers.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
     let first = world.plan();
     assert_eq!(ids(&first), [2], "its own restart may mend that");
+
     world.written(&first);
     world.observed.pods[2] = pod(&world.observed.stateful_sets[2].clone(), true);
     let plan = world.plan();
@@ -612,6 +648,7 @@ fn nobody_goes_that_the_quorum_needs() {
 fn of_two_controllers_each_goes_while_the_other_one_is_well() {
     let mut world = world(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
     assert_eq!(ids(&world.plan()), [1]);
+
     let release = world.plan();
     world.written(&release);
     world.observed.pods[1] = pod(&world.observed.stateful_sets[1], true);
@@ -625,6 +662,7 @@ fn who_is_to_restart_anyway_takes_the_newest_spec_or_is_spared() {
     let mut world = world(three, more_partitions);
     let release = world.plan();
     world.written(&release);
+
     let ask = |world: &mut World, change: fn(&mut Value)| {
         let wanted = cluster(|s| {
             three(s);
@@ -634,8 +672,10 @@ fn who_is_to_restart_anyway_takes_the_newest_spec_or_is_spared() {
         world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
         world.plan()
     };
+
     let again = ask(&mut world, |s| s["image"] = json!("ottla-broker:2"));
     assert_eq!((ids(&again), again.restart()), (vec![1], None), "the template first");
+
     let back = ask(&mut world, |_| {});
     world.written(&back);
     assert_eq!((ids(&back), back.restart()), (vec![0, 1, 2], None));
@@ -648,6 +688,7 @@ fn a_broker_that_was_killed_while_another_restarts_is_started_again_as_it_is() {
     let first = world.plan();
     world.written(&first);
     world.unready(1);
+
     world.crash(2);
     assert!(world.plan().write.contains(&NodeId(2)), "it does not come up by itself");
     world.ends(2, json!({"terminated": {"exitCode": 137}}));
@@ -660,6 +701,7 @@ fn a_pod_that_waits_for_its_readiness_gate_is_waited_for_however_long() {
     let release = world.plan();
     world.written(&release);
     world.unready(1);
+
     let pod = &mut world.observed.pods[1];
     pod.spec = serde_json::from_value(
         json!({"containers": [], "readinessGates": [{"conditionType": "balancer/target"}]}),
@@ -669,6 +711,7 @@ fn a_pod_that_waits_for_its_readiness_gate_is_waited_for_however_long() {
     conditions[0].last_transition_time = Some(Time("2026-03-01T12:00:00Z".parse().unwrap()));
     conditions.push(serde_json::from_value(json!({"type": "ContainersReady", "status": "True"})).unwrap());
     world.observed.at = "2026-03-01T12:30:00Z".parse().unwrap();
+
     let plan = world.plan();
     assert!(plan.restarts.is_empty() && plan.away.contains(&NodeId(1)), "{plan:?}");
     assert!(
@@ -682,6 +725,7 @@ fn what_does_not_run_takes_a_changed_spec_at_once() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.crash(index));
     world.answers = KafkaState::default();
+
     let release = world.plan();
     assert_eq!(ids(&release), [0, 1, 2], "a spec that kept all of them from starting is mended");
     world.written(&release);
@@ -693,6 +737,7 @@ fn a_lone_node_asks_nobody() {
     let mut world = world(|_| {}, more_partitions);
     world.answers = KafkaState::default();
     world.unready(0);
+
     let release = world.plan();
     assert_eq!(ids(&release), [0]);
     world.written(&release);
@@ -704,6 +749,7 @@ fn a_template_that_the_statefulset_controller_does_not_know_yet_is_waited_for() 
     let mut world = world(|_| {}, more_partitions);
     let release = world.plan();
     world.written(&release);
+
     world.observed.stateful_sets[0].metadata.generation = Some(2);
     assert_eq!(world.plan().restart(), None);
     world.observed.stateful_sets[0].status.as_mut().unwrap().observed_generation = Some(2);
@@ -746,6 +792,7 @@ fn another_release_alone_restarts_nothing() {
     let waiting = world.plan();
     assert!(waiting.write.is_empty() && waiting.restart().is_none() && !waiting.is_asked);
     assert_eq!(waiting.pending.len(), 3);
+
     world.observed.stateful_sets[1].annotations_mut().insert(names::REQUEST.into(), "another".into());
     assert_eq!(ids(&world.plan()), [1]);
 }
@@ -780,6 +827,7 @@ fn controllers_that_only_serve_together_are_mended_while_brokers_are_ready() {
     world.answers.quorum = None;
     let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     world.observed.at = made + SignedDuration::from_secs(61);
+
     for (index, id) in [(2, 2), (3, 3), (4, 4)] {
         world.observed.pods.iter_mut().for_each(|pod| pod.metadata.creation_timestamp = Some(Time(made)));
         let release = world.plan();

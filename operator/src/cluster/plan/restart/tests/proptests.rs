@@ -1,6 +1,6 @@
-//! Random clusters take changed specs while nodes crash and fall behind, machines are drained, brokers do not
-//! answer, users change their minds and the operator is killed: whoever is stopped can be done without, and
-//! at rest each node has what was asked for last, after one restart at most.
+//! Property tests of rollouts on random clusters, with crashing and lagging nodes, drains, unresponsive
+//! brokers, repeated spec changes and operator crashes. Stopping a node must always be safe. Once the faults
+//! end, every node must reach the latest spec with at most one restart.
 
 use super::{
     drain::{on, strand},
@@ -13,20 +13,20 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::Pod;
 
-/// What users go back and forth between.
+/// The specs that the user switches between.
 const SPECS: [fn(&mut Value); 3] = [|_| {}, more_partitions, |s| s["image"] = json!("ottla-broker:2")];
-/// Nodes are on them in turn, and tied to them by their volumes.
+/// Pods are placed on them round-robin, and bound to them by their volumes.
 const MACHINES: [&str; 3] = ["a", "b", "c"];
-/// Passes with faults.
+/// The number of reconciliations with faults.
 const UNREST: usize = 60;
 
 struct Rolling {
     world: World,
-    /// As validated and rendered.
+    /// Each spec, validated and rendered.
     specs: Vec<(ValidatedCluster, Workload)>,
-    /// Brokers of each partition.
+    /// The replicas of each partition.
     replicas: Vec<Vec<i32>>,
-    /// Nodes that serve, and whose copies are behind.
+    /// Ready nodes whose replicas are lagging.
     behind: BTreeSet<i32>,
 }
 
@@ -46,6 +46,7 @@ impl Rolling {
             }
         };
         let world = world(shape, |_| {});
+
         let at_a_time = 1 + dice.below(3);
         let specs = SPECS.map(|change| {
             let wanted = cluster(|s| {
@@ -57,6 +58,7 @@ impl Rolling {
             let rendered = workload(&validated, &world.observed, &Addresses::default());
             (validated, rendered)
         });
+
         let brokers: Vec<i32> = world.cluster.brokers().map(|n| n.id.0).collect();
         let replicas = (0..8).map(|_| {
             let first = dice.below(brokers.len());
@@ -64,6 +66,7 @@ impl Rolling {
             (0..factor).map(|n| brokers[(first + n) % brokers.len()]).collect()
         });
         let replicas = replicas.collect();
+
         let mut rolling = Self { world, specs: specs.into(), replicas, behind: BTreeSet::new() };
         for index in 0..rolling.world.cluster.nodes.len() {
             rolling.world.tie(index, machine(index));
@@ -81,7 +84,7 @@ impl Rolling {
         self.world.cluster.nodes[index].id.0
     }
 
-    /// The node at `index` serves, and has all that others have.
+    /// Whether the node at `index` is ready and in sync.
     fn is_whole(&self, index: usize) -> bool {
         is_ready(&self.world.observed.pods[index]) && !self.behind.contains(&self.id(index))
     }
@@ -90,7 +93,7 @@ impl Rolling {
         (0..self.world.cluster.nodes.len()).filter(|i| self.is_whole(*i)).map(|i| self.id(i)).collect()
     }
 
-    /// These machines are drained from now on, the others are used again.
+    /// Drains these Kubernetes nodes and uncordons all others.
     fn drain(&mut self, kube_nodes: &[&str]) {
         self.world.observed.kube_nodes = Some(KubeNodes::emptied(kube_nodes));
     }
@@ -99,14 +102,14 @@ impl Rolling {
         self.world.observed.kube_nodes.as_ref().is_some_and(|all| all.is_emptied(machine(index)))
     }
 
-    /// `kubectl drain` asks for one pod after the other, and is refused those that serve while their budgets
-    /// are closed.
+    /// Simulates one eviction request of `kubectl drain`. It is denied for a ready pod whose PDB is closed.
     fn evict(&mut self, dice: &mut Dice) {
         let index = dice.below(self.world.cluster.nodes.len());
         let is_emptied = self.is_emptied(index);
         let observed = &mut self.world.observed;
         let name = &self.world.cluster.nodes[index].name;
         let is_open = observed.budgets.iter().any(|it| it.name_any() == *name && pdb::is_open(it));
+
         let pod = &mut observed.pods[index];
         let is_there = pod.spec.is_some() && pod.metadata.deletion_timestamp.is_none();
         if is_emptied && is_there && (is_open || !is_ready(pod)) {
@@ -114,7 +117,7 @@ impl Rolling {
         }
     }
 
-    /// Its pod is made anew, on its machine if that takes it.
+    /// Recreates the pod, which is unschedulable if its Kubernetes node is being drained.
     fn begin(&mut self, index: usize) {
         let mut new = pod(&self.world.observed.stateful_sets[index], false);
         new.metadata.creation_timestamp = Some(Time(self.world.observed.at));
@@ -125,7 +128,7 @@ impl Rolling {
         self.world.observed.pods[index] = new;
     }
 
-    /// What the brokers say now.
+    /// The state that Kafka would report now.
     fn answers(&self) -> KafkaState {
         let whole = self.whole();
         let controllers = self.world.cluster.controllers().map(|n| n.id.0);
@@ -133,6 +136,7 @@ impl Rolling {
             .map(|id| Replica { caught_up_ms: if whole.contains(&id) { 0 } else { -1 }, ..replica(id) })
             .collect();
         let leader = voters.iter().find(|v| v.caught_up_ms == 0).map(|v| v.id);
+
         let partitions = self.replicas.iter().enumerate().map(|(index, replicas)| Partition {
             name: format!("orders-{index}"),
             replicas: replicas.clone(),
@@ -142,17 +146,18 @@ impl Rolling {
         KafkaState { quorum: Some(Quorum { leader, voters, observers: Vec::new() }), placement, image: None }
     }
 
-    /// A node starts, comes up, or has a fault of its own.
+    /// Advances a random node: it is recreated, becomes ready, catches up or fails.
     fn lives(&mut self, dice: &mut Dice, has_faults: bool) {
         let index = dice.below(self.world.cluster.nodes.len());
         let id = self.id(index);
         let set = self.world.observed.stateful_sets[index].clone();
         let is_emptied = self.is_emptied(index);
         let now = &mut self.world.observed.pods[index];
+
         if now.metadata.deletion_timestamp.is_some() || (now.spec.is_none() && !is_emptied) {
             self.begin(index);
         } else if now.spec.is_none() {
-            // It waits for its machine.
+            // The pod is still unschedulable.
         } else if !is_ready(now) {
             now.status = pod(&set, true).status;
             let conditions = now.status.as_mut().unwrap().conditions.as_mut().unwrap();
@@ -171,16 +176,18 @@ impl Rolling {
         }
     }
 
-    /// One pass; who was restarted in it.
+    /// Runs one reconciliation and returns the restarted nodes.
     fn pass(&mut self, dice: &mut Dice, has_faults: bool) -> Vec<i32> {
         let mut fails = |sides| has_faults && dice.one_in(sides);
         self.world.observed.at += SignedDuration::from_secs(2);
         self.world.answers = if fails(6) { KafkaState::default() } else { self.answers() };
+
         let plan = self.world.plan();
         plan.evictable.iter().for_each(|id| self.judge(id.0));
         if fails(8) {
             return Vec::new();
         }
+
         self.world.written(&plan);
         let budgets = pdb::build(&self.world.cluster, &self.world.observed, &plan.evictable);
         let begun = plan.restarts.iter().take_while(|_| !fails(8));
@@ -193,18 +200,21 @@ impl Rolling {
         if restart.is_ready {
             self.judge_restart(restart);
         }
+
         let pods = &mut self.world.observed.pods;
         let gone = pods.iter_mut().find(|it| it.name_any() == restart.pod).unwrap();
         gone.metadata.deletion_timestamp = Some(Time(self.world.observed.at));
         restart.node.0
     }
 
-    /// Nobody else is away or may go at any moment, but for those that may restart together.
+    /// Asserts that the restart respects `maxUnavailable`, and that no other ready node can be evicted
+    /// meanwhile.
     fn judge_restart(&self, restart: &Restart) {
         let id = restart.node.0;
         let observed = &self.world.observed;
         let away = observed.pods.iter().filter(|it| !is_ready(it)).count();
         assert!(away < self.world.cluster.rollout.at_a_time(), "{id} stops, {away} are away");
+
         let nodes = self.world.cluster.nodes.iter().zip(&observed.pods);
         let mut others = nodes.filter(|(node, pod)| node.id != restart.node && is_ready(pod));
         let is_open =
@@ -213,7 +223,7 @@ impl Rolling {
         self.judge(id);
     }
 
-    /// Whether others can do without a node that is about to stop.
+    /// Asserts that the partitions and the quorum stay available without this node.
     fn judge(&self, id: i32) {
         let whole = self.whole();
         let has = |others: &mut dyn Iterator<Item = i32>| {
@@ -222,6 +232,7 @@ impl Rolling {
         for replicas in self.replicas.iter().filter(|it| it.contains(&id)) {
             assert!(has(&mut replicas.iter().copied()), "{id} stops, {replicas:?} are not all in sync");
         }
+
         let voters: Vec<i32> = self.world.cluster.controllers().map(|n| n.id.0).collect();
         let up = voters.iter().filter(|it| **it != id && whole.contains(*it)).count();
         let is_enough = up > voters.len() / 2 || has(&mut voters.iter().copied());
@@ -245,6 +256,7 @@ fn machine(index: usize) -> &'static str {
 fn run(seed: u64) {
     let mut dice = Dice::new(seed);
     let mut rolling = Rolling::new(&mut dice);
+
     for _ in 0..UNREST {
         if dice.one_in(12) {
             rolling.ask(dice.below(SPECS.len()));
@@ -257,6 +269,7 @@ fn run(seed: u64) {
         rolling.evict(&mut dice);
         rolling.pass(&mut dice, true);
     }
+
     rolling.drain(&[]);
     let mut restarted = Vec::new();
     for pass in 0.. {
@@ -267,6 +280,7 @@ fn run(seed: u64) {
         rolling.lives(&mut dice, false);
         restarted.extend(rolling.pass(&mut dice, false));
     }
+
     let once: BTreeSet<_> = restarted.iter().collect();
     assert_eq!(once.len(), restarted.len(), "seed {seed}: {restarted:?}");
 }

@@ -26,6 +26,7 @@ fn nodes_that_start_together_are_an_outage() {
             three(spec);
             spec["rollout"] = json!({"maxUnavailable": max_unavailable});
         });
+
         assert!(world.plan().away.is_empty(), "no pod is ready");
         assert!(world.away_once_ready(0).is_empty(), "there is no quorum");
         assert_eq!(world.away_once_ready(1), [2]);
@@ -63,9 +64,11 @@ fn nodes_take_the_defaults_for_a_new_size_once_scaling_is_complete() {
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
     world.cluster.reassignment.known = [0, 1, 2].into();
     assert!(!world.plan().is_asked, "an earlier release has scaled it, and an upgrade restarts no node");
+
     world.cluster.replication_defaults.pending = true;
     world.cluster.reassignment.record.filling = vec![1, 2];
     assert!(world.plan().awaits_scaling && !world.plan().is_asked, "replicas move first");
+
     world.cluster.reassignment.record.filling.clear();
     world.written(&world.plan());
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
@@ -93,11 +96,13 @@ fn add_nodes(world: &mut World) -> Vec<String> {
         let image = (it.image.as_str(), it.is_requested);
         world.workload.start_new_nodes_with(image, &world.cluster, &world.observed, &none);
     }
+
     world.written(&plan);
     world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
     world.workload = workload(&world.cluster, &world.observed, &none);
     world.cluster.reassignment.known = [0, 1, 2].into();
     world.cluster.replication_defaults.pending = true;
+
     let pods = world.observed.stateful_sets[1..].iter().map(|it| it.spec.clone().unwrap().template.spec);
     pods.map(|it| it.unwrap().containers[0].image.clone().unwrap()).collect()
 }

@@ -36,7 +36,7 @@ pub fn take_part(
     cluster: &ValidatedCluster,
     views: &[View<'_>],
     observed: &Observed,
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
 ) {
     if !plan.restarts.is_empty() {
         let is_other = |v: &View<'_>| plan.restarts.iter().any(|restart| restart.node != v.node.id);
@@ -51,10 +51,10 @@ pub fn take_part(
 
     if observed.kube_nodes.is_none() && cluster.has_ephemeral_brokers() {
         // Drains cannot be detected, so one PDB covers all pods. It opens only if every pod is safe to evict.
-        let is_spare = |v| ephemeral::can_discard(v, views, answers).is_ok();
+        let is_spare = |v| ephemeral::can_discard(v, views, kafka_state).is_ok();
         if views
             .iter()
-            .all(|v| v.is_ready() && is_spare(v) && risk::unwanted(cluster, answers, v.node).is_none())
+            .all(|v| v.is_ready() && is_spare(v) && risk::unwanted(cluster, kafka_state, v.node).is_none())
         {
             plan.evictable.extend(views.iter().map(|v| v.node.id));
         }
@@ -62,25 +62,25 @@ pub fn take_part(
     }
 
     let mut leaving: Vec<_> = views.iter().filter_map(|v| Some((v, machine(v, observed)?))).collect();
-    leaving.sort_by_key(|(v, _)| order(v, answers));
-    let rest = Rest::of(views, &leaving, observed);
+    leaving.sort_by_key(|(v, _)| order(v, kafka_state));
+    let state = Rest::of(views, &leaving, observed);
     let is_waiting = !leaving.is_empty();
 
-    for (view, machine) in leaving {
-        let may_leave = match risk::unwanted(cluster, answers, view.node) {
+    for (view, kube_node) in leaving {
+        let may_leave = match risk::unwanted(cluster, kafka_state, view.node) {
             Some(cost) => Err(cost),
-            None => rest.does_without(view, machine, answers, observed.at),
+            None => state.does_without(view, kube_node, kafka_state, observed.at),
         };
-        let told = match may_leave {
+        let message = match may_leave {
             Ok(()) if plan.evictable.is_empty() => {
                 plan.evictable.insert(view.node.id);
-                format!("may be evicted from Kubernetes node {machine}")
+                format!("may be evicted from Kubernetes node {kube_node}")
             }
-            Ok(()) => format!("will be evicted from Kubernetes node {machine} after another pod"),
-            Err(why) => format!("cannot be evicted from Kubernetes node {machine} yet: {why}"),
+            Ok(()) => format!("will be evicted from Kubernetes node {kube_node} after another pod"),
+            Err(why) => format!("cannot be evicted from Kubernetes node {kube_node} yet: {why}"),
         };
         let pending = plan.pending.entry(view.node.id);
-        pending.and_modify(|before| *before = format!("{before}; {told}")).or_insert(told);
+        pending.and_modify(|before| *before = format!("{before}; {message}")).or_insert(message);
     }
 
     plan.is_settling |= is_waiting && plan.evictable.is_empty();
@@ -102,16 +102,16 @@ impl<'a> Rest<'a> {
     fn of(views: &[View<'a>], leaving: &[(&View<'a>, &str)], observed: &'a Observed) -> Self {
         let open = views.iter().filter(|v| may_be_evicted(v, observed)).map(|v| v.node.id).collect();
         let (stranded, others): (Vec<_>, Vec<_>) = views.iter().cloned().partition(is_stranded);
-        let is_begun = |machine: &&str| leaving.iter().any(|(_, of)| of == machine);
-        let begun = stranded.iter().filter_map(|v| home(v, observed)).find(is_begun);
-        Self { stranded, others, open, begun }
+        let is_draining = |kube_node: &&str| leaving.iter().any(|(_, of)| of == kube_node);
+        let partly_drained = stranded.iter().filter_map(|v| home(v, observed)).find(is_draining);
+        Self { stranded, others, open, begun: partly_drained }
     }
 
     fn does_without(
         &self,
         view: &View<'_>,
-        machine: &str,
-        answers: &KafkaState,
+        kube_node: &str,
+        kafka_state: &KafkaState,
         now: Timestamp,
     ) -> Result<(), String> {
         if let Some(other) = self.open.iter().find(|id| **id != view.node.id) {
@@ -120,19 +120,19 @@ impl<'a> Rest<'a> {
 
         // Finish one drain first. Alternating between two Kubernetes nodes could deadlock, with each keeping
         // a pod whose peer was evicted from the other.
-        if let Some(begun) = self.begun.filter(|begun| *begun != machine) {
+        if let Some(begun) = self.begun.filter(|first| *first != kube_node) {
             return Err(format!("Kubernetes node {begun} is being drained first"));
         }
 
         for other in &self.stranded {
-            Self::shares_nothing(view, other, answers)?;
+            Self::shares_nothing(view, other, kafka_state)?;
         }
-        can_restart(view, &self.others, answers, now)
+        can_restart(view, &self.others, kafka_state, now)
     }
 
     /// Checks that the two nodes share neither the quorum nor a partition. Kafka's state is not enough,
     /// because a node that has just stopped still appears in sync and caught up.
-    fn shares_nothing(view: &View<'_>, other: &View<'_>, answers: &KafkaState) -> Result<(), String> {
+    fn shares_nothing(view: &View<'_>, other: &View<'_>, kafka_state: &KafkaState) -> Result<(), String> {
         let pod = names::pod(&other.node.name);
         if view.node.is_controller() && other.node.is_controller() {
             return Err(format!(
@@ -143,15 +143,16 @@ impl<'a> Rest<'a> {
             return Ok(());
         }
 
-        let placement = answers.placement.as_ref().ok_or(
+        let placement = kafka_state.placement.as_ref().ok_or(
             "the controllers do not respond to the operator; check their pods, and that the operator can \
              reach them",
         )?;
-        let partition = placement.on(view.node.id.0).find(|it| it.replicas.contains(&other.node.id.0));
-        let told = |it: &Partition| {
-            format!("pod {pod} is still unscheduled and also has a replica of partition {}", it.name)
+        let partition =
+            placement.on(view.node.id.0).find(|partition| partition.replicas.contains(&other.node.id.0));
+        let message = |shared: &Partition| {
+            format!("pod {pod} is still unscheduled and also has a replica of partition {}", shared.name)
         };
-        partition.map_or(Ok(()), |it| Err(told(it)))
+        partition.map_or(Ok(()), |shared| Err(message(shared)))
     }
 }
 
@@ -161,8 +162,8 @@ pub fn machine<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a str> {
 }
 
 fn emptied<'a>(pod: &'a Pod, observed: &Observed) -> Option<&'a str> {
-    let machine = pod.spec.as_ref()?.node_name.as_deref()?;
-    observed.kube_nodes.as_ref()?.is_emptied(machine).then_some(machine)
+    let kube_node = pod.spec.as_ref()?.node_name.as_deref()?;
+    observed.kube_nodes.as_ref()?.is_emptied(kube_node).then_some(kube_node)
 }
 
 /// The Kubernetes node for which a node's volume was provisioned.
@@ -174,9 +175,11 @@ fn home<'a>(view: &View<'_>, observed: &'a Observed) -> Option<&'a str> {
 }
 
 fn may_be_evicted(view: &View<'_>, observed: &Observed) -> bool {
-    observed.budgets.iter().any(|it| it.name_any() == view.node.name && pdb::is_open(it))
+    observed.budgets.iter().any(|budget| budget.name_any() == view.node.name && pdb::is_open(budget))
 }
 
 fn is_stranded(view: &View<'_>) -> bool {
-    view.pod.and_then(|pod| condition(pod, "PodScheduled")).is_some_and(|it| it.status == "False")
+    view.pod
+        .and_then(|pod| condition(pod, "PodScheduled"))
+        .is_some_and(|scheduled| scheduled.status == "False")
 }

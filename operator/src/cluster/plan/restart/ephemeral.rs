@@ -14,25 +14,25 @@ use kube::ResourceExt;
 use ottla_api::names;
 
 /// Checks that the other nodes can rebuild this one. The error is the reason to wait.
-pub fn can_discard(view: &View<'_>, views: &[View<'_>], answers: &KafkaState) -> Result<(), String> {
+pub fn can_discard(view: &View<'_>, views: &[View<'_>], kafka_state: &KafkaState) -> Result<(), String> {
     // The quorum is described only if there are other nodes, including those that are being removed.
-    let is_alone = views.len() == 1 && answers.quorum.is_none();
-    let fails = |it: &View<'_>| it.pod.and_then(pod::failing).is_some();
+    let is_alone = views.len() == 1 && kafka_state.quorum.is_none();
+    let fails = |other: &View<'_>| other.pod.and_then(pod::failing).is_some();
     // If no process with data starts, only a new template can help.
-    if !has_data(view) || is_alone || views.iter().filter(|it| has_data(it)).all(fails) {
+    if !has_data(view) || is_alone || views.iter().filter(|other| has_data(other)).all(fails) {
         return Ok(());
     }
 
     if runs_controller(view) {
-        let quorum = answers.quorum.as_ref().filter(|it| it.leader.is_some());
+        let quorum = kafka_state.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
         keeps_quorum(view, views, quorum.ok_or("there is no active controller to rebuild it from")?)?;
     }
 
     let id = view.node.id.0;
-    let image = answers.image.as_ref().ok_or("the operator has not loaded the cluster's metadata")?;
-    let needed = metadata::lacking(image).find(|(.., it)| {
-        let is_last = it.isr == [id] || (it.isr.is_empty() && it.replicas.contains(&id));
-        is_last || (view.is_ready() && it.isr.contains(&id))
+    let image = kafka_state.image.as_ref().ok_or("the operator has not loaded the cluster's metadata")?;
+    let needed = metadata::lacking(image).find(|(.., partition)| {
+        let is_last = partition.isr == [id] || (partition.isr.is_empty() && partition.replicas.contains(&id));
+        is_last || (view.is_ready() && partition.isr.contains(&id))
     });
     match needed {
         Some((topic, index, _)) => {
@@ -49,30 +49,34 @@ pub fn loss(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Op
         return Some("the restart deletes all data: the only node has ephemeral storage".to_owned());
     }
     let mut topics = answers.image.as_ref()?.topics.iter();
-    let topic = topics.find(|topic| topic.partitions.values().any(|it| it.replicas == [node.id.0]))?;
+    let topic =
+        topics.find(|topic| topic.partitions.values().any(|partition| partition.replicas == [node.id.0]))?;
     Some(format!("topic {} would lose records that are only on this node's ephemeral storage", topic.name))
 }
 
 /// A node that is to become a controller can vote only after its restart.
 fn runs_controller(view: &View<'_>) -> bool {
-    view.node.is_controller() && view.pod.is_none_or(|it| it.labels().contains_key(names::CONTROLLER))
+    view.node.is_controller() && view.pod.is_none_or(|pod| pod.labels().contains_key(names::CONTROLLER))
 }
 
 fn has_data(view: &View<'_>) -> bool {
     let has_started =
         |it| identity::has_formatted(it) || pod::container(it).is_some_and(|it| it.restart_count > 0);
-    view.pod.is_some_and(|it| pod::is_ephemeral(it) && (view.is_running() || has_started(it)))
+    view.pod.is_some_and(|pod| pod::is_ephemeral(pod) && (view.is_running() || has_started(pod)))
 }
 
 fn keeps_quorum(view: &View<'_>, views: &[View<'_>], quorum: &Quorum) -> Result<(), String> {
-    let is_down = |id: i32| views.iter().any(|it| it.node.id.0 == id && !it.is_ready());
-    let others = quorum.voters.iter().filter(|it| it.id != view.node.id.0);
+    let is_down = |id: i32| views.iter().any(|other| other.node.id.0 == id && !other.is_ready());
+    let others = quorum.voters.iter().filter(|voter| voter.id != view.node.id.0);
     let intact: Vec<_> =
-        others.filter(|it| !is_down(it.id) && is_intact(it, quorum)).map(|it| it.id).collect();
+        others.filter(|voter| !is_down(voter.id) && is_intact(voter, quorum)).map(|voter| voter.id).collect();
 
-    let mut controllers =
-        views.iter().filter(|it| runs_controller(it)).map(|it| it.node).filter(|it| it.id != view.node.id);
-    if let Some(other) = controllers.find(|it| view.is_ready() && !intact.contains(&it.id.0)) {
+    let mut controllers = views
+        .iter()
+        .filter(|other| runs_controller(other))
+        .map(|other| other.node)
+        .filter(|node| node.id != view.node.id);
+    if let Some(other) = controllers.find(|node| view.is_ready() && !intact.contains(&node.id.0)) {
         return Err(format!("controller {} has not caught up as a voter yet", other.id));
     }
     if intact.len() <= quorum.voters.len() / 2 {
@@ -83,8 +87,10 @@ fn keeps_quorum(view: &View<'_>, views: &[View<'_>], quorum: &Quorum) -> Result<
 
 /// The entry of a deleted pod counts as caught up for some seconds, while its successor is an observer.
 fn is_intact(voter: &Replica, quorum: &Quorum) -> bool {
-    let is_successor = |it: &Replica| {
-        it.id == voter.id && it.directory != voter.directory && it.fetched_ms >= voter.fetched_ms
+    let is_successor = |observer: &Replica| {
+        observer.id == voter.id
+            && observer.directory != voter.directory
+            && observer.fetched_ms >= voter.fetched_ms
     };
     quorum.leader == Some(voter.id) || (quorum.is_recent(voter) && !quorum.observers.iter().any(is_successor))
 }

@@ -85,8 +85,8 @@ fn spans(window: &Window) -> Vec<(i64, i64)> {
         length => length,
     };
 
-    let is_meant = |day: &Day| window.days.is_empty() || window.days.contains(day);
-    let days = (0..).zip(Day::ALL).filter(|(_, day)| is_meant(day));
+    let applies_on = |day: &Day| window.days.is_empty() || window.days.contains(day);
+    let days = (0..).zip(Day::ALL).filter(|(_, day)| applies_on(day));
     days.map(|(index, _)| (index * DAY + from, length)).collect()
 }
 
@@ -107,11 +107,11 @@ mod tests {
     }
 
     fn said(rollout: &Rollout, approved: Option<&str>, now: &str) -> Option<String> {
-        held(rollout, approved, "a1", now.parse().unwrap()).map(|held| held.to_string())
+        held(rollout, approved, "a1", now.parse().unwrap()).map(|blocker| blocker.to_string())
     }
 
     #[test]
-    fn consent_to_the_very_plan_opens_all_but_a_pause() {
+    fn approving_the_current_plan_overrides_everything_except_a_pause() {
         let now = "2026-12-18T12:00:00Z";
         assert_eq!(said(&Rollout::default(), None, now), None);
 
@@ -142,8 +142,8 @@ mod tests {
             assert_eq!(said(&nights, None, now).is_none(), open, "{now}");
         }
 
-        let told = said(&nights, None, "2026-12-18T23:00:00Z").unwrap();
-        assert!(told.ends_with("windows: Saturday, 22:00 UTC"), "{told}");
+        let message = said(&nights, None, "2026-12-18T23:00:00Z").unwrap();
+        assert!(message.ends_with("windows: Saturday, 22:00 UTC"), "{message}");
 
         let Some(Held::Closed { wait, .. }) =
             held(&nights, None, "a1", "2026-12-19T21:59:30Z".parse().unwrap())
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_without_days_opens_daily_and_one_that_ends_as_it_begins_is_a_whole_day() {
+    fn a_window_without_days_is_daily_and_equal_times_mean_a_whole_day() {
         let daily = rollout(json!({"windows": [{"from": "03:00", "to": "05:00"}]}));
         assert_eq!(said(&daily, None, "2026-12-23T04:00:00Z"), None);
         assert!(said(&daily, None, "2026-12-23T06:00:00Z").unwrap().ends_with("Thursday, 03:00 UTC"));

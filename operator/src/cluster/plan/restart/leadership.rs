@@ -19,18 +19,22 @@ pub fn due(
     image: Option<&MetadataImage>,
     now: Timestamp,
 ) -> Vec<(Str, i32)> {
-    let is_unwanted =
+    let is_disabled =
         cluster.config.get("auto.leader.rebalance.enable").is_some_and(|value| value == "false");
     let is_back = |id: i32| {
         let view = views.iter().find(|v| v.node.id.0 == id);
         view.is_some_and(|v| v.is_new(PREFERRED_LEADER_TIMEOUT, now) && !v.is_settling(now))
     };
-    let Some(image) = image.filter(|_| !is_unwanted && views.iter().any(|v| is_back(v.node.id.0))) else {
+    let Some(image) = image.filter(|_| !is_disabled && views.iter().any(|v| is_back(v.node.id.0))) else {
         return Vec::new();
     };
 
-    let all =
-        image.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |(i, it)| (topic, *i, it)));
-    let is_due = |it| metadata::claimant(image, it).is_some_and(is_back);
-    all.filter(|(_, _, it)| is_due(it)).map(|(topic, index, _)| (topic.name.clone(), index)).collect()
+    let all = image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |(i, partition)| (topic, *i, partition)));
+    let is_due = |partition| metadata::claimant(image, partition).is_some_and(is_back);
+    all.filter(|(_, _, partition)| is_due(partition))
+        .map(|(topic, index, _)| (topic.name.clone(), index))
+        .collect()
 }

@@ -128,7 +128,7 @@ pub fn plan(
     cluster: &ValidatedCluster,
     workload: &Workload,
     observed: &Observed,
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
 ) -> Plan {
     let mut plan = Plan::default();
     if cluster.mode == Mode::Paused {
@@ -137,20 +137,20 @@ pub fn plan(
 
     let id = id(workload);
     let approved = cluster.approved.get(&id).map(String::as_str);
-    let held = gate::held(&cluster.rollout, approved, &id, observed.at);
+    let blocker = gate::held(&cluster.rollout, approved, &id, observed.at);
 
     let mut views = views(cluster, workload, observed);
     let is_scaled = cluster.replication_defaults.pending;
-    plan.awaits_scaling = is_scaled && !size_defaults::is_scaling_complete(cluster, observed, answers);
+    plan.awaits_scaling = is_scaled && !size_defaults::is_scaling_complete(cluster, observed, kafka_state);
     for view in &mut views {
-        view.held = view.set.and_then(|set| roles::held(view.node, set, answers));
+        view.held = view.set.and_then(|set| roles::held(view.node, set, kafka_state));
         // Scaling does not imply approval of an upgrade.
         let is_resized =
             || is_scaled && !plan.awaits_scaling && build::differs_only_in_size(cluster, view.node, observed);
         if view.change == Change::Unasked && (approved.is_some() || is_resized()) {
             view.change = Change::Asked;
         }
-        view.kept = kept(cluster, view, observed, answers);
+        view.kept = kept(cluster, view, observed, kafka_state);
     }
 
     for view in &views {
@@ -158,44 +158,44 @@ pub fn plan(
             plan.pending.insert(view.node.id, why);
         }
 
-        let is_taken_back = held.is_some() && is_taken_back(view, &views, observed.at);
-        let held = held.as_ref().filter(|_| !is_taken_back);
-        let may_begin = view.may_change() && held.is_none();
+        let rolls_back = blocker.is_some() && is_taken_back(view, &views, observed.at);
+        let blocker = blocker.as_ref().filter(|_| !rolls_back);
+        let may_begin = view.may_change() && blocker.is_none();
         // A node that restarts anyway gets the newest spec. If it already runs that spec, this cancels the
         // restart.
-        let restarts = view.is_released() || !view.is_running() || view.is_lost || is_taken_back;
+        let restarts = view.is_released() || !view.is_running() || view.is_lost || rolls_back;
         if view.change == Change::None || (may_begin && restarts) {
             plan.write.insert(view.node.id);
-        } else if let Some(keeps) = view.keeps(!may_begin, observed.at) {
-            plan.mend.insert(view.node.id, keeps);
+        } else if let Some(source) = view.keeps(!may_begin, observed.at) {
+            plan.mend.insert(view.node.id, source);
         }
 
-        let is_asked = view.kept.is_none() && (view.is_behind || view.change == Change::Asked);
-        plan.is_asked |= (view.kept.is_none() && view.is_told) || (is_asked && held.is_none());
-        plan.held = plan.held.or_else(|| held.filter(|_| is_asked).cloned());
+        let is_requested = view.kept.is_none() && (view.is_behind || view.change == Change::Asked);
+        plan.is_asked |= (view.kept.is_none() && view.is_told) || (is_requested && blocker.is_none());
+        plan.held = plan.held.or_else(|| blocker.filter(|_| is_requested).cloned());
     }
 
-    plan.running_image = new_nodes::running_image(cluster, &views, held.is_some());
+    plan.running_image = new_nodes::running_image(cluster, &views, blocker.is_some());
     plan.away = away(&views, cluster.rollout.at_a_time(), observed.at);
-    plan.lead = leadership::due(cluster, &views, answers.image.as_deref(), observed.at);
+    plan.lead = leadership::due(cluster, &views, kafka_state.image.as_deref(), observed.at);
     let mut brokers = views.iter().filter(|v| v.node.is_broker());
     plan.is_settling = !plan.lead.is_empty() || brokers.any(|v| v.is_settling(observed.at));
 
-    let waits = take_turn(&mut plan, &views, answers, cluster.rollout.at_a_time(), observed.at);
-    plan.to_come = to_come(id, cluster, &views, answers);
-    plan.rollout = plan.to_come.as_ref().map(|to_come| rollout(&plan, &views, to_come, waits));
-    drain::take_part(&mut plan, cluster, &views, observed, answers);
+    let current = take_turn(&mut plan, &views, kafka_state, cluster.rollout.at_a_time(), observed.at);
+    plan.to_come = to_come(id, cluster, &views, kafka_state);
+    plan.rollout = plan.to_come.as_ref().map(|remaining| rollout(&plan, &views, remaining, current));
+    drain::take_part(&mut plan, cluster, &views, observed, kafka_state);
     plan
 }
 
 /// The nodes that are down for a rolling restart, which is not an outage. If more are down than a rolling
 /// restart allows, as after a pause, or if no broker is ready, it is an outage and the result is empty.
 fn away(views: &[View<'_>], at_a_time: usize, now: Timestamp) -> BTreeSet<NodeId> {
-    let away: Vec<_> = views.iter().filter(|view| view.is_restarting(now)).map(|view| view.node).collect();
-    let is_rolling = away.len() <= at_a_time && away.iter().filter(|node| node.is_controller()).count() <= 1;
-    let serves = views.iter().any(|view| view.node.is_broker() && view.is_ready());
-    let counts = (is_rolling && serves) || Bug::ReadyWithoutBrokers.is_injected();
-    away.iter().filter(|_| counts).map(|node| node.id).collect()
+    let down: Vec<_> = views.iter().filter(|view| view.is_restarting(now)).map(|view| view.node).collect();
+    let is_rolling = down.len() <= at_a_time && down.iter().filter(|node| node.is_controller()).count() <= 1;
+    let has_ready_broker = views.iter().any(|view| view.node.is_broker() && view.is_ready());
+    let counts = (is_rolling && has_ready_broker) || Bug::ReadyWithoutBrokers.is_injected();
+    down.iter().filter(|_| counts).map(|node| node.id).collect()
 }
 
 /// Whether the node's new template is a rollback, which needs no approval. That is the case if the node is
@@ -207,7 +207,8 @@ fn is_taken_back(view: &View<'_>, views: &[View<'_>], now: Timestamp) -> bool {
         return true;
     }
 
-    let mut others = views.iter().filter(|it| it.node.pool == view.node.pool && it.is_ready()).peekable();
+    let mut others =
+        views.iter().filter(|other| other.node.pool == view.node.pool && other.is_ready()).peekable();
     !view.is_running() && others.peek().is_some() && others.all(View::is_done)
 }
 
@@ -227,27 +228,27 @@ fn kept(
     cluster: &ValidatedCluster,
     view: &View<'_>,
     observed: &Observed,
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
 ) -> Option<String> {
     if !view.is_ready() || !(view.is_released() || view.change == Change::Asked) {
         return None;
     }
 
-    let machine = drain::machine(view, observed)
-        .map(|machine| format!("Kubernetes node {machine} is cordoned or being drained"));
-    machine.or_else(|| risk::unwanted(cluster, answers, view.node))
+    let draining = drain::machine(view, observed)
+        .map(|kube_node| format!("Kubernetes node {kube_node} is cordoned or being drained"));
+    draining.or_else(|| risk::unwanted(cluster, kafka_state, view.node))
 }
 
 /// Advances the restart of the next node. Returns its ID and, if it must wait, the reason.
 fn take_turn(
     plan: &mut Plan,
     views: &[View<'_>],
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
     at_a_time: usize,
     now: Timestamp,
 ) -> Option<(NodeId, Option<String>)> {
-    let is_open = plan.held.is_none();
-    let batch = RestartBatch { views, is_open, answers, at_a_time, now };
+    let may_proceed = plan.held.is_none();
+    let batch = RestartBatch { views, is_open: may_proceed, answers: kafka_state, at_a_time, now };
     let joining = batch.beside();
     if let Some(first) = joining.first() {
         joining.iter().for_each(|view| release(plan, view));
@@ -255,18 +256,18 @@ fn take_turn(
     }
 
     let mut stopped = views.iter().filter(|v| v.is_released() && !v.is_running());
-    if let Some(down) = stopped.find(|v| ephemeral::can_discard(v, views, answers).is_ok()) {
+    if let Some(down) = stopped.find(|v| ephemeral::can_discard(v, views, kafka_state).is_ok()) {
         plan.restarts.extend(restart(down, &plan.write));
         return Some((down.node.id, None));
     }
 
-    let next = next(views, is_open, answers, now)?;
+    let next = next(views, may_proceed, kafka_state, now)?;
     let id = next.node.id;
     let can_restart = match plan.lead.first() {
         Some((topic, index)) => {
             Err(format!("partition {topic}-{index} is moving back to its preferred leader"))
         }
-        None => can_restart(next, views, answers, now),
+        None => can_restart(next, views, kafka_state, now),
     };
     if let Err(why) = can_restart {
         plan.pending.insert(id, format!("is next to apply the spec change; waiting: {why}"));
@@ -314,10 +315,10 @@ fn to_come(
     id: String,
     cluster: &ValidatedCluster,
     views: &[View<'_>],
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
 ) -> Option<PlanStatus> {
     let mut due: Vec<_> = views.iter().filter(|v| v.is_released() || v.change != Change::None).collect();
-    due.sort_by_key(|v| order(v, answers));
+    due.sort_by_key(|v| order(v, kafka_state));
 
     let planned = |view: &&View<'_>| PlannedRestart {
         node: view.node.id.0,
@@ -326,7 +327,7 @@ fn to_come(
             (Change::None, ..) | (_, None, _) => Vec::new(),
             (_, Some(set), _) => changes::of_set(set, view.map, view.rendered),
         },
-        at_risk: risk::at_risk(cluster, answers, view.node),
+        at_risk: risk::at_risk(cluster, kafka_state, view.node),
     };
     let lacks_restart = due
         .iter()
@@ -344,13 +345,13 @@ fn to_come(
 fn rollout(
     plan: &Plan,
     views: &[View<'_>],
-    to_come: &PlanStatus,
+    remaining: &PlanStatus,
     turn: Option<(NodeId, Option<String>)>,
 ) -> RolloutStatus {
     let status =
         |state, node: Option<NodeId>, reason| RolloutStatus { state, node: node.map(|id| id.0), reason };
     let begun = views.iter().find(|v| v.change != Change::None && plan.write.contains(&v.node.id));
-    let restarting = plan.restarts.first().map(|it| it.node).or_else(|| begun.map(|v| v.node.id));
+    let restarting = plan.restarts.first().map(|restart| restart.node).or_else(|| begun.map(|v| v.node.id));
     let waiting = |of: fn(&View<'_>) -> Option<String>| views.iter().find_map(|v| Some((v.node.id, of(v)?)));
 
     if let Some((node, Some(why))) = turn {
@@ -359,8 +360,8 @@ fn rollout(
     if let Some(node) = restarting.or(turn.map(|(node, _)| node)) {
         return status(RolloutState::Restarting, Some(node), None);
     }
-    if let Some(held) = &plan.held {
-        return status(RolloutState::Held, None, Some(held.to_string()));
+    if let Some(blocker) = &plan.held {
+        return status(RolloutState::Held, None, Some(blocker.to_string()));
     }
     if let Some((node, why)) = waiting(|v| v.held.clone()) {
         return status(RolloutState::Waiting, Some(node), Some(why));
@@ -369,12 +370,12 @@ fn rollout(
         return status(RolloutState::Held, Some(node), Some(why));
     }
 
-    let unasked = format!(
+    let needs_approval = format!(
         "the spec is unchanged, so the restart needs approval: annotate the KafkaCluster with \
          ottla.dev/approve={}",
-        to_come.id
+        remaining.id
     );
-    status(RolloutState::Held, None, Some(unasked))
+    status(RolloutState::Held, None, Some(needs_approval))
 }
 
 #[cfg(test)]

@@ -14,17 +14,22 @@ pub struct RunningImage {
 }
 
 /// `None` if no node is new, or if the upgrade has begun or may begin now.
-pub fn running_image(cluster: &ValidatedCluster, views: &[View<'_>], is_held: bool) -> Option<RunningImage> {
-    views.iter().find(|it| it.set.is_none())?;
-    let has_own_image = |view: &View<'_>| view.node.container().is_some_and(|it| it.image.is_some());
-    let existing: Vec<_> = views.iter().filter(|it| it.set.is_some() && !has_own_image(it)).collect();
-    let image = image_of(existing.iter().find(|it| it.has_served())?)?;
-    let is_requested = existing.iter().any(|it| it.change == Change::Asked);
-    let waits = (is_held || !is_requested) && existing.iter().all(|it| image_of(it) == Some(image));
+pub fn running_image(
+    cluster: &ValidatedCluster,
+    views: &[View<'_>],
+    is_blocked: bool,
+) -> Option<RunningImage> {
+    views.iter().find(|view| view.set.is_none())?;
+    let has_own_image =
+        |view: &View<'_>| view.node.container().is_some_and(|container| container.image.is_some());
+    let existing: Vec<_> = views.iter().filter(|view| view.set.is_some() && !has_own_image(view)).collect();
+    let image = image_of(existing.iter().find(|view| view.has_served())?)?;
+    let is_requested = existing.iter().any(|view| view.change == Change::Asked);
+    let waits = (is_blocked || !is_requested) && existing.iter().all(|view| image_of(view) == Some(image));
     (waits && image != cluster.image).then(|| RunningImage { image: image.to_owned(), is_requested })
 }
 
 fn image_of<'a>(view: &View<'a>) -> Option<&'a str> {
     let containers = &view.set?.spec.as_ref()?.template.spec.as_ref()?.containers;
-    containers.iter().find(|it| it.name == names::BROKER_CONTAINER)?.image.as_deref()
+    containers.iter().find(|container| container.name == names::BROKER_CONTAINER)?.image.as_deref()
 }

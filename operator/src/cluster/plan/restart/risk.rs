@@ -14,16 +14,16 @@ use ottla_quorum::{MetadataImage, image::TopicImage};
 const MIN_ISR: &str = "min.insync.replicas";
 
 /// Describes the impact for users, or returns `None` if there is no known impact.
-pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
-    if let Some(loss) = super::ephemeral::loss(cluster, answers, node) {
+pub fn at_risk(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
+    if let Some(loss) = super::ephemeral::loss(cluster, kafka_state, node) {
         return Some(loss);
     }
     if cluster.nodes.len() == 1 {
         return Some("the cluster is unavailable during the restart: it has only one node".to_owned());
     }
 
-    let partitions = answers.image.as_deref().and_then(|image| unprotected(cluster, image, node.id.0));
-    let quorum = answers.quorum.as_ref().filter(|quorum| is_needed(quorum, node.id.0));
+    let partitions = kafka_state.image.as_deref().and_then(|image| unprotected(cluster, image, node.id.0));
+    let quorum = kafka_state.quorum.as_ref().filter(|quorum| is_needed(quorum, node.id.0));
     let quorum = quorum.map(|_| {
         "metadata changes would stall while this node is down: the controller quorum would have no majority"
             .to_owned()
@@ -33,7 +33,7 @@ pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) ->
 }
 
 /// Describes the impact if it blocks the restart, as with `spec.rollout.unprotected: wait`.
-pub fn unwanted(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
+pub fn unwanted(cluster: &ValidatedCluster, kafka_state: &KafkaState, node: &Node) -> Option<String> {
     if node.ephemeral.is_some()
         && node.is_controller()
         && cluster.nodes.len() > 1
@@ -48,7 +48,7 @@ pub fn unwanted(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -
         return None;
     }
 
-    let cost = at_risk(cluster, answers, node)?;
+    let cost = at_risk(cluster, kafka_state, node)?;
     Some(format!("{cost}, and spec.rollout.unprotected is set to wait"))
 }
 
@@ -71,10 +71,11 @@ fn unprotected(cluster: &ValidatedCluster, image: &MetadataImage, node: i32) -> 
     })
 }
 
-fn of(topic: &TopicImage, node: i32, needed: usize) -> Vec<String> {
+fn of(topic: &TopicImage, node: i32, min_isr: usize) -> Vec<String> {
     let partitions = topic.partitions.iter();
-    let needs_all =
-        partitions.filter(|(_, it)| it.replicas.contains(&node) && it.replicas.len() <= needed.max(1));
+    let needs_all = partitions.filter(|(_, partition)| {
+        partition.replicas.contains(&node) && partition.replicas.len() <= min_isr.max(1)
+    });
     needs_all.map(|(index, _)| format!("{}-{index}", topic.name)).collect()
 }
 

@@ -17,42 +17,43 @@ pub const SETTLING: SignedDuration = SignedDuration::from_secs(4);
 /// The restart order. Unready or lagging nodes come first, because a restart may fix them and they block the
 /// others. Then come nodes whose template is already updated, then controllers with the active one last, then
 /// brokers.
-pub fn order(view: &View<'_>, answers: &KafkaState) -> impl Ord + use<> {
+pub fn order(view: &View<'_>, kafka_state: &KafkaState) -> impl Ord + use<> {
     let id = view.node.id;
-    let leader = answers.quorum.as_ref().and_then(|q| q.leader);
-    (is_well(view, answers), !view.is_released(), !view.node.is_controller(), leader == Some(id.0), id)
+    let leader = kafka_state.quorum.as_ref().and_then(|q| q.leader);
+    (is_well(view, kafka_state), !view.is_released(), !view.node.is_controller(), leader == Some(id.0), id)
 }
 
 /// Whether the node is ready and its replicas are in sync.
-fn is_well(view: &View<'_>, answers: &KafkaState) -> bool {
+fn is_well(view: &View<'_>, kafka_state: &KafkaState) -> bool {
     let id = view.node.id.0;
     let lags = |placement: &Placement| placement.on(id).any(|p| !p.isr.contains(&id));
-    view.is_ready() && !answers.placement.as_ref().is_some_and(lags)
+    view.is_ready() && !kafka_state.placement.as_ref().is_some_and(lags)
 }
 
 /// The next node to restart. Prefers the first unhealthy node that can restart now, because unhealthy nodes
 /// may block each other. Otherwise returns the first node in restart order.
 pub fn next<'a, 'b>(
     views: &'b [View<'a>],
-    is_open: bool,
-    answers: &KafkaState,
+    may_proceed: bool,
+    kafka_state: &KafkaState,
     now: Timestamp,
 ) -> Option<&'b View<'a>> {
-    let due = due(views, is_open, answers);
-    let ill = due.iter().find(|v| !is_well(v, answers) && can_restart(v, views, answers, now).is_ok());
-    ill.or(due.first()).copied()
+    let due = due(views, may_proceed, kafka_state);
+    let unhealthy =
+        due.iter().find(|v| !is_well(v, kafka_state) && can_restart(v, views, kafka_state, now).is_ok());
+    unhealthy.or(due.first()).copied()
 }
 
 /// The nodes that need a restart, in order.
-fn due<'a, 'b>(views: &'b [View<'a>], is_open: bool, answers: &KafkaState) -> Vec<&'b View<'a>> {
+fn due<'a, 'b>(views: &'b [View<'a>], may_proceed: bool, kafka_state: &KafkaState) -> Vec<&'b View<'a>> {
     let is_changed = |v: &View<'_>| v.is_behind || (v.may_change() && v.is_running());
     // An unready node restarts with its StatefulSet's template even if the rollout is blocked.
-    let is_mended = |v: &View<'_>| v.is_behind && !v.is_ready();
+    let needs_repair = |v: &View<'_>| v.is_behind && !v.is_ready();
     let is_due =
-        |v: &&View<'_>| v.kept.is_none() && (v.is_told || is_mended(v) || (is_open && is_changed(v)));
+        |v: &&View<'_>| v.kept.is_none() && (v.is_told || needs_repair(v) || (may_proceed && is_changed(v)));
 
     let mut due: Vec<_> = views.iter().filter(is_due).collect();
-    due.sort_by_key(|v| order(v, answers));
+    due.sort_by_key(|v| order(v, kafka_state));
     due
 }
 
@@ -72,11 +73,11 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
     /// reason than a restart.
     pub fn beside(&self) -> Vec<&'b View<'a>> {
         let now = self.now;
-        let away: Vec<_> = self.views.iter().filter(|v| !v.is_ready() || v.is_settling(now)).collect();
+        let down: Vec<_> = self.views.iter().filter(|v| !v.is_ready() || v.is_settling(now)).collect();
         let has_begun =
             |v: &View<'_>| v.is_going(now) || (v.pod.is_some() && v.is_done() && !v.is_stuck(now));
-        match !away.is_empty() && away.iter().all(|v| is_only_broker(v) && has_begun(v)) {
-            true => self.joining(away),
+        match !down.is_empty() && down.iter().all(|v| is_only_broker(v) && has_begun(v)) {
+            true => self.joining(down),
             false => Vec::new(),
         }
     }
@@ -89,21 +90,21 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
     /// Selects brokers that share no partition with the nodes that are `down`, nor with each other. Prefers
     /// the same rack, because replicas are spread over racks. Selects none without an active controller to
     /// grant permits.
-    fn joining(&self, away: Vec<&'b View<'a>>) -> Vec<&'b View<'a>> {
-        let is_led = self.answers.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
-        let placement = self.answers.placement.as_ref().filter(|_| is_led);
+    fn joining(&self, down: Vec<&'b View<'a>>) -> Vec<&'b View<'a>> {
+        let has_leader = self.answers.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
+        let placement = self.answers.placement.as_ref().filter(|_| has_leader);
         let Some(placement) = placement else { return Vec::new() };
 
         let mut due = due(self.views, self.is_open, self.answers);
-        due.retain(|v| self.may_join(v) && away.iter().all(|other| other.node.id != v.node.id));
-        due.sort_by_key(|v| !away.iter().any(|other| v.is_near(other)));
+        due.retain(|v| self.may_join(v) && down.iter().all(|other| other.node.id != v.node.id));
+        due.sort_by_key(|v| !down.iter().any(|other| v.is_near(other)));
 
-        let mut together = away;
+        let mut together = down;
         let mut joining = Vec::new();
         for view in due {
             let id = view.node.id.0;
-            let is_away = |replica: &i32| together.iter().any(|v| v.node.id.0 == *replica);
-            let is_free = |p: &Partition| !p.lacks_others_than(id) && !p.replicas.iter().any(is_away);
+            let is_down = |replica: &i32| together.iter().any(|v| v.node.id.0 == *replica);
+            let is_free = |p: &Partition| !p.lacks_others_than(id) && !p.replicas.iter().any(is_down);
             if together.len() < self.at_a_time && placement.on(id).all(is_free) {
                 together.push(view);
                 joining.push(view);
@@ -115,9 +116,12 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
     /// A broker joins a batch only after a canary with the same requested spec is ready with the change. So a
     /// bad change takes down only one node.
     fn may_join(&self, view: &View<'_>) -> bool {
-        let is_here = |v: &View<'_>| v.is_ready() && !v.is_settling(self.now);
-        let proves = |v: &View<'_>| is_here(v) && v.is_done() && v.node.request == view.node.request;
-        is_only_broker(view) && is_here(view) && is_well(view, self.answers) && self.views.iter().any(proves)
+        let is_stable = |v: &View<'_>| v.is_ready() && !v.is_settling(self.now);
+        let is_canary = |v: &View<'_>| is_stable(v) && v.is_done() && v.node.request == view.node.request;
+        is_only_broker(view)
+            && is_stable(view)
+            && is_well(view, self.answers)
+            && self.views.iter().any(is_canary)
     }
 }
 
@@ -129,7 +133,7 @@ fn is_only_broker(view: &View<'_>) -> bool {
 pub fn can_restart(
     view: &View<'_>,
     views: &[View<'_>],
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
     now: Timestamp,
 ) -> Result<(), String> {
     if Bug::UncheckedRestart.is_injected() {
@@ -137,11 +141,11 @@ pub fn can_restart(
     }
 
     let mut others = views.iter().filter(|v| v.node.id != view.node.id);
-    let is_served = views.iter().any(|v| v.node.is_broker() && v.is_ready());
-    let is_led = answers.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
+    let has_ready_broker = views.iter().any(|v| v.node.is_broker() && v.is_ready());
+    let has_leader = kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.leader.is_some());
     // Several unready nodes may all need the change. So an unready node does not wait for another that lacks
     // the change, nor indefinitely for one that cannot become ready alone.
-    let has_time = |v: &View<'_>| (is_served && is_led) || !v.is_stuck(now);
+    let has_time = |v: &View<'_>| (has_ready_broker && has_leader) || !v.is_stuck(now);
     let is_awaited = |v: &&View<'_>| view.is_ready() || (!(v.is_released() || v.may_change()) && has_time(v));
     if let Some(other) = others.clone().find(|v| !v.is_ready() && is_awaited(v)) {
         let pod = names::pod(&other.node.name);
@@ -156,15 +160,15 @@ pub fn can_restart(
         return Err(format!("pod {pod} has been ready for less than {} s", SETTLING.as_secs()));
     }
 
-    ephemeral::can_discard(view, views, answers)?;
-    if !is_served && !view.is_ready() {
+    ephemeral::can_discard(view, views, kafka_state)?;
+    if !has_ready_broker && !view.is_ready() {
         // No broker is ready, so there is no availability to protect and no broker to query.
         return Ok(());
     }
 
     let id = view.node.id.0;
     if view.node.is_broker() && others.clone().any(|v| v.node.is_broker()) {
-        let placement = answers.placement.as_ref().ok_or(
+        let placement = kafka_state.placement.as_ref().ok_or(
             "the controllers do not respond to the operator; check their pods, and that the operator can \
              reach them",
         )?;
@@ -177,7 +181,7 @@ pub fn can_restart(
     }
 
     if view.node.is_controller() && others.any(|v| v.node.is_controller()) {
-        may_lack_voter(view, views, answers, now)?;
+        may_lack_voter(view, views, kafka_state, now)?;
     }
     Ok(())
 }
@@ -186,10 +190,10 @@ pub fn can_restart(
 fn may_lack_voter(
     view: &View<'_>,
     views: &[View<'_>],
-    answers: &KafkaState,
+    kafka_state: &KafkaState,
     now: Timestamp,
 ) -> Result<(), String> {
-    let quorum = answers.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
+    let quorum = kafka_state.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
     let Some(quorum) = quorum else {
         // If too many controllers are unready, there is no quorum until they restart with the fix.
         return if view.is_stuck(now) {

@@ -124,9 +124,9 @@ fn assert_converges(world: &mut World, seed: u64, is_killed: impl FnMut() -> boo
     assert!(world.given.record.is_empty() && world.image.configs.iter().all(|(_, values)| values.is_empty()));
 
     let mut random = fastrand::Rng::with_seed(seed);
-    for it in load(world).partitions.values_mut().flat_map(|topic| topic.values_mut()) {
-        (it.size, it.rate_out) =
-            (it.size / 100 * random.u64(99..=101), it.rate_out / 100 * random.u64(95..=105));
+    for measured in load(world).partitions.values_mut().flat_map(|topic| topic.values_mut()) {
+        (measured.size, measured.rate_out) =
+            (measured.size / 100 * random.u64(99..=101), measured.rate_out / 100 * random.u64(95..=105));
     }
     let after = world.plan();
     assert!(!after.has_requests(), "seed {seed}: noise starts balancing again");

@@ -5,8 +5,8 @@ use crate::{cluster::build::pdb, kube_nodes::KubeNodes};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
 /// The spec of a pod that is scheduled on this Kubernetes node.
-pub(super) fn on(machine: &str) -> Option<PodSpec> {
-    serde_json::from_value(json!({"nodeName": machine, "containers": []})).unwrap()
+pub(super) fn on(kube_node: &str) -> Option<PodSpec> {
+    serde_json::from_value(json!({"nodeName": kube_node, "containers": []})).unwrap()
 }
 
 /// Makes the pod unschedulable.
@@ -20,28 +20,28 @@ pub(super) fn strand(pod: &mut Pod) {
 
 impl World {
     /// Places the pods on `hosts`, in order, and marks the `draining` Kubernetes nodes.
-    fn emptied(mut self, of_pods: &[&str], kube_nodes: &[&str]) -> Self {
-        for (pod, machine) in self.observed.pods.iter_mut().zip(of_pods) {
-            pod.spec = on(machine);
+    fn emptied(mut self, hosts: &[&str], draining: &[&str]) -> Self {
+        for (pod, kube_node) in self.observed.pods.iter_mut().zip(hosts) {
+            pod.spec = on(kube_node);
         }
-        self.observed.kube_nodes = Some(KubeNodes::emptied(kube_nodes));
+        self.observed.kube_nodes = Some(KubeNodes::emptied(draining));
         self
     }
 
     /// Binds the node's volume to a Kubernetes node.
-    pub(super) fn tie(&mut self, index: usize, machine: &str) {
+    pub(super) fn tie(&mut self, index: usize, kube_node: &str) {
         let claim = names::claim(&self.cluster.nodes[index].name, 0);
-        let annotations = json!({"volume.kubernetes.io/selected-node": machine});
+        let annotations = json!({"volume.kubernetes.io/selected-node": kube_node});
         let claim = json!({"metadata": {"name": claim, "annotations": annotations}});
         self.observed.claims.push(serde_json::from_value(claim).unwrap());
     }
 
     /// Simulates a pod that was just evicted and is unschedulable. Kafka still reports it as in sync.
     fn strand(&mut self, index: usize) {
-        let machine = self.observed.pods[index].spec.take().unwrap().node_name.unwrap();
+        let kube_node = self.observed.pods[index].spec.take().unwrap().node_name.unwrap();
         self.unready(index);
         strand(&mut self.observed.pods[index]);
-        self.tie(index, &machine);
+        self.tie(index, &kube_node);
     }
 
     fn evictable(&self) -> Vec<i32> {
@@ -50,7 +50,7 @@ impl World {
 }
 
 #[test]
-fn of_emptied_machines_one_node_leaves_after_the_other() {
+fn evicts_one_node_at_a_time() {
     let mut world = world(three, |_| {}).emptied(&["a", "b", "c"], &["a", "b"]);
     // Node 0 is the active controller, so it is evicted last.
     assert_eq!(world.evictable(), [1]);
@@ -60,12 +60,12 @@ fn of_emptied_machines_one_node_leaves_after_the_other() {
 
     world.strand(1);
     assert_eq!(world.evictable(), [0; 0]);
-    let told = &world.plan().pending[&NodeId(0)];
-    assert!(told.contains("another controller (pod demo-main-1-0) is still unscheduled"), "{told}");
+    let message = &world.plan().pending[&NodeId(0)];
+    assert!(message.contains("another controller (pod demo-main-1-0) is still unscheduled"), "{message}");
 }
 
 #[test]
-fn who_shares_nothing_with_a_node_that_has_no_machine_may_follow_it() {
+fn evicts_a_node_that_shares_nothing_with_an_unschedulable_one() {
     // Brokers 0 and 1, controllers 2, 3 and 4.
     let mut world = world(apart, |_| {}).emptied(&["a", "b", "a", "b", "c"], &["b"]);
     assert_eq!(world.evictable(), [3], "controllers go first");
@@ -86,7 +86,7 @@ fn a_controller_that_the_quorum_needs_stays_even_if_no_broker_is_left() {
 }
 
 #[test]
-fn of_two_emptied_machines_one_is_empty_before_the_other_one_begins() {
+fn finishes_one_drain_before_starting_another() {
     let mut world = world(apart, |_| {}).emptied(&["a", "b", "c", "a", "b"], &["a", "b"]);
     assert_eq!(world.evictable(), [3]);
 
@@ -104,23 +104,23 @@ fn of_two_emptied_machines_one_is_empty_before_the_other_one_begins() {
 }
 
 #[test]
-fn nobody_leaves_unless_a_machine_is_emptied() {
+fn allows_no_eviction_without_a_drain() {
     assert_eq!(world(three, |_| {}).emptied(&["a", "b", "c"], &["d"]).evictable(), [0; 0]);
     assert_eq!(world(three, |_| {}).evictable(), [0; 0]);
 }
 
 #[test]
-fn nobody_else_may_leave_while_somebody_may_be_gone_already() {
+fn opens_no_other_pdb_while_one_is_open() {
     let mut world = world(three, |_| {}).emptied(&["a", "b", "c"], &["a", "b"]);
     world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
-    assert_eq!(world.evictable(), [0], "it has been told so");
+    assert_eq!(world.evictable(), [0], "its PDB is already open");
 
     world.unready(0);
     assert_eq!(world.evictable(), [0; 0]);
 }
 
 #[test]
-fn a_node_that_its_machine_would_not_take_back_keeps_what_it_has() {
+fn does_not_restart_a_pod_on_a_cordoned_kubernetes_node() {
     let world = world(three, more_partitions).emptied(&["a", "b", "c"], &["b"]);
     let plan = world.plan();
     assert!(!plan.write.contains(&NodeId(1)) && plan.write.contains(&NodeId(2)));
@@ -131,7 +131,7 @@ fn a_node_that_its_machine_would_not_take_back_keeps_what_it_has() {
 }
 
 #[test]
-fn a_changed_spec_goes_first_and_not_while_somebody_may_be_evicted() {
+fn a_restart_has_priority_but_waits_for_open_pdbs_to_close() {
     let mut world = world(three, more_partitions).emptied(&["a", "b", "c"], &["c"]);
     let plan = world.plan();
     world.written(&plan);
@@ -147,7 +147,7 @@ fn a_changed_spec_goes_first_and_not_while_somebody_may_be_evicted() {
 }
 
 #[test]
-fn what_partitions_cannot_do_without_stays_where_the_user_would_rather_wait() {
+fn unprotected_wait_blocks_evictions_that_would_violate_min_isr() {
     let wait = |s: &mut Value| s["rollout"] = json!({"unprotected": "wait"});
     let mut world = world(apart, wait).emptied(&["a", "b", "a", "b", "c"], &["b"]);
     let mut metadata = Metadata::new(&[(0, None), (1, None)]);

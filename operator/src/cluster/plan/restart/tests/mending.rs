@@ -36,7 +36,7 @@ impl World {
 }
 
 #[test]
-fn a_stateful_set_that_is_lost_is_made_again_as_it_was_until_there_is_consent() {
+fn recreates_a_deleted_stateful_set_unchanged_until_the_plan_is_approved() {
     let mut world = world(three, held);
     let before = world.templates();
 
@@ -49,11 +49,11 @@ fn a_stateful_set_that_is_lost_is_made_again_as_it_was_until_there_is_consent() 
 
     world.lose_set(1);
     world.cluster.approved.insert(world.plan().to_come.unwrap().id);
-    assert!(world.plan().write.contains(&NodeId(1)), "it is made anew anyway");
+    assert!(world.plan().write.contains(&NodeId(1)), "it is recreated anyway");
 }
 
 #[test]
-fn a_config_map_that_is_lost_is_made_again_as_it_was() {
+fn recreates_a_deleted_config_map_unchanged() {
     let mut world = world(three, held);
     world.observed.config_maps.remove(1);
     assert!(!world.configuration(1).contains("num.partitions=7"));
@@ -65,7 +65,7 @@ fn a_config_map_that_is_lost_is_made_again_as_it_was() {
 }
 
 #[test]
-fn a_wrong_change_that_is_taken_back_leaves_the_node_as_it_was_and_not_with_what_is_held() {
+fn reverting_a_bad_change_restores_the_node_without_the_blocked_change() {
     let mut world = world(three, held);
     let before = world.templates();
     let wrong = super::world(three, |s| {
@@ -77,13 +77,13 @@ fn a_wrong_change_that_is_taken_back_leaves_the_node_as_it_was_and_not_with_what
         (set.metadata.annotations.clone(), set.spec.clone())
     };
 
-    let notes = |key: &&str| [names::SERVED, names::FORMER].contains(key);
-    let noted = world.observed.config_maps[2].annotations().clone();
-    let noted = noted.into_iter().filter(|(key, _)| notes(&key.as_str()));
-    world.observed.stateful_sets[2].annotations_mut().extend(noted);
+    let is_snapshot_key = |key: &&str| [names::SERVED, names::FORMER].contains(key);
+    let snapshot = world.observed.config_maps[2].annotations().clone();
+    let snapshot = snapshot.into_iter().filter(|(key, _)| is_snapshot_key(&key.as_str()));
+    world.observed.stateful_sets[2].annotations_mut().extend(snapshot);
 
     world.ends(2, json!({"waiting": {"reason": "ContainerCreating"}}));
-    assert!(world.plan().mend.is_empty(), "it may yet come");
+    assert!(world.plan().mend.is_empty(), "it may still start");
 
     world.ends(2, json!({"waiting": {"reason": "ImagePullBackOff"}}));
     let plan = world.plan();
@@ -97,7 +97,7 @@ fn a_wrong_change_that_is_taken_back_leaves_the_node_as_it_was_and_not_with_what
 }
 
 #[test]
-fn a_cluster_that_has_never_served_takes_what_mends_it_without_consent() {
+fn a_cluster_that_was_never_ready_is_fixed_without_approval() {
     let mut world = world(three, held);
     for set in &mut world.observed.stateful_sets {
         set.annotations_mut().retain(|key, _| ![names::SERVED, names::FORMER].contains(&key.as_str()));
@@ -109,7 +109,7 @@ fn a_cluster_that_has_never_served_takes_what_mends_it_without_consent() {
 }
 
 #[test]
-fn a_disk_that_was_lost_is_formatted_though_the_plan_is_held() {
+fn formats_a_replaced_disk_while_the_rollout_is_blocked() {
     let mut world = world(three, held);
     let before = world.templates();
 
@@ -126,7 +126,7 @@ fn a_disk_that_was_lost_is_formatted_though_the_plan_is_held() {
 /// Deletes objects and crashes nodes at random while a rollout is blocked. In the end all nodes must be as
 /// before, and no ready node may have been stopped.
 #[test]
-fn whatever_is_lost_is_there_again_and_nothing_that_is_held_with_it() {
+fn repairs_never_apply_the_blocked_change() {
     for seed in 0..10 {
         let mut dice = Dice::new(seed);
         let mut world = world(if dice.one_in(2) { three } else { apart }, held);

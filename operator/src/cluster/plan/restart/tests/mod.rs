@@ -47,9 +47,9 @@ fn apart(s: &mut Value) {
 /// is the leader.
 fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
     let old = validated(&cluster(&before), &Observed::default()).unwrap();
-    let made = workload(&old, &Observed::default(), &Addresses::default());
+    let rendered = workload(&old, &Observed::default(), &Addresses::default());
     let mut observed = Observed::default();
-    for node in made.nodes {
+    for node in rendered.nodes {
         let mut set = node.stateful_set;
         set.metadata.generation = Some(1);
         set.status = Some(serde_json::from_value(json!({"observedGeneration": 1, "replicas": 1})).unwrap());
@@ -64,8 +64,10 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
         after(s);
     });
     // Every release lists the nodes of a running cluster. A cluster without them counts as restored.
-    let nodes =
-        old.nodes.iter().map(|it| json!({"id": it.id.0, "name": it.name, "pool": it.pool, "ready": true}));
+    let nodes = old
+        .nodes
+        .iter()
+        .map(|node| json!({"id": node.id.0, "name": node.name, "pool": node.pool, "ready": true}));
     new.status.get_or_insert_default().nodes = serde_json::from_value(nodes.collect()).unwrap();
     let cluster = validated(&new, &observed).unwrap();
     let workload = workload(&cluster, &observed, &Addresses::default());
@@ -74,34 +76,34 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
     let quorum = Quorum { leader: voters.first().map(|v| v.id), voters, observers: Vec::new() };
     let brokers: Vec<_> = cluster.brokers().map(|n| n.id.0).collect();
     let partition = Partition { name: "orders-0".into(), replicas: brokers.clone(), isr: brokers };
-    let answers = KafkaState {
+    let kafka_state = KafkaState {
         quorum: Some(quorum),
         placement: Some(Placement(vec![partition])),
         ..KafkaState::default()
     };
-    World { cluster, workload, observed, answers }
+    World { cluster, workload, observed, answers: kafka_state }
 }
 
 /// Records the last-served snapshot of each ready node.
 fn note(cluster: &ValidatedCluster, observed: &mut Observed) {
-    let is_noted =
+    let is_recorded =
         |set: &StatefulSet| set.annotations().get(names::SERVED) == set.annotations().get(names::TEMPLATE);
-    if observed.stateful_sets.iter().all(is_noted) {
+    if observed.stateful_sets.iter().all(is_recorded) {
         return;
     }
 
     for node in workload(cluster, observed, &Addresses::default()).nodes {
         let name = node.stateful_set.name_any();
-        let noted = node
+        let snapshot = node
             .stateful_set
             .annotations()
             .iter()
             .filter(|(key, _)| [names::SERVED, names::FORMER].contains(&key.as_str()));
-        let noted: Vec<_> = noted.map(|(key, value)| (key.clone(), value.clone())).collect();
-        let set = observed.stateful_sets.iter_mut().find(|it| it.name_any() == name);
-        set.into_iter().for_each(|it| it.annotations_mut().extend(noted.clone()));
-        let map = observed.config_maps.iter_mut().find(|it| it.name_any() == name);
-        map.into_iter().for_each(|it| it.annotations_mut().extend(noted.clone()));
+        let snapshot: Vec<_> = snapshot.map(|(key, value)| (key.clone(), value.clone())).collect();
+        let set = observed.stateful_sets.iter_mut().find(|set| set.name_any() == name);
+        set.into_iter().for_each(|set| set.annotations_mut().extend(snapshot.clone()));
+        let map = observed.config_maps.iter_mut().find(|map| map.name_any() == name);
+        map.into_iter().for_each(|map| map.annotations_mut().extend(snapshot.clone()));
     }
 }
 
@@ -141,9 +143,9 @@ impl World {
     fn written(&mut self, plan: &Plan) {
         let chosen = self.workload.nodes.iter().filter(|n| plan.write.contains(&n.id));
         let chosen = chosen.map(|node| node.stateful_set.clone());
-        let mended = self.workload.mended_sets(&self.cluster, &plan.mend, &self.observed);
-        let mended = mended.into_iter().map(|(set, _)| set);
-        for new in chosen.chain(mended).collect::<Vec<_>>() {
+        let repaired = self.workload.mended_sets(&self.cluster, &plan.mend, &self.observed);
+        let repaired = repaired.into_iter().map(|(set, _)| set);
+        for new in chosen.chain(repaired).collect::<Vec<_>>() {
             let sets = &mut self.observed.stateful_sets;
             match sets.iter_mut().find(|set| set.name_any() == new.name_any()) {
                 Some(set) => (set.metadata.annotations, set.spec) = (new.metadata.annotations, new.spec),
@@ -212,40 +214,40 @@ fn an_unchanged_cluster_is_left_alone() {
 }
 
 #[test]
-fn a_changed_spec_is_taken_by_one_node_after_the_other_the_active_controller_last() {
+fn restarts_one_node_at_a_time_and_the_active_controller_last() {
     for (shape, order) in [(three as fn(&mut Value), vec![1, 2, 0]), (apart, vec![3, 4, 2, 0, 1])] {
         let mut world = world(shape, more_partitions);
-        let mut taken = Vec::new();
+        let mut restarted = Vec::new();
         for _ in 0..order.len() {
-            let release = world.plan();
-            assert_eq!(release.restart(), None, "first the template, then the pod");
-            world.written(&release);
+            let update = world.plan();
+            assert_eq!(update.restart(), None, "first the template, then the pod");
+            world.written(&update);
 
-            let restart = world.plan().restart().expect("a released node restarts");
+            let restart = world.plan().restart().expect("an updated node restarts");
             let index = world.observed.pods.iter().position(|p| p.name_any() == restart.pod).unwrap();
             assert_eq!(restart.uid, format!("uid-{}", restart.pod));
-            taken.push(world.cluster.nodes[index].id.0);
+            restarted.push(world.cluster.nodes[index].id.0);
 
             // No other node restarts until this one is ready again.
             let set = world.observed.stateful_sets[index].clone();
             world.observed.pods[index] = pod(&set, false);
             let meanwhile = world.plan();
             assert_eq!(meanwhile.restart(), None);
-            assert_eq!(meanwhile.away, BTreeSet::from([restart.node]), "which is no outage");
-            assert!(meanwhile.write.len() <= taken.len(), "{:?}", meanwhile.write);
+            assert_eq!(meanwhile.away, BTreeSet::from([restart.node]), "this is not an outage");
+            assert!(meanwhile.write.len() <= restarted.len(), "{:?}", meanwhile.write);
             world.observed.pods[index] = pod(&set, true);
         }
 
-        assert_eq!(taken, order);
+        assert_eq!(restarted, order);
         assert_eq!(world.plan().pending.len(), 0);
     }
 }
 
 #[test]
-fn who_waits_is_named_with_the_reason() {
+fn reports_the_waiting_node_and_the_reason() {
     let mut world = world(three, more_partitions);
-    let release = world.plan();
-    world.written(&release);
+    let update = world.plan();
+    world.written(&update);
     world.unready(1);
 
     let plan = world.plan();
@@ -258,73 +260,77 @@ fn who_waits_is_named_with_the_reason() {
 }
 
 #[test]
-fn who_does_not_serve_goes_first_as_the_change_may_mend_it() {
+fn restarts_an_unready_node_first() {
     let mut world = world(three, more_partitions);
     world.unready(2);
-    let release = world.plan();
-    assert_eq!(ids(&release), [2]);
+    let update = world.plan();
+    assert_eq!(ids(&update), [2]);
 
-    world.written(&release);
+    world.written(&update);
     let restart = world.plan().restart().unwrap();
     assert!(restart.is_running && !restart.is_ready && restart.node == NodeId(2), "{restart:?}");
 }
 
 #[test]
-fn where_none_serves_all_take_the_change_one_after_the_other() {
+fn restarts_one_node_at_a_time_even_if_none_is_ready() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.unready(index));
-    let answers = std::mem::take(&mut world.answers);
+    let kafka_state = std::mem::take(&mut world.answers);
 
     for (index, id) in [0, 1, 2].into_iter().enumerate() {
-        let release = world.plan();
-        assert_eq!(release.write.last(), Some(&NodeId(id)), "{release:?}");
-        world.written(&release);
+        let update = world.plan();
+        assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
+        world.written(&update);
         assert_eq!(world.plan().restart().unwrap().node, NodeId(id));
         world.unready(index);
-        assert_eq!((ids(&world.plan()).len(), world.plan().restart()), (index + 1, None), "it is waited for");
+        assert_eq!(
+            (ids(&world.plan()).len(), world.plan().restart()),
+            (index + 1, None),
+            "the rollout waits"
+        );
 
         let set = world.observed.stateful_sets[index].clone();
         world.observed.pods[index] = pod(&set, true);
-        world.answers = answers.clone();
+        world.answers = kafka_state.clone();
     }
     assert_eq!(world.plan().to_come, None);
 }
 
 #[test]
-fn nodes_that_only_serve_together_are_not_waited_for_one_by_one_for_ever() {
+fn stops_waiting_for_nodes_that_can_only_become_ready_together() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.unready(index));
     world.answers = KafkaState::default();
-    let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+    let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
 
     for id in 0..3 {
-        world.observed.at = made + SignedDuration::from_secs(61);
-        let release = world.plan();
-        assert_eq!(release.write.last(), Some(&NodeId(id)), "{release:?}");
-        world.written(&release);
+        world.observed.at = created + SignedDuration::from_secs(61);
+        let update = world.plan();
+        assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
+        world.written(&update);
         let index = usize::try_from(id).unwrap();
         world.unready(index);
-        world.observed.pods[index].metadata.creation_timestamp = Some(Time(made));
-        world.observed.at = made + SignedDuration::from_secs(59);
+        world.observed.pods[index].metadata.creation_timestamp = Some(Time(created));
+        world.observed.at = created + SignedDuration::from_secs(59);
         assert!(id == 2 || world.plan().pending[&NodeId(id + 1)].contains("is not ready"));
     }
     assert_eq!(world.plan().to_come, None);
 }
 
 #[test]
-fn voters_that_are_stuck_take_what_mends_them_though_no_controller_is_active() {
+fn restarts_stuck_voters_without_an_active_controller() {
     let mut world = world(three, more_partitions);
     [1, 2].into_iter().for_each(|index| world.unready(index));
-    let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+    let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     for pod in &mut world.observed.pods {
-        pod.metadata.creation_timestamp = Some(Time(made));
+        pod.metadata.creation_timestamp = Some(Time(created));
     }
     world.answers.quorum = None;
     world.answers.placement.as_mut().unwrap().0[0].isr = vec![0];
 
-    world.observed.at = made + SignedDuration::from_secs(59);
+    world.observed.at = created + SignedDuration::from_secs(59);
     assert!(world.plan().write.is_empty());
-    world.observed.at = made + SignedDuration::from_secs(61);
+    world.observed.at = created + SignedDuration::from_secs(61);
     assert_eq!(ids(&world.plan()), [1]);
 }
 
@@ -343,33 +349,33 @@ fn brokers_that_share_no_partition_restart_together_once_one_has_come_back() {
     let partition = |replicas: Vec<i32>| Partition { name: "pairs".into(), isr: replicas.clone(), replicas };
     world.answers.placement = Some(Placement(pairs.map(partition).into()));
 
-    let go = |world: &mut World, together: &[usize]| {
-        let release = world.plan();
-        world.written(&release);
-        let restarts: Vec<_> = world.plan().restarts.iter().map(|it| it.node.0).collect();
+    let expect_restarts = |world: &mut World, together: &[usize]| {
+        let update = world.plan();
+        world.written(&update);
+        let restarts: Vec<_> = world.plan().restarts.iter().map(|restart| restart.node.0).collect();
         assert_eq!(restarts, together.iter().map(|id| i32::try_from(*id).unwrap()).collect::<Vec<_>>());
         together.iter().for_each(|id| world.unready(*id));
     };
-    let back = |world: &mut World, id: usize| {
+    let make_ready = |world: &mut World, id: usize| {
         world.observed.pods[id] = pod(&world.observed.stateful_sets[id].clone(), true);
     };
 
     for first in [4, 0] {
-        go(&mut world, &[first]);
+        expect_restarts(&mut world, &[first]);
         let meanwhile = world.plan();
         assert!(meanwhile.restarts.is_empty() && !meanwhile.write.contains(&NodeId(2)), "{meanwhile:?}");
-        back(&mut world, first);
+        make_ready(&mut world, first);
     }
 
-    go(&mut world, &[1, 2]);
+    expect_restarts(&mut world, &[1, 2]);
     let third = world.plan();
     assert!(third.restarts.is_empty() && !third.write.contains(&NodeId(3)), "{third:?}");
-    back(&mut world, 2);
-    assert!(world.plan().write.contains(&NodeId(3)), "the one that is away has none of its partitions");
+    make_ready(&mut world, 2);
+    assert!(world.plan().write.contains(&NodeId(3)), "it shares no partition with the restarting node");
 }
 
 #[test]
-fn brokers_of_the_same_rack_are_the_first_to_go_together() {
+fn prefers_brokers_of_the_same_rack_for_a_batch() {
     const ZONE: &str = "topology.kubernetes.io/zone";
     let shape = |s: &mut Value| {
         apart(s);
@@ -384,8 +390,8 @@ fn brokers_of_the_same_rack_are_the_first_to_go_together() {
     world.answers.placement = Some(Placement(Vec::new()));
 
     for node in [4, 0] {
-        let release = world.plan();
-        world.written(&release);
+        let update = world.plan();
+        world.written(&update);
         world.observed.pods[node] = pod(&world.observed.stateful_sets[node].clone(), true);
     }
 
@@ -397,7 +403,7 @@ fn brokers_of_the_same_rack_are_the_first_to_go_together() {
 }
 
 #[test]
-fn a_change_is_not_proven_by_brokers_that_it_is_not_for() {
+fn unaffected_brokers_do_not_count_as_canaries() {
     let shape = |s: &mut Value| {
         apart(s);
         let mut other = s["nodePools"][0].clone();
@@ -408,15 +414,15 @@ fn a_change_is_not_proven_by_brokers_that_it_is_not_for() {
     let mut world = world(shape, |s| s["nodePools"][0]["config"] = json!({"num.partitions": 7}));
     world.answers.placement = Some(Placement(Vec::new()));
 
-    let release = world.plan();
-    world.written(&release);
+    let update = world.plan();
+    world.written(&update);
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
     world.unready(0);
     assert!(!world.plan().write.contains(&NodeId(1)));
 }
 
 #[test]
-fn whoever_is_not_to_restart_without_need_is_left_out_and_holds_up_nobody() {
+fn a_skipped_node_does_not_block_the_others() {
     let wait = |s: &mut Value| {
         more_partitions(s);
         s["rollout"] = json!({"unprotected": "wait"});
@@ -427,27 +433,27 @@ fn whoever_is_not_to_restart_without_need_is_left_out_and_holds_up_nobody() {
     world.answers.image = Some(Arc::new(metadata.image));
 
     for id in [2, 0] {
-        let release = world.plan();
-        assert!(release.is_asked && release.write.contains(&NodeId(id)), "{release:?}");
-        world.written(&release);
+        let update = world.plan();
+        assert!(update.is_asked && update.write.contains(&NodeId(id)), "{update:?}");
+        world.written(&update);
         let index = usize::try_from(id).unwrap();
         world.observed.pods[index] = pod(&world.observed.stateful_sets[index].clone(), true);
     }
 
     let rest = world.plan();
     assert!(!rest.is_asked && !rest.write.contains(&NodeId(1)));
-    let told = "is not being restarted: partition audit-0 would drop below min.insync.replicas without \
+    let expected = "is not being restarted: partition audit-0 would drop below min.insync.replicas without \
         this node, and spec.rollout.unprotected is set to wait";
-    assert_eq!(rest.pending[&NodeId(1)], told);
+    assert_eq!(rest.pending[&NodeId(1)], expected);
     assert_eq!(rest.rollout.unwrap().state, RolloutState::Held);
 }
 
 #[test]
-fn the_plan_tells_who_goes_when_for_what_and_what_it_costs() {
+fn the_plan_lists_the_order_changes_and_risks() {
     let mut world = world(apart, more_partitions);
     let plan = world.plan().to_come.unwrap();
-    let told: Vec<_> = plan.nodes.iter().map(|it| it.node).collect();
-    assert_eq!(told, [3, 4, 2, 0, 1]);
+    let order: Vec<_> = plan.nodes.iter().map(|planned| planned.node).collect();
+    assert_eq!(order, [3, 4, 2, 0, 1]);
     assert_eq!(plan.nodes[0].changes, ["config num.partitions"]);
     assert_eq!(plan.nodes[0].at_risk, None);
 
@@ -459,13 +465,13 @@ fn the_plan_tells_who_goes_when_for_what_and_what_it_costs() {
 }
 
 #[test]
-fn its_id_stays_until_all_have_taken_it_and_another_spec_has_another() {
+fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
     let mut world = world(three, more_partitions);
     let id = |world: &World| world.plan().to_come.unwrap().id;
     let first = id(&world);
 
-    let release = world.plan();
-    world.written(&release);
+    let update = world.plan();
+    world.written(&update);
     assert_eq!(id(&world), first);
     assert_ne!(
         id(&crate::cluster::plan::restart::tests::world(three, |s| s["image"] = json!("another"))),
@@ -474,17 +480,17 @@ fn its_id_stays_until_all_have_taken_it_and_another_spec_has_another() {
 }
 
 #[test]
-fn what_is_held_changes_no_node_not_even_one_that_does_not_run() {
+fn a_blocked_rollout_does_not_even_change_a_crashed_node() {
     let mut world = world(three, |s| {
         more_partitions(s);
         s["rollout"] = json!({"approval": "manual"});
     });
     world.crash(2);
 
-    let held = world.plan();
-    assert!(held.write.is_empty() && held.restart().is_none() && !held.is_asked);
-    let id = held.to_come.unwrap().id;
-    let rollout = held.rollout.unwrap();
+    let blocked = world.plan();
+    assert!(blocked.write.is_empty() && blocked.restart().is_none() && !blocked.is_asked);
+    let id = blocked.to_come.unwrap().id;
+    let rollout = blocked.rollout.unwrap();
     assert_eq!(rollout.state, RolloutState::Held);
     assert!(rollout.reason.unwrap().ends_with(&format!("ottla.dev/approve={id}")));
 
@@ -495,7 +501,7 @@ fn what_is_held_changes_no_node_not_even_one_that_does_not_run() {
 }
 
 #[test]
-fn a_change_that_was_taken_back_needs_no_consent_where_it_broke_a_node() {
+fn rolling_back_a_broken_node_needs_no_approval() {
     for rollout in [json!({"approval": "manual"}), json!({"paused": true})] {
         let mut world = world(three, |s| s["rollout"] = rollout.clone());
         let broken = world.observed.stateful_sets[2].annotations_mut();
@@ -503,7 +509,7 @@ fn a_change_that_was_taken_back_needs_no_consent_where_it_broke_a_node() {
             broken.insert(key.to_owned(), "what broke it".to_owned());
         }
         world.observed.pods[2] = pod(&world.observed.stateful_sets[2], true);
-        assert_eq!(ids(&world.plan()), [0, 1], "it serves all the same");
+        assert_eq!(ids(&world.plan()), [0, 1], "node 2 is still ready");
 
         world.crash(2);
         let undone = world.plan();
@@ -514,7 +520,7 @@ fn a_change_that_was_taken_back_needs_no_consent_where_it_broke_a_node() {
 }
 
 #[test]
-fn consent_is_enough_for_what_nobody_has_asked_for() {
+fn approval_starts_the_restarts_after_an_operator_upgrade() {
     let mut world = world(three, |_| {});
     world.made_by_another_release();
     let plan = world.plan();
@@ -526,7 +532,7 @@ fn consent_is_enough_for_what_nobody_has_asked_for() {
 }
 
 #[test]
-fn a_pod_with_the_annotation_restarts_alone_whatever_is_held() {
+fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
     let mut world = world(three, |s| {
         more_partitions(s);
         s["rollout"] = json!({"paused": true});
@@ -536,17 +542,17 @@ fn a_pod_with_the_annotation_restarts_alone_whatever_is_held() {
     world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
     let plan = world.plan();
     assert_eq!(plan.restart().unwrap().node, NodeId(1));
-    assert!(plan.write.is_empty(), "with the template that it has");
+    assert!(plan.write.is_empty(), "the template is unchanged");
 
     world.unready(2);
     world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
-    assert_eq!(world.plan().restart(), None, "not while another one is away");
+    assert_eq!(world.plan().restart(), None, "not while another node is down");
 }
 
 #[test]
-fn all_nodes_restart_for_another_value_of_the_annotation_and_not_when_it_goes() {
+fn changing_the_restart_annotation_restarts_all_nodes_but_removing_it_does_not() {
     let mut world = world(three, |_| {});
-    let ask = |world: &mut World, value: Option<&str>| {
+    let annotate = |world: &mut World, value: Option<&str>| {
         let mut wanted = cluster(three);
         wanted.metadata.annotations = value.map(|v| [(names::RESTART.to_owned(), v.to_owned())].into());
         world.cluster = validated(&wanted, &world.observed).unwrap();
@@ -554,7 +560,7 @@ fn all_nodes_restart_for_another_value_of_the_annotation_and_not_when_it_goes() 
         world.plan()
     };
 
-    assert_eq!(ids(&ask(&mut world, Some("monday"))), [1]);
+    assert_eq!(ids(&annotate(&mut world, Some("monday"))), [1]);
 
     world.observed.stateful_sets.iter_mut().zip(&world.workload.nodes).for_each(|(set, node)| {
         let status = set.status.take();
@@ -566,13 +572,13 @@ fn all_nodes_restart_for_another_value_of_the_annotation_and_not_when_it_goes() 
             set.unwrap().spec.as_ref().unwrap().template.metadata.as_ref().unwrap().annotations.clone();
     }
 
-    let after = ask(&mut world, None);
+    let after = annotate(&mut world, None);
     assert_eq!((ids(&after), after.is_asked, after.to_come), (vec![0, 1, 2], false, None));
-    assert!(ask(&mut world, Some("tuesday")).is_asked);
+    assert!(annotate(&mut world, Some("tuesday")).is_asked);
 }
 
 #[test]
-fn nobody_goes_until_the_last_one_has_been_ready_for_a_while() {
+fn waits_until_the_previous_node_has_been_ready_for_a_while() {
     let mut world = world(three, more_partitions);
     for settling in [-1, 0, 3] {
         let plan = world.plan_after_ready(2, settling);
@@ -590,7 +596,7 @@ fn nobody_goes_until_the_last_one_has_been_ready_for_a_while() {
 }
 
 #[test]
-fn a_broker_that_is_back_leads_again_before_another_one_goes() {
+fn restores_preferred_leaders_before_the_next_restart() {
     let mut world = world(three, more_partitions);
     let mut metadata = Metadata::new(&[(0, None), (1, None), (2, None)]);
     metadata.topic("orders", &[&[2, 0, 1], &[0, 1, 2], &[1, 2, 0]]);
@@ -602,10 +608,10 @@ fn a_broker_that_is_back_leads_again_before_another_one_goes() {
     assert!(settling.lead.is_empty() && settling.is_settling);
 
     let plan = world.plan_after_ready(2, 4);
-    assert_eq!(plan.lead, [("orders".into(), 0)], "the other one's leader has not been away");
+    assert_eq!(plan.lead, [("orders".into(), 0)], "the preferred leader of orders-1 has not restarted");
     assert!(plan.is_settling && plan.write.is_empty());
     assert!(plan.pending[&NodeId(1)].contains("partition orders-0 is moving back"), "{plan:?}");
-    assert_eq!(world.plan_after_ready(2, 299).lead, plan.lead, "it may have had much to catch up with");
+    assert_eq!(world.plan_after_ready(2, 299).lead, plan.lead, "catching up may take long");
     let later = world.plan_after_ready(2, 300);
     assert!(later.lead.is_empty() && !later.is_settling && ids(&later) == [1], "left to Kafka");
 
@@ -614,11 +620,11 @@ fn a_broker_that_is_back_leads_again_before_another_one_goes() {
 }
 
 #[test]
-fn nobody_goes_while_a_replica_elsewhere_is_not_in_sync() {
+fn waits_while_another_replica_is_out_of_sync() {
     let mut world = world(three, more_partitions);
     world.answers.placement.as_mut().unwrap().0[0].isr = vec![0, 1];
     let first = world.plan();
-    assert_eq!(ids(&first), [2], "its own restart may mend that");
+    assert_eq!(ids(&first), [2], "its own restart may fix that");
 
     world.written(&first);
     world.observed.pods[2] = pod(&world.observed.stateful_sets[2].clone(), true);
@@ -628,8 +634,8 @@ fn nobody_goes_while_a_replica_elsewhere_is_not_in_sync() {
 }
 
 #[test]
-fn nobody_goes_unless_the_brokers_and_the_controllers_answer() {
-    for forget in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
+fn waits_while_the_placement_or_quorum_is_unknown() {
+    for clear in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
         let mut world = world(three, more_partitions);
         forget(&mut world.answers);
         assert!(world.plan().write.is_empty());
@@ -637,7 +643,7 @@ fn nobody_goes_unless_the_brokers_and_the_controllers_answer() {
 }
 
 #[test]
-fn nobody_goes_that_the_quorum_needs() {
+fn does_not_restart_a_voter_that_the_quorum_needs() {
     let mut world = world(three, more_partitions);
     world.answers.quorum.as_mut().unwrap().voters[2].caught_up_ms = -1;
     let plan = world.plan();
@@ -645,12 +651,12 @@ fn nobody_goes_that_the_quorum_needs() {
 }
 
 #[test]
-fn of_two_controllers_each_goes_while_the_other_one_is_well() {
+fn restarts_one_of_two_controllers_only_if_the_other_has_caught_up() {
     let mut world = world(|s| s["nodePools"][0]["replicas"] = json!(2), more_partitions);
     assert_eq!(ids(&world.plan()), [1]);
 
-    let release = world.plan();
-    world.written(&release);
+    let update = world.plan();
+    world.written(&update);
     world.observed.pods[1] = pod(&world.observed.stateful_sets[1], true);
     world.answers.quorum.as_mut().unwrap().voters[1].caught_up_ms = -1;
     let plan = world.plan();
@@ -658,12 +664,12 @@ fn of_two_controllers_each_goes_while_the_other_one_is_well() {
 }
 
 #[test]
-fn who_is_to_restart_anyway_takes_the_newest_spec_or_is_spared() {
+fn a_pending_restart_picks_up_the_newest_spec_or_is_canceled() {
     let mut world = world(three, more_partitions);
-    let release = world.plan();
-    world.written(&release);
+    let update = world.plan();
+    world.written(&update);
 
-    let ask = |world: &mut World, change: fn(&mut Value)| {
+    let change_spec = |world: &mut World, change: fn(&mut Value)| {
         let wanted = cluster(|s| {
             three(s);
             change(s);
@@ -673,17 +679,17 @@ fn who_is_to_restart_anyway_takes_the_newest_spec_or_is_spared() {
         world.plan()
     };
 
-    let again = ask(&mut world, |s| s["image"] = json!("ottla-broker:2"));
+    let again = change_spec(&mut world, |s| s["image"] = json!("ottla-broker:2"));
     assert_eq!((ids(&again), again.restart()), (vec![1], None), "the template first");
 
-    let back = ask(&mut world, |_| {});
-    world.written(&back);
-    assert_eq!((ids(&back), back.restart()), (vec![0, 1, 2], None));
-    assert_eq!(world.plan().to_come, None, "nobody had to restart");
+    let reverted = change_spec(&mut world, |_| {});
+    world.written(&reverted);
+    assert_eq!((ids(&reverted), reverted.restart()), (vec![0, 1, 2], None));
+    assert_eq!(world.plan().to_come, None, "no node had to restart");
 }
 
 #[test]
-fn a_broker_that_was_killed_while_another_restarts_is_started_again_as_it_is() {
+fn a_broker_that_is_killed_during_another_restart_keeps_its_template() {
     let mut world = world(three, more_partitions);
     let first = world.plan();
     world.written(&first);
@@ -696,10 +702,10 @@ fn a_broker_that_was_killed_while_another_restarts_is_started_again_as_it_is() {
 }
 
 #[test]
-fn a_pod_that_waits_for_its_readiness_gate_is_waited_for_however_long() {
+fn waits_indefinitely_for_a_readiness_gate() {
     let mut world = world(three, more_partitions);
-    let release = world.plan();
-    world.written(&release);
+    let update = world.plan();
+    world.written(&update);
     world.unready(1);
 
     let pod = &mut world.observed.pods[1];
@@ -721,34 +727,34 @@ fn a_pod_that_waits_for_its_readiness_gate_is_waited_for_however_long() {
 }
 
 #[test]
-fn what_does_not_run_takes_a_changed_spec_at_once() {
+fn crashed_nodes_get_a_spec_change_immediately() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.crash(index));
     world.answers = KafkaState::default();
 
-    let release = world.plan();
-    assert_eq!(ids(&release), [0, 1, 2], "a spec that kept all of them from starting is mended");
-    world.written(&release);
+    let update = world.plan();
+    assert_eq!(ids(&update), [0, 1, 2], "a spec that kept all of them from starting is fixed");
+    world.written(&update);
     assert_eq!(world.plan().restart().unwrap().pod, "demo-main-0-0");
 }
 
 #[test]
-fn a_lone_node_asks_nobody() {
+fn a_single_node_restarts_without_availability_checks() {
     let mut world = world(|_| {}, more_partitions);
     world.answers = KafkaState::default();
     world.unready(0);
 
-    let release = world.plan();
-    assert_eq!(ids(&release), [0]);
-    world.written(&release);
+    let update = world.plan();
+    assert_eq!(ids(&update), [0]);
+    world.written(&update);
     assert_eq!(world.plan().restart().unwrap().pod, "demo-main-0-0");
 }
 
 #[test]
-fn a_template_that_the_statefulset_controller_does_not_know_yet_is_waited_for() {
+fn waits_until_the_statefulset_controller_has_observed_the_template() {
     let mut world = world(|_| {}, more_partitions);
-    let release = world.plan();
-    world.written(&release);
+    let update = world.plan();
+    world.written(&update);
 
     world.observed.stateful_sets[0].metadata.generation = Some(2);
     assert_eq!(world.plan().restart(), None);
@@ -757,25 +763,25 @@ fn a_template_that_the_statefulset_controller_does_not_know_yet_is_waited_for() 
 }
 
 #[test]
-fn a_pod_on_its_way_out_is_not_deleted_again() {
+fn a_terminating_pod_is_not_deleted_again() {
     let mut world = world(|_| {}, more_partitions);
-    let release = world.plan();
-    world.written(&release);
+    let update = world.plan();
+    world.written(&update);
     world.observed.pods[0].metadata.deletion_timestamp =
         Some(serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap());
     assert_eq!(world.plan().restart(), None);
 }
 
 #[test]
-fn more_nodes_are_made_at_once_and_the_others_stay_as_they_are() {
+fn scaling_up_creates_new_nodes_without_restarting_existing_ones() {
     let world = world(|_| {}, three);
     let plan = world.plan();
-    assert_eq!(ids(&plan), [1, 2], "node 0 would be told of the new ones, which can wait");
+    assert_eq!(ids(&plan), [1, 2], "updating node 0 with the new nodes can wait");
     assert!(!plan.is_asked && plan.pending[&NodeId(0)].contains("number of nodes"), "{plan:?}");
 }
 
 #[test]
-fn another_pool_restarts_nobody() {
+fn adding_a_pool_restarts_no_node() {
     let world = world(three, |s| {
         let mut other = s["nodePools"][0].clone();
         other["name"] = json!("other");
@@ -786,7 +792,7 @@ fn another_pool_restarts_nobody() {
 }
 
 #[test]
-fn another_release_alone_restarts_nothing() {
+fn an_operator_upgrade_alone_restarts_no_node() {
     let mut world = world(three, |_| {});
     world.made_by_another_release();
     let waiting = world.plan();
@@ -798,7 +804,7 @@ fn another_release_alone_restarts_nothing() {
 }
 
 #[test]
-fn an_address_that_changes_is_no_change_of_a_node() {
+fn an_address_change_restarts_no_node() {
     for (field, value) in [
         ("advertised", json!([{"node": 1, "host": "kafka-1.example", "port": 443}])),
         ("nodePort", json!(32_000)),
@@ -813,7 +819,7 @@ fn an_address_that_changes_is_no_change_of_a_node() {
 }
 
 #[test]
-fn brokers_that_are_all_stuck_are_mended_while_the_controllers_serve() {
+fn restarts_stuck_brokers_if_only_controllers_are_ready() {
     let mut world = world(apart, more_partitions);
     [0, 1].into_iter().for_each(|index| world.unready(index));
     world.answers = KafkaState::default();
@@ -821,18 +827,18 @@ fn brokers_that_are_all_stuck_are_mended_while_the_controllers_serve() {
 }
 
 #[test]
-fn controllers_that_only_serve_together_are_mended_while_brokers_are_ready() {
+fn restarts_stuck_controllers_if_only_brokers_are_ready() {
     let mut world = world(apart, more_partitions);
     (2..5).for_each(|index| world.unready(index));
     world.answers.quorum = None;
-    let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
-    world.observed.at = made + SignedDuration::from_secs(61);
+    let created: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
+    world.observed.at = created + SignedDuration::from_secs(61);
 
     for (index, id) in [(2, 2), (3, 3), (4, 4)] {
-        world.observed.pods.iter_mut().for_each(|pod| pod.metadata.creation_timestamp = Some(Time(made)));
-        let release = world.plan();
-        assert_eq!(release.write.last(), Some(&NodeId(id)), "{release:?}");
-        world.written(&release);
+        world.observed.pods.iter_mut().for_each(|pod| pod.metadata.creation_timestamp = Some(Time(created)));
+        let update = world.plan();
+        assert_eq!(update.write.last(), Some(&NodeId(id)), "{update:?}");
+        world.written(&update);
         world.unready(index);
     }
 }

@@ -67,13 +67,13 @@ impl Rolling {
         });
         let replicas = replicas.collect();
 
-        let mut rolling = Self { world, specs: specs.into(), replicas, behind: BTreeSet::new() };
-        for index in 0..rolling.world.cluster.nodes.len() {
-            rolling.world.tie(index, machine(index));
-            rolling.world.observed.pods[index].spec = on(machine(index));
+        let mut simulation = Self { world, specs: specs.into(), replicas, behind: BTreeSet::new() };
+        for index in 0..simulation.world.cluster.nodes.len() {
+            simulation.world.tie(index, machine(index));
+            simulation.world.observed.pods[index].spec = on(machine(index));
         }
-        rolling.drain(&[]);
-        rolling
+        simulation.drain(&[]);
+        simulation
     }
 
     fn ask(&mut self, spec: usize) {
@@ -105,14 +105,15 @@ impl Rolling {
     /// Simulates one eviction request of `kubectl drain`. It is denied for a ready pod whose PDB is closed.
     fn evict(&mut self, dice: &mut Dice) {
         let index = dice.below(self.world.cluster.nodes.len());
-        let is_emptied = self.is_emptied(index);
+        let is_draining = self.is_emptied(index);
         let observed = &mut self.world.observed;
         let name = &self.world.cluster.nodes[index].name;
-        let is_open = observed.budgets.iter().any(|it| it.name_any() == *name && pdb::is_open(it));
+        let is_open =
+            observed.budgets.iter().any(|budget| budget.name_any() == *name && pdb::is_open(budget));
 
         let pod = &mut observed.pods[index];
-        let is_there = pod.spec.is_some() && pod.metadata.deletion_timestamp.is_none();
-        if is_emptied && is_there && (is_open || !is_ready(pod)) {
+        let is_scheduled = pod.spec.is_some() && pod.metadata.deletion_timestamp.is_none();
+        if is_draining && is_scheduled && (is_open || !is_ready(pod)) {
             pod.metadata.deletion_timestamp = Some(Time(observed.at));
         }
     }
@@ -130,17 +131,17 @@ impl Rolling {
 
     /// The state that Kafka would report now.
     fn answers(&self) -> KafkaState {
-        let whole = self.whole();
+        let healthy = self.whole();
         let controllers = self.world.cluster.controllers().map(|n| n.id.0);
         let voters: Vec<_> = controllers
-            .map(|id| Replica { caught_up_ms: if whole.contains(&id) { 0 } else { -1 }, ..replica(id) })
+            .map(|id| Replica { caught_up_ms: if healthy.contains(&id) { 0 } else { -1 }, ..replica(id) })
             .collect();
         let leader = voters.iter().find(|v| v.caught_up_ms == 0).map(|v| v.id);
 
         let partitions = self.replicas.iter().enumerate().map(|(index, replicas)| Partition {
             name: format!("orders-{index}"),
             replicas: replicas.clone(),
-            isr: replicas.iter().copied().filter(|id| whole.contains(id)).collect(),
+            isr: replicas.iter().copied().filter(|id| healthy.contains(id)).collect(),
         });
         let placement = Some(Placement(partitions.collect()));
         KafkaState { quorum: Some(Quorum { leader, voters, observers: Vec::new() }), placement, image: None }
@@ -151,21 +152,21 @@ impl Rolling {
         let index = dice.below(self.world.cluster.nodes.len());
         let id = self.id(index);
         let set = self.world.observed.stateful_sets[index].clone();
-        let is_emptied = self.is_emptied(index);
-        let now = &mut self.world.observed.pods[index];
+        let is_draining = self.is_emptied(index);
+        let current = &mut self.world.observed.pods[index];
 
-        if now.metadata.deletion_timestamp.is_some() || (now.spec.is_none() && !is_emptied) {
+        if current.metadata.deletion_timestamp.is_some() || (current.spec.is_none() && !is_draining) {
             self.begin(index);
-        } else if now.spec.is_none() {
+        } else if current.spec.is_none() {
             // The pod is still unschedulable.
-        } else if !is_ready(now) {
-            now.status = pod(&set, true).status;
-            let conditions = now.status.as_mut().unwrap().conditions.as_mut().unwrap();
+        } else if !is_ready(current) {
+            current.status = pod(&set, true).status;
+            let conditions = current.status.as_mut().unwrap().conditions.as_mut().unwrap();
             conditions[0].last_transition_time = Some(Time(self.world.observed.at));
         } else if !self.behind.remove(&id) && has_faults {
             match dice.below(4) {
                 0 => {
-                    let before = now.clone();
+                    let before = current.clone();
                     self.world.crash(index);
                     let after = &mut self.world.observed.pods[index];
                     (after.metadata, after.spec) = (before.metadata, before.spec);
@@ -202,8 +203,8 @@ impl Rolling {
         }
 
         let pods = &mut self.world.observed.pods;
-        let gone = pods.iter_mut().find(|it| it.name_any() == restart.pod).unwrap();
-        gone.metadata.deletion_timestamp = Some(Time(self.world.observed.at));
+        let deleted = pods.iter_mut().find(|pod| pod.name_any() == restart.pod).unwrap();
+        deleted.metadata.deletion_timestamp = Some(Time(self.world.observed.at));
         restart.node.0
     }
 
@@ -212,30 +213,34 @@ impl Rolling {
     fn judge_restart(&self, restart: &Restart) {
         let id = restart.node.0;
         let observed = &self.world.observed;
-        let away = observed.pods.iter().filter(|it| !is_ready(it)).count();
-        assert!(away < self.world.cluster.rollout.at_a_time(), "{id} stops, {away} are away");
+        let down = observed.pods.iter().filter(|pod| !is_ready(pod)).count();
+        assert!(down < self.world.cluster.rollout.at_a_time(), "{id} stops, {down} are away");
 
         let nodes = self.world.cluster.nodes.iter().zip(&observed.pods);
         let mut others = nodes.filter(|(node, pod)| node.id != restart.node && is_ready(pod));
-        let is_open =
-            |name: &str| observed.budgets.iter().any(|it| it.name_any() == name && pdb::is_open(it));
+        let is_open = |name: &str| {
+            observed.budgets.iter().any(|budget| budget.name_any() == name && pdb::is_open(budget))
+        };
         assert!(!others.any(|(node, _)| is_open(&node.name)), "{id} stops, another one may be evicted");
         self.judge(id);
     }
 
     /// Asserts that the partitions and the quorum stay available without this node.
     fn judge(&self, id: i32) {
-        let whole = self.whole();
-        let has = |others: &mut dyn Iterator<Item = i32>| {
-            others.filter(|it| *it != id).all(|it| whole.contains(&it))
+        let healthy = self.whole();
+        let are_healthy = |others: &mut dyn Iterator<Item = i32>| {
+            others.filter(|other| *other != id).all(|other| healthy.contains(&other))
         };
-        for replicas in self.replicas.iter().filter(|it| it.contains(&id)) {
-            assert!(has(&mut replicas.iter().copied()), "{id} stops, {replicas:?} are not all in sync");
+        for replicas in self.replicas.iter().filter(|replicas| replicas.contains(&id)) {
+            assert!(
+                are_healthy(&mut replicas.iter().copied()),
+                "{id} stops, {replicas:?} are not all in sync"
+            );
         }
 
         let voters: Vec<i32> = self.world.cluster.controllers().map(|n| n.id.0).collect();
-        let up = voters.iter().filter(|it| **it != id && whole.contains(*it)).count();
-        let is_enough = up > voters.len() / 2 || has(&mut voters.iter().copied());
+        let up = voters.iter().filter(|voter| **voter != id && healthy.contains(*voter)).count();
+        let is_enough = up > voters.len() / 2 || are_healthy(&mut voters.iter().copied());
         assert!(!voters.contains(&id) || is_enough, "{id} stops, {up} of {} controllers stay", voters.len());
     }
 
@@ -255,30 +260,30 @@ fn machine(index: usize) -> &'static str {
 
 fn run(seed: u64) {
     let mut dice = Dice::new(seed);
-    let mut rolling = Rolling::new(&mut dice);
+    let mut simulation = Rolling::new(&mut dice);
 
     for _ in 0..UNREST {
         if dice.one_in(12) {
-            rolling.ask(dice.below(SPECS.len()));
+            simulation.ask(dice.below(SPECS.len()));
         }
         if dice.one_in(12) {
             let drained: Vec<_> = MACHINES.into_iter().filter(|_| dice.one_in(3)).collect();
-            rolling.drain(&drained);
+            simulation.drain(&drained);
         }
-        rolling.lives(&mut dice, true);
-        rolling.evict(&mut dice);
-        rolling.pass(&mut dice, true);
+        simulation.lives(&mut dice, true);
+        simulation.evict(&mut dice);
+        simulation.pass(&mut dice, true);
     }
 
-    rolling.drain(&[]);
+    simulation.drain(&[]);
     let mut restarted = Vec::new();
-    for pass in 0.. {
-        if rolling.is_at_rest() {
+    for round in 0.. {
+        if simulation.is_at_rest() {
             break;
         }
-        assert!(pass < 500, "seed {seed}: no end: {:?}", rolling.world.plan());
-        rolling.lives(&mut dice, false);
-        restarted.extend(rolling.pass(&mut dice, false));
+        assert!(round < 500, "seed {seed}: does not converge: {:?}", simulation.world.plan());
+        simulation.lives(&mut dice, false);
+        restarted.extend(simulation.pass(&mut dice, false));
     }
 
     let once: BTreeSet<_> = restarted.iter().collect();
@@ -286,7 +291,7 @@ fn run(seed: u64) {
 }
 
 #[test]
-fn whoever_is_stopped_can_be_done_without_and_all_take_what_was_asked_for_last() {
+fn every_stop_is_safe_and_all_nodes_reach_the_latest_spec() {
     let seeds = std::env::var("OTTLA_SEEDS").ok().and_then(|it| it.parse().ok()).unwrap_or(50);
     (0..seeds).for_each(run);
 }

@@ -92,8 +92,8 @@ fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
 fn add_nodes(world: &mut World) -> Vec<String> {
     let plan = world.plan();
     let none = Addresses::default();
-    if let Some(it) = &plan.running_image {
-        let image = (it.image.as_str(), it.is_requested);
+    if let Some(running) = &plan.running_image {
+        let image = (running.image.as_str(), running.is_requested);
         world.workload.start_new_nodes_with(image, &world.cluster, &world.observed, &none);
     }
 
@@ -103,8 +103,9 @@ fn add_nodes(world: &mut World) -> Vec<String> {
     world.cluster.reassignment.known = [0, 1, 2].into();
     world.cluster.replication_defaults.pending = true;
 
-    let pods = world.observed.stateful_sets[1..].iter().map(|it| it.spec.clone().unwrap().template.spec);
-    pods.map(|it| it.unwrap().containers[0].image.clone().unwrap()).collect()
+    let pods =
+        world.observed.stateful_sets[1..].iter().map(|running| running.spec.clone().unwrap().template.spec);
+    pods.map(|running| running.unwrap().containers[0].image.clone().unwrap()).collect()
 }
 
 #[test]
@@ -127,5 +128,5 @@ fn new_nodes_follow_a_requested_upgrade_when_its_rollout_does() {
     world.cluster.rollout.paused = true;
     assert_eq!(add_nodes(&mut world), ["ottla-broker:1"; 2]);
     let views = views(&world.cluster, &world.workload, &world.observed);
-    assert!(views.iter().all(|it| it.change == Change::Asked), "no node needs an approval afterwards");
+    assert!(views.iter().all(|view| view.change == Change::Asked), "no node needs an approval afterwards");
 }

@@ -1,4 +1,4 @@
-//! A partition as its fetcher sees it: how far it is, and what the leader's answers mean for it.
+//! A fetcher's state for one partition, and its handling of the leader's responses.
 
 use bytes::Bytes;
 use ottla_common::clock::Millis;
@@ -14,13 +14,13 @@ use crate::partition::{FollowerPosition, LeaderBounds};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FetchState {
     Fetching,
-    /// After an error.
+    /// Backing off after an error, until the given time.
     Resting(Millis),
-    /// The leader's bounds are needed.
+    /// The leader's log start and end offsets are needed.
     Lost,
-    /// Something is done to the log.
+    /// A command is being executed on the log.
     Busy,
-    /// The leader is under another epoch: metadata will tell.
+    /// The leader has a newer epoch. Fetching resumes after a metadata update.
     Fenced,
 }
 
@@ -30,9 +30,9 @@ pub(super) struct FollowedPartition {
     pub(super) position: FollowerPosition,
     pub(super) told: Option<LeaderBounds>,
     pub(super) state: FetchState,
-    /// Refusals in a row because leader and follower know different metadata, or the records are remote.
+    /// Consecutive errors caused by differing metadata on leader and follower, or by remote records.
     pub(super) refusals: u32,
-    /// Left out for now: out of sync, and others are to have the network.
+    /// Omitted from fetches, because it is out of sync and the replication quota is exceeded.
     pub(super) held: bool,
 }
 
@@ -41,20 +41,20 @@ impl FollowedPartition {
         Self { followed, position, told: None, state: FetchState::Fetching, refusals: 0, held: false }
     }
 
-    /// What the next fetch asks for, unless it leaves this partition out.
+    /// The parameters of the next fetch, or `None` if it must omit this partition.
     pub(super) fn next_ask(&self) -> Option<Ask> {
         let ask = Ask { leader_epoch: self.followed.leader_epoch, position: self.position };
         (self.state == FetchState::Fetching && !self.held).then_some(ask)
     }
 
-    /// Whether that is what it still waits for.
+    /// Whether a response to `requested` still applies.
     pub(super) fn asks(&self, asked: Ask) -> bool {
         self.state == FetchState::Fetching
             && self.followed.leader_epoch == asked.leader_epoch
             && self.position == asked.position
     }
 
-    /// As far as the leader has told.
+    /// Whether the log has reached the leader's last reported high watermark.
     pub(super) fn is_in_sync(&self) -> bool {
         self.told.is_some_and(|leader| self.position.offset >= leader.high_watermark)
     }
@@ -64,7 +64,7 @@ impl FollowedPartition {
         self.state = match error {
             ErrorCode::OffsetOutOfRange => FetchState::Lost,
             ErrorCode::FencedLeaderEpoch => FetchState::Fenced,
-            // One of both sides has not heard yet of what the other knows.
+            // The leader's or the follower's metadata is behind.
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::UnknownLeaderEpoch
             | ErrorCode::UnknownTopicId
@@ -84,6 +84,7 @@ impl FollowedPartition {
                 FetchState::Resting(now.plus(settings.backoff_ms))
             }
         };
+
         self.told = None;
     }
 
@@ -94,6 +95,7 @@ impl FollowedPartition {
             let end = Offset(data.diverging_epoch.end_offset);
             return Some(Action::Truncate { epoch, end });
         }
+
         let leader = LeaderBounds {
             high_watermark: Offset(data.high_watermark),
             log_start: Offset(data.log_start_offset),
@@ -105,6 +107,7 @@ impl FollowedPartition {
         if records.is_empty() && self.told == Some(leader) {
             return None;
         }
+
         self.told = Some(leader);
         Some(Action::Append { from: self.position.offset, records, leader })
     }

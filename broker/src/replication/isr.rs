@@ -1,6 +1,6 @@
-//! Asks the controller for ISRs (AlterPartition): the proposals of all partitions that this broker leads,
-//! one request at a time. The steps wait for nothing and read no clock. `run` drives them on tokio, and the
-//! simulations drive the same steps.
+//! Sends the ISR proposals of all partitions that this broker leads to the controller, one AlterPartition
+//! request at a time. It does not block or read a clock, so both tokio (`run`) and the simulations can drive
+//! it.
 
 use std::sync::Arc;
 
@@ -15,19 +15,18 @@ use crate::partition::{Answer, BrokerContext, Partition, Proposal};
 
 /// From this version on the members of an ISR come with their broker epochs (KIP-903).
 const BROKER_EPOCHS_FROM: i16 = 3;
-/// How long to wait before something is asked again, in ms.
 const AGAIN_MS: i64 = 50;
 
-/// A proposal and whose it is.
 type PartitionProposal = (Arc<Partition>, Proposal);
 
-/// Carries proposals to the controller, and its answers to the partitions.
+/// Batches ISR proposals for the controller, and delivers their outcomes to the partitions.
 #[derive(Debug)]
 pub(crate) struct Proposer {
     context: Arc<BrokerContext>,
-    /// The proposals of the request under way.
+    /// The proposals in the current request.
     asked: Vec<PartitionProposal>,
-    /// Proposals to repeat, and when their partitions are told so. Nothing is asked until then.
+    /// The end of the backoff, and the proposals to return to their partitions for a retry at that time. No
+    /// request is sent until then.
     again: Option<(Millis, Vec<(PartitionProposal, Answer)>)>,
 }
 
@@ -36,8 +35,8 @@ impl Proposer {
         Self { context, asked: Vec::new(), again: None }
     }
 
-    /// The request to send, by its version. Its answer goes to [`Proposer::answered`] before the next turn.
-    /// Without a request the driver waits for a proposal or for the deadline.
+    /// Returns a builder that takes the API version. Pass the response to [`IsrProposer::handle_response`]
+    /// before calling this again. On `None`, the driver waits for a proposal or the deadline.
     pub(crate) fn turn(
         &mut self,
         broker_epoch: i64,
@@ -46,16 +45,18 @@ impl Proposer {
         if self.next_deadline() > Some(now) {
             return None;
         }
+
         if let Some((_, again)) = self.again.take() {
             tell(again);
         }
+
         self.asked = take(&self.context);
         let node_id = self.context.node_id;
         let asked = self.asked.clone();
         (!asked.is_empty()).then_some(move |version| request(node_id, broker_epoch, &asked, version))
     }
 
-    /// Takes the controller's answer.
+    /// Delivers the final outcomes, and schedules a retry for the other proposals.
     pub(crate) fn answered(&mut self, answer: Result<AlterPartitionResponse, PeerError>, now: Millis) {
         let asked = std::mem::take(&mut self.asked);
         let answers = match answer {
@@ -65,13 +66,14 @@ impl Proposer {
                 asked.into_iter().map(|asked| (asked, Answer::Again)).collect()
             }
         };
+
         let (again, decided): (Vec<_>, Vec<_>) =
             answers.into_iter().partition(|(_, answer)| *answer == Answer::Again);
         tell(decided);
         self.again = (!again.is_empty()).then_some((now.plus(AGAIN_MS), again));
     }
 
-    /// When proposals are repeated.
+    /// The end of the retry backoff.
     pub(crate) fn next_deadline(&self) -> Option<Millis> {
         self.again.as_ref().map(|(at, _)| *at)
     }
@@ -83,7 +85,7 @@ fn tell(answers: Vec<(PartitionProposal, Answer)>) {
     }
 }
 
-/// Takes the waiting proposals: the newest of each partition that is still here.
+/// Drains the queue, keeping the newest proposal of each partition that still exists.
 fn take(context: &BrokerContext) -> Vec<PartitionProposal> {
     let mut asked: Vec<PartitionProposal> = Vec::new();
     for (partition, proposal) in context.proposals.take() {
@@ -96,7 +98,6 @@ fn take(context: &BrokerContext) -> Vec<PartitionProposal> {
     asked
 }
 
-/// The request for these proposals.
 fn request(
     node_id: i32,
     broker_epoch: i64,
@@ -122,17 +123,18 @@ fn request(
         } else {
             data.new_isr = proposal.isr.iter().map(|(id, _)| *id).collect();
         }
+
         let topic_id = partition.topic_id();
         match topics.iter_mut().find(|topic| topic.topic_id == topic_id) {
             Some(topic) => topic.partitions.push(data),
             None => topics.push(TopicData { topic_id, partitions: vec![data], ..Default::default() }),
         }
     }
+
     AlterPartitionRequest { broker_id: node_id, broker_epoch, topics, ..Default::default() }
 }
 
-/// What the controller made of each proposal. If the whole request failed, or the answer leaves one out, it
-/// is asked again.
+/// The outcome of each proposal. It is retried if the whole request failed or the response omits it.
 fn answers(
     response: &AlterPartitionResponse,
     asked: Vec<PartitionProposal>,
@@ -141,14 +143,17 @@ fn answers(
         let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
         warn!(%error, "the controller rejected ISR changes; retrying");
     }
+
     let answer = |asked: &PartitionProposal| {
         if response.error_code != 0 {
             return Answer::Again;
         }
+
         let topic = response.topics.iter().find(|topic| topic.topic_id == asked.0.topic_id());
         let index = asked.0.name().partition;
         let row = topic.and_then(|topic| topic.partitions.iter().find(|row| row.partition_index == index));
         let Some(row) = row else { return Answer::Again };
+
         match ErrorCode::try_from(row.error_code).unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => Answer::Accepted {
                 leader_epoch: row.leader_epoch,
@@ -158,6 +163,7 @@ fn answers(
             error => refused(&asked.0, error),
         }
     };
+
     asked.into_iter().map(|asked| (asked.clone(), answer(&asked))).collect()
 }
 

@@ -1,14 +1,13 @@
-//! Following other brokers' partitions: fetching their logs, and asking the controller for ISRs.
+//! Replica fetchers, which copy partitions from their leaders, and the sender of ISR changes.
 //!
-//! - `fetcher` is one connection's worth of followed partitions as a state machine: what to ask the leader,
-//!   and what its answers mean. `session` keeps a leader from being told the same again with every request
-//!   (KIP-227).
-//! - `follow` does to the logs what a fetcher says; `fetch_loop` is the loop around both, in steps.
-//! - `slow_work` has the rolls and truncations that run beside that loop.
-//! - `supervisor` has a loop for each leader, or several, as the metadata wants it.
-//! - `isr` carries leaders' proposals to the controller, in steps.
-//! - `run` drives all those steps on tokio, over a [`Peer`](ottla_common::peer::Peer), which `connections`
-//!   creates.
+//! - `fetcher` is the state machine for the partitions on one connection. It builds requests and interprets
+//!   responses. `session` implements incremental fetch sessions (KIP-227).
+//! - `follow` executes a fetcher's commands on the logs, and `fetch_loop` connects the two.
+//! - `slow_work` queues the rolls and truncations that run concurrently with that loop.
+//! - `supervisor` keeps one or more loops per leader, according to the metadata.
+//! - `isr` sends this broker's ISR proposals to the controller.
+//! - `run` drives these state machines on tokio, over a [`Peer`](ottla_common::peer::Peer), which
+//!   `connections` creates.
 
 #[cfg(test)]
 pub(crate) mod answers;

@@ -10,7 +10,7 @@ use super::session::{Ask, SessionRequest};
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// A fetch of what changed in the session.
+/// Builds a fetch request for the partitions that changed in the session.
 pub(super) fn fetch(
     settings: &FetchSettings,
     broker_epoch: i64,
@@ -37,6 +37,7 @@ pub(super) fn fetch(
             }),
         }
     }
+
     let mut forgotten: Vec<ForgottenTopic> = Vec::new();
     for key in session.forgotten {
         match forgotten.last_mut().filter(|topic| topic.topic_id == key.topic_id) {
@@ -48,6 +49,7 @@ pub(super) fn fetch(
             }),
         }
     }
+
     FetchRequest {
         replica_state: ReplicaState {
             replica_id: settings.node_id,
@@ -65,8 +67,8 @@ pub(super) fn fetch(
     }
 }
 
-/// Ask the leader where its logs end, and where they begin, for partitions whose fetch was out of range.
-/// `None` if there are none.
+/// Builds the ListOffsets requests for the latest and earliest offsets of the out-of-range partitions.
+/// Returns `None` if there are none.
 pub(super) fn bounds<'a>(
     settings: &FetchSettings,
     lost: impl Iterator<Item = &'a Followed>,
@@ -91,20 +93,22 @@ pub(super) fn bounds<'a>(
     if topics.is_empty() {
         return None;
     }
+
     let latest = ListOffsetsRequest {
         replica_id: settings.node_id,
         topics,
         timeout_ms: settings.max_wait_ms,
         ..Default::default()
     };
+
     let mut earliest = latest.clone();
     let asked = earliest.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
     asked.for_each(|partition| partition.timestamp = EARLIEST);
     Some((latest, earliest))
 }
 
-/// The request for an older leader: before version 15 it names the follower in another field, and has no
-/// broker epoch.
+/// Adapts the request to an older leader. Before version 15, the replica ID is a top-level field and there is
+/// no broker epoch.
 pub fn fit(request: FetchRequest, version: i16) -> FetchRequest {
     if version >= 15 {
         return request;

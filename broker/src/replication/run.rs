@@ -1,5 +1,4 @@
-//! Drives the steps of replication on tokio: a task for each fetcher, and one for ISR proposals. It decides
-//! nothing.
+//! Drives the replication state machines on tokio, with one task per fetcher and one for ISR proposals.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ pub struct Replication<C> {
 }
 
 impl<C: Connect> Replication<C> {
-    /// Without fetchers; they run on `runtime`, and their tasks are in `tracker`.
+    /// Starts with no fetchers. Their tasks will run on `runtime` and be added to `tracker`.
     pub fn new(
         config: &Config,
         partitions: Arc<ReplicaManager>,
@@ -47,26 +46,25 @@ impl<C: Connect> Replication<C> {
         Self { supervisor, broker_epoch: Arc::new(AtomicI64::new(-1)), connect, runtime, tracker }
     }
 
-    /// The epoch under which this broker is registered at any time; leaders know by it which start of it
-    /// fetches.
+    /// Sets the source of this broker's current epoch, which identifies its incarnation to leaders.
     #[must_use]
     pub fn registered(self, broker_epoch: Arc<AtomicI64>) -> Self {
         Self { broker_epoch, ..self }
     }
 
-    /// Another `num.replica.fetchers`; what is followed by `image` is spread anew.
+    /// Changes `num.replica.fetchers`, and redistributes the partitions of `image` among the fetchers.
     pub fn set_fetchers(&self, fetchers: usize, image: &MetadataImage) {
         self.start(self.supervisor.lock().set_fetchers(fetchers, image));
     }
 
-    /// Follows what `new` says; only what differs from `old` is looked at. Called after
+    /// Updates the fetchers for the differences between `old` and `new`. Call it after
     /// [`ReplicaManager::apply`] with the same images, and with an empty `old` after missing partitions were
     /// created.
     pub fn apply(&self, old: &MetadataImage, new: &MetadataImage) {
         self.start(self.supervisor.lock().apply(old, new));
     }
 
-    /// Ends all fetchers.
+    /// Stops all fetchers.
     pub fn stop(&self) {
         self.supervisor.lock().stop();
     }
@@ -129,6 +127,7 @@ async fn change_logs(steps: &mut FetchLoop, work: LogWork) {
 fn in_background(steps: &FetchLoop, work: LogWork) -> impl Future<Output = Option<Positions>> + use<> {
     let partitions = Arc::clone(&steps.partitions);
     let directory = steps.directory.clone();
+
     async move {
         // The permit bounds the threads of all fetchers that wait for one disk.
         let permit = match directory {
@@ -150,7 +149,8 @@ fn report(steps: &mut FetchLoop, positions: Option<Positions>) {
     }
 }
 
-/// Carries proposals to the controller until `stopping`. `controller` finds the active one for each request.
+/// Sends ISR proposals until `stopping` is canceled. `controller` finds the active controller for each
+/// request.
 pub async fn propose(
     context: Arc<BrokerContext>,
     broker_epoch: Arc<AtomicI64>,
@@ -169,5 +169,6 @@ pub async fn propose(
             }
         }
     };
+
     stopping.run_until_cancelled(proposing).await;
 }

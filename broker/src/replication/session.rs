@@ -1,4 +1,4 @@
-//! The follower's side of a fetch session (KIP-227): only what changed is asked for again.
+//! The follower's side of a fetch session (KIP-227). An incremental fetch lists only the changed partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,34 +6,34 @@ use ottla_wire::{ErrorCode, Uuid};
 
 use crate::partition::FollowerPosition;
 
-/// A partition as fetches name it.
+/// Identifies a partition in a fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FollowedKey {
     /// The topic's id.
     pub topic_id: Uuid,
-    /// Index.
+    /// The partition index.
     pub partition: i32,
 }
 
-/// What is asked of a partition.
+/// One partition's parameters in a fetch request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ask {
     pub(super) leader_epoch: i32,
     pub(super) position: FollowerPosition,
 }
 
-/// Id and epoch for the next request, and what the leader remembers. Epoch 0 opens a session, and closes the
-/// one named.
+/// The next request's session ID and epoch, and the parameters that the leader has cached. Epoch 0 closes the
+/// session with that ID and opens a new one.
 #[derive(Debug, Default)]
 pub(super) struct Session {
     id: i32,
     epoch: i32,
     asked: BTreeMap<FollowedKey, Ask>,
-    /// Partitions of which the leader's answer was not taken in. The leader would not repeat it.
+    /// Partitions whose response was discarded. An incremental fetch would not repeat it.
     unheard: BTreeSet<FollowedKey>,
 }
 
-/// A request's part of the session.
+/// The session-related fields of one fetch request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SessionRequest {
     pub(super) id: i32,
@@ -57,6 +57,7 @@ impl Session {
                 None => forgotten.extend(self.asked.remove(&key).map(|_| key)),
             }
         }
+
         if std::mem::take(&mut self.unheard).iter().any(|key| self.asked.contains_key(key)) {
             self.epoch = 0;
         }
@@ -64,21 +65,22 @@ impl Session {
             asks = self.asked.iter().map(|(key, ask)| (*key, *ask)).collect();
             forgotten.clear();
         }
+
         SessionRequest { id: self.id, epoch: self.epoch, asks, forgotten }
     }
 
-    /// The leader's answer about the partition was not taken in. If the next request is to have the
-    /// partition, it begins a new session, so that the leader repeats the answer.
+    /// Records that the partition's response was discarded. If the next request includes the partition, it
+    /// starts a new session, so that the leader sends that data again.
     pub(super) fn unheard(&mut self, key: FollowedKey) {
         self.unheard.insert(key);
     }
 
-    /// What was asked of the partition last.
+    /// The parameters last sent for the partition.
     pub(super) fn asked(&self, key: &FollowedKey) -> Option<Ask> {
         self.asked.get(key).copied()
     }
 
-    /// The leader's answer; whether it has anything about partitions.
+    /// Updates the session from a response. Returns whether its partition data is usable.
     pub(super) fn answered(&mut self, error: ErrorCode, id: i32) -> bool {
         match error {
             ErrorCode::None => {
@@ -100,7 +102,7 @@ impl Session {
         }
     }
 
-    /// Nobody knows whether the leader has the last request.
+    /// Forces a full fetch, because the leader may or may not have received the last request.
     pub(super) fn failed(&mut self) {
         self.epoch = 0;
     }
@@ -132,10 +134,12 @@ mod tests {
         let mut session = Session::default();
         let full = session.turn(wanted(&[(0, 10), (1, 20)]));
         assert_eq!((full.id, full.epoch, full.asks.len()), (0, 0, 2));
+
         assert!(session.answered(ErrorCode::None, 7));
         let next = session.turn(wanted(&[(0, 11), (1, 20)]));
         let expected = SessionRequest { id: 7, epoch: 1, asks: vec![(key(0), ask(11))], forgotten: vec![] };
         assert_eq!(next, expected);
+
         assert!(session.answered(ErrorCode::None, 7));
         let next = session.turn(wanted(&[(1, 20), (2, 0)]));
         let expected =
@@ -148,14 +152,17 @@ mod tests {
         let mut session = Session::default();
         session.turn(wanted(&[(0, 10)]));
         session.answered(ErrorCode::None, 7);
+
         session.failed();
         let full = session.turn(wanted(&[(0, 10)]));
         assert_eq!((full.id, full.epoch, full.asks.len()), (7, 0, 1), "the old one is closed");
+
         session.answered(ErrorCode::None, 8);
         session.turn(wanted(&[(0, 10)]));
         assert!(!session.answered(ErrorCode::FetchSessionIdNotFound, 0));
         let full = session.turn(wanted(&[(0, 10)]));
         assert_eq!((full.id, full.epoch, full.asks.len()), (0, 0, 1));
+
         assert!(session.answered(ErrorCode::None, 0), "no slot for a session");
         assert_eq!(session.turn(wanted(&[(0, 10)])).asks.len(), 1);
     }
@@ -165,13 +172,16 @@ mod tests {
         let mut session = Session::default();
         session.turn(wanted(&[(0, 10), (1, 20)]));
         session.answered(ErrorCode::None, 7);
+
         session.unheard(key(0));
         let full = session.turn(wanted(&[(0, 5), (1, 20)]));
         assert_eq!((full.id, full.epoch, full.asks.len()), (7, 0, 2));
+
         session.answered(ErrorCode::None, 8);
         session.unheard(key(0));
         let without = session.turn(wanted(&[(1, 20)]));
         assert_eq!((without.epoch, without.forgotten), (1, vec![key(0)]));
+
         session.answered(ErrorCode::None, 8);
         assert_eq!(session.turn(wanted(&[(0, 5), (1, 20)])).asks, [(key(0), ask(5))]);
     }

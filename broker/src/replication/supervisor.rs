@@ -1,5 +1,5 @@
-//! Which partitions are followed, from whom, and by which fetcher. The supervisor gives orders to the
-//! fetchers that run, and returns new ones for its caller to drive.
+//! Assigns follower partitions to fetchers. The supervisor sends assignment changes to running fetchers, and
+//! returns new fetchers for its caller to drive.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use super::session::FollowedKey;
 use crate::config::Config;
 use crate::partition::{LogDirectory, ReplicaManager, TopicPartition};
 
-/// A leader, which of the connections to it, and a local log directory. Directories share no fetcher, so a
-/// stalled disk delays no other.
+/// A leader's ID, a connection index and a local log directory. Directories never share a fetcher, so a
+/// stalled disk does not delay the others.
 type FetcherId = (i32, usize, Uuid);
 
-/// Keeps the fetchers of a broker as the metadata wants them.
+/// Keeps a broker's fetchers consistent with the metadata.
 #[derive(Debug)]
 pub(crate) struct Supervisor {
     settings: FetchSettings,
@@ -34,7 +34,6 @@ struct RunningFetcher {
 }
 
 impl Supervisor {
-    /// Without fetchers.
     pub(crate) fn new(config: &Config, partitions: Arc<ReplicaManager>) -> Self {
         let replication = &config.replication;
         Self {
@@ -53,7 +52,7 @@ impl Supervisor {
         }
     }
 
-    /// Takes another `num.replica.fetchers`, and spreads anew what `image` has this broker follow.
+    /// Changes `num.replica.fetchers`, and redistributes the partitions of `image` among the fetchers.
     pub(super) fn set_fetchers(&mut self, fetchers: usize, image: &MetadataImage) -> Vec<FetchLoop> {
         if std::mem::replace(&mut self.fetchers_per_leader, fetchers) == fetchers {
             return Vec::new();
@@ -61,7 +60,7 @@ impl Supervisor {
         self.apply(&MetadataImage::default(), image)
     }
 
-    /// Follows what `new` says, where it differs from `old`. Returns the fetchers to start.
+    /// Applies the differences between `old` and `new`. Returns the fetchers to start.
     pub(crate) fn apply(&mut self, old: &MetadataImage, new: &MetadataImage) -> Vec<FetchLoop> {
         let mut started = Vec::new();
         for topic in new.topics.deleted_since(&old.topics) {
@@ -69,6 +68,7 @@ impl Supervisor {
                 self.forget(FollowedKey { topic_id: topic.id, partition: *index });
             }
         }
+
         for topic in new.topics.changed_since(&old.topics) {
             for (index, partition) in &topic.partitions {
                 let key = FollowedKey { topic_id: topic.id, partition: *index };
@@ -78,10 +78,11 @@ impl Supervisor {
                 }
             }
         }
+
         started
     }
 
-    /// Ends all fetchers.
+    /// Stops all fetchers.
     pub(super) fn stop(&mut self) {
         self.followed.clear();
         for running in std::mem::take(&mut self.running).into_values() {
@@ -89,7 +90,7 @@ impl Supervisor {
         }
     }
 
-    /// Who leads a partition that is hosted here and led elsewhere.
+    /// The fetcher and assignment for a partition, if this broker hosts it and should follow another leader.
     fn wanted(
         &self,
         topic: &TopicImage,
@@ -101,6 +102,7 @@ impl Supervisor {
         if hosted.directory().is_offline() || self.partitions.is_deferred(&followed.name) {
             return None;
         }
+
         // The metadata names the target of a move just before the log is swapped, and does not change after
         // it.
         let assigned = partition.directory_of(self.settings.node_id);
@@ -113,12 +115,12 @@ impl Supervisor {
         self.partitions.directories().iter().find(|it| it.id() == id && !it.is_offline()).cloned()
     }
 
-    /// Returns the fetcher if it is a new one.
+    /// Assigns the partition to a fetcher, and returns that fetcher if it had to be created.
     fn follow(&mut self, key: FollowedKey, id: FetcherId, followed: Followed) -> Option<FetchLoop> {
         let mut started = None;
         match self.followed.get(&key) {
             Some((known, same)) if *known == id && *same == followed => return None,
-            // The fetcher goes on under the new epoch.
+            // The same fetcher continues with the new leader epoch.
             Some((known, _)) if *known == id => {}
             _ => {
                 self.forget(key);
@@ -131,6 +133,7 @@ impl Supervisor {
                 self.running.entry(id).or_insert_with(start).partitions += 1;
             }
         }
+
         if let Some(running) = self.running.get(&id) {
             running.orders.give(key, Some(followed.clone()));
         }
@@ -141,6 +144,7 @@ impl Supervisor {
     fn forget(&mut self, key: FollowedKey) {
         let Some((id, _)) = self.followed.remove(&key) else { return };
         let Some(running) = self.running.get_mut(&id) else { return };
+
         running.partitions -= 1;
         if running.partitions == 0 {
             running.orders.stop.cancel();
@@ -151,7 +155,7 @@ impl Supervisor {
     }
 }
 
-/// Which of `fetchers` fetches the partition; those of a topic are spread evenly.
+/// Hashes a partition to one of `fetchers`, distributing each topic's partitions evenly.
 fn spread(name: &TopicPartition, fetchers: usize) -> usize {
     let hash =
         name.topic.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte)));

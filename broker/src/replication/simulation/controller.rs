@@ -1,4 +1,4 @@
-//! A controller that decides at once.
+//! A simulated controller that commits every change immediately.
 
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::PartitionImage;
@@ -39,12 +39,13 @@ impl World {
         self.truth.cluster.brokers[&id].is_active()
     }
 
-    /// Takes the broker out of every ISR of which it is not the last, and its leadership away.
+    /// Fences the broker, moves its leaderships, and removes it from every ISR that has other members.
     pub(super) fn fence(&mut self, id: i32) {
         let broker_epoch = self.truth.cluster.brokers[&id].epoch;
         let fenced =
             BrokerRegistrationChangeRecord { broker_id: id, broker_epoch, fenced: 1, ..Default::default() };
         self.decide(fenced);
+
         for (partition_id, state) in self.states() {
             let others: Vec<i32> = state.isr.iter().copied().filter(|member| *member != id).collect();
             let isr = if others.is_empty() { state.isr.clone() } else { others };
@@ -53,6 +54,7 @@ impl World {
             if isr == state.isr && leader == -2 {
                 continue;
             }
+
             let isr = Some(isr);
             let topic_id = TOPIC;
             self.counters.elections += usize::from(leader >= 0);
@@ -65,6 +67,7 @@ impl World {
         let record =
             BrokerRegistrationChangeRecord { broker_id: id, broker_epoch, fenced: -1, ..Default::default() };
         self.decide(record);
+
         for (partition_id, state) in self.states() {
             if state.leader == -1 && state.isr.contains(&id) {
                 self.counters.elections += 1;
@@ -80,6 +83,7 @@ impl World {
         let (partition_id, state) = states[self.rng.below(states.len())].clone();
         let candidates: Vec<i32> = state.isr.iter().copied().filter(|id| self.active(*id)).collect();
         let Some(leader) = candidates.get(self.rng.below(candidates.len())).copied() else { return };
+
         self.counters.elections += 1;
         self.decide(PartitionChangeRecord { partition_id, topic_id: TOPIC, leader, ..Default::default() });
     }
@@ -101,6 +105,7 @@ impl World {
             } else {
                 ErrorCode::None
             };
+
             if error == ErrorCode::None {
                 let isr: Vec<i32> = data.new_isr_with_epochs.iter().map(|member| member.broker_id).collect();
                 let grows = isr.len() > state.isr.len();
@@ -111,6 +116,7 @@ impl World {
                 let isr = Some(isr);
                 self.decide(PartitionChangeRecord { partition_id, topic_id, isr, ..Default::default() });
             }
+
             let state = self.truth.partition("t", data.partition_index).unwrap();
             rows.push(alter_partition_response::PartitionData {
                 partition_index: data.partition_index,
@@ -122,12 +128,13 @@ impl World {
                 ..Default::default()
             });
         }
+
         let topic =
             alter_partition_response::TopicData { topic_id: TOPIC, partitions: rows, ..Default::default() };
         AlterPartitionResponse { topics: vec![topic], ..Default::default() }
     }
 
-    /// The controller notices who is gone.
+    /// Fences the brokers that are down.
     pub(super) fn notice(&mut self) {
         for id in NODES {
             if self.up(id).is_none() && self.active(id) {

@@ -1,11 +1,11 @@
-//! Partitions of three brokers in one thread, from a seed: leaders and followers as they are shipped, over
-//! real logs; only the clock, the disks, the network and the controller are simulated. Processes are killed,
-//! disks lose what was not synced, requests and answers are lost, metadata comes late, leaders move.
+//! A seeded, single-threaded simulation of three brokers. It runs the production leader, follower and log
+//! code, and simulates the clock, disks, network and controller. Faults include killed processes, lost
+//! unsynced data, dropped messages, delayed metadata and leader changes.
 //!
-//! Always: of two replicas everything below both high watermarks is the same, byte for byte; a leader has
-//! every record that was acknowledged. Once faults stop: all replicas are in sync and equal.
+//! Safety: any two replicas are byte-identical below both high watermarks, and the leader has every
+//! acknowledged record. Liveness: once the faults stop, all replicas become in sync and equal.
 //!
-//! `OTTLA_REPLICATION_SEED` replays one seed, `OTTLA_REPLICATION_SEEDS` says how many are tried.
+//! `OTTLA_REPLICATION_SEED` replays one seed, and `OTTLA_REPLICATION_SEEDS` sets the number of seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -45,7 +45,7 @@ const NOW: TimestampMs = TimestampMs(1_000_000);
 mod controller;
 mod tiering;
 
-/// What happened, all schedules together.
+/// Event counts, which show that the schedules exercise each case.
 #[derive(Debug, Default, Clone, Copy)]
 struct Counters {
     acked: usize,
@@ -68,11 +68,11 @@ struct Up {
     proposer: Proposer,
     sessions: Sessions,
     work: Arc<Mutex<Vec<Work>>>,
-    /// What the controller answered, on its way.
+    /// An AlterPartition response that has not been delivered yet.
     altered: Option<Result<AlterPartitionResponse, PeerError>>,
 }
 
-/// What a fetcher has under way.
+/// A fetcher's pending action or undelivered response.
 enum Flight {
     Nothing,
     Sent(Output),
@@ -115,6 +115,7 @@ impl World {
     fn new(seed: u64, broken: Broken) -> Self {
         let mut rng = Rng::new(seed);
         let durable = broken == Broken::CountUnsynced || rng.one_in(2);
+
         let mut truth = MetadataImage::empty("cluster".into());
         let topic = TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() };
         truth.apply(&topic.into()).unwrap();
@@ -132,6 +133,7 @@ impl World {
             };
             truth.apply(&record.into()).unwrap();
         }
+
         let node = |id| {
             let dir = PathBuf::from(format!("/node-{id}"));
             let disk = FaultyDisk::in_memory();
@@ -152,11 +154,12 @@ impl World {
             acked: BTreeMap::new(),
             counters: Counters::default(),
         };
+
         for id in NODES {
             world.register(id, false);
         }
         for id in NODES {
-            // What is made first is on disk.
+            // The initial files are durable.
             world.load(id);
             world.node(id).disk.settle();
         }
@@ -181,9 +184,9 @@ impl World {
         up.get(at).copied()
     }
 
-    /// Starts a broker with what is on its disk and the metadata of now.
+    /// Starts a broker from its disk, with the current metadata.
     fn load(&mut self, id: i32) {
-        // Without it what is not on disk counts, although disks may forget.
+        // The injected bug acknowledges unflushed records, which the disks can lose.
         let durable = self.durable && self.broken != Broken::CountUnsynced;
         let clock = Arc::clone(&self.now);
         let image = Arc::new(self.truth.clone());
@@ -193,6 +196,7 @@ impl World {
         let context = BrokerContext::new(id, 10_000, Arc::clone(&image.cluster))
             .with_clock(move || Millis(clock.load(Ordering::Relaxed)))
             .with_background(move |work| queue.lock().push(work));
+
         let node = self.node(id);
         let path = node.dir.clone();
         let text = path.display().to_string();
@@ -207,6 +211,7 @@ impl World {
             ("log.flush.interval.messages", if durable { "1" } else { "1000000" }),
         ])
         .unwrap();
+
         let disk: Arc<dyn Disk> = Arc::new(node.disk.clone());
         let file_system = FileSystem::new(Arc::clone(&disk), &path, Some(0));
         let directory_id = Uuid::from_bytes([u8::try_from(id).unwrap(); 16]);
@@ -215,6 +220,7 @@ impl World {
         let around = Arc::new(context);
         let partitions =
             ReplicaManager::load_in(around, Arc::clone(&config), vec![directory], &image, NOW).unwrap();
+
         let mut supervisor = Supervisor::new(&config, Arc::clone(&partitions));
         let started = supervisor.apply(&MetadataImage::default(), &image);
         node.up = Some(Up {
@@ -230,13 +236,14 @@ impl World {
         });
     }
 
-    /// The process is gone; with the power, so is what was not synced.
+    /// Kills a broker. With `cut_power`, its unsynced data is lost too.
     fn kill(&mut self, id: i32, power: bool) {
         let seed = self.rng.next_u64();
         let node = self.node(id);
         let Some(up) = node.up.take() else { return };
         up.work.lock().clear();
         drop(up);
+
         if power {
             node.disk.cut_power(seed).expect("it has no real files");
         }
@@ -244,13 +251,14 @@ impl World {
         self.counters.kills += 1;
     }
 
-    // What brokers do.
+    // Broker actions.
 
     /// Puts the newest metadata into effect.
     fn apply(&mut self, id: i32) {
         let new = Arc::new(self.truth.clone());
         let Some(up) = self.node(id).up.as_mut() else { return };
         up.partitions.apply(&up.image, &new, NOW);
+
         let started = up.supervisor.apply(&up.image, &new);
         up.fetchers.extend(started.into_iter().map(|steps| (steps, Flight::Nothing)));
         up.fetchers.retain(|(steps, _)| !steps.orders.stop.is_cancelled());
@@ -263,6 +271,7 @@ impl World {
         self.next_value += 1;
         let value = Bytes::from(format!("{}-{}", self.next_value, "x".repeat(self.rng.below(200))));
         let Some(partition) = self.up(id).and_then(|up| up.partitions.find("t", index)) else { return };
+
         let now = TimestampMs(NOW.0 + self.now().0);
         let mut batch = BatchBuilder::new(0);
         for _ in 0..records {
@@ -270,6 +279,7 @@ impl World {
         }
         let appended = partition.append(batch.build(), Origin::Client, RequiredAcks::All, now);
         let Ok(appended) = appended else { return };
+
         let end = Offset(appended.last_offset.0 + 1);
         let pending = Pending { node: id, partition: index, epoch: appended.leader_epoch, end, value };
         if self.broken == Broken::AckAtOwnEnd {
@@ -294,7 +304,7 @@ impl World {
         }
     }
 
-    /// One step of one of a broker's fetchers. What is sent may be lost.
+    /// Runs one step of one of a broker's fetchers. With `losses`, messages may be dropped.
     fn fetch(&mut self, id: i32, losses: bool) {
         let lost = losses && self.rng.one_in(12);
         let now = self.now();
@@ -303,9 +313,11 @@ impl World {
         let at = at % up.fetchers.len();
         let broker_epoch = up.broker_epoch;
         let (mut steps, flight) = up.fetchers.remove(at);
+
         let is_on_the_wire = !matches!(flight, Flight::Nothing | Flight::Sent(Output::Work(_)));
         self.counters.lost_messages += usize::from(lost && is_on_the_wire);
         let leader = self.up(steps.leader).filter(|_| !lost).ok_or_else(gone);
+
         let mut next = Flight::Nothing;
         match flight {
             Flight::Sent(Output::Fetch(_)) | Flight::Answered(_) if steps.gives_up(now) => {}
@@ -321,21 +333,24 @@ impl World {
             Flight::Sent(Output::Work(work) | Output::Background(work)) => self.change_logs(&mut steps, work),
             Flight::Sent(Output::Wait) | Flight::Nothing => {}
         }
+
         while matches!(next, Flight::Nothing) {
             match steps.turn(broker_epoch, now) {
-                // Now and then other events come between an answer and the work on the logs.
+                // Sometimes let other events run between a response and its log work.
                 Output::Work(work) if !self.rng.one_in(4) => self.change_logs(&mut steps, work),
                 Output::Background(work) => self.change_logs(&mut steps, work),
                 Output::Wait => break,
                 output => next = Flight::Sent(output),
             }
         }
+
         self.node(id).up.as_mut().unwrap().fetchers.insert(at, (steps, next));
     }
 
     fn change_logs(&mut self, steps: &mut FetchLoop, work: LogWork) {
         self.counters.truncations += answers::count(&work, |it| matches!(it, Action::Truncate { .. }));
         self.counters.fits += answers::count(&work, |it| matches!(it, Action::Fit { .. }));
+
         let positions = match self.broken {
             Broken::NoTruncation => answers::run_without_cuts(work, &steps.partitions, NOW),
             _ => work.run(&steps.partitions, NOW),
@@ -343,13 +358,14 @@ impl World {
         steps.worked(positions, self.now());
     }
 
-    /// Brings a broker's proposals to the controller, or its answer back. Either may be lost.
+    /// Delivers a broker's AlterPartition request or its response. Either may be dropped.
     fn propose(&mut self, id: i32, losses: bool) {
         let now = self.now();
         let Some(up) = self.node(id).up.as_mut() else { return };
         if let Some(answer) = up.altered.take() {
             return up.proposer.answered(answer, now);
         }
+
         let Some(request) = up.proposer.turn(up.broker_epoch, now) else { return };
         let unsent = losses && self.rng.one_in(6);
         let unheard = losses && self.rng.one_in(6);
@@ -379,6 +395,7 @@ impl World {
         if std::env::var("OTTLA_REPLICATION_TRACE").is_err() {
             return;
         }
+
         let line = |(index, state): (i32, PartitionImage)| {
             let log = |node: &Node| {
                 let partition = node.up.as_ref()?.partitions.find("t", index)?;
@@ -392,6 +409,7 @@ impl World {
             let logs: Vec<_> = self.nodes.iter().filter_map(log).collect();
             format!("[{} e{} isr {:?} {}]", state.leader, state.leader_epoch, state.isr, logs.join(" "))
         };
+
         let lines: Vec<_> = self.states().into_iter().map(line).collect();
         println!("{what}: {}", lines.join(" "));
     }
@@ -400,6 +418,7 @@ impl World {
         let Some(id) = self.one_up() else { return self.bring_back() };
         let kind = self.rng.below(100);
         self.trace(&format!("broker {id}, {kind}"));
+
         match kind {
             0..=24 => self.produce(id),
             25..=63 => self.fetch(id, true),
@@ -419,7 +438,7 @@ impl World {
             95..=97 => self.bring_back(),
             98 => self.delete_records(id),
             _ => {
-                // All at once.
+                // Kill all brokers at once.
                 if self.rng.one_in(10) {
                     let power = self.durable;
                     NODES.into_iter().for_each(|id| self.kill(id, power));
@@ -428,7 +447,7 @@ impl World {
         }
     }
 
-    /// Starts one that is down: fenced, under a new epoch; it serves when it has the metadata.
+    /// Restarts a stopped broker, fenced and with a new epoch, and randomly unfences running brokers.
     fn bring_back(&mut self) {
         let down: Vec<i32> = NODES.into_iter().filter(|id| self.up(*id).is_none()).collect();
         let at = self.rng.below(down.len());
@@ -437,6 +456,7 @@ impl World {
             self.register(id, true);
             self.load(id);
         }
+
         for id in NODES {
             if self.up(id).is_some() && !self.active(id) && self.rng.one_in(2) {
                 self.unfence(id);
@@ -444,7 +464,7 @@ impl World {
         }
     }
 
-    // What must hold.
+    // Invariants.
 
     fn check(&self) -> Result<(), Failure> {
         for index in 0..PARTITIONS {
@@ -468,6 +488,7 @@ impl World {
                     }
                 }
             }
+
             let state = self.truth.partition("t", index).unwrap();
             let leads = |(_, partition): &&(i32, Arc<Partition>)| {
                 let leadership = partition.leadership();
@@ -492,7 +513,7 @@ impl World {
         Ok(())
     }
 
-    /// No more faults: everything comes back, catches up and is in sync.
+    /// Stops injecting faults, and runs until all replicas are in sync.
     fn heal(&mut self) -> Result<(), Failure> {
         self.broken = if self.broken == Broken::NoTruncation { self.broken } else { Broken::Nothing };
         for _ in 0..400 {
@@ -504,6 +525,7 @@ impl World {
                 self.sync(id);
                 self.propose(id, false);
             }
+
             self.acknowledge();
             self.trace("heal");
             self.check()?;
@@ -550,6 +572,7 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
         if let Err(failure) = world.run() {
             panic!("OTTLA_REPLICATION_SEED={seed}: {failure}");
         }
+
         let one = world.counters;
         all.acked += one.acked;
         all.elections += one.elections;
@@ -561,6 +584,7 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
         all.fits += one.fits;
         all.deletions += one.deletions;
     }
+
     println!("{all:?}");
     if std::env::var("OTTLA_REPLICATION_SEED").is_err() {
         let counts = [all.acked, all.elections, all.truncations, all.shrinks, all.growths, all.kills];
@@ -569,7 +593,7 @@ fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark(
     }
 }
 
-/// How many schedules it takes to find a broken rule.
+/// The number of schedules needed to detect an injected bug.
 fn found_after(broken: Broken) -> u64 {
     for seed in 0..1000 {
         if let Err(failure) = World::new(seed, broken).run() {

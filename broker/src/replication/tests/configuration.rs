@@ -1,4 +1,4 @@
-//! What is configured is what fetchers do.
+//! Tests that fetchers honor their configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::storage::FileSystem;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 
-/// What a leader was asked. It answers nothing: it is gone at once, or silent.
+/// A mock leader that records requests, and then either fails immediately or never responds.
 #[derive(Debug, Clone, Default)]
 struct Leader {
     connections: Arc<Mutex<usize>>,
@@ -48,6 +48,7 @@ impl Peer for Leader {
         let version = *R::VERSIONS.end();
         let request = encode_to_bytes(&build(version), version).expect("the version can say it");
         self.asked.lock().push(decode_exact(request, version).expect("a fetch"));
+
         if self.is_gone {
             return Err(PeerError("gone".into()));
         }
@@ -75,12 +76,12 @@ fn image(partitions: i32) -> MetadataImage {
     image
 }
 
-/// Follows the leader until it was asked and for a while longer.
+/// Follows the leader until shortly after its first request.
 async fn follow(leader: &Leader, overrides: &[(&str, &str)]) {
     follow_more(&[4], leader, overrides).await;
 }
 
-/// So many of the four partitions at first, and so many after that, for a while each.
+/// Follows the leader in phases. `partitions` gives the number of partitions, up to four, in each phase.
 async fn follow_more(partitions: &[i32], leader: &Leader, overrides: &[(&str, &str)]) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().display().to_string();
@@ -91,9 +92,11 @@ async fn follow_more(partitions: &[i32], leader: &Leader, overrides: &[(&str, &s
     let failed = Arc::new(Notify::new());
     let directory = LogDirectory::new(dir.path().to_owned(), TOPIC, disk, file_system, failed);
     let loaded = ReplicaManager::load(Arc::new(config.clone()), vec![directory], &image(4), clock::now());
+
     let tracker = TaskTracker::new();
     let replication =
         Replication::new(&config, loaded.unwrap(), leader.clone(), Handle::current(), tracker.clone());
+
     let mut old = MetadataImage::empty("cluster".into());
     for now in partitions {
         replication.apply(&old, &image(*now));
@@ -103,6 +106,7 @@ async fn follow_more(partitions: &[i32], leader: &Leader, overrides: &[(&str, &s
         tokio::time::sleep(Duration::from_millis(100)).await;
         old = image(*now);
     }
+
     replication.stop();
     tracker.close();
     tracker.wait().await;
@@ -117,10 +121,12 @@ async fn fetches_ask_for_what_is_configured() {
         ("replica.fetch.response.max.bytes", 99_999, |request| request.max_bytes),
         ("replica.fetch.wait.max.ms", 123, |request| request.max_wait_ms),
     ];
+
     for (key, value, field) in cases {
         let leader = Leader::default();
         follow(&leader, &[]).await;
         assert_ne!(field(&leader.asked.lock()[0]), value, "{key}");
+
         let leader = Leader::default();
         follow(&leader, &[(key, &value.to_string())]).await;
         assert_eq!(field(&leader.asked.lock()[0]), value, "{key}");
@@ -141,17 +147,17 @@ async fn a_fetcher_rests_after_an_error_for_as_long_as_configured_at_most() {
     for (backoff, often) in [("1", true), ("60000", false)] {
         let leader = Leader { is_gone: true, ..Leader::default() };
         follow(&leader, &[("replica.fetch.backoff.ms", backoff)]).await;
-        // Within 100 ms; after rests of 10, 20, 40, … ms there are four at most.
+        // With backoffs of 10, 20, 40, … ms, at most four requests fit in 100 ms.
         assert_eq!(leader.asked.lock().len() > 8, often, "{backoff} ms");
     }
 }
 
-/// It would be asked for only when the leader has something of another partition, or
-/// `replica.fetch.wait.max.ms` are over.
+/// Otherwise its first fetch would wait until another partition has records, or until
+/// `replica.fetch.wait.max.ms` has passed.
 #[tokio::test]
 async fn a_partition_that_is_followed_from_now_on_does_not_wait_for_the_answer_about_others() {
     let wait = [("replica.fetch.wait.max.ms", "20000")];
-    // The leader never answers. What was asked for after an answer had been given up is waited for.
+    // The leader never responds. The fetch that follows an abandoned one is not abandoned.
     for (partitions, asked) in [(&[4][..], vec![4]), (&[3, 4], vec![3, 4]), (&[2, 3, 4], vec![2, 3])] {
         let leader = Leader::default();
         follow_more(partitions, &leader, &wait).await;

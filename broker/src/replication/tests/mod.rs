@@ -1,5 +1,4 @@
-//! A leader and a follower with everything between them but sockets: the loops, the requests in bytes, the
-//! logs.
+//! Tests of a leader and a follower with real fetch loops, encoded requests and logs, but no sockets.
 
 mod configuration;
 mod slow_work;
@@ -41,7 +40,7 @@ use crate::storage::FileSystem;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 
-/// Brokers 1 and 2; 1 leads and is in sync alone.
+/// Brokers 1 and 2. Broker 1 is the leader and the only ISR member.
 fn image() -> MetadataImage {
     let mut image = MetadataImage::empty("cluster".into());
     for broker_id in [1, 2] {
@@ -88,6 +87,7 @@ impl Node {
             ("log.flush.interval.messages", flush_messages),
         ])
         .unwrap();
+
         let disk: Arc<dyn Disk> = Arc::new(StdDisk);
         let file_system = FileSystem::new(Arc::clone(&disk), dir.path(), Some(0));
         let directory_id = Uuid::from_bytes([u8::try_from(id).unwrap(); 16]);
@@ -103,12 +103,12 @@ impl Node {
     }
 }
 
-/// Brings requests to the leader as bytes of a version.
+/// An in-memory connection to the leader that encodes and decodes each message.
 struct Wire {
     partitions: Arc<ReplicaManager>,
     sessions: Arc<Sessions>,
     version: i16,
-    /// Requests that get no answer.
+    /// Number of upcoming requests that fail.
     failures: Arc<Mutex<usize>>,
 }
 
@@ -124,11 +124,13 @@ impl Peer for Wire {
         let version = if R::KEY == ApiKey::Fetch { self.version } else { *R::VERSIONS.end() };
         let request = through(&build(version), version);
         tokio::time::sleep(Duration::from_millis(1)).await;
+
         let left = self.failures.lock().checked_sub(1);
         if let Some(left) = left {
             *self.failures.lock() = left;
             return Err(PeerError("no answer".into()));
         }
+
         let response = match R::KEY {
             ApiKey::Fetch => {
                 let request: FetchRequest = decode_exact(request, version).unwrap();
@@ -181,11 +183,13 @@ impl Peer for Controller {
             self.refuse = left;
             return Err(PeerError("no controller".into()));
         }
+
         let asked = &request.topics[0].partitions[0];
         assert_eq!(asked.partition_epoch, self.partition_epoch);
         let told: Vec<_> =
             asked.new_isr_with_epochs.iter().map(|member| (member.broker_id, member.broker_epoch)).collect();
         assert_eq!(told, [(1, 100), (2, 200)]);
+
         self.partition_epoch += 1;
         let partition = PartitionData {
             leader_id: 1,
@@ -218,7 +222,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
     panic!("not within ten seconds: {what}");
 }
 
-/// From out of sync to acknowledged by both; then the follower leads.
+/// A follower catches up, joins the ISR, acknowledges a record, and then becomes the leader.
 async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
     let leader = Node::new(1, flush_messages);
     let follower = Node::new(2, flush_messages);
@@ -236,6 +240,7 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
         tracker.clone(),
     )
     .registered(Arc::new(AtomicI64::new(if version < 15 { -1 } else { 200 })));
+
     let nothing = MetadataImage::empty("cluster".into());
     let mut now = image();
     replication.apply(&nothing, &now);
@@ -248,6 +253,7 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
         let epoch = Arc::new(AtomicI64::new(100));
         tracker.spawn(propose(around, epoch, controller, stopping.clone()));
         until("both are in sync", || leader.partition().isr() == [1, 2]).await;
+
         let end = append(&leader.partition(), RequiredAcks::All, "acknowledged");
         leader.partition().wait_committed(end).await.unwrap();
         assert!(follower.partition().log_end_offset() >= end, "both have it");
@@ -256,7 +262,7 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
         let ours = leader.partition();
         assert_eq!(content(&ours, start, end), content(&follower.partition(), start, end));
 
-        // The metadata brings what the leader knows already, and another leader.
+        // The metadata first confirms the ISR, and then changes the leader.
         for leader in [-2, 2] {
             let isr = Some(vec![1, 2]);
             let change =
@@ -269,6 +275,7 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
         assert!(follower.partition().leadership().here);
         assert_eq!(append(&follower.partition(), RequiredAcks::All, "next"), Offset(end.0 + 1));
     }
+
     replication.stop();
     stopping.cancel();
     tracker.close();
@@ -303,12 +310,13 @@ async fn an_append_that_too_few_have_is_refused_or_waits() {
     batch.push(Record { timestamp: now.0, value: Some(Bytes::from("x")), ..Record::default() });
     let refused = leader.append(batch.build(), Origin::Client, RequiredAcks::All, now).unwrap_err();
     assert_eq!(refused.code(), ottla_wire::ErrorCode::NotEnoughReplicas);
+
     let end = append(&leader, RequiredAcks::Leader, "y");
     let waiting = tokio::time::timeout(Duration::from_millis(50), leader.wait_committed(end));
     assert!(waiting.await.is_err(), "nobody else has it");
 }
 
-/// What was to be appended after a cut may not have been, for want of space.
+/// A full disk can fail the append that follows a truncation, which leaves the fetch offset stale.
 #[test]
 fn a_follower_whose_log_has_moved_goes_on_where_it_ends() {
     let follower = Node::new(2, "1000000");
@@ -329,6 +337,7 @@ fn a_follower_whose_log_has_moved_goes_on_where_it_ends() {
             Action::Append { from: Offset(from), records: batch.build(), leader },
         )
     };
+
     assert_eq!(append(0, 2), Some(Offset(2)));
     assert_eq!(append(5, 1), Some(Offset(2)), "not from where it was before");
     assert_eq!(append(2, 1), Some(Offset(3)));

@@ -32,6 +32,7 @@ impl TieredBroker {
             config,
             Arc::clone(&partitions),
         );
+
         let shared = Arc::clone(&storage);
         process.spawn(Box::pin(async move {
             loop {
@@ -42,6 +43,7 @@ impl TieredBroker {
                 futures::pending!();
             }
         }));
+
         Self { partitions, storage, process }
     }
 
@@ -54,11 +56,13 @@ impl TieredBroker {
             }));
         }
         self.storage.drop_stale_reads();
+
         let is_lagging = rng.one_in(4);
         for _ in 0..polls {
             if !is_lagging && rng.one_in(4) {
                 self.consume(rng.below(20) + 1);
             }
+
             let at = rng.below(self.process.tasks.lock().len());
             let mut task = self.process.tasks.lock().swap_remove(at);
             if (&mut task).now_or_never().is_none() {

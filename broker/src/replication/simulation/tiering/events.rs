@@ -20,11 +20,13 @@ impl TieredWorld {
             self.world.bring_back();
             return Ok(());
         };
+
         let index = i32::from(self.world.rng.one_in(4));
         let kind = self.world.rng.below(200);
         let partitions = Arc::clone(&self.brokers[&id].partitions);
         let replica = partitions.find("t", index).unwrap();
         self.world.trace(&format!("broker {id}, partition {index}, {kind}"));
+
         match kind {
             0..=29 => self.produce(id, &replica),
             30..=39 => self.end_transaction(&replica),
@@ -50,6 +52,7 @@ impl TieredWorld {
         let world = &mut self.world;
         let partition_id = replica.name().partition;
         self.services.state.lock().is_store_down = world.rng.one_in(8);
+
         match world.rng.below(10) {
             0..=1 => world.move_leader(),
             2 => world.kill(id, false),
@@ -101,9 +104,11 @@ impl TieredWorld {
         for _ in 0..=world.rng.below(3) {
             batch.push(Record { timestamp: now.0, value: Some(value.clone()), ..Record::default() });
         }
+
         let Ok(appended) = leader.append(batch.build(), Origin::Client, RequiredAcks::All, now) else {
             return;
         };
+
         let partition = leader.name().partition;
         let epoch = appended.leader_epoch;
         world.pending.push(Pending { node, partition, epoch, end: appended.last_offset.plus(1), value });
@@ -121,6 +126,7 @@ impl TieredWorld {
             .find(|it| it.txn_start.is_some());
         let oldest = self.ledger(leader).open_transactions(leader).pop();
         let Some(producer_id) = oldest.or(known.map(|it| it.producer_id)) else { return };
+
         let commit = self.world.rng.one_in(2);
         let marker =
             Marker { producer_id, producer_epoch: 0, coordinator_epoch: 0, commit, transaction_version: 1 };
@@ -153,6 +159,7 @@ impl TieredWorld {
             self.brokers[&id].run(&mut self.world.rng, 50);
             read = replica.read(offset, max_bytes, Isolation::ReadCommitted, true);
         }
+
         match read {
             Ok(read) => {
                 self.count("remote reads", replica.is_remote(offset).into());

@@ -74,6 +74,7 @@ impl Ledger {
                 self.deletable
             ));
         }
+
         let keys = remote.finished().map(|it| SegmentKeys::of("", it).unwrap());
         let whole = keys.filter(|it| objects.contains_key(&it.indexes) && objects.contains_key(&it.manifest));
         let stored: Vec<_> = whole
@@ -82,6 +83,7 @@ impl Ledger {
             .flatten()
             .map(|it| it.bytes)
             .collect();
+
         let mut gone = self.log_of(replica).map(|it| &it.batch);
         let is_needed = |it: &Batch| {
             (self.deletable.0..replica.local_start_offset().0).contains(&it.header.last_offset())
@@ -113,6 +115,7 @@ impl Ledger {
                     ));
                 }
             }
+
             let markers = log.clone().filter(|it| it.batch.header.is_control());
             let marker = markers.filter(|it| it.batch.header.producer_id == header.producer_id).last();
             let is_hidden = read.aborted.iter().any(|it| it.producer_id == header.producer_id);

@@ -55,6 +55,7 @@ impl TieredWorld {
         let mut rng = Rng::new(!seed);
         let is_unclean = rng.one_in(2);
         let retention_ms = [15_000, 40_000, i64::MAX][rng.below(3)];
+
         for (name, value) in [
             ("remote.storage.enable", "true"),
             ("retention.ms", &retention_ms.to_string()),
@@ -73,13 +74,16 @@ impl TieredWorld {
                 ..Default::default()
             });
         }
+
         let mut config = Config::from_overrides(&[]).unwrap().remote_storage;
         (config.metadata_partitions, config.follower_skips_uploaded) = (1, rng.one_in(3));
         config.cache_bytes = [4 << 10, 1 << 20][rng.below(2)];
+
         let (store, state, brokers, ledgers, waiting, counts) = Default::default();
         let faults = Some([25, 100][rng.below(2)]);
         let services = Arc::new(Services { rng: rng.into(), clock: Arc::clone(&world.now), store, state });
         services.state.lock().faults = faults;
+
         let mut this =
             Self { world, config, services, brokers, ledgers, waiting, is_unclean, retention_ms, counts };
         this.follow_world();
@@ -137,6 +141,7 @@ impl TieredWorld {
             if is_done(self)? {
                 return self.check();
             }
+
             if self.world.truth.topics.by_name("t").is_some() {
                 self.world.bring_back();
             }
@@ -152,6 +157,7 @@ impl TieredWorld {
             self.replicas().iter().for_each(|(_, replica)| self.end_transaction(replica));
             self.world.pass_time(500);
         }
+
         let replicas = self.replicas();
         let state = self.services.state.lock();
         let logs: Vec<_> = replicas
@@ -173,6 +179,7 @@ impl TieredWorld {
             }
             Ok(offset == replica.log_end_offset())
         })?;
+
         let index = replica.name().partition;
         let start = replica.log_start_offset().0;
         let last = self
@@ -180,6 +187,7 @@ impl TieredWorld {
             .log_of(replica)
             .map(|it| it.batch.records().unwrap().last().unwrap().unwrap());
         let has: BTreeMap<_, _> = last.map(|it| (it.offset, it.value.unwrap())).collect();
+
         let start = start.max(self.ledger(replica).deletable.0);
         let mut acked = self.world.acked.range((index, start)..(index + 1, 0)).filter(|_| !self.is_unclean);
         let lost = acked.find(|((_, offset), value)| has.get(offset) != Some(value));
@@ -215,10 +223,12 @@ impl TieredWorld {
                 .and_then(|()| if event % 10 == 0 { self.check() } else { Ok(()) })
                 .map_err(|it| format!("event {event}: {it}"))?;
         }
+
         self.services.state.lock().faults = None;
         self.services.state.lock().is_store_down = false;
         self.settle("in sync", |this| Ok(this.world.is_whole()))?;
         self.replicas().iter().try_for_each(|(id, replica)| self.read_everything(*id, replica))?;
+
         self.land_late_writes();
         self.collect_garbage("free of orphans", |this| this.world.is_whole())?;
         for stats in
@@ -228,6 +238,7 @@ impl TieredWorld {
             self.count("deletions", stats.count(TieringCounter::DeleteRequests));
             self.count("bootstraps", stats.count(TieringCounter::BootstrapRequests));
         }
+
         self.world.decide(RemoveTopicRecord { topic_id: TOPIC, ..Default::default() });
         self.collect_garbage("empty", |this| {
             this.services.state.lock().remote.values().all(|it| it.all().len() == 0)
@@ -246,6 +257,7 @@ fn tiered_records_survive_faults_and_leave_no_orphans() {
         }
         world.counts.iter().for_each(|(what, count)| *all.entry(*what).or_default() += count);
     }
+
     println!("{all:?}");
     let happened = all.values().filter(|count| **count > 0).count();
     assert!(happened == 8 || std::env::var("OTTLA_TIERING_SEED").is_ok(), "{all:?}");
@@ -281,14 +293,17 @@ fn segments_that_were_deleted_before_their_upload_leave_no_gap_after_a_crash() {
         tiered.produce(1, &leader);
         tiered.world.now.fetch_add(4000, Ordering::Relaxed);
     }
+
     for id in NODES.repeat(20) {
         tiered.world.fetch(id, false);
         tiered.world.sync(id);
     }
+
     let segments = leader.segment_count();
     let start = leader.delete_records(None).unwrap();
     partitions.retain(tiered.services.now());
     assert!(leader.segment_count() < segments);
+
     tiered.world.kill(1, false);
     tiered.world.load(1);
     assert_eq!(tiered.world.up(1).unwrap().partitions.find("t", 0).unwrap().log_start_offset(), start);

@@ -93,6 +93,7 @@ impl Services {
             Write::Object(key, data) => return drop(self.store.objects.lock().insert(key, data)),
             Write::Batch(log, batch) => (log, batch.to_vec()),
         };
+
         let mut state = self.state.lock();
         patch_base_offset(&mut batch, state.end_of(log).0).unwrap();
         let batch = Batch::parse(&batch.into()).unwrap();

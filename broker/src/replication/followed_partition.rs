@@ -37,21 +37,28 @@ pub(super) struct FollowedPartition {
 }
 
 impl FollowedPartition {
-    pub(super) fn new(followed: Followed, position: FollowerPosition) -> Self {
-        Self { followed, position, told: None, state: FetchState::Fetching, refusals: 0, held: false }
+    pub(super) fn new(assignment: Followed, position: FollowerPosition) -> Self {
+        Self {
+            followed: assignment,
+            position,
+            told: None,
+            state: FetchState::Fetching,
+            refusals: 0,
+            held: false,
+        }
     }
 
     /// The parameters of the next fetch, or `None` if it must omit this partition.
     pub(super) fn next_ask(&self) -> Option<Ask> {
-        let ask = Ask { leader_epoch: self.followed.leader_epoch, position: self.position };
-        (self.state == FetchState::Fetching && !self.held).then_some(ask)
+        let params = Ask { leader_epoch: self.followed.leader_epoch, position: self.position };
+        (self.state == FetchState::Fetching && !self.held).then_some(params)
     }
 
     /// Whether a response to `requested` still applies.
-    pub(super) fn asks(&self, asked: Ask) -> bool {
+    pub(super) fn asks(&self, requested: Ask) -> bool {
         self.state == FetchState::Fetching
-            && self.followed.leader_epoch == asked.leader_epoch
-            && self.position == asked.position
+            && self.followed.leader_epoch == requested.leader_epoch
+            && self.position == requested.position
     }
 
     /// Whether the log has reached the leader's last reported high watermark.
@@ -71,9 +78,9 @@ impl FollowedPartition {
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::InconsistentTopicId => {
                 debug!(%partition, %error, "the leader rejected a partition fetch");
-                let rest = settings.rest_ms(self.refusals);
+                let backoff_ms = settings.rest_ms(self.refusals);
                 self.refusals = self.refusals.saturating_add(1);
-                FetchState::Resting(now.plus(rest))
+                FetchState::Resting(now.plus(backoff_ms))
             }
             _ => {
                 warn!(

@@ -46,31 +46,31 @@ impl Proposer {
             return None;
         }
 
-        if let Some((_, again)) = self.again.take() {
-            tell(again);
+        if let Some((_, retries)) = self.again.take() {
+            tell(retries);
         }
 
         self.asked = take(&self.context);
         let node_id = self.context.node_id;
-        let asked = self.asked.clone();
-        (!asked.is_empty()).then_some(move |version| request(node_id, broker_epoch, &asked, version))
+        let proposals = self.asked.clone();
+        (!proposals.is_empty()).then_some(move |version| request(node_id, broker_epoch, &proposals, version))
     }
 
     /// Delivers the final outcomes, and schedules a retry for the other proposals.
-    pub(crate) fn answered(&mut self, answer: Result<AlterPartitionResponse, PeerError>, now: Millis) {
-        let asked = std::mem::take(&mut self.asked);
-        let answers = match answer {
-            Ok(response) => answers(&response, asked),
+    pub(crate) fn answered(&mut self, result: Result<AlterPartitionResponse, PeerError>, now: Millis) {
+        let proposals = std::mem::take(&mut self.asked);
+        let answers = match result {
+            Ok(response) => answers(&response, proposals),
             Err(error) => {
                 debug!(%error, "failed to send ISR changes to the controller");
-                asked.into_iter().map(|asked| (asked, Answer::Again)).collect()
+                proposals.into_iter().map(|proposal| (proposal, Answer::Again)).collect()
             }
         };
 
-        let (again, decided): (Vec<_>, Vec<_>) =
-            answers.into_iter().partition(|(_, answer)| *answer == Answer::Again);
+        let (retries, decided): (Vec<_>, Vec<_>) =
+            answers.into_iter().partition(|(_, outcome)| *outcome == Answer::Again);
         tell(decided);
-        self.again = (!again.is_empty()).then_some((now.plus(AGAIN_MS), again));
+        self.again = (!retries.is_empty()).then_some((now.plus(AGAIN_MS), retries));
     }
 
     /// The end of the retry backoff.
@@ -79,33 +79,33 @@ impl Proposer {
     }
 }
 
-fn tell(answers: Vec<(PartitionProposal, Answer)>) {
-    for ((partition, proposal), answer) in answers {
-        partition.isr_answered(&proposal, answer);
+fn tell(outcomes: Vec<(PartitionProposal, Answer)>) {
+    for ((partition, proposal), outcome) in outcomes {
+        partition.isr_answered(&proposal, outcome);
     }
 }
 
 /// Drains the queue, keeping the newest proposal of each partition that still exists.
 fn take(context: &BrokerContext) -> Vec<PartitionProposal> {
-    let mut asked: Vec<PartitionProposal> = Vec::new();
+    let mut proposals: Vec<PartitionProposal> = Vec::new();
     for (partition, proposal) in context.proposals.take() {
         let Some(partition) = partition.upgrade() else { continue };
-        match asked.iter_mut().find(|(other, _)| Arc::ptr_eq(other, &partition)) {
+        match proposals.iter_mut().find(|(other, _)| Arc::ptr_eq(other, &partition)) {
             Some(older) => older.1 = proposal,
-            None => asked.push((partition, proposal)),
+            None => proposals.push((partition, proposal)),
         }
     }
-    asked
+    proposals
 }
 
 fn request(
     node_id: i32,
     broker_epoch: i64,
-    asked: &[PartitionProposal],
+    proposals: &[PartitionProposal],
     version: i16,
 ) -> AlterPartitionRequest {
     let mut topics: Vec<TopicData> = Vec::new();
-    for (partition, proposal) in asked {
+    for (partition, proposal) in proposals {
         let epoch_of = |id: i32, epoch: i64| if id == node_id { broker_epoch } else { epoch };
         let member = |(id, epoch): &(i32, i64)| BrokerState {
             broker_id: *id,
@@ -137,20 +137,20 @@ fn request(
 /// The outcome of each proposal. It is retried if the whole request failed or the response omits it.
 fn answers(
     response: &AlterPartitionResponse,
-    asked: Vec<PartitionProposal>,
+    proposals: Vec<PartitionProposal>,
 ) -> Vec<(PartitionProposal, Answer)> {
     if response.error_code != 0 {
         let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
         warn!(%error, "the controller rejected ISR changes; retrying");
     }
 
-    let answer = |asked: &PartitionProposal| {
+    let outcome = |proposal: &PartitionProposal| {
         if response.error_code != 0 {
             return Answer::Again;
         }
 
-        let topic = response.topics.iter().find(|topic| topic.topic_id == asked.0.topic_id());
-        let index = asked.0.name().partition;
+        let topic = response.topics.iter().find(|topic| topic.topic_id == proposal.0.topic_id());
+        let index = proposal.0.name().partition;
         let row = topic.and_then(|topic| topic.partitions.iter().find(|row| row.partition_index == index));
         let Some(row) = row else { return Answer::Again };
 
@@ -160,11 +160,11 @@ fn answers(
                 partition_epoch: row.partition_epoch,
                 isr: row.isr.clone(),
             },
-            error => refused(&asked.0, error),
+            error => refused(&proposal.0, error),
         }
     };
 
-    asked.into_iter().map(|asked| (asked.clone(), answer(&asked))).collect()
+    proposals.into_iter().map(|proposal| (proposal.clone(), outcome(&proposal))).collect()
 }
 
 fn refused(partition: &Partition, error: ErrorCode) -> Answer {

@@ -71,10 +71,10 @@ pub(super) fn fetch(
 /// Returns `None` if there are none.
 pub(super) fn bounds<'a>(
     settings: &FetchSettings,
-    lost: impl Iterator<Item = &'a Followed>,
+    out_of_range: impl Iterator<Item = &'a Followed>,
 ) -> Option<(ListOffsetsRequest, ListOffsetsRequest)> {
     let mut topics: Vec<ListOffsetsTopic> = Vec::new();
-    for Followed { name, leader_epoch } in lost {
+    for Followed { name, leader_epoch } in out_of_range {
         let partition = ListOffsetsPartition {
             partition_index: name.partition,
             current_leader_epoch: *leader_epoch,
@@ -102,8 +102,8 @@ pub(super) fn bounds<'a>(
     };
 
     let mut earliest = latest.clone();
-    let asked = earliest.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-    asked.for_each(|partition| partition.timestamp = EARLIEST);
+    let partitions = earliest.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    partitions.for_each(|partition| partition.timestamp = EARLIEST);
     Some((latest, earliest))
 }
 

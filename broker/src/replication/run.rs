@@ -70,63 +70,63 @@ impl<C: Connect> Replication<C> {
     }
 
     fn start(&self, loops: Vec<FetchLoop>) {
-        for steps in loops {
-            let stop = steps.orders.stop.clone();
-            let peer = self.connect.peer(steps.leader);
-            let fetching = fetch(steps, peer, Arc::clone(&self.broker_epoch));
+        for fetch_loop in loops {
+            let stop = fetch_loop.orders.stop.clone();
+            let peer = self.connect.peer(fetch_loop.leader);
+            let fetching = fetch(fetch_loop, peer, Arc::clone(&self.broker_epoch));
             self.tracker.spawn_on(stop.run_until_cancelled_owned(fetching), &self.runtime);
         }
     }
 }
 
-async fn fetch(mut steps: FetchLoop, mut peer: impl Peer, broker_epoch: Arc<AtomicI64>) {
+async fn fetch(mut fetch_loop: FetchLoop, mut peer: impl Peer, broker_epoch: Arc<AtomicI64>) {
     let mut background: JoinSet<Option<Positions>> = JoinSet::new();
     loop {
         while let Some(finished) = background.try_join_next() {
-            report(&mut steps, finished.ok().flatten());
+            report(&mut fetch_loop, finished.ok().flatten());
         }
 
-        match steps.turn(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
+        match fetch_loop.turn(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
             Output::Fetch(request) => {
-                let mut answer = pin!(peer.call(move |version| fit(request, version)));
+                let mut response = pin!(peer.call(move |version| fit(request, version)));
                 loop {
                     tokio::select! {
                         biased;
-                        answer = &mut answer => break steps.fetched(answer, clock::monotonic()),
-                        () = timer::wait(steps.orders.given(), steps.next_deadline()) => {}
+                        response = &mut response => break fetch_loop.fetched(response, clock::monotonic()),
+                        () = timer::wait(fetch_loop.orders.given(), fetch_loop.next_deadline()) => {}
                     }
-                    if steps.gives_up(clock::monotonic()) {
+                    if fetch_loop.gives_up(clock::monotonic()) {
                         break;
                     }
                 }
             }
             Output::Bounds([latest, earliest]) => {
-                let answers = async { Ok([peer.call(|_| latest).await?, peer.call(|_| earliest).await?]) };
-                steps.bounded(answers.await, clock::monotonic());
+                let responses = async { Ok([peer.call(|_| latest).await?, peer.call(|_| earliest).await?]) };
+                fetch_loop.bounded(responses.await, clock::monotonic());
             }
-            Output::Work(work) => change_logs(&mut steps, work).await,
-            Output::Background(work) => drop(background.spawn(in_background(&steps, work))),
+            Output::Work(work) => change_logs(&mut fetch_loop, work).await,
+            Output::Background(work) => drop(background.spawn(in_background(&fetch_loop, work))),
             Output::Wait => tokio::select! {
-                Some(finished) = background.join_next() => report(&mut steps, finished.ok().flatten()),
-                () = timer::wait(steps.orders.given(), steps.next_deadline()) => {}
+                Some(finished) = background.join_next() => report(&mut fetch_loop, finished.ok().flatten()),
+                () = timer::wait(fetch_loop.orders.given(), fetch_loop.next_deadline()) => {}
             },
         }
     }
 }
 
-async fn change_logs(steps: &mut FetchLoop, work: LogWork) {
-    let positions = if work.may_block(&steps.partitions) {
-        let partitions = Arc::clone(&steps.partitions);
+async fn change_logs(fetch_loop: &mut FetchLoop, work: LogWork) {
+    let positions = if work.may_block(&fetch_loop.partitions) {
+        let partitions = Arc::clone(&fetch_loop.partitions);
         tokio::task::spawn_blocking(move || work.run(&partitions, clock::now())).await
     } else {
-        Ok(steps.partitions.context().run_appends(|| work.run(&steps.partitions, clock::now())))
+        Ok(fetch_loop.partitions.context().run_appends(|| work.run(&fetch_loop.partitions, clock::now())))
     };
-    report(steps, positions.ok());
+    report(fetch_loop, positions.ok());
 }
 
-fn in_background(steps: &FetchLoop, work: LogWork) -> impl Future<Output = Option<Positions>> + use<> {
-    let partitions = Arc::clone(&steps.partitions);
-    let directory = steps.directory.clone();
+fn in_background(fetch_loop: &FetchLoop, work: LogWork) -> impl Future<Output = Option<Positions>> + use<> {
+    let partitions = Arc::clone(&fetch_loop.partitions);
+    let directory = fetch_loop.directory.clone();
 
     async move {
         // The permit bounds the threads of all fetchers that wait for one disk.
@@ -138,11 +138,11 @@ fn in_background(steps: &FetchLoop, work: LogWork) -> impl Future<Output = Optio
     }
 }
 
-fn report(steps: &mut FetchLoop, positions: Option<Positions>) {
+fn report(fetch_loop: &mut FetchLoop, positions: Option<Positions>) {
     match positions {
-        Some(positions) => steps.worked(positions, clock::monotonic()),
+        Some(positions) => fetch_loop.worked(positions, clock::monotonic()),
         None => error!(
-            leader = steps.leader,
+            leader = fetch_loop.leader,
             "internal error: a replica fetcher task panicked, so replication from this leader may stall. \
              Restart this broker and report this bug"
         ),
@@ -157,15 +157,15 @@ pub async fn propose(
     mut controller: impl AsksForIsrs,
     stopping: CancellationToken,
 ) {
-    let mut steps = Proposer::new(Arc::clone(&context));
+    let mut proposer = Proposer::new(Arc::clone(&context));
     let proposing = async {
         loop {
-            match steps.turn(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
+            match proposer.turn(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
                 Some(request) => {
-                    let answer = controller.alter_partition(request).await;
-                    steps.answered(answer, clock::monotonic());
+                    let response = controller.alter_partition(request).await;
+                    proposer.answered(response, clock::monotonic());
                 }
-                None => timer::wait(context.proposals.submitted(), steps.next_deadline()).await,
+                None => timer::wait(context.proposals.submitted(), proposer.next_deadline()).await,
             }
         }
     };

@@ -49,11 +49,12 @@ impl Session {
         &mut self,
         changes: impl IntoIterator<Item = (FollowedKey, Option<Ask>)>,
     ) -> SessionRequest {
-        let mut asks = Vec::new();
+        let mut partitions = Vec::new();
         let mut forgotten = Vec::new();
-        for (key, ask) in changes {
-            match ask {
-                Some(ask) => asks.extend((self.asked.insert(key, ask) != Some(ask)).then_some((key, ask))),
+        for (key, params) in changes {
+            match params {
+                Some(params) => partitions
+                    .extend((self.asked.insert(key, params) != Some(params)).then_some((key, params))),
                 None => forgotten.extend(self.asked.remove(&key).map(|_| key)),
             }
         }
@@ -62,11 +63,11 @@ impl Session {
             self.epoch = 0;
         }
         if self.epoch == 0 {
-            asks = self.asked.iter().map(|(key, ask)| (*key, *ask)).collect();
+            partitions = self.asked.iter().map(|(key, params)| (*key, *params)).collect();
             forgotten.clear();
         }
 
-        SessionRequest { id: self.id, epoch: self.epoch, asks, forgotten }
+        SessionRequest { id: self.id, epoch: self.epoch, asks: partitions, forgotten }
     }
 
     /// Records that the partition's response was discarded. If the next request includes the partition, it
@@ -126,11 +127,12 @@ mod tests {
 
     /// Of partitions 0 to 2, only these are fetched.
     fn wanted(all: &[(i32, i64)]) -> [(FollowedKey, Option<Ask>); 3] {
-        [0, 1, 2].map(|index| (key(index), all.iter().find(|it| it.0 == index).map(|it| ask(it.1))))
+        [0, 1, 2]
+            .map(|index| (key(index), all.iter().find(|entry| entry.0 == index).map(|entry| ask(entry.1))))
     }
 
     #[test]
-    fn a_session_asks_only_for_what_changed() {
+    fn an_incremental_fetch_lists_only_changes() {
         let mut session = Session::default();
         let full = session.turn(wanted(&[(0, 10), (1, 20)]));
         assert_eq!((full.id, full.epoch, full.asks.len()), (0, 0, 2));
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_is_lost_begins_anew() {
+    fn a_lost_session_restarts_with_a_full_fetch() {
         let mut session = Session::default();
         session.turn(wanted(&[(0, 10)]));
         session.answered(ErrorCode::None, 7);
@@ -168,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_taken_in_is_asked_for_anew() {
+    fn a_discarded_response_causes_a_full_fetch() {
         let mut session = Session::default();
         session.turn(wanted(&[(0, 10), (1, 20)]));
         session.answered(ErrorCode::None, 7);

@@ -73,7 +73,7 @@ impl Supervisor {
             for (index, partition) in &topic.partitions {
                 let key = FollowedKey { topic_id: topic.id, partition: *index };
                 match self.wanted(topic, *index, partition) {
-                    Some((id, followed)) => started.extend(self.follow(key, id, followed)),
+                    Some((id, assignment)) => started.extend(self.follow(key, id, assignment)),
                     None => self.forget(key),
                 }
             }
@@ -97,9 +97,9 @@ impl Supervisor {
         index: i32,
         partition: &PartitionImage,
     ) -> Option<(FetcherId, Followed)> {
-        let (leader, followed) = Followed::by(self.settings.node_id, &topic.name, index, partition)?;
-        let hosted = self.partitions.get(&followed.name).filter(|hosted| hosted.topic_id() == topic.id)?;
-        if hosted.directory().is_offline() || self.partitions.is_deferred(&followed.name) {
+        let (leader, assignment) = Followed::by(self.settings.node_id, &topic.name, index, partition)?;
+        let hosted = self.partitions.get(&assignment.name).filter(|hosted| hosted.topic_id() == topic.id)?;
+        if hosted.directory().is_offline() || self.partitions.is_deferred(&assignment.name) {
             return None;
         }
 
@@ -108,36 +108,41 @@ impl Supervisor {
         let assigned = partition.directory_of(self.settings.node_id);
         let directory =
             assigned.filter(|id| self.directory(*id).is_some()).unwrap_or(hosted.directory().id());
-        Some(((leader, spread(&followed.name, self.fetchers_per_leader), directory), followed))
+        Some(((leader, spread(&assignment.name, self.fetchers_per_leader), directory), assignment))
     }
 
     fn directory(&self, id: Uuid) -> Option<Arc<LogDirectory>> {
-        self.partitions.directories().iter().find(|it| it.id() == id && !it.is_offline()).cloned()
+        self.partitions
+            .directories()
+            .iter()
+            .find(|directory| directory.id() == id && !directory.is_offline())
+            .cloned()
     }
 
     /// Assigns the partition to a fetcher, and returns that fetcher if it had to be created.
-    fn follow(&mut self, key: FollowedKey, id: FetcherId, followed: Followed) -> Option<FetchLoop> {
+    fn follow(&mut self, key: FollowedKey, id: FetcherId, assignment: Followed) -> Option<FetchLoop> {
         let mut started = None;
         match self.followed.get(&key) {
-            Some((known, same)) if *known == id && *same == followed => return None,
+            Some((known, same)) if *known == id && *same == assignment => return None,
             // The same fetcher continues with the new leader epoch.
             Some((known, _)) if *known == id => {}
             _ => {
                 self.forget(key);
                 let directory = self.directory(id.2);
                 let start = || {
-                    let steps = FetchLoop::new(id.0, self.settings.clone(), Arc::clone(&self.partitions))
-                        .writing_to(directory);
-                    RunningFetcher { orders: Arc::clone(&started.insert(steps).orders), partitions: 0 }
+                    let fetch_loop =
+                        FetchLoop::new(id.0, self.settings.clone(), Arc::clone(&self.partitions))
+                            .writing_to(directory);
+                    RunningFetcher { orders: Arc::clone(&started.insert(fetch_loop).orders), partitions: 0 }
                 };
                 self.running.entry(id).or_insert_with(start).partitions += 1;
             }
         }
 
         if let Some(running) = self.running.get(&id) {
-            running.orders.give(key, Some(followed.clone()));
+            running.orders.give(key, Some(assignment.clone()));
         }
-        self.followed.insert(key, (id, followed));
+        self.followed.insert(key, (id, assignment));
         started
     }
 

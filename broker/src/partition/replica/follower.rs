@@ -81,7 +81,7 @@ impl Follower {
         self.last = Some((leader_end, fetch.at));
     }
 
-    /// As `caught_up`, but including the fetches that skipped the partition.
+    /// Like `caught_up_at`, but including the fetches that skipped the partition.
     pub(super) fn last_caught_up(&self) -> Option<Millis> {
         self.caught_up.max(self.idle_in.as_ref().map(|session| Millis(session.0.load(Ordering::Relaxed))))
     }

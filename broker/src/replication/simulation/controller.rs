@@ -92,7 +92,7 @@ impl World {
         let mut rows = Vec::new();
         for data in request.topics.iter().flat_map(|topic| &topic.partitions) {
             let state = (*self.truth.partition("t", data.partition_index).unwrap()).clone();
-            let fits = |member: &BrokerState| {
+            let is_eligible = |member: &BrokerState| {
                 let broker = &self.truth.cluster.brokers[&member.broker_id];
                 broker.is_active() && (member.broker_epoch == -1 || member.broker_epoch == broker.epoch)
             };
@@ -100,7 +100,7 @@ impl World {
                 ErrorCode::FencedLeaderEpoch
             } else if data.partition_epoch != state.partition_epoch {
                 ErrorCode::InvalidUpdateVersion
-            } else if !data.new_isr_with_epochs.iter().all(fits) {
+            } else if !data.new_isr_with_epochs.iter().all(is_eligible) {
                 ErrorCode::IneligibleReplica
             } else {
                 ErrorCode::None

@@ -116,9 +116,9 @@ impl World {
         let mut rng = Rng::new(seed);
         let durable = broken == Broken::CountUnsynced || rng.one_in(2);
 
-        let mut truth = MetadataImage::empty("cluster".into());
+        let mut controller_image = MetadataImage::empty("cluster".into());
         let topic = TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() };
-        truth.apply(&topic.into()).unwrap();
+        controller_image.apply(&topic.into()).unwrap();
         for partition_id in 0..PARTITIONS {
             let record = PartitionRecord {
                 partition_id,
@@ -131,7 +131,7 @@ impl World {
                 directories: vec![Uuid::ZERO; NODES.len()],
                 ..Default::default()
             };
-            truth.apply(&record.into()).unwrap();
+            controller_image.apply(&record.into()).unwrap();
         }
 
         let node = |id| {
@@ -146,7 +146,7 @@ impl World {
             broken,
             durable,
             now: Arc::new(AtomicI64::new(1000)),
-            truth,
+            truth: controller_image,
             nodes: NODES.map(node).into(),
             next_epoch: 100,
             next_value: 0,
@@ -217,9 +217,10 @@ impl World {
         let directory_id = Uuid::from_bytes([u8::try_from(id).unwrap(); 16]);
         let directory = LogDirectory::new(path, directory_id, disk, file_system, Arc::new(Notify::new()));
         let config = Arc::new(config);
-        let around = Arc::new(context);
+        let shared_context = Arc::new(context);
         let partitions =
-            ReplicaManager::load_in(around, Arc::clone(&config), vec![directory], &image, NOW).unwrap();
+            ReplicaManager::load_in(shared_context, Arc::clone(&config), vec![directory], &image, NOW)
+                .unwrap();
 
         let mut supervisor = Supervisor::new(&config, Arc::clone(&partitions));
         let started = supervisor.apply(&MetadataImage::default(), &image);
@@ -229,7 +230,7 @@ impl World {
             image,
             broker_epoch,
             supervisor,
-            fetchers: started.into_iter().map(|steps| (steps, Flight::Nothing)).collect(),
+            fetchers: started.into_iter().map(|fetch_loop| (fetch_loop, Flight::Nothing)).collect(),
             sessions: Sessions::new(10, u64::try_from(id).unwrap()),
             work,
             altered: None,
@@ -237,14 +238,14 @@ impl World {
     }
 
     /// Kills a broker. With `cut_power`, its unsynced data is lost too.
-    fn kill(&mut self, id: i32, power: bool) {
+    fn kill(&mut self, id: i32, cut_power: bool) {
         let seed = self.rng.next_u64();
         let node = self.node(id);
         let Some(up) = node.up.take() else { return };
         up.work.lock().clear();
         drop(up);
 
-        if power {
+        if cut_power {
             node.disk.cut_power(seed).expect("it has no real files");
         }
         self.pending.retain(|pending| pending.node != id);
@@ -260,8 +261,8 @@ impl World {
         up.partitions.apply(&up.image, &new, NOW);
 
         let started = up.supervisor.apply(&up.image, &new);
-        up.fetchers.extend(started.into_iter().map(|steps| (steps, Flight::Nothing)));
-        up.fetchers.retain(|(steps, _)| !steps.orders.stop.is_cancelled());
+        up.fetchers.extend(started.into_iter().map(|fetch_loop| (fetch_loop, Flight::Nothing)));
+        up.fetchers.retain(|(fetch_loop, _)| !fetch_loop.orders.stop.is_cancelled());
         up.image = new;
     }
 
@@ -312,64 +313,71 @@ impl World {
         let Some(up) = self.node(id).up.as_mut().filter(|up| !up.fetchers.is_empty()) else { return };
         let at = at % up.fetchers.len();
         let broker_epoch = up.broker_epoch;
-        let (mut steps, flight) = up.fetchers.remove(at);
+        let (mut fetch_loop, flight) = up.fetchers.remove(at);
 
         let is_on_the_wire = !matches!(flight, Flight::Nothing | Flight::Sent(Output::Work(_)));
         self.counters.lost_messages += usize::from(lost && is_on_the_wire);
-        let leader = self.up(steps.leader).filter(|_| !lost).ok_or_else(gone);
+        let leader = self.up(fetch_loop.leader).filter(|_| !lost).ok_or_else(gone);
 
         let mut next = Flight::Nothing;
         match flight {
-            Flight::Sent(Output::Fetch(_)) | Flight::Answered(_) if steps.gives_up(now) => {}
+            Flight::Sent(Output::Fetch(_)) | Flight::Answered(_) if fetch_loop.gives_up(now) => {}
             Flight::Sent(Output::Fetch(request)) => match leader {
                 Ok(up) => next = Flight::Answered(answers::fetch(&up.partitions, &up.sessions, request)),
-                Err(error) => steps.fetched(Err(error), now),
+                Err(error) => fetch_loop.fetched(Err(error), now),
             },
-            Flight::Answered(response) => steps.fetched(if lost { Err(gone()) } else { Ok(response) }, now),
-            Flight::Sent(Output::Bounds(both)) => {
-                steps
-                    .bounded(leader.map(|up| both.map(|it| answers::list_offsets(&up.partitions, &it))), now);
+            Flight::Answered(response) => {
+                fetch_loop.fetched(if lost { Err(gone()) } else { Ok(response) }, now)
             }
-            Flight::Sent(Output::Work(work) | Output::Background(work)) => self.change_logs(&mut steps, work),
+            Flight::Sent(Output::Bounds(both)) => {
+                fetch_loop.bounded(
+                    leader.map(|up| both.map(|request| answers::list_offsets(&up.partitions, &request))),
+                    now,
+                );
+            }
+            Flight::Sent(Output::Work(work) | Output::Background(work)) => {
+                self.change_logs(&mut fetch_loop, work)
+            }
             Flight::Sent(Output::Wait) | Flight::Nothing => {}
         }
 
         while matches!(next, Flight::Nothing) {
-            match steps.turn(broker_epoch, now) {
+            match fetch_loop.turn(broker_epoch, now) {
                 // Sometimes let other events run between a response and its log work.
-                Output::Work(work) if !self.rng.one_in(4) => self.change_logs(&mut steps, work),
-                Output::Background(work) => self.change_logs(&mut steps, work),
+                Output::Work(work) if !self.rng.one_in(4) => self.change_logs(&mut fetch_loop, work),
+                Output::Background(work) => self.change_logs(&mut fetch_loop, work),
                 Output::Wait => break,
                 output => next = Flight::Sent(output),
             }
         }
 
-        self.node(id).up.as_mut().unwrap().fetchers.insert(at, (steps, next));
+        self.node(id).up.as_mut().unwrap().fetchers.insert(at, (fetch_loop, next));
     }
 
-    fn change_logs(&mut self, steps: &mut FetchLoop, work: LogWork) {
-        self.counters.truncations += answers::count(&work, |it| matches!(it, Action::Truncate { .. }));
-        self.counters.fits += answers::count(&work, |it| matches!(it, Action::Fit { .. }));
+    fn change_logs(&mut self, fetch_loop: &mut FetchLoop, work: LogWork) {
+        self.counters.truncations +=
+            answers::count(&work, |action| matches!(action, Action::Truncate { .. }));
+        self.counters.fits += answers::count(&work, |action| matches!(action, Action::Fit { .. }));
 
         let positions = match self.broken {
-            Broken::NoTruncation => answers::run_without_cuts(work, &steps.partitions, NOW),
-            _ => work.run(&steps.partitions, NOW),
+            Broken::NoTruncation => answers::run_without_cuts(work, &fetch_loop.partitions, NOW),
+            _ => work.run(&fetch_loop.partitions, NOW),
         };
-        steps.worked(positions, self.now());
+        fetch_loop.worked(positions, self.now());
     }
 
     /// Delivers a broker's AlterPartition request or its response. Either may be dropped.
     fn propose(&mut self, id: i32, losses: bool) {
         let now = self.now();
         let Some(up) = self.node(id).up.as_mut() else { return };
-        if let Some(answer) = up.altered.take() {
-            return up.proposer.answered(answer, now);
+        if let Some(result) = up.altered.take() {
+            return up.proposer.answered(result, now);
         }
 
         let Some(request) = up.proposer.turn(up.broker_epoch, now) else { return };
-        let unsent = losses && self.rng.one_in(6);
-        let unheard = losses && self.rng.one_in(6);
-        let response = (!unsent).then(|| self.alter(&request(3))).filter(|_| !unheard);
+        let request_lost = losses && self.rng.one_in(6);
+        let response_lost = losses && self.rng.one_in(6);
+        let response = (!request_lost).then(|| self.alter(&request(3))).filter(|_| !response_lost);
         self.node(id).up.as_mut().unwrap().altered = Some(response.ok_or_else(gone));
     }
 
@@ -430,8 +438,8 @@ impl World {
             91 => self.move_leader(),
             92 => {
                 if self.rng.one_in(2) {
-                    let power = self.durable && self.rng.one_in(2);
-                    self.kill(id, power);
+                    let cut_power = self.durable && self.rng.one_in(2);
+                    self.kill(id, cut_power);
                 }
             }
             93..=94 => self.notice(),
@@ -440,8 +448,8 @@ impl World {
             _ => {
                 // Kill all brokers at once.
                 if self.rng.one_in(10) {
-                    let power = self.durable;
-                    NODES.into_iter().for_each(|id| self.kill(id, power));
+                    let cut_power = self.durable;
+                    NODES.into_iter().for_each(|id| self.kill(id, cut_power));
                 }
             }
         }
@@ -503,9 +511,9 @@ impl World {
 
     fn check_acked(&self, index: i32, id: i32, leader: &Arc<Partition>) -> Result<(), Failure> {
         let start = leader.log_start_offset();
-        let has = values(leader);
+        let stored = values(leader);
         for ((_, offset), value) in self.acked.range((index, start.0)..(index + 1, i64::MIN)) {
-            if has.get(offset) != Some(value) {
+            if stored.get(offset) != Some(value) {
                 let end = leader.log_end_offset();
                 return Err(format!("partition {index}: leader {id} ({start}..{end}) lacks acked {offset}"));
             }
@@ -567,22 +575,22 @@ fn gone() -> PeerError {
 fn nothing_acknowledged_is_lost_and_replicas_are_equal_up_to_the_high_watermark() {
     let mut all = Counters::default();
     for seed in from_environment("OTTLA_REPLICATION", 0, 100) {
-        let _told = Told("OTTLA_REPLICATION_SEED", seed);
+        let _seed_guard = Told("OTTLA_REPLICATION_SEED", seed);
         let mut world = World::new(seed, Broken::Nothing);
         if let Err(failure) = world.run() {
             panic!("OTTLA_REPLICATION_SEED={seed}: {failure}");
         }
 
-        let one = world.counters;
-        all.acked += one.acked;
-        all.elections += one.elections;
-        all.truncations += one.truncations;
-        all.shrinks += one.shrinks;
-        all.growths += one.growths;
-        all.kills += one.kills;
-        all.lost_messages += one.lost_messages;
-        all.fits += one.fits;
-        all.deletions += one.deletions;
+        let counters = world.counters;
+        all.acked += counters.acked;
+        all.elections += counters.elections;
+        all.truncations += counters.truncations;
+        all.shrinks += counters.shrinks;
+        all.growths += counters.growths;
+        all.kills += counters.kills;
+        all.lost_messages += counters.lost_messages;
+        all.fits += counters.fits;
+        all.deletions += counters.deletions;
     }
 
     println!("{all:?}");
@@ -605,7 +613,7 @@ fn found_after(broken: Broken) -> u64 {
 }
 
 #[test]
-fn broken_rules_are_found() {
+fn injected_bugs_are_detected() {
     for broken in [Broken::AckAtOwnEnd, Broken::NoTruncation, Broken::CountUnsynced] {
         println!("{broken:?}: {} schedules", found_after(broken));
     }

@@ -46,7 +46,7 @@ impl Peer for Leader {
     ) -> Result<R::Response, PeerError> {
         assert_eq!(R::KEY, ApiKey::Fetch);
         let version = *R::VERSIONS.end();
-        let request = encode_to_bytes(&build(version), version).expect("the version can say it");
+        let request = encode_to_bytes(&build(version), version).expect("encodable in this version");
         self.asked.lock().push(decode_exact(request, version).expect("a fetch"));
 
         if self.is_gone {
@@ -98,13 +98,13 @@ async fn follow_more(partitions: &[i32], leader: &Leader, overrides: &[(&str, &s
         Replication::new(&config, loaded.unwrap(), leader.clone(), Handle::current(), tracker.clone());
 
     let mut old = MetadataImage::empty("cluster".into());
-    for now in partitions {
-        replication.apply(&old, &image(*now));
+    for count in partitions {
+        replication.apply(&old, &image(*count));
         while leader.asked.lock().is_empty() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
-        old = image(*now);
+        old = image(*count);
     }
 
     replication.stop();
@@ -113,7 +113,7 @@ async fn follow_more(partitions: &[i32], leader: &Leader, overrides: &[(&str, &s
 }
 
 #[tokio::test]
-async fn fetches_ask_for_what_is_configured() {
+async fn fetches_use_the_configured_limits() {
     type Field = fn(&FetchRequest) -> i32;
     let cases: [(&str, i32, Field); 4] = [
         ("replica.fetch.max.bytes", 4_097, |request| request.topics[0].partitions[0].partition_max_bytes),
@@ -143,7 +143,7 @@ async fn there_are_as_many_connections_to_a_leader_as_configured() {
 }
 
 #[tokio::test]
-async fn a_fetcher_rests_after_an_error_for_as_long_as_configured_at_most() {
+async fn the_error_backoff_is_capped_at_the_configured_value() {
     for (backoff, often) in [("1", true), ("60000", false)] {
         let leader = Leader { is_gone: true, ..Leader::default() };
         follow(&leader, &[("replica.fetch.backoff.ms", backoff)]).await;
@@ -155,13 +155,13 @@ async fn a_fetcher_rests_after_an_error_for_as_long_as_configured_at_most() {
 /// Otherwise its first fetch would wait until another partition has records, or until
 /// `replica.fetch.wait.max.ms` has passed.
 #[tokio::test]
-async fn a_partition_that_is_followed_from_now_on_does_not_wait_for_the_answer_about_others() {
+async fn adding_a_partition_abandons_the_in_flight_fetch() {
     let wait = [("replica.fetch.wait.max.ms", "20000")];
     // The leader never responds. The fetch that follows an abandoned one is not abandoned.
-    for (partitions, asked) in [(&[4][..], vec![4]), (&[3, 4], vec![3, 4]), (&[2, 3, 4], vec![2, 3])] {
+    for (partitions, expected) in [(&[4][..], vec![4]), (&[3, 4], vec![3, 4]), (&[2, 3, 4], vec![2, 3])] {
         let leader = Leader::default();
         follow_more(partitions, &leader, &wait).await;
-        let asked_for = |request: &FetchRequest| request.topics[0].partitions.len();
-        assert_eq!(leader.asked.lock().iter().map(asked_for).collect::<Vec<_>>(), asked);
+        let partition_count = |request: &FetchRequest| request.topics[0].partitions.len();
+        assert_eq!(leader.asked.lock().iter().map(partition_count).collect::<Vec<_>>(), expected);
     }
 }

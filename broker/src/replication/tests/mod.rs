@@ -113,7 +113,7 @@ struct Wire {
 }
 
 fn through<M: Message>(message: &M, version: i16) -> Bytes {
-    encode_to_bytes(message, version).expect("the version can say it")
+    encode_to_bytes(message, version).expect("encodable in this version")
 }
 
 impl Peer for Wire {
@@ -156,7 +156,7 @@ impl Connect for Wires {
     type Peer = Wire;
 
     fn peer(&self, node: i32) -> Wire {
-        assert_eq!(node, 1, "only the leader is asked");
+        assert_eq!(node, 1, "only the leader is contacted");
         Wire {
             partitions: Arc::clone(&self.leader),
             sessions: Arc::new(Sessions::new(10, 1)),
@@ -184,17 +184,20 @@ impl Peer for Controller {
             return Err(PeerError("no controller".into()));
         }
 
-        let asked = &request.topics[0].partitions[0];
-        assert_eq!(asked.partition_epoch, self.partition_epoch);
-        let told: Vec<_> =
-            asked.new_isr_with_epochs.iter().map(|member| (member.broker_id, member.broker_epoch)).collect();
-        assert_eq!(told, [(1, 100), (2, 200)]);
+        let proposed = &request.topics[0].partitions[0];
+        assert_eq!(proposed.partition_epoch, self.partition_epoch);
+        let members: Vec<_> = proposed
+            .new_isr_with_epochs
+            .iter()
+            .map(|member| (member.broker_id, member.broker_epoch))
+            .collect();
+        assert_eq!(members, [(1, 100), (2, 200)]);
 
         self.partition_epoch += 1;
         let partition = PartitionData {
             leader_id: 1,
-            leader_epoch: asked.leader_epoch,
-            isr: told.iter().map(|(id, _)| *id).collect(),
+            leader_epoch: proposed.leader_epoch,
+            isr: members.iter().map(|(id, _)| *id).collect(),
             partition_epoch: self.partition_epoch,
             ..Default::default()
         };
@@ -212,9 +215,9 @@ fn append(partition: &Arc<Partition>, acks: RequiredAcks, value: &'static str) -
     Offset(appended.last_offset.0 + 1)
 }
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
+async fn until(what: &str, condition: impl Fn() -> bool) {
     for _ in 0..2000 {
-        if holds() {
+        if condition() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -241,23 +244,23 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
     )
     .registered(Arc::new(AtomicI64::new(if version < 15 { -1 } else { 200 })));
 
-    let nothing = MetadataImage::empty("cluster".into());
-    let mut now = image();
-    replication.apply(&nothing, &now);
-    until("the follower has what was there", || follower.partition().log_end_offset() == old).await;
+    let empty = MetadataImage::empty("cluster".into());
+    let mut current = image();
+    replication.apply(&empty, &current);
+    until("the follower has caught up", || follower.partition().log_end_offset() == old).await;
     assert_eq!(leader.partition().high_watermark(), Offset(0), "one of two is not enough");
 
     if version >= 15 {
         let controller = Controller { partition_epoch: 0, refuse: 1 };
-        let around = Arc::clone(leader.partitions.context());
+        let context = Arc::clone(leader.partitions.context());
         let epoch = Arc::new(AtomicI64::new(100));
-        tracker.spawn(propose(around, epoch, controller, stopping.clone()));
+        tracker.spawn(propose(context, epoch, controller, stopping.clone()));
         until("both are in sync", || leader.partition().isr() == [1, 2]).await;
 
         let end = append(&leader.partition(), RequiredAcks::All, "acknowledged");
         leader.partition().wait_committed(end).await.unwrap();
         assert!(follower.partition().log_end_offset() >= end, "both have it");
-        until("the follower knows", || follower.partition().high_watermark() == end).await;
+        until("the high watermark arrives", || follower.partition().high_watermark() == end).await;
         let start = Offset(0);
         let ours = leader.partition();
         assert_eq!(content(&ours, start, end), content(&follower.partition(), start, end));
@@ -267,10 +270,10 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
             let isr = Some(vec![1, 2]);
             let change =
                 PartitionChangeRecord { partition_id: 0, topic_id: TOPIC, isr, leader, ..Default::default() };
-            let before = now.clone();
-            now.apply(&change.into()).unwrap();
-            follower.partitions.apply(&before, &now, clock::now());
-            replication.apply(&before, &now);
+            let before = current.clone();
+            current.apply(&change.into()).unwrap();
+            follower.partitions.apply(&before, &current, clock::now());
+            replication.apply(&before, &current);
         }
         assert!(follower.partition().leadership().here);
         assert_eq!(append(&follower.partition(), RequiredAcks::All, "next"), Offset(end.0 + 1));
@@ -288,37 +291,37 @@ async fn a_follower_catches_up_is_in_sync_and_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_catches_up_with_what_is_on_disk() {
+async fn a_follower_catches_up_with_durable_acks() {
     follow_and_lead(18, "1", 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_gets_over_answers_that_do_not_come() {
+async fn a_follower_recovers_from_lost_responses() {
     follow_and_lead(18, "1000000", 3).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_speaks_to_older_leaders() {
+async fn a_follower_supports_older_fetch_versions() {
     follow_and_lead(13, "1000000", 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_append_that_too_few_have_is_refused_or_waits() {
+async fn below_min_isr_an_append_is_rejected_or_stays_uncommitted() {
     let leader = Node::new(1, "1000000").partition();
     let now = clock::now();
     let mut batch = BatchBuilder::new(0);
     batch.push(Record { timestamp: now.0, value: Some(Bytes::from("x")), ..Record::default() });
-    let refused = leader.append(batch.build(), Origin::Client, RequiredAcks::All, now).unwrap_err();
-    assert_eq!(refused.code(), ottla_wire::ErrorCode::NotEnoughReplicas);
+    let error = leader.append(batch.build(), Origin::Client, RequiredAcks::All, now).unwrap_err();
+    assert_eq!(error.code(), ottla_wire::ErrorCode::NotEnoughReplicas);
 
     let end = append(&leader, RequiredAcks::Leader, "y");
     let waiting = tokio::time::timeout(Duration::from_millis(50), leader.wait_committed(end));
-    assert!(waiting.await.is_err(), "nobody else has it");
+    assert!(waiting.await.is_err(), "no follower has the record");
 }
 
 /// A full disk can fail the append that follows a truncation, which leaves the fetch offset stale.
 #[test]
-fn a_follower_whose_log_has_moved_goes_on_where_it_ends() {
+fn a_stale_command_resumes_fetching_at_the_log_end() {
     let follower = Node::new(2, "1000000");
     let run = |from: i64, last_epoch, action| {
         let key = FollowedKey { topic_id: TOPIC, partition: 0 };
@@ -339,7 +342,7 @@ fn a_follower_whose_log_has_moved_goes_on_where_it_ends() {
     };
 
     assert_eq!(append(0, 2), Some(Offset(2)));
-    assert_eq!(append(5, 1), Some(Offset(2)), "not from where it was before");
+    assert_eq!(append(5, 1), Some(Offset(2)), "the stale offset is ignored");
     assert_eq!(append(2, 1), Some(Offset(3)));
 
     let current =

@@ -93,7 +93,7 @@ fn record(offset: i64, timestamp: i64) -> PartitionData {
 
 fn offsets(request: &FetchRequest) -> Vec<(i32, i64)> {
     let partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
-    partitions.map(|it| (it.partition, it.fetch_offset)).collect()
+    partitions.map(|partition| (partition.partition, partition.fetch_offset)).collect()
 }
 
 #[test]

@@ -75,8 +75,8 @@ impl TieredBroker {
         for (log, position) in self.process.view.positions() {
             let mut state = self.process.services.state.lock();
             let all = state.topics.entry(log).or_default();
-            let new = &all[all.partition_point(|it| it.header.base_offset < position.1.0)..];
-            let records = new.iter().take(most).map(|it| &*it.bytes).collect::<Vec<_>>().concat();
+            let new = &all[all.partition_point(|batch| batch.header.base_offset < position.1.0)..];
+            let records = new.iter().take(most).map(|batch| &*batch.bytes).collect::<Vec<_>>().concat();
             drop(state);
             self.storage.consume(log, position, &records.into()).unwrap();
         }

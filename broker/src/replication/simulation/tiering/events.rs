@@ -57,7 +57,7 @@ impl TieredWorld {
             0..=1 => world.move_leader(),
             2 => world.kill(id, false),
             3 => world.kill(id, world.durable || self.is_unclean),
-            4..=5 if self.is_unclean || world.states().iter().all(|(_, it)| it.isr.len() == 3) => {
+            4..=5 if self.is_unclean || world.states().iter().all(|(_, state)| state.isr.len() == 3) => {
                 world.kill(id, false);
                 world.fence(id);
                 let node = world.node(id);
@@ -118,14 +118,15 @@ impl TieredWorld {
     pub(super) fn end_transaction(&mut self, leader: &Arc<Partition>) {
         // A coordinator also ends a transaction that began below the leader's log start offset.
         let mut replicas = self.replicas();
-        replicas
-            .retain(|(_, it)| it.name() == leader.name() && it.log_end_offset() == leader.log_end_offset());
+        replicas.retain(|(_, replica)| {
+            replica.name() == leader.name() && replica.log_end_offset() == leader.log_end_offset()
+        });
         let known = replicas
             .iter()
-            .flat_map(|(_, it)| it.active_producers().unwrap())
-            .find(|it| it.txn_start.is_some());
+            .flat_map(|(_, replica)| replica.active_producers().unwrap())
+            .find(|producer| producer.txn_start.is_some());
         let oldest = self.ledger(leader).open_transactions(leader).pop();
-        let Some(producer_id) = oldest.or(known.map(|it| it.producer_id)) else { return };
+        let Some(producer_id) = oldest.or(known.map(|producer| producer.producer_id)) else { return };
 
         let commit = self.world.rng.one_in(2);
         let marker =

@@ -43,7 +43,7 @@ impl Ledger {
     }
 
     pub(super) fn expire(&mut self, before: i64) {
-        let old = self.entries.iter().rfind(|(_, it)| it.batch.header.max_timestamp < before);
+        let old = self.entries.iter().rfind(|(_, entry)| entry.batch.header.max_timestamp < before);
         self.deletable = self.deletable.max(old.map_or(Offset::ZERO, |(id, _)| id.0));
     }
 
@@ -55,9 +55,11 @@ impl Ledger {
 
     /// The producers with a transaction that has no marker.
     pub(super) fn open_transactions(&self, replica: &Partition) -> Vec<i64> {
-        let headers = self.log_of(replica).map(|it| &it.batch.header).filter(|it| it.is_transactional());
-        let ended: Vec<_> = headers.clone().filter(|it| it.is_control()).map(|it| it.producer_id).collect();
-        headers.map(|it| it.producer_id).filter(|id| !ended.contains(id)).collect()
+        let headers =
+            self.log_of(replica).map(|entry| &entry.batch.header).filter(|header| header.is_transactional());
+        let ended: Vec<_> =
+            headers.clone().filter(|header| header.is_control()).map(|header| header.producer_id).collect();
+        headers.map(|header| header.producer_id).filter(|id| !ended.contains(id)).collect()
     }
 
     /// Every batch that has left a replica's disk and may not be deleted is in a finished remote segment.
@@ -75,21 +77,24 @@ impl Ledger {
             ));
         }
 
-        let keys = remote.finished().map(|it| SegmentKeys::of("", it).unwrap());
-        let whole = keys.filter(|it| objects.contains_key(&it.indexes) && objects.contains_key(&it.manifest));
+        let keys = remote.finished().map(|segment| SegmentKeys::of("", segment).unwrap());
+        let whole =
+            keys.filter(|keys| objects.contains_key(&keys.indexes) && objects.contains_key(&keys.manifest));
         let stored: Vec<_> = whole
-            .filter_map(|it| objects.get(&it.log))
+            .filter_map(|keys| objects.get(&keys.log))
             .flat_map(batches)
             .flatten()
-            .map(|it| it.bytes)
+            .map(|batch| batch.bytes)
             .collect();
 
-        let mut gone = self.log_of(replica).map(|it| &it.batch);
-        let is_needed = |it: &Batch| {
-            (self.deletable.0..replica.local_start_offset().0).contains(&it.header.last_offset())
+        let mut gone = self.log_of(replica).map(|entry| &entry.batch);
+        let is_needed = |batch: &Batch| {
+            (self.deletable.0..replica.local_start_offset().0).contains(&batch.header.last_offset())
         };
-        let lost = gone.find(|it| is_needed(it) && !stored.contains(&it.bytes));
-        lost.map_or(Ok(()), |it| Err(format!("offset {} is neither local nor remote", it.header.base_offset)))
+        let lost = gone.find(|batch| is_needed(batch) && !stored.contains(&batch.bytes));
+        lost.map_or(Ok(()), |batch| {
+            Err(format!("offset {} is neither local nor remote", batch.header.base_offset))
+        })
     }
 
     /// A `read_committed` read has the replica's own batches without a gap, and names the aborted ones.
@@ -104,28 +109,29 @@ impl Ledger {
         for batch in batches(&read.records.clone().read().unwrap()).map(Result::unwrap) {
             let header = batch.header;
             let at = std::mem::replace(&mut offset, Offset(batch.header.next_offset()));
-            let expected = log.clone().map(|it| &it.batch).find(|it| it.header.base_offset <= at.0);
+            let expected =
+                log.clone().map(|entry| &entry.batch).find(|batch| batch.header.base_offset <= at.0);
             match expected {
                 None if at < self.deletable => continue,
                 Some(expected) if expected.bytes == batch.bytes => {}
                 _ => {
                     return Err(format!(
                         "offset {at} has {header:?}, not {:?}",
-                        expected.map(|it| it.header)
+                        expected.map(|batch| batch.header)
                     ));
                 }
             }
 
-            let markers = log.clone().filter(|it| it.batch.header.is_control());
-            let marker = markers.filter(|it| it.batch.header.producer_id == header.producer_id).last();
-            let is_hidden = read.aborted.iter().any(|it| it.producer_id == header.producer_id);
+            let markers = log.clone().filter(|entry| entry.batch.header.is_control());
+            let marker = markers.filter(|entry| entry.batch.header.producer_id == header.producer_id).last();
+            let is_hidden = read.aborted.iter().any(|txn| txn.producer_id == header.producer_id);
             if header.is_transactional()
                 && !header.is_control()
-                && marker.map(|it| it.is_abort) != Some(is_hidden)
+                && marker.map(|entry| entry.is_abort) != Some(is_hidden)
             {
                 return Err(format!(
                     "offset {at}: hidden is {is_hidden}, aborted is {:?}",
-                    marker.map(|it| it.is_abort)
+                    marker.map(|entry| entry.is_abort)
                 ));
             }
         }

@@ -101,7 +101,10 @@ impl TieredWorld {
     }
 
     fn replicas(&self) -> Vec<(i32, Arc<Partition>)> {
-        self.brokers.iter().flat_map(|(id, it)| it.partitions.all().into_iter().map(|it| (*id, it))).collect()
+        self.brokers
+            .iter()
+            .flat_map(|(id, broker)| broker.partitions.all().into_iter().map(|replica| (*id, replica)))
+            .collect()
     }
 
     /// Ends and starts the tiered storage of brokers that have stopped and started.
@@ -113,7 +116,8 @@ impl TieredWorld {
         }
         let mut state = self.services.state.lock();
         state.image = Arc::new(self.world.truth.clone());
-        state.brokers = self.brokers.iter().map(|(id, it)| (*id, Arc::clone(&it.partitions))).collect();
+        state.brokers =
+            self.brokers.iter().map(|(id, broker)| (*id, Arc::clone(&broker.partitions))).collect();
     }
 
     fn check(&mut self) -> Result<(), Failure> {
@@ -162,11 +166,12 @@ impl TieredWorld {
         let state = self.services.state.lock();
         let logs: Vec<_> = replicas
             .iter()
-            .map(|(id, it)| (id, it.name().partition, it.leadership().here, it.lineage()))
+            .map(|(id, replica)| (id, replica.name().partition, replica.leadership().here, replica.lineage()))
             .collect();
-        let remote = state.remote.values().flat_map(|it| it.all());
-        let remote: Vec<_> =
-            remote.map(|it| (it.partition.partition, &it.offsets, it.state, &it.epochs)).collect();
+        let remote = state.remote.values().flat_map(|log| log.all());
+        let remote: Vec<_> = remote
+            .map(|segment| (segment.partition.partition, &segment.offsets, segment.state, &segment.epochs))
+            .collect();
         Err(format!("never {goal}: {logs:?} {remote:?}"))
     }
 
@@ -185,12 +190,12 @@ impl TieredWorld {
         let last = self
             .ledger(replica)
             .log_of(replica)
-            .map(|it| it.batch.records().unwrap().last().unwrap().unwrap());
-        let has: BTreeMap<_, _> = last.map(|it| (it.offset, it.value.unwrap())).collect();
+            .map(|entry| entry.batch.records().unwrap().last().unwrap().unwrap());
+        let stored: BTreeMap<_, _> = last.map(|record| (record.offset, record.value.unwrap())).collect();
 
         let start = start.max(self.ledger(replica).deletable.0);
         let mut acked = self.world.acked.range((index, start)..(index + 1, 0)).filter(|_| !self.is_unclean);
-        let lost = acked.find(|((_, offset), value)| has.get(offset) != Some(value));
+        let lost = acked.find(|((_, offset), value)| stored.get(offset) != Some(value));
         lost.map_or(Ok(()), |(at, _)| Err(format!("broker {id} lacks the acknowledged record {at:?}")))
     }
 
@@ -198,10 +203,13 @@ impl TieredWorld {
     fn has_no_orphan(&self) -> bool {
         let state = self.services.state.lock();
         let objects = self.services.store.objects.lock();
-        let segments =
-            state.remote.values().flat_map(|it| it.all()).filter(|it| it.was_finished || self.is_unclean);
-        let keys = segments.map(|it| SegmentKeys::of("", it).unwrap());
-        let known: BTreeSet<_> = keys.flat_map(|it| [it.log, it.indexes, it.manifest]).collect();
+        let segments = state
+            .remote
+            .values()
+            .flat_map(|log| log.all())
+            .filter(|segment| segment.was_finished || self.is_unclean);
+        let keys = segments.map(|segment| SegmentKeys::of("", segment).unwrap());
+        let known: BTreeSet<_> = keys.flat_map(|keys| [keys.log, keys.indexes, keys.manifest]).collect();
         objects.keys().all(|key| key.starts_with("ottla-claims/") || known.contains(key))
     }
 
@@ -221,7 +229,7 @@ impl TieredWorld {
             self.follow_world();
             result
                 .and_then(|()| if event % 10 == 0 { self.check() } else { Ok(()) })
-                .map_err(|it| format!("event {event}: {it}"))?;
+                .map_err(|failure| format!("event {event}: {failure}"))?;
         }
 
         self.services.state.lock().faults = None;
@@ -231,8 +239,11 @@ impl TieredWorld {
 
         self.land_late_writes();
         self.collect_garbage("free of orphans", |this| this.world.is_whole())?;
-        for stats in
-            self.brokers.values().flat_map(|it| it.storage.topic_stats().into_values()).collect::<Vec<_>>()
+        for stats in self
+            .brokers
+            .values()
+            .flat_map(|broker| broker.storage.topic_stats().into_values())
+            .collect::<Vec<_>>()
         {
             self.count("uploads", stats.count(TieringCounter::CopyRequests));
             self.count("deletions", stats.count(TieringCounter::DeleteRequests));
@@ -241,7 +252,7 @@ impl TieredWorld {
 
         self.world.decide(RemoveTopicRecord { topic_id: TOPIC, ..Default::default() });
         self.collect_garbage("empty", |this| {
-            this.services.state.lock().remote.values().all(|it| it.all().len() == 0)
+            this.services.state.lock().remote.values().all(|log| log.all().len() == 0)
         })
     }
 }
@@ -250,7 +261,7 @@ impl TieredWorld {
 fn tiered_records_survive_faults_and_leave_no_orphans() {
     let mut all = BTreeMap::<_, u64>::new();
     for seed in from_environment("OTTLA_TIERING", asked("OTTLA_TIERING_FIRST_SEED").unwrap_or(0), 60) {
-        let _told = Told("OTTLA_TIERING_SEED", seed);
+        let _seed_guard = Told("OTTLA_TIERING_SEED", seed);
         let mut world = TieredWorld::new(seed);
         if let Err(failure) = world.run() {
             panic!("OTTLA_TIERING_SEED={seed}: {failure}");

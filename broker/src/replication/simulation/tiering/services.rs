@@ -51,7 +51,12 @@ pub(super) struct ServiceState {
 
 impl ServiceState {
     fn end_of(&self, log: StateLog) -> Offset {
-        Offset(self.topics.get(&log).and_then(|it| it.last()).map_or(0, |it| it.header.next_offset()))
+        Offset(
+            self.topics
+                .get(&log)
+                .and_then(|batches| batches.last())
+                .map_or(0, |batch| batch.header.next_offset()),
+        )
     }
 }
 
@@ -111,8 +116,13 @@ impl Services {
         read: impl Fn(&Partition) -> T,
     ) -> Result<T, TaskError> {
         self.travel().await?;
-        let partition =
-            self.state.lock().brokers.get(&leader.0).and_then(|it| it.get(&name)).ok_or_else(unavailable)?;
+        let partition = self
+            .state
+            .lock()
+            .brokers
+            .get(&leader.0)
+            .and_then(|partitions| partitions.get(&name))
+            .ok_or_else(unavailable)?;
         let answer = partition.check_leader(leader.1).map(|()| read(&partition))?;
         self.travel().await?;
         Ok(answer)
@@ -227,10 +237,10 @@ impl Environment for SimulatedProcess {
         name: TopicPartition,
         timestamp: i64,
     ) -> TaskFuture<'_, Offset> {
-        Box::pin(self.services.ask(leader, name, move |it| match timestamp {
-            -2 => it.log_start_offset(),
-            -4 => it.local_start_offset(),
-            _ => it.highest_remote_offset().ok().flatten().map_or(Offset(-1), |it| it.plus(1)),
+        Box::pin(self.services.ask(leader, name, move |partition| match timestamp {
+            -2 => partition.log_start_offset(),
+            -4 => partition.local_start_offset(),
+            _ => partition.highest_remote_offset().ok().flatten().map_or(Offset(-1), |offset| offset.plus(1)),
         }))
     }
 
@@ -240,8 +250,9 @@ impl Environment for SimulatedProcess {
         name: TopicPartition,
         epoch: LeaderEpoch,
     ) -> TaskFuture<'_, Option<Offset>> {
-        let end =
-            move |it: &Partition| it.end_offset_for_epoch(epoch).filter(|it| it.0 == epoch).map(|it| it.1);
+        let end = move |partition: &Partition| {
+            partition.end_offset_for_epoch(epoch).filter(|end| end.0 == epoch).map(|end| end.1)
+        };
         Box::pin(self.services.ask(leader, name, end))
     }
 }

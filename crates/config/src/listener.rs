@@ -1,4 +1,4 @@
-//! Listeners: `NAME://host:port`, the security protocol of each name, and how they have to fit together.
+//! Parses and validates listeners (`NAME://host:port`) and their security protocols.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,25 +6,25 @@ use std::sync::Arc;
 
 use crate::value::list;
 
-/// Begins the keys that hold for one listener alone.
+/// The prefix of per-listener overrides.
 pub(super) const OVERRIDES: &str = "listener.name.";
 
-/// Of one listener with TLS: whether it takes plain text, too.
+/// Per-listener flag: whether a TLS listener also accepts plaintext connections.
 pub(super) const TAKES_PLAIN_TEXT: &str = "ottla.plaintext.enable";
-/// Of one listener that asks who clients are: whether it takes those, too, that do not say.
+/// Per-listener flag: whether an authenticating listener also accepts anonymous clients.
 pub(super) const TAKES_ANONYMOUS: &str = "ottla.anonymous.enable";
 
-/// What a key that holds for one listener alone is called without the listener.
+/// Strips `listener.name.<listener>.` from a key. Returns `None` if it is not a per-listener override.
 pub(super) fn overridden(key: &str) -> Option<&str> {
     Some(key.strip_prefix(OVERRIDES)?.split_once('.')?.1)
 }
 
-/// The name of a listener, in capitals.
+/// A listener name, normalized to uppercase.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListenerName(Arc<str>);
 
 impl ListenerName {
-    /// Names are compared without regard to case.
+    /// Normalizes `name`, because listener names are case-insensitive.
     pub fn new(name: &str) -> ListenerName {
         ListenerName(name.trim().to_uppercase().into())
     }
@@ -34,7 +34,7 @@ impl ListenerName {
         &self.0
     }
 
-    /// The key that holds for this listener alone.
+    /// The name of this listener's override of `key`.
     pub(super) fn key(&self, key: &str) -> String {
         format!("{OVERRIDES}{}.{key}", self.0.to_lowercase())
     }
@@ -46,7 +46,7 @@ impl fmt::Display for ListenerName {
     }
 }
 
-/// How a listener's connections are protected.
+/// A listener's security protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SecurityProtocol {
     /// Neither encrypted nor authenticated.
@@ -70,7 +70,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// Whether clients say who they are by SASL.
+    /// Whether clients authenticate with SASL.
     pub fn has_sasl(self) -> bool {
         matches!(self, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
     }
@@ -80,7 +80,7 @@ impl SecurityProtocol {
         matches!(self, SecurityProtocol::Ssl | SecurityProtocol::SaslSsl)
     }
 
-    /// Its number in metadata records.
+    /// The protocol's ID in metadata records.
     pub fn id(self) -> i16 {
         match self {
             SecurityProtocol::Plaintext => 0,
@@ -90,7 +90,7 @@ impl SecurityProtocol {
         }
     }
 
-    /// From Kafka's name for it.
+    /// Parses Kafka's name for the protocol, ignoring case.
     pub fn from_name(name: &str) -> Option<SecurityProtocol> {
         use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
         [Plaintext, Ssl, SaslPlaintext, SaslSsl]
@@ -105,16 +105,16 @@ impl fmt::Display for SecurityProtocol {
     }
 }
 
-/// An address with its listener's name and protocol: to bind, or to advertise.
+/// An address to bind or advertise, with its listener name and security protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listener {
-    /// Its name.
+    /// The listener name.
     pub name: ListenerName,
-    /// How its connections are protected.
+    /// The security protocol.
     pub protocol: SecurityProtocol,
     /// Host name or address; empty means all addresses, and is never advertised.
     pub host: String,
-    /// Port; 0 means a free one, and then the one that was found is advertised.
+    /// The port. With 0, the OS picks a free port, which is then advertised.
     pub port: u16,
 }
 
@@ -144,13 +144,13 @@ pub(super) fn is_wildcard(host: &str) -> bool {
 /// Security protocols by listener name.
 pub type ProtocolMap = BTreeMap<ListenerName, SecurityProtocol>;
 
-/// Reads `NAME:PROTOCOL,…`.
+/// Parses `NAME:PROTOCOL,…`.
 ///
 /// # Errors
-/// The pair that is malformed, given twice, or names no protocol.
+/// A pair is malformed, has an unknown protocol, or conflicts with an earlier pair.
 pub(super) fn protocol_map(text: &str) -> Result<ProtocolMap, String> {
     let mut map = ProtocolMap::new();
-    // As Kafka, not minding a comma at the end.
+    // Allow a trailing comma, as Kafka does.
     for pair in list(text).into_iter().filter(|pair| !pair.is_empty()) {
         let (name, protocol) =
             pair.rsplit_once(':').ok_or_else(|| format!("{pair:?} is not of the form LISTENER:PROTOCOL"))?;
@@ -164,10 +164,10 @@ pub(super) fn protocol_map(text: &str) -> Result<ProtocolMap, String> {
     Ok(map)
 }
 
-/// Reads `NAME://host:port,…` and finds each name's protocol.
+/// Parses `NAME://host:port,…` and looks up each listener's protocol.
 ///
 /// # Errors
-/// The listener that is malformed, given twice, or without a protocol.
+/// A listener is malformed, is duplicated, or has no security protocol.
 pub(super) fn listeners(text: &str, protocols: &ProtocolMap) -> Result<Vec<Listener>, String> {
     let mut found: Vec<Listener> = Vec::new();
     for entry in list(text) {
@@ -185,6 +185,7 @@ fn listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, String> {
     let (name, address) =
         entry.split_once("://").filter(|(name, _)| !name.is_empty()).ok_or_else(malformed)?;
     let (host, port) = host_and_port(address).ok_or_else(malformed)?;
+
     let name = ListenerName::new(name);
     let protocol = *protocols.get(&name).ok_or_else(|| {
         format!(
@@ -194,7 +195,8 @@ fn listener(entry: &str, protocols: &ProtocolMap) -> Result<Listener, String> {
     Ok(Listener { name, protocol, host, port })
 }
 
-/// `host:port`, with an IPv6 address in brackets; brackets around anything else are taken off, as Kafka does.
+/// Parses `host:port`. An IPv6 address must be in brackets. As in Kafka, brackets around any other host are
+/// stripped too.
 pub(super) fn host_and_port(address: &str) -> Option<(String, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = match host.strip_prefix('[') {
@@ -202,6 +204,7 @@ pub(super) fn host_and_port(address: &str) -> Option<(String, u16)> {
         None if host.contains(':') => return None,
         None => host,
     };
+
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | ':' | '%');
     let port = port.parse().ok()?;
     host.chars().all(allowed).then(|| (host.to_owned(), port))
@@ -210,7 +213,7 @@ pub(super) fn host_and_port(address: &str) -> Option<(String, u16)> {
 /// Two listeners cannot share a port, unless one is bound to an IPv4 and the other to an IPv6 address.
 ///
 /// # Errors
-/// The two.
+/// A message that names the two conflicting listeners.
 pub(super) fn check_ports(listeners: &[Listener]) -> Result<(), String> {
     for (index, one) in listeners.iter().enumerate() {
         let family = |l: &Listener| l.host.parse::<std::net::IpAddr>().ok().map(|address| address.is_ipv4());
@@ -229,18 +232,18 @@ pub(super) fn check_ports(listeners: &[Listener]) -> Result<(), String> {
 /// A SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mechanism {
-    /// A name and a password, in plain text.
+    /// A user name and password, sent in cleartext.
     Plain,
-    /// A proof that the client knows the password (RFC 7677).
+    /// SCRAM with SHA-256 (RFC 7677).
     ScramSha256,
-    /// The same with a longer hash.
+    /// SCRAM with SHA-512.
     ScramSha512,
-    /// A token of an identity provider (RFC 7628).
+    /// An OAuth bearer token (RFC 7628).
     OAuthBearer,
 }
 
 impl Mechanism {
-    /// All that there are here.
+    /// All supported mechanisms.
     pub const EACH: [Self; 4] = [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer];
 
     /// Its registered name.
@@ -253,7 +256,7 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of that name.
+    /// Looks up a mechanism by its registered name.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::EACH.into_iter().find(|mechanism| mechanism.name() == name)
     }
@@ -265,7 +268,7 @@ impl fmt::Display for Mechanism {
     }
 }
 
-/// What a key is called without the listener and the mechanism that it is for.
+/// Strips the listener and SASL mechanism prefixes from a key.
 pub(super) fn without_prefixes(key: &str) -> &str {
     let Some(key) = overridden(key) else { return key };
     let is_mechanism = |name: &str| Mechanism::EACH.iter().any(|it| it.name().to_lowercase() == name);
@@ -289,7 +292,7 @@ mod tests {
         assert_eq!(found[2].protocol, SecurityProtocol::Ssl);
     }
 
-    /// The operator writes `[$(HOST_IP)]`, not knowing what family that will be.
+    /// The operator writes `[$(HOST_IP)]`, because it does not know whether the address will be IPv4 or IPv6.
     #[test]
     fn brackets_are_no_part_of_an_address_of_either_family() {
         for (text, host) in [("[10.0.0.7]:31001", "10.0.0.7"), ("[fd00::7]:31001", "fd00::7")] {
@@ -312,6 +315,7 @@ mod tests {
             let error = listeners(text, &map()).unwrap_err();
             assert!(error.contains(part), "{text}: {error}");
         }
+
         assert!(protocol_map("A:PLAIN").unwrap_err().contains("PLAINTEXT, SSL"));
         assert!(protocol_map("A").is_err());
         assert!(protocol_map("A:SSL,a:PLAINTEXT").is_err());

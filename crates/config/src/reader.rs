@@ -1,4 +1,4 @@
-//! Settings as Rust values.
+//! Typed access to settings.
 
 use std::time::Duration;
 
@@ -7,11 +7,9 @@ use ottla_wire::batch::Compression;
 use crate::value::Value;
 use crate::{ConfigError, Settings};
 
-/// A type of numbers that is narrower than what a key may hold.
+/// An integer type that a property's `i64` value is clamped to.
 pub(super) trait Bounded: TryFrom<i64> + Default {
-    /// Replaces every smaller number.
     const LEAST: Self;
-    /// Replaces every larger number.
     const MOST: Self;
 }
 
@@ -24,12 +22,12 @@ macro_rules! bounded {
 
 bounded!(i16, i32, i64, u32, u64, usize);
 
-/// The number in the narrower type; one that does not fit becomes the nearest that does.
+/// Converts to `T`, saturating at its bounds.
 pub(super) fn nearest<T: Bounded>(number: i64) -> T {
     T::try_from(number).unwrap_or(if number < 0 { T::LEAST } else { T::MOST })
 }
 
-/// Typed reading of settings whose values have been checked.
+/// Reads typed values from settings that have already been validated.
 pub(super) struct Reader<'a>(pub(super) &'a Settings);
 
 impl Reader<'_> {
@@ -40,7 +38,8 @@ impl Reader<'_> {
         }
     }
 
-    /// A codec by its number. Earlier releases started with any number, so an unknown one means none.
+    /// A compression codec by its ID. Earlier releases accepted any number, so an unknown ID means no
+    /// compression.
     pub(super) fn codec(&self, key: &str) -> Compression {
         Compression::ALL.get(self.number::<usize>(key)).copied().unwrap_or_default()
     }
@@ -56,7 +55,8 @@ impl Reader<'_> {
         matches!(self.0.value(key), Some(Value::Bool(true)))
     }
 
-    /// A flag that no table has checked, because its key names a listener. False if it is not set.
+    /// Parses a per-listener flag, which is not in the property catalog and so has not been validated.
+    /// Defaults to false.
     pub(super) fn unchecked_flag(&self, key: &str) -> Result<bool, ConfigError> {
         let text = self.0.text(key).unwrap_or("false").to_ascii_lowercase();
         text.parse().map_err(|_| self.invalid(key, "must be true or false".to_owned()))
@@ -84,7 +84,7 @@ impl Reader<'_> {
         self.0.is_set(key)
     }
 
-    /// The error of a key whose value is of its type and yet wrong.
+    /// Builds the error for a value that has the right type but is still invalid.
     pub(super) fn invalid(&self, key: &str, reason: String) -> ConfigError {
         match self.0.get(key) {
             Some(setting) => ConfigError::Invalid {
@@ -97,7 +97,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The same where the value may hold a password.
+    /// Like `invalid`, but hides the value because it may contain a password.
     pub(super) fn secret(&self, key: &str, reason: String) -> ConfigError {
         match self.invalid(key, reason) {
             ConfigError::Invalid { key, reason, origin, .. } => {

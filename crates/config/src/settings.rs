@@ -11,17 +11,18 @@ use crate::{JaasFile, keys};
 /// A value with its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// As written, without the blanks around it.
+    /// The value, with surrounding whitespace trimmed.
     pub value: String,
     /// Where it comes from.
     pub origin: Origin,
 }
 
-/// Static settings by key. Only known keys with valid values, and keys that pass through.
+/// Static settings by property name. After validation, only known properties with valid values remain, plus
+/// per-listener and plugin properties.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Settings {
     by_key: BTreeMap<String, Setting>,
-    /// Stands in where a listener has no `sasl.jaas.config`.
+    /// The fallback for listeners without `sasl.jaas.config`.
     pub(super) jaas_file: Option<Arc<JaasFile>>,
 }
 
@@ -33,25 +34,24 @@ impl fmt::Debug for Settings {
 }
 
 impl Settings {
-    /// Sets a key; an earlier setting of it is forgotten.
+    /// Sets a property, replacing any earlier value.
     pub fn set(&mut self, key: &str, value: &str, origin: Origin) {
         let setting = Setting { value: value.trim().to_owned(), origin };
         self.by_key.insert(key.to_owned(), setting);
     }
 
-    /// Forgets a setting.
     pub(super) fn remove(&mut self, key: &str) -> Option<Setting> {
         self.by_key.remove(key)
     }
 
-    /// Sets a key that nobody has set.
+    /// Applies a single-node default, unless the property is already set.
     pub(super) fn assume(&mut self, key: &str, value: &str) {
         if !self.is_set(key) {
             self.set(key, value, Origin::SingleNode);
         }
     }
 
-    /// Two names of one thing: where one is set, so is the other.
+    /// For two synonyms: if only one is set, copies its value to the other.
     pub(super) fn mirror(&mut self, one: &str, other: &str) {
         for (from, to) in [(one, other), (other, one)] {
             if let Some(setting) = self.by_key.get(from).cloned().filter(|_| !self.is_set(to)) {
@@ -60,22 +60,22 @@ impl Settings {
         }
     }
 
-    /// Whether somebody set the key.
+    /// Whether the property is set.
     pub fn is_set(&self, key: &str) -> bool {
         self.by_key.contains_key(key)
     }
 
-    /// The setting of a key.
+    /// A property's value and origin.
     pub fn get(&self, key: &str) -> Option<&Setting> {
         self.by_key.get(key)
     }
 
-    /// The value that somebody set.
+    /// A property's value, without falling back to its default.
     pub fn text(&self, key: &str) -> Option<&str> {
         self.by_key.get(key).map(|setting| setting.value.as_str())
     }
 
-    /// All settings, by key.
+    /// All settings, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Setting)> {
         self.by_key.iter().map(|(key, setting)| (key.as_str(), setting))
     }
@@ -84,7 +84,7 @@ impl Settings {
         self.by_key.iter_mut()
     }
 
-    /// Replaces each value by what `change` returns. If that is `None`, the setting is removed.
+    /// Replaces each value with the result of `change`, and removes the setting if that is `None`.
     pub(super) fn amend(&mut self, mut change: impl FnMut(&str, &Setting) -> Option<String>) {
         self.by_key.retain(|key, setting| {
             let value = change(key, setting);
@@ -92,7 +92,7 @@ impl Settings {
         });
     }
 
-    /// The typed value of a broker key: as set, or the default.
+    /// The typed value of a broker property, or its default.
     pub(super) fn value(&self, name: &str) -> Option<Value> {
         let key = keys::broker(name)?;
         let text = self.text(name).or(key.default_text())?;

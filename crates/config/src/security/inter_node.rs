@@ -7,21 +7,19 @@ use crate::listener::ProtocolMap;
 use crate::reader::Reader;
 use crate::{ConfigError, ListenerName, Mechanism, SecurityProtocol};
 
-/// The mechanism by which brokers are called.
 const TO_BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
-/// That for controllers.
 const TO_CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
 
-/// How other nodes are called on one of their listeners.
+/// The client-side security settings for connecting to one listener of other nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Calls {
-    /// What is shown and believed, if the listener has TLS.
+    /// The keystore and truststore, if the listener uses TLS.
     pub tls: Option<ListenerTls>,
-    /// As whom they are called, if the listener has SASL.
+    /// The credentials, if the listener uses SASL.
     pub login: Option<NodeLogin>,
 }
 
-/// A user and how that is proven.
+/// The SASL credentials that a node uses to authenticate to other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeLogin {
     /// The mechanism.
@@ -32,10 +30,10 @@ pub struct NodeLogin {
     pub password: Secret,
 }
 
-/// How brokers are called on `inter.broker.listener.name`.
+/// The settings for connecting to brokers on `inter.broker.listener.name`.
 ///
 /// # Errors
-/// Something is missing for that.
+/// A required TLS or SASL setting is missing.
 pub(crate) fn to_brokers(
     read: &Reader<'_>,
     protocols: &ProtocolMap,
@@ -44,11 +42,11 @@ pub(crate) fn to_brokers(
     calls(read, protocols, listener, TO_BROKERS)
 }
 
-/// How controllers are called on the first of `controller.listener.names`.
+/// The settings for connecting to controllers on the first of `controller.listener.names`.
 ///
 /// # Errors
-/// Something is missing for that, or they are to know passwords that are in the metadata, which they have
-/// only once they have found each other.
+/// A required setting is missing, or the mechanism is SCRAM. SCRAM credentials are stored in the metadata,
+/// which is unavailable until the controllers have formed a quorum.
 pub(crate) fn to_controllers(
     read: &Reader<'_>,
     protocols: &ProtocolMap,
@@ -60,6 +58,7 @@ pub(crate) fn to_controllers(
          listener with SSL and ssl.client.auth=required";
         return Err(read.invalid(TO_CONTROLLERS, reason.to_owned()));
     }
+
     Ok(calls)
 }
 
@@ -76,6 +75,7 @@ fn calls(
             "listener {listener} uses TLS between nodes, but no CA is trusted: set ssl.truststore.location"
         )));
     }
+
     let login = protocol.has_sasl().then(|| login(read, listener, mechanism)).transpose()?;
     Ok(Calls { tls, login })
 }
@@ -87,6 +87,7 @@ fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLo
         let known = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512";
         read.invalid(key, format!("{named} is not supported between nodes: use one of {known}"))
     })?;
+
     let (key, module) = sasl::login_module(read, listener, mechanism)?;
     let option = |name: &str| module.options.get(name).cloned();
     match (option("username"), option("password")) {

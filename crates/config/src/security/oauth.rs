@@ -1,4 +1,4 @@
-//! OAUTHBEARER on a listener: who vouches for tokens, and what they must say (KIP-768).
+//! A listener's OAUTHBEARER settings: how tokens are verified, and which claims they must have (KIP-768).
 
 use std::time::Duration;
 
@@ -9,64 +9,65 @@ use crate::{ConfigError, ListenerName, Secret, Settings};
 const JWKS: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const INTROSPECTION: &str = "ottla.oauthbearer.introspection.endpoint.url";
 pub(crate) const HANDLER: &str = "sasl.server.callback.handler.class";
-/// Kafka's handler that checks signatures. Its default takes tokens that nobody has signed.
+/// Kafka's handler that verifies signatures. Kafka's default handler accepts unsigned tokens.
 pub(crate) const VALIDATOR: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 
-/// Which tokens count on one listener.
+/// One listener's token validation settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OAuth {
-    /// How the identity provider vouches for a token.
+    /// How tokens are verified.
     pub check: TokenCheck,
-    /// The provider's authorities in PEM; `None` for the public ones.
+    /// The identity provider's CA certificates in PEM, or `None` to trust the public CAs.
     pub authorities: Option<String>,
-    /// The issuer that a token must name; `None` for any.
+    /// The expected issuer. `None` accepts any.
     pub issuer: Option<String>,
-    /// A token must be meant for one of these; empty for any.
+    /// A token's audience must include one of these. An empty list accepts any.
     pub audiences: Vec<String>,
-    /// The claim that names the user.
+    /// The claim that contains the user name.
     pub user_claim: String,
-    /// By how much the provider's clock may differ.
+    /// The allowed clock skew relative to the identity provider.
     pub clock_skew: Duration,
 }
 
-/// How an identity provider vouches for a token.
+/// A method of verifying tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenCheck {
-    /// It has signed the token.
+    /// Verify the token's signature locally.
     Signature {
-        /// Where it publishes its keys.
+        /// The JWKS endpoint.
         url: String,
-        /// The age at which they are fetched again.
+        /// The refresh interval of the JWKS.
         refresh: Duration,
     },
-    /// It is asked (RFC 7662).
+    /// Call the identity provider's introspection endpoint (RFC 7662).
     Introspection {
-        /// Where.
+        /// The endpoint's URL.
         url: String,
-        /// Who asks.
+        /// The client ID to authenticate with.
         client: String,
-        /// That client's password.
+        /// The client secret.
         secret: Secret,
     },
 }
 
-/// Whether this module reads the key, which is without listener and mechanism.
+/// Whether this module reads `key`, which must have no listener or mechanism prefix.
 pub(crate) fn reads(key: &str) -> bool {
     let is_in_use = || keys::broker(key).is_some_and(|key| key.status == Status::InUse);
     key == HANDLER || (key.contains(".oauthbearer.") && is_in_use())
 }
 
-/// Reads the keys of a listener with OAUTHBEARER.
+/// Reads a listener's OAUTHBEARER settings.
 ///
 /// # Errors
-/// Nobody would vouch for tokens, or tokens for other services would count.
+/// No verification method is configured, or tokens issued for other services would be accepted.
 pub(crate) fn of_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<OAuth, ConfigError> {
     let settings = most_special(all, listener)?;
     let read = Reader(&settings);
     if settings.text(HANDLER).is_some_and(|class| class.replace(".secured.", ".") != VALIDATOR) {
         return Err(read.invalid(HANDLER, format!("this callback handler is not supported: use {VALIDATOR}")));
     }
+
     let check = check(&read, listener)?;
     for claim in ["issuer", "audience"] {
         let expected = format!("sasl.oauthbearer.expected.{claim}");
@@ -76,6 +77,7 @@ pub(crate) fn of_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<O
             )));
         }
     }
+
     Ok(OAuth {
         check,
         authorities: read.optional_text("ottla.oauthbearer.truststore.certificates"),
@@ -86,7 +88,7 @@ pub(crate) fn of_listener(all: &Reader<'_>, listener: &ListenerName) -> Result<O
     })
 }
 
-/// Each key as it is set for the mechanism on this listener, else for the listener, else for all.
+/// Resolves each property to its most specific value: per mechanism, then per listener, then global.
 fn most_special(read: &Reader<'_>, listener: &ListenerName) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     for key in keys::all(Scope::Broker).filter(|key| reads(key.name)) {
@@ -106,6 +108,7 @@ fn check(read: &Reader<'_>, listener: &ListenerName) -> Result<TokenCheck, Confi
         let url = Some(read.text(key)).filter(|url| schemes.iter().any(|it| url.starts_with(it)));
         url.ok_or_else(|| read.invalid(key, format!("must begin with {}", schemes.join(" or "))))
     };
+
     match (read.is_set(JWKS), read.is_set(INTROSPECTION)) {
         (true, false) => Ok(TokenCheck::Signature {
             url: url(JWKS, &["https://", "http://", "file:"])?,

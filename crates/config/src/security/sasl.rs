@@ -1,4 +1,4 @@
-//! SASL on listeners: by which mechanisms clients say who they are, and who they can be.
+//! The listeners' SASL settings: enabled mechanisms, users and session lifetimes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,26 +15,25 @@ const JAAS: &str = "sasl.jaas.config";
 const MAX_REAUTH: &str = "connections.max.reauth.ms";
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
-/// Options of the PLAIN module that are users.
+/// The prefix of the PLAIN login module's options that define users.
 const USER: &str = "user_";
 
-/// How clients of one listener say who they are.
+/// One listener's SASL settings.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ListenerSasl {
-    /// The mechanisms that they may choose from, with how long they are believed
-    /// (`connections.max.reauth.ms`).
+    /// The enabled mechanisms, each with its maximum session lifetime (`connections.max.reauth.ms`).
     pub mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// Passwords by user, for PLAIN.
     pub users: BTreeMap<String, String>,
     /// `ottla.sasl.plain.scram.credentials`: PLAIN checks passwords against SCRAM credentials instead.
     pub plain_uses_scram: bool,
-    /// Which tokens count, for OAUTHBEARER.
+    /// The token validation settings, for OAUTHBEARER.
     pub oauth: Option<OAuth>,
-    /// `ottla.anonymous.enable`: clients that choose no mechanism still get in.
+    /// `ottla.anonymous.enable`: clients that skip SASL are accepted as anonymous.
     pub takes_anonymous: bool,
 }
 
-/// Without the passwords.
+/// Omits the passwords.
 impl fmt::Debug for ListenerSasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { mechanisms, users, plain_uses_scram, oauth, takes_anonymous } = self;
@@ -48,36 +47,36 @@ impl fmt::Debug for ListenerSasl {
     }
 }
 
-/// SASL of all listeners.
+/// The SASL settings of all listeners.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sasl {
-    /// By listener; those without SASL are not in it.
+    /// Only the listeners that use SASL.
     pub listeners: BTreeMap<ListenerName, ListenerSasl>,
-    /// `sasl.server.max.receive.size`: the longest message of a client that has not said who it is, in bytes.
+    /// `sasl.server.max.receive.size`: the maximum request size before authentication.
     pub max_receive_bytes: usize,
-    /// `connection.failed.authentication.delay.ms`: who has failed learns of it this much later.
+    /// `connection.failed.authentication.delay.ms`: the delay before a client is notified of a failure.
     pub failure_delay: Duration,
-    /// Delegation tokens; `None` where there are none.
+    /// `None` if delegation tokens are disabled.
     pub tokens: Option<DelegationTokens>,
 }
 
 /// `delegation.token.*` (KIP-48).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationTokens {
-    /// The passwords of tokens are made from it.
+    /// The secret from which the tokens' passwords are derived.
     pub key: Secret,
     /// How long a token lasts unless it is renewed.
     pub expiry_ms: i64,
-    /// How long it lasts at most.
+    /// A token's maximum lifetime, including renewals.
     pub max_lifetime_ms: i64,
-    /// Pause between two removals of tokens that have ended.
+    /// The interval at which expired tokens are removed.
     pub check_interval: Duration,
 }
 
-/// Reads what listeners with SASL are configured to ask for.
+/// Reads the settings of all SASL listeners.
 ///
 /// # Errors
-/// A listener has no mechanism that is there, or PLAIN and no users.
+/// A listener has no mechanism or an unsupported one, or enables PLAIN without users.
 pub(crate) fn sasl(read: &Reader<'_>, listeners: &[Listener]) -> Result<Sasl, ConfigError> {
     let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
     let of = |listener: &Listener| Ok((listener.name.clone(), of_listener(read, &listener.name)?));
@@ -98,7 +97,7 @@ fn tokens(read: &Reader<'_>) -> Option<DelegationTokens> {
     })
 }
 
-/// Whether the key is one of a single listener, or of a mechanism on it, that is read here.
+/// Whether `key` is a per-listener or per-mechanism override that this module reads.
 pub(crate) fn reads(key: &str) -> bool {
     let Some(own) = overridden(key) else { return false };
     let bare = without_prefixes(key);
@@ -114,6 +113,7 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
         Some(text) => crate::value::list(text),
         None => read.list(MECHANISMS),
     };
+
     let takes_anonymous = read.unchecked_flag(&name.key(TAKES_ANONYMOUS))?;
     let mut sasl = ListenerSasl { takes_anonymous, ..ListenerSasl::default() };
     for named in named {
@@ -122,6 +122,7 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
             let reason = format!("{named} is not supported: listener {name} can use {known}");
             return Err(read.invalid(key, reason));
         };
+
         let prefix = name.key(&format!("{}.", mechanism.name().to_lowercase()));
         sasl.mechanisms.insert(mechanism, max_session(read, name, &prefix)?);
         match mechanism {
@@ -131,6 +132,7 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
             Mechanism::ScramSha256 | Mechanism::ScramSha512 => {}
         }
     }
+
     if sasl.mechanisms.is_empty() {
         return Err(read.invalid(
             key,
@@ -143,7 +145,7 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
     Ok(sasl)
 }
 
-/// How long a client is believed; for ever where that is not limited.
+/// The time until a client must reauthenticate, or `None` if there is no limit.
 fn max_session(
     read: &Reader<'_>,
     listener: &ListenerName,
@@ -161,13 +163,13 @@ fn max_session(
     Ok((millis > 0).then(|| Duration::from_millis(millis)))
 }
 
-/// A listener with a JAAS configuration keeps to the users listed there.
+/// A listener with a JAAS configuration accepts only the users listed there.
 fn plain_uses_scram(read: &Reader<'_>, listener: &ListenerName) -> bool {
     let has_jaas = read.0.jaas_file.is_some() || read.is_set(&jaas_key(listener, Mechanism::Plain));
     read.flag("ottla.sasl.plain.scram.credentials") && !has_jaas
 }
 
-/// The users of PLAIN, which are options of its login module.
+/// The PLAIN users, from the options of the login module.
 fn users(read: &Reader<'_>, listener: &ListenerName) -> Result<BTreeMap<String, String>, ConfigError> {
     let modules = match from_file(read, listener, Mechanism::Plain, JaasFile::section)? {
         Some(modules) if modules.iter().any(|module| module.class == PLAIN_MODULE) => modules.to_vec(),
@@ -179,8 +181,9 @@ fn users(read: &Reader<'_>, listener: &ListenerName) -> Result<BTreeMap<String, 
         }
         None => vec![login_module(read, listener, Mechanism::Plain)?.1],
     };
+
     let user = |(name, password): (String, String)| Some((name.strip_prefix(USER)?.to_owned(), password));
-    // The first module that names a user decides.
+    // If several modules define a user, the first one wins.
     let plain = modules.into_iter().rev().filter(|module| module.class == PLAIN_MODULE);
     Ok(plain.flat_map(|module| module.options).filter_map(user).collect())
 }
@@ -189,7 +192,8 @@ fn jaas_key(listener: &ListenerName, mechanism: Mechanism) -> String {
     listener.key(&format!("{}.{JAAS}", mechanism.name().to_lowercase()))
 }
 
-/// Looks into the listener's section of the JAAS file. `None` without a file, or if a key overrides it.
+/// Calls `lookup` for the listener's section of the JAAS file. Returns `None` if there is no file, or if
+/// `sasl.jaas.config` overrides it.
 fn from_file<'a, T>(
     read: &Reader<'a>,
     listener: &ListenerName,
@@ -202,10 +206,10 @@ fn from_file<'a, T>(
     found.map_err(|error| ConfigError::Conflict(error.to_string()))
 }
 
-/// The login module of a mechanism on a listener, and the key that has it.
+/// The login module for a mechanism on a listener, and the name of its `sasl.jaas.config` property.
 ///
 /// # Errors
-/// There is none, or another mechanism's.
+/// The login module is missing, or is for another mechanism.
 pub(crate) fn login_module(
     read: &Reader<'_>,
     listener: &ListenerName,
@@ -215,6 +219,7 @@ pub(crate) fn login_module(
     if let Some(module) = from_file(read, listener, mechanism, JaasFile::login)? {
         return Ok((key, module.clone()));
     }
+
     let (class, example) = match mechanism {
         Mechanism::Plain => (PLAIN_MODULE, "user_ada"),
         _ => (SCRAM_MODULE, "username=\"admin\" password"),
@@ -223,6 +228,7 @@ pub(crate) fn login_module(
         let example = format!("{key}={class} required {example}=\"PASSWORD\";");
         ConfigError::Conflict(format!("{mechanism} is enabled but has no users: set {example}"))
     })?;
+
     let module = jaas::parse(text).map_err(|reason| read.secret(&key, reason))?;
     if module.class != class {
         return Err(read.secret(&key, format!("the login module for {mechanism} must be {class}")));
@@ -252,6 +258,7 @@ mod tests {
         let mechanisms = "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512\nconnections.max.reauth.ms=5000\n";
         let own = "listener.name.open.scram-sha-512.connections.max.reauth.ms=0\n";
         let (sasl, warnings) = load(&format!("{mechanisms}{own}{USERS}")).unwrap();
+
         let [(name, listener)] = sasl.listeners.iter().collect::<Vec<_>>()[..] else { panic!("{sasl:?}") };
         assert_eq!(name.as_str(), "OPEN");
         assert_eq!(listener.users, [("ada".to_owned(), "lovelace".to_owned())].into());

@@ -1,4 +1,4 @@
-//! TLS on listeners: what a node shows to its clients, and which of them it believes.
+//! The listeners' TLS settings: keystores, truststores and client authentication.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,9 +8,9 @@ use crate::listener::{TAKES_ANONYMOUS, TAKES_PLAIN_TEXT, overridden};
 use crate::reader::Reader;
 use crate::{ConfigError, Listener, ListenerName, SecurityProtocol, value};
 
-/// The versions that there are here.
+/// The supported TLS versions.
 const VERSIONS: [&str; 2] = ["TLSv1.2", "TLSv1.3"];
-/// Cipher suites, by Java's names.
+/// The supported cipher suites, by their Java names.
 const SUITES: [&str; 9] = [
     "TLS_AES_256_GCM_SHA384",
     "TLS_AES_128_GCM_SHA256",
@@ -23,7 +23,7 @@ const SUITES: [&str; 9] = [
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
-/// A text that is never shown.
+/// A string that is hidden in `Debug` output.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(pub String);
 
@@ -33,54 +33,54 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Where keys or certificates are.
+/// The source of a keystore or truststore.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Store {
-    /// A file: PEM, PKCS12 or JKS, whatever it is called.
+    /// A PEM, PKCS12 or JKS file. The format is detected from the content.
     File {
         /// Its path.
         path: PathBuf,
-        /// The password of the whole file.
+        /// The store password.
         password: Option<Secret>,
     },
-    /// PEM in the configuration itself.
+    /// PEM that is inline in the configuration.
     Text(Secret),
 }
 
-/// Whether clients show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ClientAuth {
-    /// They are not asked.
+    /// No certificate is requested.
     #[default]
     None,
-    /// They may.
+    /// A certificate is optional.
     Requested,
-    /// They are to, but those without one still get in (`ottla.anonymous.enable`).
+    /// A certificate is required, but `ottla.anonymous.enable` still admits clients without one.
     Expected,
-    /// They have to.
+    /// A certificate is required.
     Required,
 }
 
-/// TLS of one listener.
+/// One listener's TLS settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerTls {
     /// The node's key and certificates.
     pub keystore: Store,
-    /// The password of the key itself, where that is another one (`ssl.key.password`).
+    /// `ssl.key.password`: the private key's password, if it differs from the store's.
     pub key_password: Option<Secret>,
-    /// The authorities whose clients are believed.
+    /// The trusted CAs.
     pub truststore: Option<Store>,
     /// `ssl.client.auth`.
     pub client_auth: ClientAuth,
-    /// `ssl.enabled.protocols`, as far as they are there.
+    /// The supported subset of `ssl.enabled.protocols`.
     pub versions: Vec<&'static str>,
-    /// `ssl.cipher.suites`; none is all.
+    /// `ssl.cipher.suites`. An empty list enables all supported suites.
     pub cipher_suites: Vec<&'static str>,
     /// `ssl.principal.mapping.rules`.
     pub mapping_rules: String,
-    /// Whether other nodes must have a certificate for their host (`ssl.endpoint.identification.algorithm`).
+    /// Whether to verify other nodes' host names (`ssl.endpoint.identification.algorithm`).
     pub checks_names: bool,
-    /// `ottla.plaintext.enable`: clients without TLS still get in.
+    /// `ottla.plaintext.enable`: the listener also accepts plaintext connections.
     pub takes_plain_text: bool,
     /// `ssl.allow.dn.changes`.
     pub subject_may_change: bool,
@@ -88,10 +88,10 @@ pub struct ListenerTls {
     pub names_may_change: bool,
 }
 
-/// Reads what listeners with TLS are configured to show and believe.
+/// Reads the settings of all TLS listeners.
 ///
 /// # Errors
-/// A listener has no certificate, or nothing is left of its protocols or cipher suites.
+/// A listener has no certificate, or none of its protocols or cipher suites is supported.
 pub(crate) fn tls(
     read: &Reader<'_>,
     listeners: &[Listener],
@@ -102,14 +102,14 @@ pub(crate) fn tls(
         .collect()
 }
 
-/// The settings of one listener: its own, else those of all.
+/// Looks up a listener's overrides, falling back to the global properties.
 struct Keys<'a> {
     read: &'a Reader<'a>,
     listener: &'a ListenerName,
 }
 
 impl Keys<'_> {
-    /// Name and text of what is set.
+    /// The full name and the value of the effective property, unless it is unset or empty.
     fn set(&self, key: &str) -> Option<(String, &str)> {
         let own = self.listener.key(key);
         let found = self.read.0.text(&own).map(|text| (own, text));
@@ -124,11 +124,12 @@ impl Keys<'_> {
         self.text(key).map(|text| Secret(text.to_owned()))
     }
 
-    /// A store from its file, or from the PEM in the keys `inline`. The listener's own keys win.
+    /// Reads a store from its file, or from the PEM in the `inline` properties. Per-listener overrides win.
     fn store(&self, prefix: &str, inline: &[&str]) -> Result<Option<Store>, ConfigError> {
         let set = |name: &str| self.set(&format!("{prefix}.{name}"));
         let is_own = |(key, _): &(String, &str)| overridden(key).is_some();
         let parts: Vec<_> = inline.iter().filter_map(|name| set(name)).collect();
+
         match (set("location"), parts.iter().max_by_key(|part| is_own(part))) {
             (None, None) => Ok(None),
             (Some(file), Some(part)) if is_own(&file) == is_own(part) => {
@@ -143,9 +144,10 @@ impl Keys<'_> {
         }
     }
 
-    /// Those elements of a list that are known; an error if none is.
+    /// The supported elements of a list property. Fails if the list has none of them.
     fn known(&self, key: &str, all: &[&'static str]) -> Result<Vec<&'static str>, ConfigError> {
         let Some((name, text)) = self.set(key) else { return Ok(Vec::new()) };
+
         let wanted = value::list(text);
         let known: Vec<_> = all.iter().copied().filter(|known| wanted.iter().any(|it| it == known)).collect();
         if known.is_empty() {
@@ -158,7 +160,7 @@ impl Keys<'_> {
     }
 }
 
-/// The settings for a listener of this name.
+/// Reads one listener's TLS settings.
 ///
 /// # Errors
 /// As [`tls`].
@@ -173,6 +175,7 @@ pub(crate) fn of_listener(
             "listener {name} uses TLS but has no certificate: set ssl.keystore.location to a file with the key and certificate"
         ))
     })?;
+
     let truststore = keys.store("ssl.truststore", &["certificates"])?;
     let client_auth = client_auth(&keys, protocol)?;
     if matches!(client_auth, ClientAuth::Expected | ClientAuth::Required) && truststore.is_none() {
@@ -180,6 +183,7 @@ pub(crate) fn of_listener(
             "listener {name} requires client certificates, but no CA is trusted: set ssl.truststore.location"
         )));
     }
+
     let versions = keys.known("ssl.enabled.protocols", &VERSIONS)?;
     Ok(ListenerTls {
         keystore,
@@ -196,12 +200,13 @@ pub(crate) fn of_listener(
     })
 }
 
-/// `ssl.endpoint.identification.algorithm`: `https`, or nothing.
+/// Parses `ssl.endpoint.identification.algorithm`, which is `https` or empty.
 fn checks_names(keys: &Keys<'_>) -> Result<bool, ConfigError> {
     const KEY: &str = "ssl.endpoint.identification.algorithm";
     let settings = keys.read.0;
     let own = keys.listener.key(KEY);
     let name = if settings.text(&own).is_some() { &own } else { KEY };
+
     match settings.text(name).map(str::to_ascii_lowercase).as_deref() {
         None | Some("https") => Ok(true),
         Some("") => Ok(false),
@@ -209,11 +214,12 @@ fn checks_names(keys: &Keys<'_>) -> Result<bool, ConfigError> {
     }
 }
 
-/// `ssl.client.auth`. On a listener with SASL it counts only where it is set for that listener (KIP-684).
+/// Parses `ssl.client.auth`. On a SASL listener, only a per-listener override applies (KIP-684).
 fn client_auth(keys: &Keys<'_>, protocol: SecurityProtocol) -> Result<ClientAuth, ConfigError> {
     let set =
         keys.set("ssl.client.auth").filter(|(name, _)| !protocol.has_sasl() || name.starts_with("listener."));
     let Some((name, text)) = set else { return Ok(ClientAuth::None) };
+
     match text.to_ascii_lowercase().as_str() {
         "none" => Ok(ClientAuth::None),
         "requested" => Ok(ClientAuth::Requested),
@@ -225,7 +231,7 @@ fn client_auth(keys: &Keys<'_>, protocol: SecurityProtocol) -> Result<ClientAuth
     }
 }
 
-/// Whether the key is one of a single listener that is read here.
+/// Whether `key` is a per-listener override that this module reads.
 pub(crate) fn reads(key: &str) -> bool {
     const READ: [&str; 17] = [
         TAKES_ANONYMOUS,
@@ -273,6 +279,7 @@ mod tests {
         let ssl = &found[&ListenerName::new("SSL")];
         let sasl = &found[&ListenerName::new("SASL_SSL")];
         let file = |path: &str| Store::File { path: path.into(), password: Some(Secret("changeit".into())) };
+
         assert_eq!((&ssl.keystore, &sasl.keystore), (&file("/own.pem"), &file("/keys.jks")));
         assert_eq!((ssl.client_auth, sasl.client_auth), (ClientAuth::Required, ClientAuth::None));
         assert_eq!(
@@ -280,6 +287,7 @@ mod tests {
             (&["TLSv1.3"][..], &["TLS_AES_128_GCM_SHA256"][..])
         );
         assert!(!format!("{found:?}").contains("changeit"));
+
         let text = "ssl.keystore.type=PEM\nssl.keystore.key=K\nssl.keystore.certificate.chain=C\n";
         assert_eq!(
             load(text).unwrap()[&ListenerName::new("SSL")].keystore,

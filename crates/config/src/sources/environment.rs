@@ -1,17 +1,17 @@
-//! Settings in environment variables, as Kafka's container images take them: `KAFKA_LOG_RETENTION_MS` is
-//! `log.retention.ms`; `__` is an underscore and `___` a dash.
+//! Settings from environment variables, named as for Kafka's container images: `KAFKA_LOG_RETENTION_MS` is
+//! `log.retention.ms`, `__` is an underscore and `___` is a dash.
 
 use crate::storage::remote_storage;
 use crate::{Settings, keys};
 
-/// What an environment variable means.
+/// The classification of an environment variable.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum EnvironmentSetting {
-    /// It sets this key.
+    /// Sets this property.
     Key(String),
-    /// It looks like a setting of this key, which does not exist.
+    /// Looks like a setting, but this property does not exist.
     Unknown(String),
-    /// It is no setting.
+    /// Not a setting.
     Foreign,
 }
 
@@ -35,13 +35,13 @@ const FOREIGN: [&str; 15] = [
 ];
 const FOREIGN_PREFIXES: [&str; 3] = ["KAFKA_LOG4J_", "KAFKA_JMX_", "KAFKA_DEBUG_"];
 
-/// The id to format empty directories with, as Kafka's images take it.
+/// The cluster ID to format empty directories with, from the variables that Kafka's images use.
 pub(crate) fn cluster_id(environment: &[(String, String)]) -> Option<&str> {
     let names = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
     names.iter().find_map(|name| variable(environment, name))
 }
 
-/// The cluster id that the log directories must have.
+/// The cluster ID that the log directories must have.
 pub(crate) fn expected_cluster_id(environment: &[(String, String)]) -> Option<&str> {
     variable(environment, "OTTLA_CLUSTER_ID")
 }
@@ -51,17 +51,19 @@ pub(crate) fn variable<'a>(environment: &'a [(String, String)], wanted: &str) ->
     found.map(|(_, value)| value.as_str())
 }
 
-/// What a variable of that name and value sets. `prefixes` has the settings that name plugin prefixes.
+/// Classifies a variable. `prefixes` has the settings that define plugin prefixes.
 pub(crate) fn setting(variable: &str, value: &str, prefixes: &Settings) -> EnvironmentSetting {
     let Some(rest) = variable.strip_prefix("KAFKA_") else { return EnvironmentSetting::Foreign };
     if is_foreign(variable, value) || rest.is_empty() {
         return EnvironmentSetting::Foreign;
     }
+
     let key = key_of(rest);
     let is_known = |key: &str| is_known(key) || remote_storage::is_plugin_key(prefixes, key);
     if is_known(&key) {
         return EnvironmentSetting::Key(key);
     }
+
     // Some images put CFG_ before every key.
     match key.strip_prefix("cfg.") {
         Some(inner) if is_known(inner) => EnvironmentSetting::Key(inner.to_owned()),
@@ -77,7 +79,7 @@ fn is_known(key: &str) -> bool {
         || crate::security::key_checks::misspells_client_auth(key)
 }
 
-/// The order of the replacements is that of Kafka's image, which settles runs of underscores.
+/// Replaces in the same order as Kafka's image, which determines how runs of underscores are read.
 fn key_of(rest: &str) -> String {
     rest.to_lowercase().replace('_', ".").replace("...", "-").replace("..", "_")
 }
@@ -85,11 +87,11 @@ fn key_of(rest: &str) -> String {
 fn is_foreign(variable: &str, value: &str) -> bool {
     FOREIGN.contains(&variable)
         || FOREIGN_PREFIXES.iter().any(|prefix| variable.starts_with(prefix))
-        // A Kubernetes service called kafka leaves KAFKA_PORT=tcp://10.0.0.1:9092 in every pod.
+        // A Kubernetes Service named kafka injects KAFKA_PORT=tcp://10.0.0.1:9092 into every pod.
         || (variable.ends_with("_PORT") && (value.starts_with("tcp://") || value.starts_with("udp://")))
 }
 
-/// Kubernetes describes a service `kafka-x` by KAFKA_X_SERVICE_HOST, KAFKA_X_SERVICE_PORT(_NAME) and
+/// For a Service `kafka-x`, Kubernetes injects KAFKA_X_SERVICE_HOST, KAFKA_X_SERVICE_PORT(_NAME) and
 /// KAFKA_X_PORT….
 fn is_of_a_kubernetes_service(rest: &str) -> bool {
     let rest = format!("_{rest}");
@@ -145,6 +147,7 @@ mod tests {
         ] {
             assert_eq!(key(variable), EnvironmentSetting::Foreign, "{variable}");
         }
+
         assert_eq!(setting("KAFKA_PORT", "tcp://10.96.0.1:9092"), EnvironmentSetting::Foreign);
         assert_eq!(setting("KAFKA_CONTROLLER_PORT", "tcp://10.96.0.1:9092"), EnvironmentSetting::Foreign);
         assert_eq!(key("KAFKA_NO_SUCH_KEY"), EnvironmentSetting::Unknown("no.such.key".into()));

@@ -23,6 +23,7 @@ const WITHOUT_BACKSLASH: [&str; 8] = [
 pub(crate) fn read(key: &str, literal: &str) -> (String, bool) {
     let joined = join_lines(literal);
     let unescaped = literal.contains('\\').then(|| unescape(&joined)).flatten();
+
     if key.ends_with("ssl.principal.mapping.rules") {
         let rules = joined.replace(r"\\", r"\");
         let rules =
@@ -30,6 +31,7 @@ pub(crate) fn read(key: &str, literal: &str) -> (String, bool) {
         let differs = unescaped.is_some_and(|it| it != rules && is_valid(key, &it));
         return (rules, differs);
     }
+
     match unescaped {
         Some(unescaped) if joined != literal || !is_valid(key, literal) => (unescaped, false),
         unescaped => (literal.to_owned(), unescaped.is_some_and(|it| is_valid(key, &it))),

@@ -22,26 +22,26 @@ use crate::{JaasFile, Settings};
 pub struct Sources {
     /// `server.properties`.
     pub file: Option<PathBuf>,
-    /// The content of a `server.properties` that is only to be checked, before a node has it.
+    /// The content of a `server.properties` to validate before it is deployed to a node.
     pub text: Option<String>,
     /// `--override key=value`.
     pub overrides: Vec<(String, String)>,
-    /// The process's environment, all of it.
+    /// The whole process environment.
     pub environment: Vec<(String, String)>,
-    /// This host's name, advertised where a listener has none.
+    /// The local host name, advertised for listeners without a host.
     pub host_name: String,
 }
 
 impl Sources {
-    /// Whether a file is only checked, before a node has it. Then what a node would warn about is an error,
-    /// and files of this machine do not count.
+    /// Whether a file is only being validated for another node. Warnings then become errors, and config
+    /// providers do not read local files.
     pub(super) fn is_judged(&self) -> bool {
         self.text.is_some()
     }
 }
 
 impl Settings {
-    /// Reads and merges all sources. Nothing is checked yet.
+    /// Reads and merges all sources, without validating them.
     ///
     /// # Errors
     /// A file that cannot be read or is malformed.
@@ -53,10 +53,12 @@ impl Settings {
         if let Some(text) = &sources.text {
             settings.add_text(Path::new("server.properties"), text.as_bytes())?;
         }
+
         // The plugin prefixes decide which variables are settings, and any source can set them.
         let mut prefixes = settings.clone();
         prefixes.add_environment_and_overrides(sources, &settings, &mut Vec::new());
         settings.add_environment_and_overrides(sources, &prefixes, warnings);
+
         settings.resolve(sources, warnings)?;
         key_checks::resolve_listener_names(&mut settings);
         let jvm_options = environment::variable(&sources.environment, "KAFKA_OPTS");
@@ -74,6 +76,7 @@ impl Settings {
         let shared: Arc<Path> = path.into();
         let found =
             properties::parse(text).map_err(|error| ConfigError::Properties { path: path.into(), error })?;
+
         for property in found {
             self.set(&property.key, &property.value, Origin::File(Arc::clone(&shared), property.line));
         }
@@ -100,17 +103,19 @@ impl Settings {
                 EnvironmentSetting::Foreign => {}
             }
         }
+
         for (key, value) in &sources.overrides {
             self.set(key, value, Origin::Override);
         }
     }
 
-    /// Replaces variables in the values by what the providers of `config.providers` know.
+    /// Resolves `${…}` placeholders with the providers in `config.providers`.
     fn resolve(&mut self, sources: &Sources, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
         let providers = Providers::take(self, warnings, sources.is_judged())?;
         if providers.is_empty() {
             return Ok(());
         }
+
         let mut unknown = Vec::new();
         let original = self.clone();
         for (key, setting) in self.iter_mut().filter(|(_, setting)| setting.value.contains("${")) {
@@ -122,6 +127,7 @@ impl Settings {
                 reason,
                 origin: setting.origin.clone(),
             })?;
+
             let told = |it: &String| {
                 format!(
                     "{}{key}: {it} was not found, so the placeholder is left unchanged; check that the \
@@ -135,6 +141,7 @@ impl Settings {
             }
             resolved.text.trim().clone_into(&mut setting.value);
         }
+
         // Values that only the node can resolve cannot be checked before it runs.
         if sources.is_judged() {
             unknown.iter().for_each(|key| drop(self.remove(key)));

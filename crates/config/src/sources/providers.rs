@@ -1,10 +1,9 @@
-//! Variables in values, `${provider:path:key}` or `${provider:key}`, and the providers that resolve them
-//! (KIP-297, KIP-421). `config.providers` names providers, `config.providers.NAME.class` says what each is,
-//! `config.providers.NAME.param.…` how it is set up. There are three of Kafka's providers: variables of the
-//! environment, keys of a properties file, and files of a directory.
+//! Config providers (KIP-297, KIP-421), which resolve the variables `${provider:path:key}` and
+//! `${provider:key}` in values. `config.providers` lists the providers, `config.providers.NAME.class` selects
+//! the type of each, and `config.providers.NAME.param.…` configures it. Three of Kafka's providers are
+//! supported: environment variables, properties files and directories.
 //!
-//! As in Kafka the text of a variable that is not found stays as it is. What cannot be read at all is an
-//! error.
+//! As in Kafka, a variable that is not found is left unchanged, and an unreadable source is an error.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -21,17 +20,17 @@ const ALLOWED_PATHS: &str = "allowed.paths";
 /// One of `config.providers`.
 #[derive(Debug)]
 enum Provider {
-    /// `EnvVarConfigProvider`: variables whose whole name matches.
+    /// `EnvVarConfigProvider`, limited to variables whose whole name matches the pattern.
     Environment(JavaRegex),
     /// `FileConfigProvider`: a key of a properties file.
     File(AllowedPaths),
     /// `DirectoryConfigProvider`: the content of a file in a directory.
     Directory(AllowedPaths),
-    /// Reads files that are on another machine.
+    /// A file or directory provider whose files are on another host. It resolves nothing.
     Elsewhere,
 }
 
-/// Real paths below which files may be read; `None` is everywhere.
+/// The canonical paths under which files may be read. `None` allows any path.
 #[derive(Debug)]
 struct AllowedPaths(Option<Vec<PathBuf>>);
 
@@ -44,18 +43,17 @@ pub(crate) struct Providers {
 /// A value with its variables replaced.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Resolved {
-    /// The value.
     pub(crate) text: String,
-    /// Variables that providers were asked for and do not have: their text is still there.
+    /// The variables that their provider could not resolve. They are left unchanged in `text`.
     pub(crate) missing: Vec<String>,
 }
 
 impl Providers {
-    /// The providers that `settings` configure. Their own settings are removed. If `elsewhere`, the settings
-    /// are for another machine, whose files cannot be read here.
+    /// Builds the providers and removes their properties from `settings`. With `validate_only`, the settings
+    /// are for another host, whose files cannot be read here.
     ///
     /// # Errors
-    /// A parameter that makes no sense.
+    /// A provider parameter is invalid.
     pub(crate) fn take(
         settings: &mut Settings,
         warnings: &mut Vec<String>,
@@ -71,6 +69,7 @@ impl Providers {
                 ));
                 continue;
             };
+
             let provider = match kind {
                 "EnvVarConfigProvider" => allowed_names(settings, &name).map(Provider::Environment),
                 "FileConfigProvider" | "DirectoryConfigProvider" if elsewhere => {
@@ -86,6 +85,7 @@ impl Providers {
                     continue;
                 }
             }?;
+
             settings.remove(&class);
             named.push((name, provider));
         }
@@ -110,6 +110,7 @@ impl Providers {
                 rest = after;
                 continue;
             };
+
             let provider = self.named.iter().find(|(name, _)| name == variable.provider);
             match provider.map(|(_, provider)| provider.get(&variable, environment)).transpose()?.flatten() {
                 Some(value) => resolved.text.push_str(&value),
@@ -121,6 +122,7 @@ impl Providers {
             }
             rest = behind;
         }
+
         resolved.text.push_str(rest);
         Ok(resolved)
     }
@@ -135,7 +137,7 @@ struct Variable<'a> {
 }
 
 impl<'a> Variable<'a> {
-    /// What follows `${`, and the text behind the variable.
+    /// Parses the text after `${`. Returns the variable and the remaining text.
     fn read(after: &'a str) -> Option<(Self, &'a str)> {
         let (whole, behind) = after.split_once('}')?;
         let (provider, rest) = whole.split_once(':')?;
@@ -163,7 +165,7 @@ impl Provider {
                  form ${{env:NAME}}"
             )),
             Self::Environment(allowed) => {
-                // The last one is in force, as for a process.
+                // If a variable is defined twice, the last definition wins.
                 let found = environment.iter().rev().find(|(name, _)| name == variable.key);
                 Ok(found.filter(|(name, _)| allowed.is_match(name)).map(|(_, value)| value.clone()))
             }
@@ -205,7 +207,7 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
     std::fs::read(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }
 
-/// Takes out a parameter of a provider.
+/// Removes a provider's parameter from `settings` and parses it.
 fn parameter<T>(
     settings: &mut Settings,
     provider: &str,
@@ -216,6 +218,7 @@ fn parameter<T>(
     let Some(setting) = settings.remove(&key).filter(|setting| !setting.value.is_empty()) else {
         return Ok(None);
     };
+
     read(&setting.value).map(Some).map_err(|reason| ConfigError::Invalid {
         key,
         value: setting.value,
@@ -271,7 +274,7 @@ mod tests {
             ("${env:B}", "${env:A}", 0),
             ("${env:C} ${env:A}", "${env:C} two", 1),
             ("${file:A} ${A} ${env:A", "${file:A} ${A} ${env:A", 0),
-            // What is between `${` and the next `}` is one variable, of a provider that there is not.
+            // Everything from `${` to the next `}` is one variable, here with an unknown provider.
             ("${${env:A}}", "${${env:A}}", 0),
             ("$ { ${", "$ { ${", 0),
             ("${env::A}", "two", 0),
@@ -279,6 +282,7 @@ mod tests {
             let resolved = providers.resolve(text, &environment).unwrap();
             assert_eq!((resolved.text.as_str(), resolved.missing.len()), (expected, missing), "{text}");
         }
+
         assert!(providers.resolve("${env:/path:A}", &environment).unwrap_err().contains("contains a path"));
     }
 
@@ -290,6 +294,7 @@ mod tests {
         let (providers, _) = providers(&limited).unwrap();
         let text = providers.resolve("${env:AB}${env:B}${env:BA}", &environment).unwrap().text;
         assert_eq!(text, "12${env:BA}");
+
         let wrong = [ENVIRONMENT[0], ENVIRONMENT[1], ("config.providers.env.param.allowlist.pattern", "(")];
         assert!(
             self::providers(&wrong).unwrap_err().contains("config.providers.env.param.allowlist.pattern")
@@ -306,6 +311,7 @@ mod tests {
             std::fs::write(root.path().join("password"), "secret\n").unwrap();
         }
         std::os::unix::fs::symlink(other.path(), open.path().join("away")).unwrap();
+
         let allowed = open.path().display().to_string();
         let settings = [
             ("config.providers", "f, d"),
@@ -321,6 +327,7 @@ mod tests {
             assert_eq!(warnings, Vec::<String>::new());
             providers.resolve(&text, &[]).map(|resolved| resolved.text.replace(&allowed, "OPEN"))
         };
+
         for settings in [&settings[..], &limited] {
             let found = |text| resolve(settings, text).unwrap();
             assert_eq!(found("${f:OPEN/secrets.properties:user}!"), "you!");
@@ -331,10 +338,12 @@ mod tests {
                 4
             );
         }
+
         let elsewhere = "${d:OTHER:password}${f:OTHER/secrets.properties:user}${d:OPEN/away:password}";
         assert_eq!(resolve(&settings, elsewhere).unwrap(), "secret\nyousecret\n");
         assert_eq!(resolve(&limited, elsewhere).unwrap().matches("${").count(), 3);
         assert!(resolve(&settings, "${f:/nowhere:x}").unwrap_err().contains("/nowhere cannot be read"));
+
         for (paths, reason) in
             [("here", "here is not an absolute path"), ("/nowhere", "/nowhere: No such file")]
         {

@@ -1,4 +1,4 @@
-//! JAAS entries, as `sasl.jaas.config` has them: a class, a flag, options, a semicolon.
+//! Parses JAAS entries in the format of `sasl.jaas.config`: a class, a control flag, options and a semicolon.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -15,10 +15,10 @@ pub struct LoginModule {
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 
-/// Reads one entry.
+/// Parses a single entry.
 ///
 /// # Errors
-/// Where it is not one. The message never holds a value: that may be a password.
+/// The text is not exactly one valid entry. The message never includes a value, which could be a password.
 pub fn parse(text: &str) -> Result<LoginModule, String> {
     let mut words = Words { rest: text.chars().peekable() };
     let module = module(&mut words)?;
@@ -28,7 +28,7 @@ pub fn parse(text: &str) -> Result<LoginModule, String> {
     Ok(module)
 }
 
-/// Reads the sections of a JAAS file: `Name { entries };`.
+/// Parses the sections of a JAAS file: `Name { entries };`.
 ///
 /// # Errors
 /// As [`parse`].
@@ -46,6 +46,7 @@ pub fn parse_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, 
             );
         }
         words.takes(';');
+
         if sections.insert(name.clone(), modules).is_some() {
             return Err(format!("section {name} is defined twice"));
         }
@@ -59,6 +60,7 @@ fn module(words: &mut Words<'_>) -> Result<LoginModule, String> {
     if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) {
         return Err(format!("the control flag after {class} must be required"));
     }
+
     let mut options = BTreeMap::new();
     while let Some(name) = words.word()? {
         if !words.takes('=') {
@@ -67,6 +69,7 @@ fn module(words: &mut Words<'_>) -> Result<LoginModule, String> {
         let value = words.word()?.ok_or_else(|| format!("option {name} has no value"))?;
         options.insert(name, value);
     }
+
     if !words.takes(';') {
         return Err("must end with a semicolon".to_owned());
     }
@@ -78,7 +81,7 @@ struct Words<'a> {
 }
 
 impl Words<'_> {
-    /// The next character that is neither a blank nor part of a comment; it stays.
+    /// Skips whitespace and comments, and returns the next character without consuming it.
     fn next(&mut self) -> Option<char> {
         loop {
             let next = *self.rest.peek()?;
@@ -86,6 +89,7 @@ impl Words<'_> {
                 self.rest.next();
                 continue;
             }
+
             let mut ahead = self.rest.clone();
             ahead.next();
             match (next, ahead.next()) {
@@ -106,7 +110,7 @@ impl Words<'_> {
         self.next() == Some(wanted) && self.rest.next().is_some()
     }
 
-    /// A word, quoted or not; none before a semicolon or the end.
+    /// Consumes a quoted or unquoted word. Returns `None` at `;`, `}` or the end of the input.
     fn word(&mut self) -> Result<Option<String>, String> {
         match self.next() {
             None | Some(';' | '}') => Ok(None),
@@ -119,6 +123,7 @@ impl Words<'_> {
                 while let Some(it) = self.rest.next_if(|it| it.is_alphanumeric() || "-_$.".contains(*it)) {
                     word.push(it);
                 }
+
                 let stopped = || {
                     "a value with characters other than letters, digits and -_$. must be quoted".to_owned()
                 };
@@ -128,7 +133,7 @@ impl Words<'_> {
         }
     }
 
-    /// To the closing quote. Escapes are Java's.
+    /// Consumes up to the closing quote, handling Java's escapes.
     fn quoted(&mut self, quote: char) -> Result<String, String> {
         let mut word = String::new();
         while let Some(next) = self.rest.next() {

@@ -80,6 +80,7 @@ pub(crate) fn refusal(name: &str, value: &str, origin: &Origin) -> Option<Config
         let suggestion = Some("ssl.client.auth");
         return Some(ConfigError::Unknown { key: name.to_owned(), origin: origin.clone(), suggestion });
     }
+
     let key = base_key(name).filter(|key| !is_harmless(key) && !value.is_empty())?;
     let is_built_in = BUILT_IN.contains(&value.trim_start_matches("org.apache.kafka.common.security."));
     let reason = match key.status {
@@ -100,6 +101,7 @@ pub(crate) fn refusal(name: &str, value: &str, origin: &Origin) -> Option<Config
             format!("it is not read with this prefix. Check the listener's name, or set {}", key.name)
         }
     };
+
     Some(ConfigError::Conflict(format!("{origin}{name} cannot be applied: {reason}")))
 }
 
@@ -125,12 +127,14 @@ pub(crate) fn resolve_listener_names(settings: &mut Settings) {
         let all = mechanisms.iter().map(String::as_str).chain([""]);
         prefixes.extend(all.map(|mechanism| format!("{OVERRIDES}{listener}.{mechanism}")));
     }
+
     let spellings = |name: &str| {
         let name = dotted(name);
         let key = |prefix: &String| Some(format!("{prefix}{}", name.strip_prefix(&dotted(prefix))?));
         let is_known = |key: &String| ssl::reads(key) || keys::broker(without_prefixes(key)).is_some();
         prefixes.iter().filter_map(key).filter(is_known).collect::<Vec<_>>()
     };
+
     let variables = settings.iter().filter(|(_, setting)| matches!(setting.origin, Origin::Environment(_)));
     for name in variables.map(|(name, _)| name.to_owned()).collect::<Vec<_>>() {
         let spellings = spellings(&name);
@@ -153,6 +157,7 @@ pub(crate) fn of_unknown_listeners(settings: &Settings, checked: &Settings) -> V
             .iter()
             .any(|it| keys::distance(it.as_bytes(), name.to_lowercase().as_bytes()) <= it.len() / 5)
     };
+
     let unknown = checked.iter().filter_map(|(name, setting)| {
         base_key(name).filter(|key| !is_harmless(key))?;
         let (listener, _) = name.strip_prefix(OVERRIDES)?.split_once('.')?;
@@ -177,6 +182,7 @@ pub(crate) fn unmet_variables(config: &Config, environment: &[(String, String)])
         );
         (value.trim() == "required" && !config.settings.is_set(&key)).then_some(ConfigError::Conflict(reason))
     });
+
     unmet.collect()
 }
 

@@ -20,6 +20,7 @@ fn every_security_key_changes_the_configuration_or_stops_the_start() {
         ssl.allow.dn.changes=true\nssl.allow.san.changes=true\n";
     let effect = |line: &str| load(&format!("{oauth}{line}"), &[]).map(|it| (it.tls, it.sasl));
     let before = effect("").unwrap();
+
     let mut tried = 0;
     for key in keys::all(Scope::Broker).filter_map(|key| base_key(key.name)).filter(|key| !is_harmless(key)) {
         let value = match key.value_type {
@@ -35,6 +36,7 @@ fn every_security_key_changes_the_configuration_or_stops_the_start() {
             tried += 1;
         }
     }
+
     assert!(tried > 200, "{tried}");
 }
 
@@ -56,6 +58,7 @@ fn typos_are_refused_and_a_controller_ignores_the_brokers_listeners() {
         load("listener.name.sasl_ssl.ssl.client.aut=required", &[]).unwrap_err().contains("ssl.client.auth")
     );
     assert!(load("", &[("KAFKA_CFG_SSL_CLIENT_AUT", "required")]).unwrap_err().contains("ssl.client.auth"));
+
     let controller = "process.roles=controller\nnode.id=1\nlisteners=CONTROLLER://a:9093\n\
         controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@a:9093\n";
     let starts =
@@ -81,6 +84,7 @@ fn bitnamis_variables_require_certificates_or_stop_the_start() {
     let listener = ListenerName::new("SASL_SSL");
     assert_eq!(config.tls[&listener].client_auth, ClientAuth::Required);
     assert!(config.sasl.listeners[&listener].mechanisms[&Mechanism::ScramSha256].is_some());
+
     assert!(
         load("", &[("KAFKA_TLS_CLIENT_AUTH", "required")]).unwrap_err().contains("ssl.client.auth=required")
     );
@@ -101,15 +105,19 @@ fn a_jaas_file_has_the_users_and_the_login_that_no_key_has() {
         Ok::<_, String>(format!("{users:?} {}", login.unwrap().password.0))
     };
     let module = |user: &str| format!("{PLAIN} required username=a password=\"${{pw}}\" user_{user}=x;");
+
     let text = format!(
         "\u{feff}// users\r\nKafkaServer{{\r\n a.Scram required user_no=x;\r\n{}}};Client {{}};",
         module("ada")
     );
     assert_eq!(read(&text, "").unwrap(), r#"{"ada": "x"} secret"#);
+
     let own = format!("{text}sasl_ssl.KafkaServer {{ {} }};", module("bob"));
     assert_eq!(read(&own, "").unwrap(), r#"{"bob": "x"} secret"#);
+
     let key = format!("listener.name.sasl_ssl.plain.sasl.jaas.config={}", module("eve"));
     assert_eq!(read("broken", &key).unwrap(), r#"{"eve": "x"} ${pw}"#);
+
     for (text, reason) in
         [("", "add a section"), (&*text.replace("pw", "no"), "no -D option"), (&text[..40], "KafkaServer")]
     {

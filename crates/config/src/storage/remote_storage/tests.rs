@@ -46,6 +46,7 @@ fn a_custom_prefix_applies_to_all_sources_in_their_usual_order() {
         overrides: [(ENABLE, "true"), (STORE_PREFIX, "my."), ("my.c", "override")].map(owned).into(),
         ..Sources::default()
     };
+
     let Loaded { config, warnings } = Config::load(&sources).unwrap();
     assert_eq!(store_of(&config), ["a=file", "b=env", "c=override", "d=env"]);
     assert_eq!(warnings, ["server.properties:3: rsm.config.e has no effect"]);
@@ -116,9 +117,11 @@ fn dynamic_changes_apply() {
         takeover: Some("claim".into()),
         ..config.remote_storage.clone()
     };
+
     assert_eq!(validate_broker_configs(&config, &Nothing, &Nothing, &set, BrokerScope::Cluster), Ok(()));
     assert_eq!(config.with_dynamic(&set, &Nothing).unwrap().remote_storage, expected);
     assert_eq!(config.with_dynamic(&Nothing, &set).unwrap().remote_storage, expected);
+
     let fixed =
         BTreeMap::from([(ENABLE, "false"), ("rsm.config.a", "2"), ("ottla.remote.cache.bytes", "9999999")]);
     assert_eq!(config.with_dynamic(&fixed, &Nothing).unwrap().remote_storage, config.remote_storage);

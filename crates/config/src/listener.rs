@@ -95,7 +95,7 @@ impl SecurityProtocol {
         use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
         [Plaintext, Ssl, SaslPlaintext, SaslSsl]
             .into_iter()
-            .find(|it| it.name().eq_ignore_ascii_case(name.trim()))
+            .find(|protocol| protocol.name().eq_ignore_ascii_case(name.trim()))
     }
 }
 
@@ -271,7 +271,8 @@ impl fmt::Display for Mechanism {
 /// Strips the listener and SASL mechanism prefixes from a key.
 pub(super) fn without_prefixes(key: &str) -> &str {
     let Some(key) = overridden(key) else { return key };
-    let is_mechanism = |name: &str| Mechanism::EACH.iter().any(|it| it.name().to_lowercase() == name);
+    let is_mechanism =
+        |name: &str| Mechanism::EACH.iter().any(|mechanism| mechanism.name().to_lowercase() == name);
     key.split_once('.').filter(|(first, _)| is_mechanism(first)).map_or(key, |(_, rest)| rest)
 }
 
@@ -284,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn listeners_are_read() {
+    fn parses_listeners() {
         let found =
             listeners("PLAINTEXT://:9092, Internal://[::1]:0,SSL://host-1.example_x:1", &map()).unwrap();
         let text: Vec<_> = found.iter().map(ToString::to_string).collect();
@@ -294,14 +295,14 @@ mod tests {
 
     /// The operator writes `[$(HOST_IP)]`, because it does not know whether the address will be IPv4 or IPv6.
     #[test]
-    fn brackets_are_no_part_of_an_address_of_either_family() {
+    fn strips_brackets_from_ipv4_and_ipv6_addresses() {
         for (text, host) in [("[10.0.0.7]:31001", "10.0.0.7"), ("[fd00::7]:31001", "fd00::7")] {
             assert_eq!(host_and_port(text), Some((host.to_owned(), 31001)));
         }
     }
 
     #[test]
-    fn malformed_listeners_are_refused() {
+    fn rejects_malformed_listeners() {
         for (text, part) in [
             ("9092", "form NAME://HOST:PORT"),
             ("://a:1", "form"),

@@ -23,8 +23,9 @@ pub struct AuthorizerConfig {
 
 /// Returns an error message if `class` is not a supported authorizer.
 pub(crate) fn refusal(class: &str) -> Option<String> {
-    let is_there = class.is_empty() || class == STANDARD;
-    (!is_there).then(|| format!("this authorizer is not supported and would enforce no ACLs: use {STANDARD}"))
+    let is_supported = class.is_empty() || class == STANDARD;
+    (!is_supported)
+        .then(|| format!("this authorizer is not supported and would enforce no ACLs: use {STANDARD}"))
 }
 
 /// Reads the authorizer's settings. Returns `None` if authorization is disabled.

@@ -52,21 +52,21 @@ pub(crate) fn to_controllers(
     protocols: &ProtocolMap,
     listener: &ListenerName,
 ) -> Result<Calls, ConfigError> {
-    let calls = calls(read, protocols, listener, TO_CONTROLLERS)?;
-    if calls.login.as_ref().is_some_and(|login| login.mechanism != Mechanism::Plain) {
+    let security = calls(read, protocols, listener, TO_CONTROLLERS)?;
+    if security.login.as_ref().is_some_and(|login| login.mechanism != Mechanism::Plain) {
         let reason = "SCRAM credentials are not available until the controller quorum has formed: use PLAIN, or a \
          listener with SSL and ssl.client.auth=required";
         return Err(read.invalid(TO_CONTROLLERS, reason.to_owned()));
     }
 
-    Ok(calls)
+    Ok(security)
 }
 
 fn calls(
     read: &Reader<'_>,
     protocols: &ProtocolMap,
     listener: &ListenerName,
-    mechanism: &str,
+    mechanism_key: &str,
 ) -> Result<Calls, ConfigError> {
     let protocol = protocols.get(listener).copied().unwrap_or(SecurityProtocol::Plaintext);
     let tls = protocol.has_tls().then(|| ssl::of_listener(read, listener, protocol)).transpose()?;
@@ -76,16 +76,16 @@ fn calls(
         )));
     }
 
-    let login = protocol.has_sasl().then(|| login(read, listener, mechanism)).transpose()?;
+    let login = protocol.has_sasl().then(|| login(read, listener, mechanism_key)).transpose()?;
     Ok(Calls { tls, login })
 }
 
 fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLogin, ConfigError> {
-    let named = read.text(key);
-    let by_password = Mechanism::from_name(&named).filter(|it| *it != Mechanism::OAuthBearer);
-    let mechanism = by_password.ok_or_else(|| {
+    let configured = read.text(key);
+    let password_based = Mechanism::from_name(&configured).filter(|parsed| *parsed != Mechanism::OAuthBearer);
+    let mechanism = password_based.ok_or_else(|| {
         let known = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512";
-        read.invalid(key, format!("{named} is not supported between nodes: use one of {known}"))
+        read.invalid(key, format!("{configured} is not supported between nodes: use one of {known}"))
     })?;
 
     let (key, module) = sasl::login_module(read, listener, mechanism)?;
@@ -115,11 +115,13 @@ mod tests {
 
     fn load(lines: &str) -> Result<(Calls, Calls), String> {
         let loaded = from_file(&format!("{TUTORIAL}{LISTENERS}{lines}"), &[]);
-        loaded.map(|it| (it.config.to_brokers, it.config.to_controllers)).map_err(|errors| errors.to_string())
+        loaded
+            .map(|node| (node.config.to_brokers, node.config.to_controllers))
+            .map_err(|errors| errors.to_string())
     }
 
     #[test]
-    fn other_nodes_are_called_as_their_listeners_want_it() {
+    fn inter_node_security_follows_the_listeners_protocol() {
         let (brokers, controllers) = load(&format!("{SCRAM}{TRUST}{LOGIN}")).unwrap();
         assert!(brokers.tls.is_some() && controllers.tls.is_some());
         let login = brokers.login.clone().unwrap();
@@ -129,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_for_that_is_told() {
+    fn reports_missing_or_unsupported_settings_without_leaking_passwords() {
         let controllers = "listener.security.protocol.map=INTERNAL:SSL,CONTROLLER:SASL_SSL\n\
             sasl.mechanism.controller.protocol=SCRAM-SHA-512\nlistener.name.controller.scram-sha-512.sasl.jaas.config=\
             org.apache.kafka.common.security.scram.ScramLoginModule required username=\"admin\" password=\"secret\";\n";

@@ -105,7 +105,7 @@ fn most_special(read: &Reader<'_>, listener: &ListenerName) -> Result<Settings, 
 
 fn check(read: &Reader<'_>, listener: &ListenerName) -> Result<TokenCheck, ConfigError> {
     let url = |key: &str, schemes: &[&str]| {
-        let url = Some(read.text(key)).filter(|url| schemes.iter().any(|it| url.starts_with(it)));
+        let url = Some(read.text(key)).filter(|url| schemes.iter().any(|scheme| url.starts_with(scheme)));
         url.ok_or_else(|| read.invalid(key, format!("must begin with {}", schemes.join(" or "))))
     };
 

@@ -36,13 +36,13 @@ pub struct ListenerSasl {
 /// Omits the passwords.
 impl fmt::Debug for ListenerSasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { mechanisms, users, plain_uses_scram, oauth, takes_anonymous } = self;
+        let Self { mechanisms, users, plain_uses_scram, oauth, takes_anonymous: allows_anonymous } = self;
         f.debug_struct("ListenerSasl")
             .field("mechanisms", mechanisms)
             .field("users", &users.keys())
             .field("plain_uses_scram", plain_uses_scram)
             .field("oauth", oauth)
-            .field("takes_anonymous", takes_anonymous)
+            .field("allows_anonymous", allows_anonymous)
             .finish()
     }
 }
@@ -79,9 +79,9 @@ pub struct DelegationTokens {
 /// A listener has no mechanism or an unsupported one, or enables PLAIN without users.
 pub(crate) fn sasl(read: &Reader<'_>, listeners: &[Listener]) -> Result<Sasl, ConfigError> {
     let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
-    let of = |listener: &Listener| Ok((listener.name.clone(), of_listener(read, &listener.name)?));
+    let entry = |listener: &Listener| Ok((listener.name.clone(), of_listener(read, &listener.name)?));
     Ok(Sasl {
-        listeners: with_sasl.map(of).collect::<Result<_, ConfigError>>()?,
+        listeners: with_sasl.map(entry).collect::<Result<_, ConfigError>>()?,
         max_receive_bytes: read.number("sasl.server.max.receive.size"),
         failure_delay: read.millis("connection.failed.authentication.delay.ms"),
         tokens: tokens(read),
@@ -99,27 +99,27 @@ fn tokens(read: &Reader<'_>) -> Option<DelegationTokens> {
 
 /// Whether `key` is a per-listener or per-mechanism override that this module reads.
 pub(crate) fn reads(key: &str) -> bool {
-    let Some(own) = overridden(key) else { return false };
+    let Some(suffix) = overridden(key) else { return false };
     let bare = without_prefixes(key);
-    [MECHANISMS, MAX_REAUTH].contains(&own)
-        || (bare != own && [MAX_REAUTH, JAAS].contains(&bare))
+    [MECHANISMS, MAX_REAUTH].contains(&suffix)
+        || (bare != suffix && [MAX_REAUTH, JAAS].contains(&bare))
         || oauth::reads(bare)
 }
 
 fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, ConfigError> {
-    let of_listener = name.key(MECHANISMS);
-    let key = if read.is_set(&of_listener) { &of_listener } else { MECHANISMS };
-    let named = match read.0.text(key) {
+    let listener_key = name.key(MECHANISMS);
+    let key = if read.is_set(&listener_key) { &listener_key } else { MECHANISMS };
+    let configured = match read.0.text(key) {
         Some(text) => crate::value::list(text),
         None => read.list(MECHANISMS),
     };
 
-    let takes_anonymous = read.unchecked_flag(&name.key(TAKES_ANONYMOUS))?;
-    let mut sasl = ListenerSasl { takes_anonymous, ..ListenerSasl::default() };
-    for named in named {
-        let Some(mechanism) = Mechanism::from_name(&named) else {
+    let allows_anonymous = read.unchecked_flag(&name.key(TAKES_ANONYMOUS))?;
+    let mut sasl = ListenerSasl { takes_anonymous: allows_anonymous, ..ListenerSasl::default() };
+    for configured in configured {
+        let Some(mechanism) = Mechanism::from_name(&configured) else {
             let known = Mechanism::EACH.map(Mechanism::name).join(", ");
-            let reason = format!("{named} is not supported: listener {name} can use {known}");
+            let reason = format!("{configured} is not supported: listener {name} can use {known}");
             return Err(read.invalid(key, reason));
         };
 
@@ -198,11 +198,11 @@ fn from_file<'a, T>(
     read: &Reader<'a>,
     listener: &ListenerName,
     mechanism: Mechanism,
-    look: fn(&'a JaasFile, &[&str]) -> Result<T, JaasFileError>,
+    lookup: fn(&'a JaasFile, &[&str]) -> Result<T, JaasFileError>,
 ) -> Result<Option<T>, ConfigError> {
     let file = read.0.jaas_file.as_deref().filter(|_| !read.is_set(&jaas_key(listener, mechanism)));
-    let own = format!("{}.KafkaServer", listener.as_str().to_lowercase());
-    let found = file.map(|file| look(file, &[&own, "KafkaServer"])).transpose();
+    let listener_section = format!("{}.KafkaServer", listener.as_str().to_lowercase());
+    let found = file.map(|file| lookup(file, &[&listener_section, "KafkaServer"])).transpose();
     found.map_err(|error| ConfigError::Conflict(error.to_string()))
 }
 
@@ -250,14 +250,14 @@ mod tests {
 
     fn load(lines: &str) -> Result<(Sasl, Vec<String>), String> {
         let loaded = from_file(&format!("{TUTORIAL}{LISTENER}{lines}"), &[]);
-        loaded.map(|it| (it.config.sasl, it.warnings)).map_err(|errors| errors.to_string())
+        loaded.map(|node| (node.config.sasl, node.warnings)).map_err(|errors| errors.to_string())
     }
 
     #[test]
     fn a_listener_has_its_own_mechanisms_and_users() {
         let mechanisms = "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512\nconnections.max.reauth.ms=5000\n";
-        let own = "listener.name.open.scram-sha-512.connections.max.reauth.ms=0\n";
-        let (sasl, warnings) = load(&format!("{mechanisms}{own}{USERS}")).unwrap();
+        let overrides = "listener.name.open.scram-sha-512.connections.max.reauth.ms=0\n";
+        let (sasl, warnings) = load(&format!("{mechanisms}{overrides}{USERS}")).unwrap();
 
         let [(name, listener)] = sasl.listeners.iter().collect::<Vec<_>>()[..] else { panic!("{sasl:?}") };
         assert_eq!(name.as_str(), "OPEN");
@@ -268,14 +268,16 @@ mod tests {
         assert!(!format!("{sasl:?}").contains("lovelace"));
         assert!(!warnings.iter().any(|it| it.contains("sasl") || it.contains("reauth")), "{warnings:?}");
 
-        let own =
+        let overrides =
             "sasl.enabled.mechanisms=GSSAPI\nlistener.name.open.sasl.enabled.mechanisms=SCRAM-SHA-256\n";
-        let (sasl, _) = load(own).unwrap();
-        assert!(sasl.listeners.values().all(|it| it.mechanisms.keys().eq([&Mechanism::ScramSha256])));
+        let (sasl, _) = load(overrides).unwrap();
+        assert!(
+            sasl.listeners.values().all(|settings| settings.mechanisms.keys().eq([&Mechanism::ScramSha256]))
+        );
     }
 
     #[test]
-    fn what_would_let_nobody_in_is_refused() {
+    fn rejects_settings_with_which_no_client_could_authenticate() {
         for (lines, expected) in [
             ("", "GSSAPI is not supported: listener OPEN can use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512"),
             ("sasl.enabled.mechanisms=PLAIN\n", "PLAIN is enabled but has no users"),

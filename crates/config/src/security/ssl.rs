@@ -111,8 +111,8 @@ struct Keys<'a> {
 impl Keys<'_> {
     /// The full name and the value of the effective property, unless it is unset or empty.
     fn set(&self, key: &str) -> Option<(String, &str)> {
-        let own = self.listener.key(key);
-        let found = self.read.0.text(&own).map(|text| (own, text));
+        let listener_key = self.listener.key(key);
+        let found = self.read.0.text(&listener_key).map(|text| (listener_key, text));
         found.or_else(|| Some((key.to_owned(), self.read.0.text(key)?))).filter(|(_, text)| !text.is_empty())
     }
 
@@ -126,21 +126,23 @@ impl Keys<'_> {
 
     /// Reads a store from its file, or from the PEM in the `inline` properties. Per-listener overrides win.
     fn store(&self, prefix: &str, inline: &[&str]) -> Result<Option<Store>, ConfigError> {
-        let set = |name: &str| self.set(&format!("{prefix}.{name}"));
-        let is_own = |(key, _): &(String, &str)| overridden(key).is_some();
-        let parts: Vec<_> = inline.iter().filter_map(|name| set(name)).collect();
+        let get = |name: &str| self.set(&format!("{prefix}.{name}"));
+        let is_override = |(key, _): &(String, &str)| overridden(key).is_some();
+        let parts: Vec<_> = inline.iter().filter_map(|name| get(name)).collect();
 
-        match (set("location"), parts.iter().max_by_key(|part| is_own(part))) {
+        match (get("location"), parts.iter().max_by_key(|part| is_override(part))) {
             (None, None) => Ok(None),
-            (Some(file), Some(part)) if is_own(&file) == is_own(part) => {
+            (Some(file), Some(part)) if is_override(&file) == is_override(part) => {
                 Err(ConfigError::Conflict(format!("{} and {} are both set: remove one", file.0, part.0)))
             }
-            (Some((_, path)), part) if !part.is_some_and(is_own) => Ok(Some(Store::File {
+            (Some((_, path)), part) if !part.is_some_and(is_override) => Ok(Some(Store::File {
                 path: path.into(),
                 password: self.secret(&format!("{prefix}.password")),
             })),
             _ if parts.len() < inline.len() => Ok(None),
-            _ => Ok(Some(Store::Text(Secret(parts.iter().map(|it| it.1).collect::<Vec<_>>().join("\n"))))),
+            _ => Ok(Some(Store::Text(Secret(
+                parts.iter().map(|entry| entry.1).collect::<Vec<_>>().join("\n"),
+            )))),
         }
     }
 
@@ -148,8 +150,9 @@ impl Keys<'_> {
     fn known(&self, key: &str, all: &[&'static str]) -> Result<Vec<&'static str>, ConfigError> {
         let Some((name, text)) = self.set(key) else { return Ok(Vec::new()) };
 
-        let wanted = value::list(text);
-        let known: Vec<_> = all.iter().copied().filter(|known| wanted.iter().any(|it| it == known)).collect();
+        let configured = value::list(text);
+        let known: Vec<_> =
+            all.iter().copied().filter(|known| configured.iter().any(|it| it == known)).collect();
         if known.is_empty() {
             let note =
                 if key == "ssl.cipher.suites" { " (it has no CBC, DHE or static RSA suites)" } else { "" };
@@ -204,8 +207,8 @@ pub(crate) fn of_listener(
 fn checks_names(keys: &Keys<'_>) -> Result<bool, ConfigError> {
     const KEY: &str = "ssl.endpoint.identification.algorithm";
     let settings = keys.read.0;
-    let own = keys.listener.key(KEY);
-    let name = if settings.text(&own).is_some() { &own } else { KEY };
+    let listener_key = keys.listener.key(KEY);
+    let name = if settings.text(&listener_key).is_some() { &listener_key } else { KEY };
 
     match settings.text(name).map(str::to_ascii_lowercase).as_deref() {
         None | Some("https") => Ok(true),
@@ -216,9 +219,9 @@ fn checks_names(keys: &Keys<'_>) -> Result<bool, ConfigError> {
 
 /// Parses `ssl.client.auth`. On a SASL listener, only a per-listener override applies (KIP-684).
 fn client_auth(keys: &Keys<'_>, protocol: SecurityProtocol) -> Result<ClientAuth, ConfigError> {
-    let set =
+    let setting =
         keys.set("ssl.client.auth").filter(|(name, _)| !protocol.has_sasl() || name.starts_with("listener."));
-    let Some((name, text)) = set else { return Ok(ClientAuth::None) };
+    let Some((name, text)) = setting else { return Ok(ClientAuth::None) };
 
     match text.to_ascii_lowercase().as_str() {
         "none" => Ok(ClientAuth::None),
@@ -268,14 +271,14 @@ mod tests {
 
     fn load(lines: &str) -> Result<BTreeMap<ListenerName, ListenerTls>, String> {
         let loaded = from_file(&format!("{TUTORIAL}{LISTENER}{lines}"), &[]);
-        loaded.map(|it| it.config.tls).map_err(|errors| errors.to_string())
+        loaded.map(|node| node.config.tls).map_err(|errors| errors.to_string())
     }
 
     #[test]
-    fn a_listener_has_its_own_keys_or_those_of_all() {
-        let own = "listener.name.ssl.ssl.keystore.location=/own.pem\nssl.client.auth=required\n\
+    fn listener_overrides_take_precedence_over_global_properties() {
+        let overrides = "listener.name.ssl.ssl.keystore.location=/own.pem\nssl.client.auth=required\n\
             ssl.enabled.protocols=TLSv1.3,TLSv1.1\nssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_CBC_SHA\n";
-        let found = load(&format!("{KEYS}{own}")).unwrap();
+        let found = load(&format!("{KEYS}{overrides}")).unwrap();
         let ssl = &found[&ListenerName::new("SSL")];
         let sasl = &found[&ListenerName::new("SASL_SSL")];
         let file = |path: &str| Store::File { path: path.into(), password: Some(Secret("changeit".into())) };
@@ -296,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_let_nobody_in_is_refused() {
+    fn rejects_settings_with_which_no_client_could_connect() {
         let location = "ssl.keystore.location=/keys.jks\n";
         for (lines, expected) in [
             ("", "listener SSL uses TLS but has no certificate"),

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_name_keys_as_in_kafkas_images() {
+    fn maps_variables_to_properties_like_kafkas_images() {
         for (variable, expected) in [
             ("KAFKA_BROKER_ID", "broker.id"),
             ("KAFKA_ADVERTISED_LISTENERS", "advertised.listeners"),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_scripts_and_kubernetes_are_not_settings() {
+    fn ignores_script_and_kubernetes_variables() {
         for variable in [
             "PATH",
             "KAFKA_HEAP_OPTS",

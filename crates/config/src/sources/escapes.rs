@@ -27,14 +27,14 @@ pub(crate) fn read(key: &str, literal: &str) -> (String, bool) {
     if key.ends_with("ssl.principal.mapping.rules") {
         let rules = joined.replace(r"\\", r"\");
         let rules =
-            unescaped.clone().filter(|it| is_valid(key, it) && !is_valid(key, &rules)).unwrap_or(rules);
-        let differs = unescaped.is_some_and(|it| it != rules && is_valid(key, &it));
+            unescaped.clone().filter(|text| is_valid(key, text) && !is_valid(key, &rules)).unwrap_or(rules);
+        let differs = unescaped.is_some_and(|text| text != rules && is_valid(key, &text));
         return (rules, differs);
     }
 
     match unescaped {
         Some(unescaped) if joined != literal || !is_valid(key, literal) => (unescaped, false),
-        unescaped => (literal.to_owned(), unescaped.is_some_and(|it| is_valid(key, &it))),
+        unescaped => (literal.to_owned(), unescaped.is_some_and(|text| is_valid(key, &text))),
     }
 }
 
@@ -54,7 +54,8 @@ fn join_lines(text: &str) -> String {
     for line in text.split_inclusive('\n') {
         let line = if continues { line.trim_start_matches([' ', '\t']) } else { line };
         let content = line.trim_end_matches(['\r', '\n']);
-        continues = content != line && content.bytes().rev().take_while(|it| *it == b'\\').count() % 2 == 1;
+        continues =
+            content != line && content.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1;
         joined.push_str(content.strip_suffix('\\').filter(|_| continues).unwrap_or(line));
     }
     joined

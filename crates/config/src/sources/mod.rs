@@ -67,8 +67,9 @@ impl Settings {
     }
 
     fn add_file(&mut self, path: &Path) -> Result<(), ConfigError> {
-        let read = |error: std::io::Error| ConfigError::Read { path: path.into(), reason: error.to_string() };
-        let text = std::fs::read(path).map_err(read)?;
+        let read_error =
+            |error: std::io::Error| ConfigError::Read { path: path.into(), reason: error.to_string() };
+        let text = std::fs::read(path).map_err(read_error)?;
         self.add_text(path, &text)
     }
 
@@ -116,7 +117,7 @@ impl Settings {
             return Ok(());
         }
 
-        let mut unknown = Vec::new();
+        let mut unresolved = Vec::new();
         let original = self.clone();
         for (key, setting) in self.iter_mut().filter(|(_, setting)| setting.value.contains("${")) {
             let is_secret = remote_storage::is_plugin_key(&original, key);
@@ -128,23 +129,23 @@ impl Settings {
                 origin: setting.origin.clone(),
             })?;
 
-            let told = |it: &String| {
+            let warning = |placeholder: &String| {
                 format!(
-                    "{}{key}: {it} was not found, so the placeholder is left unchanged; check that the \
+                    "{}{key}: {placeholder} was not found, so the placeholder is left unchanged; check that the \
                      variable, file or key exists and that the config provider allows it",
                     setting.origin
                 )
             };
-            warnings.extend(resolved.missing.iter().map(told));
+            warnings.extend(resolved.missing.iter().map(warning));
             if !resolved.missing.is_empty() {
-                unknown.push(key.clone());
+                unresolved.push(key.clone());
             }
             resolved.text.trim().clone_into(&mut setting.value);
         }
 
         // Values that only the node can resolve cannot be checked before it runs.
         if sources.is_judged() {
-            unknown.iter().for_each(|key| drop(self.remove(key)));
+            unresolved.iter().for_each(|key| drop(self.remove(key)));
         }
         Ok(())
     }

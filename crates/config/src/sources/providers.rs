@@ -57,7 +57,7 @@ impl Providers {
     pub(crate) fn take(
         settings: &mut Settings,
         warnings: &mut Vec<String>,
-        elsewhere: bool,
+        validate_only: bool,
     ) -> Result<Self, ConfigError> {
         let mut named = Vec::new();
         for name in value::list(settings.text("config.providers").unwrap_or_default()) {
@@ -72,7 +72,7 @@ impl Providers {
 
             let provider = match kind {
                 "EnvVarConfigProvider" => allowed_names(settings, &name).map(Provider::Environment),
-                "FileConfigProvider" | "DirectoryConfigProvider" if elsewhere => {
+                "FileConfigProvider" | "DirectoryConfigProvider" if validate_only => {
                     settings.remove(&format!("config.providers.{name}.param.{ALLOWED_PATHS}"));
                     Ok(Provider::Elsewhere)
                 }
@@ -105,7 +105,7 @@ impl Providers {
         let mut rest = text;
         while let Some((before, after)) = rest.split_once("${") {
             resolved.text.push_str(before);
-            let Some((variable, behind)) = Variable::read(after) else {
+            let Some((variable, remainder)) = Variable::read(after) else {
                 resolved.text.push_str("${");
                 rest = after;
                 continue;
@@ -120,7 +120,7 @@ impl Providers {
                     resolved.missing.extend(provider.map(|_| text));
                 }
             }
-            rest = behind;
+            rest = remainder;
         }
 
         resolved.text.push_str(rest);
@@ -139,10 +139,10 @@ struct Variable<'a> {
 impl<'a> Variable<'a> {
     /// Parses the text after `${`. Returns the variable and the remaining text.
     fn read(after: &'a str) -> Option<(Self, &'a str)> {
-        let (whole, behind) = after.split_once('}')?;
+        let (whole, remainder) = after.split_once('}')?;
         let (provider, rest) = whole.split_once(':')?;
         let (path, key) = rest.split_once(':').unwrap_or(("", rest));
-        Some((Self { whole, provider, path, key }, behind))
+        Some((Self { whole, provider, path, key }, remainder))
     }
 }
 
@@ -228,18 +228,18 @@ fn parameter<T>(
 }
 
 fn allowed_names(settings: &mut Settings, provider: &str) -> Result<JavaRegex, ConfigError> {
-    let given = parameter(settings, provider, "allowlist.pattern", |pattern| {
+    let configured = parameter(settings, provider, "allowlist.pattern", |pattern| {
         JavaRegex::new(pattern).map_err(|_| "must be a regular expression".to_owned())
     })?;
-    Ok(given.unwrap_or_else(|| JavaRegex::new(".*").expect("this is a regular expression")))
+    Ok(configured.unwrap_or_else(|| JavaRegex::new(".*").expect("this is a regular expression")))
 }
 
 fn allowed_paths(settings: &mut Settings, provider: &str) -> Result<AllowedPaths, ConfigError> {
-    let real = |path: &str| match Path::new(path) {
+    let canonical = |path: &str| match Path::new(path) {
         path if !path.is_absolute() => Err(format!("{} is not an absolute path", path.display())),
         path => path.canonicalize().map_err(|error| format!("{}: {error}", path.display())),
     };
-    let read = |paths: &str| value::list(paths).iter().map(|path| real(path)).collect();
+    let read = |paths: &str| value::list(paths).iter().map(|path| canonical(path)).collect();
     parameter(settings, provider, ALLOWED_PATHS, read).map(AllowedPaths)
 }
 
@@ -264,7 +264,7 @@ mod tests {
     ];
 
     #[test]
-    fn variables_are_replaced_where_a_provider_knows_them() {
+    fn replaces_resolvable_variables_and_keeps_the_rest() {
         let environment = [("A", "one"), ("B", "${env:A}"), ("A", "two")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let (providers, _) = providers(&ENVIRONMENT).unwrap();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_the_environment_may_be_limited_by_name() {
+    fn allowlist_pattern_limits_environment_variables() {
         let limited =
             [ENVIRONMENT[0], ENVIRONMENT[1], ("config.providers.env.param.allowlist.pattern", "A.*|B")];
         let environment = [("AB", "1"), ("B", "2"), ("BA", "3")].map(|(a, b)| (a.to_owned(), b.to_owned()));
@@ -302,17 +302,17 @@ mod tests {
     }
 
     #[test]
-    fn files_and_directories_know_variables_where_they_may_be_read() {
-        let open = tempfile::tempdir().unwrap();
+    fn file_and_directory_providers_respect_allowed_paths() {
+        let allowed_dir = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
-        for root in [&open, &other] {
+        for root in [&allowed_dir, &other] {
             std::fs::write(root.path().join("secrets.properties"), "user=me\nuser = you\nodd:key=3\n")
                 .unwrap();
             std::fs::write(root.path().join("password"), "secret\n").unwrap();
         }
-        std::os::unix::fs::symlink(other.path(), open.path().join("away")).unwrap();
+        std::os::unix::fs::symlink(other.path(), allowed_dir.path().join("away")).unwrap();
 
-        let allowed = open.path().display().to_string();
+        let allowed = allowed_dir.path().display().to_string();
         let settings = [
             ("config.providers", "f, d"),
             ("config.providers.f.class", "org.apache.kafka.common.config.provider.FileConfigProvider"),
@@ -339,9 +339,9 @@ mod tests {
             );
         }
 
-        let elsewhere = "${d:OTHER:password}${f:OTHER/secrets.properties:user}${d:OPEN/away:password}";
-        assert_eq!(resolve(&settings, elsewhere).unwrap(), "secret\nyousecret\n");
-        assert_eq!(resolve(&limited, elsewhere).unwrap().matches("${").count(), 3);
+        let outside = "${d:OTHER:password}${f:OTHER/secrets.properties:user}${d:OPEN/away:password}";
+        assert_eq!(resolve(&settings, outside).unwrap(), "secret\nyousecret\n");
+        assert_eq!(resolve(&limited, outside).unwrap().matches("${").count(), 3);
         assert!(resolve(&settings, "${f:/nowhere:x}").unwrap_err().contains("/nowhere cannot be read"));
 
         for (paths, reason) in
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_provider_that_is_not_there_is_warned_about() {
+    fn warns_about_unsupported_providers() {
         let (none, warnings) = providers(&[
             ("config.providers", "vault,secrets"),
             ("config.providers.vault.class", "com.example.VaultConfigProvider"),

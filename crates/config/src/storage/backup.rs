@@ -87,7 +87,9 @@ impl StoreProperties {
         Self(
             settings
                 .iter()
-                .filter_map(|(name, it)| Some((name.strip_prefix(prefix)?.to_owned(), it.value.clone())))
+                .filter_map(|(name, setting)| {
+                    Some((name.strip_prefix(prefix)?.to_owned(), setting.value.clone()))
+                })
                 .collect(),
         )
     }

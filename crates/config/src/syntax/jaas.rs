@@ -20,9 +20,9 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 /// # Errors
 /// The text is not exactly one valid entry. The message never includes a value, which could be a password.
 pub fn parse(text: &str) -> Result<LoginModule, String> {
-    let mut words = Words { rest: text.chars().peekable() };
-    let module = module(&mut words)?;
-    if words.next().is_some() {
+    let mut tokens = Words { rest: text.chars().peekable() };
+    let module = module(&mut tokens)?;
+    if tokens.next().is_some() {
         return Err("names more than one login module: keep only one".to_owned());
     }
     Ok(module)
@@ -33,19 +33,19 @@ pub fn parse(text: &str) -> Result<LoginModule, String> {
 /// # Errors
 /// As [`parse`].
 pub fn parse_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
-    let mut words = Words { rest: text.chars().peekable() };
+    let mut tokens = Words { rest: text.chars().peekable() };
     let mut sections = BTreeMap::new();
-    while words.next().is_some() {
+    while tokens.next().is_some() {
         let name =
-            words.word()?.filter(|_| words.takes('{')).ok_or("a section must look like Name { ... };")?;
+            tokens.word()?.filter(|_| tokens.takes('{')).ok_or("a section must look like Name { ... };")?;
         let mut modules = Vec::new();
-        while !words.takes('}') {
-            words.next().ok_or_else(|| format!("section {name} is missing its closing }};"))?;
+        while !tokens.takes('}') {
+            tokens.next().ok_or_else(|| format!("section {name} is missing its closing }};"))?;
             modules.push(
-                module(&mut words).map_err(|reason| format!("invalid entry in section {name}: {reason}"))?,
+                module(&mut tokens).map_err(|reason| format!("invalid entry in section {name}: {reason}"))?,
             );
         }
-        words.takes(';');
+        tokens.takes(';');
 
         if sections.insert(name.clone(), modules).is_some() {
             return Err(format!("section {name} is defined twice"));
@@ -54,23 +54,23 @@ pub fn parse_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, 
     Ok(sections)
 }
 
-fn module(words: &mut Words<'_>) -> Result<LoginModule, String> {
-    let class = words.word()?.ok_or("is empty: it must name a login module")?;
-    let flag = words.word()?.unwrap_or_default();
+fn module(tokens: &mut Words<'_>) -> Result<LoginModule, String> {
+    let class = tokens.word()?.ok_or("is empty: it must name a login module")?;
+    let flag = tokens.word()?.unwrap_or_default();
     if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) {
         return Err(format!("the control flag after {class} must be required"));
     }
 
     let mut options = BTreeMap::new();
-    while let Some(name) = words.word()? {
-        if !words.takes('=') {
+    while let Some(name) = tokens.word()? {
+        if !tokens.takes('=') {
             return Err(format!("option {name} has no value: use {name}=\"...\""));
         }
-        let value = words.word()?.ok_or_else(|| format!("option {name} has no value"))?;
+        let value = tokens.word()?.ok_or_else(|| format!("option {name} has no value"))?;
         options.insert(name, value);
     }
 
-    if !words.takes(';') {
+    if !tokens.takes(';') {
         return Err("must end with a semicolon".to_owned());
     }
     Ok(LoginModule { class, options })
@@ -93,12 +93,12 @@ impl Words<'_> {
             let mut ahead = self.rest.clone();
             ahead.next();
             match (next, ahead.next()) {
-                ('/', Some('/')) => while self.rest.next().is_some_and(|it| it != '\n') {},
+                ('/', Some('/')) => while self.rest.next().is_some_and(|c| c != '\n') {},
                 ('/', Some('*')) => {
                     self.rest = ahead;
                     let mut last = ' ';
-                    while let Some(it) = self.rest.next().filter(|it| (last, *it) != ('*', '/')) {
-                        last = it;
+                    while let Some(c) = self.rest.next().filter(|c| (last, *c) != ('*', '/')) {
+                        last = c;
                     }
                 }
                 _ => return Some(next),
@@ -106,8 +106,8 @@ impl Words<'_> {
         }
     }
 
-    fn takes(&mut self, wanted: char) -> bool {
-        self.next() == Some(wanted) && self.rest.next().is_some()
+    fn takes(&mut self, expected: char) -> bool {
+        self.next() == Some(expected) && self.rest.next().is_some()
     }
 
     /// Consumes a quoted or unquoted word. Returns `None` at `;`, `}` or the end of the input.
@@ -120,15 +120,16 @@ impl Words<'_> {
             }
             Some(_) => {
                 let mut word = String::new();
-                while let Some(it) = self.rest.next_if(|it| it.is_alphanumeric() || "-_$.".contains(*it)) {
-                    word.push(it);
+                while let Some(c) = self.rest.next_if(|c| c.is_alphanumeric() || "-_$.".contains(*c)) {
+                    word.push(c);
                 }
 
-                let stopped = || {
+                let needs_quotes = || {
                     "a value with characters other than letters, digits and -_$. must be quoted".to_owned()
                 };
-                let is_whole = self.rest.peek().is_none_or(|it| it.is_whitespace() || "=;/{".contains(*it));
-                if word.is_empty() || !is_whole { Err(stopped()) } else { Ok(Some(word)) }
+                let ends_at_delimiter =
+                    self.rest.peek().is_none_or(|c| c.is_whitespace() || "=;/{".contains(*c));
+                if word.is_empty() || !ends_at_delimiter { Err(needs_quotes()) } else { Ok(Some(word)) }
             }
         }
     }
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_read_as_people_write_them() {
+    fn parses_quotes_comments_and_escapes() {
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         assert_eq!(options("user_ada=\"a, b=c;\";"), [pair("user_ada", "a, b=c;")]);
         assert_eq!(
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_a_password() {
+    fn syntax_errors_do_not_leak_passwords() {
         for (text, expected) in [
             ("", "is empty"),
             (&format!("{PLAIN} user_ada=\"secret\";"), "must be required"),

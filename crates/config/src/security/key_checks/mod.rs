@@ -112,7 +112,7 @@ fn listener_names(settings: &Settings) -> Vec<String> {
     let names = items.filter_map(|item| item.split(':').next());
     names
         .chain(["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"])
-        .map(|it| it.trim().to_lowercase())
+        .map(|listener| listener.trim().to_lowercase())
         .collect()
 }
 
@@ -121,7 +121,7 @@ fn listener_names(settings: &Settings) -> Vec<String> {
 pub(crate) fn resolve_listener_names(settings: &mut Settings) {
     let listeners = listener_names(settings);
     let dotted = |name: &str| name.replace(['_', '-'], ".");
-    let mechanisms = Mechanism::EACH.map(|it| format!("{}.", it.name().to_lowercase()));
+    let mechanisms = Mechanism::EACH.map(|mechanism| format!("{}.", mechanism.name().to_lowercase()));
     let mut prefixes = Vec::new();
     for listener in &listeners {
         let all = mechanisms.iter().map(String::as_str).chain([""]);
@@ -155,7 +155,7 @@ pub(crate) fn of_unknown_listeners(settings: &Settings, checked: &Settings) -> V
     let is_near = |name: &str| {
         listeners
             .iter()
-            .any(|it| keys::distance(it.as_bytes(), name.to_lowercase().as_bytes()) <= it.len() / 5)
+            .any(|known| keys::distance(known.as_bytes(), name.to_lowercase().as_bytes()) <= known.len() / 5)
     };
 
     let unknown = checked.iter().filter_map(|(name, setting)| {
@@ -164,7 +164,7 @@ pub(crate) fn of_unknown_listeners(settings: &Settings, checked: &Settings) -> V
         let advice = "Use a name from listener.security.protocol.map in lower case, or remove the property";
         let reason =
             format!("{}{name} cannot be applied: there is no listener {listener}. {advice}", setting.origin);
-        (listeners.iter().all(|it| it != listener) && (is_broker || is_near(listener)))
+        (listeners.iter().all(|known| known != listener) && (is_broker || is_near(listener)))
             .then_some(ConfigError::Conflict(reason))
     });
     unknown.collect()
@@ -172,10 +172,11 @@ pub(crate) fn of_unknown_listeners(settings: &Settings, checked: &Settings) -> V
 
 /// Listeners for which one of Bitnami's own variables requires client certificates, and no key does.
 pub(crate) fn unmet_variables(config: &Config, environment: &[(String, String)]) -> Vec<ConfigError> {
-    let open = config.tls.iter().filter(|(_, tls)| tls.client_auth != ClientAuth::Required);
-    let unmet = open.filter_map(|(listener, _)| {
+    let without_mtls = config.tls.iter().filter(|(_, tls)| tls.client_auth != ClientAuth::Required);
+    let errors = without_mtls.filter_map(|(listener, _)| {
         let names = [format!("KAFKA_TLS_{listener}_CLIENT_AUTH"), "KAFKA_TLS_CLIENT_AUTH".to_owned()];
-        let (name, value) = names.iter().find_map(|name| environment.iter().find(|it| it.0 == *name))?;
+        let (name, value) =
+            names.iter().find_map(|name| environment.iter().find(|entry| entry.0 == *name))?;
         let key = listener.key("ssl.client.auth");
         let reason = format!(
             "environment variable {name} is not read: set {key}=required to require client certificates"
@@ -183,7 +184,7 @@ pub(crate) fn unmet_variables(config: &Config, environment: &[(String, String)])
         (value.trim() == "required" && !config.settings.is_set(&key)).then_some(ConfigError::Conflict(reason))
     });
 
-    unmet.collect()
+    errors.collect()
 }
 
 #[cfg(test)]

@@ -14,11 +14,11 @@ fn load(lines: &str, environment: &[(&str, &str)]) -> Result<Config, String> {
 }
 
 #[test]
-fn every_security_key_changes_the_configuration_or_stops_the_start() {
+fn every_security_key_takes_effect_or_prevents_startup() {
     let oauth = "sasl.enabled.mechanisms=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url=file:/keys\n\
         sasl.oauthbearer.allow.unverified.issuer=true\nsasl.oauthbearer.allow.unverified.audience=true\n\
         ssl.allow.dn.changes=true\nssl.allow.san.changes=true\n";
-    let effect = |line: &str| load(&format!("{oauth}{line}"), &[]).map(|it| (it.tls, it.sasl));
+    let effect = |line: &str| load(&format!("{oauth}{line}"), &[]).map(|config| (config.tls, config.sasl));
     let before = effect("").unwrap();
 
     let mut tried = 0;
@@ -53,7 +53,7 @@ fn a_java_plugin_is_refused_and_kafkas_own_class_is_not() {
 }
 
 #[test]
-fn typos_are_refused_and_a_controller_ignores_the_brokers_listeners() {
+fn typos_are_rejected_and_a_controller_ignores_the_brokers_listeners() {
     assert!(
         load("listener.name.sasl_ssl.ssl.client.aut=required", &[]).unwrap_err().contains("ssl.client.auth")
     );
@@ -75,7 +75,7 @@ fn a_listeners_own_store_wins_in_either_form() {
 }
 
 #[test]
-fn bitnamis_variables_require_certificates_or_stop_the_start() {
+fn bitnami_variables_require_certificates_or_prevent_startup() {
     let variables = [
         ("KAFKA_CFG_LISTENER_NAME_SASL_SSL_SSL_CLIENT_AUTH", "required"),
         ("KAFKA_CFG_LISTENER_NAME_SASL_SSL_SCRAM_SHA_256_CONNECTIONS_MAX_REAUTH_MS", "5000"),
@@ -92,7 +92,7 @@ fn bitnamis_variables_require_certificates_or_stop_the_start() {
 }
 
 #[test]
-fn a_jaas_file_has_the_users_and_the_login_that_no_key_has() {
+fn a_jaas_file_provides_users_and_login_unless_a_property_overrides_it() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let options = format!("-Xmx1g -Dpw=secret -Djava.security.auth.login.config={}", file.path().display());
     let plain = "sasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
@@ -112,8 +112,8 @@ fn a_jaas_file_has_the_users_and_the_login_that_no_key_has() {
     );
     assert_eq!(read(&text, "").unwrap(), r#"{"ada": "x"} secret"#);
 
-    let own = format!("{text}sasl_ssl.KafkaServer {{ {} }};", module("bob"));
-    assert_eq!(read(&own, "").unwrap(), r#"{"bob": "x"} secret"#);
+    let per_listener = format!("{text}sasl_ssl.KafkaServer {{ {} }};", module("bob"));
+    assert_eq!(read(&per_listener, "").unwrap(), r#"{"bob": "x"} secret"#);
 
     let key = format!("listener.name.sasl_ssl.plain.sasl.jaas.config={}", module("eve"));
     assert_eq!(read("broken", &key).unwrap(), r#"{"eve": "x"} ${pw}"#);

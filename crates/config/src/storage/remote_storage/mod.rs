@@ -207,7 +207,9 @@ fn store(read: &Reader<'_>) -> BTreeMap<String, String> {
     let prefix = read.text(STORE_PREFIX);
     let settings = read.0.iter();
     settings
-        .filter_map(|(name, it)| Some((without_prefix(name, &prefix)?.to_owned(), it.value.clone())))
+        .filter_map(|(name, setting)| {
+            Some((without_prefix(name, &prefix)?.to_owned(), setting.value.clone()))
+        })
         .collect()
 }
 

@@ -92,7 +92,7 @@ fn other_plugins_are_reported_without_failing_the_start() {
 #[test]
 fn dynamic_changes_apply() {
     let config = enabled("rsm.config.a=1", &[]).config;
-    let set = BTreeMap::from([
+    let dynamic = BTreeMap::from([
         ("remote.log.manager.copier.thread.pool.size", "11"),
         ("remote.log.manager.expiration.thread.pool.size", "12"),
         ("remote.log.reader.threads", "13"),
@@ -118,13 +118,13 @@ fn dynamic_changes_apply() {
         ..config.remote_storage.clone()
     };
 
-    assert_eq!(validate_broker_configs(&config, &Nothing, &Nothing, &set, BrokerScope::Cluster), Ok(()));
-    assert_eq!(config.with_dynamic(&set, &Nothing).unwrap().remote_storage, expected);
-    assert_eq!(config.with_dynamic(&Nothing, &set).unwrap().remote_storage, expected);
+    assert_eq!(validate_broker_configs(&config, &Nothing, &Nothing, &dynamic, BrokerScope::Cluster), Ok(()));
+    assert_eq!(config.with_dynamic(&dynamic, &Nothing).unwrap().remote_storage, expected);
+    assert_eq!(config.with_dynamic(&Nothing, &dynamic).unwrap().remote_storage, expected);
 
-    let fixed =
+    let static_only =
         BTreeMap::from([(ENABLE, "false"), ("rsm.config.a", "2"), ("ottla.remote.cache.bytes", "9999999")]);
-    assert_eq!(config.with_dynamic(&fixed, &Nothing).unwrap().remote_storage, config.remote_storage);
+    assert_eq!(config.with_dynamic(&static_only, &Nothing).unwrap().remote_storage, config.remote_storage);
 }
 
 #[test]

@@ -1,9 +1,9 @@
-//! Decides which node that the spec does not ask for any more goes next; one step in a pass.
+//! Plans the removal of nodes that are no longer in the spec, one step per reconciliation.
 //!
-//! A broker goes once it has no replicas ([`super::reassignment`] moves them), a controller once it has no
-//! vote ([`super::quorum`]). The node's StatefulSet is deleted first. When its process has ended, the
-//! controller forgets the broker, and the node's other objects are deleted. Its claims stay: if the pool
-//! grows again, the same node comes back with them.
+//! A broker is removed once it has no replicas ([`super::reassignment`] moves them), and a controller once it
+//! is no longer a voter ([`super::quorum`]). The node's StatefulSet is deleted first. When its process has
+//! exited, the broker is unregistered and the node's other objects are deleted. If its PVCs are retained and
+//! the pool is scaled up again, the same node returns with them.
 
 use super::reassignment;
 use crate::cluster::{
@@ -18,39 +18,39 @@ use ottla_api::{
 use ottla_quorum::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A node on its way out.
+/// A node that is being removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeavingNode {
-    /// Its id.
+    /// The node ID.
     pub id: NodeId,
-    /// Its pool.
+    /// The node pool's name.
     pub pool: String,
-    /// Name of its objects.
+    /// The name of the node's objects.
     pub name: String,
-    /// Holds partitions.
+    /// The node has the broker role.
     pub is_broker: bool,
-    /// Uid of its StatefulSet, while it has one.
+    /// The UID of the StatefulSet, if it still exists.
     pub set: Option<String>,
-    /// It has not gone yet.
+    /// The pod still exists.
     pub has_pod: bool,
-    /// Its process runs.
+    /// The process is running.
     pub is_running: bool,
 }
 
-/// What this pass does about them.
+/// The scale-down actions of one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// Who stays for now, and why.
+    /// The nodes that are not fully removed yet, each with its status message.
     pub held: BTreeMap<NodeId, String>,
-    /// Those that cannot go as things are: they keep their partitions and their votes.
+    /// The nodes that cannot be removed at present. They keep their replicas and remain voters.
     pub blocked: BTreeSet<NodeId>,
-    /// Those that still have replicas: they keep their votes until they have none.
+    /// The nodes that still have replicas. They remain voters until they have none.
     pub full: BTreeSet<NodeId>,
-    /// One step.
+    /// The next step.
     pub step: Option<Step>,
 }
 
-/// A step on the way out.
+/// A step in the removal of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Delete the StatefulSet with this name and uid.
@@ -62,7 +62,7 @@ pub enum Step {
         /// Its uid.
         uid: String,
     },
-    /// The process is gone: have the broker forgotten, if it is one, then drop what remains.
+    /// The process has exited. Unregister the node if it is a broker, and then delete its remaining objects.
     Forget {
         /// The node.
         id: NodeId,
@@ -71,7 +71,7 @@ pub enum Step {
     },
 }
 
-/// The nodes that are there and not asked for, by id.
+/// The existing nodes that are not in the spec, ordered by ID.
 pub fn leaving(cluster: &ValidatedCluster, observed: &Observed) -> Vec<LeavingNode> {
     let wanted: BTreeSet<NodeId> = cluster.nodes.iter().map(|n| n.id).collect();
     let sets = observed.stateful_sets.iter().filter_map(pool_and_id);
@@ -81,8 +81,8 @@ pub fn leaving(cluster: &ValidatedCluster, observed: &Observed) -> Vec<LeavingNo
     gone.map(|(id, pool)| node(cluster, observed, id, pool)).collect()
 }
 
-/// The brokers that are still registered and not asked for, of which only PVCs are left. The cluster was
-/// deleted before they were removed.
+/// The registered brokers that are not in the spec and of which only PVCs are left, because the cluster was
+/// deleted before their removal finished.
 pub fn left_registered(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -107,6 +107,7 @@ fn node(cluster: &ValidatedCluster, observed: &Observed, id: NodeId, pool: Strin
         Some(line.split(',').any(|role| role == "broker"))
     });
     let pod = observed.pods.iter().find(|p| p.name_any() == names::pod(&name));
+
     LeavingNode {
         id,
         pool,
@@ -118,14 +119,16 @@ fn node(cluster: &ValidatedCluster, observed: &Observed, id: NodeId, pool: Strin
     }
 }
 
-/// Plans the pass.
+/// Plans the next scale-down step.
 pub fn plan(leaving: &[LeavingNode], answers: &KafkaState, moves: &reassignment::Plan) -> Plan {
     let mut plan = Plan::default();
     let verdicts = leaving.iter().rev().map(|node| (node, judge(node, answers, moves)));
     let mut verdicts: Vec<_> = verdicts.collect();
-    // Who does not run is away to the controller, and keeps others from stopping, until it is forgotten.
+    // Stopped nodes come first. Until they are unregistered, the controller counts them as down and lets no
+    // other node stop.
     let is_last = |verdict: &Verdict| !matches!(verdict, Verdict::Step(Step::Forget { .. }));
     verdicts.sort_by_key(|(node, verdict)| (is_last(verdict), node.is_running));
+
     for (node, verdict) in verdicts {
         match verdict {
             Verdict::Step(step) if plan.step.is_none() => {
@@ -158,7 +161,7 @@ enum Verdict {
     Blocked(String),
 }
 
-/// What keeps a broker while it has replicas.
+/// The reason why a broker's replicas prevent its removal, if they do.
 fn replicas(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan) -> Option<Verdict> {
     if let Some(why) = &moves.refused {
         return Some(Verdict::Blocked(why.clone()));
@@ -166,6 +169,7 @@ fn replicas(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan
     let Some(placement) = &answers.placement else {
         return Some(Verdict::Full("waiting for the controllers to respond".to_owned()));
     };
+
     let what = match placement.on(node.id.0).count() {
         0 => return None,
         1 => "1 partition still has a replica on it".to_owned(),
@@ -181,6 +185,7 @@ fn judge(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan) -
     {
         return verdict;
     }
+
     let Some(uid) = &node.set else {
         return match node.has_pod {
             true => Verdict::Waits("its pod is stopping".to_owned()),
@@ -190,12 +195,14 @@ fn judge(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan) -
             false => Verdict::Step(Step::Forget { id: node.id, is_broker: node.is_broker }),
         };
     };
+
     let Some(quorum) = &answers.quorum else {
         return Verdict::Waits("waiting until the active controller is known".to_owned());
     };
     if quorum.voters.iter().any(|v| v.id == node.id.0) {
         return Verdict::Waits("waiting for it to be removed from the voters".to_owned());
     }
+
     Verdict::Step(Step::Stop { id: node.id, name: node.name.clone(), uid: uid.clone() })
 }
 
@@ -227,12 +234,14 @@ mod tests {
         }
     }
 
-    /// Three nodes are there, one is asked for; the last one has stopped already, or not.
+    /// The leaving nodes after scaling from three nodes to one. If `stopped`, the last one has no
+    /// StatefulSet.
     fn two_leave(stopped: bool) -> Vec<LeavingNode> {
         let three =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(3)), &Observed::default()).unwrap();
         let made =
             workload(&three, &Observed::default(), &crate::cluster::build::address::Addresses::default());
+
         let mut observed = Observed::default();
         for node in made.nodes {
             let mut set = node.stateful_set;
@@ -243,6 +252,7 @@ mod tests {
         if stopped {
             observed.stateful_sets.truncate(2);
         }
+
         let one = validated(&cluster(|_| {}), &observed).unwrap();
         leaving(&one, &observed)
     }
@@ -258,6 +268,7 @@ mod tests {
         let moves =
             reassignment::Plan { waits: Some("pod a is not ready".into()), ..reassignment::Plan::default() };
         let plan = plan(&two_leave(false), &answers(&[0, 1, 2], &[0, 2]), &moves);
+
         assert_eq!((plan.full, plan.blocked), (BTreeSet::from([NodeId(2)]), BTreeSet::new()));
         let told = "is being removed; 1 partition still has a replica on it; the reassignment is waiting: \
             pod a is not ready";
@@ -289,6 +300,7 @@ mod tests {
         let mut moves = reassignment::Plan::default();
         assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[0]), &moves).step, Some(forget));
         assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[2]), &moves).full, BTreeSet::from([NodeId(2)]));
+
         moves.record.cordoned.push(2);
         assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[0]), &moves).step, None, "still cordoned");
     }
@@ -303,6 +315,7 @@ mod tests {
             Some(Step::Forget { id: NodeId(1), is_broker: true }),
             "not the highest first"
         );
+
         leaving[0].has_pod = true;
         let found = plan(&leaving, &answers(&[0], &[0]), &reassignment::Plan::default());
         assert!(matches!(found.step, Some(Step::Stop { id: NodeId(2), .. })), "{found:?}");

@@ -14,33 +14,32 @@ use ottla_api::cluster::{ProposedAcl, ProposedResource, SecurityStatus, Stage, T
 use ottla_client::admin::{AT_MOST, AccessReport, Denial, OpenClient};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// `quietSeconds` when it is absent.
 const QUIET: i64 = 3600;
 
-/// What the nodes that serve say about their security.
+/// The security reports of the ready nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Reports {
-    /// Of those that have answered.
+    /// The reports of the nodes that responded.
     pub all: Vec<AccessReport>,
-    /// Nodes that do not have their newest Secret yet, or have not answered.
+    /// The nodes that have not loaded their latest Secret, or did not respond.
     pub pending: Vec<i32>,
-    /// Why nodes do not take their Secret.
+    /// The reasons why nodes cannot apply their Secret.
     pub refusals: Vec<String>,
 }
 
 impl Reports {
-    /// Whether every node of the cluster has all of its Secret in force.
+    /// Whether every node of the cluster has fully applied its Secret.
     pub fn are_complete(&self, cluster: &ValidatedCluster) -> bool {
         self.all.len() == cluster.nodes.len() && self.pending.is_empty() && self.refusals.is_empty()
     }
 }
 
-/// How far a trial looks back, in seconds.
+/// The observation period of permissive mode, in seconds.
 pub fn quiet_seconds(cluster: &ValidatedCluster) -> i64 {
     cluster.security.quiet_seconds.unwrap_or(QUIET)
 }
 
-/// The status without its authorities. The next pass gives the nodes the stages that it has.
+/// Builds the security status, except for the CAs. The next reconciliation applies its stages to the nodes.
 pub fn plan(
     cluster: &ValidatedCluster,
     before: Option<&SecurityStatus>,
@@ -52,6 +51,7 @@ pub fn plan(
         |before: &&SecurityStatus| on_trial().all(|name| before.protections.get(name) == Some(&Stage::Trial));
     let since = before.filter(goes_on).and_then(|it| Some(it.trial_since.as_ref()?.0));
     let since = since.or_else(|| reports.are_complete(cluster).then(|| later(now, 0)));
+
     let seen = Violations::of(cluster, reports);
     let mut status = SecurityStatus {
         protections: cluster.protections.clone(),
@@ -67,6 +67,7 @@ pub fn plan(
         proposed_acls: proposed(&seen.denials),
         ..SecurityStatus::default()
     };
+
     for name in on_trial() {
         if let Some(why) = seen.against(name).or_else(|| unproven(cluster, reports, since, now)) {
             status.waiting.push(match name.rsplit_once('.') {
@@ -81,7 +82,7 @@ pub fn plan(
     status
 }
 
-/// Why no trial ends, even one that has seen nobody.
+/// The reason why no setting can be enforced yet, even one without violations.
 fn unproven(
     cluster: &ValidatedCluster,
     reports: &Reports,
@@ -118,6 +119,7 @@ impl<'a> Violations<'a> {
         };
         let clients = reports.all.iter().flat_map(|it| &it.open_clients);
         let denials = reports.all.iter().flat_map(|it| &it.denials);
+
         Self {
             clients: clients
                 .filter(|it| counts(&protection(&it.what), it.ago_ms))
@@ -144,7 +146,7 @@ fn protection(client: &OpenClient) -> String {
     protections::name(&client.listener, client.lacks)
 }
 
-/// The entries that would allow what was denied, by user.
+/// By user, the ACLs that would allow the denied requests.
 fn proposed(denials: &BTreeSet<&Denial>) -> BTreeMap<String, Vec<ProposedAcl>> {
     let mut all: BTreeMap<String, Vec<ProposedAcl>> = BTreeMap::new();
     for denial in denials.iter().take(2 * AT_MOST) {
@@ -152,6 +154,7 @@ fn proposed(denials: &BTreeSet<&Denial>) -> BTreeMap<String, Vec<ProposedAcl>> {
         type_.get_mut(..1).into_iter().for_each(str::make_ascii_lowercase);
         let resource =
             ProposedResource { name: (type_ != "cluster").then(|| denial.resource.clone()), type_ };
+
         let user = denial.principal.strip_prefix("User:").unwrap_or(&denial.principal);
         let entries = all.entry(user.to_owned()).or_default();
         match entries.last_mut().filter(|entry| entry.resource == resource) {
@@ -172,7 +175,7 @@ mod tests {
     use ottla_client::admin::{Lack, Seen};
     use serde_json::json;
 
-    /// Two nodes that have had TLS and the authorizer on trial for `seconds`.
+    /// The status of two nodes that have had TLS and authorization in permissive mode for `seconds`.
     fn after(seconds: i64, change: impl FnOnce(&mut ValidatedCluster, &mut Reports)) -> SecurityStatus {
         let resource = cluster(|spec| {
             spec["nodePools"][0]["replicas"] = json!(2);
@@ -184,6 +187,7 @@ mod tests {
         cluster.security.target = Some(Target::Closed);
         let quiet = AccessReport { watched_ms: 1_000_000, ..AccessReport::default() };
         let mut reports = Reports { all: vec![quiet; 2], ..Reports::default() };
+
         let first = plan(&cluster, None, &reports, Timestamp::UNIX_EPOCH);
         change(&mut cluster, &mut reports);
         plan(&cluster, Some(&first), &reports, later(Timestamp::UNIX_EPOCH, seconds))
@@ -197,6 +201,7 @@ mod tests {
     fn a_trial_ends_only_when_every_node_has_watched_all_the_time() {
         let ended = after(60, |_, _| {});
         assert_eq!((enforced(&ended), ended.pending_nodes), ([true; 2], vec![0, 1]));
+
         for held in [
             after(59, |_, _| {}),
             after(60, |_, reports| reports.all.truncate(1)),
@@ -220,6 +225,7 @@ mod tests {
             };
             after(600, |_, reports| reports.all[1].open_clients.push(Seen { what, ago_ms }))
         };
+
         assert_eq!((enforced(&seen(59_000)), enforced(&seen(60_000))), ([false, true], [true; 2]));
         assert_eq!(seen(0).open_clients, ["internal.tls: \"shop\" at ::1"]);
     }
@@ -240,9 +246,11 @@ mod tests {
             },
             ago_ms: 0,
         });
+
         let status =
             after(600, |_, reports| reports.all.iter_mut().for_each(|it| it.denials = denials.to_vec()));
         assert_eq!(enforced(&status), [true, false]);
+
         let acls = json!([
             {"resource": {"type": "cluster"}, "operations": ["Describe"]},
             {"resource": {"type": "topic", "name": "orders"}, "operations": ["Read", "Write"]},

@@ -32,6 +32,7 @@ pub fn is_scaling_complete(cluster: &ValidatedCluster, observed: &Observed, answ
     let is_filling = moves.rebalance == Rebalance::Auto && !moves.record.filling.is_empty();
     let votes =
         |id: i32| answers.quorum.as_ref().is_some_and(|it| it.voters.iter().any(|voter| voter.id == id));
+
     nodes.iter().map(|node| &node.id.0).eq(&moves.known)
         && observed.stateful_sets.iter().all(|set| nodes.iter().any(|node| node.name == set.name_any()))
         && (nodes.len() == 1 || cluster.controllers().all(|node| votes(node.id.0)))
@@ -47,21 +48,25 @@ pub fn min_isr(cluster: &ValidatedCluster, image: &MetadataImage, is_scaling_com
         ..3 if size.pending => ("2", "1"),
         _ => return Vec::new(),
     };
+
     let is_chosen = |key: &str| is_chosen(cluster, key);
     // After a raise, the partition must still tolerate the loss of a broker.
     let has_spare = |it: &PartitionImage| to == "1" || (it.isr.len() >= 3 && !it.is_reassigning());
+
     let mut due = Vec::new();
     for (name, keys) in INTERNAL {
         let topic = image.topics.by_name(name).filter(|_| !keys.iter().any(|key| is_chosen(key)));
         let topic = topic.filter(|topic| topic.partitions.values().all(|it| has_spare(it)));
         due.extend(topic.map(|topic| ConfigResource::topic(topic.name.clone())));
     }
+
     // A single replica is its own minimum. Only once after scaling, so that a value set by hand stays.
     let inheriting = image.topics.iter().filter(|it| !image.configs.topic(&it.name).contains_key(MIN_ISR));
     let mut partitions = inheriting.flat_map(|topic| topic.partitions.values());
     if size.pending && !is_chosen(MIN_ISR) && partitions.all(|it| it.replicas.len() == 1 || has_spare(it)) {
         due.push(ConfigResource::default_broker());
     }
+
     due.retain(|it| image.configs.get(it).and_then(|all| all.get(MIN_ISR)).is_some_and(|it| &**it == from));
     due.into_iter().map(|resource| Setting { resource, key: MIN_ISR, value: Some(to.to_owned()) }).collect()
 }

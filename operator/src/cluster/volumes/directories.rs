@@ -1,5 +1,4 @@
-//! Log directories that their brokers cannot write to, while all nodes serve: one that has failed, or that is
-//! full.
+//! Reports failed and full log directories, which brokers cannot write to although they are ready.
 
 use super::{Note, PresentVolume, present};
 use crate::{
@@ -14,7 +13,7 @@ use std::collections::BTreeMap;
 
 const FAILED: &str = "DirectoryFailed";
 
-/// What is wrong with the directories of brokers that serve.
+/// The problems with the log directories of ready brokers.
 pub(super) fn troubles(cluster: &KafkaCluster, observed: &Observed, context: &Context) -> Vec<Note> {
     let key = ClusterKey::of(cluster);
     let volumes = present(cluster, observed);
@@ -22,26 +21,29 @@ pub(super) fn troubles(cluster: &KafkaCluster, observed: &Observed, context: &Co
         Some(image) => failed(&volumes, &image),
         None => told_before(cluster),
     };
+
     let full = context.clusters.full_volumes(&key);
     let is_full = |volume: &&PresentVolume<'_>| volume.asked.is_some() && full.contains(&volume.claim_name());
     notes.extend(volumes.iter().filter(is_full).map(told_full));
     notes
 }
 
-/// Nodes that have told the controllers of fewer directories than they have volumes. Which is lacking they
-/// say in their logs: but for the first one's, the ids of directories are their own.
+/// Finds brokers that have fewer online directories in the metadata than they have volumes. Only a broker's
+/// log shows which one has failed, because the operator knows only the first directory's ID.
 fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<Note> {
     let mut mounted: BTreeMap<NodeId, Vec<&PresentVolume<'_>>> = BTreeMap::new();
     for volume in volumes.iter().filter(|it| it.is_mounted() && it.pod.is_some_and(pod::is_ready)) {
         mounted.entry(volume.node).or_default().push(volume);
     }
+
     let told = |(node, volumes): (NodeId, Vec<&PresentVolume<'_>>)| {
         let online = image.active_broker(node.0)?.log_dirs.len();
         let lacking = volumes.len().checked_sub(online).filter(|lacking| *lacking > 0 && online > 0)?;
-        // Without the first one a node ends.
+        // A node exits if its first volume fails.
         let first = volumes.first()?.pool.storage.volumes.first()?.id;
         let claims: Vec<_> = volumes.iter().filter(|it| it.id != first).map(|it| it.claim_name()).collect();
         let pod = volumes.first()?.pod.map(ResourceExt::name_any)?;
+
         let message = format!(
             "node {node} cannot read or write {lacking} of its volumes (among PVCs {}), so the replicas \
              there are offline; its log has the error. After repairing the volume, run: kubectl delete pod \
@@ -53,7 +55,7 @@ fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<Note> {
     mounted.into_iter().filter_map(told).collect()
 }
 
-/// What has failed by the last word, while nobody can say whether it still does.
+/// Repeats the last reported failure while the metadata is unavailable.
 fn told_before(cluster: &KafkaCluster) -> Vec<Note> {
     let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
     let mut failed = conditions.filter(|it| it.type_ == "VolumesReady" && it.reason == FAILED);
@@ -89,6 +91,7 @@ mod tests {
             image.apply(&broker.into()).unwrap();
             failed(&present(&cluster, &observed), &image).into_iter().map(|note| note.message).next()
         };
+
         assert_eq!(told(2, false), None);
         assert!(told(1, false).unwrap().contains("1 of its volumes (among PVCs data-1-demo-main-0)"));
         assert_eq!(told(1, true), None, "it has not said so lately");

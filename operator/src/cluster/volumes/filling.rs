@@ -1,6 +1,6 @@
-//! Volumes that fill, and those that grow by themselves then. Brokers tell how full their directories are;
-//! the fuller one is, the sooner it is looked at again. The claim says how large a volume is, whoever made it
-//! so: nodes of a pool may differ.
+//! Monitors disk usage and implements `autoGrow`. Brokers are polled for the usage of their log directories,
+//! and more often as these fill up. A volume's size comes from its PVC rather than the spec, so the nodes of
+//! a pool may differ.
 
 use super::{expansion, requested};
 use crate::{
@@ -26,37 +26,38 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// How often it is decided who is due.
+/// How often to check which brokers are due for a poll.
 const TICK: Duration = Duration::from_millis(500);
-/// For a broker's answer.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// The least and the most between two looks at a node.
+/// The bounds of the interval between two polls of a broker.
 const SOONEST: Duration = Duration::from_secs(1);
 const LATEST: Duration = Duration::from_secs(30);
-/// Faster than a disk is filled, in bytes per second.
+/// An upper estimate of how fast a disk fills, in bytes per second.
 const RATE: u64 = 400_000_000;
 const MIB: u64 = 1 << 20;
 
-/// What is due about a volume above its mark.
+/// The action for a volume whose usage is above the `autoGrow` threshold.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verdict {
-    /// It is to ask for this much.
+    /// Request this size.
     Grow(Quantity),
-    /// It has what it may have.
+    /// The volume has reached `autoGrow.max`.
     AtMaximum,
-    /// It has been asked for more, and its file system has not grown yet.
+    /// An expansion was requested, but the file system has not grown yet.
     Waits,
 }
 
-/// Looks at the volumes of all brokers, and has those grow that may by themselves, until `stop`.
+/// Polls the disk usage of all brokers and expands volumes with `autoGrow`, until `stop` is canceled.
 pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: CancellationToken) {
     let mut next: HashMap<String, Instant> = HashMap::new();
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         if context.writer.is_leading().is_err() {
             continue;
         }
+
         let now = Instant::now();
         let guarded: Vec<_> = clusters.iter().flat_map(Store::state).collect();
         let all = guarded.iter().filter_map(|c| c.0.as_ref().ok()).flat_map(brokers);
@@ -69,6 +70,7 @@ pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: Can
                 None => due.push((key, node)),
             }
         }
+
         let looks = due
             .into_iter()
             .map(async |(key, (cluster, pool, node))| (key, look(&context, cluster, pool, node).await));
@@ -77,7 +79,7 @@ pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: Can
     }
 }
 
-/// Those that serve.
+/// The cluster's ready brokers.
 fn brokers(cluster: &KafkaCluster) -> impl Iterator<Item = (&KafkaCluster, &NodePool, &NodeStatus)> {
     let pools = cluster.spec.node_pools.iter().filter(|pool| pool.roles.contains(&Role::Broker));
     let nodes = cluster.status.iter().flat_map(|s| &s.nodes).filter(|node| node.ready);
@@ -86,7 +88,7 @@ fn brokers(cluster: &KafkaCluster) -> impl Iterator<Item = (&KafkaCluster, &Node
     })
 }
 
-/// Looks at one node; how long until the next time.
+/// Polls one broker, and returns the delay until its next poll.
 async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: &NodeStatus) -> Duration {
     let key = ClusterKey::of(cluster);
     let admin = context.kafka.admin(&key, &names::replication_address(&node.name, &key.namespace));
@@ -98,10 +100,12 @@ async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: 
         }
         Err(_) => return SOONEST * 3,
     };
+
     let key = ClusterKey::of(cluster);
     let reserve = reserve(cluster, pool, node);
     let mut soonest = LATEST;
     context.clusters.update_reading(&key, |it| it.disks.insert(node.id, disks(&directories, reserve)));
+
     for directory in &directories {
         let volume = pool.storage.volumes.iter().find(|v| names::volume_of(&directory.path) == Some(v.id));
         let Some(volume) = volume else { continue };
@@ -111,6 +115,7 @@ async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: 
         if context.clusters.set_volume_full(&key, &claim, is_full(directory, reserve)) {
             context.metadata.call(&key);
         }
+
         let Some(grow) = &volume.auto_grow else {
             soonest = soonest.min(pace(directory).max(SOONEST * 5));
             continue;
@@ -131,7 +136,7 @@ fn disks(directories: &[LogDirectory], reserve: Option<u64>) -> Vec<Disk> {
     directories.iter().filter_map(disk).collect()
 }
 
-/// What a broker keeps back of each file system, where the spec says so, in bytes.
+/// The bytes that a broker reserves on each file system, if the spec sets them.
 fn reserve(cluster: &KafkaCluster, pool: &NodePool, node: &NodeStatus) -> Option<u64> {
     const KEY: &str = "ottla.disk.reserve.bytes";
     let own =
@@ -139,14 +144,15 @@ fn reserve(cluster: &KafkaCluster, pool: &NodePool, node: &NodeStatus) -> Option
     own.or_else(|| cluster.spec.config.rendered().ok()?.remove(KEY))?.parse().ok()
 }
 
-/// Whether the broker refuses producers: there is less than its reserve, which it works out in the same way.
+/// Whether the broker rejects produce requests because the free space is below its reserve. This mirrors the
+/// broker's own calculation.
 fn is_full(directory: &LogDirectory, reserve: Option<u64>) -> bool {
     let reserve = reserve.unwrap_or((directory.total / 20).min(1 << 30));
-    // Producers come back when there is a little more.
+    // The broker accepts writes again only slightly above the reserve.
     directory.total > 0 && directory.usable < reserve + reserve / 16
 }
 
-/// Long enough to be cheap, short enough that nobody fills half of what is free meanwhile.
+/// Long enough to be cheap, but short enough that at most half of the free space can fill in between.
 fn pace(directory: &LogDirectory) -> Duration {
     Duration::from_millis(directory.usable / (RATE / 1000) / 2).clamp(SOONEST, LATEST)
 }
@@ -179,6 +185,7 @@ async fn act(
             return tracing::warn!(pvc = name, "timed out reading a PVC for automatic expansion; will retry");
         }
     };
+
     match judge(grow, &claim, directory) {
         None | Some(Verdict::Waits) => {}
         Some(Verdict::AtMaximum) => {
@@ -220,18 +227,19 @@ async fn act(
     }
 }
 
-/// What is due about a volume above its mark; none where the claim does not say how large it is.
+/// Decides how to expand a volume that is above its threshold. Returns `None` if the PVC has no size.
 pub fn judge(grow: &AutoGrow, claim: &PersistentVolumeClaim, directory: &LogDirectory) -> Option<Verdict> {
     let has = quantity::bytes(requested(claim)?)?;
     let most = quantity::bytes(&Quantity(grow.max.clone()))?;
     if has >= most {
         return Some(Verdict::AtMaximum);
     }
-    // File systems on one disk have its size, whatever their claims say; one more step would be no use there
-    // either.
+    // This also covers volumes that share a disk. They have the disk's size regardless of their PVCs, so
+    // another step would not help.
     if claim.annotations().get(names::GROWN_FROM).is_some_and(|total| *total == directory.total.to_string()) {
         return Some(Verdict::Waits);
     }
+
     let step = match grow.by.strip_suffix('%') {
         Some(percent) => u64::try_from(u128::from(has) * percent.parse::<u128>().ok()? / 100).ok()?,
         None => quantity::bytes(&Quantity(grow.by.clone()))?,
@@ -288,6 +296,7 @@ mod tests {
         assert!(is_full(&directory(1000, 49), None) && !is_full(&directory(1000, 60), None));
         assert!(!is_full(&directory(1 << 40, 2 << 30), None), "no more than 1 GiB is kept back");
         assert!(is_full(&directory(1000, 99), Some(100)) && !is_full(&directory(1000, 0), Some(0)));
+
         let spec = crate::fixtures::cluster(|spec| {
             spec["config"]["ottla.disk.reserve.bytes"] = json!(7);
             spec["nodeConfig"] = json!([{"node": 1, "config": {"ottla.disk.reserve.bytes": "9"}}]);
@@ -297,6 +306,7 @@ mod tests {
         };
         let of = |id| reserve(&spec, &spec.spec.node_pools[0], &node(id));
         assert_eq!((of(0), of(1)), (Some(7), Some(9)));
+
         let states = ClusterStates::default();
         let shop = |name: &str| ClusterKey { namespace: "shop".into(), name: name.into() };
         assert!(states.set_volume_full(&shop("a"), "x", true) && !states.set_volume_full(&shop("a"), "x", true));

@@ -1,10 +1,10 @@
-//! Claims hold data and may have no owner. Tools that clean up after themselves take such objects for their
-//! own by a shared label, or because they once were among their manifests. So claims have no such label, and
-//! every tool's own mark that it is to leave them alone.
+//! Protects PVCs from being pruned by deployment tools such as Argo CD and Helm. PVCs hold data and may have
+//! no owner. These tools consider such an object their own if it has the instance label, or was once in their
+//! manifests. So PVCs do not have that label, and carry each tool's opt-out annotation.
 //!
-//! Claims without the marks were made by a release that did not know of them, or come from a backup of that
-//! time. They are mended in each pass over their cluster, and those of clusters that are gone when the
-//! operator takes over.
+//! PVCs without the annotations come from an older release or from a backup of one. They are patched when
+//! their cluster is reconciled. The PVCs of deleted clusters are patched when the operator becomes the
+//! leader.
 
 use crate::{
     cluster::build::pvc,
@@ -20,10 +20,10 @@ use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
-/// After a claim could not be mended.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// What a claim lacks. Whoever gives a marked one the label again means it.
+/// The patch for a PVC that lacks any of the annotations. If an annotated PVC has the instance label, a user
+/// added it deliberately, so it stays.
 fn lacking(annotations: &BTreeMap<String, String>) -> Option<Value> {
     let mut marks = pvc::marks();
     marks.retain(|key, _| !annotations.contains_key(key));
@@ -31,7 +31,7 @@ fn lacking(annotations: &BTreeMap<String, String>) -> Option<Value> {
     (!marks.is_empty()).then_some(change)
 }
 
-/// Mends the claims of a cluster. What fails is tried again in the next pass.
+/// Patches a cluster's PVCs. Failures are retried in the next reconciliation.
 pub(super) async fn carry_out(observed: &mut Observed, context: &Context) {
     for claim in &mut observed.claims {
         if let Some(mended) = mend(&context.writer, claim).await {
@@ -40,8 +40,8 @@ pub(super) async fn carry_out(observed: &mut Observed, context: &Context) {
     }
 }
 
-/// Mends all claims in `namespace` (everywhere without one), each time that the Lease becomes ours, until
-/// `stop`.
+/// Patches all PVCs in `namespace`, or in all namespaces, whenever this operator acquires the Lease. Runs
+/// until `stop` is canceled.
 pub async fn run(
     context: Arc<Context>,
     namespace: Option<String>,
@@ -62,11 +62,12 @@ pub async fn run(
     stop.run_until_cancelled(run).await;
 }
 
-/// Whether all that need it are mended.
+/// Returns whether all necessary patches succeeded.
 async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
     let claims = api::<PersistentVolumeClaim>(writer.client(), namespace);
     let labelled = format!("{},{}", names::any_cluster_selector(), names::INSTANCE);
     let mut page = ListParams::default().labels(&labelled).limit(100);
+
     let mut is_done = true;
     loop {
         let found = match claims.list_metadata(&page).await {
@@ -79,9 +80,11 @@ async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
                 return false;
             }
         };
+
         for claim in found.items.iter().filter(|claim| lacking(claim.annotations()).is_some()) {
             is_done &= mend(writer, claim).await.is_some();
         }
+
         match found.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) => page = page.continue_token(&token),
             None => return is_done,
@@ -89,11 +92,12 @@ async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
     }
 }
 
-/// The claim as it is then, where it needed to be mended and that was possible.
+/// Returns the patched PVC, or `None` if it needed no patch or the patch failed.
 async fn mend(writer: &Writer, claim: &impl ResourceExt) -> Option<PersistentVolumeClaim> {
     let change = lacking(claim.annotations())?;
     let namespace = claim.namespace().unwrap_or_default();
     let name = claim.name_any();
+
     match writer.amend::<PersistentVolumeClaim>(&namespace, &name, &change).await {
         Ok(mended) => Some(mended),
         Err(error) => {
@@ -116,7 +120,7 @@ mod tests {
     };
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-    /// As the release of commit 7d90623 left it.
+    /// A PVC as created by the release of commit 7d90623.
     fn of_old() -> PersistentVolumeClaim {
         let mut claim = fixtures::claims(&fixtures::cluster(|_| {})).remove(0);
         claim.annotations_mut().retain(|key, _| key.starts_with("ottla.dev/"));
@@ -139,13 +143,14 @@ mod tests {
         }
     }
 
-    /// Argo CD compares and prunes nothing that has an owner.
+    /// Argo CD neither compares nor prunes objects that have an owner.
     #[test]
     fn whatever_else_is_made_has_an_owner() {
         let all = fixtures::cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
         let cluster = fixtures::validated(&all, &Observed::default()).unwrap();
         let there = Observed::default();
         let workload = build::workload(&cluster, &there, &build::address::Addresses::default());
+
         let mut owned: Vec<ObjectMeta> = Vec::new();
         owned.extend(build::foundation(&cluster, &there).services.into_iter().map(|it| it.metadata));
         owned.extend(workload.nodes.iter().map(|it| it.stateful_set.metadata.clone()));
@@ -154,6 +159,7 @@ mod tests {
         owned.extend(
             build::pdb::build(&cluster, &there, &Default::default()).into_iter().map(|it| it.metadata),
         );
+
         for metadata in owned {
             let owners = metadata.owner_references.unwrap_or_default();
             assert_eq!(owners, std::slice::from_ref(&cluster.owner), "{:?}", metadata.name);
@@ -185,7 +191,9 @@ mod tests {
             }
             _ => (200, serde_json::to_value(&new).unwrap()),
         });
+
         assert!(mend_all(&writer, None).await);
+
         let claim = "/api/v1/namespaces/shop/persistentvolumeclaims/data-0-demo-main-0";
         let found = steps(&asked);
         assert_eq!(found.len(), 2, "one look, and one of the two claims: {found:?}");

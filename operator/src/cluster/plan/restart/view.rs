@@ -1,4 +1,4 @@
-//! One node as a restart sees it: what is rendered, what is there, and how they differ.
+//! The restart planner's view of one node: its desired state, its observed state, and how they differ.
 
 use super::turn::SETTLING;
 use crate::cluster::{
@@ -20,54 +20,54 @@ use k8s_openapi::api::{
 use kube::ResourceExt;
 use ottla_api::names;
 
-/// So long a node that does not serve is waited for before its restart is thought to help: it may need
-/// others, which start as well.
+/// How long a node may be unready before it counts as stuck. It may depend on other nodes that are also
+/// starting.
 const START: SignedDuration = SignedDuration::from_mins(1);
 
-/// How what is rendered differs from what is there.
+/// The cause of a difference between the rendered and the existing StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Not at all, or nothing is there yet.
+    /// There is no difference, or no StatefulSet yet.
     None,
-    /// By another release of the operator, or by the number of nodes: waits until the user asks for
-    /// something or consents to it. A change by the number of nodes alone waits until scaling is complete.
+    /// An operator upgrade or a new node count. The change waits for the user's next spec change or approval.
+    /// If only the node count has changed, it waits until scaling is complete.
     Unasked,
-    /// By what the user asked for.
+    /// A change that the user requested.
     Asked,
 }
 
-/// A node.
+/// The desired and observed state of a node.
 #[derive(Clone)]
 pub struct View<'a> {
-    /// As it is to be.
+    /// The desired node.
     pub node: &'a Node,
-    /// What it is rendered to.
+    /// The rendered StatefulSet and ConfigMap.
     pub rendered: &'a NodeWorkload,
-    /// Its set, where there is one; the one that it had, where that is lost.
+    /// The existing StatefulSet, or its snapshot if it was deleted.
     pub set: Option<&'a StatefulSet>,
-    /// Nobody has let the node go, and its set is gone.
+    /// The StatefulSet was deleted although the node was not removed.
     pub is_lost: bool,
-    /// Digest of the template that it last served with, where that is known.
+    /// The digest of the template with which the node was last ready, if known.
     pub served: Option<&'a String>,
-    /// What it was configured with.
+    /// The existing ConfigMap.
     pub map: Option<&'a ConfigMap>,
-    /// Its pod.
+    /// The existing pod.
     pub pod: Option<&'a Pod>,
-    /// Where that is, if racks are told apart.
+    /// The pod's rack, if rack awareness is enabled.
     pub rack: Option<&'a String>,
-    /// Between what is rendered and its set.
+    /// The difference between `rendered` and `set`.
     pub change: Change,
-    /// The pod has another template than its set.
+    /// The pod's template differs from its StatefulSet's.
     pub is_behind: bool,
-    /// Somebody wants this very pod to be made anew.
+    /// The user has requested a restart with an annotation on this pod.
     pub is_told: bool,
-    /// Why it keeps the roles that it has for now.
+    /// The reason why the node must keep its current roles for now.
     pub held: Option<String>,
-    /// Why it keeps all that it has until somebody decides otherwise.
+    /// The reason why the rollout skips the node until the user intervenes.
     pub kept: Option<String>,
 }
 
-/// Of all nodes that are asked for.
+/// Builds the views of the nodes in the spec.
 pub fn views<'a>(
     cluster: &'a ValidatedCluster,
     workload: &'a Workload,
@@ -92,6 +92,7 @@ impl<'a> View<'a> {
         let map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
         let change = set.map_or(Change::None, |set| change(set, &rendered.stateful_set));
         let served = kept::noted(rendered, observed).and_then(|it| it.get(names::SERVED));
+
         let rack = None;
         let is_behind = false;
         let is_told = false;
@@ -112,10 +113,12 @@ impl<'a> View<'a> {
             held,
             kept,
         };
+
         let template = set.and_then(|s| s.annotations().get(names::TEMPLATE));
         let has = pod.map(|p| p.annotations().get(names::TEMPLATE));
         view.is_behind = template.is_some() && has.is_some_and(|has| has != template);
         view.is_behind |= !view.is_running() && view.lacks_formatting();
+
         let wish = pod.and_then(|p| p.annotations().get(names::RESTART));
         view.is_told = wish.is_some() && wish != view.of_template(names::RESTART);
         view
@@ -126,18 +129,19 @@ impl<'a> View<'a> {
         self.set?.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref()?.get(key)
     }
 
-    /// Its pod serves.
+    /// Whether the pod is ready.
     pub fn is_ready(&self) -> bool {
         self.pod.is_some_and(is_ready)
     }
 
-    /// It has become ready less than `span` ago. A kubelet whose clock is far off is not waited for.
+    /// Whether the pod became ready less than `span` ago. A timestamp far in the future, from a kubelet with
+    /// a skewed clock, does not count.
     pub fn is_new(&self, span: SignedDuration, now: Timestamp) -> bool {
         let since = self.pod.and_then(readiness).and_then(|c| c.last_transition_time.as_ref());
         since.is_some_and(|since| now.duration_since(since.0).abs() < span)
     }
 
-    /// It has not served for so long that it does not come up by itself, as far as is known.
+    /// Whether the pod has been unready for so long that it is unlikely to recover by itself.
     pub fn is_stuck(&self, now: Timestamp) -> bool {
         let condition = self.pod.and_then(|pod| condition(pod, "Ready"));
         let since = condition.and_then(|it| it.last_transition_time.as_ref());
@@ -146,7 +150,7 @@ impl<'a> View<'a> {
         !self.is_ready() && is_long && self.closed_gate().is_none()
     }
 
-    /// It does not come up with what it has, by itself and as far as is known.
+    /// Whether the pod is crashing, unschedulable or stuck.
     fn fails(&self, now: Timestamp) -> bool {
         let Some(pod) = self.pod else { return false };
         let is_refused = || condition(pod, "PodScheduled").is_some_and(|it| it.status == "False");
@@ -156,94 +160,97 @@ impl<'a> View<'a> {
             && (pod::failing(pod).is_some() || is_refused() || (self.is_stuck(now) && !is_stopping))
     }
 
-    /// It is away to take a change, and nothing says that it does not come back.
+    /// Whether the node is down to apply a change, with no sign of failure.
     pub fn is_restarting(&self, now: Timestamp) -> bool {
         !self.is_ready() && !self.fails(now) && self.served.is_some() && !self.has_served()
     }
 
-    /// It has served with what its set has, as far as is known.
+    /// Whether the node is known to have been ready with its StatefulSet's current template.
     pub fn has_served(&self) -> bool {
         self.served == self.set.and_then(|set| set.annotations().get(names::TEMPLATE))
     }
 
-    /// It fails with a template that it has never served with, and that nobody asks for any more: a change
-    /// was taken back.
+    /// Whether the node is failing with a template with which it was never ready, and which the spec no
+    /// longer has because the change was reverted.
     pub fn is_broken_by_change(&self, now: Timestamp) -> bool {
         self.change == Change::Asked && self.fails(now) && !self.has_served()
     }
 
-    /// With what it is made whole while it does not change; none where nothing is wrong with it, or nothing
-    /// but a change would help. One that `waits` has no turn yet in which it would take what is asked for
-    /// now.
+    /// The source from which to repair the node without applying the pending change. Returns `None` if it
+    /// needs no repair, or if only a change would help. `waits` means that the node may not apply the current
+    /// spec yet.
     pub fn keeps(&self, waits: bool, now: Timestamp) -> Option<Keeps> {
         if waits && self.is_broken_by_change(now) {
             return self.served.map(|_| Keeps::Served);
         }
+
         let template = &self.set?.spec.as_ref()?.template;
         let formats = template.metadata.as_ref().and_then(|it| it.annotations.as_ref()?.get(names::FORMATS));
         let is_due = self.is_lost || formats != kept::to_format(template, self.node).as_ref();
         is_due.then_some(Keeps::Present)
     }
 
-    /// Its containers were ready when its machine was last heard of: only the machine is known to be away.
+    /// Whether the pod is unready although its containers were ready at the kubelet's last report. Then only
+    /// the Kubernetes node is known to be unreachable.
     pub fn is_silent(&self) -> bool {
         let ready = self.pod.and_then(|pod| condition(pod, "ContainersReady"));
         !self.is_ready() && ready.is_some_and(|it| it.status == "True") && self.closed_gate().is_none()
     }
 
-    /// It serves, and waits for a gate of its pod.
+    /// The readiness gate that an otherwise ready pod is waiting for.
     pub fn closed_gate(&self) -> Option<&'a str> {
         self.pod.and_then(pod::closed_gate)
     }
 
-    /// It has become ready only now.
+    /// Whether the pod has only just become ready.
     pub fn is_settling(&self, now: Timestamp) -> bool {
         self.is_new(SETTLING, now)
     }
 
-    /// Its pod is on its way out, and not held up by a machine that is away.
+    /// Whether the pod is terminating, and not stuck on an unreachable Kubernetes node.
     pub fn is_going(&self, now: Timestamp) -> bool {
-        // When its grace period ends.
+        // `deletionTimestamp` is the end of the grace period.
         let until = self.pod.and_then(|pod| pod.metadata.deletion_timestamp.as_ref());
         until.is_some_and(|until| now.duration_since(until.0) < START)
     }
 
-    /// Both are in the same rack.
+    /// Whether both pods are in the same rack.
     pub fn is_near(&self, other: &View<'_>) -> bool {
         self.rack.is_some() && self.rack == other.rack
     }
 
-    /// It has all that it is to have.
+    /// Whether the node needs neither a new template nor a restart.
     pub fn is_done(&self) -> bool {
         self.change == Change::None && !self.is_released()
     }
 
-    /// Its process serves, or may be about to.
+    /// Whether the process is running or may be about to.
     pub fn is_running(&self) -> bool {
         self.pod.is_some_and(is_running)
     }
 
-    /// It is to take a changed spec, and nothing of its own keeps it.
+    /// Whether the node has a requested change, and no blocker of its own.
     pub fn may_change(&self) -> bool {
         self.change == Change::Asked && self.held.is_none() && self.kept.is_none()
     }
 
-    /// It has to be made anew: with the template that its set has.
+    /// Whether the pod must be recreated from its StatefulSet's current template.
     pub fn is_released(&self) -> bool {
         self.is_behind || self.is_told
     }
 
-    /// A directory has to be formatted, and the pod was made before that was so.
+    /// Whether a directory must be formatted, but the pod was created without that step.
     fn lacks_formatting(&self) -> bool {
         let due = self.of_template(names::FORMATS);
         due.is_some() && self.pod.is_some_and(|pod| pod.annotations().get(names::FORMATS) != due)
     }
 
-    /// What is still to be done to it.
+    /// Describes the node's pending restart for the status.
     pub fn pending(&self) -> Option<String> {
         if let Some(why) = &self.kept {
             return Some(format!("is not being restarted: {why}"));
         }
+
         let told = match self.change {
             Change::Asked if self.held.is_some() => self.held.as_deref(),
             _ if self.is_behind => Some("is restarting to apply the spec change"),

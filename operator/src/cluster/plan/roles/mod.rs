@@ -1,5 +1,6 @@
-//! Pools whose roles change. A node takes on a role by a restart, and votes only after it. It gives up a role
-//! before the restart, because the others count on it until then.
+//! Role changes of a node pool. A node gains a role by restarting, and becomes a voter only afterward. It
+//! hands over its vote or replicas before the restart that drops the role, because the cluster depends on it
+//! until then.
 
 use crate::{
     cluster::{
@@ -12,7 +13,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use ottla_api::names;
 
-/// Why `node` has to stay as `set` starts it, with a role that it is to lose.
+/// The reason why `node` cannot yet drop a role that it has in `set`.
 pub fn held(node: &Node, set: &StatefulSet, answers: &KafkaState) -> Option<String> {
     if pod::starts(set, names::CONTROLLER) && !node.is_controller() {
         let Some(quorum) = &answers.quorum else {
@@ -22,6 +23,7 @@ pub fn held(node: &Node, set: &StatefulSet, answers: &KafkaState) -> Option<Stri
             return Some("keeps the controller role until it has been removed from the voters".to_owned());
         }
     }
+
     if pod::starts(set, names::BROKER) && !node.is_broker() {
         let Some(placement) = &answers.placement else {
             return Some(
@@ -35,10 +37,12 @@ pub fn held(node: &Node, set: &StatefulSet, answers: &KafkaState) -> Option<Stri
             ));
         }
     }
+
     None
 }
 
-/// The quorum without the observers that cannot vote as they run now: brokers follow the metadata, too.
+/// The quorum without the observers that are not running as controllers. Brokers are observers too, but
+/// cannot become voters.
 pub fn of_controllers(quorum: &Quorum, observed: &Observed) -> Quorum {
     let runs_as_controller = |replica: &&Replica| {
         let id = replica.id.to_string();

@@ -22,7 +22,7 @@ const BOTH: &[&str] = &["broker", "controller"];
 const BROKER: &[&str] = &["broker"];
 const CONTROLLER: &[&str] = &["controller"];
 
-/// A cluster as it lives: what a pass plans is carried out at once.
+/// A simulated cluster in which every plan takes effect immediately.
 struct World {
     cluster: ValidatedCluster,
     observed: Observed,
@@ -52,7 +52,7 @@ fn pod(set: &StatefulSet) -> Pod {
 }
 
 impl World {
-    /// All of them run, and the controllers vote.
+    /// All nodes are running, and all controllers are voters.
     fn new(pools: Pools<'_>) -> Self {
         let cluster = validated(&cluster(spec(pools)), &Observed::default()).unwrap();
         let voters: Vec<_> = cluster.controllers().map(|n| replica(n.id.0)).collect();
@@ -63,6 +63,7 @@ impl World {
             placement: Some(Placement::default()),
             ..KafkaState::default()
         };
+
         let mut world = Self { cluster, observed: Observed::default(), answers };
         world.restart();
         world
@@ -72,10 +73,12 @@ impl World {
         self.cluster = validated(&cluster(spec(pools)), &self.observed).unwrap();
     }
 
-    /// What a pass may write is written, and whom it may restart has the new template then; their names.
+    /// Applies the restart plan, recreates the pods whose template has changed, and returns their nodes'
+    /// names.
     fn restart(&mut self) -> Vec<String> {
         let workload = workload(&self.cluster, &self.observed, &Addresses::default());
         let plan = restart::plan(&self.cluster, &workload, &self.observed, &self.answers);
+
         let mut restarted = Vec::new();
         for node in workload.nodes.into_iter().filter(|n| plan.write.contains(&n.id)) {
             let set = node.stateful_set;
@@ -93,13 +96,14 @@ impl World {
         restarted
     }
 
-    /// The next change of a voter, as long as there is one; everybody else that runs follows the metadata.
+    /// Applies the next voter change, if any. All other running nodes are observers.
     fn vote(&mut self) -> quorum::Plan {
         let wanted: BTreeSet<i32> = self.cluster.controllers().map(|n| n.id.0).collect();
         let quorum = self.answers.quorum.as_mut().unwrap();
         let ids = self.observed.pods.iter().map(|p| p.labels()[names::NODE].parse::<i32>().unwrap());
         let observers = ids.filter(|id| quorum.voters.iter().all(|v| v.id != *id));
         quorum.observers = observers.map(replica).collect();
+
         let plan = quorum::plan(&wanted, &of_controllers(quorum, &self.observed));
         match plan {
             quorum::Plan::Step(Step::Add { id, .. }) => quorum.voters.push(replica(id)),
@@ -120,7 +124,7 @@ impl World {
     }
 }
 
-/// Who votes runs as a controller, at every moment, and there are never fewer than before or after.
+/// Every voter runs as a controller at all times, and the number of voters never drops below the initial one.
 #[test]
 fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
     for (before, after) in [
@@ -133,6 +137,7 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
         let least = world.voters().len();
         world.ask(after);
         let wanted: BTreeSet<i32> = world.cluster.controllers().map(|n| n.id.0).collect();
+
         let mut passes = 0;
         loop {
             let restarted = world.restart();
@@ -147,6 +152,7 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
             passes += 1;
             assert!(passes < 30, "{before:?} to {after:?} does not end: {voters:?}");
         }
+
         assert_eq!(world.voters(), wanted);
         for node in &world.cluster.nodes {
             assert_eq!(world.has_role(node.id.0, names::CONTROLLER), node.is_controller());
@@ -160,6 +166,7 @@ fn a_role_is_kept_until_nobody_counts_on_it() {
     world.ask(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     let set = world.observed.stateful_sets[0].clone();
     let held = |world: &World| held(&world.cluster.nodes[0], &set, &world.answers);
+
     assert!(held(&world).unwrap().contains("removed from the voters"));
     world.answers.quorum.as_mut().unwrap().voters.remove(0);
     assert_eq!(held(&world), None);
@@ -180,6 +187,7 @@ fn who_is_held_keeps_its_template_even_while_it_does_not_run() {
     let mut world = World::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
     world.ask(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     world.observed.pods.clear();
+
     let workload = workload(&world.cluster, &world.observed, &Addresses::default());
     let plan = restart::plan(&world.cluster, &workload, &world.observed, &world.answers);
     assert_eq!(plan.write, BTreeSet::from([NodeId(3)]), "it is what it was, whoever votes beside it");

@@ -12,18 +12,18 @@ use ottla_api::KafkaCluster;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// A claim that is to grow.
+/// A change of a PVC's requested size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Growth {
-    /// Name of the claim.
+    /// The PVC's name.
     pub claim: String,
-    /// What it asks for.
+    /// The current request.
     pub from: String,
-    /// What it is to ask for.
+    /// The new request.
     pub to: String,
 }
 
-/// Has claims grow, and says what keeps them from it.
+/// Expands the PVCs that are smaller than the spec, and returns any problems.
 pub(super) async fn carry_out(
     cluster: &KafkaCluster,
     observed: &mut Observed,
@@ -52,19 +52,21 @@ pub(super) async fn carry_out(
             }
         }
     }
+
     notes.extend(present(cluster, observed).iter().filter_map(told));
     notes
 }
 
-/// What the API server's refusal of an expansion comes to.
+/// The problem to report when the API server rejects an expansion.
 pub fn refused(claim: &str, to: &str, why: &str) -> Note {
     let way = "set allowVolumeExpansion on its StorageClass if the driver supports expansion; otherwise \
         add a volume or a node pool with another StorageClass";
     Note::wrong("ExpansionRefused", format!("PVC {claim} cannot be expanded to {to}: {way} ({why})"))
 }
 
-/// Bound claims that ask for less than the spec; others take no other size. Those that have more were grown
-/// by somebody else, and stay, unless their storage has refused it: then the spec may ask for less again.
+/// The bound PVCs that request less than the spec. Unbound PVCs cannot be resized. A larger PVC was expanded
+/// externally and is left alone, unless the storage driver has rejected its size, in which case the request
+/// may be lowered again.
 pub fn due(volumes: &[PresentVolume<'_>]) -> Vec<Growth> {
     let of = |volume: &PresentVolume<'_>| {
         let has = requested(volume.claim)?;
@@ -77,10 +79,11 @@ pub fn due(volumes: &[PresentVolume<'_>]) -> Vec<Growth> {
         let growth = Growth { claim: volume.claim_name(), from: has.0.clone(), to: asks.clone() };
         (is_bound && is_other && is_there).then_some(growth)
     };
+
     volumes.iter().filter_map(of).collect()
 }
 
-/// What the spec says that is less than there is, by the field: one claim of each pool's volume is named.
+/// Warns about sizes in the spec that are below the actual size. Names one PVC for each such field.
 pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
     let mut told = BTreeMap::new();
     for volume in
@@ -92,20 +95,21 @@ pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
         let why = format!("PVC {} stays at {}, because volumes cannot shrink", volume.claim_name(), has.0);
         told.entry(field).or_insert(why);
     }
+
     told.into_iter().map(|(field, why)| format!("{field}: {why}")).collect()
 }
 
-/// What the spec asks for, in bytes.
+/// The size in the spec, in bytes.
 fn wanted(volume: &PresentVolume<'_>) -> Option<u64> {
     quantity::bytes(&Quantity(volume.asked?.size.clone()))
 }
 
-/// What there is, in bytes.
+/// The actual size, in bytes.
 fn capacity(volume: &PresentVolume<'_>) -> Option<u64> {
     quantity::bytes(volume.claim.status.as_ref()?.capacity.as_ref()?.get("storage")?)
 }
 
-/// What a claim itself says about its size and its class.
+/// Reports an unfinished or rejected expansion, or a StorageClass that differs from the spec.
 fn told(volume: &PresentVolume<'_>) -> Option<Note> {
     let name = volume.claim_name();
     let asked = volume.asked;
@@ -116,9 +120,10 @@ fn told(volume: &PresentVolume<'_>) -> Option<Note> {
                 another volume or node pool";
             Some(Note::wrong("ExpansionRefused", format!("PVC {name} cannot be expanded: {way}")))
         }
-        // Nobody asks for it any more.
+        // The spec no longer requests the rejected size.
         true => None,
     };
+
     size.or_else(|| {
         let asks = asked?.class.as_ref()?;
         let has = volume.claim.spec.as_ref()?.storage_class_name.as_ref().filter(|has| *has != asks)?;
@@ -131,19 +136,19 @@ fn told(volume: &PresentVolume<'_>) -> Option<Note> {
     })
 }
 
-/// Whether the storage has said that the volume cannot be as large as its claim asks for.
+/// Whether the storage driver has rejected the PVC's requested size.
 fn is_refused(claim: &PersistentVolumeClaim) -> bool {
     let statuses = claim.status.as_ref().and_then(|it| it.allocated_resource_statuses.as_ref());
     statuses.and_then(|all| all.get("storage")).is_some_and(|status| status.ends_with("Infeasible"))
 }
 
-/// Whether the claim may ask for what the spec says, which is less: after a refusal Kubernetes allows that
-/// down to what there is, exclusively.
+/// Whether the request may be lowered to the size in the spec. Kubernetes allows that after a rejected
+/// expansion, as long as the new size is above the actual capacity.
 fn may_go_back(volume: &PresentVolume<'_>) -> bool {
     is_refused(volume.claim) && wanted(volume) > capacity(volume)
 }
 
-/// Under way: the storage has not grown the volume yet, or the machine not its file system.
+/// Reports an expansion that is waiting for the storage driver, or for the kubelet to resize the file system.
 fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
     let status = claim.status.as_ref()?;
     let asks = requested(claim)?;
@@ -151,11 +156,13 @@ fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
     if quantity::bytes(has)? >= quantity::bytes(asks)? {
         return None;
     }
+
     let conditions = status.conditions.iter().flatten();
     let on_machine = conditions.clone().any(|c| c.type_ == "FileSystemResizePending" && c.status == "True");
     let failed = conditions.filter(|c| c.type_.ends_with("ResizeError") && c.status == "True");
     let error =
         failed.filter_map(|c| c.message.as_deref()).next().map(|m| format!(": {m}")).unwrap_or_default();
+
     let name = claim.name_any();
     let has = &has.0;
     let asks = &asks.0;

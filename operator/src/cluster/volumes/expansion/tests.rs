@@ -20,10 +20,12 @@ fn a_bound_claim_grows_to_what_the_spec_says_and_never_shrinks() {
     let from = "5Gi".to_owned();
     let claim = "data-0-demo-main-0".to_owned();
     let grown = Growth { claim, from, to: "6Gi".to_owned() };
+
     assert_eq!(due(&present(&sized("6Gi"), &has)), [grown]);
     assert_eq!(due(&present(&sized("5Gi"), &has)), []);
     assert_eq!(due(&present(&sized("5120Mi"), &has)), [], "the same in other words");
     assert_eq!(due(&present(&sized("4Gi"), &has)), [], "somebody else has grown it");
+
     let unbound = with_status(&sized("5Gi"), &json!({"phase": "Pending"}));
     assert_eq!(due(&present(&sized("6Gi"), &unbound)), [], "it takes no other size before it is bound");
 }
@@ -67,6 +69,7 @@ fn a_size_that_the_storage_refuses_can_be_taken_back() {
         let volumes = present(&cluster, &observed);
         (due(&volumes).into_iter().map(|it| it.to).next(), volumes.iter().find_map(told).map(|it| it.reason))
     };
+
     assert_eq!(found("9Ti"), (None, Some("ExpansionRefused")));
     assert_eq!(found("6Gi"), (Some("6Gi".to_owned()), Some("ExpansionRefused")), "it may have that");
     assert_eq!(found("5Gi"), (None, None), "as it was");
@@ -76,6 +79,7 @@ fn a_size_that_the_storage_refuses_can_be_taken_back() {
 fn a_spec_that_asks_for_less_than_there_is_is_told_so() {
     let observed = with_status(&sized("5Gi"), &json!({"phase": "Bound", "capacity": {"storage": "5Gi"}}));
     assert_eq!(warnings(&sized("5Gi"), &observed), Vec::<String>::new());
+
     let expected = "spec.nodePools[main].storage.volumes[0].size: PVC data-0-demo-main-0 stays at 5Gi, \
         because volumes cannot shrink";
     assert_eq!(warnings(&sized("4Gi"), &observed), [expected]);
@@ -86,6 +90,7 @@ fn a_claim_that_keeps_its_class_says_so() {
     let slow = cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("slow"));
     let fast = cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast"));
     let observed = volumes_there(&slow);
+
     let note = present(&fast, &observed).iter().find_map(told).unwrap();
     assert!(
         note.message.contains("has StorageClass slow, not fast; a PVC cannot change its StorageClass"),

@@ -1,8 +1,8 @@
-//! Rebuilds nodes whose volume is gone, or empty although something was in it. A node begins anew from the
-//! other replicas, where nothing is lost by that or where somebody consents.
+//! Rebuilds nodes whose volume is gone, or is empty although it was formatted. A node is rebuilt from the
+//! other replicas if that loses no data, or if the user approves.
 //!
-//! Its directory gets a new id and no list of voters. So the node neither votes nor leads before it has
-//! everything. [`crate::cluster::plan::quorum`] removes its old vote.
+//! Its directory gets a new ID and no initial voters, so the node neither votes nor leads until it has caught
+//! up. [`crate::cluster::plan::quorum`] removes its old voter entry.
 
 use super::{Note, PresentVolume, present};
 use crate::{
@@ -27,56 +27,56 @@ use ottla_api::{
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// For the question who votes.
+/// For the DescribeQuorum request.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// What became of a volume.
+/// The way in which a volume's data was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Its claim says that the volume does not exist any more.
+    /// The PVC's phase is `Lost`: its PersistentVolume no longer exists.
     Lost,
-    /// The node finds nothing in it. It does not start: whoever had everything must not vote or lead with
-    /// nothing.
+    /// The volume is empty. The node refuses to start, because it must not vote or lead without the data that
+    /// it had.
     Empty,
 }
 
 /// A volume that was lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lost {
-    /// Name of its claim.
+    /// The PVC's name.
     pub claim: String,
-    /// Uid of the claim.
+    /// The PVC's UID.
     pub uid: String,
-    /// Id of the directory that was in it.
+    /// The ID of the log directory that was on the volume.
     pub directory: String,
     /// The node.
     pub node: NodeId,
-    /// The node holds partitions.
+    /// The node has the broker role.
     pub is_broker: bool,
-    /// The node votes.
+    /// The node has the controller role.
     pub is_controller: bool,
-    /// What became of it.
+    /// Whether the volume is gone or empty.
     pub loss: Loss,
-    /// Somebody said that it may begin anew, whatever is missing.
+    /// The user has approved the rebuild, even if it loses data.
     pub is_asked: bool,
-    /// Name and uid of the pod that waits for it.
+    /// The name and UID of the pod that needs the volume.
     pub pod: Option<(String, String)>,
 }
 
-/// What the others have.
+/// The cluster state that determines whether a rebuild is safe.
 #[derive(Clone, Debug, Default)]
 pub struct Others {
     /// All partitions.
     pub placement: Option<Placement>,
     /// The metadata quorum.
     pub quorum: Option<Quorum>,
-    /// Nodes that the spec asks for.
+    /// The number of nodes in the spec.
     pub nodes: i32,
-    /// Those among them that vote.
+    /// The number of controllers among them.
     pub controllers: i32,
 }
 
-/// Has one node begin anew, if it may, and says what is wrong with each.
+/// Rebuilds at most one node, if that is allowed, and returns the remaining problems.
 pub(super) async fn carry_out(
     cluster: &KafkaCluster,
     observed: &mut Observed,
@@ -87,6 +87,7 @@ pub(super) async fn carry_out(
     if all.is_empty() {
         return notes;
     }
+
     let others = ask(cluster, context).await;
     let mut is_free = true;
     for volume in all {
@@ -114,6 +115,7 @@ pub fn lost(volumes: &[PresentVolume<'_>]) -> Vec<Lost> {
             _ if is_formatted && volume.pod.is_some_and(|p| finds_nothing_in(p, volume.id)) => Loss::Empty,
             _ => return None,
         };
+
         let directory = annotation(names::DIRECTORY_ID)?;
         Some(Lost {
             claim: volume.claim_name(),
@@ -127,6 +129,7 @@ pub fn lost(volumes: &[PresentVolume<'_>]) -> Vec<Lost> {
             pod: volume.pod.and_then(|p| Some((p.name_any(), p.uid()?))),
         })
     };
+
     let there =
         volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_none() || is_half_rebuilt(v));
     there.filter_map(of).collect()
@@ -144,7 +147,7 @@ fn is_half_rebuilt(volume: &PresentVolume<'_>) -> bool {
     phase(volume) == Some("Lost") && volume.is_mounted() && volume.pod.is_some_and(blocks)
 }
 
-/// The broker's last words, when it was refused its directory.
+/// Whether the broker's termination message says that this volume's log directory is not formatted.
 fn finds_nothing_in(pod: &Pod, volume: i32) -> bool {
     let words = format!("log directory {} is not formatted", names::log_directory(volume));
     let states = pod::container(pod).into_iter().flat_map(|it| [&it.state, &it.last_state]);
@@ -166,10 +169,10 @@ pub enum RebuildBlocker {
     Passing(String),
 }
 
-/// Whether the others have everything that the node had.
+/// Checks that the other nodes have all of this node's data.
 ///
 /// # Errors
-/// What they lack, or that nobody says.
+/// Data would be lost, or the cluster's state is unknown.
 pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
     let id = volume.node.0;
     let passing = |why: &str| RebuildBlocker::Passing(why.to_owned());
@@ -178,12 +181,14 @@ pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
             recover without this volume";
         return Err(RebuildBlocker::Indispensable(why.to_owned()));
     }
+
     if volume.is_asked {
         return Ok(());
     }
     if others.nodes == 1 {
         return Err(RebuildBlocker::Alone("there is no other node to replicate from".to_owned()));
     }
+
     if volume.is_broker {
         let placement = others
             .placement
@@ -195,6 +200,7 @@ pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
             return Err(RebuildBlocker::Alone(why));
         }
     }
+
     if volume.is_controller {
         let quorum = others.quorum.as_ref().ok_or_else(|| passing("the active controller is unknown"))?;
         let (up, majority) = quorum.majority_without(id);
@@ -228,6 +234,7 @@ fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
             (why, format!("Restore the volume. Only if that is impossible: {command} {cost}"))
         }
     };
+
     Note::wrong(
         reason,
         format!("PVC {claim}: {what}. Node {node} is not being rebuilt automatically, because {why}. {way}"),
@@ -238,6 +245,7 @@ async fn ask(cluster: &KafkaCluster, context: &Context) -> Others {
     let key = ClusterKey::of(cluster);
     let admin = context.kafka.any_broker(&key);
     let quorum = tokio::time::timeout(DEADLINE, admin.quorum()).await;
+
     let pools = &cluster.spec.node_pools;
     let controllers = pools.iter().filter(|p| p.roles.contains(&Role::Controller));
     Others {
@@ -248,8 +256,8 @@ async fn ask(cluster: &KafkaCluster, context: &Context) -> Others {
     }
 }
 
-/// What an emptied directory's claim says from now on: another id, to be formatted, and no longer what the
-/// quorum began with, unless there was nobody else.
+/// The patch for the PVC of an empty volume: a new directory ID, not formatted, and no longer an initial
+/// voter unless it is the only node.
 pub fn anew(others: &Others, id: Uuid) -> Value {
     json!({"metadata": {"annotations": {
         names::DIRECTORY_ID: id.to_string(),
@@ -283,12 +291,14 @@ async fn begin_anew(
             }
         }
     };
+
     let refused = |error| RebuildBlocker::Passing(format!("a request to the API server failed: {error}"));
     done.map_err(|error| note(volume, &refused(error)))?;
     if volume.loss == Loss::Lost {
         let gone = observed.claims.iter_mut().find(|c| c.name_any() == volume.claim);
         gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(clock::now())));
     }
+
     let from =
         if volume.is_asked { "as requested by the PVC's annotation" } else { "from the other replicas" };
     let news = format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.claim, volume.node);
@@ -297,7 +307,7 @@ async fn begin_anew(
     Ok(())
 }
 
-/// Claims that somebody has deleted while their node runs.
+/// Reports PVCs that were deleted while their node is running.
 fn leaving_claims(volumes: &[PresentVolume<'_>]) -> Vec<Note> {
     let deleted = volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_some() && v.is_mounted());
     let note = |volume: &PresentVolume<'_>| {
@@ -315,6 +325,7 @@ fn leaving_claims(volumes: &[PresentVolume<'_>]) -> Vec<Note> {
         );
         Note::wrong("ClaimDeleted", message)
     };
+
     deleted.filter(|v| !is_half_rebuilt(v)).map(note).collect()
 }
 

@@ -4,7 +4,7 @@ use crate::{
     kafka::{Partition, quorum::Replica},
 };
 
-/// Three nodes, of which the last does not run for this reason.
+/// Three nodes, the last of which has crashed with this termination message.
 fn world(words: &str, ready: bool) -> (KafkaCluster, Observed) {
     let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
     let mut observed = volumes_there(&three);
@@ -12,6 +12,7 @@ fn world(words: &str, ready: bool) -> (KafkaCluster, Observed) {
         claim.metadata.uid = Some("uid".to_owned());
         claim.metadata.annotations.get_or_insert_default().insert(names::FORMATTED.into(), "true".into());
     }
+
     let ready = if ready { "True" } else { "False" };
     let status = json!({
         "conditions": [{"type": "Ready", "status": ready}],
@@ -55,10 +56,12 @@ fn a_volume_in_which_a_node_finds_nothing_is_lost_if_something_was_in_it() {
     let (cluster, observed) = world(EMPTY, false);
     let [found] = lost(&present(&cluster, &observed)).try_into().unwrap();
     assert_eq!((found.node.0, found.loss, found.is_asked), (2, Loss::Empty, false));
+
     for (words, ready) in [("address in use", false), (EMPTY, true)] {
         let (cluster, observed) = world(words, ready);
         assert_eq!(lost(&present(&cluster, &observed)), []);
     }
+
     let (cluster, mut observed) = world(EMPTY, false);
     observed.claims[2].metadata.annotations.as_mut().unwrap().remove(names::FORMATTED);
     assert_eq!(lost(&present(&cluster, &observed)), [], "it is to be formatted");
@@ -69,6 +72,7 @@ fn a_node_is_rebuilt_by_itself_where_the_others_have_everything() {
     let (cluster, observed) = world(EMPTY, false);
     let [volume] = lost(&present(&cluster, &observed)).try_into().unwrap();
     assert_eq!(judge(&volume, &others(&[0, 1], &[0, 1])), Ok(()));
+
     let alone = RebuildBlocker::Alone as fn(String) -> RebuildBlocker;
     let passing = RebuildBlocker::Passing;
     for (others, kind, why) in [
@@ -98,9 +102,11 @@ fn a_node_is_rebuilt_by_itself_where_the_others_have_everything() {
             matches!(blocker, RebuildBlocker::Alone(_)),
             "{why}: records are given up only where that helps"
         );
+
         let asked = Lost { is_asked: true, ..volume.clone() };
         assert_eq!(judge(&asked, &others), Ok(()), "whoever says so takes the loss");
     }
+
     let alone = Others { controllers: 1, ..others(&[0, 1], &[0, 1]) };
     let asked = Lost { is_asked: true, ..volume };
     assert!(judge(&asked, &alone).is_err(), "no new metadata under brokers that have the old");
@@ -113,6 +119,7 @@ fn permission_is_for_one_directory() {
     let id = annotations[names::DIRECTORY_ID].clone();
     annotations.insert(names::REBUILD.into(), id);
     assert!(lost(&present(&cluster, &observed))[0].is_asked);
+
     observed.claims[2].metadata.annotations.as_mut().unwrap().insert(names::REBUILD.into(), "another".into());
     assert!(!lost(&present(&cluster, &observed))[0].is_asked);
 }
@@ -121,6 +128,7 @@ fn permission_is_for_one_directory() {
 fn a_volume_that_begins_anew_has_another_id_and_no_old_vote() {
     let (cluster, mut observed) = world(EMPTY, false);
     let old = observed.claims[2].annotations()[names::DIRECTORY_ID].clone();
+
     let change = anew(&others(&[0, 1], &[0, 1]), Uuid::from_bytes([77; 16]));
     let annotations = observed.claims[2].metadata.annotations.as_mut().unwrap();
     for (key, value) in change["metadata"]["annotations"].as_object().unwrap() {
@@ -129,6 +137,7 @@ fn a_volume_that_begins_anew_has_another_id_and_no_old_vote() {
             None => drop(annotations.remove(key)),
         }
     }
+
     let next = crate::fixtures::validated(&cluster, &observed).unwrap();
     let node = &next.nodes[2];
     assert!(!node.first_voter && next.nodes[0].first_voter);
@@ -142,6 +151,7 @@ fn a_volume_that_begins_anew_has_another_id_and_no_old_vote() {
 fn a_claim_that_was_deleted_under_a_node_that_runs_is_told() {
     let (cluster, mut observed) = world("", true);
     assert_eq!(leaving_claims(&present(&cluster, &observed)), []);
+
     observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
     let [note] = leaving_claims(&present(&cluster, &observed)).try_into().unwrap();
     assert!(
@@ -160,6 +170,7 @@ fn a_deleted_pvc_is_rebuilt_only_if_its_volume_is_lost_and_its_pod_blocks_the_re
         let volumes = present(&cluster, &observed);
         (lost(&volumes).len(), leaving_claims(&volumes).len())
     };
+
     assert_eq!(found("Lost", false, Some("a")), (1, 0));
     assert_eq!([found("Bound", false, Some("a")), found("Lost", true, Some("a"))], [(0, 1); 2]);
     assert_eq!(found("Lost", false, None).0, 0);

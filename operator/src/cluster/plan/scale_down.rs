@@ -77,8 +77,8 @@ pub fn leaving(cluster: &ValidatedCluster, observed: &Observed) -> Vec<LeavingNo
     let sets = observed.stateful_sets.iter().filter_map(pool_and_id);
     let maps = observed.config_maps.iter().filter_map(pool_and_id);
     let found: BTreeMap<NodeId, String> = sets.chain(maps).map(|(pool, id)| (id, pool)).collect();
-    let gone = found.into_iter().filter(|(id, _)| !wanted.contains(id));
-    gone.map(|(id, pool)| node(cluster, observed, id, pool)).collect()
+    let removed = found.into_iter().filter(|(id, _)| !wanted.contains(id));
+    removed.map(|(id, pool)| node(cluster, observed, id, pool)).collect()
 }
 
 /// The registered brokers that are not in the spec and of which only PVCs are left, because the cluster was
@@ -89,11 +89,13 @@ pub fn left_registered(
     leaving: &[LeavingNode],
     image: &MetadataImage,
 ) -> Vec<LeavingNode> {
-    let is_known =
-        |id: NodeId| cluster.nodes.iter().any(|it| it.id == id) || leaving.iter().any(|it| it.id == id);
+    let is_known = |id: NodeId| {
+        cluster.nodes.iter().any(|node| node.id == id) || leaving.iter().any(|node| node.id == id)
+    };
     let claimed =
-        observed.claims.iter().filter_map(|it| names::claimed(&cluster.name, &names::standard_name(it)));
-    let left = claimed.filter(|(.., id)| !is_known(*id) && image.broker(id.0).is_some_and(|it| it.fenced));
+        observed.claims.iter().filter_map(|pvc| names::claimed(&cluster.name, &names::standard_name(pvc)));
+    let left =
+        claimed.filter(|(.., id)| !is_known(*id) && image.broker(id.0).is_some_and(|broker| broker.fenced));
     let left: BTreeMap<NodeId, String> = left.map(|(_, pool, id)| (id, pool)).collect();
     left.into_iter().map(|(id, pool)| node(cluster, observed, id, pool)).collect()
 }
@@ -120,17 +122,17 @@ fn node(cluster: &ValidatedCluster, observed: &Observed, id: NodeId, pool: Strin
 }
 
 /// Plans the next scale-down step.
-pub fn plan(leaving: &[LeavingNode], answers: &KafkaState, moves: &reassignment::Plan) -> Plan {
+pub fn plan(leaving: &[LeavingNode], kafka_state: &KafkaState, moves: &reassignment::Plan) -> Plan {
     let mut plan = Plan::default();
-    let verdicts = leaving.iter().rev().map(|node| (node, judge(node, answers, moves)));
-    let mut verdicts: Vec<_> = verdicts.collect();
+    let states = leaving.iter().rev().map(|node| (node, judge(node, kafka_state, moves)));
+    let mut states: Vec<_> = states.collect();
     // Stopped nodes come first. Until they are unregistered, the controller counts them as down and lets no
     // other node stop.
-    let is_last = |verdict: &Verdict| !matches!(verdict, Verdict::Step(Step::Forget { .. }));
-    verdicts.sort_by_key(|(node, verdict)| (is_last(verdict), node.is_running));
+    let is_last = |state: &Verdict| !matches!(state, Verdict::Step(Step::Forget { .. }));
+    states.sort_by_key(|(node, state)| (is_last(state), node.is_running));
 
-    for (node, verdict) in verdicts {
-        match verdict {
+    for (node, state) in states {
+        match state {
             Verdict::Step(step) if plan.step.is_none() => {
                 plan.held.insert(node.id, "is being removed".to_owned());
                 plan.step = Some(step);
@@ -162,28 +164,28 @@ enum Verdict {
 }
 
 /// The reason why a broker's replicas prevent its removal, if they do.
-fn replicas(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan) -> Option<Verdict> {
+fn replicas(node: &LeavingNode, kafka_state: &KafkaState, moves: &reassignment::Plan) -> Option<Verdict> {
     if let Some(why) = &moves.refused {
         return Some(Verdict::Blocked(why.clone()));
     }
-    let Some(placement) = &answers.placement else {
+    let Some(placement) = &kafka_state.placement else {
         return Some(Verdict::Full("waiting for the controllers to respond".to_owned()));
     };
 
-    let what = match placement.on(node.id.0).count() {
+    let message = match placement.on(node.id.0).count() {
         0 => return None,
         1 => "1 partition still has a replica on it".to_owned(),
         count => format!("{count} partitions still have replicas on it"),
     };
     let waits = moves.waits.as_ref().map(|why| format!("; the reassignment is waiting: {why}"));
-    Some(Verdict::Full(what + &waits.unwrap_or_default()))
+    Some(Verdict::Full(message + &waits.unwrap_or_default()))
 }
 
-fn judge(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan) -> Verdict {
+fn judge(node: &LeavingNode, kafka_state: &KafkaState, moves: &reassignment::Plan) -> Verdict {
     if node.is_broker
-        && let Some(verdict) = replicas(node, answers, moves)
+        && let Some(state) = replicas(node, kafka_state, moves)
     {
-        return verdict;
+        return state;
     }
 
     let Some(uid) = &node.set else {
@@ -196,7 +198,7 @@ fn judge(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan) -
         };
     };
 
-    let Some(quorum) = &answers.quorum else {
+    let Some(quorum) = &kafka_state.quorum else {
         return Verdict::Waits("waiting until the active controller is known".to_owned());
     };
     if quorum.voters.iter().any(|v| v.id == node.id.0) {
@@ -239,11 +241,11 @@ mod tests {
     fn two_leave(stopped: bool) -> Vec<LeavingNode> {
         let three =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(3)), &Observed::default()).unwrap();
-        let made =
+        let rendered =
             workload(&three, &Observed::default(), &crate::cluster::build::address::Addresses::default());
 
         let mut observed = Observed::default();
-        for node in made.nodes {
+        for node in rendered.nodes {
             let mut set = node.stateful_set;
             set.metadata.uid = Some(format!("uid-{}", set.name_any()));
             observed.stateful_sets.push(set);
@@ -270,15 +272,15 @@ mod tests {
         let plan = plan(&two_leave(false), &answers(&[0, 1, 2], &[0, 2]), &moves);
 
         assert_eq!((plan.full, plan.blocked), (BTreeSet::from([NodeId(2)]), BTreeSet::new()));
-        let told = "is being removed; 1 partition still has a replica on it; the reassignment is waiting: \
+        let expected = "is being removed; 1 partition still has a replica on it; the reassignment is waiting: \
             pod a is not ready";
-        assert_eq!(plan.held[&NodeId(2)], told);
+        assert_eq!(plan.held[&NodeId(2)], expected);
         assert!(plan.held[&NodeId(1)].contains("removed from the voters"), "{:?}", plan.held);
         assert_eq!(plan.step, None);
     }
 
     #[test]
-    fn where_replicas_do_not_fit_no_broker_goes() {
+    fn removes_no_broker_if_the_replicas_do_not_fit() {
         let moves =
             reassignment::Plan { refused: Some("topic orders".into()), ..reassignment::Plan::default() };
         let plan = plan(&two_leave(false), &answers(&[0], &[0]), &moves);
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn one_goes_at_a_time_once_nothing_is_on_it_and_it_has_no_vote() {
+    fn stops_one_node_at_a_time_once_it_is_empty_and_not_a_voter() {
         let found = plan(&two_leave(false), &answers(&[0], &[0]), &reassignment::Plan::default());
         let stop = Step::Stop { id: NodeId(2), name: "demo-main-2".into(), uid: "uid-demo-main-2".into() };
         assert_eq!(found.step, Some(stop));
@@ -295,10 +297,10 @@ mod tests {
     }
 
     #[test]
-    fn who_is_gone_is_forgotten_unless_partitions_came_meanwhile() {
-        let forget = Step::Forget { id: NodeId(2), is_broker: true };
+    fn unregisters_a_stopped_broker_unless_it_has_replicas_again() {
+        let unregister = Step::Forget { id: NodeId(2), is_broker: true };
         let mut moves = reassignment::Plan::default();
-        assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[0]), &moves).step, Some(forget));
+        assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[0]), &moves).step, Some(unregister));
         assert_eq!(plan(&two_leave(true), &answers(&[0, 1], &[2]), &moves).full, BTreeSet::from([NodeId(2)]));
 
         moves.record.cordoned.push(2);
@@ -306,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_stopped_is_forgotten_before_another_one_stops() {
+    fn unregisters_a_stopped_broker_before_stopping_another() {
         let mut leaving = two_leave(false);
         leaving[0].set = None;
         let found = plan(&leaving, &answers(&[0], &[0]), &reassignment::Plan::default());
@@ -322,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_run_stops_before_one_that_does() {
+    fn removes_a_node_that_is_down_before_a_running_one() {
         let mut leaving = two_leave(false);
         leaving[1].is_running = true;
         let found = plan(&leaving, &answers(&[0], &[0]), &reassignment::Plan::default());
@@ -330,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn without_answers_nothing_is_done() {
+    fn does_nothing_while_the_kafka_state_is_unknown() {
         let plan = plan(&two_leave(false), &KafkaState::default(), &reassignment::Plan::default());
         assert_eq!((plan.step, plan.held.len()), (None, 2));
     }

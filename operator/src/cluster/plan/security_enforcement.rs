@@ -46,32 +46,33 @@ pub fn plan(
     reports: &Reports,
     now: Timestamp,
 ) -> SecurityStatus {
-    let on_trial = || cluster.protections.keys().filter(|name| cluster.has(name, Stage::Trial));
-    let goes_on =
-        |before: &&SecurityStatus| on_trial().all(|name| before.protections.get(name) == Some(&Stage::Trial));
-    let since = before.filter(goes_on).and_then(|it| Some(it.trial_since.as_ref()?.0));
+    let permissive = || cluster.protections.keys().filter(|name| cluster.has(name, Stage::Trial));
+    let is_continued = |before: &&SecurityStatus| {
+        permissive().all(|name| before.protections.get(name) == Some(&Stage::Trial))
+    };
+    let since = before.filter(is_continued).and_then(|status| Some(status.trial_since.as_ref()?.0));
     let since = since.or_else(|| reports.are_complete(cluster).then(|| later(now, 0)));
 
-    let seen = Violations::of(cluster, reports);
+    let violations = Violations::of(cluster, reports);
     let mut status = SecurityStatus {
         protections: cluster.protections.clone(),
         overrides: cluster.security_overrides.clone(),
         pending_nodes: reports.pending.clone(),
-        trial_since: since.filter(|_| on_trial().next().is_some()).map(Time),
-        open_clients: seen
+        trial_since: since.filter(|_| permissive().next().is_some()).map(Time),
+        open_clients: violations
             .clients
             .iter()
             .take(AT_MOST)
-            .map(|it| format!("{}: {:?} at {}", protection(it), it.client_id, it.address))
+            .map(|client| format!("{}: {:?} at {}", protection(client), client.client_id, client.address))
             .collect(),
-        proposed_acls: proposed(&seen.denials),
+        proposed_acls: proposed(&violations.denials),
         ..SecurityStatus::default()
     };
 
-    for name in on_trial() {
-        if let Some(why) = seen.against(name).or_else(|| unproven(cluster, reports, since, now)) {
+    for name in permissive() {
+        if let Some(why) = violations.against(name).or_else(|| unproven(cluster, reports, since, now)) {
             status.waiting.push(match name.rsplit_once('.') {
-                Some((listener, what)) => format!("{what} on listener {listener}: {why}"),
+                Some((listener, setting)) => format!("{setting} on listener {listener}: {why}"),
                 None => format!("{name}: {why}"),
             });
         } else {
@@ -90,7 +91,7 @@ fn unproven(
     now: Timestamp,
 ) -> Option<&'static str> {
     let quiet = quiet_seconds(cluster);
-    let have_watched = reports.all.iter().all(|it| it.watched_ms / 1000 >= quiet.unsigned_abs());
+    let have_watched = reports.all.iter().all(|report| report.watched_ms / 1000 >= quiet.unsigned_abs());
     if !reports.are_complete(cluster) {
         Some(
             "not enforced yet: waiting for all nodes to apply it in permissive mode and report the clients \
@@ -117,17 +118,17 @@ impl<'a> Violations<'a> {
         let counts = |protection: &str, ago_ms: u64| {
             cluster.has(protection, Stage::Trial) && ago_ms / 1000 < quiet_seconds(cluster).unsigned_abs()
         };
-        let clients = reports.all.iter().flat_map(|it| &it.open_clients);
-        let denials = reports.all.iter().flat_map(|it| &it.denials);
+        let clients = reports.all.iter().flat_map(|report| &report.open_clients);
+        let denials = reports.all.iter().flat_map(|report| &report.denials);
 
         Self {
             clients: clients
-                .filter(|it| counts(&protection(&it.what), it.ago_ms))
-                .map(|it| &it.what)
+                .filter(|seen| counts(&protection(&seen.what), seen.ago_ms))
+                .map(|seen| &seen.what)
                 .collect(),
             denials: denials
-                .filter(|it| counts(protections::AUTHORIZATION, it.ago_ms))
-                .map(|it| &it.what)
+                .filter(|seen| counts(protections::AUTHORIZATION, seen.ago_ms))
+                .map(|seen| &seen.what)
                 .collect(),
         }
     }
@@ -136,7 +137,7 @@ impl<'a> Violations<'a> {
         if name == protections::AUTHORIZATION && !self.denials.is_empty() {
             return Some("enforcing it would deny requests; add the ACLs in status.security.proposedAcls");
         }
-        self.clients.iter().any(|it| protection(it) == name).then_some(
+        self.clients.iter().any(|client| protection(client) == name).then_some(
             "enforcing it would reject the clients in status.security.openClients; migrate them first",
         )
     }
@@ -198,11 +199,11 @@ mod tests {
     }
 
     #[test]
-    fn a_trial_ends_only_when_every_node_has_watched_all_the_time() {
+    fn enforces_only_after_every_node_has_observed_the_whole_period() {
         let ended = after(60, |_, _| {});
         assert_eq!((enforced(&ended), ended.pending_nodes), ([true; 2], vec![0, 1]));
 
-        for held in [
+        for blocked in [
             after(59, |_, _| {}),
             after(60, |_, reports| reports.all.truncate(1)),
             after(60, |_, reports| reports.pending.push(1)),
@@ -210,12 +211,12 @@ mod tests {
             after(60, |cluster, _| cluster.security.target = Some(Target::Trial)),
             after(60, |cluster, _| cluster.protections.extend([("external.tls".to_owned(), Stage::Trial)])),
         ] {
-            assert_eq!(enforced(&held), [false; 2], "{held:?}");
+            assert_eq!(enforced(&blocked), [false; 2], "{blocked:?}");
         }
     }
 
     #[test]
-    fn an_open_client_holds_back_its_listener_and_is_named() {
+    fn an_insecure_client_blocks_enforcement_on_its_listener_and_is_listed() {
         let seen = |ago_ms| {
             let what = OpenClient {
                 listener: "INTERNAL".into(),
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_refused_is_proposed_as_entries_of_a_user() {
+    fn proposes_acls_for_requests_that_would_be_denied() {
         let denied = [
             ("Topic", "orders", "Write"),
             ("Cluster", "kafka-cluster", "Describe"),
@@ -247,8 +248,9 @@ mod tests {
             ago_ms: 0,
         });
 
-        let status =
-            after(600, |_, reports| reports.all.iter_mut().for_each(|it| it.denials = denials.to_vec()));
+        let status = after(600, |_, reports| {
+            reports.all.iter_mut().for_each(|report| report.denials = denials.to_vec())
+        });
         assert_eq!(enforced(&status), [true, false]);
 
         let acls = json!([

@@ -26,12 +26,17 @@ const INTERNAL: [(&str, &[&str]); 4] = [
 ];
 
 /// Whether the nodes are those of the spec, all controllers vote, and the operator moves no replica.
-pub fn is_scaling_complete(cluster: &ValidatedCluster, observed: &Observed, answers: &KafkaState) -> bool {
+pub fn is_scaling_complete(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    kafka_state: &KafkaState,
+) -> bool {
     let moves = &cluster.reassignment;
     let nodes = &cluster.nodes;
     let is_filling = moves.rebalance == Rebalance::Auto && !moves.record.filling.is_empty();
-    let votes =
-        |id: i32| answers.quorum.as_ref().is_some_and(|it| it.voters.iter().any(|voter| voter.id == id));
+    let votes = |id: i32| {
+        kafka_state.quorum.as_ref().is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.id == id))
+    };
 
     nodes.iter().map(|node| &node.id.0).eq(&moves.known)
         && observed.stateful_sets.iter().all(|set| nodes.iter().any(|node| node.name == set.name_any()))
@@ -51,29 +56,36 @@ pub fn min_isr(cluster: &ValidatedCluster, image: &MetadataImage, is_scaling_com
 
     let is_chosen = |key: &str| is_chosen(cluster, key);
     // After a raise, the partition must still tolerate the loss of a broker.
-    let has_spare = |it: &PartitionImage| to == "1" || (it.isr.len() >= 3 && !it.is_reassigning());
+    let has_spare =
+        |partition: &PartitionImage| to == "1" || (partition.isr.len() >= 3 && !partition.is_reassigning());
 
     let mut due = Vec::new();
     for (name, keys) in INTERNAL {
         let topic = image.topics.by_name(name).filter(|_| !keys.iter().any(|key| is_chosen(key)));
-        let topic = topic.filter(|topic| topic.partitions.values().all(|it| has_spare(it)));
+        let topic = topic.filter(|topic| topic.partitions.values().all(|partition| has_spare(partition)));
         due.extend(topic.map(|topic| ConfigResource::topic(topic.name.clone())));
     }
 
     // A single replica is its own minimum. Only once after scaling, so that a value set by hand stays.
-    let inheriting = image.topics.iter().filter(|it| !image.configs.topic(&it.name).contains_key(MIN_ISR));
+    let inheriting =
+        image.topics.iter().filter(|topic| !image.configs.topic(&topic.name).contains_key(MIN_ISR));
     let mut partitions = inheriting.flat_map(|topic| topic.partitions.values());
-    if size.pending && !is_chosen(MIN_ISR) && partitions.all(|it| it.replicas.len() == 1 || has_spare(it)) {
+    if size.pending
+        && !is_chosen(MIN_ISR)
+        && partitions.all(|partition| partition.replicas.len() == 1 || has_spare(partition))
+    {
         due.push(ConfigResource::default_broker());
     }
 
-    due.retain(|it| image.configs.get(it).and_then(|all| all.get(MIN_ISR)).is_some_and(|it| &**it == from));
+    due.retain(|resource| {
+        image.configs.get(resource).and_then(|all| all.get(MIN_ISR)).is_some_and(|value| &**value == from)
+    });
     due.into_iter().map(|resource| Setting { resource, key: MIN_ISR, value: Some(to.to_owned()) }).collect()
 }
 
 /// Whether three or more brokers have a cluster-wide `min.insync.replicas` of 1 that the spec does not set.
 pub fn has_low_min_isr(cluster: &ValidatedCluster, image: &MetadataImage) -> bool {
-    let is_one = image.configs.default_broker().get(MIN_ISR).is_some_and(|it| &**it == "1");
+    let is_one = image.configs.default_broker().get(MIN_ISR).is_some_and(|value| &**value == "1");
     is_one && cluster.replication_defaults.brokers == 3 && !is_chosen(cluster, MIN_ISR)
 }
 
@@ -113,7 +125,7 @@ mod tests {
 
     fn changes(cluster: &ValidatedCluster, world: &World) -> Vec<String> {
         let all = min_isr(cluster, &world.image, true).into_iter();
-        all.map(|it| format!("{}={}", it.resource.name, it.value.unwrap())).collect()
+        all.map(|setting| format!("{}={}", setting.resource.name, setting.value.unwrap())).collect()
     }
 
     #[test]

@@ -17,31 +17,33 @@ const FAILED: &str = "DirectoryFailed";
 pub(super) fn troubles(cluster: &KafkaCluster, observed: &Observed, context: &Context) -> Vec<Note> {
     let key = ClusterKey::of(cluster);
     let volumes = present(cluster, observed);
-    let mut notes = match context.metadata.image(&key) {
+    let mut problems = match context.metadata.image(&key) {
         Some(image) => failed(&volumes, &image),
         None => told_before(cluster),
     };
 
     let full = context.clusters.full_volumes(&key);
     let is_full = |volume: &&PresentVolume<'_>| volume.asked.is_some() && full.contains(&volume.claim_name());
-    notes.extend(volumes.iter().filter(is_full).map(told_full));
-    notes
+    problems.extend(volumes.iter().filter(is_full).map(told_full));
+    problems
 }
 
 /// Finds brokers that have fewer online directories in the metadata than they have volumes. Only a broker's
 /// log shows which one has failed, because the operator knows only the first directory's ID.
 fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<Note> {
     let mut mounted: BTreeMap<NodeId, Vec<&PresentVolume<'_>>> = BTreeMap::new();
-    for volume in volumes.iter().filter(|it| it.is_mounted() && it.pod.is_some_and(pod::is_ready)) {
+    for volume in volumes.iter().filter(|volume| volume.is_mounted() && volume.pod.is_some_and(pod::is_ready))
+    {
         mounted.entry(volume.node).or_default().push(volume);
     }
 
-    let told = |(node, volumes): (NodeId, Vec<&PresentVolume<'_>>)| {
+    let to_problem = |(node, volumes): (NodeId, Vec<&PresentVolume<'_>>)| {
         let online = image.active_broker(node.0)?.log_dirs.len();
-        let lacking = volumes.len().checked_sub(online).filter(|lacking| *lacking > 0 && online > 0)?;
+        let lacking = volumes.len().checked_sub(online).filter(|offline| *offline > 0 && online > 0)?;
         // A node exits if its first volume fails.
         let first = volumes.first()?.pool.storage.volumes.first()?.id;
-        let claims: Vec<_> = volumes.iter().filter(|it| it.id != first).map(|it| it.claim_name()).collect();
+        let claims: Vec<_> =
+            volumes.iter().filter(|volume| volume.id != first).map(|volume| volume.claim_name()).collect();
         let pod = volumes.first()?.pod.map(ResourceExt::name_any)?;
 
         let message = format!(
@@ -52,14 +54,15 @@ fn failed(volumes: &[PresentVolume<'_>], image: &MetadataImage) -> Vec<Note> {
         );
         Some(Note::wrong(FAILED, message))
     };
-    mounted.into_iter().filter_map(told).collect()
+    mounted.into_iter().filter_map(to_problem).collect()
 }
 
 /// Repeats the last reported failure while the metadata is unavailable.
 fn told_before(cluster: &KafkaCluster) -> Vec<Note> {
     let conditions = cluster.status.iter().flat_map(|status| &status.conditions);
-    let mut failed = conditions.filter(|it| it.type_ == "VolumesReady" && it.reason == FAILED);
-    failed.next().map(|it| Note::lacking(FAILED, it.message.clone())).into_iter().collect()
+    let mut failed =
+        conditions.filter(|condition| condition.type_ == "VolumesReady" && condition.reason == FAILED);
+    failed.next().map(|condition| Note::lacking(FAILED, condition.message.clone())).into_iter().collect()
 }
 
 fn told_full(volume: &PresentVolume<'_>) -> Note {
@@ -78,23 +81,23 @@ mod tests {
     use ottla_wire::{Uuid, records::metadata::RegisterBrokerRecord};
 
     #[test]
-    fn a_node_that_speaks_of_fewer_directories_than_it_has_lacks_one() {
+    fn reports_a_broker_with_fewer_online_directories_than_volumes() {
         let cluster = cluster(|spec| {
             let volumes = serde_json::json!([{"id": 0, "size": "5Gi"}, {"id": 1, "size": "5Gi"}]);
             spec["nodePools"][0]["storage"]["volumes"] = volumes;
         });
         let observed = volumes_there(&cluster);
-        let told = |directories: u8, fenced| {
+        let message = |directories: u8, fenced| {
             let mut image = MetadataImage::empty("cluster".into());
             let log_dirs = (1..=directories).map(|id| Uuid::from_bytes([id; 16])).collect();
             let broker = RegisterBrokerRecord { broker_id: 0, log_dirs, fenced, ..Default::default() };
             image.apply(&broker.into()).unwrap();
-            failed(&present(&cluster, &observed), &image).into_iter().map(|note| note.message).next()
+            failed(&present(&cluster, &observed), &image).into_iter().map(|problem| problem.message).next()
         };
 
-        assert_eq!(told(2, false), None);
-        assert!(told(1, false).unwrap().contains("1 of its volumes (among PVCs data-1-demo-main-0)"));
-        assert_eq!(told(1, true), None, "it has not said so lately");
-        assert_eq!(told(0, false), None, "older ones say nothing");
+        assert_eq!(message(2, false), None);
+        assert!(message(1, false).unwrap().contains("1 of its volumes (among PVCs data-1-demo-main-0)"));
+        assert_eq!(message(1, true), None, "a fenced broker's registration is stale");
+        assert_eq!(message(0, false), None, "older brokers register no directories");
     }
 }

@@ -71,10 +71,10 @@ pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: Can
             }
         }
 
-        let looks = due
+        let polls = due
             .into_iter()
             .map(async |(key, (cluster, pool, node))| (key, look(&context, cluster, pool, node).await));
-        known.extend(join_all(looks).await.into_iter().map(|(key, wait)| (key, Instant::now() + wait)));
+        known.extend(join_all(polls).await.into_iter().map(|(key, wait)| (key, Instant::now() + wait)));
         next = known;
     }
 }
@@ -103,35 +103,46 @@ async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: 
 
     let key = ClusterKey::of(cluster);
     let reserve = reserve(cluster, pool, node);
-    let mut soonest = LATEST;
-    context.clusters.update_reading(&key, |it| it.disks.insert(node.id, disks(&directories, reserve)));
+    let mut next_poll = LATEST;
+    context
+        .clusters
+        .update_reading(&key, |reading| reading.disks.insert(node.id, disks(&directories, reserve)));
 
     for directory in &directories {
         let volume = pool.storage.volumes.iter().find(|v| names::volume_of(&directory.path) == Some(v.id));
         let Some(volume) = volume else { continue };
-        let adopted =
-            cluster.spec.adoption.as_ref().and_then(|it| it.node(&pool.name, node.id)?.volume(volume.id));
-        let claim = adopted.map_or_else(|| names::claim(&node.name, volume.id), |it| it.claim.clone());
+        let adopted = cluster
+            .spec
+            .adoption
+            .as_ref()
+            .and_then(|adoption| adoption.node(&pool.name, node.id)?.volume(volume.id));
+        let claim =
+            adopted.map_or_else(|| names::claim(&node.name, volume.id), |adopted| adopted.claim.clone());
         if context.clusters.set_volume_full(&key, &claim, is_full(directory, reserve)) {
             context.metadata.call(&key);
         }
 
         let Some(grow) = &volume.auto_grow else {
-            soonest = soonest.min(pace(directory).max(SOONEST * 5));
+            next_poll = next_poll.min(pace(directory).max(SOONEST * 5));
             continue;
         };
-        soonest = soonest.min(pace(directory));
+        next_poll = next_poll.min(pace(directory));
         if is_above(grow, directory) {
             act(context, cluster, grow, directory, &claim).await;
         }
     }
-    soonest
+    next_poll
 }
 
 fn disks(directories: &[LogDirectory], reserve: Option<u64>) -> Vec<Disk> {
-    let disk = |it: &LogDirectory| {
-        let volume = names::volume_of(&it.path)?;
-        Some(Disk { volume, total: it.total, usable: it.usable, is_full: is_full(it, reserve) })
+    let disk = |directory: &LogDirectory| {
+        let volume = names::volume_of(&directory.path)?;
+        Some(Disk {
+            volume,
+            total: directory.total,
+            usable: directory.usable,
+            is_full: is_full(directory, reserve),
+        })
     };
     directories.iter().filter_map(disk).collect()
 }
@@ -229,9 +240,9 @@ async fn act(
 
 /// Decides how to expand a volume that is above its threshold. Returns `None` if the PVC has no size.
 pub fn judge(grow: &AutoGrow, claim: &PersistentVolumeClaim, directory: &LogDirectory) -> Option<Verdict> {
-    let has = quantity::bytes(requested(claim)?)?;
-    let most = quantity::bytes(&Quantity(grow.max.clone()))?;
-    if has >= most {
+    let current = quantity::bytes(requested(claim)?)?;
+    let max = quantity::bytes(&Quantity(grow.max.clone()))?;
+    if current >= max {
         return Some(Verdict::AtMaximum);
     }
     // This also covers volumes that share a disk. They have the disk's size regardless of their PVCs, so
@@ -241,11 +252,11 @@ pub fn judge(grow: &AutoGrow, claim: &PersistentVolumeClaim, directory: &LogDire
     }
 
     let step = match grow.by.strip_suffix('%') {
-        Some(percent) => u64::try_from(u128::from(has) * percent.parse::<u128>().ok()? / 100).ok()?,
+        Some(percent) => u64::try_from(u128::from(current) * percent.parse::<u128>().ok()? / 100).ok()?,
         None => quantity::bytes(&Quantity(grow.by.clone()))?,
     };
-    let next = has.saturating_add(step.max(MIB)).div_ceil(MIB).saturating_mul(MIB);
-    Some(Verdict::Grow(match next >= most {
+    let next = current.saturating_add(step.max(MIB)).div_ceil(MIB).saturating_mul(MIB);
+    Some(Verdict::Grow(match next >= max {
         true => Quantity(grow.max.clone()),
         false => Quantity(format!("{}Mi", next / MIB)),
     }))
@@ -276,7 +287,7 @@ mod tests {
     #[test]
     fn a_volume_grows_by_its_step_up_to_its_maximum() {
         let sized = |size: &str| Some(Verdict::Grow(Quantity(size.to_owned())));
-        for (by, has, expected) in [
+        for (by, current, expected) in [
             ("25%", "4Gi", sized("5120Mi")),
             ("25%", "4G", sized("4769Mi")),
             ("1Gi", "4Gi", sized("5120Mi")),
@@ -287,14 +298,18 @@ mod tests {
             ("25%", "10Gi", Some(Verdict::AtMaximum)),
             ("25%", "20Gi", Some(Verdict::AtMaximum)),
         ] {
-            assert_eq!(judge(&grow(by), &claim(has, None), &directory(100, 10)), expected, "{has} by {by}");
+            assert_eq!(
+                judge(&grow(by), &claim(current, None), &directory(100, 10)),
+                expected,
+                "{current} by {by}"
+            );
         }
     }
 
     #[test]
-    fn a_volume_is_full_when_its_broker_refuses_producers() {
+    fn a_volume_is_full_when_its_broker_rejects_produce_requests() {
         assert!(is_full(&directory(1000, 49), None) && !is_full(&directory(1000, 60), None));
-        assert!(!is_full(&directory(1 << 40, 2 << 30), None), "no more than 1 GiB is kept back");
+        assert!(!is_full(&directory(1 << 40, 2 << 30), None), "no more than 1 GiB is reserved");
         assert!(is_full(&directory(1000, 99), Some(100)) && !is_full(&directory(1000, 0), Some(0)));
 
         let spec = crate::fixtures::cluster(|spec| {
@@ -309,29 +324,31 @@ mod tests {
 
         let states = ClusterStates::default();
         let shop = |name: &str| ClusterKey { namespace: "shop".into(), name: name.into() };
-        assert!(states.set_volume_full(&shop("a"), "x", true) && !states.set_volume_full(&shop("a"), "x", true));
+        assert!(
+            states.set_volume_full(&shop("a"), "x", true) && !states.set_volume_full(&shop("a"), "x", true)
+        );
         assert_eq!((states.full_volumes(&shop("a")).len(), states.full_volumes(&shop("b")).len()), (1, 0));
         assert!(states.set_volume_full(&shop("a"), "x", false) && states.full_volumes(&shop("a")).is_empty());
     }
 
     #[test]
-    fn it_does_not_ask_twice_before_the_file_system_has_grown() {
+    fn does_not_expand_again_before_the_file_system_has_grown() {
         assert_eq!(judge(&grow("25%"), &claim("4Gi", Some("100")), &directory(100, 1)), Some(Verdict::Waits));
         let grown = judge(&grow("25%"), &claim("4Gi", Some("100")), &directory(130, 1));
         assert!(matches!(grown, Some(Verdict::Grow(_))));
     }
 
     #[test]
-    fn the_mark_is_a_part_of_the_file_system() {
+    fn the_threshold_is_a_percentage_of_the_file_system() {
         assert!(is_above(&grow("1Gi"), &directory(100, 20)));
         assert!(!is_above(&grow("1Gi"), &directory(100, 21)));
-        assert!(!is_above(&grow("1Gi"), &directory(0, 0)), "a file system that says nothing");
+        assert!(!is_above(&grow("1Gi"), &directory(0, 0)), "the size is unknown");
     }
 
     #[test]
-    fn a_fuller_volume_is_looked_at_sooner() {
-        let paces = [1 << 40, 8 << 30, 4 << 30, 1 << 20].map(|usable| pace(&directory(1 << 41, usable)));
-        assert!(paces.is_sorted_by(|a, b| a > b), "{paces:?}");
-        assert_eq!((paces[0], paces[3]), (LATEST, SOONEST));
+    fn a_fuller_volume_is_polled_sooner() {
+        let intervals = [1 << 40, 8 << 30, 4 << 30, 1 << 20].map(|usable| pace(&directory(1 << 41, usable)));
+        assert!(intervals.is_sorted_by(|a, b| a > b), "{intervals:?}");
+        assert_eq!((intervals[0], intervals[3]), (LATEST, SOONEST));
     }
 }

@@ -25,17 +25,17 @@ const AGAIN: Duration = Duration::from_secs(30);
 /// The patch for a PVC that lacks any of the annotations. If an annotated PVC has the instance label, a user
 /// added it deliberately, so it stays.
 fn lacking(annotations: &BTreeMap<String, String>) -> Option<Value> {
-    let mut marks = pvc::marks();
-    marks.retain(|key, _| !annotations.contains_key(key));
-    let change = json!({"metadata": {"labels": {names::INSTANCE: null}, "annotations": marks}});
-    (!marks.is_empty()).then_some(change)
+    let mut missing = pvc::marks();
+    missing.retain(|key, _| !annotations.contains_key(key));
+    let change = json!({"metadata": {"labels": {names::INSTANCE: null}, "annotations": missing}});
+    (!missing.is_empty()).then_some(change)
 }
 
 /// Patches a cluster's PVCs. Failures are retried in the next reconciliation.
 pub(super) async fn carry_out(observed: &mut Observed, context: &Context) {
     for claim in &mut observed.claims {
-        if let Some(mended) = mend(&context.writer, claim).await {
-            *claim = mended;
+        if let Some(patched) = mend(&context.writer, claim).await {
+            *claim = patched;
         }
     }
 }
@@ -65,8 +65,8 @@ pub async fn run(
 /// Returns whether all necessary patches succeeded.
 async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
     let claims = api::<PersistentVolumeClaim>(writer.client(), namespace);
-    let labelled = format!("{},{}", names::any_cluster_selector(), names::INSTANCE);
-    let mut page = ListParams::default().labels(&labelled).limit(100);
+    let selector = format!("{},{}", names::any_cluster_selector(), names::INSTANCE);
+    let mut page = ListParams::default().labels(&selector).limit(100);
 
     let mut is_done = true;
     loop {
@@ -99,7 +99,7 @@ async fn mend(writer: &Writer, claim: &impl ResourceExt) -> Option<PersistentVol
     let name = claim.name_any();
 
     match writer.amend::<PersistentVolumeClaim>(&namespace, &name, &change).await {
-        Ok(mended) => Some(mended),
+        Ok(patched) => Some(patched),
         Err(error) => {
             tracing::warn!(
                 pvc = name, namespace, %error,
@@ -129,10 +129,11 @@ mod tests {
     }
 
     #[test]
-    fn claims_are_made_with_the_marks_and_without_the_label_by_which_they_are_taken_for_somebody_elses() {
+    fn new_pvcs_have_the_opt_out_annotations_and_no_instance_label() {
         for policy in ["Retain", "Delete"] {
-            let of = fixtures::cluster(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
-            for claim in fixtures::claims(&of) {
+            let resource =
+                fixtures::cluster(|s| s["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy));
+            for claim in fixtures::claims(&resource) {
                 assert!(!claim.labels().contains_key(names::INSTANCE), "{:?}", claim.labels());
                 assert_eq!(
                     claim.annotations()["argocd.argoproj.io/sync-options"],
@@ -145,19 +146,21 @@ mod tests {
 
     /// Argo CD neither compares nor prunes objects that have an owner.
     #[test]
-    fn whatever_else_is_made_has_an_owner() {
+    fn all_other_objects_have_an_owner() {
         let all = fixtures::cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
         let cluster = fixtures::validated(&all, &Observed::default()).unwrap();
-        let there = Observed::default();
-        let workload = build::workload(&cluster, &there, &build::address::Addresses::default());
+        let observed = Observed::default();
+        let workload = build::workload(&cluster, &observed, &build::address::Addresses::default());
 
         let mut owned: Vec<ObjectMeta> = Vec::new();
-        owned.extend(build::foundation(&cluster, &there).services.into_iter().map(|it| it.metadata));
-        owned.extend(workload.nodes.iter().map(|it| it.stateful_set.metadata.clone()));
-        owned.extend(workload.nodes.into_iter().map(|it| it.config_map.metadata));
-        owned.extend(build::network_policy::build(&cluster, None).into_iter().map(|it| it.metadata));
         owned.extend(
-            build::pdb::build(&cluster, &there, &Default::default()).into_iter().map(|it| it.metadata),
+            build::foundation(&cluster, &observed).services.into_iter().map(|service| service.metadata),
+        );
+        owned.extend(workload.nodes.iter().map(|node| node.stateful_set.metadata.clone()));
+        owned.extend(workload.nodes.into_iter().map(|node| node.config_map.metadata));
+        owned.extend(build::network_policy::build(&cluster, None).into_iter().map(|policy| policy.metadata));
+        owned.extend(
+            build::pdb::build(&cluster, &observed, &Default::default()).into_iter().map(|pdb| pdb.metadata),
         );
 
         for metadata in owned {
@@ -167,24 +170,24 @@ mod tests {
     }
 
     #[test]
-    fn the_users_word_on_a_mark_counts() {
-        let of = fixtures::cluster(|s| {
+    fn the_user_can_override_an_opt_out_annotation() {
+        let resource = fixtures::cluster(|s| {
             let own = json!({"argocd.argoproj.io/sync-options": "Prune=confirm"});
             s["nodePools"][0]["storage"]["metadata"] = json!({"annotations": own});
         });
-        let claim = fixtures::claims(&of).remove(0);
+        let claim = fixtures::claims(&resource).remove(0);
         assert_eq!(claim.annotations()["argocd.argoproj.io/sync-options"], "Prune=confirm");
         assert_eq!(lacking(claim.annotations()), None);
     }
 
     #[tokio::test]
-    async fn claims_of_an_older_release_are_mended_once_whether_or_not_their_cluster_is_still_there() {
+    async fn patches_the_pvcs_of_an_older_release_once_even_without_their_cluster() {
         let old = of_old();
         let new = fixtures::claims(&fixtures::cluster(|_| {})).remove(0);
         let mut by_hand = new.clone();
         by_hand.labels_mut().insert(names::INSTANCE.to_owned(), "somebody".to_owned());
         let items = json!([old, by_hand]);
-        let (writer, asked) = writer(Leadership::always(), move |method, _| match method {
+        let (writer, requests) = writer(Leadership::always(), move |method, _| match method {
             "GET" => {
                 let kind = "PartialObjectMetadataList";
                 (200, json!({"apiVersion": "meta.k8s.io/v1", "kind": kind, "metadata": {}, "items": items}))
@@ -195,10 +198,10 @@ mod tests {
         assert!(mend_all(&writer, None).await);
 
         let claim = "/api/v1/namespaces/shop/persistentvolumeclaims/data-0-demo-main-0";
-        let found = steps(&asked);
-        assert_eq!(found.len(), 2, "one look, and one of the two claims: {found:?}");
+        let found = steps(&requests);
+        assert_eq!(found.len(), 2, "one list request and one patch: {found:?}");
         assert!(found[1].starts_with(&format!("PATCH {claim}?")), "{found:?}");
-        let change = &asked.lock().unwrap()[1].2["metadata"];
+        let change = &requests.lock().unwrap()[1].2["metadata"];
         assert_eq!(change["labels"], json!({"app.kubernetes.io/instance": null}));
         assert_eq!(change["annotations"]["helm.sh/resource-policy"], "keep");
     }

@@ -89,38 +89,40 @@ impl<'a> View<'a> {
         let is_lost = set.is_some() && observed.stateful_sets.iter().all(|s| s.name_any() != node.name);
         let name = names::pod(&node.name);
         let pod = observed.pods.iter().find(|p| p.name_any() == name);
-        let map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
+        let config_map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
         let change = set.map_or(Change::None, |set| change(set, &rendered.stateful_set));
-        let served = kept::noted(rendered, observed).and_then(|it| it.get(names::SERVED));
+        let last_ready_template =
+            kept::noted(rendered, observed).and_then(|annotations| annotations.get(names::SERVED));
 
         let rack = None;
-        let is_behind = false;
-        let is_told = false;
-        let held = None;
-        let kept = None;
+        let is_outdated = false;
+        let has_restart_annotation = false;
+        let role_blocker = None;
+        let skip_reason = None;
         let mut view = Self {
             node,
             rendered,
             set,
             is_lost,
-            served,
-            map,
+            served: last_ready_template,
+            map: config_map,
             pod,
             rack,
             change,
-            is_behind,
-            is_told,
-            held,
-            kept,
+            is_behind: is_outdated,
+            is_told: has_restart_annotation,
+            held: role_blocker,
+            kept: skip_reason,
         };
 
         let template = set.and_then(|s| s.annotations().get(names::TEMPLATE));
-        let has = pod.map(|p| p.annotations().get(names::TEMPLATE));
-        view.is_behind = template.is_some() && has.is_some_and(|has| has != template);
+        let pod_template = pod.map(|p| p.annotations().get(names::TEMPLATE));
+        view.is_behind =
+            template.is_some() && pod_template.is_some_and(|pod_template| pod_template != template);
         view.is_behind |= !view.is_running() && view.lacks_formatting();
 
-        let wish = pod.and_then(|p| p.annotations().get(names::RESTART));
-        view.is_told = wish.is_some() && wish != view.of_template(names::RESTART);
+        let requested = pod.and_then(|p| p.annotations().get(names::RESTART));
+        view.is_told = requested.is_some() && requested != view.of_template(names::RESTART);
         view
     }
 
@@ -144,7 +146,7 @@ impl<'a> View<'a> {
     /// Whether the pod has been unready for so long that it is unlikely to recover by itself.
     pub fn is_stuck(&self, now: Timestamp) -> bool {
         let condition = self.pod.and_then(|pod| condition(pod, "Ready"));
-        let since = condition.and_then(|it| it.last_transition_time.as_ref());
+        let since = condition.and_then(|ready| ready.last_transition_time.as_ref());
         let since = since.or_else(|| self.pod.and_then(|pod| pod.metadata.creation_timestamp.as_ref()));
         let is_long = since.is_some_and(|since| now.duration_since(since.0).abs() >= START);
         !self.is_ready() && is_long && self.closed_gate().is_none()
@@ -153,11 +155,13 @@ impl<'a> View<'a> {
     /// Whether the pod is crashing, unschedulable or stuck.
     fn fails(&self, now: Timestamp) -> bool {
         let Some(pod) = self.pod else { return false };
-        let is_refused = || condition(pod, "PodScheduled").is_some_and(|it| it.status == "False");
+        let is_unschedulable =
+            || condition(pod, "PodScheduled").is_some_and(|scheduled| scheduled.status == "False");
         // A pod that shuts down is still `Ready` for some seconds, with the transition time of its start.
-        let is_stopping = self.is_going(now) && condition(pod, "Ready").is_some_and(|it| it.status == "True");
+        let is_stopping =
+            self.is_going(now) && condition(pod, "Ready").is_some_and(|ready| ready.status == "True");
         !self.is_ready()
-            && (pod::failing(pod).is_some() || is_refused() || (self.is_stuck(now) && !is_stopping))
+            && (pod::failing(pod).is_some() || is_unschedulable() || (self.is_stuck(now) && !is_stopping))
     }
 
     /// Whether the node is down to apply a change, with no sign of failure.
@@ -185,7 +189,10 @@ impl<'a> View<'a> {
         }
 
         let template = &self.set?.spec.as_ref()?.template;
-        let formats = template.metadata.as_ref().and_then(|it| it.annotations.as_ref()?.get(names::FORMATS));
+        let formats = template
+            .metadata
+            .as_ref()
+            .and_then(|metadata| metadata.annotations.as_ref()?.get(names::FORMATS));
         let is_due = self.is_lost || formats != kept::to_format(template, self.node).as_ref();
         is_due.then_some(Keeps::Present)
     }
@@ -194,7 +201,7 @@ impl<'a> View<'a> {
     /// the Kubernetes node is known to be unreachable.
     pub fn is_silent(&self) -> bool {
         let ready = self.pod.and_then(|pod| condition(pod, "ContainersReady"));
-        !self.is_ready() && ready.is_some_and(|it| it.status == "True") && self.closed_gate().is_none()
+        !self.is_ready() && ready.is_some_and(|ready| ready.status == "True") && self.closed_gate().is_none()
     }
 
     /// The readiness gate that an otherwise ready pod is waiting for.
@@ -251,7 +258,7 @@ impl<'a> View<'a> {
             return Some(format!("is not being restarted: {why}"));
         }
 
-        let told = match self.change {
+        let message = match self.change {
             Change::Asked if self.held.is_some() => self.held.as_deref(),
             _ if self.is_behind => Some("is restarting to apply the spec change"),
             _ if self.is_told => Some("is restarting as requested by its pod's annotation"),
@@ -263,7 +270,7 @@ impl<'a> View<'a> {
             ),
             Change::Asked => Some("is waiting for its turn to apply the spec change"),
         };
-        told.map(str::to_owned)
+        message.map(str::to_owned)
     }
 }
 

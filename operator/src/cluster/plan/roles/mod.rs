@@ -14,9 +14,9 @@ use kube::ResourceExt;
 use ottla_api::names;
 
 /// The reason why `node` cannot yet drop a role that it has in `set`.
-pub fn held(node: &Node, set: &StatefulSet, answers: &KafkaState) -> Option<String> {
+pub fn held(node: &Node, set: &StatefulSet, kafka_state: &KafkaState) -> Option<String> {
     if pod::starts(set, names::CONTROLLER) && !node.is_controller() {
-        let Some(quorum) = &answers.quorum else {
+        let Some(quorum) = &kafka_state.quorum else {
             return Some("keeps the controller role until the active controller is known".to_owned());
         };
         if quorum.voters.iter().any(|v| v.id == node.id.0) {
@@ -25,7 +25,7 @@ pub fn held(node: &Node, set: &StatefulSet, answers: &KafkaState) -> Option<Stri
     }
 
     if pod::starts(set, names::BROKER) && !node.is_broker() {
-        let Some(placement) = &answers.placement else {
+        let Some(placement) = &kafka_state.placement else {
             return Some(
                 "keeps the broker role until the operator can confirm that it has no replicas".to_owned(),
             );

@@ -58,13 +58,13 @@ impl World {
         let voters: Vec<_> = cluster.controllers().map(|n| replica(n.id.0)).collect();
         let leader = voters.first().map(|v| v.id);
         let quorum = Quorum { leader, voters, observers: Vec::new() };
-        let answers = KafkaState {
+        let kafka_state = KafkaState {
             quorum: Some(quorum),
             placement: Some(Placement::default()),
             ..KafkaState::default()
         };
 
-        let mut world = Self { cluster, observed: Observed::default(), answers };
+        let mut world = Self { cluster, observed: Observed::default(), answers: kafka_state };
         world.restart();
         world
     }
@@ -138,7 +138,7 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
         world.ask(after);
         let wanted: BTreeSet<i32> = world.cluster.controllers().map(|n| n.id.0).collect();
 
-        let mut passes = 0;
+        let mut rounds = 0;
         loop {
             let restarted = world.restart();
             assert!(restarted.iter().filter(|name| !name.contains("-b-")).count() <= 1, "{restarted:?}");
@@ -149,8 +149,8 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
             if settled && restarted.is_empty() {
                 break;
             }
-            passes += 1;
-            assert!(passes < 30, "{before:?} to {after:?} does not end: {voters:?}");
+            rounds += 1;
+            assert!(rounds < 30, "{before:?} to {after:?} does not end: {voters:?}");
         }
 
         assert_eq!(world.voters(), wanted);
@@ -161,35 +161,35 @@ fn votes_move_to_other_nodes_and_only_controllers_ever_vote() {
 }
 
 #[test]
-fn a_role_is_kept_until_nobody_counts_on_it() {
+fn a_role_is_kept_until_the_cluster_no_longer_depends_on_it() {
     let mut world = World::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
     world.ask(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     let set = world.observed.stateful_sets[0].clone();
-    let held = |world: &World| held(&world.cluster.nodes[0], &set, &world.answers);
+    let blocker = |world: &World| blocker(&world.cluster.nodes[0], &set, &world.answers);
 
-    assert!(held(&world).unwrap().contains("removed from the voters"));
+    assert!(blocker(&world).unwrap().contains("removed from the voters"));
     world.answers.quorum.as_mut().unwrap().voters.remove(0);
-    assert_eq!(held(&world), None);
+    assert_eq!(blocker(&world), None);
     world.answers.quorum = None;
-    assert!(held(&world).unwrap().contains("until the active controller is known"));
+    assert!(blocker(&world).unwrap().contains("until the active controller is known"));
 
     world.ask(&[("a", CONTROLLER, 3), ("b", BOTH, 1)]);
-    assert_eq!(held(&world), None);
+    assert_eq!(blocker(&world), None);
     let partition = Partition { name: "orders-0".into(), replicas: vec![0], isr: vec![0] };
     world.answers.placement = Some(Placement(vec![partition]));
-    assert!(held(&world).unwrap().contains("still has a replica of partition orders-0"));
+    assert!(blocker(&world).unwrap().contains("still has a replica of partition orders-0"));
     world.answers.placement = None;
-    assert!(held(&world).unwrap().contains("until the operator can confirm"));
+    assert!(blocker(&world).unwrap().contains("until the operator can confirm"));
 }
 
 #[test]
-fn who_is_held_keeps_its_template_even_while_it_does_not_run() {
+fn a_node_that_must_keep_a_role_keeps_its_template_even_while_it_is_down() {
     let mut world = World::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
     world.ask(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     world.observed.pods.clear();
 
     let workload = workload(&world.cluster, &world.observed, &Addresses::default());
     let plan = restart::plan(&world.cluster, &workload, &world.observed, &world.answers);
-    assert_eq!(plan.write, BTreeSet::from([NodeId(3)]), "it is what it was, whoever votes beside it");
+    assert_eq!(plan.write, BTreeSet::from([NodeId(3)]), "node 3 does not change with the other voters");
     assert!(plan.pending[&NodeId(0)].contains("removed from the voters"), "{plan:?}");
 }

@@ -30,73 +30,75 @@ pub(super) async fn carry_out(
     context: &Context,
 ) -> Vec<Note> {
     let namespace = cluster.namespace().unwrap_or_default();
-    let mut notes = Vec::new();
-    for growth in due(&present(cluster, observed)) {
-        let size = json!({"spec": {"resources": {"requests": {"storage": growth.to}}}});
-        match context.writer.amend::<PersistentVolumeClaim>(&namespace, &growth.claim, &size).await {
+    let mut problems = Vec::new();
+    for expansion in due(&present(cluster, observed)) {
+        let size = json!({"spec": {"resources": {"requests": {"storage": expansion.to}}}});
+        match context.writer.amend::<PersistentVolumeClaim>(&namespace, &expansion.claim, &size).await {
             Ok(claim) => {
                 super::replace(observed, claim);
-                let note = format!("expanding PVC {} from {} to {}", growth.claim, growth.from, growth.to);
-                tracing::info!(cluster = cluster.name_any(), "{note}");
-                report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeGrown", note)
+                let message =
+                    format!("expanding PVC {} from {} to {}", expansion.claim, expansion.from, expansion.to);
+                tracing::info!(cluster = cluster.name_any(), "{message}");
+                report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeGrown", message)
                     .await;
             }
             Err(error) => {
                 let why = error.refusal().unwrap_or_else(|| error.to_string());
                 tracing::warn!(
-                    cluster = cluster.name_any(), pvc = growth.claim, %error,
+                    cluster = cluster.name_any(), pvc = expansion.claim, %error,
                     "failed to expand a PVC; retrying at the next reconciliation. The KafkaCluster's \
                      VolumesReady condition has the fix"
                 );
-                notes.push(refused(&growth.claim, &growth.to, &why));
+                problems.push(refused(&expansion.claim, &expansion.to, &why));
             }
         }
     }
 
-    notes.extend(present(cluster, observed).iter().filter_map(told));
-    notes
+    problems.extend(present(cluster, observed).iter().filter_map(told));
+    problems
 }
 
 /// The problem to report when the API server rejects an expansion.
 pub fn refused(claim: &str, to: &str, why: &str) -> Note {
-    let way = "set allowVolumeExpansion on its StorageClass if the driver supports expansion; otherwise \
+    let advice = "set allowVolumeExpansion on its StorageClass if the driver supports expansion; otherwise \
         add a volume or a node pool with another StorageClass";
-    Note::wrong("ExpansionRefused", format!("PVC {claim} cannot be expanded to {to}: {way} ({why})"))
+    Note::wrong("ExpansionRefused", format!("PVC {claim} cannot be expanded to {to}: {advice} ({why})"))
 }
 
 /// The bound PVCs that request less than the spec. Unbound PVCs cannot be resized. A larger PVC was expanded
 /// externally and is left alone, unless the storage driver has rejected its size, in which case the request
 /// may be lowered again.
 pub fn due(volumes: &[PresentVolume<'_>]) -> Vec<Growth> {
-    let of = |volume: &PresentVolume<'_>| {
-        let has = requested(volume.claim)?;
-        let asks = &volume.asked?.size;
+    let expansion_of = |volume: &PresentVolume<'_>| {
+        let current = requested(volume.claim)?;
+        let desired = &volume.asked?.size;
         let is_bound = volume.claim.status.as_ref()?.phase.as_deref() == Some("Bound");
-        let size = quantity::bytes(has)?;
+        let size = quantity::bytes(current)?;
         let wanted = wanted(volume)?;
-        let is_other = wanted > size || (wanted < size && may_go_back(volume));
-        let is_there = volume.claim.metadata.deletion_timestamp.is_none();
-        let growth = Growth { claim: volume.claim_name(), from: has.0.clone(), to: asks.clone() };
-        (is_bound && is_other && is_there).then_some(growth)
+        let needs_resize = wanted > size || (wanted < size && may_go_back(volume));
+        let is_live = volume.claim.metadata.deletion_timestamp.is_none();
+        let expansion = Growth { claim: volume.claim_name(), from: current.0.clone(), to: desired.clone() };
+        (is_bound && needs_resize && is_live).then_some(expansion)
     };
 
-    volumes.iter().filter_map(of).collect()
+    volumes.iter().filter_map(expansion_of).collect()
 }
 
 /// Warns about sizes in the spec that are below the actual size. Names one PVC for each such field.
 pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
-    let mut told = BTreeMap::new();
+    let mut by_field = BTreeMap::new();
     for volume in
         present(cluster, observed).iter().filter(|it| it.asked.is_some_and(|it| it.auto_grow.is_none()))
     {
-        let size = requested(volume.claim).filter(|has| quantity::bytes(has) > wanted(volume));
-        let Some(has) = size.filter(|_| capacity(volume) > wanted(volume)) else { continue };
+        let size = requested(volume.claim).filter(|current| quantity::bytes(current) > wanted(volume));
+        let Some(current) = size.filter(|_| capacity(volume) > wanted(volume)) else { continue };
         let field = format!("spec.nodePools[{}].storage.volumes[{}].size", volume.pool.name, volume.id);
-        let why = format!("PVC {} stays at {}, because volumes cannot shrink", volume.claim_name(), has.0);
-        told.entry(field).or_insert(why);
+        let why =
+            format!("PVC {} stays at {}, because volumes cannot shrink", volume.claim_name(), current.0);
+        by_field.entry(field).or_insert(why);
     }
 
-    told.into_iter().map(|(field, why)| format!("{field}: {why}")).collect()
+    by_field.into_iter().map(|(field, why)| format!("{field}: {why}")).collect()
 }
 
 /// The size in the spec, in bytes.
@@ -112,33 +114,39 @@ fn capacity(volume: &PresentVolume<'_>) -> Option<u64> {
 /// Reports an unfinished or rejected expansion, or a StorageClass that differs from the spec.
 fn told(volume: &PresentVolume<'_>) -> Option<Note> {
     let name = volume.claim_name();
-    let asked = volume.asked;
+    let desired = volume.asked;
     let size = match is_refused(volume.claim) {
         false => pending(volume.claim),
-        true if may_go_back(volume) || asked.is_some_and(|it| it.auto_grow.is_some()) => {
-            let way = "the storage driver rejected this size; request a size that it supports, or add \
+        true if may_go_back(volume) || desired.is_some_and(|spec| spec.auto_grow.is_some()) => {
+            let advice = "the storage driver rejected this size; request a size that it supports, or add \
                 another volume or node pool";
-            Some(Note::wrong("ExpansionRefused", format!("PVC {name} cannot be expanded: {way}")))
+            Some(Note::wrong("ExpansionRefused", format!("PVC {name} cannot be expanded: {advice}")))
         }
         // The spec no longer requests the rejected size.
         true => None,
     };
 
     size.or_else(|| {
-        let asks = asked?.class.as_ref()?;
-        let has = volume.claim.spec.as_ref()?.storage_class_name.as_ref().filter(|has| *has != asks)?;
+        let desired_class = desired?.class.as_ref()?;
+        let has = volume
+            .claim
+            .spec
+            .as_ref()?
+            .storage_class_name
+            .as_ref()
+            .filter(|current_class| *current_class != desired_class)?;
         let field = format!("spec.nodePools[{}].storage.volumes[{}].class", volume.pool.name, volume.id);
-        let way = "a PVC cannot change its StorageClass: add a volume or a node pool with the new class";
+        let advice = "a PVC cannot change its StorageClass: add a volume or a node pool with the new class";
         Some(Note::wrong(
             "ClassKept",
-            format!("{field}: PVC {name} has StorageClass {has}, not {asks}; {way}"),
+            format!("{field}: PVC {name} has StorageClass {has}, not {desired_class}; {advice}"),
         ))
     })
 }
 
 /// Whether the storage driver has rejected the PVC's requested size.
 fn is_refused(claim: &PersistentVolumeClaim) -> bool {
-    let statuses = claim.status.as_ref().and_then(|it| it.allocated_resource_statuses.as_ref());
+    let statuses = claim.status.as_ref().and_then(|status| status.allocated_resource_statuses.as_ref());
     statuses.and_then(|all| all.get("storage")).is_some_and(|status| status.ends_with("Infeasible"))
 }
 
@@ -151,33 +159,34 @@ fn may_go_back(volume: &PresentVolume<'_>) -> bool {
 /// Reports an expansion that is waiting for the storage driver, or for the kubelet to resize the file system.
 fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
     let status = claim.status.as_ref()?;
-    let asks = requested(claim)?;
-    let has = status.capacity.as_ref()?.get("storage")?;
-    if quantity::bytes(has)? >= quantity::bytes(asks)? {
+    let request = requested(claim)?;
+    let actual = status.capacity.as_ref()?.get("storage")?;
+    if quantity::bytes(actual)? >= quantity::bytes(request)? {
         return None;
     }
 
     let conditions = status.conditions.iter().flatten();
-    let on_machine = conditions.clone().any(|c| c.type_ == "FileSystemResizePending" && c.status == "True");
+    let awaits_kubelet =
+        conditions.clone().any(|c| c.type_ == "FileSystemResizePending" && c.status == "True");
     let failed = conditions.filter(|c| c.type_.ends_with("ResizeError") && c.status == "True");
     let error =
         failed.filter_map(|c| c.message.as_deref()).next().map(|m| format!(": {m}")).unwrap_or_default();
 
     let name = claim.name_any();
-    let has = &has.0;
-    let asks = &asks.0;
-    Some(match on_machine {
+    let actual = &actual.0;
+    let request = &request.0;
+    Some(match awaits_kubelet {
         true => {
-            let way = "waiting for the kubelet to resize it; if the storage driver cannot resize a mounted \
+            let advice = "waiting for the kubelet to resize it; if the storage driver cannot resize a mounted \
                 file system, delete the pod";
             let message = format!(
-                "PVC {name} was expanded to {asks}, but its file system is still {has}: {way}{error}"
+                "PVC {name} was expanded to {request}, but its file system is still {actual}: {advice}{error}"
             );
             Note::lacking("FileSystemResizePending", message)
         }
         false => {
             let message = format!(
-                "PVC {name} is waiting for the storage driver to expand it from {has} to {asks}{error}"
+                "PVC {name} is waiting for the storage driver to expand it from {actual} to {request}{error}"
             );
             Note::lacking("ExpansionPending", message)
         }

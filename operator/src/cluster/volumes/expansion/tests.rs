@@ -15,32 +15,32 @@ fn with_status(cluster: &KafkaCluster, status: &Value) -> Observed {
 }
 
 #[test]
-fn a_bound_claim_grows_to_what_the_spec_says_and_never_shrinks() {
-    let has = with_status(&sized("5Gi"), &json!({"phase": "Bound"}));
+fn expands_a_bound_pvc_to_the_size_in_the_spec_and_never_shrinks_it() {
+    let observed = with_status(&sized("5Gi"), &json!({"phase": "Bound"}));
     let from = "5Gi".to_owned();
     let claim = "data-0-demo-main-0".to_owned();
     let grown = Growth { claim, from, to: "6Gi".to_owned() };
 
-    assert_eq!(due(&present(&sized("6Gi"), &has)), [grown]);
-    assert_eq!(due(&present(&sized("5Gi"), &has)), []);
-    assert_eq!(due(&present(&sized("5120Mi"), &has)), [], "the same in other words");
-    assert_eq!(due(&present(&sized("4Gi"), &has)), [], "somebody else has grown it");
+    assert_eq!(due(&present(&sized("6Gi"), &observed)), [grown]);
+    assert_eq!(due(&present(&sized("5Gi"), &observed)), []);
+    assert_eq!(due(&present(&sized("5120Mi"), &observed)), [], "the same size in another unit");
+    assert_eq!(due(&present(&sized("4Gi"), &observed)), [], "it was expanded externally");
 
     let unbound = with_status(&sized("5Gi"), &json!({"phase": "Pending"}));
-    assert_eq!(due(&present(&sized("6Gi"), &unbound)), [], "it takes no other size before it is bound");
+    assert_eq!(due(&present(&sized("6Gi"), &unbound)), [], "an unbound PVC cannot be resized");
 }
 
 #[test]
-fn nothing_else_in_the_spec_keeps_a_claim_from_growing() {
-    let has = with_status(&sized("5Gi"), &json!({"phase": "Bound"}));
-    let mut wrong = sized("6Gi");
-    wrong.spec.config.0.insert("num.partitions".to_owned(), json!("none"));
-    wrong.spec.image = Some("nowhere/nothing".to_owned());
-    assert_eq!(due(&present(&wrong, &has)).len(), 1);
+fn an_invalid_spec_does_not_block_an_expansion() {
+    let observed = with_status(&sized("5Gi"), &json!({"phase": "Bound"}));
+    let mut invalid = sized("6Gi");
+    invalid.spec.config.0.insert("num.partitions".to_owned(), json!("none"));
+    invalid.spec.image = Some("nowhere/nothing".to_owned());
+    assert_eq!(due(&present(&invalid, &observed)).len(), 1);
 }
 
 #[test]
-fn what_a_claim_says_of_its_size_is_told() {
+fn reports_the_resize_status_of_a_pvc() {
     for (status, reason) in [
         (json!({"phase": "Bound", "capacity": {"storage": "5Gi"}}), None),
         (json!({"phase": "Bound", "capacity": {"storage": "4Gi"}}), Some("ExpansionPending")),
@@ -61,22 +61,25 @@ fn what_a_claim_says_of_its_size_is_told() {
 }
 
 #[test]
-fn a_size_that_the_storage_refuses_can_be_taken_back() {
-    let refused = json!({"phase": "Bound", "capacity": {"storage": "5Gi"}, "allocatedResourceStatuses": {"storage": "ControllerResizeInfeasible"}});
-    let observed = with_status(&sized("9Ti"), &refused);
+fn a_rejected_size_can_be_lowered_again() {
+    let rejected = json!({"phase": "Bound", "capacity": {"storage": "5Gi"}, "allocatedResourceStatuses": {"storage": "ControllerResizeInfeasible"}});
+    let observed = with_status(&sized("9Ti"), &rejected);
     let found = |size: &str| {
         let cluster = sized(size);
         let volumes = present(&cluster, &observed);
-        (due(&volumes).into_iter().map(|it| it.to).next(), volumes.iter().find_map(told).map(|it| it.reason))
+        (
+            due(&volumes).into_iter().map(|expansion| expansion.to).next(),
+            volumes.iter().find_map(told).map(|problem| problem.reason),
+        )
     };
 
     assert_eq!(found("9Ti"), (None, Some("ExpansionRefused")));
-    assert_eq!(found("6Gi"), (Some("6Gi".to_owned()), Some("ExpansionRefused")), "it may have that");
-    assert_eq!(found("5Gi"), (None, None), "as it was");
+    assert_eq!(found("6Gi"), (Some("6Gi".to_owned()), Some("ExpansionRefused")), "lowered");
+    assert_eq!(found("5Gi"), (None, None), "the original size");
 }
 
 #[test]
-fn a_spec_that_asks_for_less_than_there_is_is_told_so() {
+fn warns_if_the_spec_is_smaller_than_the_volume() {
     let observed = with_status(&sized("5Gi"), &json!({"phase": "Bound", "capacity": {"storage": "5Gi"}}));
     assert_eq!(warnings(&sized("5Gi"), &observed), Vec::<String>::new());
 
@@ -86,15 +89,15 @@ fn a_spec_that_asks_for_less_than_there_is_is_told_so() {
 }
 
 #[test]
-fn a_claim_that_keeps_its_class_says_so() {
+fn reports_a_storage_class_mismatch() {
     let slow = cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("slow"));
     let fast = cluster(|s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast"));
     let observed = volumes_there(&slow);
 
-    let note = present(&fast, &observed).iter().find_map(told).unwrap();
+    let problem = present(&fast, &observed).iter().find_map(told).unwrap();
     assert!(
-        note.message.contains("has StorageClass slow, not fast; a PVC cannot change its StorageClass"),
-        "{note:?}"
+        problem.message.contains("has StorageClass slow, not fast; a PVC cannot change its StorageClass"),
+        "{problem:?}"
     );
     assert_eq!(present(&slow, &observed).iter().find_map(told), None);
 }

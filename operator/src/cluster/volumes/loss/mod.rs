@@ -82,31 +82,31 @@ pub(super) async fn carry_out(
     observed: &mut Observed,
     context: &Context,
 ) -> Vec<Note> {
-    let mut notes = leaving_claims(&present(cluster, observed));
+    let mut problems = leaving_claims(&present(cluster, observed));
     let all = lost(&present(cluster, observed));
     if all.is_empty() {
-        return notes;
+        return problems;
     }
 
-    let others = ask(cluster, context).await;
-    let mut is_free = true;
+    let peers = ask(cluster, context).await;
+    let mut may_rebuild = true;
     for volume in all {
-        let verdict = judge(&volume, &others);
-        if let (Ok(()), true) = (&verdict, is_free) {
-            is_free = false;
-            let done = begin_anew(cluster, &volume, &others, observed, context).await;
-            notes.extend(done.err());
+        let check = judge(&volume, &peers);
+        if let (Ok(()), true) = (&check, may_rebuild) {
+            may_rebuild = false;
+            let done = begin_anew(cluster, &volume, &peers, observed, context).await;
+            problems.extend(done.err());
         } else {
             let next = || RebuildBlocker::Passing("another node is being rebuilt first".to_owned());
-            notes.push(note(&volume, &verdict.err().unwrap_or_else(next)));
+            problems.push(note(&volume, &check.err().unwrap_or_else(next)));
         }
     }
-    notes
+    problems
 }
 
 /// Volumes that are gone or empty, and that no process uses any more.
 pub fn lost(volumes: &[PresentVolume<'_>]) -> Vec<Lost> {
-    let of = |volume: &PresentVolume<'_>| {
+    let as_lost = |volume: &PresentVolume<'_>| {
         let annotation = |key: &str| volume.claim.annotations().get(key).cloned();
         let is_formatted = annotation(names::FORMATTED).as_deref() == Some("true");
         let loss = match phase(volume) {
@@ -130,9 +130,9 @@ pub fn lost(volumes: &[PresentVolume<'_>]) -> Vec<Lost> {
         })
     };
 
-    let there =
+    let candidates =
         volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_none() || is_half_rebuilt(v));
-    there.filter_map(of).collect()
+    candidates.filter_map(as_lost).collect()
 }
 
 fn phase<'a>(volume: &PresentVolume<'a>) -> Option<&'a str> {
@@ -142,18 +142,19 @@ fn phase<'a>(volume: &PresentVolume<'a>) -> Option<&'a str> {
 /// A rebuild deletes the PVC and then the pod. If it is interrupted in between, the pod keeps the PVC from
 /// being removed. A pod that is not scheduled does not.
 fn is_half_rebuilt(volume: &PresentVolume<'_>) -> bool {
-    let is_scheduled = |it: &Pod| it.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
-    let blocks = |it: &Pod| is_scheduled(it) && !pod::is_ready(it) && !pod::is_leaving(it);
+    let is_scheduled = |pod: &Pod| pod.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
+    let blocks = |pod: &Pod| is_scheduled(pod) && !pod::is_ready(pod) && !pod::is_leaving(pod);
     phase(volume) == Some("Lost") && volume.is_mounted() && volume.pod.is_some_and(blocks)
 }
 
 /// Whether the broker's termination message says that this volume's log directory is not formatted.
 fn finds_nothing_in(pod: &Pod, volume: i32) -> bool {
-    let words = format!("log directory {} is not formatted", names::log_directory(volume));
-    let states = pod::container(pod).into_iter().flat_map(|it| [&it.state, &it.last_state]);
+    let expected = format!("log directory {} is not formatted", names::log_directory(volume));
+    let states =
+        pod::container(pod).into_iter().flat_map(|container| [&container.state, &container.last_state]);
     states.flatten().any(|state| {
         let ended = state.terminated.as_ref().and_then(|t| t.message.as_ref());
-        ended.is_some_and(|message| message.contains(&words))
+        ended.is_some_and(|message| message.contains(&expected))
     })
 }
 
@@ -173,10 +174,10 @@ pub enum RebuildBlocker {
 ///
 /// # Errors
 /// Data would be lost, or the cluster's state is unknown.
-pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
+pub fn judge(volume: &Lost, peers: &Others) -> Result<(), RebuildBlocker> {
     let id = volume.node.0;
-    let passing = |why: &str| RebuildBlocker::Passing(why.to_owned());
-    if volume.is_controller && others.controllers == 1 && others.nodes > 1 {
+    let transient = |why: &str| RebuildBlocker::Passing(why.to_owned());
+    if volume.is_controller && peers.controllers == 1 && peers.nodes > 1 {
         let why = "it was the only controller, so no other node has the metadata and the cluster cannot \
             recover without this volume";
         return Err(RebuildBlocker::Indispensable(why.to_owned()));
@@ -185,15 +186,15 @@ pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
     if volume.is_asked {
         return Ok(());
     }
-    if others.nodes == 1 {
+    if peers.nodes == 1 {
         return Err(RebuildBlocker::Alone("there is no other node to replicate from".to_owned()));
     }
 
     if volume.is_broker {
-        let placement = others
+        let placement = peers
             .placement
             .as_ref()
-            .ok_or_else(|| passing("the operator has not loaded the cluster's metadata"))?;
+            .ok_or_else(|| transient("the operator has not loaded the cluster's metadata"))?;
         let is_alone = |p: &&crate::kafka::Partition| !p.isr.iter().any(|r| *r != id);
         if let Some(partition) = placement.on(id).find(is_alone) {
             let why = format!("partition {} has no other in-sync replica", partition.name);
@@ -202,10 +203,10 @@ pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
     }
 
     if volume.is_controller {
-        let quorum = others.quorum.as_ref().ok_or_else(|| passing("the active controller is unknown"))?;
+        let quorum = peers.quorum.as_ref().ok_or_else(|| transient("the active controller is unknown"))?;
         let (up, majority) = quorum.majority_without(id);
         if quorum.leader.is_none() || up < majority {
-            return Err(passing("too few of the other controllers have caught up to form a majority"));
+            return Err(transient("too few of the other controllers have caught up to form a majority"));
         }
     }
     Ok(())
@@ -214,11 +215,11 @@ pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
 fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
     let claim = &volume.claim;
     let node = volume.node;
-    let (reason, what) = match volume.loss {
+    let (reason, symptom) = match volume.loss {
         Loss::Lost => ("VolumeLost", "its PersistentVolume no longer exists"),
         Loss::Empty => ("VolumeEmpty", "its volume was formatted before, but is now empty"),
     };
-    let (why, way) = match blocker {
+    let (why, advice) = match blocker {
         RebuildBlocker::Indispensable(why) => {
             (why, "Restore the volume, from a backup if necessary".to_owned())
         }
@@ -237,7 +238,9 @@ fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
 
     Note::wrong(
         reason,
-        format!("PVC {claim}: {what}. Node {node} is not being rebuilt automatically, because {why}. {way}"),
+        format!(
+            "PVC {claim}: {symptom}. Node {node} is not being rebuilt automatically, because {why}. {advice}"
+        ),
     )
 }
 
@@ -258,19 +261,19 @@ async fn ask(cluster: &KafkaCluster, context: &Context) -> Others {
 
 /// The patch for the PVC of an empty volume: a new directory ID, not formatted, and no longer an initial
 /// voter unless it is the only node.
-pub fn anew(others: &Others, id: Uuid) -> Value {
+pub fn anew(peers: &Others, id: Uuid) -> Value {
     json!({"metadata": {"annotations": {
         names::DIRECTORY_ID: id.to_string(),
         names::FORMATTED: null,
         names::GROWN_FROM: null,
-        names::FIRST_VOTER: (others.nodes == 1).to_string(),
+        names::FIRST_VOTER: (peers.nodes == 1).to_string(),
     }}})
 }
 
 async fn begin_anew(
     cluster: &KafkaCluster,
     volume: &Lost,
-    others: &Others,
+    peers: &Others,
     observed: &mut Observed,
     context: &Context,
 ) -> Result<(), Note> {
@@ -279,7 +282,7 @@ async fn begin_anew(
     let done = match volume.loss {
         Loss::Empty => {
             let claim = writer
-                .amend::<PersistentVolumeClaim>(&namespace, &volume.claim, &anew(others, ids::random()))
+                .amend::<PersistentVolumeClaim>(&namespace, &volume.claim, &anew(peers, ids::random()))
                 .await;
             claim.map(|claim| super::replace(observed, claim))
         }
@@ -292,8 +295,8 @@ async fn begin_anew(
         }
     };
 
-    let refused = |error| RebuildBlocker::Passing(format!("a request to the API server failed: {error}"));
-    done.map_err(|error| note(volume, &refused(error)))?;
+    let api_failure = |error| RebuildBlocker::Passing(format!("a request to the API server failed: {error}"));
+    done.map_err(|error| note(volume, &api_failure(error)))?;
     if volume.loss == Loss::Lost {
         let gone = observed.claims.iter_mut().find(|c| c.name_any() == volume.claim);
         gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(clock::now())));
@@ -301,20 +304,20 @@ async fn begin_anew(
 
     let from =
         if volume.is_asked { "as requested by the PVC's annotation" } else { "from the other replicas" };
-    let news = format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.claim, volume.node);
-    tracing::warn!(cluster = cluster.name_any(), "{news}");
-    report::event(context, &cluster.object_ref(&()), EventType::Warning, "VolumeRebuilt", news).await;
+    let message = format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.claim, volume.node);
+    tracing::warn!(cluster = cluster.name_any(), "{message}");
+    report::event(context, &cluster.object_ref(&()), EventType::Warning, "VolumeRebuilt", message).await;
     Ok(())
 }
 
 /// Reports PVCs that were deleted while their node is running.
 fn leaving_claims(volumes: &[PresentVolume<'_>]) -> Vec<Note> {
     let deleted = volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_some() && v.is_mounted());
-    let note = |volume: &PresentVolume<'_>| {
+    let to_problem = |volume: &PresentVolume<'_>| {
         let pod = volume.pod.map(ResourceExt::name_any).unwrap_or_default();
-        let of = volume.claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or("VOLUME");
+        let pv = volume.claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).unwrap_or("VOLUME");
         let keep =
-            format!(r#"kubectl patch pv {of} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#);
+            format!(r#"kubectl patch pv {pv} -p '{{"spec":{{"persistentVolumeReclaimPolicy":"Retain"}}}}'"#);
         let message = format!(
             "PVC {} was deleted and will be removed when pod {pod} stops using it; until then the operator \
              applies no other change to the cluster. To keep its data, run: {keep}. Then, once all of its \
@@ -326,7 +329,7 @@ fn leaving_claims(volumes: &[PresentVolume<'_>]) -> Vec<Note> {
         Note::wrong("ClaimDeleted", message)
     };
 
-    deleted.filter(|v| !is_half_rebuilt(v)).map(note).collect()
+    deleted.filter(|v| !is_half_rebuilt(v)).map(to_problem).collect()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::{
 };
 
 /// Three nodes, the last of which has crashed with this termination message.
-fn world(words: &str, ready: bool) -> (KafkaCluster, Observed) {
+fn world(message: &str, ready: bool) -> (KafkaCluster, Observed) {
     let three = cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
     let mut observed = volumes_there(&three);
     for claim in &mut observed.claims {
@@ -19,7 +19,7 @@ fn world(words: &str, ready: bool) -> (KafkaCluster, Observed) {
         "containerStatuses": [{
             "name": "broker", "image": "", "imageID": "", "ready": false, "restartCount": 3,
             "state": {"waiting": {"reason": "CrashLoopBackOff"}},
-            "lastState": {"terminated": {"exitCode": 1, "message": words}},
+            "lastState": {"terminated": {"exitCode": 1, "message": message}},
         }],
     });
     observed.pods.last_mut().unwrap().status = Some(serde_json::from_value(status).unwrap());
@@ -52,68 +52,68 @@ fn others(isr: &[i32], up: &[i32]) -> Others {
 }
 
 #[test]
-fn a_volume_in_which_a_node_finds_nothing_is_lost_if_something_was_in_it() {
+fn an_empty_volume_is_lost_only_if_it_was_formatted() {
     let (cluster, observed) = world(EMPTY, false);
     let [found] = lost(&present(&cluster, &observed)).try_into().unwrap();
     assert_eq!((found.node.0, found.loss, found.is_asked), (2, Loss::Empty, false));
 
-    for (words, ready) in [("address in use", false), (EMPTY, true)] {
-        let (cluster, observed) = world(words, ready);
+    for (message, ready) in [("address in use", false), (EMPTY, true)] {
+        let (cluster, observed) = world(message, ready);
         assert_eq!(lost(&present(&cluster, &observed)), []);
     }
 
     let (cluster, mut observed) = world(EMPTY, false);
     observed.claims[2].metadata.annotations.as_mut().unwrap().remove(names::FORMATTED);
-    assert_eq!(lost(&present(&cluster, &observed)), [], "it is to be formatted");
+    assert_eq!(lost(&present(&cluster, &observed)), [], "it was never formatted");
 }
 
 #[test]
-fn a_node_is_rebuilt_by_itself_where_the_others_have_everything() {
+fn rebuilds_automatically_only_if_other_nodes_have_all_the_data() {
     let (cluster, observed) = world(EMPTY, false);
     let [volume] = lost(&present(&cluster, &observed)).try_into().unwrap();
     assert_eq!(judge(&volume, &others(&[0, 1], &[0, 1])), Ok(()));
 
-    let alone = RebuildBlocker::Alone as fn(String) -> RebuildBlocker;
-    let passing = RebuildBlocker::Passing;
+    let last_copy = RebuildBlocker::Alone as fn(String) -> RebuildBlocker;
+    let transient = RebuildBlocker::Passing;
     for (others, kind, why) in [
-        (others(&[2], &[0, 1]), alone, "partition orders-0 has no other in-sync replica"),
+        (others(&[2], &[0, 1]), last_copy, "partition orders-0 has no other in-sync replica"),
         (
             others(&[0, 1], &[0]),
-            passing,
+            transient,
             "too few of the other controllers have caught up to form a majority",
         ),
         (
             Others { placement: None, ..others(&[0, 1], &[0, 1]) },
-            passing,
+            transient,
             "the operator has not loaded the cluster's metadata",
         ),
-        (Others { quorum: None, ..others(&[0, 1], &[0, 1]) }, passing, "the active controller is unknown"),
+        (Others { quorum: None, ..others(&[0, 1], &[0, 1]) }, transient, "the active controller is unknown"),
         (
             Others { nodes: 1, controllers: 1, ..Others::default() },
-            alone,
+            last_copy,
             "there is no other node to replicate from",
         ),
     ] {
         let blocker = kind(why.to_owned());
         assert_eq!(judge(&volume, &others), Err(blocker.clone()));
-        let gives_up = note(&volume, &blocker).message.contains("kubectl annotate");
+        let suggests_data_loss = note(&volume, &blocker).message.contains("kubectl annotate");
         assert_eq!(
-            gives_up,
+            suggests_data_loss,
             matches!(blocker, RebuildBlocker::Alone(_)),
-            "{why}: records are given up only where that helps"
+            "{why}: data loss is suggested only if it helps"
         );
 
-        let asked = Lost { is_asked: true, ..volume.clone() };
-        assert_eq!(judge(&asked, &others), Ok(()), "whoever says so takes the loss");
+        let approved = Lost { is_asked: true, ..volume.clone() };
+        assert_eq!(judge(&approved, &others), Ok(()), "an approval accepts the loss");
     }
 
-    let alone = Others { controllers: 1, ..others(&[0, 1], &[0, 1]) };
-    let asked = Lost { is_asked: true, ..volume };
-    assert!(judge(&asked, &alone).is_err(), "no new metadata under brokers that have the old");
+    let last_copy = Others { controllers: 1, ..others(&[0, 1], &[0, 1]) };
+    let approved = Lost { is_asked: true, ..volume };
+    assert!(judge(&approved, &last_copy).is_err(), "the only controller cannot be rebuilt");
 }
 
 #[test]
-fn permission_is_for_one_directory() {
+fn an_approval_applies_to_one_directory_id() {
     let (cluster, mut observed) = world(EMPTY, false);
     let annotations = observed.claims[2].metadata.annotations.as_mut().unwrap();
     let id = annotations[names::DIRECTORY_ID].clone();
@@ -125,7 +125,7 @@ fn permission_is_for_one_directory() {
 }
 
 #[test]
-fn a_volume_that_begins_anew_has_another_id_and_no_old_vote() {
+fn a_rebuilt_volume_has_a_new_directory_id_and_is_not_an_initial_voter() {
     let (cluster, mut observed) = world(EMPTY, false);
     let old = observed.claims[2].annotations()[names::DIRECTORY_ID].clone();
 
@@ -143,30 +143,30 @@ fn a_volume_that_begins_anew_has_another_id_and_no_old_vote() {
     assert!(!node.first_voter && next.nodes[0].first_voter);
     assert!(!node.volumes[0].directory.formatted && node.volumes[0].directory.id.to_string() != old);
     assert!(!next.first_voters.contains(&old));
-    let told = crate::cluster::build::stateful_set::first_controllers(&next, node);
-    assert_eq!(told, "--no-initial-controllers");
+    let option = crate::cluster::build::stateful_set::first_controllers(&next, node);
+    assert_eq!(option, "--no-initial-controllers");
 }
 
 #[test]
-fn a_claim_that_was_deleted_under_a_node_that_runs_is_told() {
+fn reports_a_pvc_that_was_deleted_under_a_running_node() {
     let (cluster, mut observed) = world("", true);
     assert_eq!(leaving_claims(&present(&cluster, &observed)), []);
 
     observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
-    let [note] = leaving_claims(&present(&cluster, &observed)).try_into().unwrap();
+    let [problem] = leaving_claims(&present(&cluster, &observed)).try_into().unwrap();
     assert!(
-        note.message.contains("data-0-demo-main-2 was deleted and will be removed when pod demo-main-2-0"),
-        "{note:?}"
+        problem.message.contains("data-0-demo-main-2 was deleted and will be removed when pod demo-main-2-0"),
+        "{problem:?}"
     );
 }
 
 #[test]
 fn a_deleted_pvc_is_rebuilt_only_if_its_volume_is_lost_and_its_pod_blocks_the_removal() {
-    let found = |phase: &str, is_ready, machine: Option<&str>| {
+    let found = |phase: &str, is_ready, kube_node: Option<&str>| {
         let (cluster, mut observed) = world("", is_ready);
         observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
         observed.claims[2].status.get_or_insert_default().phase = Some(phase.to_owned());
-        observed.pods[2].spec.as_mut().unwrap().node_name = machine.map(str::to_owned);
+        observed.pods[2].spec.as_mut().unwrap().node_name = kube_node.map(str::to_owned);
         let volumes = present(&cluster, &observed);
         (lost(&volumes).len(), leaving_claims(&volumes).len())
     };

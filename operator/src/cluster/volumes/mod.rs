@@ -1,8 +1,8 @@
-//! Has volumes of nodes grow, leave, and begin anew where they were lost.
+//! Expands, removes and rebuilds the nodes' volumes.
 //!
-//! It comes early in a pass and needs only the spec, the claims and the pods, so that no other fault keeps a
-//! disk from growing. What is under way is written on the claims, where [`super::spec::identity`] reads it.
-//! Volumes that grow by themselves have a pace of their own ([`filling`]).
+//! This runs early in a reconciliation and needs only the spec, the PVCs and the pods, so that no unrelated
+//! failure blocks an expansion. Progress is recorded on the PVCs, where [`super::spec::identity`] reads it.
+//! Automatic expansion runs in a separate loop ([`filling`]).
 
 mod directories;
 pub mod expansion;
@@ -30,96 +30,99 @@ use ottla_api::{
 };
 use std::time::Duration;
 
-/// Looked at again while something is under way that no watch tells of.
+/// The requeue interval during a rebuild or removal, whose progress no watch reports.
 const UNDER_WAY: Duration = Duration::from_secs(3);
-/// A refused expansion is tried again: what keeps it from growing may be gone.
+/// A rejected expansion is retried, because the cause may have been fixed.
 const REFUSED: Duration = Duration::from_secs(60);
 
-/// A volume of a node that is there.
+/// A volume of an existing node.
 #[derive(Clone, Copy, Debug)]
 pub struct PresentVolume<'a> {
-    /// Its claim.
+    /// The volume's PVC.
     pub claim: &'a PersistentVolumeClaim,
-    /// Id of the volume in the pool.
+    /// The volume's ID within the pool.
     pub id: i32,
     /// The node.
     pub node: NodeId,
     /// The node's pool.
     pub pool: &'a NodePool,
-    /// What the spec says about the volume, if it asks for it.
+    /// The volume's spec, or `None` if it was removed from the spec.
     pub asked: Option<&'a Volume>,
-    /// How far it is on its way out.
+    /// The progress of its removal.
     pub removal: Removal,
     /// The node's pod.
     pub pod: Option<&'a Pod>,
 }
 
-/// Something that users should know of a volume.
+/// A problem or progress message for the `VolumesReady` condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
-    /// One CamelCase word.
+    /// The condition's reason, in CamelCase.
     pub reason: &'static str,
-    /// Names the claim, and what to do where there is something to do.
+    /// Names the PVC and, if there is one, the fix.
     pub message: String,
-    /// How much it matters.
+    /// Determines the condition's status, and whether an event is emitted.
     pub weight: Weight,
 }
 
-/// How much a note matters.
+/// The severity of a volume notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weight {
-    /// Somebody has to do something: there is an event, too.
+    /// The user must intervene. Also emits a warning event.
     Wrong,
-    /// A volume is not yet what it is to be.
+    /// A volume has not reached its desired state yet.
     Lacking,
-    /// Nothing is lacking while it goes on.
+    /// An operation is in progress, and the volumes still count as ready.
     Harmless,
 }
 
 impl Note {
-    /// One that is told in an event, too.
+    /// A problem that needs intervention and is also reported as an event.
     pub fn wrong(reason: &'static str, message: String) -> Self {
         Self { reason, message, weight: Weight::Wrong }
     }
 
-    /// How far something is.
+    /// A state in which the volumes are not ready yet.
     pub fn lacking(reason: &'static str, message: String) -> Self {
         Self { reason, message, weight: Weight::Lacking }
     }
 
-    /// How far something is that takes nothing away meanwhile.
+    /// Progress that does not affect readiness.
     pub fn harmless(reason: &'static str, message: String) -> Self {
         Self { reason, message, weight: Weight::Harmless }
     }
 }
 
-/// What came of it.
+/// The result of reconciling the volumes.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The condition of the volumes.
+    /// The `VolumesReady` condition.
     pub condition: Condition,
-    /// When to look again, at the latest.
+    /// The longest delay until the next reconciliation.
     pub again: Option<Duration>,
 }
 
-/// Does what is due about the volumes of `cluster`. Its claims in `observed` are then as they were left. The
-/// condition of the volumes is in its status, where that is news.
+/// Reconciles the volumes of `cluster`. Updates the PVCs in `observed` to reflect the writes, and stores the
+/// `VolumesReady` condition in the status if it has changed.
 pub async fn look_after(cluster: &mut KafkaCluster, observed: &mut Observed, context: &Context) -> Report {
     marks::carry_out(observed, context).await;
+
     let mut notes = expansion::carry_out(cluster, observed, context).await;
     let mut again = (!notes.is_empty()).then_some(REFUSED);
+
     let mut moving = loss::carry_out(cluster, observed, context).await;
     moving.extend(removal::carry_out(cluster, observed, context).await);
     if !moving.is_empty() {
         again = Some(UNDER_WAY);
     }
     notes.extend(moving);
+
     notes.extend(directories::troubles(cluster, observed, context));
     Report { condition: tell(cluster, &notes, context).await, again }
 }
 
-/// The volumes of the nodes that have a StatefulSet. Claims that cannot be read are left out:
-/// [`super::spec::identity`] names them.
+/// The volumes of the nodes that have a StatefulSet. Skips PVCs that cannot be parsed, which
+/// [`super::spec::identity`] reports.
 pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<PresentVolume<'a>> {
     let of = |claim: &'a PersistentVolumeClaim| {
         let (id, pool, node) = names::claimed(&cluster.name_any(), &names::standard_name(claim))?;
@@ -136,11 +139,12 @@ pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<Pre
             pod: observed.pods.iter().find(|p| p.name_any() == names::pod(&name)),
         })
     };
+
     observed.claims.iter().filter_map(of).collect()
 }
 
 impl PresentVolume<'_> {
-    /// For messages.
+    /// The PVC's name.
     pub fn claim_name(&self) -> String {
         self.claim.name_any()
     }
@@ -150,7 +154,7 @@ impl PresentVolume<'_> {
         names::node(&cluster.name_any(), &self.pool.name, self.node)
     }
 
-    /// Whether the node holds partitions.
+    /// Whether the node has the broker role.
     pub fn is_broker(&self) -> bool {
         self.pool.roles.contains(&Role::Broker)
     }
@@ -166,24 +170,26 @@ impl PresentVolume<'_> {
     }
 }
 
-/// What a claim asks for.
+/// A PVC's requested size.
 pub fn requested(claim: &PersistentVolumeClaim) -> Option<&Quantity> {
     claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")
 }
 
-/// Takes over what a claim has become.
+/// Replaces an observed PVC with its updated version.
 fn replace(observed: &mut Observed, claim: PersistentVolumeClaim) {
     if let Some(old) = observed.claims.iter_mut().find(|c| c.name_any() == claim.name_any()) {
         *old = claim;
     }
 }
 
-/// Events, and the condition where it is another one. It is written at once: what comes after may fail.
+/// Emits the events, and writes the condition if it has changed. It is written immediately, because later
+/// steps may fail.
 async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> Condition {
     for note in notes.iter().filter(|n| n.weight == Weight::Wrong) {
         let object = cluster.object_ref(&());
         report::event(context, &object, EventType::Warning, note.reason, note.message.clone()).await;
     }
+
     let messages: Vec<_> = notes.iter().map(|n| n.message.as_str()).collect();
     let lacks = notes.iter().find(|n| n.weight != Weight::Harmless);
     let why = lacks.or(notes.first()).map(|n| (n.reason, messages.join("; ")));
@@ -191,6 +197,7 @@ async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> 
     let type_ = ConditionType::VolumesReady;
     let generation = cluster.metadata.generation;
     let now = conditions::about(type_, lacks.is_none(), why, &status.conditions, generation, clock::now());
+
     let before = status.conditions.iter().find(|c| c.type_ == now.type_);
     let is_news = match before {
         Some(before) => {
@@ -201,6 +208,7 @@ async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> 
     if !is_news {
         return now;
     }
+
     status.conditions.retain(|c| c.type_ != now.type_);
     status.conditions.push(now.clone());
     let namespace = cluster.namespace().unwrap_or_default();

@@ -27,26 +27,24 @@ use std::{
     time::Duration,
 };
 
-/// For what a broker is asked.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// What stays free where replicas move to, as a part of the file system: more than what the broker keeps for
-/// itself.
+/// One part in this many of a target file system stays free, which is more than the broker's own reserve.
 const MARGIN: u64 = 10;
 
-/// What this pass does about the volumes of one node.
+/// The volume removal actions for one node in one reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// All directories that get no new partitions from now on, where that is to change.
+    /// The complete new list of cordoned directories, if it changes.
     pub cordon: Option<Vec<String>>,
-    /// Moves to begin.
+    /// The replica moves to start.
     pub moves: Vec<Move>,
-    /// What claims say from now on, by volume.
+    /// The new removal state to record on each PVC, by volume ID.
     pub marks: BTreeMap<i32, Removal>,
-    /// How far it is.
+    /// Progress and problems to report.
     pub notes: Vec<Note>,
 }
 
-/// Takes the steps that are possible now.
+/// Advances all volume removals as far as is possible now.
 pub(super) async fn carry_out(
     cluster: &KafkaCluster,
     observed: &mut Observed,
@@ -57,6 +55,7 @@ pub(super) async fn carry_out(
         let directories = if is_asked { ask(cluster, &name, context).await } else { None };
         (name, directories)
     });
+
     let mut notes = Vec::new();
     for (name, directories) in join_all(asked).await {
         notes.extend(one(cluster, &name, directories.as_deref(), observed, context).await);
@@ -64,15 +63,15 @@ pub(super) async fn carry_out(
     notes
 }
 
-/// What is in the directories of a node, where it says so in time.
+/// Describes a node's log directories, or returns `None` if the request fails or times out.
 async fn ask(cluster: &KafkaCluster, node: &str, context: &Context) -> Option<Vec<LogDirectory>> {
     let key = ClusterKey::of(cluster);
     let admin = context.kafka.admin(&key, &names::replication_address(node, &key.namespace));
     tokio::time::timeout(DEADLINE, admin.log_directories(true)).await.ok().and_then(Result::ok)
 }
 
-/// Names of the nodes whose volumes are not those of the spec, and whether they are brokers that serve. Those
-/// without a pod wait until they have one.
+/// The names of the nodes whose volumes differ from the spec, each with whether it is a ready broker. Skips
+/// nodes without a pod.
 fn due(cluster: &KafkaCluster, observed: &Observed) -> BTreeMap<String, bool> {
     let all = present(cluster, observed);
     let serves = |v: &PresentVolume<'_>| v.is_broker() && v.pod.is_some_and(pod::is_ready);
@@ -99,11 +98,13 @@ async fn one(
     let volumes: Vec<_> = all.into_iter().filter(|v| v.node_name(cluster) == name).collect();
     let Some(first) = volumes.first() else { return Vec::new() };
     let node = first.node;
+
     let mut plan = plan(&volumes, directories);
     let claims: BTreeMap<i32, (String, Option<String>, DeletionPolicy)> = volumes
         .iter()
         .map(|v| (v.id, (v.claim_name(), v.claim.uid(), v.pool.storage.deletion_policy)))
         .collect();
+
     if let Err(error) = begin(&admin, node.0, &plan).await {
         tracing::warn!(
             cluster = cluster.name_any(), node = node.0, %error,
@@ -119,6 +120,7 @@ async fn one(
         ));
         return plan.notes;
     }
+
     for (id, mark) in plan.marks {
         let Some((claim, uid, policy)) = claims.get(&id) else { continue };
         let done = match (mark, policy, uid) {
@@ -132,6 +134,7 @@ async fn one(
                 amended.map(|claim| super::replace(observed, claim))
             }
         };
+
         if let Err(error) = done {
             plan.notes.push(Note::harmless(
                 "VolumeLeaving",
@@ -160,23 +163,25 @@ async fn begin(admin: &crate::kafka::Admin, node: i32, plan: &Plan) -> Result<()
     }
 }
 
-/// Plans the pass for the `volumes` of one node. Without `directories` nobody knows what is in them.
+/// Plans the next steps for the `volumes` of one node. `directories` is `None` if their contents are unknown.
 pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>) -> Plan {
     let mut plan = Plan::default();
     let is_broker = volumes.iter().any(PresentVolume::is_broker);
     let is_ready = volumes.iter().any(|v| v.pod.is_some_and(pod::is_ready));
     if is_broker && directories.is_none() {
-        // Neither is anything moved while the node restarts, nor anything concluded.
+        // The node may be restarting, so move nothing and leave the removal state unchanged.
         let all: Vec<_> = volumes.iter().filter(|v| is_due(v)).map(PresentVolume::claim_name).collect();
         let message = format!("PVC {}: removal is waiting for its broker to respond", all.join(", "));
         plan.notes.push(Note::harmless("VolumeLeaving", message));
         return plan;
     }
+
     let directories = directories.unwrap_or_default();
     let closed = closed(volumes, directories);
     let is_open = |d: &&LogDirectory| !closed.contains(&d.path);
     let open: Vec<&LogDirectory> = directories.iter().filter(is_open).collect();
     plan.cordon = is_broker.then(|| cordon(volumes, directories, &closed)).flatten();
+
     for volume in volumes.iter().filter(|v| is_due(v)) {
         match (volume.asked, volume.removal) {
             (Some(_), _) => {
@@ -198,8 +203,7 @@ pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>)
     plan
 }
 
-/// The directories that are to get no new partitions: those on their way out beside what users have closed
-/// themselves.
+/// The directories that should be cordoned: those being removed, and those that users have cordoned.
 fn closed(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) -> BTreeSet<String> {
     let mut closed: BTreeSet<String> =
         directories.iter().filter(|d| d.is_cordoned).map(|d| d.path.clone()).collect();
@@ -213,24 +217,25 @@ fn closed(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) -> BTreeS
     closed
 }
 
-/// All that are to be closed, where the broker has to be told.
+/// The list of directories to cordon, if the broker's configuration needs an update.
 fn cordon(
     volumes: &[PresentVolume<'_>],
     directories: &[LogDirectory],
     closed: &BTreeSet<String>,
 ) -> Option<Vec<String>> {
-    // A directory that the node has no longer is still named in its configuration.
+    // The configuration still lists a directory that the node no longer has.
     let is_named =
         |v: &PresentVolume<'_>| v.asked.is_none() && v.removal == Removal::Empty && !v.is_mounted();
     let is_so = directories.iter().all(|d| d.is_cordoned == closed.contains(&d.path));
     (!is_so || volumes.iter().any(is_named)).then(|| closed.iter().cloned().collect())
 }
 
-/// Moves what is in a volume, or notes that nothing is.
+/// Plans the moves off a volume, or marks it as empty.
 fn empty(volume: &PresentVolume<'_>, directories: &[LogDirectory], open: &[&LogDirectory], plan: &mut Plan) {
     if volume.removal == Removal::No {
         plan.marks.insert(volume.id, Removal::Emptying);
     }
+
     let path = names::log_directory(volume.id);
     let claim = volume.claim_name();
     let Some(directory) = directories.iter().find(|d| d.path == path) else {
@@ -245,6 +250,7 @@ fn empty(volume: &PresentVolume<'_>, directories: &[LogDirectory], open: &[&LogD
         }
         return;
     };
+
     if directory.replicas.is_empty() {
         if directory.is_cordoned {
             plan.marks.insert(volume.id, Removal::Empty);
@@ -256,6 +262,7 @@ fn empty(volume: &PresentVolume<'_>, directories: &[LogDirectory], open: &[&LogD
         }
         return;
     }
+
     let (moves, without_room) = moves(directory, directories, open);
     plan.moves.extend(moves);
     let count = directory.replicas.len();
@@ -275,13 +282,14 @@ fn empty(volume: &PresentVolume<'_>, directories: &[LogDirectory], open: &[&LogD
     });
 }
 
-/// Where each replica goes that is not on its way: to the open directory with most room. And how many bytes
-/// find none.
+/// Assigns each replica that is not already moving to the uncordoned directory with the most free space. Also
+/// returns the number of bytes that fit nowhere.
 fn moves(from: &LogDirectory, all: &[LogDirectory], open: &[&LogDirectory]) -> (Vec<Move>, u64) {
     let key = |r: &Replica| (r.topic.clone(), r.partition);
     let moving: BTreeSet<_> = all.iter().flat_map(|d| &d.replicas).filter(|r| r.is_future).map(key).collect();
     let mut room: Vec<(u64, &str)> =
         open.iter().map(|d| (d.usable.saturating_sub(d.total / MARGIN), d.path.as_str())).collect();
+
     let mut moves = Vec::new();
     let mut without = 0;
     for replica in from.replicas.iter().filter(|r| !moving.contains(&key(r))) {

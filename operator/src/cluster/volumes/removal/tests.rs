@@ -31,7 +31,7 @@ fn closed(directory: LogDirectory) -> LogDirectory {
     LogDirectory { is_cordoned: true, ..directory }
 }
 
-/// There are volumes 0, 1 and 2, and these are asked for.
+/// The plan for a node that has volumes 0, 1 and 2, of which the spec lists `desired`.
 fn planned(asked: &[i32], mark: Option<&str>, directories: &[LogDirectory]) -> Plan {
     let mut observed = volumes_there(&volumes(&[0, 1, 2]));
     if let Some(mark) = mark {
@@ -55,6 +55,7 @@ fn a_volume_is_closed_and_what_is_in_it_goes_where_there_is_most_room() {
         directory(1, &[(1, GIB / 4, false), (2, GIB / 2, false), (3, 10, false)]),
         directory(2, &[(3, 5, true)]),
     ];
+
     let found = planned(&[0, 2], None, &all);
     assert_eq!(found.cordon, Some(vec![names::log_directory(1)]));
     assert_eq!(found.marks, BTreeMap::from([(1, Removal::Emptying)]));
@@ -70,6 +71,7 @@ fn what_has_no_room_elsewhere_stays_and_is_told() {
         closed(directory(1, &[(1, GIB / 2, false)])),
         closed(directory(2, &[])),
     ];
+
     let found = planned(&[0, 2], Some("emptying"), &all);
     assert_eq!((found.cordon, found.moves.len()), (None, 0), "users have closed 2 themselves");
     assert!(found.notes[0].message.contains("no space for 512 MiB"), "{:?}", found.notes);
@@ -79,6 +81,7 @@ fn what_has_no_room_elsewhere_stays_and_is_told() {
 fn an_empty_volume_goes_once_it_is_closed() {
     let open = [directory(0, &[]), directory(1, &[]), directory(2, &[])];
     assert_eq!(planned(&[0, 2], Some("emptying"), &open).marks, BTreeMap::new());
+
     let shut = [directory(0, &[]), closed(directory(1, &[])), directory(2, &[])];
     let found = planned(&[0, 2], Some("emptying"), &shut);
     assert_eq!((found.cordon, found.marks), (None, BTreeMap::from([(1, Removal::Empty)])));
@@ -92,6 +95,7 @@ fn the_node_is_rendered_without_it_only_when_it_is_empty() {
         found.nodes[0].volumes.iter().map(|v| v.id).collect()
     };
     assert_eq!(ids(&observed, &[0, 2]), [0, 1, 2]);
+
     let mut mark = |mark: &str| {
         observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), mark.into());
         (ids(&observed, &[0, 2]), ids(&observed, &[0, 1, 2]))
@@ -107,6 +111,7 @@ fn a_node_that_runs_without_it_is_done_with_it() {
     observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), "empty".into());
     let mounted = plan(&present(&volumes(&[0, 2]), &observed), Some(&[]));
     assert_eq!(mounted.marks, BTreeMap::new());
+
     observed.pods = volumes_there(&volumes(&[0, 2])).pods;
     let found = plan(&present(&volumes(&[0, 2]), &observed), Some(&[directory(0, &[]), directory(2, &[])]));
     assert_eq!(found.marks, BTreeMap::from([(1, Removal::Gone)]));

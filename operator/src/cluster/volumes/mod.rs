@@ -107,24 +107,24 @@ pub struct Report {
 pub async fn look_after(cluster: &mut KafkaCluster, observed: &mut Observed, context: &Context) -> Report {
     marks::carry_out(observed, context).await;
 
-    let mut notes = expansion::carry_out(cluster, observed, context).await;
-    let mut again = (!notes.is_empty()).then_some(REFUSED);
+    let mut notices = expansion::carry_out(cluster, observed, context).await;
+    let mut requeue_after = (!notices.is_empty()).then_some(REFUSED);
 
-    let mut moving = loss::carry_out(cluster, observed, context).await;
-    moving.extend(removal::carry_out(cluster, observed, context).await);
-    if !moving.is_empty() {
-        again = Some(UNDER_WAY);
+    let mut in_progress = loss::carry_out(cluster, observed, context).await;
+    in_progress.extend(removal::carry_out(cluster, observed, context).await);
+    if !in_progress.is_empty() {
+        requeue_after = Some(UNDER_WAY);
     }
-    notes.extend(moving);
+    notices.extend(in_progress);
 
-    notes.extend(directories::troubles(cluster, observed, context));
-    Report { condition: tell(cluster, &notes, context).await, again }
+    notices.extend(directories::troubles(cluster, observed, context));
+    Report { condition: tell(cluster, &notices, context).await, again: requeue_after }
 }
 
 /// The volumes of the nodes that have a StatefulSet. Skips PVCs that cannot be parsed, which
 /// [`super::spec::identity`] reports.
 pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<PresentVolume<'a>> {
-    let of = |claim: &'a PersistentVolumeClaim| {
+    let to_volume = |claim: &'a PersistentVolumeClaim| {
         let (id, pool, node) = names::claimed(&cluster.name_any(), &names::standard_name(claim))?;
         let pool = cluster.spec.node_pools.iter().find(|p| p.name == pool)?;
         let name = names::node(&cluster.name_any(), &pool.name, node);
@@ -140,7 +140,7 @@ pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<Pre
         })
     };
 
-    observed.claims.iter().filter_map(of).collect()
+    observed.claims.iter().filter_map(to_volume).collect()
 }
 
 impl PresentVolume<'_> {
@@ -184,33 +184,35 @@ fn replace(observed: &mut Observed, claim: PersistentVolumeClaim) {
 
 /// Emits the events, and writes the condition if it has changed. It is written immediately, because later
 /// steps may fail.
-async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> Condition {
-    for note in notes.iter().filter(|n| n.weight == Weight::Wrong) {
+async fn tell(cluster: &mut KafkaCluster, notices: &[Note], context: &Context) -> Condition {
+    for notice in notices.iter().filter(|n| n.weight == Weight::Wrong) {
         let object = cluster.object_ref(&());
-        report::event(context, &object, EventType::Warning, note.reason, note.message.clone()).await;
+        report::event(context, &object, EventType::Warning, notice.reason, notice.message.clone()).await;
     }
 
-    let messages: Vec<_> = notes.iter().map(|n| n.message.as_str()).collect();
-    let lacks = notes.iter().find(|n| n.weight != Weight::Harmless);
-    let why = lacks.or(notes.first()).map(|n| (n.reason, messages.join("; ")));
+    let messages: Vec<_> = notices.iter().map(|n| n.message.as_str()).collect();
+    let not_ready = notices.iter().find(|n| n.weight != Weight::Harmless);
+    let why = not_ready.or(notices.first()).map(|n| (n.reason, messages.join("; ")));
     let mut status = cluster.status.clone().unwrap_or_default();
     let type_ = ConditionType::VolumesReady;
     let generation = cluster.metadata.generation;
-    let now = conditions::about(type_, lacks.is_none(), why, &status.conditions, generation, clock::now());
+    let condition =
+        conditions::about(type_, not_ready.is_none(), why, &status.conditions, generation, clock::now());
 
-    let before = status.conditions.iter().find(|c| c.type_ == now.type_);
-    let is_news = match before {
+    let before = status.conditions.iter().find(|c| c.type_ == condition.type_);
+    let has_changed = match before {
         Some(before) => {
-            (&before.status, &before.reason, &before.message) != (&now.status, &now.reason, &now.message)
+            (&before.status, &before.reason, &before.message)
+                != (&condition.status, &condition.reason, &condition.message)
         }
-        None => !notes.is_empty(),
+        None => !notices.is_empty(),
     };
-    if !is_news {
-        return now;
+    if !has_changed {
+        return condition;
     }
 
-    status.conditions.retain(|c| c.type_ != now.type_);
-    status.conditions.push(now.clone());
+    status.conditions.retain(|c| c.type_ != condition.type_);
+    status.conditions.push(condition.clone());
     let namespace = cluster.namespace().unwrap_or_default();
     let name = cluster.name_any();
     match context.writer.status::<KafkaCluster>(&namespace, &name, &status).await {
@@ -220,5 +222,5 @@ async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> 
             "failed to update the VolumesReady condition; retrying at the next reconciliation"
         ),
     }
-    now
+    condition
 }

@@ -51,16 +51,16 @@ pub(super) async fn carry_out(
     context: &Context,
 ) -> Vec<Note> {
     let due = due(cluster, observed);
-    let asked = due.into_iter().map(async |(name, is_asked)| {
-        let directories = if is_asked { ask(cluster, &name, context).await } else { None };
+    let requests = due.into_iter().map(async |(name, is_ready_broker)| {
+        let directories = if is_ready_broker { ask(cluster, &name, context).await } else { None };
         (name, directories)
     });
 
-    let mut notes = Vec::new();
-    for (name, directories) in join_all(asked).await {
-        notes.extend(one(cluster, &name, directories.as_deref(), observed, context).await);
+    let mut notices = Vec::new();
+    for (name, directories) in join_all(requests).await {
+        notices.extend(one(cluster, &name, directories.as_deref(), observed, context).await);
     }
-    notes
+    notices
 }
 
 /// Describes a node's log directories, or returns `None` if the request fails or times out.
@@ -74,8 +74,11 @@ async fn ask(cluster: &KafkaCluster, node: &str, context: &Context) -> Option<Ve
 /// nodes without a pod.
 fn due(cluster: &KafkaCluster, observed: &Observed) -> BTreeMap<String, bool> {
     let all = present(cluster, observed);
-    let serves = |v: &PresentVolume<'_>| v.is_broker() && v.pod.is_some_and(pod::is_ready);
-    all.iter().filter(|v| is_due(v) && v.pod.is_some()).map(|v| (v.node_name(cluster), serves(v))).collect()
+    let is_ready_broker = |v: &PresentVolume<'_>| v.is_broker() && v.pod.is_some_and(pod::is_ready);
+    all.iter()
+        .filter(|v| is_due(v) && v.pod.is_some())
+        .map(|v| (v.node_name(cluster), is_ready_broker(v)))
+        .collect()
 }
 
 fn is_due(volume: &PresentVolume<'_>) -> bool {
@@ -145,9 +148,11 @@ async fn one(
             ));
         } else if mark == Removal::Gone {
             observed.claims.retain(|c| c.name_any() != *claim || *policy == DeletionPolicy::Retain);
-            let what = if *policy == DeletionPolicy::Retain { "retained its PVC" } else { "deleted its PVC" };
-            let news = format!("removed volume {id} from node {node}; {what} {claim}");
-            report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeRemoved", news).await;
+            let outcome =
+                if *policy == DeletionPolicy::Retain { "retained its PVC" } else { "deleted its PVC" };
+            let message = format!("removed volume {id} from node {node}; {outcome} {claim}");
+            report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeRemoved", message)
+                .await;
         }
     }
     plan.notes
@@ -177,10 +182,10 @@ pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>)
     }
 
     let directories = directories.unwrap_or_default();
-    let closed = closed(volumes, directories);
-    let is_open = |d: &&LogDirectory| !closed.contains(&d.path);
-    let open: Vec<&LogDirectory> = directories.iter().filter(is_open).collect();
-    plan.cordon = is_broker.then(|| cordon(volumes, directories, &closed)).flatten();
+    let cordoned = closed(volumes, directories);
+    let is_target = |d: &&LogDirectory| !cordoned.contains(&d.path);
+    let targets: Vec<&LogDirectory> = directories.iter().filter(is_target).collect();
+    plan.cordon = is_broker.then(|| cordon(volumes, directories, &cordoned)).flatten();
 
     for volume in volumes.iter().filter(|v| is_due(v)) {
         match (volume.asked, volume.removal) {
@@ -197,7 +202,7 @@ pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>)
                 );
                 plan.notes.push(Note::harmless("VolumeLeaving", message));
             }
-            (None, _) => empty(volume, directories, &open, &mut plan),
+            (None, _) => empty(volume, directories, &targets, &mut plan),
         }
     }
     plan
@@ -205,33 +210,38 @@ pub fn plan(volumes: &[PresentVolume<'_>], directories: Option<&[LogDirectory]>)
 
 /// The directories that should be cordoned: those being removed, and those that users have cordoned.
 fn closed(volumes: &[PresentVolume<'_>], directories: &[LogDirectory]) -> BTreeSet<String> {
-    let mut closed: BTreeSet<String> =
+    let mut cordoned: BTreeSet<String> =
         directories.iter().filter(|d| d.is_cordoned).map(|d| d.path.clone()).collect();
     for volume in volumes.iter().filter(|v| is_due(v)) {
         let path = names::log_directory(volume.id);
         match volume.asked {
-            None if directories.iter().any(|d| d.path == path) => closed.insert(path),
-            _ => closed.remove(&path),
+            None if directories.iter().any(|d| d.path == path) => cordoned.insert(path),
+            _ => cordoned.remove(&path),
         };
     }
-    closed
+    cordoned
 }
 
 /// The list of directories to cordon, if the broker's configuration needs an update.
 fn cordon(
     volumes: &[PresentVolume<'_>],
     directories: &[LogDirectory],
-    closed: &BTreeSet<String>,
+    cordoned: &BTreeSet<String>,
 ) -> Option<Vec<String>> {
     // The configuration still lists a directory that the node no longer has.
-    let is_named =
+    let is_stale =
         |v: &PresentVolume<'_>| v.asked.is_none() && v.removal == Removal::Empty && !v.is_mounted();
-    let is_so = directories.iter().all(|d| d.is_cordoned == closed.contains(&d.path));
-    (!is_so || volumes.iter().any(is_named)).then(|| closed.iter().cloned().collect())
+    let is_current = directories.iter().all(|d| d.is_cordoned == cordoned.contains(&d.path));
+    (!is_current || volumes.iter().any(is_stale)).then(|| cordoned.iter().cloned().collect())
 }
 
 /// Plans the moves off a volume, or marks it as empty.
-fn empty(volume: &PresentVolume<'_>, directories: &[LogDirectory], open: &[&LogDirectory], plan: &mut Plan) {
+fn empty(
+    volume: &PresentVolume<'_>,
+    directories: &[LogDirectory],
+    targets: &[&LogDirectory],
+    plan: &mut Plan,
+) {
     if volume.removal == Removal::No {
         plan.marks.insert(volume.id, Removal::Emptying);
     }
@@ -263,10 +273,10 @@ fn empty(volume: &PresentVolume<'_>, directories: &[LogDirectory], open: &[&LogD
         return;
     }
 
-    let (moves, without_room) = moves(directory, directories, open);
+    let (moves, unplaced_bytes) = moves(directory, directories, targets);
     plan.moves.extend(moves);
     let count = directory.replicas.len();
-    plan.notes.push(match without_room {
+    plan.notes.push(match unplaced_bytes {
         0 => Note::harmless(
             "VolumeLeaving",
             format!("PVC {claim}: moving {count} partition(s) to the node's other volumes"),
@@ -284,14 +294,14 @@ fn empty(volume: &PresentVolume<'_>, directories: &[LogDirectory], open: &[&LogD
 
 /// Assigns each replica that is not already moving to the uncordoned directory with the most free space. Also
 /// returns the number of bytes that fit nowhere.
-fn moves(from: &LogDirectory, all: &[LogDirectory], open: &[&LogDirectory]) -> (Vec<Move>, u64) {
+fn moves(from: &LogDirectory, all: &[LogDirectory], targets: &[&LogDirectory]) -> (Vec<Move>, u64) {
     let key = |r: &Replica| (r.topic.clone(), r.partition);
     let moving: BTreeSet<_> = all.iter().flat_map(|d| &d.replicas).filter(|r| r.is_future).map(key).collect();
     let mut room: Vec<(u64, &str)> =
-        open.iter().map(|d| (d.usable.saturating_sub(d.total / MARGIN), d.path.as_str())).collect();
+        targets.iter().map(|d| (d.usable.saturating_sub(d.total / MARGIN), d.path.as_str())).collect();
 
     let mut moves = Vec::new();
-    let mut without = 0;
+    let mut unplaced_bytes = 0;
     for replica in from.replicas.iter().filter(|r| !moving.contains(&key(r))) {
         match room.iter_mut().max_by_key(|(room, _)| *room).filter(|(room, _)| *room > replica.size) {
             Some((room, path)) => {
@@ -299,10 +309,10 @@ fn moves(from: &LogDirectory, all: &[LogDirectory], open: &[&LogDirectory]) -> (
                 let (topic, partition) = key(replica);
                 moves.push(Move { topic, partition, to: (*path).to_owned() });
             }
-            None => without += replica.size.max(1),
+            None => unplaced_bytes += replica.size.max(1),
         }
     }
-    (moves, without)
+    (moves, unplaced_bytes)
 }
 
 #[cfg(test)]

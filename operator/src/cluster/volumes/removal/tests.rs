@@ -32,24 +32,24 @@ fn closed(directory: LogDirectory) -> LogDirectory {
 }
 
 /// The plan for a node that has volumes 0, 1 and 2, of which the spec lists `desired`.
-fn planned(asked: &[i32], mark: Option<&str>, directories: &[LogDirectory]) -> Plan {
+fn planned(desired: &[i32], mark: Option<&str>, directories: &[LogDirectory]) -> Plan {
     let mut observed = volumes_there(&volumes(&[0, 1, 2]));
     if let Some(mark) = mark {
         observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), mark.into());
     }
-    plan(&present(&volumes(asked), &observed), Some(directories))
+    plan(&present(&volumes(desired), &observed), Some(directories))
 }
 
 #[test]
-fn what_is_asked_for_stays_as_it_is() {
+fn leaves_the_volumes_in_the_spec_alone() {
     let observed = volumes_there(&volumes(&[0, 1]));
     assert_eq!(due(&volumes(&[0, 1]), &observed), BTreeMap::new());
-    assert_eq!(due(&volumes(&[0, 1, 2]), &observed), BTreeMap::new(), "a new one is none of its business");
+    assert_eq!(due(&volumes(&[0, 1, 2]), &observed), BTreeMap::new(), "an added volume is not a removal");
     assert_eq!(due(&volumes(&[0]), &observed), BTreeMap::from([("demo-main-0".to_owned(), true)]));
 }
 
 #[test]
-fn a_volume_is_closed_and_what_is_in_it_goes_where_there_is_most_room() {
+fn cordons_a_removed_volume_and_moves_its_replicas_to_the_emptiest_one() {
     let all = [
         directory(0, &[(0, GIB / 2, false)]),
         directory(1, &[(1, GIB / 4, false), (2, GIB / 2, false), (3, 10, false)]),
@@ -60,12 +60,12 @@ fn a_volume_is_closed_and_what_is_in_it_goes_where_there_is_most_room() {
     assert_eq!(found.cordon, Some(vec![names::log_directory(1)]));
     assert_eq!(found.marks, BTreeMap::from([(1, Removal::Emptying)]));
     let to = |partition, volume| Move { topic: "orders".into(), partition, to: names::log_directory(volume) };
-    assert_eq!(found.moves, [to(1, 2), to(2, 2)], "3 is on its way");
+    assert_eq!(found.moves, [to(1, 2), to(2, 2)], "partition 3 is already moving");
     assert_eq!(found.notes[0].reason, "VolumeLeaving");
 }
 
 #[test]
-fn what_has_no_room_elsewhere_stays_and_is_told() {
+fn reports_replicas_that_fit_on_no_other_volume() {
     let all = [
         directory(0, &[(0, GIB / 10 * 9, false)]),
         closed(directory(1, &[(1, GIB / 2, false)])),
@@ -73,25 +73,25 @@ fn what_has_no_room_elsewhere_stays_and_is_told() {
     ];
 
     let found = planned(&[0, 2], Some("emptying"), &all);
-    assert_eq!((found.cordon, found.moves.len()), (None, 0), "users have closed 2 themselves");
+    assert_eq!((found.cordon, found.moves.len()), (None, 0), "a user has cordoned volume 2");
     assert!(found.notes[0].message.contains("no space for 512 MiB"), "{:?}", found.notes);
 }
 
 #[test]
-fn an_empty_volume_goes_once_it_is_closed() {
-    let open = [directory(0, &[]), directory(1, &[]), directory(2, &[])];
-    assert_eq!(planned(&[0, 2], Some("emptying"), &open).marks, BTreeMap::new());
+fn marks_a_volume_as_empty_only_once_it_is_cordoned() {
+    let before_cordon = [directory(0, &[]), directory(1, &[]), directory(2, &[])];
+    assert_eq!(planned(&[0, 2], Some("emptying"), &before_cordon).marks, BTreeMap::new());
 
-    let shut = [directory(0, &[]), closed(directory(1, &[])), directory(2, &[])];
-    let found = planned(&[0, 2], Some("emptying"), &shut);
+    let after_cordon = [directory(0, &[]), closed(directory(1, &[])), directory(2, &[])];
+    let found = planned(&[0, 2], Some("emptying"), &after_cordon);
     assert_eq!((found.cordon, found.marks), (None, BTreeMap::from([(1, Removal::Empty)])));
 }
 
 #[test]
-fn the_node_is_rendered_without_it_only_when_it_is_empty() {
+fn a_removed_volume_stays_mounted_until_it_is_empty() {
     let mut observed = volumes_there(&volumes(&[0, 1, 2]));
-    let ids = |observed: &Observed, asked: &[i32]| -> Vec<i32> {
-        let found = validated(&volumes(asked), observed).unwrap();
+    let ids = |observed: &Observed, desired: &[i32]| -> Vec<i32> {
+        let found = validated(&volumes(desired), observed).unwrap();
         found.nodes[0].volumes.iter().map(|v| v.id).collect()
     };
     assert_eq!(ids(&observed, &[0, 2]), [0, 1, 2]);
@@ -106,7 +106,7 @@ fn the_node_is_rendered_without_it_only_when_it_is_empty() {
 }
 
 #[test]
-fn a_node_that_runs_without_it_is_done_with_it() {
+fn the_removal_completes_once_the_node_runs_without_the_volume() {
     let mut observed = volumes_there(&volumes(&[0, 1, 2]));
     observed.claims[1].metadata.annotations.as_mut().unwrap().insert(names::LEAVING.into(), "empty".into());
     let mounted = plan(&present(&volumes(&[0, 2]), &observed), Some(&[]));
@@ -115,11 +115,11 @@ fn a_node_that_runs_without_it_is_done_with_it() {
     observed.pods = volumes_there(&volumes(&[0, 2])).pods;
     let found = plan(&present(&volumes(&[0, 2]), &observed), Some(&[directory(0, &[]), directory(2, &[])]));
     assert_eq!(found.marks, BTreeMap::from([(1, Removal::Gone)]));
-    assert_eq!(found.cordon, Some(Vec::new()), "the broker's configuration names it no more");
+    assert_eq!(found.cordon, Some(Vec::new()), "the broker's configuration no longer lists it");
 }
 
 #[test]
-fn a_spec_that_goes_back_opens_it_again() {
+fn reverting_the_spec_uncordons_the_volume() {
     let all = [directory(0, &[]), closed(directory(1, &[(1, 5, false)])), directory(2, &[])];
     let found = planned(&[0, 1, 2], Some("emptying"), &all);
     assert_eq!((found.cordon, found.moves), (Some(Vec::new()), Vec::new()));
@@ -127,7 +127,7 @@ fn a_spec_that_goes_back_opens_it_again() {
 }
 
 #[test]
-fn nothing_is_concluded_while_the_broker_is_silent() {
+fn changes_nothing_while_the_broker_does_not_respond() {
     let observed = volumes_there(&volumes(&[0, 1]));
     let found = plan(&present(&volumes(&[0]), &observed), None);
     assert_eq!((found.marks.len(), found.moves.len(), found.notes.len()), (0, 0, 1));

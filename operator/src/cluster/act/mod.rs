@@ -165,7 +165,7 @@ pub async fn carry_out(
         scale_down,
         moves,
         quorum,
-        voters: kafka_state.quorum.map(|running| running.voters.iter().map(|voter| voter.id).collect()),
+        voters: kafka_state.quorum.map(|quorum| quorum.voters.iter().map(|voter| voter.id).collect()),
         authority: applied.certificates.news,
     })
 }

@@ -145,14 +145,14 @@ impl Situation<'_> {
         let in_use: Vec<_> = bundles.iter().filter_map(|bundle| each(bundle).next()).collect();
         let (Some((pem, facts)), secret) = (in_use.first(), role.secret) else { return stored };
 
-        if in_use.iter().all(|(it, _)| !stored.trusted().contains(it)) {
+        if in_use.iter().all(|(ca, _)| !stored.trusted().contains(ca)) {
             let is_older = stored.current.facts.not_before < facts.not_before && self.now < facts.not_after;
             let replacement =
                 if is_older { "an older copy; the CA that was in use stays trusted" } else { "another CA" };
             renewal.news.push(format!("Secret {secret} was replaced by {replacement}: {REPLACED}"));
             stored.old.push_str(if is_older { pem } else { "" });
-        } else if in_use.iter().all(|(it, _)| *it == stored.current.certificate) {
-            let all = each(&stored.old).map(|(it, _)| it);
+        } else if in_use.iter().all(|(ca, _)| *ca == stored.current.certificate) {
+            let all = each(&stored.old).map(|(ca, _)| ca);
             let (kept, revoked): (Vec<_>, Vec<_>) =
                 all.partition(|pem| bundles.iter().any(|all| all.contains(pem)));
             if !revoked.is_empty() {
@@ -216,7 +216,7 @@ impl Situation<'_> {
         let cluster_bundle = nodes.trusted();
         let clients_bundle = users.trusted() + &users.parents;
         if each(&cluster_bundle)
-            .any(|(_, one)| each(&clients_bundle).any(|(_, it)| it.public_key == one.public_key))
+            .any(|(_, one)| each(&clients_bundle).any(|(_, other)| other.public_key == one.public_key))
         {
             let why = "every user could impersonate a node, because spec.security.clusterCa is the same \
                 CA as spec.security.clientsCa or signs it; use separate CAs";

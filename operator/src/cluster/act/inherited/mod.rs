@@ -112,8 +112,9 @@ async fn apply_aliases(
 
     // A node that is being removed keeps its name for as long as it has its Service.
     let mut kept = Vec::new();
-    for slice in
-        present.iter().filter(|it| it.owner_references().iter().any(|it| it.uid == cluster.owner.uid))
+    for slice in present
+        .iter()
+        .filter(|slice| slice.owner_references().iter().any(|owner| owner.uid == cluster.owner.uid))
     {
         let name = slice.name_any();
         let is_used = match cluster.nodes.iter().find(|node| node.name == name) {

@@ -180,8 +180,8 @@ fn at_rest(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(St
     }
 
     let total = |of: fn((usize, usize)) -> usize| staying.iter().map(|id| of(world.has(*id))).sum::<usize>();
-    let replicas = total(|partition| partition.0);
-    let leaders = total(|partition| partition.1);
+    let replicas = total(|counts| counts.0);
+    let leaders = total(|counts| counts.1);
     // Of each topic a broker may have one more than an even share.
     let rounded = world.image.topics.iter().count();
     for id in added {

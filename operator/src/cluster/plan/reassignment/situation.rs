@@ -83,7 +83,7 @@ impl<'a> Situation<'a> {
             leaving: brokers().map(|node| node.id.0).collect(),
             stopped: stopped.map(|node| node.id.0).collect(),
             unreachable: BTreeMap::new(),
-            is_draining: restart::is_drain_wished(observed),
+            is_draining: restart::is_drain_in_progress(observed),
             load: None,
             today: observed.at.strftime("%F").to_string(),
             busy: busy(cluster, observed).or_else(|| {

@@ -60,8 +60,9 @@ fn runs_controller(view: &View<'_>) -> bool {
 }
 
 fn has_data(view: &View<'_>) -> bool {
-    let has_started =
-        |it| identity::has_formatted(it) || pod::container(it).is_some_and(|it| it.restart_count > 0);
+    let has_started = |pod| {
+        identity::has_formatted(pod) || pod::container(pod).is_some_and(|status| status.restart_count > 0)
+    };
     view.pod.is_some_and(|pod| pod::is_ephemeral(pod) && (view.is_running() || has_started(pod)))
 }
 

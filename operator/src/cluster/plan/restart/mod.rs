@@ -19,7 +19,7 @@ mod risk;
 mod turn;
 mod view;
 
-pub use drain::is_wished as is_drain_wished;
+pub use drain::is_wished as is_drain_in_progress;
 
 use super::{roles, size_defaults};
 use crate::{

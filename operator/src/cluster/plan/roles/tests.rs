@@ -165,7 +165,7 @@ fn a_role_is_kept_until_the_cluster_no_longer_depends_on_it() {
     let mut world = World::new(&[("a", BOTH, 3), ("b", CONTROLLER, 1)]);
     world.ask(&[("a", BROKER, 3), ("b", CONTROLLER, 1)]);
     let set = world.observed.stateful_sets[0].clone();
-    let blocker = |world: &World| blocker(&world.cluster.nodes[0], &set, &world.answers);
+    let blocker = |world: &World| held(&world.cluster.nodes[0], &set, &world.answers);
 
     assert!(blocker(&world).unwrap().contains("removed from the voters"));
     world.answers.quorum.as_mut().unwrap().voters.remove(0);

@@ -87,8 +87,9 @@ pub fn due(volumes: &[PresentVolume<'_>]) -> Vec<Growth> {
 /// Warns about sizes in the spec that are below the actual size. Names one PVC for each such field.
 pub fn warnings(cluster: &KafkaCluster, observed: &Observed) -> Vec<String> {
     let mut by_field = BTreeMap::new();
-    for volume in
-        present(cluster, observed).iter().filter(|it| it.asked.is_some_and(|it| it.auto_grow.is_none()))
+    for volume in present(cluster, observed)
+        .iter()
+        .filter(|volume| volume.asked.is_some_and(|spec| spec.auto_grow.is_none()))
     {
         let size = requested(volume.claim).filter(|current| quantity::bytes(current) > wanted(volume));
         let Some(current) = size.filter(|_| capacity(volume) > wanted(volume)) else { continue };

@@ -15,6 +15,7 @@ use k8s_openapi::{
 use serde_json::{Value, json};
 use std::sync::Arc;
 
+mod approval;
 mod drain;
 mod mending;
 mod proptests;
@@ -477,104 +478,6 @@ fn the_plan_id_is_stable_during_a_rollout_and_depends_on_the_spec() {
         id(&crate::cluster::plan::restart::tests::world(three, |s| s["image"] = json!("another"))),
         first
     );
-}
-
-#[test]
-fn a_blocked_rollout_does_not_even_change_a_crashed_node() {
-    let mut world = world(three, |s| {
-        more_partitions(s);
-        s["rollout"] = json!({"approval": "manual"});
-    });
-    world.crash(2);
-
-    let blocked = world.plan();
-    assert!(blocked.write.is_empty() && blocked.restart().is_none() && !blocked.is_asked);
-    let id = blocked.to_come.unwrap().id;
-    let rollout = blocked.rollout.unwrap();
-    assert_eq!(rollout.state, RolloutState::Held);
-    assert!(rollout.reason.unwrap().ends_with(&format!("ottla.dev/approve={id}")));
-
-    world.cluster.approved.insert("another".to_owned());
-    assert!(world.plan().write.is_empty());
-    world.cluster.approved.insert(id);
-    assert_eq!(ids(&world.plan()), [2]);
-}
-
-#[test]
-fn rolling_back_a_broken_node_needs_no_approval() {
-    for rollout in [json!({"approval": "manual"}), json!({"paused": true})] {
-        let mut world = world(three, |s| s["rollout"] = rollout.clone());
-        let broken = world.observed.stateful_sets[2].annotations_mut();
-        for key in [names::TEMPLATE, names::REQUEST] {
-            broken.insert(key.to_owned(), "what broke it".to_owned());
-        }
-        world.observed.pods[2] = pod(&world.observed.stateful_sets[2], true);
-        assert_eq!(ids(&world.plan()), [0, 1], "node 2 is still ready");
-
-        world.crash(2);
-        let undone = world.plan();
-        assert_eq!(ids(&undone), [0, 1, 2]);
-        world.written(&undone);
-        assert_eq!(world.plan().restart().unwrap().node, NodeId(2));
-    }
-}
-
-#[test]
-fn approval_starts_the_restarts_after_an_operator_upgrade() {
-    let mut world = world(three, |_| {});
-    world.made_by_another_release();
-    let plan = world.plan();
-    assert!(plan.write.is_empty() && !plan.is_asked && plan.held.is_none());
-    assert_eq!(plan.rollout.unwrap().state, RolloutState::Held);
-
-    world.cluster.approved.insert(plan.to_come.unwrap().id);
-    assert_eq!(ids(&world.plan()), [1]);
-}
-
-#[test]
-fn an_annotated_pod_restarts_even_if_the_rollout_is_paused() {
-    let mut world = world(three, |s| {
-        more_partitions(s);
-        s["rollout"] = json!({"paused": true});
-    });
-    assert_eq!(world.plan().restart(), None);
-
-    world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
-    let plan = world.plan();
-    assert_eq!(plan.restart().unwrap().node, NodeId(1));
-    assert!(plan.write.is_empty(), "the template is unchanged");
-
-    world.unready(2);
-    world.observed.pods[1].annotations_mut().insert(names::RESTART.into(), "now".into());
-    assert_eq!(world.plan().restart(), None, "not while another node is down");
-}
-
-#[test]
-fn changing_the_restart_annotation_restarts_all_nodes_but_removing_it_does_not() {
-    let mut world = world(three, |_| {});
-    let annotate = |world: &mut World, value: Option<&str>| {
-        let mut wanted = cluster(three);
-        wanted.metadata.annotations = value.map(|v| [(names::RESTART.to_owned(), v.to_owned())].into());
-        world.cluster = validated(&wanted, &world.observed).unwrap();
-        world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
-        world.plan()
-    };
-
-    assert_eq!(ids(&annotate(&mut world, Some("monday"))), [1]);
-
-    world.observed.stateful_sets.iter_mut().zip(&world.workload.nodes).for_each(|(set, node)| {
-        let status = set.status.take();
-        *set = StatefulSet { status, ..node.stateful_set.clone() };
-    });
-    for pod in &mut world.observed.pods {
-        let set = world.observed.stateful_sets.iter().find(|s| names::pod(&s.name_any()) == pod.name_any());
-        pod.metadata.annotations =
-            set.unwrap().spec.as_ref().unwrap().template.metadata.as_ref().unwrap().annotations.clone();
-    }
-
-    let after = annotate(&mut world, None);
-    assert_eq!((ids(&after), after.is_asked, after.to_come), (vec![0, 1, 2], false, None));
-    assert!(annotate(&mut world, Some("tuesday")).is_asked);
 }
 
 #[test]

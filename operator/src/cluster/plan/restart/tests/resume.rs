@@ -103,9 +103,8 @@ fn add_nodes(world: &mut World) -> Vec<String> {
     world.cluster.reassignment.known = [0, 1, 2].into();
     world.cluster.replication_defaults.pending = true;
 
-    let pods =
-        world.observed.stateful_sets[1..].iter().map(|running| running.spec.clone().unwrap().template.spec);
-    pods.map(|running| running.unwrap().containers[0].image.clone().unwrap()).collect()
+    let pods = world.observed.stateful_sets[1..].iter().map(|set| set.spec.clone().unwrap().template.spec);
+    pods.map(|spec| spec.unwrap().containers[0].image.clone().unwrap()).collect()
 }
 
 #[test]

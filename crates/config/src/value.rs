@@ -1,26 +1,26 @@
-//! Typed configuration values: reading them as Kafka does, and the checks on them.
+//! Typed configuration values, parsed and validated as in Kafka.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use ipnet::IpNet;
 
-/// Type of a key, as Kafka names them.
+/// A property's type, as in Kafka's `ConfigDef.Type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Type {
-    /// `true` or `false`, in any case.
+    /// `true` or `false`, case-insensitive.
     Boolean,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
     /// A floating-point number.
     Double,
     /// Text.
     String,
-    /// Texts separated by commas.
+    /// A comma-separated list of strings.
     List,
     /// The name of a Java class.
     Class,
@@ -28,35 +28,35 @@ pub enum Type {
     Password,
 }
 
-/// A value that was read.
+/// A parsed value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
-    /// Of a boolean.
+    /// A boolean.
     Bool(bool),
-    /// Of an int, long or short: the range of the type is checked.
+    /// An int, long or short, within the range of its type.
     Number(i64),
-    /// Of a double.
+    /// A double.
     Double(f64),
-    /// Of a string, class or password.
+    /// A string, class name or password.
     Text(String),
-    /// Of a list.
+    /// A list's elements.
     List(Vec<String>),
 }
 
-/// Which values a key allows.
+/// The constraint on a property's values.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Valid {
-    /// All of its type.
+    /// Any value of the type.
     Any,
-    /// Numbers from least to most (either may be open), or one other number.
+    /// The inclusive minimum, the inclusive maximum, and one additional allowed value. Each is optional.
     Range(Option<f64>, Option<f64>, Option<f64>),
     /// One of these.
     In(Vec<&'static str>),
-    /// One of these, in any case.
+    /// One of these, case-insensitive.
     InAnyCase(Vec<&'static str>),
-    /// A list in which repeats do not count: of these if there are any; perhaps not empty.
+    /// A list whose duplicates are dropped.
     List {
-        /// Allowed elements; none means all.
+        /// The allowed elements. If empty, any element is allowed.
         of: Vec<&'static str>,
         /// Whether the empty list is allowed.
         empty: bool,
@@ -72,7 +72,7 @@ pub enum Valid {
 }
 
 impl Type {
-    /// From the table's spelling; anything unknown is text.
+    /// Parses a type name from `keys.tsv`. An unknown name means `String`.
     pub fn from_name(name: &str) -> Type {
         match name {
             "boolean" => Type::Boolean,
@@ -87,7 +87,7 @@ impl Type {
         }
     }
 
-    /// Number of this type in DescribeConfigs responses.
+    /// The type's ID in DescribeConfigs responses.
     pub fn code(self) -> i8 {
         match self {
             Type::Boolean => 1,
@@ -102,10 +102,10 @@ impl Type {
         }
     }
 
-    /// Reads a value; blanks around it do not count.
+    /// Parses a value, ignoring surrounding whitespace.
     ///
     /// # Errors
-    /// What the text should have been.
+    /// A message that describes the expected format.
     pub fn parse(self, text: &str) -> Result<Value, String> {
         let text = text.trim();
         match self {
@@ -127,7 +127,7 @@ impl Type {
     }
 }
 
-/// The elements of a comma-separated list; the empty text is the empty list.
+/// Splits a comma-separated list. An empty string is the empty list.
 pub fn list(text: &str) -> Vec<String> {
     if text.trim().is_empty() {
         return Vec::new();
@@ -135,7 +135,7 @@ pub fn list(text: &str) -> Vec<String> {
     text.split(',').map(|element| element.trim().to_owned()).collect()
 }
 
-/// Each element once, where it is first.
+/// Removes duplicates, keeping the first occurrence of each element.
 pub(super) fn distinct(mut list: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     list.retain(|element| seen.insert(element.clone()));
@@ -150,12 +150,13 @@ fn number(text: &str, least: i64, most: i64) -> Result<Value, String> {
 }
 
 impl Valid {
-    /// From the table's spelling.
+    /// Parses a constraint from `keys.tsv`.
     pub fn from_text(text: &'static str) -> Valid {
         let (kind, rest) = text.split_once(':').unwrap_or((text, ""));
         let names = || rest.split('|').filter(|name| !name.is_empty()).collect::<Vec<_>>();
         let mut bounds = rest.split(':').map(|bound| bound.parse().ok());
         let mut bound = || bounds.next().flatten();
+
         match kind {
             "range" | "range-or" => Valid::Range(bound(), bound(), bound()),
             "in" => Valid::In(names()),
@@ -171,7 +172,7 @@ impl Valid {
     }
 
     /// # Errors
-    /// What is allowed instead.
+    /// A message that describes the allowed values.
     pub fn check(&self, value: &Value) -> Result<(), String> {
         let holds = match (self, value) {
             (Valid::Range(least, most, or), value) => match as_number(value) {
@@ -193,6 +194,7 @@ impl Valid {
             (Valid::RackSubnets, Value::List(list)) => list.iter().all(|it| subnet_and_rack(it).is_some()),
             _ => true,
         };
+
         if holds { Ok(()) } else { Err(self.expected()) }
     }
 
@@ -237,6 +239,7 @@ fn check_list(of: &[&'static str], empty: bool, list: &[String]) -> Result<(), S
     if list.is_empty() && !empty {
         return Err("must not be empty".into());
     }
+
     for element in list {
         if element.is_empty() {
             return Err("must not have empty elements".into());
@@ -251,7 +254,7 @@ fn check_list(of: &[&'static str], empty: bool, list: &[String]) -> Result<(), S
 /// The broker property that limits partitions by topic prefix.
 pub const PARTITION_LIMITS: &str = "ottla.partition.limits";
 
-/// Reads a value of [`PARTITION_LIMITS`]. `None` if it is invalid.
+/// Parses a value of [`PARTITION_LIMITS`]. Returns `None` if it is invalid.
 pub fn partition_limits(text: &str) -> Option<Vec<(String, usize)>> {
     list(text).iter().map(|it| prefix_limit(it)).collect()
 }
@@ -269,7 +272,7 @@ fn throttled_replicas(list: &[String]) -> bool {
         || list.iter().all(|pair| pair.split_once(':').is_some_and(|(a, b)| is_number(a) && is_number(b)))
 }
 
-/// Reads one `CIDR=RACK` pair.
+/// Parses one `CIDR=RACK` pair.
 pub(super) fn subnet_and_rack(pair: &str) -> Option<(IpNet, &str)> {
     let (subnet, rack) = pair.split_once('=')?;
     Some((subnet.trim().parse::<IpNet>().ok()?.trunc(), Some(rack.trim()).filter(|it| !it.is_empty())?))

@@ -29,9 +29,11 @@ impl JaasFile {
             words.filter_map(|word| word.strip_prefix("-D")?.split_once('=')).collect();
         // A second `=` tells Java to read no other file.
         let path = system.get("java.security.auth.login.config")?.trim_start_matches(['=', '"', '\'']);
+
         let bytes = std::fs::read(path.strip_prefix("file:").unwrap_or(path)).map_err(|it| it.to_string());
         let mut sections = bytes
             .and_then(|it| jaas::parse_sections(properties::decoded(&it).trim_start_matches('\u{feff}')));
+
         let modules = sections.iter_mut().flat_map(BTreeMap::values_mut).flatten();
         let mut values: Vec<_> = modules.flat_map(|module| module.options.values_mut()).collect();
         let expanded = values.iter_mut().try_for_each(|value| expand(value, &system).map(|it| **value = it));

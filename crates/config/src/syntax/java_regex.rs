@@ -61,6 +61,7 @@ impl JavaRegex {
         if !self.whole.is_match(text)? {
             return Ok(None);
         }
+
         let mut result = String::new();
         let mut copied = 0;
         let mut from = 0;
@@ -76,6 +77,7 @@ impl JavaRegex {
                 (true, None) => break,
             };
         }
+
         Ok(Some(result + &text[copied..]))
     }
 }
@@ -193,6 +195,7 @@ impl Translator<'_> {
         if self.rest.next_if_eq(&'?').is_none() {
             return self.out.push('(');
         }
+
         let letters: String = from_fn(|| self.rest.next_if(|it| "imsuxU-".contains(*it))).collect();
         let (on, off) = letters.split_once('-').unwrap_or((&letters, ""));
         let Flags { dot_matches_all, ignores_case, unicode_case, unicode_classes } = &mut self.flags;
@@ -202,6 +205,7 @@ impl Translator<'_> {
             let is_name = |letter: char| names.contains(letter);
             *flag = (*flag || on.contains(is_name)) && !off.contains(is_name);
         }
+
         // In Rust, `U` would swap greedy and lazy.
         let kept = letters.replace(['i', 'u', 'U'], "");
         match (kept.trim_end_matches('-'), self.rest.next_if_eq(&')').and_then(|_| self.outer.pop())) {
@@ -209,6 +213,7 @@ impl Translator<'_> {
             (kept, Some(_)) => self.out += &format!("(?{kept})"),
             (kept, None) => self.out += &format!("(?{kept}"),
         }
+
         if letters.is_empty() && matches!(self.rest.peek(), Some('<' | 'P')) {
             // The name of the group, as in `(?<user>` and `(?P<user>`.
             self.out.extend(from_fn(|| self.rest.next_if(|it| it.is_alphanumeric() || "<_".contains(*it))));
@@ -225,6 +230,7 @@ impl Translator<'_> {
             // No range can start at a class, so `[\w-.]` has a hyphen.
             return self.out.extend(self.rest.next_if_eq(&'-').map(|_| r"\x2D"));
         }
+
         match letter {
             'Q' => self.quotation(),
             '1'..='9' | 'k' if self.flags.ignores_case || letter == 'k' => self.back_reference(letter),
@@ -245,6 +251,7 @@ impl Translator<'_> {
                 self.range(before, before);
             }
         }
+
         if let Some(last) = last {
             self.literal(last);
         }
@@ -258,6 +265,7 @@ impl Translator<'_> {
         } else {
             target.extend(from_fn(|| self.rest.next_if(char::is_ascii_digit)));
         }
+
         self.has_ascii_back_reference |= self.flags.folds_ascii();
         self.out += &format!(r"(?{}:\{target})", if self.flags.ignores_case { "i" } else { "" });
     }
@@ -281,6 +289,7 @@ impl Translator<'_> {
             }
             _ => return Some(letter),
         };
+
         let character = char::from_u32(u32::from_str_radix(&digits, radix).ok()?)?;
         self.rest = ahead;
         Some(character)
@@ -329,6 +338,7 @@ impl Translator<'_> {
         let Some(last) = ahead.next().filter(|it| starts_range && !"[]".contains(*it)) else {
             return self.range(first, first);
         };
+
         self.rest = ahead;
         let last = match last {
             '\\' => self.rest.next().and_then(|letter| self.escaped_character(letter)),
@@ -336,7 +346,7 @@ impl Translator<'_> {
         };
         match last {
             Some(last) => self.range(first, last),
-            // As in `[a-\d]`. Rust refuses this, too.
+            // As in `[a-\d]`. Rust rejects this, too.
             None => self.out += r"a-\d",
         }
     }

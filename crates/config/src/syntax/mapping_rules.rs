@@ -40,6 +40,7 @@ impl MappingRules {
             rules.push(rule);
             rest = after.trim_start_matches(is_separator);
         }
+
         Ok(Self(rules))
     }
 
@@ -64,9 +65,11 @@ fn first_rule(text: &str) -> Result<(MappingRule, &str), MappingRuleError> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((MappingRule::Default, rest));
     }
+
     let malformed = || MappingRuleError::Syntax(text.to_owned());
     let (pattern, rest) = text.strip_prefix("RULE:").and_then(until_slash).ok_or_else(malformed)?;
     let (replacement, rest) = until_slash(rest).ok_or_else(malformed)?;
+
     let pattern =
         JavaRegex::new(pattern).map_err(|error| MappingRuleError::Pattern(pattern.to_owned(), error))?;
     let case = rest.chars().next().filter(|it| matches!(it, 'L' | 'U'));

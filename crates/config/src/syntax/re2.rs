@@ -1,17 +1,17 @@
-//! Regular expressions in RE2's language, which Kafka's clients send, on the `regex` crate.
+//! Translates the RE2 regular expressions that Kafka clients send to the syntax of the `regex` crate.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
 use regex::{Regex, RegexBuilder};
 
-/// The most bytes that an expression takes when compiled.
+/// The maximum size of a compiled expression, in bytes.
 const SIZE_LIMIT: usize = 1 << 20;
 
-/// Why an expression is refused.
+/// An invalid regular expression.
 #[derive(Debug, thiserror::Error)]
 pub enum PatternError {
-    /// RE2 does not know the construct.
+    /// RE2 does not support the construct.
     #[error("invalid or unsupported syntax: `{0}`")]
     Unsupported(String),
     /// It does not compile, or is too large.
@@ -27,7 +27,7 @@ impl Pattern {
     /// Compiles an expression.
     ///
     /// # Errors
-    /// RE2 would refuse it, or it is too large.
+    /// The expression is invalid in RE2, or too large.
     pub fn new(expression: &str) -> Result<Self, PatternError> {
         let mut rest = expression.chars().peekable();
         let mut translated = String::new();
@@ -40,7 +40,8 @@ impl Pattern {
                 _ => translated.push(next),
             }
         }
-        // Alone first: the frame would close a parenthesis that the expression has opened or closed wrongly.
+
+        // Compile it on its own first, because the anchoring group could hide unbalanced parentheses.
         let compile = |text: &str| RegexBuilder::new(text).size_limit(SIZE_LIMIT).octal(true).build();
         compile(&translated)?;
         Ok(Self(compile(&format!(r"\A(?:{translated})\z"))?))
@@ -67,7 +68,7 @@ fn escape(rest: &mut Rest<'_>, out: &mut String) -> Result<(), PatternError> {
             }
         }
         Some(next) if next.is_ascii_punctuation() => literal(next, out),
-        // A single digit would be a reference back.
+        // A single digit would be a backreference.
         Some(next @ '1'..='7') if !rest.peek().is_some_and(|digit| digit.is_digit(8)) => {
             return Err(PatternError::Unsupported(format!("\\{next}")));
         }
@@ -80,10 +81,11 @@ fn escape(rest: &mut Rest<'_>, out: &mut String) -> Result<(), PatternError> {
     Ok(())
 }
 
-/// RE2 has no operations on sets, and no classes within classes but the named ones.
+/// Translates a character class. RE2 has no set operations, and no nested classes except named ones.
 fn class(rest: &mut Rest<'_>, out: &mut String) -> Result<(), PatternError> {
     out.extend(['['].into_iter().chain(rest.next_if_eq(&'^')));
     out.extend(rest.next_if_eq(&']').map(|_| r"\]"));
+
     while let Some(next) = rest.next() {
         match next {
             '\\' => {
@@ -106,7 +108,7 @@ fn class(rest: &mut Rest<'_>, out: &mut String) -> Result<(), PatternError> {
     Ok(())
 }
 
-/// RE2 has fewer flags.
+/// Translates the start of a group, rejecting the flags that RE2 lacks.
 fn group(rest: &Rest<'_>, out: &mut String) -> Result<(), PatternError> {
     let mut ahead = rest.clone();
     if ahead.next() == Some('?') {
@@ -116,6 +118,7 @@ fn group(rest: &Rest<'_>, out: &mut String) -> Result<(), PatternError> {
             return Err(PatternError::Unsupported(format!("(?{flags}")));
         }
     }
+
     out.push('(');
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! An accepted value has the same effect wherever it is set, and a value that cannot be read causes no
-//! deletion.
+//! An accepted value has the same effect wherever it is set, and an invalid stored value never causes data to
+//! be deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,13 @@ use crate::keys::{self, Key, Scope, Status, Visibility};
 use crate::value::{Type, Value};
 use crate::*;
 
-/// Values of every type, good and bad; and lists with repeats.
+/// Valid and invalid sample values of every type, including lists with duplicates.
 fn values() -> impl Iterator<Item = &'static str> {
     let judged = include_str!("../../keys/verdicts.tsv").lines().next().unwrap_or_default().split('\t');
     judged.chain(["compact,compact", "delete,compact,delete", "0:1,0:1,1:2", "-5", "9", "1048577", "0.25"])
 }
 
-/// Those that the key accepts, one text of each value.
+/// The sample values that `key` accepts, deduplicated by parsed value.
 fn accepted(key: &Key) -> Vec<(&'static str, Value)> {
     let mut found: Vec<(&str, Value)> = Vec::new();
     for text in values() {
@@ -45,14 +45,15 @@ fn every_value_that_a_topic_takes_is_in_effect() {
     }
 }
 
-/// In a topic's unit: hours and minutes are milliseconds there, any negative retention is -1, and a negative
-/// flush none.
+/// Converts a broker value to the topic property's unit. Hours and minutes become milliseconds, a negative
+/// retention becomes -1, and a negative flush interval means never.
 fn for_topics(key: &str, value: &Value) -> Value {
     let factor = match key.rsplit_once('.') {
         Some((_, "hours")) => 3_600_000,
         Some((_, "minutes")) => 60_000,
         _ => 1,
     };
+
     match value {
         Value::Number(number) if *number < 0 && key.starts_with("log.retention.") => Value::Number(-1),
         Value::Number(number) if *number < 0 && key.starts_with("log.flush.") => Value::Number(i64::MAX),
@@ -73,6 +74,7 @@ fn every_value_that_brokers_take_is_what_their_topics_have() {
                     topic_key.parse(&topic_value(topic_key.name, layers, &Nothing).expect("it is set"))
                 };
                 let told = format!("{} of {} = {text:?}", topic_key.name, key.name);
+
                 let overrides = vec![(key.name.to_owned(), text.to_owned())];
                 if let Ok(loaded) = Config::load(&Sources { overrides, ..Sources::default() }) {
                     let found = effective(&loaded.config.layers());
@@ -80,6 +82,7 @@ fn every_value_that_brokers_take_is_what_their_topics_have() {
                         || loaded.warnings.iter().any(|it| it.contains(&format!(" for {}: ", key.name)));
                     assert!(found == expected || is_told(), "{told} is {found:?}");
                 }
+
                 if validate_broker_configs(&nothing, &Nothing, &Nothing, &set, BrokerScope::Cluster).is_ok() {
                     assert_eq!(effective(&layers(&nothing, &Nothing, &set)), expected, "{told}, all brokers");
                     assert_eq!(effective(&layers(&nothing, &set, &Nothing)), expected, "{told}, one broker");
@@ -89,15 +92,15 @@ fn every_value_that_brokers_take_is_what_their_topics_have() {
     }
 }
 
-/// Makes values equal that mean the same. Many numbers mean unlimited, or no time at all. Names of listeners
-/// have no case. In most lists neither repeats nor the order count.
+/// Maps equivalent values to one canonical value. Many numbers mean unlimited or zero, listener names are
+/// case-insensitive, and most lists ignore order and duplicates.
 fn in_effect(key: &Key, value: &Value) -> Value {
     match value {
-        // As many as there are directories.
+        // Defaults to the number of log directories.
         Value::Number(..=0) if key.name == "num.replica.alter.log.dirs.threads" => Value::Number(1),
         // No such codec. Earlier releases started with it and did not compress.
         Value::Number(5..) if key.name.ends_with(".compression.codec") => Value::Number(0),
-        // As wide as in a request.
+        // Clamped to the `i16` that requests use.
         Value::Number(number) if key.name == "default.replication.factor" => {
             Value::Number((*number).clamp(0, i16::MAX.into()))
         }
@@ -126,6 +129,7 @@ fn different_values_of_a_brokers_key_are_different_in_effect() {
         if key.status != Status::InUse || !is_in_file {
             continue;
         }
+
         let mut seen: BTreeMap<String, Value> = BTreeMap::new();
         for (text, value) in accepted(key) {
             let settings = [needed_by(key.name), vec![(key.name, text)]].concat();
@@ -137,10 +141,11 @@ fn different_values_of_a_brokers_key_are_different_in_effect() {
             }
         }
     }
+
     assert!(alike.is_empty(), "{}", alike.join("\n"));
 }
 
-/// Without the settings that it comes from, and so without those of topics.
+/// The `Debug` output without the raw settings, and so without the topic defaults.
 fn itself(config: Config) -> String {
     format!("{:?}", Config { settings: Settings::default(), ..config })
 }
@@ -154,8 +159,9 @@ fn every_value_that_is_taken_while_a_broker_runs_is_in_effect() {
             if validate_broker_configs(&config, &Nothing, &Nothing, &set, BrokerScope::PerBroker).is_err() {
                 continue;
             }
+
             let changed = config.with_dynamic(&Nothing, &set).unwrap();
-            // What exists only while the broker runs cannot be in a file.
+            // Dynamic-only properties cannot be set in a file.
             if key.visibility != Visibility::DynamicOnly && key.name != "cordoned.log.dirs" {
                 let configured = load(&[(key.name, text)]).unwrap();
                 assert_eq!(itself(changed), itself(configured), "{} = {text:?}", key.name);
@@ -164,7 +170,7 @@ fn every_value_that_is_taken_while_a_broker_runs_is_in_effect() {
     }
 }
 
-/// The same value as people write it: with blanks, repeats, other capitals.
+/// An equivalent spelling of `text`, with extra whitespace, duplicate elements or different case.
 fn spelled(key: &Key, text: &str, blanks: (&str, &str), times: usize) -> String {
     let (before, after) = blanks;
     match key.value_type {
@@ -188,10 +194,12 @@ proptest! {
         for (text, value) in accepted(key) {
             let odd = spelled(key, text, (&before, &after), times);
             prop_assert_eq!(key.parse(&odd), Ok(value.clone()), "{} = {:?}", key.name, odd);
+
             let kept = stored(key.scope, key.name, &odd);
             prop_assert_eq!(kept.trim(), &kept, "{}", key.name);
             prop_assert!(!has_repeats(key, &kept), "{} = {:?}", key.name, kept);
             prop_assert_eq!(key.parse(&kept), Ok(value), "{} = {:?}", key.name, kept);
+
             if key.scope == Scope::Topic {
                 let resolve = |text: &str| TopicConfig::resolve(&nothing.layers(), &BTreeMap::from([(key.name, text)]));
                 prop_assert_eq!(resolve(&odd), resolve(text), "{} = {:?}", key.name, odd);
@@ -216,33 +224,38 @@ fn a_policy_that_nobody_can_read_deletes_nothing() {
         assert!(!deletes || key == "unclean.leader.election.enable" || key == "retention.bytes", "{key}");
         assert!(!read.unclean_leader_election && read.log.retention_bytes == -1 && !read.log.compact);
     }
-    // Set for all topics, by another release.
+
+    // Invalid cluster-wide defaults, as another release might have written them.
     let cluster = BTreeMap::from([("log.cleanup.policy", "archive"), ("log.retention.ms", "soon")]);
     assert_eq!(unreadable(Scope::Broker, &cluster).len(), 2);
     let read = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &Nothing).log;
     assert_eq!((read.delete, read.compact, read.retention_ms), (false, false, -1));
-    // A stronger value that can be read counts.
+
+    // A valid value with higher precedence still applies.
     let own = BTreeMap::from([("cleanup.policy", "compact"), ("retention.ms", "5")]);
     let read = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &own).log;
     assert_eq!((read.delete, read.compact, read.retention_ms), (false, true, 5));
     assert!(unreadable(Scope::Topic, &own).is_empty());
 }
 
-/// Wherever it is set.
+/// At the topic, cluster and static level.
 #[test]
 fn compacted_twice_is_compacted() {
     let set = |key| BTreeMap::from([(key, "compact,compact")]);
     let config = Config::default_single_node();
     assert!(validate_topic_configs(&config.layers(), &Nothing, &set("cleanup.policy")).is_ok());
+
     for (own, cluster, file) in [(1, 0, 0), (0, 1, 0), (0, 0, 1)] {
         let pick = |yes: i32, key| if yes == 1 { set(key) } else { BTreeMap::new() };
         let overrides = if file == 1 { vec![("log.cleanup.policy", "compact,compact")] } else { Vec::new() };
         let config = load(&overrides).unwrap();
         let own = pick(own, "cleanup.policy");
         let cluster = pick(cluster, "log.cleanup.policy");
+
         let log = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &own).log;
         assert_eq!((log.compact, log.delete), (true, false));
     }
+
     assert_eq!(stored(Scope::Topic, "cleanup.policy", " compact , compact "), "compact");
     assert_eq!(stored(Scope::Topic, "min.insync.replicas", " 1"), "1");
 }

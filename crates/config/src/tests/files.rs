@@ -1,4 +1,4 @@
-//! Files as people have them. A node starts with every file that Kafka starts with, and warns about settings
+//! Realistic properties files. A node starts with every file that Kafka starts with, and warns about settings
 //! that have no effect.
 
 use std::collections::BTreeMap;
@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use super::{TUTORIAL, from_file, load, text};
 use crate::*;
 
-/// Keys of topics, of other distributions, of tools, of an older mode: Kafka starts with all of them.
+/// Kafka starts even with topic, vendor, tool and ZooKeeper properties in the file.
 #[test]
 fn keys_that_kafka_ignores_are_warned_about_by_name() {
     let foreign = "retention.ms=1000\nsuper.users=User:admin\nallow.everyone.if.no.acl.found=true\n\
         confluent.license.topic.replication.factor=1\nzookeeper.connect=localhost:2181\nport=9095\n\
         log4j.logger.kafka=DEBUG\nnum.partition=5\n";
     let Loaded { config, warnings } = from_file(&format!("{TUTORIAL}{foreign}"), &[]).unwrap();
+
     assert_eq!((config.topics.num_partitions, config.listeners[0].port), (3, 9092));
     for line in foreign.lines() {
         let key = line.split('=').next().unwrap();
@@ -21,6 +22,7 @@ fn keys_that_kafka_ignores_are_warned_about_by_name() {
         assert_eq!(told.len(), 1, "{key}: {warnings:#?}");
         assert_eq!(config.settings.get(key), None);
     }
+
     let warnings = warnings.join("\n") + "\n";
     assert!(
         warnings.contains("did you mean log.retention.ms?")
@@ -32,7 +34,7 @@ fn keys_that_kafka_ignores_are_warned_about_by_name() {
     );
 }
 
-/// Otherwise nobody would notice that they protect nothing.
+/// If they were only ignored, the missing protection could go unnoticed.
 #[test]
 fn keys_that_would_protect_something_are_refused_where_they_do_not() {
     for (line, expected) in [
@@ -53,10 +55,11 @@ fn keys_that_would_protect_something_are_refused_where_they_do_not() {
         let error = from_file(&format!("{TUTORIAL}{line}\n"), &[]).unwrap_err().to_string();
         assert!(error.contains(expected), "{line}: {error}");
     }
+
     assert!(from_file(&format!("{TUTORIAL}authorizer.class.name=\n"), &[]).is_ok());
 }
 
-/// Kafka says so in its log and starts.
+/// Kafka only logs these problems and still starts.
 #[test]
 fn what_hardly_does_what_is_wanted_is_a_warning() {
     for (lines, expected) in [
@@ -67,9 +70,11 @@ fn what_hardly_does_what_is_wanted_is_a_warning() {
         let text = format!("{TUTORIAL}{lines}\n");
         let warnings = from_file(&text, &[]).unwrap().warnings.join("\n");
         assert!(warnings.contains(expected), "{warnings}");
+
         let judged = Sources { text: Some(text), host_name: "host".into(), ..Sources::default() };
         assert!(Config::load(&judged).unwrap_err().to_string().contains(expected));
     }
+
     let set = BTreeMap::from([("log.roll.ms", "0")]);
     let refused = validate_broker_configs(
         &Config::default_single_node(),
@@ -87,6 +92,7 @@ fn what_a_list_has_twice_counts_once_and_is_told() {
         listeners=PLAINTEXT://:9092,CONTROLLER://:9093,PLAINTEXT://:9092\ncontroller.quorum.bootstrap.servers=a:1,a:1\n\
         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n";
     let Loaded { config, warnings } = from_file(&format!("{TUTORIAL}{repeats}"), &[]).unwrap();
+
     assert_eq!(config.log_dirs, [PathBuf::from("/a"), PathBuf::from("/b")]);
     assert_eq!(config.settings.text("log.dirs"), Some("/a,/b"));
     assert_eq!((config.listeners.len(), config.quorum.bootstrap_servers.len()), (2, 1));
@@ -109,15 +115,18 @@ fn variables_of_files_are_resolved_on_the_node_alone() {
         num.partitions=${{file:{path}/node.properties:partitions}}\nbroker.rack=${{dir:{path}:rack}}\n\
         num.replica.fetchers=${{env:FETCHERS}}\n"
     );
+
     let Loaded { config, warnings } = from_file(&text, &[("FETCHERS", "2")]).unwrap();
     assert_eq!((config.topics.num_partitions, config.rack.as_deref()), (7, Some("south")));
     assert_eq!(config.replication.fetchers, 2);
     assert!(!warnings.iter().any(|warning| warning.contains("config.providers")), "{warnings:#?}");
+
     assert!(from_file(&text, &[]).unwrap_err().to_string().contains("num.replica.fetchers"));
     let missing = text.replace("node.properties", "nothing").replace("allowed.paths", "others");
     let error = from_file(&missing, &[("FETCHERS", "2")]).unwrap_err().to_string();
     assert!(error.contains("for num.partitions") && error.contains("cannot be read"), "{error}");
-    // Where a file is only checked, nobody knows the values of its variables.
+
+    // In validate-only mode, placeholders stay unresolved and their properties are skipped.
     let judged = Sources { text: Some(missing), host_name: "host".into(), ..Sources::default() };
     assert_eq!(Config::load(&judged).unwrap().config.topics.num_partitions, 1);
 }
@@ -128,6 +137,7 @@ fn a_file_in_another_encoding_is_read() {
     let file = dir.path().join("server.properties");
     let text = [b"# Gr\xf6\xdfe \xca\xfd\xbe\xdd\n", TUTORIAL.as_bytes()].concat();
     std::fs::write(&file, text).unwrap();
+
     let sources = Sources { file: Some(file), host_name: "host".into(), ..Sources::default() };
     assert_eq!(Config::load(&sources).unwrap().config.node_id, 7);
 }
@@ -135,7 +145,7 @@ fn a_file_in_another_encoding_is_read() {
 #[test]
 fn what_was_there_before_a_change_is_not_judged() {
     let config = Config::default_single_node();
-    // As Kafka 3 wrote it, and a segment smaller than Kafka 4 takes.
+    // Properties written by Kafka 3, and a segment size below Kafka 4's minimum.
     let before = BTreeMap::from([
         ("message.format.version", "2.8-IV1"),
         ("message.downconversion.enable", "false"),
@@ -151,6 +161,7 @@ fn what_was_there_before_a_change_is_not_judged() {
         };
         validate_topic_configs(&config.layers(), &before, &after).map_err(|errors| errors.to_string())
     };
+
     assert_eq!(check("retention.ms", Some("1000")), Ok(()));
     assert_eq!(check("message.format.version", None), Ok(()));
     assert_eq!(check("segment.bytes", Some("1048576")), Ok(()));
@@ -179,6 +190,7 @@ fn only_ports_that_nobody_asked_for_may_be_taken() {
     let listeners = ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093");
     assert_eq!(default_ports(&[listeners]), DefaultPorts { http: true, controller: false });
     assert!(!from_file(TUTORIAL, &[]).unwrap().config.default_ports.controller);
+
     let mut config = Config::default_single_node();
     config.let_controller_choose_port();
     assert_eq!(text(&config.listeners), ["PLAINTEXT://:9092", "CONTROLLER://localhost:0"]);

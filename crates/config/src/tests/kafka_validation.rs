@@ -1,4 +1,4 @@
-//! Values of every type and validator, judged as Apache Kafka judges them (`keys/README.md`).
+//! Compares the validation of sample values with the results recorded from Apache Kafka (`keys/README.md`).
 
 use crate::keys::{self, Scope, Visibility};
 use crate::value::Type;
@@ -15,14 +15,14 @@ fn rows() -> (Vec<&'static str>, impl Iterator<Item = (Scope, &'static str, &'st
     (values, lines.map(row))
 }
 
-/// Names of Java classes say nothing here; what quorums are made of is judged where it is read (`node.rs`).
+/// Java class names cannot be checked here, and the quorum addresses are validated in `node.rs`.
 fn is_judged_elsewhere(key: &keys::Key) -> bool {
     key.value_type == Type::Class
         || matches!(key.name, "controller.quorum.voters" | "controller.quorum.bootstrap.servers")
 }
 
-/// Spellings that only Java takes: digits of other scripts, `NaN`, suffixes, hexadecimal floats; and a list
-/// of nothing.
+/// Values that only Java accepts: non-ASCII digits, `NaN`, type suffixes, hexadecimal floats, and a list of
+/// empty elements.
 const JAVAS: [&str; 5] = ["\u{ff19}", "NaN", "5f", "0x1p3", ","];
 
 #[test]
@@ -36,6 +36,7 @@ fn every_value_is_judged_as_kafka_judges_it() {
         if is_judged_elsewhere(key) {
             continue;
         }
+
         for (value, verdict) in values.iter().zip(verdicts.chars()) {
             count += 1;
             let ours = key.parse(value).is_ok();
@@ -44,6 +45,7 @@ fn every_value_is_judged_as_kafka_judges_it() {
             }
         }
     }
+
     assert!(count > 20_000, "{count}");
     assert!(wrong.is_empty(), "{}\n{}", wrong.len(), wrong.join("\n"));
 }
@@ -58,11 +60,13 @@ fn every_bad_value_is_refused_by_name_and_with_a_reason() {
         if is_judged_elsewhere(key) {
             continue;
         }
+
         let told = match scope {
             Scope::Broker if key.visibility == Visibility::DynamicOnly => continue,
             Scope::Broker => Config::from_overrides(&[(name, value)]).unwrap_err().to_string(),
             _ => validate_topic_config(name, value).unwrap_err().to_string(),
         };
+
         let begin = format!("invalid value {:?} for {name}: ", value.trim());
         let begin_untrimmed = format!("invalid value {value:?} for {name}: ");
         let reason = told.split_once(&begin).or_else(|| told.split_once(&begin_untrimmed));

@@ -117,6 +117,7 @@ fn a_zookeeper_key_says_what_to_do() {
     for advice in ["process.roles", "node.id", "controller.quorum"] {
         assert!(errors.contains(advice), "{errors}");
     }
+
     let errors = from_environment(&[("KAFKA_ZOOKEEPER_CONNECT", "zk:2181")]).unwrap_err().to_string();
     assert!(errors.contains("KAFKA_ZOOKEEPER_CONNECT"), "{errors}");
 }
@@ -136,6 +137,7 @@ fn variables_of_a_compose_file_are_read() {
         ("CLUSTER_ID", "MkU3OEVBNTcwNTJENDM2Qk"),
     ])
     .unwrap();
+
     assert_eq!(config.node_id, 5);
     assert_eq!(text(&config.advertised_listeners), ["INTERNAL://kafka:29092", "EXTERNAL://localhost:9092"]);
     assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://localhost:9093"]);
@@ -158,6 +160,7 @@ fn a_cluster_id_that_is_only_expected_formats_nothing() {
             variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         Config::load(&Sources { file: Some(file.clone()), environment, ..Sources::default() }).unwrap().config
     };
+
     let expected = loaded(&[("OTTLA_CLUSTER_ID", "a")]);
     assert_eq!((expected.cluster_id.as_deref(), expected.format_if_empty), (Some("a"), false));
     let formatted = loaded(&[("OTTLA_CLUSTER_ID", "a"), ("CLUSTER_ID", "b")]);
@@ -181,6 +184,7 @@ fn the_command_line_is_stronger_than_the_environment_and_that_than_the_file() {
         };
         Config::load(&sources).unwrap().config.topics.num_partitions
     };
+
     assert_eq!(partitions(&[], &[]), 3);
     assert_eq!(partitions(&[("KAFKA_NUM_PARTITIONS", "4")], &[]), 4);
     assert_eq!(partitions(&[("KAFKA_NUM_PARTITIONS", "4")], &[("num.partitions", "5")]), 5);
@@ -191,7 +195,8 @@ fn a_wrong_key_or_value_is_named_with_its_place() {
     let text = "num.partition=3\n\nlog.segment.bytes=12\nnum.partitions=x\n";
     let errors = from_file(text, &[]).unwrap_err();
     assert_eq!(errors.0.len(), 2, "what Kafka ignores keeps no node from starting: {errors}");
-    // Who judges a file before it is there wants to know all.
+
+    // Validate-only mode also reports unknown properties.
     let sources = Sources { text: Some(text.into()), ..Sources::default() };
     let errors = Config::load(&sources).unwrap_err();
     let lines: Vec<_> = errors.to_string().lines().map(str::to_owned).collect();
@@ -204,10 +209,12 @@ fn a_wrong_key_or_value_is_named_with_its_place() {
     for (line, expected) in lines.iter().zip(expected) {
         assert!(line.ends_with(expected), "{line}");
     }
+
     assert!(error(&[("compression.type", "lzo")]).contains("must be one of gzip, lz4, producer"));
     assert!(error(&[("auto.create.topics.enable", "yes")]).contains("must be true or false"));
     assert!(error(&[("log.cleanup.policy", "delete,purge")]).contains("purge is not one of compact, delete"));
     assert!(error(&[("log.cleaner.min.cleanable.ratio", "1.5")]).contains("must be from 0 to 1"));
+
     assert!(from_file("a=\\u12", &[]).unwrap_err().to_string().contains("server.properties: line 1"));
     let missing = Sources { file: Some("/nowhere/server.properties".into()), ..Sources::default() };
     assert!(Config::load(&missing).unwrap_err().to_string().starts_with("/nowhere/server.properties: "));
@@ -228,6 +235,7 @@ fn keys_that_do_not_fit_together_are_refused() {
         let all: Vec<_> = all.into_iter().filter(|(_, value)| *value != "-").collect();
         load(&all).map(|_| "accepted".to_owned()).unwrap_or_else(|error| error)
     };
+
     assert_eq!(with(&[]), "accepted");
     for (changes, expected) in [
         (&[("node.id", "-")][..], "node.id is required"),
@@ -295,6 +303,7 @@ fn a_single_node_keeps_what_was_set() {
     assert_eq!(text(&config.listeners), ["PLAINTEXT://127.0.0.1:0", "CONTROLLER://localhost:9093"]);
     assert_eq!(text(&config.advertised_listeners), ["PLAINTEXT://127.0.0.1:0"]);
     assert_eq!((config.node_id, config.log_dirs), (9, vec![PathBuf::from("/data")]));
+
     let config = load(&[("listeners", "PLAINTEXT://:1,CONTROLLER://127.0.0.1:2")]).unwrap();
     assert_eq!(text(&config.advertised_controller_listeners), ["CONTROLLER://127.0.0.1:2"]);
     assert_eq!(config.quorum.bootstrap_servers, [("127.0.0.1".to_owned(), 2)]);
@@ -343,9 +352,11 @@ fn what_changes_at_run_time_is_laid_over_what_was_configured() {
     let config = load(&[("max.connections", "10"), ("num.partitions", "3")]).unwrap();
     let cluster = BTreeMap::from([("max.connections", "20"), ("max.connections.per.ip", "5")]);
     let broker = BTreeMap::from([("max.connections", "30"), ("num.partitions", "9")]);
+
     let changed = config.with_dynamic(&cluster, &broker).unwrap();
     assert_eq!((changed.network.max_connections, changed.network.max_connections_per_ip), (Some(30), 5));
     assert_eq!(changed.topics.num_partitions, 3, "read-only keys stay");
+
     let back = changed.with_dynamic(&Nothing, &Nothing).unwrap();
     assert_eq!(back.network.max_connections, Some(10), "a key that is reset is as configured again");
 }
@@ -370,6 +381,7 @@ fn directories_that_are_cordoned_are_a_nodes_own() {
     assert_eq!(cordoned("*").unwrap(), [PathBuf::from("/a"), PathBuf::from("/b")]);
     let refused = |value| cordoned(value).unwrap_err();
     assert!(["/a,*", "/c"].iter().all(|value| refused(value).contains("cordoned.log.dirs")));
+
     let config = load(&[dirs, ("cordoned.log.dirs", "/a")]).unwrap();
     let then = |value| {
         let broker = BTreeMap::from([("cordoned.log.dirs", value), ("max.connections", "7")]);
@@ -379,6 +391,7 @@ fn directories_that_are_cordoned_are_a_nodes_own() {
     };
     assert_eq!((then("/b"), then("")), (vec![PathBuf::from("/b")], Vec::new()));
     assert_eq!(then("/elsewhere"), [PathBuf::from("/a")], "what this node does not have has no effect");
+
     let others = BTreeMap::from([("cordoned.log.dirs", "/elsewhere")]);
     assert!(
         validate_broker_configs(&config, &Nothing, &Nothing, &others, BrokerScope::PerBroker).is_ok(),
@@ -393,6 +406,7 @@ fn changes_at_run_time_are_checked() {
         Ok(()) => "accepted".to_owned(),
         Err(error) => error.to_string(),
     };
+
     assert_eq!(check("message.max.bytes", "1", Cluster), "accepted");
     assert_eq!(check("message.max.bytes", "1", PerBroker), "accepted");
     assert_eq!(
@@ -413,6 +427,7 @@ fn changes_at_run_time_are_checked() {
     );
     assert!(check("ssl.keystore.typ", "PEM", Cluster).contains("did you mean ssl.keystore.type?"));
     assert!(!check("max.connections", "secret", Cluster).contains("hidden"));
+
     assert!(validate_topic_config("retention.ms", "-2").unwrap_err().to_string().contains("at least -1"));
     assert!(
         validate_topic_config("retention", "1")
@@ -465,6 +480,7 @@ fn a_topics_configs_are_checked_together() {
         let configs: BTreeMap<_, _> = configs.iter().copied().collect();
         validate_topic_configs(&config.layers(), &Nothing, &configs).map_err(|errors| errors.to_string())
     };
+
     assert_eq!(
         check(&[("cleanup.policy", "compact,delete"), ("retention.ms", "-1"), ("segment.bytes", "1048576")]),
         Ok(())
@@ -521,10 +537,10 @@ fn other_value(key: &keys::Key) -> String {
     other_values(key).next().unwrap_or_else(|| panic!("no other value for {}", key.name)).to_owned()
 }
 
-/// As whom a node calls others.
+/// A JAAS entry with the credentials for inter-node connections.
 const LOGIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"a\" password=\"x\" user_a=\"x\";";
 
-/// Settings without which the key says nothing.
+/// The other settings that `key` needs in order to have an effect.
 pub(super) fn needed_by(key: &str) -> Vec<(&'static str, &'static str)> {
     let listeners = |with: &'static str| ("listeners", with);
     match key {
@@ -582,7 +598,7 @@ fn needed_by_oauth(key: &str) -> Vec<(&'static str, &'static str)> {
     ]
 }
 
-/// Values that fit the key and are not its default; maybe none.
+/// Valid non-default values for the property. There may be none.
 fn other_values(key: &keys::Key) -> impl Iterator<Item = &'static str> {
     let candidates = [
         "true",
@@ -607,7 +623,7 @@ fn other_values(key: &keys::Key) -> impl Iterator<Item = &'static str> {
 
 const TIERED: (&str, &str) = ("remote.storage.enable", "true");
 
-/// What a configuration does, without the settings it comes from.
+/// Renders the effective configuration, or the error, for comparison. Omits the raw settings.
 pub(super) fn shown(config: Result<Config, String>) -> String {
     match config {
         Ok(config) => {
@@ -631,12 +647,13 @@ pub(super) fn shown(config: Result<Config, String>) -> String {
 #[test]
 fn every_broker_key_in_use_changes_the_configuration() {
     for key in keys::all(Scope::Broker).filter(|key| key.visibility != keys::Visibility::DynamicOnly) {
-        // It changes what the values of others say: `providers`. And passwords are never shown: `ssl`,
-        // `sasl`.
+        // `config.providers` only affects other values, and passwords are hidden from `Debug` output. The
+        // `providers`, `ssl` and `sasl` modules test these.
         let is_compared = key.name != "config.providers" && !key.is_sensitive();
         if key.status != Status::InUse || !is_compared {
             continue;
         }
+
         let value = other_value(key);
         let mut settings = needed_by(key.name);
         let nothing = shown(load(&settings));
@@ -644,6 +661,7 @@ fn every_broker_key_in_use_changes_the_configuration() {
         if key.name == "broker.id" {
             settings.push(("node.id", "7"));
         }
+
         assert_ne!(shown(load(&settings)), nothing, "{} is said to be in use", key.name);
     }
 }
@@ -661,7 +679,7 @@ fn every_topic_key_in_use_changes_the_topics_configuration() {
     }
 }
 
-/// Who reads what drives nothing, or what is not said to drive something, is wrong about one of the two.
+/// A failure means that either the code reads a property needlessly, or `in_use.tsv` is missing it.
 #[test]
 fn no_key_without_effect_changes_the_configuration() {
     let nothing = shown(load(&[]));
@@ -669,12 +687,13 @@ fn no_key_without_effect_changes_the_configuration() {
     for key in keys::all(Scope::Broker).filter(without_effect) {
         for value in other_values(key) {
             let config = load(&[(key.name, value)]);
-            // What cannot be had is refused.
+            // Values that request an unsupported feature are rejected.
             if config.is_ok() {
                 assert_eq!(shown(config), nothing, "{} = {value} is said to have no effect", key.name);
             }
         }
     }
+
     let config = Config::default_single_node();
     for key in keys::all(Scope::Topic).filter(without_effect) {
         for value in other_values(key) {
@@ -716,6 +735,7 @@ fn every_key_in_use_names_a_test_that_is_there() {
             assert_eq!(key.proof, "", "{}", key.name);
             continue;
         }
+
         let (file, name) = key.proof.split_once("::").unwrap_or_else(|| panic!("{} has no proof", key.name));
         let text = std::fs::read_to_string(root.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
         assert!(has_test(&text, name), "{}: there is no test {name} in {file}", key.name);

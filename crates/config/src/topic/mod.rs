@@ -1,7 +1,7 @@
-//! A topic's configuration: its own overrides over the broker's dynamic and static defaults.
+//! A topic's configuration: its overrides on top of the broker's dynamic and static defaults.
 //!
-//! A value that cannot be read, perhaps because another release wrote it, is never replaced by a default that
-//! deletes records: see [`CAREFUL`].
+//! An invalid stored value, which another release may have written, never falls back to a default that
+//! deletes records. See `SAFE_FALLBACKS`.
 
 pub(super) mod tiering;
 
@@ -16,10 +16,11 @@ use crate::keys;
 use crate::reader::{Bounded, nearest};
 use crate::value::{Value, list};
 
-/// Every topic key, typed. Times in ms, sizes in bytes; -1 is unlimited where Kafka says so.
+/// A topic's typed configuration. Times are in ms and sizes in bytes, and -1 means unlimited wherever it does
+/// in Kafka.
 #[derive(Debug, Clone, PartialEq)]
 pub struct TopicConfig {
-    /// What the topic's logs obey.
+    /// The settings for the topic's partition logs.
     pub log: LogConfig,
     /// `min.insync.replicas`.
     pub min_insync_replicas: i32,
@@ -34,7 +35,7 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// The effective configuration. For values that cannot be read see [`crate::unreadable`].
+    /// Resolves the effective configuration. For invalid values, see [`crate::invalid_stored_values`].
     pub fn resolve(layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> TopicConfig {
         let read = Effective { layers, overrides };
         TopicConfig {
@@ -48,8 +49,8 @@ impl TopicConfig {
     }
 }
 
-/// Everywhere that a topic key is set, strongest first, down to the broker's default: values as they are
-/// written there.
+/// All values of a topic config, highest precedence first and ending with the broker's default. They are not
+/// normalized or converted.
 pub fn topic_synonyms(name: &str, layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> Vec<Synonym> {
     let Some(key) = keys::topic(name) else { return Vec::new() };
     let own = overrides.lookup(name).map(|value| Synonym {
@@ -60,8 +61,8 @@ pub fn topic_synonyms(name: &str, layers: &BrokerLayers<'_>, overrides: &dyn Loo
     own.into_iter().chain(layers.synonyms(&key.synonyms)).collect()
 }
 
-/// What to assume for keys whose value cannot be read, so that nothing is lost. For all other keys a weaker
-/// setting applies, or the default.
+/// The replacements for invalid stored values, chosen so that no data is lost. Other properties fall back to
+/// the next value in precedence order.
 const CAREFUL: [(&str, &str); 11] = [
     ("cleanup.policy", ""),
     ("retention.ms", "-1"),
@@ -76,19 +77,19 @@ const CAREFUL: [(&str, &str); 11] = [
     ("local.retention.bytes", "-1"),
 ];
 
-/// A topic key's effective value as normalised text, in the topic key's unit.
+/// A topic config's effective value as normalized text, in the topic property's unit.
 pub fn topic_value(name: &str, layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> Option<String> {
     let key = keys::topic(name)?;
     let careful = CAREFUL.iter().find(|(careful, _)| *careful == name).map(|(_, value)| (*value).to_owned());
+
     topic_synonyms(name, layers, overrides)
         .iter()
         .find_map(|synonym| key.understood(&in_topic_unit(synonym)).ok().or_else(|| careful.clone()))
         .or_else(|| key.default_text().map(str::to_owned))
 }
 
-/// A broker key's value in the unit of the topic's key: hours and minutes become milliseconds. A negative
-/// retention becomes -1, which is unlimited. A negative flush interval becomes the largest number, which is
-/// no flush.
+/// Converts a broker value to the topic property's unit: hours and minutes become milliseconds. A negative
+/// retention becomes -1 (unlimited), and a negative flush interval becomes `i64::MAX` (never).
 pub(super) fn in_topic_unit(synonym: &Synonym) -> String {
     let unlimited = match synonym.name {
         name if name.starts_with("log.retention.") => Some(-1),
@@ -101,6 +102,7 @@ pub(super) fn in_topic_unit(synonym: &Synonym) -> String {
         _ if unlimited.is_some() => 1,
         _ => return synonym.value.clone(),
     };
+
     match synonym.value.trim().parse::<i64>() {
         Ok(count) => {
             let times = count.saturating_mul(millis);
@@ -110,11 +112,11 @@ pub(super) fn in_topic_unit(synonym: &Synonym) -> String {
     }
 }
 
-/// Checks a change of a topic's configs. Settings that do not change are not checked: an old topic may have
-/// keys and values that this release does not know.
+/// Validates a change to a topic's configs. Unchanged values are skipped, because an old topic may have
+/// properties and values that this release does not support.
 ///
 /// # Errors
-/// Everything that is wrong with what changes: unknown keys, bad values, values that contradict each other.
+/// The unknown properties, invalid values or conflicts that the change introduces.
 pub fn validate_topic_configs(
     layers: &BrokerLayers<'_>,
     before: &dyn Lookup,
@@ -125,6 +127,7 @@ pub fn validate_topic_configs(
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
+
     let before = Effective { layers, overrides: before };
     let after = Effective { layers, overrides: after };
     tiering::check_disabling(&before, &after)?;
@@ -205,7 +208,7 @@ fn compression_type(name: &str) -> CompressionType {
     }
 }
 
-/// Typed reading of a topic's effective values.
+/// Reads a topic's effective values as typed values.
 struct Effective<'a> {
     layers: &'a BrokerLayers<'a>,
     overrides: &'a dyn Lookup,
@@ -251,7 +254,7 @@ impl Effective<'_> {
     }
 }
 
-/// A topic's configuration on a node where nothing was set.
+/// A topic's configuration with all defaults.
 impl Default for TopicConfig {
     fn default() -> TopicConfig {
         TopicConfig::resolve(&BrokerLayers::fixed(&crate::Settings::default()), &Nothing)

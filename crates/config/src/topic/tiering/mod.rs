@@ -43,6 +43,7 @@ pub(super) fn conflicts(read: &Effective<'_>) -> Vec<ConfigError> {
     if !read.flag(ENABLE) {
         return Vec::new();
     }
+
     let mut messages = Vec::new();
     if !Reader(read.layers.fixed).flag(remote_storage::ENABLE) {
         messages.push(format!(
@@ -56,6 +57,7 @@ pub(super) fn conflicts(read: &Effective<'_>) -> Vec<ConfigError> {
             "{key} contains compact, but a topic with {ENABLE}=true cannot be compacted: set {POLICY}=delete"
         ));
     }
+
     for limits in Limits::read(read) {
         messages.extend(limits.conflicts(""));
         let unit = limits.unit;
@@ -68,6 +70,7 @@ pub(super) fn conflicts(read: &Effective<'_>) -> Vec<ConfigError> {
             ));
         }
     }
+
     messages.into_iter().map(ConfigError::Conflict).collect()
 }
 

@@ -43,9 +43,11 @@ fn local_retention_and_copy_lag_resolve_their_special_values() {
         let it = log(cluster, own).tiering.unwrap();
         [it.local_retention_ms, it.local_retention_bytes, it.copy_lag_ms, it.copy_lag_bytes]
     };
+
     assert_eq!(limits(&[], &[]), [604_800_000, -1, 0, -1]);
     assert_eq!(limits(&[], &[("retention.ms", "9"), ("retention.bytes", "8")]), [9, 8, 0, 8]);
     assert_eq!(limits(&[], &[("retention.ms", "-1"), ("retention.bytes", "-2")]), [-1, -1, 0, -1]);
+
     let cluster = [("log.local.retention.ms", "7"), ("log.remote.copy.lag.ms", "-1")];
     assert_eq!(limits(&cluster, &[("local.retention.bytes", "6")]), [7, 6, 7, 6]);
     assert_eq!(

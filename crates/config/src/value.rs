@@ -142,10 +142,10 @@ pub(super) fn distinct(mut list: Vec<String>) -> Vec<String> {
     list
 }
 
-fn number(text: &str, least: i64, most: i64) -> Result<Value, String> {
+fn number(text: &str, min: i64, max: i64) -> Result<Value, String> {
     match text.parse::<i64>() {
-        Ok(value) if (least..=most).contains(&value) => Ok(Value::Number(value)),
-        _ => Err(format!("must be a whole number from {least} to {most}")),
+        Ok(value) if (min..=max).contains(&value) => Ok(Value::Number(value)),
+        _ => Err(format!("must be a whole number from {min} to {max}")),
     }
 }
 
@@ -174,7 +174,7 @@ impl Valid {
     /// # Errors
     /// A message that describes the allowed values.
     pub fn check(&self, value: &Value) -> Result<(), String> {
-        let holds = match (self, value) {
+        let is_valid = match (self, value) {
             (Valid::Range(least, most, or), value) => match as_number(value) {
                 Some(number) => {
                     *or == Some(number)
@@ -190,12 +190,14 @@ impl Valid {
             (Valid::List { of, empty }, Value::List(list)) => return check_list(of, *empty, list),
             (Valid::NotEmpty, Value::Text(text)) => !text.is_empty(),
             (Valid::ThrottledReplicas, Value::List(list)) => throttled_replicas(list),
-            (Valid::PrefixLimits, Value::List(list)) => list.iter().all(|it| prefix_limit(it).is_some()),
-            (Valid::RackSubnets, Value::List(list)) => list.iter().all(|it| subnet_and_rack(it).is_some()),
+            (Valid::PrefixLimits, Value::List(list)) => list.iter().all(|pair| prefix_limit(pair).is_some()),
+            (Valid::RackSubnets, Value::List(list)) => {
+                list.iter().all(|pair| subnet_and_rack(pair).is_some())
+            }
             _ => true,
         };
 
-        if holds { Ok(()) } else { Err(self.expected()) }
+        if is_valid { Ok(()) } else { Err(self.expected()) }
     }
 
     fn expected(&self) -> String {
@@ -235,8 +237,8 @@ fn as_number(value: &Value) -> Option<f64> {
     }
 }
 
-fn check_list(of: &[&'static str], empty: bool, list: &[String]) -> Result<(), String> {
-    if list.is_empty() && !empty {
+fn check_list(allowed: &[&'static str], allows_empty: bool, list: &[String]) -> Result<(), String> {
+    if list.is_empty() && !allows_empty {
         return Err("must not be empty".into());
     }
 
@@ -244,8 +246,8 @@ fn check_list(of: &[&'static str], empty: bool, list: &[String]) -> Result<(), S
         if element.is_empty() {
             return Err("must not have empty elements".into());
         }
-        if !of.is_empty() && !of.contains(&element.as_str()) {
-            return Err(format!("{element} is not one of {}", of.join(", ")));
+        if !allowed.is_empty() && !allowed.contains(&element.as_str()) {
+            return Err(format!("{element} is not one of {}", allowed.join(", ")));
         }
     }
     Ok(())
@@ -256,13 +258,13 @@ pub const PARTITION_LIMITS: &str = "ottla.partition.limits";
 
 /// Parses a value of [`PARTITION_LIMITS`]. Returns `None` if it is invalid.
 pub fn partition_limits(text: &str) -> Option<Vec<(String, usize)>> {
-    list(text).iter().map(|it| prefix_limit(it)).collect()
+    list(text).iter().map(|pair| prefix_limit(pair)).collect()
 }
 
 fn prefix_limit(pair: &str) -> Option<(String, usize)> {
     let (prefix, limit) = pair.split_once(':').map(|(prefix, limit)| (prefix.trim(), limit.trim()))?;
-    let is_prefix =
-        !prefix.is_empty() && prefix.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it));
+    let is_prefix = !prefix.is_empty()
+        && prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     is_prefix.then_some((prefix.to_owned(), limit.parse().ok()?))
 }
 

@@ -30,13 +30,16 @@ impl JaasFile {
         // A second `=` tells Java to read no other file.
         let path = system.get("java.security.auth.login.config")?.trim_start_matches(['=', '"', '\'']);
 
-        let bytes = std::fs::read(path.strip_prefix("file:").unwrap_or(path)).map_err(|it| it.to_string());
-        let mut sections = bytes
-            .and_then(|it| jaas::parse_sections(properties::decoded(&it).trim_start_matches('\u{feff}')));
+        let bytes =
+            std::fs::read(path.strip_prefix("file:").unwrap_or(path)).map_err(|error| error.to_string());
+        let mut sections = bytes.and_then(|content| {
+            jaas::parse_sections(properties::decoded(&content).trim_start_matches('\u{feff}'))
+        });
 
         let modules = sections.iter_mut().flat_map(BTreeMap::values_mut).flatten();
         let mut values: Vec<_> = modules.flat_map(|module| module.options.values_mut()).collect();
-        let expanded = values.iter_mut().try_for_each(|value| expand(value, &system).map(|it| **value = it));
+        let expanded =
+            values.iter_mut().try_for_each(|value| expand(value, &system).map(|text| **value = text));
         Some(Self { path: path.to_owned(), sections: expanded.and(sections) })
     }
 
@@ -57,8 +60,9 @@ impl JaasFile {
     /// # Errors
     /// As [`Self::section`], or there is no such module.
     pub fn login(&self, names: &[&str]) -> Result<&LoginModule, JaasFileError> {
-        let has_user =
-            |it: &&LoginModule| ["username", "password"].iter().all(|key| it.options.contains_key(*key));
+        let has_user = |module: &&LoginModule| {
+            ["username", "password"].iter().all(|key| module.options.contains_key(*key))
+        };
         let found = self.section(names)?.iter().find(has_user);
         found.ok_or_else(|| {
             self.error(format!(
@@ -83,7 +87,7 @@ impl std::fmt::Debug for JaasFile {
 fn expand(mut value: &str, system: &BTreeMap<&str, &str>) -> Result<String, String> {
     let mut expanded = String::new();
     while let Some((before, (name, after))) =
-        value.split_once("${").and_then(|it| Some((it.0, it.1.split_once('}')?)))
+        value.split_once("${").and_then(|parts| Some((parts.0, parts.1.split_once('}')?)))
     {
         let property = if name == "/" { Some("/") } else { system.get(name).copied() };
         let property = property.ok_or("a value refers to ${...}, which no -D option in KAFKA_OPTS sets")?;

@@ -88,20 +88,22 @@ fn expand(replacement: &str, groups: &Captures<'_, str>, out: &mut String) {
         match next {
             '\\' => out.extend(rest.next()),
             '$' if rest.next_if_eq(&'{').is_some() => {
-                let name: String = rest.by_ref().take_while(|it| *it != '}').collect();
+                let name: String = rest.by_ref().take_while(|c| *c != '}').collect();
                 let group = name.parse().map_or_else(|_| groups.name(&name), |index| groups.get(index));
-                out.extend(group.map(|it| it.as_str()));
+                out.extend(group.map(|capture| capture.as_str()));
             }
             '$' => {
                 let mut index = None;
                 let longer = |index: Option<usize>, digit: &char| {
                     Some(index.unwrap_or(0) * 10 + digit.to_digit(10)? as usize)
-                        .filter(|it| *it < groups.len())
+                        .filter(|number| *number < groups.len())
                 };
                 while let Some(longer) = rest.peek().and_then(|digit| longer(index, digit)) {
                     index = rest.next().and(Some(longer));
                 }
-                out.push_str(index.map_or("$", |index| groups.get(index).map_or("", |it| it.as_str())));
+                out.push_str(
+                    index.map_or("$", |index| groups.get(index).map_or("", |capture| capture.as_str())),
+                );
             }
             _ => out.push(next),
         }
@@ -196,7 +198,7 @@ impl Translator<'_> {
             return self.out.push('(');
         }
 
-        let letters: String = from_fn(|| self.rest.next_if(|it| "imsuxU-".contains(*it))).collect();
+        let letters: String = from_fn(|| self.rest.next_if(|c| "imsuxU-".contains(*c))).collect();
         let (on, off) = letters.split_once('-').unwrap_or((&letters, ""));
         let Flags { dot_matches_all, ignores_case, unicode_case, unicode_classes } = &mut self.flags;
         let flags =
@@ -216,7 +218,7 @@ impl Translator<'_> {
 
         if letters.is_empty() && matches!(self.rest.peek(), Some('<' | 'P')) {
             // The name of the group, as in `(?<user>` and `(?P<user>`.
-            self.out.extend(from_fn(|| self.rest.next_if(|it| it.is_alphanumeric() || "<_".contains(*it))));
+            self.out.extend(from_fn(|| self.rest.next_if(|c| c.is_alphanumeric() || "<_".contains(*c))));
         }
     }
 
@@ -260,7 +262,7 @@ impl Translator<'_> {
     fn back_reference(&mut self, first: char) {
         let mut target = String::from(first);
         if first == 'k' {
-            target.extend(from_fn(|| self.rest.next_if(|it| *it != '>')));
+            target.extend(from_fn(|| self.rest.next_if(|c| *c != '>')));
             target.extend(self.rest.next());
         } else {
             target.extend(from_fn(|| self.rest.next_if(char::is_ascii_digit)));
@@ -274,9 +276,9 @@ impl Translator<'_> {
     fn escaped_character(&mut self, letter: char) -> Option<char> {
         let mut ahead = self.rest.clone();
         let (radix, digits): (u32, String) = match letter {
-            '0' => (8, from_fn(|| ahead.next_if(|it| it.is_digit(8))).take(3).collect()),
+            '0' => (8, from_fn(|| ahead.next_if(|c| c.is_digit(8))).take(3).collect()),
             'x' | 'u' if ahead.next_if_eq(&'{').is_some() => {
-                (16, ahead.by_ref().take_while(|it| *it != '}').collect())
+                (16, ahead.by_ref().take_while(|c| *c != '}').collect())
             }
             'x' => (16, ahead.by_ref().take(2).collect()),
             'u' => (16, ahead.by_ref().take(4).collect()),
@@ -284,8 +286,8 @@ impl Translator<'_> {
                 return "tnrfae"
                     .chars()
                     .zip("\t\n\r\x0C\x07\x1B".chars())
-                    .find(|it| it.0 == letter)
-                    .map(|it| it.1);
+                    .find(|pair| pair.0 == letter)
+                    .map(|pair| pair.1);
             }
             _ => return Some(letter),
         };
@@ -306,7 +308,7 @@ impl Translator<'_> {
             'v' => r"\n-\r\x85\x{2028}\x{2029}".into(),
             'p' => {
                 let name: String = match self.rest.next()? {
-                    '{' => self.rest.by_ref().take_while(|it| *it != '}').collect(),
+                    '{' => self.rest.by_ref().take_while(|c| *c != '}').collect(),
                     short => short.into(),
                 };
                 self.property(&name)
@@ -318,7 +320,7 @@ impl Translator<'_> {
     /// Where case is ignored, a property of one case matches every case.
     fn property(&self, name: &str) -> String {
         const POSIX: &str = "Lower Upper ASCII Alpha Digit Alnum Punct Graph Print Blank Cntrl XDigit Space";
-        let is_posix = POSIX.split(' ').any(|it| it == name) && !self.flags.unicode_classes;
+        let is_posix = POSIX.split(' ').any(|class| class == name) && !self.flags.unicode_classes;
         let name = name.trim_start_matches("Is").trim_start_matches("java");
         match (name.to_lowercase().as_str(), is_posix) {
             ("lower" | "upper", true) if self.flags.ignores_case => "[:alpha:]".into(),
@@ -335,7 +337,7 @@ impl Translator<'_> {
     fn literal(&mut self, first: char) {
         let mut ahead = self.rest.clone();
         let starts_range = self.open_classes > 0 && ahead.next() == Some('-');
-        let Some(last) = ahead.next().filter(|it| starts_range && !"[]".contains(*it)) else {
+        let Some(last) = ahead.next().filter(|c| starts_range && !"[]".contains(*c)) else {
             return self.range(first, first);
         };
 
@@ -357,7 +359,7 @@ impl Translator<'_> {
         self.out += &format!("{}-{}", code(first), code(last));
         if self.flags.folds_ascii() {
             let letters = (first..=last.min('z')).filter(char::is_ascii_alphabetic);
-            self.out.extend(letters.flat_map(|it| [it.to_ascii_lowercase(), it.to_ascii_uppercase()]));
+            self.out.extend(letters.flat_map(|c| [c.to_ascii_lowercase(), c.to_ascii_uppercase()]));
         }
         self.close_class();
     }

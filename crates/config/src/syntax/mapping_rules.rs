@@ -72,7 +72,7 @@ fn first_rule(text: &str) -> Result<(MappingRule, &str), MappingRuleError> {
 
     let pattern =
         JavaRegex::new(pattern).map_err(|error| MappingRuleError::Pattern(pattern.to_owned(), error))?;
-    let case = rest.chars().next().filter(|it| matches!(it, 'L' | 'U'));
+    let case = rest.chars().next().filter(|flag| matches!(flag, 'L' | 'U'));
     let rule = MappingRule::Replace { pattern, replacement: replacement.to_owned(), case };
     Ok((rule, rest.strip_prefix(['L', 'U']).unwrap_or(rest)))
 }

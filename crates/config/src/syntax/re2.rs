@@ -127,9 +127,9 @@ fn group(rest: &Rest<'_>, out: &mut String) -> Result<(), PatternError> {
 fn is_repetition(rest: &Rest<'_>) -> bool {
     let mut ahead = rest.clone();
     let inner: String =
-        std::iter::from_fn(|| ahead.next_if(|it| it.is_ascii_digit() || *it == ',')).take(16).collect();
+        std::iter::from_fn(|| ahead.next_if(|c| c.is_ascii_digit() || *c == ',')).take(16).collect();
     ahead.next() == Some('}')
-        && inner.starts_with(|it: char| it.is_ascii_digit())
+        && inner.starts_with(|c: char| c.is_ascii_digit())
         && inner.matches(',').count() < 2
 }
 
@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expressions_mean_what_they_mean_to_re2() {
+    fn matches_like_re2() {
         for (expression, matched, other) in [
             ("^topic", "topic", "topic-1"),
             ("a|b.*", "bc", "ab"),
@@ -161,8 +161,8 @@ mod tests {
     }
 
     #[test]
-    fn what_re2_refuses_is_refused() {
-        let refused = [
+    fn rejects_expressions_that_are_invalid_in_re2() {
+        let invalid = [
             "(",
             "a)(b",
             "[a",
@@ -176,7 +176,7 @@ mod tests {
             r"\u0041",
             "(a{999}){999}",
         ];
-        for expression in refused {
+        for expression in invalid {
             assert!(Pattern::new(expression).is_err(), "{expression}");
         }
     }

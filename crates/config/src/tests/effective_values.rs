@@ -12,8 +12,8 @@ use crate::*;
 
 /// Valid and invalid sample values of every type, including lists with duplicates.
 fn values() -> impl Iterator<Item = &'static str> {
-    let judged = include_str!("../../keys/verdicts.tsv").lines().next().unwrap_or_default().split('\t');
-    judged.chain(["compact,compact", "delete,compact,delete", "0:1,0:1,1:2", "-5", "9", "1048577", "0.25"])
+    let samples = include_str!("../../keys/verdicts.tsv").lines().next().unwrap_or_default().split('\t');
+    samples.chain(["compact,compact", "delete,compact,delete", "0:1,0:1,1:2", "-5", "9", "1048577", "0.25"])
 }
 
 /// The sample values that `key` accepts, deduplicated by parsed value.
@@ -34,12 +34,12 @@ fn layers<'a>(config: &'a Config, broker: &'a dyn Lookup, cluster: &'a dyn Looku
 }
 
 #[test]
-fn every_value_that_a_topic_takes_is_in_effect() {
+fn every_accepted_topic_value_takes_effect() {
     let config = Config::default_single_node();
     for key in keys::all(Scope::Topic) {
         for (text, value) in accepted(key) {
-            let own = BTreeMap::from([(key.name, text)]);
-            let effective = topic_value(key.name, &config.layers(), &own).expect("it is set");
+            let overrides = BTreeMap::from([(key.name, text)]);
+            let effective = topic_value(key.name, &config.layers(), &overrides).expect("it is set");
             assert_eq!(key.parse(&effective), Ok(value), "{} = {text:?}", key.name);
         }
     }
@@ -63,29 +63,39 @@ fn for_topics(key: &str, value: &Value) -> Value {
 }
 
 #[test]
-fn every_value_that_brokers_take_is_what_their_topics_have() {
-    let nothing = Config::default_single_node();
+fn topics_inherit_every_accepted_broker_default() {
+    let defaults = Config::default_single_node();
     for topic_key in keys::all(Scope::Topic) {
         for key in topic_key.synonyms.iter().filter_map(|name| keys::broker(name)) {
             for (text, value) in accepted(key) {
                 let expected = Ok(for_topics(key.name, &value));
-                let set = BTreeMap::from([(key.name, text)]);
+                let dynamic = BTreeMap::from([(key.name, text)]);
                 let effective = |layers: &BrokerLayers<'_>| {
                     topic_key.parse(&topic_value(topic_key.name, layers, &Nothing).expect("it is set"))
                 };
-                let told = format!("{} of {} = {text:?}", topic_key.name, key.name);
+                let context = format!("{} of {} = {text:?}", topic_key.name, key.name);
 
                 let overrides = vec![(key.name.to_owned(), text.to_owned())];
                 if let Ok(loaded) = Config::load(&Sources { overrides, ..Sources::default() }) {
                     let found = effective(&loaded.config.layers());
-                    let is_told =
+                    let has_warning =
                         || loaded.warnings.iter().any(|it| it.contains(&format!(" for {}: ", key.name)));
-                    assert!(found == expected || is_told(), "{told} is {found:?}");
+                    assert!(found == expected || has_warning(), "{context} is {found:?}");
                 }
 
-                if validate_broker_configs(&nothing, &Nothing, &Nothing, &set, BrokerScope::Cluster).is_ok() {
-                    assert_eq!(effective(&layers(&nothing, &Nothing, &set)), expected, "{told}, all brokers");
-                    assert_eq!(effective(&layers(&nothing, &set, &Nothing)), expected, "{told}, one broker");
+                if validate_broker_configs(&defaults, &Nothing, &Nothing, &dynamic, BrokerScope::Cluster)
+                    .is_ok()
+                {
+                    assert_eq!(
+                        effective(&layers(&defaults, &Nothing, &dynamic)),
+                        expected,
+                        "{context}, all brokers"
+                    );
+                    assert_eq!(
+                        effective(&layers(&defaults, &dynamic, &Nothing)),
+                        expected,
+                        "{context}, one broker"
+                    );
                 }
             }
         }
@@ -121,8 +131,8 @@ fn in_effect(key: &Key, value: &Value) -> Value {
 }
 
 #[test]
-fn different_values_of_a_brokers_key_are_different_in_effect() {
-    let mut alike = Vec::new();
+fn different_broker_values_have_different_effects() {
+    let mut collisions = Vec::new();
     for key in keys::all(Scope::Broker) {
         let is_in_file = key.visibility != Visibility::DynamicOnly && key.name != "config.providers";
         let is_in_file = is_in_file && !key.is_sensitive();
@@ -137,12 +147,12 @@ fn different_values_of_a_brokers_key_are_different_in_effect() {
             if let Some(other) = seen.insert(shown(Ok(config)), value.clone())
                 && in_effect(key, &value) != in_effect(key, &other)
             {
-                alike.push(format!("{}: {value:?} and {other:?}", key.name));
+                collisions.push(format!("{}: {value:?} and {other:?}", key.name));
             }
         }
     }
 
-    assert!(alike.is_empty(), "{}", alike.join("\n"));
+    assert!(collisions.is_empty(), "{}", collisions.join("\n"));
 }
 
 /// The `Debug` output without the raw settings, and so without the topic defaults.
@@ -151,16 +161,17 @@ fn itself(config: Config) -> String {
 }
 
 #[test]
-fn every_value_that_is_taken_while_a_broker_runs_is_in_effect() {
+fn every_accepted_dynamic_value_takes_effect() {
     let config = Config::default_single_node();
     for key in keys::all(Scope::Broker).filter(|key| key.status == Status::InUse && is_dynamic(key)) {
         for (text, _) in accepted(key) {
-            let set = BTreeMap::from([(key.name, text)]);
-            if validate_broker_configs(&config, &Nothing, &Nothing, &set, BrokerScope::PerBroker).is_err() {
+            let dynamic = BTreeMap::from([(key.name, text)]);
+            if validate_broker_configs(&config, &Nothing, &Nothing, &dynamic, BrokerScope::PerBroker).is_err()
+            {
                 continue;
             }
 
-            let changed = config.with_dynamic(&Nothing, &set).unwrap();
+            let changed = config.with_dynamic(&Nothing, &dynamic).unwrap();
             // Dynamic-only properties cannot be set in a file.
             if key.visibility != Visibility::DynamicOnly && key.name != "cordoned.log.dirs" {
                 let configured = load(&[(key.name, text)]).unwrap();
@@ -171,8 +182,8 @@ fn every_value_that_is_taken_while_a_broker_runs_is_in_effect() {
 }
 
 /// An equivalent spelling of `text`, with extra whitespace, duplicate elements or different case.
-fn spelled(key: &Key, text: &str, blanks: (&str, &str), times: usize) -> String {
-    let (before, after) = blanks;
+fn spelled(key: &Key, text: &str, padding: (&str, &str), times: usize) -> String {
+    let (before, after) = padding;
     match key.value_type {
         Type::Boolean => format!("{before}{}{after}", text.to_uppercase()),
         Type::List if matches!(key.valid, value::Valid::List { .. }) && !text.trim().is_empty() => {
@@ -185,12 +196,12 @@ fn spelled(key: &Key, text: &str, blanks: (&str, &str), times: usize) -> String 
 
 proptest! {
     #[test]
-    fn a_value_is_read_alike_however_it_is_spelled(
+    fn equivalent_spellings_parse_to_the_same_value(
         index in any::<prop::sample::Index>(), before in "[ \t]{0,2}", after in "[ \t\n]{0,2}", times in 1..4_usize
     ) {
         let all: Vec<_> = keys::all(Scope::Topic).chain(keys::all(Scope::Broker)).collect();
         let key = *index.get(&all);
-        let nothing = Config::default_single_node();
+        let defaults = Config::default_single_node();
         for (text, value) in accepted(key) {
             let odd = spelled(key, text, (&before, &after), times);
             prop_assert_eq!(key.parse(&odd), Ok(value.clone()), "{} = {:?}", key.name, odd);
@@ -201,7 +212,7 @@ proptest! {
             prop_assert_eq!(key.parse(&kept), Ok(value), "{} = {:?}", key.name, kept);
 
             if key.scope == Scope::Topic {
-                let resolve = |text: &str| TopicConfig::resolve(&nothing.layers(), &BTreeMap::from([(key.name, text)]));
+                let resolve = |text: &str| TopicConfig::resolve(&defaults.layers(), &BTreeMap::from([(key.name, text)]));
                 prop_assert_eq!(resolve(&odd), resolve(text), "{} = {:?}", key.name, odd);
             }
         }
@@ -209,7 +220,7 @@ proptest! {
 }
 
 #[test]
-fn a_policy_that_nobody_can_read_deletes_nothing() {
+fn an_invalid_stored_policy_deletes_nothing() {
     let config = load(&[("log.retention.ms", "1000"), ("log.cleanup.policy", "delete")]).unwrap();
     for (key, value) in [
         ("cleanup.policy", "delete,archive"),
@@ -217,42 +228,45 @@ fn a_policy_that_nobody_can_read_deletes_nothing() {
         ("retention.bytes", "1GB"),
         ("unclean.leader.election.enable", "perhaps"),
     ] {
-        let own = BTreeMap::from([(key, value)]);
-        assert_eq!(unreadable(Scope::Topic, &own).len(), 1);
-        let read = TopicConfig::resolve(&config.layers(), &own);
-        let deletes = read.log.delete && (read.log.retention_ms >= 0 || read.log.retention_bytes >= 0);
+        let overrides = BTreeMap::from([(key, value)]);
+        assert_eq!(unreadable(Scope::Topic, &overrides).len(), 1);
+        let resolved = TopicConfig::resolve(&config.layers(), &overrides);
+        let deletes =
+            resolved.log.delete && (resolved.log.retention_ms >= 0 || resolved.log.retention_bytes >= 0);
         assert!(!deletes || key == "unclean.leader.election.enable" || key == "retention.bytes", "{key}");
-        assert!(!read.unclean_leader_election && read.log.retention_bytes == -1 && !read.log.compact);
+        assert!(
+            !resolved.unclean_leader_election && resolved.log.retention_bytes == -1 && !resolved.log.compact
+        );
     }
 
     // Invalid cluster-wide defaults, as another release might have written them.
     let cluster = BTreeMap::from([("log.cleanup.policy", "archive"), ("log.retention.ms", "soon")]);
     assert_eq!(unreadable(Scope::Broker, &cluster).len(), 2);
-    let read = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &Nothing).log;
-    assert_eq!((read.delete, read.compact, read.retention_ms), (false, false, -1));
+    let resolved = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &Nothing).log;
+    assert_eq!((resolved.delete, resolved.compact, resolved.retention_ms), (false, false, -1));
 
     // A valid value with higher precedence still applies.
-    let own = BTreeMap::from([("cleanup.policy", "compact"), ("retention.ms", "5")]);
-    let read = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &own).log;
-    assert_eq!((read.delete, read.compact, read.retention_ms), (false, true, 5));
-    assert!(unreadable(Scope::Topic, &own).is_empty());
+    let overrides = BTreeMap::from([("cleanup.policy", "compact"), ("retention.ms", "5")]);
+    let resolved = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &overrides).log;
+    assert_eq!((resolved.delete, resolved.compact, resolved.retention_ms), (false, true, 5));
+    assert!(unreadable(Scope::Topic, &overrides).is_empty());
 }
 
 /// At the topic, cluster and static level.
 #[test]
-fn compacted_twice_is_compacted() {
+fn a_duplicated_compact_policy_means_compact() {
     let set = |key| BTreeMap::from([(key, "compact,compact")]);
     let config = Config::default_single_node();
     assert!(validate_topic_configs(&config.layers(), &Nothing, &set("cleanup.policy")).is_ok());
 
-    for (own, cluster, file) in [(1, 0, 0), (0, 1, 0), (0, 0, 1)] {
+    for (topic, cluster, file) in [(1, 0, 0), (0, 1, 0), (0, 0, 1)] {
         let pick = |yes: i32, key| if yes == 1 { set(key) } else { BTreeMap::new() };
         let overrides = if file == 1 { vec![("log.cleanup.policy", "compact,compact")] } else { Vec::new() };
         let config = load(&overrides).unwrap();
-        let own = pick(own, "cleanup.policy");
+        let topic = pick(topic, "cleanup.policy");
         let cluster = pick(cluster, "log.cleanup.policy");
 
-        let log = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &own).log;
+        let log = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &topic).log;
         assert_eq!((log.compact, log.delete), (true, false));
     }
 

@@ -8,18 +8,18 @@ use crate::*;
 
 /// Kafka starts even with topic, vendor, tool and ZooKeeper properties in the file.
 #[test]
-fn keys_that_kafka_ignores_are_warned_about_by_name() {
-    let foreign = "retention.ms=1000\nsuper.users=User:admin\nallow.everyone.if.no.acl.found=true\n\
+fn warns_about_each_property_that_kafka_ignores() {
+    let ignored = "retention.ms=1000\nsuper.users=User:admin\nallow.everyone.if.no.acl.found=true\n\
         confluent.license.topic.replication.factor=1\nzookeeper.connect=localhost:2181\nport=9095\n\
         log4j.logger.kafka=DEBUG\nnum.partition=5\n";
-    let Loaded { config, warnings } = from_file(&format!("{TUTORIAL}{foreign}"), &[]).unwrap();
+    let Loaded { config, warnings } = from_file(&format!("{TUTORIAL}{ignored}"), &[]).unwrap();
 
     assert_eq!((config.topics.num_partitions, config.listeners[0].port), (3, 9092));
-    for line in foreign.lines() {
+    for line in ignored.lines() {
         let key = line.split('=').next().unwrap();
-        let told: Vec<_> =
+        let matching: Vec<_> =
             warnings.iter().filter(|it| it.contains(&format!(" {key} is ignored: "))).collect();
-        assert_eq!(told.len(), 1, "{key}: {warnings:#?}");
+        assert_eq!(matching.len(), 1, "{key}: {warnings:#?}");
         assert_eq!(config.settings.get(key), None);
     }
 
@@ -36,7 +36,7 @@ fn keys_that_kafka_ignores_are_warned_about_by_name() {
 
 /// If they were only ignored, the missing protection could go unnoticed.
 #[test]
-fn keys_that_would_protect_something_are_refused_where_they_do_not() {
+fn rejects_security_settings_that_cannot_be_applied() {
     for (line, expected) in [
         (
             "authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
@@ -61,7 +61,7 @@ fn keys_that_would_protect_something_are_refused_where_they_do_not() {
 
 /// Kafka only logs these problems and still starts.
 #[test]
-fn what_hardly_does_what_is_wanted_is_a_warning() {
+fn likely_mistakes_are_warnings_at_startup_and_errors_otherwise() {
     for (lines, expected) in [
         ("broker.session.timeout.ms=3000", "at most half of broker.session.timeout.ms"),
         ("group.min.session.timeout.ms=1800001", "must not be more than group.max.session.timeout.ms"),
@@ -71,23 +71,23 @@ fn what_hardly_does_what_is_wanted_is_a_warning() {
         let warnings = from_file(&text, &[]).unwrap().warnings.join("\n");
         assert!(warnings.contains(expected), "{warnings}");
 
-        let judged = Sources { text: Some(text), host_name: "host".into(), ..Sources::default() };
-        assert!(Config::load(&judged).unwrap_err().to_string().contains(expected));
+        let validate_only = Sources { text: Some(text), host_name: "host".into(), ..Sources::default() };
+        assert!(Config::load(&validate_only).unwrap_err().to_string().contains(expected));
     }
 
-    let set = BTreeMap::from([("log.roll.ms", "0")]);
-    let refused = validate_broker_configs(
+    let dynamic = BTreeMap::from([("log.roll.ms", "0")]);
+    let result = validate_broker_configs(
         &Config::default_single_node(),
         &Nothing,
         &Nothing,
-        &set,
+        &dynamic,
         BrokerScope::Cluster,
     );
-    assert!(refused.unwrap_err().to_string().contains("at least 1"));
+    assert!(result.unwrap_err().to_string().contains("at least 1"));
 }
 
 #[test]
-fn what_a_list_has_twice_counts_once_and_is_told() {
+fn drops_duplicate_list_elements_with_a_warning() {
     let repeats = "process.roles=broker,controller,broker\nlog.dirs=/a, /b ,/a\nlog.cleanup.policy=compact,compact\n\
         listeners=PLAINTEXT://:9092,CONTROLLER://:9093,PLAINTEXT://:9092\ncontroller.quorum.bootstrap.servers=a:1,a:1\n\
         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT\n";
@@ -96,12 +96,12 @@ fn what_a_list_has_twice_counts_once_and_is_told() {
     assert_eq!(config.log_dirs, [PathBuf::from("/a"), PathBuf::from("/b")]);
     assert_eq!(config.settings.text("log.dirs"), Some("/a,/b"));
     assert_eq!((config.listeners.len(), config.quorum.bootstrap_servers.len()), (2, 1));
-    let told = warnings.iter().filter(|warning| warning.contains("ignoring duplicate entries")).count();
-    assert_eq!(told, 4, "{warnings:#?}");
+    let count = warnings.iter().filter(|warning| warning.contains("ignoring duplicate entries")).count();
+    assert_eq!(count, 4, "{warnings:#?}");
 }
 
 #[test]
-fn variables_of_files_are_resolved_on_the_node_alone() {
+fn resolves_file_placeholders_except_in_validate_only_mode() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("node.properties"), "partitions=7\n").unwrap();
     std::fs::write(dir.path().join("rack"), "south\n").unwrap();
@@ -127,12 +127,12 @@ fn variables_of_files_are_resolved_on_the_node_alone() {
     assert!(error.contains("for num.partitions") && error.contains("cannot be read"), "{error}");
 
     // In validate-only mode, placeholders stay unresolved and their properties are skipped.
-    let judged = Sources { text: Some(missing), host_name: "host".into(), ..Sources::default() };
-    assert_eq!(Config::load(&judged).unwrap().config.topics.num_partitions, 1);
+    let validate_only = Sources { text: Some(missing), host_name: "host".into(), ..Sources::default() };
+    assert_eq!(Config::load(&validate_only).unwrap().config.topics.num_partitions, 1);
 }
 
 #[test]
-fn a_file_in_another_encoding_is_read() {
+fn reads_a_file_that_is_not_utf8() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     let text = [b"# Gr\xf6\xdfe \xca\xfd\xbe\xdd\n", TUTORIAL.as_bytes()].concat();
@@ -143,7 +143,7 @@ fn a_file_in_another_encoding_is_read() {
 }
 
 #[test]
-fn what_was_there_before_a_change_is_not_judged() {
+fn does_not_validate_unchanged_values() {
     let config = Config::default_single_node();
     // Properties written by Kafka 3, and a segment size below Kafka 4's minimum.
     let before = BTreeMap::from([
@@ -180,7 +180,7 @@ fn what_was_there_before_a_change_is_not_judged() {
 }
 
 #[test]
-fn only_ports_that_nobody_asked_for_may_be_taken() {
+fn only_unconfigured_ports_count_as_default_ports() {
     let default_ports = |overrides: &[(&str, &str)]| load(overrides).unwrap().default_ports;
     assert_eq!(default_ports(&[]), DefaultPorts { http: true, controller: true });
     assert_eq!(

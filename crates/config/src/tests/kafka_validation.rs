@@ -26,12 +26,12 @@ fn is_judged_elsewhere(key: &keys::Key) -> bool {
 const JAVAS: [&str; 5] = ["\u{ff19}", "NaN", "5f", "0x1p3", ","];
 
 #[test]
-fn every_value_is_judged_as_kafka_judges_it() {
+fn accepts_the_same_values_as_kafka() {
     let (values, rows) = rows();
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     let mut count = 0;
     for (scope, name, verdicts) in rows {
-        let key = keys::find(scope, name).unwrap_or_else(|| panic!("{name} is no key"));
+        let key = keys::find(scope, name).unwrap_or_else(|| panic!("{name} is not a known property"));
         assert_eq!(verdicts.len(), values.len());
         if is_judged_elsewhere(key) {
             continue;
@@ -39,19 +39,19 @@ fn every_value_is_judged_as_kafka_judges_it() {
 
         for (value, verdict) in values.iter().zip(verdicts.chars()) {
             count += 1;
-            let ours = key.parse(value).is_ok();
-            if ours != (verdict == '+') && (ours || !JAVAS.contains(value)) {
-                wrong.push(format!("{name} ({:?}) = {value:?}: Kafka says {verdict}", key.value_type));
+            let is_accepted = key.parse(value).is_ok();
+            if is_accepted != (verdict == '+') && (is_accepted || !JAVAS.contains(value)) {
+                mismatches.push(format!("{name} ({:?}) = {value:?}: Kafka says {verdict}", key.value_type));
             }
         }
     }
 
     assert!(count > 20_000, "{count}");
-    assert!(wrong.is_empty(), "{}\n{}", wrong.len(), wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}\n{}", mismatches.len(), mismatches.join("\n"));
 }
 
 #[test]
-fn every_bad_value_is_refused_by_name_and_with_a_reason() {
+fn errors_name_the_property_and_the_reason() {
     let (values, rows) = rows();
     for (scope, name, verdicts) in rows {
         let bad = values.iter().zip(verdicts.chars()).find(|(_, verdict)| *verdict == '-');
@@ -61,18 +61,18 @@ fn every_bad_value_is_refused_by_name_and_with_a_reason() {
             continue;
         }
 
-        let told = match scope {
+        let message = match scope {
             Scope::Broker if key.visibility == Visibility::DynamicOnly => continue,
             Scope::Broker => Config::from_overrides(&[(name, value)]).unwrap_err().to_string(),
             _ => validate_topic_config(name, value).unwrap_err().to_string(),
         };
 
-        let begin = format!("invalid value {:?} for {name}: ", value.trim());
-        let begin_untrimmed = format!("invalid value {value:?} for {name}: ");
-        let reason = told.split_once(&begin).or_else(|| told.split_once(&begin_untrimmed));
+        let prefix = format!("invalid value {:?} for {name}: ", value.trim());
+        let untrimmed_prefix = format!("invalid value {value:?} for {name}: ");
+        let reason = message.split_once(&prefix).or_else(|| message.split_once(&untrimmed_prefix));
         assert!(
             reason.is_some_and(|(_, reason)| reason.contains("must") || reason.contains("is ")),
-            "{told}"
+            "{message}"
         );
     }
 }

@@ -40,7 +40,7 @@ fn from_environment(environment: &[(&str, &str)]) -> Result<Loaded, ConfigErrors
 }
 
 #[test]
-fn started_from_nothing_it_is_one_node_on_localhost() {
+fn defaults_to_a_single_node_on_localhost() {
     let config = Config::default_single_node();
     assert_eq!(config.node_id, 1);
     assert_eq!(config.roles, Roles { broker: true, controller: true });
@@ -53,7 +53,7 @@ fn started_from_nothing_it_is_one_node_on_localhost() {
 }
 
 #[test]
-fn the_controller_of_a_single_node_leaves_its_usual_port_to_clients() {
+fn the_default_controller_port_avoids_configured_listeners() {
     let config = Config::from_overrides(&[
         ("listeners", "PLAINTEXT://:9093, OTHER://:9094"),
         ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,OTHER:PLAINTEXT"),
@@ -85,7 +85,7 @@ log.segment.bytes=1073741824
 ";
 
 #[test]
-fn the_properties_file_of_kafkas_distribution_is_read() {
+fn reads_the_properties_file_of_kafkas_distribution() {
     let Loaded { config, warnings } = from_file(TUTORIAL, &[]).unwrap();
     assert_eq!((config.node_id, config.topics.num_partitions), (7, 3));
     assert_eq!(config.log_dirs, [PathBuf::from("/tmp/kraft-combined-logs"), PathBuf::from("/tmp/more")]);
@@ -99,7 +99,7 @@ fn the_properties_file_of_kafkas_distribution_is_read() {
 }
 
 #[test]
-fn a_file_of_the_static_kind_with_broker_id_is_read() {
+fn reads_a_static_quorum_file_with_broker_id() {
     let file = "process.roles=broker,controller\nbroker.id=3\ncontroller.quorum.voters=3@localhost:19093\n\
         listeners=PLAINTEXT://:19092,CONTROLLER://:19093\ncontroller.listener.names=CONTROLLER\n";
     let config = from_file(file, &[]).unwrap().config;
@@ -111,7 +111,7 @@ fn a_file_of_the_static_kind_with_broker_id_is_read() {
 }
 
 #[test]
-fn a_zookeeper_key_says_what_to_do() {
+fn a_zookeeper_property_fails_with_migration_advice() {
     let errors = from_file("broker.id=0\n\nzookeeper.connect=localhost:2181\n", &[]).unwrap_err().to_string();
     assert!(errors.contains("server.properties:3: zookeeper.connect is no longer supported"), "{errors}");
     for advice in ["process.roles", "node.id", "controller.quorum"] {
@@ -123,7 +123,7 @@ fn a_zookeeper_key_says_what_to_do() {
 }
 
 #[test]
-fn variables_of_a_compose_file_are_read() {
+fn reads_docker_compose_variables() {
     let Loaded { config, warnings } = from_environment(&[
         ("KAFKA_BROKER_ID", "5"),
         ("KAFKA_LISTENERS", "INTERNAL://0.0.0.0:29092,EXTERNAL://0.0.0.0:9092"),
@@ -151,7 +151,7 @@ fn variables_of_a_compose_file_are_read() {
 }
 
 #[test]
-fn a_cluster_id_that_is_only_expected_formats_nothing() {
+fn ottla_cluster_id_does_not_enable_formatting() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("server.properties");
     std::fs::write(&file, "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=a:1\ncontroller.listener.names=CONTROLLER\nlisteners=PLAINTEXT://:9092,CONTROLLER://:9093\n").unwrap();
@@ -168,7 +168,7 @@ fn a_cluster_id_that_is_only_expected_formats_nothing() {
 }
 
 #[test]
-fn the_command_line_is_stronger_than_the_environment_and_that_than_the_file() {
+fn precedence_is_command_line_then_environment_then_file() {
     let partitions = |environment: &[(&str, &str)], overrides: &[(&str, &str)]| {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("server.properties");
@@ -191,10 +191,10 @@ fn the_command_line_is_stronger_than_the_environment_and_that_than_the_file() {
 }
 
 #[test]
-fn a_wrong_key_or_value_is_named_with_its_place() {
+fn errors_name_the_property_and_its_origin() {
     let text = "num.partition=3\n\nlog.segment.bytes=12\nnum.partitions=x\n";
     let errors = from_file(text, &[]).unwrap_err();
-    assert_eq!(errors.0.len(), 2, "what Kafka ignores keeps no node from starting: {errors}");
+    assert_eq!(errors.0.len(), 2, "an unknown property is not an error: {errors}");
 
     // Validate-only mode also reports unknown properties.
     let sources = Sources { text: Some(text.into()), ..Sources::default() };
@@ -221,7 +221,7 @@ fn a_wrong_key_or_value_is_named_with_its_place() {
 }
 
 #[test]
-fn keys_that_do_not_fit_together_are_refused() {
+fn rejects_conflicting_properties() {
     let node = [
         ("process.roles", "broker,controller"),
         ("node.id", "1"),
@@ -297,7 +297,7 @@ fn keys_that_do_not_fit_together_are_refused() {
 }
 
 #[test]
-fn a_single_node_keeps_what_was_set() {
+fn single_node_defaults_keep_explicit_settings() {
     let config =
         load(&[("listeners", "PLAINTEXT://127.0.0.1:0"), ("log.dir", "/data"), ("node.id", "9")]).unwrap();
     assert_eq!(text(&config.listeners), ["PLAINTEXT://127.0.0.1:0", "CONTROLLER://localhost:9093"]);
@@ -311,7 +311,7 @@ fn a_single_node_keeps_what_was_set() {
 }
 
 #[test]
-fn keys_of_older_kafkas_are_warned_about() {
+fn warns_about_removed_and_unimplemented_properties() {
     let environment = [("KAFKA_INTER_BROKER_PROTOCOL_VERSION", "3.3"), ("KAFKA_BACKGROUND_THREADS", "2")];
     let warnings = from_environment(&environment).unwrap().warnings.join("\n");
     assert!(warnings.contains("inter.broker.protocol.version is ignored: "), "{warnings}");
@@ -319,13 +319,13 @@ fn keys_of_older_kafkas_are_warned_about() {
 }
 
 #[test]
-fn the_warning_about_an_ignored_protection_names_the_risk() {
+fn the_warning_about_an_ignored_policy_names_the_risk() {
     let warnings = |name, value| from_environment(&[(name, value)]).unwrap().warnings.join("\n");
     assert!(warnings("KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME", "a.Policy").contains("Restrict them with ACLs"));
 }
 
 #[test]
-fn plugins_settings_pass_through() {
+fn keeps_plugin_settings_with_a_warning() {
     let Loaded { config, warnings } =
         from_file(&format!("{TUTORIAL}listener.name.plaintext.sasl.x=y\n"), &[]).unwrap();
     assert_eq!(config.settings.text("listener.name.plaintext.sasl.x"), Some("y"));
@@ -333,7 +333,7 @@ fn plugins_settings_pass_through() {
 }
 
 #[test]
-fn the_table_is_whole_and_every_default_is_a_value_of_its_key() {
+fn the_catalog_is_complete_and_all_defaults_are_valid() {
     assert_eq!(keys::all(Scope::Broker).count(), 382 + 35);
     assert_eq!(keys::all(Scope::Topic).count(), 38);
     for key in keys::all(Scope::Broker).chain(keys::all(Scope::Topic)) {
@@ -348,7 +348,7 @@ fn the_table_is_whole_and_every_default_is_a_value_of_its_key() {
 }
 
 #[test]
-fn what_changes_at_run_time_is_laid_over_what_was_configured() {
+fn dynamic_configs_override_static_ones() {
     let config = load(&[("max.connections", "10"), ("num.partitions", "3")]).unwrap();
     let cluster = BTreeMap::from([("max.connections", "20"), ("max.connections.per.ip", "5")]);
     let broker = BTreeMap::from([("max.connections", "30"), ("num.partitions", "9")]);
@@ -357,8 +357,8 @@ fn what_changes_at_run_time_is_laid_over_what_was_configured() {
     assert_eq!((changed.network.max_connections, changed.network.max_connections_per_ip), (Some(30), 5));
     assert_eq!(changed.topics.num_partitions, 3, "read-only keys stay");
 
-    let back = changed.with_dynamic(&Nothing, &Nothing).unwrap();
-    assert_eq!(back.network.max_connections, Some(10), "a key that is reset is as configured again");
+    let reset = changed.with_dynamic(&Nothing, &Nothing).unwrap();
+    assert_eq!(reset.network.max_connections, Some(10), "the static value applies again");
 }
 
 #[test]
@@ -373,24 +373,24 @@ fn the_largest_connection_limit_differs_from_an_unset_one() {
 }
 
 #[test]
-fn directories_that_are_cordoned_are_a_nodes_own() {
+fn only_local_log_directories_can_be_cordoned() {
     let dirs = ("log.dirs", "/a,/b");
     let cordoned = |value| load(&[dirs, ("cordoned.log.dirs", value)]).map(|config| config.cordoned_log_dirs);
     assert_eq!(cordoned("").unwrap(), Vec::<PathBuf>::new());
     assert_eq!(cordoned("/b").unwrap(), [PathBuf::from("/b")]);
     assert_eq!(cordoned("*").unwrap(), [PathBuf::from("/a"), PathBuf::from("/b")]);
-    let refused = |value| cordoned(value).unwrap_err();
-    assert!(["/a,*", "/c"].iter().all(|value| refused(value).contains("cordoned.log.dirs")));
+    let error_for = |value| cordoned(value).unwrap_err();
+    assert!(["/a,*", "/c"].iter().all(|value| error_for(value).contains("cordoned.log.dirs")));
 
     let config = load(&[dirs, ("cordoned.log.dirs", "/a")]).unwrap();
-    let then = |value| {
+    let updated = |value| {
         let broker = BTreeMap::from([("cordoned.log.dirs", value), ("max.connections", "7")]);
-        let then = config.with_dynamic(&Nothing, &broker).unwrap();
-        assert_eq!(then.network.max_connections, Some(7));
-        then.cordoned_log_dirs
+        let updated = config.with_dynamic(&Nothing, &broker).unwrap();
+        assert_eq!(updated.network.max_connections, Some(7));
+        updated.cordoned_log_dirs
     };
-    assert_eq!((then("/b"), then("")), (vec![PathBuf::from("/b")], Vec::new()));
-    assert_eq!(then("/elsewhere"), [PathBuf::from("/a")], "what this node does not have has no effect");
+    assert_eq!((updated("/b"), updated("")), (vec![PathBuf::from("/b")], Vec::new()));
+    assert_eq!(updated("/elsewhere"), [PathBuf::from("/a")], "an unknown directory is ignored");
 
     let others = BTreeMap::from([("cordoned.log.dirs", "/elsewhere")]);
     assert!(
@@ -400,7 +400,7 @@ fn directories_that_are_cordoned_are_a_nodes_own() {
 }
 
 #[test]
-fn changes_at_run_time_are_checked() {
+fn validates_dynamic_changes() {
     use BrokerScope::{Cluster, PerBroker};
     let check = |key, value, scope| match validate_broker_config(key, value, scope) {
         Ok(()) => "accepted".to_owned(),
@@ -457,13 +457,13 @@ fn log_config(config: &Config, overrides: &[(&str, &str)]) -> ottla_log::LogConf
 }
 
 #[test]
-fn kafkas_topic_defaults_are_those_of_the_log() {
+fn topic_defaults_match_the_log_defaults() {
     assert_eq!(TopicConfig::default().log, ottla_log::LogConfig::default());
     assert_eq!(TopicConfig::default().min_insync_replicas, 1);
 }
 
 #[test]
-fn a_topic_takes_its_defaults_from_the_broker_in_kafkas_order() {
+fn topics_inherit_broker_defaults_in_kafkas_precedence_order() {
     let retention = |settings: &[(&str, &str)]| log_config(&load(settings).unwrap(), &[]).retention_ms;
     assert_eq!(retention(&[("log.retention.hours", "1")]), 3_600_000);
     assert_eq!(retention(&[("log.retention.hours", "1"), ("log.retention.minutes", "2")]), 120_000);
@@ -617,8 +617,8 @@ fn other_values(key: &keys::Key) -> impl Iterator<Item = &'static str> {
         "zstd",
         "LogAppendTime",
     ];
-    let fits = |value: &&str| Some(*value) != key.default_text() && key.parse(value).is_ok();
-    candidates.into_iter().filter(fits).collect::<Vec<_>>().into_iter()
+    let is_candidate = |value: &&str| Some(*value) != key.default_text() && key.parse(value).is_ok();
+    candidates.into_iter().filter(is_candidate).collect::<Vec<_>>().into_iter()
 }
 
 const TIERED: (&str, &str) = ("remote.storage.enable", "true");
@@ -634,7 +634,7 @@ pub(super) fn shown(config: Result<Config, String>) -> String {
                 .layers()
                 .synonyms(&[PARTITION_LIMITS])
                 .iter()
-                .find_map(|it| partition_limits(&it.value));
+                .find_map(|synonym| partition_limits(&synonym.value));
             format!(
                 "{:?} {topic:?} {tiered:?} {limits:?}",
                 Config { settings: Settings::default(), ..config }
@@ -656,13 +656,13 @@ fn every_broker_key_in_use_changes_the_configuration() {
 
         let value = other_value(key);
         let mut settings = needed_by(key.name);
-        let nothing = shown(load(&settings));
+        let baseline = shown(load(&settings));
         settings.push((key.name, &value));
         if key.name == "broker.id" {
             settings.push(("node.id", "7"));
         }
 
-        assert_ne!(shown(load(&settings)), nothing, "{} is said to be in use", key.name);
+        assert_ne!(shown(load(&settings)), baseline, "{} is listed as in use", key.name);
     }
 }
 
@@ -675,21 +675,21 @@ fn every_topic_key_in_use_changes_the_topics_configuration() {
         let unchanged = TopicConfig::resolve(&config.layers(), &overrides);
         overrides.insert(key.name, &value);
         let changed = TopicConfig::resolve(&config.layers(), &overrides);
-        assert_ne!(changed, unchanged, "{} is said to be in use", key.name);
+        assert_ne!(changed, unchanged, "{} is listed as in use", key.name);
     }
 }
 
 /// A failure means that either the code reads a property needlessly, or `in_use.tsv` is missing it.
 #[test]
 fn no_key_without_effect_changes_the_configuration() {
-    let nothing = shown(load(&[]));
+    let baseline = shown(load(&[]));
     let without_effect = |key: &&keys::Key| key.status == Status::NoEffect;
     for key in keys::all(Scope::Broker).filter(without_effect) {
         for value in other_values(key) {
             let config = load(&[(key.name, value)]);
             // Values that request an unsupported feature are rejected.
             if config.is_ok() {
-                assert_eq!(shown(config), nothing, "{} = {value} is said to have no effect", key.name);
+                assert_eq!(shown(config), baseline, "{} = {value} is not listed as in use", key.name);
             }
         }
     }
@@ -700,12 +700,7 @@ fn no_key_without_effect_changes_the_configuration() {
             let overrides = BTreeMap::from([(key.name, value)]);
             if validate_topic_configs(&config.layers(), &Nothing, &overrides).is_ok() {
                 let changed = TopicConfig::resolve(&config.layers(), &overrides);
-                assert_eq!(
-                    changed,
-                    TopicConfig::default(),
-                    "{} = {value} is said to have no effect",
-                    key.name
-                );
+                assert_eq!(changed, TopicConfig::default(), "{} = {value} is not listed as in use", key.name);
             }
         }
     }
@@ -714,19 +709,19 @@ fn no_key_without_effect_changes_the_configuration() {
 /// Whether `text` has a test of that name.
 fn has_test(text: &str, name: &str) -> bool {
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
-    let is_it = |line: &str| {
+    let is_definition = |line: &str| {
         let line = line.strip_prefix("async ").unwrap_or(line);
         line.strip_prefix("fn ").is_some_and(|rest| rest.starts_with(&format!("{name}(")))
     };
     lines.iter().enumerate().any(|(at, line)| {
         let above = lines.iter().take(at).rev().take_while(|line| line.starts_with("#["));
-        is_it(line)
+        is_definition(line)
             && above.into_iter().any(|line| line.starts_with("#[test]") || line.starts_with("#[tokio::test"))
     })
 }
 
 #[test]
-fn every_key_in_use_names_a_test_that_is_there() {
+fn every_key_in_use_names_an_existing_test() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for key in
         [Scope::Broker, Scope::Topic, Scope::Group, Scope::ClientMetrics].into_iter().flat_map(keys::all)
@@ -743,14 +738,14 @@ fn every_key_in_use_names_a_test_that_is_there() {
 }
 
 #[test]
-fn the_search_for_tests_finds_tests_alone() {
+fn has_test_matches_only_test_functions() {
     let text = "#[test]\n#[ignore]\nfn one() {\n}\nfn two() {}\n#[tokio::test(flavor = \"x\")]\nasync fn three() {\n";
     assert!(has_test(text, "one") && has_test(text, "three"));
     assert!(!has_test(text, "two") && !has_test(text, "on") && !has_test(text, "four"));
 }
 
 #[test]
-fn every_row_of_keys_in_use_is_a_key() {
+fn every_in_use_row_names_a_known_property() {
     for line in include_str!("../in_use.tsv").lines().filter(|line| !line.starts_with('#')) {
         let columns: Vec<&str> = line.split('\t').collect();
         let scope = keys::scope(columns[0]);

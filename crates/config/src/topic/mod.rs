@@ -53,12 +53,12 @@ impl TopicConfig {
 /// normalized or converted.
 pub fn topic_synonyms(name: &str, layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> Vec<Synonym> {
     let Some(key) = keys::topic(name) else { return Vec::new() };
-    let own = overrides.lookup(name).map(|value| Synonym {
+    let topic_override = overrides.lookup(name).map(|value| Synonym {
         name: key.name,
         value: value.to_owned(),
         source: ConfigSource::DynamicTopic,
     });
-    own.into_iter().chain(layers.synonyms(&key.synonyms)).collect()
+    topic_override.into_iter().chain(layers.synonyms(&key.synonyms)).collect()
 }
 
 /// The replacements for invalid stored values, chosen so that no data is lost. Other properties fall back to
@@ -80,11 +80,12 @@ const CAREFUL: [(&str, &str); 11] = [
 /// A topic config's effective value as normalized text, in the topic property's unit.
 pub fn topic_value(name: &str, layers: &BrokerLayers<'_>, overrides: &dyn Lookup) -> Option<String> {
     let key = keys::topic(name)?;
-    let careful = CAREFUL.iter().find(|(careful, _)| *careful == name).map(|(_, value)| (*value).to_owned());
+    let fallback =
+        CAREFUL.iter().find(|(property, _)| *property == name).map(|(_, value)| (*value).to_owned());
 
     topic_synonyms(name, layers, overrides)
         .iter()
-        .find_map(|synonym| key.understood(&in_topic_unit(synonym)).ok().or_else(|| careful.clone()))
+        .find_map(|synonym| key.understood(&in_topic_unit(synonym)).ok().or_else(|| fallback.clone()))
         .or_else(|| key.default_text().map(str::to_owned))
 }
 
@@ -105,8 +106,8 @@ pub(super) fn in_topic_unit(synonym: &Synonym) -> String {
 
     match synonym.value.trim().parse::<i64>() {
         Ok(count) => {
-            let times = count.saturating_mul(millis);
-            unlimited.filter(|_| count < 0).unwrap_or(times).to_string()
+            let scaled = count.saturating_mul(millis);
+            unlimited.filter(|_| count < 0).unwrap_or(scaled).to_string()
         }
         Err(_) => synonym.value.clone(),
     }
@@ -122,8 +123,8 @@ pub fn validate_topic_configs(
     before: &dyn Lookup,
     after: &dyn Lookup,
 ) -> Result<(), ConfigErrors> {
-    let judged = |(key, value)| validate_topic_config(key, value).err();
-    let errors: Vec<_> = changed(before, after).filter_map(judged).collect();
+    let validate = |(key, value)| validate_topic_config(key, value).err();
+    let errors: Vec<_> = changed(before, after).filter_map(validate).collect();
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }

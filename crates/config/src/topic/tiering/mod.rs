@@ -62,7 +62,7 @@ pub(super) fn conflicts(read: &Effective<'_>) -> Vec<ConfigError> {
         messages.extend(limits.conflicts(""));
         let unit = limits.unit;
         let [total, local] =
-            ["retention", "local.retention"].map(|it| read.number::<i64>(&format!("{it}.{unit}")));
+            ["retention", "local.retention"].map(|name| read.number::<i64>(&format!("{name}.{unit}")));
         if read.flag(COPY_DISABLE) && local != SAME_AS_TOTAL && local != total {
             messages.push(format!(
                 "local.retention.{unit} ({local}) must be -2 or equal to retention.{unit} ({total}) while \
@@ -92,7 +92,11 @@ pub(crate) fn conflicting_defaults(settings: &Settings) -> Vec<ConfigError> {
         return Vec::new();
     }
     let read = Effective { layers: &BrokerLayers::fixed(settings), overrides: &Nothing };
-    Limits::read(&read).iter().flat_map(|it| it.conflicts("log.")).map(ConfigError::Conflict).collect()
+    Limits::read(&read)
+        .iter()
+        .flat_map(|limits| limits.conflicts("log."))
+        .map(ConfigError::Conflict)
+        .collect()
 }
 
 fn has_own_policy(read: &Effective<'_>) -> bool {
@@ -118,8 +122,10 @@ impl Limits {
             let number = |stem: &str| read.number::<i64>(&format!("{stem}.{unit}"));
             // `retention.bytes` accepts any negative number.
             let total = number("retention").max(UNLIMITED);
-            let local = Some(number("local.retention")).filter(|it| *it != SAME_AS_TOTAL).unwrap_or(total);
-            let lag = Some(number("remote.copy.lag")).filter(|it| *it != SAME_AS_LOCAL).unwrap_or(local);
+            let local =
+                Some(number("local.retention")).filter(|limit| *limit != SAME_AS_TOTAL).unwrap_or(total);
+            let lag =
+                Some(number("remote.copy.lag")).filter(|limit| *limit != SAME_AS_LOCAL).unwrap_or(local);
             Self { unit, total, local, lag }
         })
     }

@@ -39,9 +39,14 @@ fn create(own: Pairs<'_>) -> Result<(), String> {
 
 #[test]
 fn local_retention_and_copy_lag_resolve_their_special_values() {
-    let limits = |cluster, own| {
-        let it = log(cluster, own).tiering.unwrap();
-        [it.local_retention_ms, it.local_retention_bytes, it.copy_lag_ms, it.copy_lag_bytes]
+    let limits = |cluster, overrides| {
+        let tiering = log(cluster, overrides).tiering.unwrap();
+        [
+            tiering.local_retention_ms,
+            tiering.local_retention_bytes,
+            tiering.copy_lag_ms,
+            tiering.copy_lag_bytes,
+        ]
     };
 
     assert_eq!(limits(&[], &[]), [604_800_000, -1, 0, -1]);
@@ -78,7 +83,7 @@ fn unreadable_values_delete_nothing() {
 }
 
 #[test]
-fn the_limits_of_a_tiered_topic_must_fit_together() {
+fn the_limits_of_a_tiered_topic_must_be_consistent() {
     for (values, is_valid) in [
         (["10", "10", "10", "false"], true),
         (["10", "11", "0", "false"], false),
@@ -97,10 +102,10 @@ fn the_limits_of_a_tiered_topic_must_fit_together() {
             ["retention.ms", "local.retention.ms", "remote.copy.lag.ms", COPY_DISABLE],
             ["retention.bytes", "local.retention.bytes", "remote.copy.lag.bytes", COPY_DISABLE],
         ] {
-            let own: Vec<_> = keys.into_iter().zip(values).collect();
-            assert_eq!(create(&own).is_ok(), is_valid, "{own:?}");
-            assert_eq!(alter(&[], &tiered(&[]), &tiered(&own)).is_ok(), is_valid, "{own:?}");
-            assert_eq!(alter(&[], &map(&[]), &map(&own)), Ok(()), "not tiered");
+            let overrides: Vec<_> = keys.into_iter().zip(values).collect();
+            assert_eq!(create(&overrides).is_ok(), is_valid, "{overrides:?}");
+            assert_eq!(alter(&[], &tiered(&[]), &tiered(&overrides)).is_ok(), is_valid, "{overrides:?}");
+            assert_eq!(alter(&[], &map(&[]), &map(&overrides)), Ok(()), "not tiered");
         }
     }
 }

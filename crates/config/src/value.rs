@@ -175,11 +175,10 @@ impl Valid {
     /// A message that describes the allowed values.
     pub fn check(&self, value: &Value) -> Result<(), String> {
         let is_valid = match (self, value) {
-            (Valid::Range(least, most, or), value) => match as_number(value) {
+            (Valid::Range(min, max, or), value) => match as_number(value) {
                 Some(number) => {
                     *or == Some(number)
-                        || (least.is_none_or(|least| number >= least)
-                            && most.is_none_or(|most| number <= most))
+                        || (min.is_none_or(|min| number >= min) && max.is_none_or(|max| number <= max))
                 }
                 None => true,
             },
@@ -202,12 +201,12 @@ impl Valid {
 
     fn expected(&self) -> String {
         match self {
-            Valid::Range(least, most, or) => {
+            Valid::Range(min, max, or) => {
                 let mut text = String::from("must be ");
-                let _ = match (least, most) {
-                    (Some(least), Some(most)) => write!(text, "from {least} to {most}"),
-                    (Some(least), None) => write!(text, "at least {least}"),
-                    (None, Some(most)) => write!(text, "at most {most}"),
+                let _ = match (min, max) {
+                    (Some(min), Some(max)) => write!(text, "from {min} to {max}"),
+                    (Some(min), None) => write!(text, "at least {min}"),
+                    (None, Some(max)) => write!(text, "at most {max}"),
                     (None, None) => write!(text, "a number"),
                 };
                 if let Some(or) = or {

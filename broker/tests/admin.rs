@@ -22,15 +22,17 @@ async fn replace(client: &mut Client, name: &str, configs: &[(&str, Option<&str>
         configs: configs.iter().map(config).collect(),
         ..Default::default()
     };
+
     let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
     ErrorCode::try_from(client.call(&request, 2).await.responses[0].error_code).unwrap()
 }
 
-/// The topic's own configs.
+/// The topic-level config overrides.
 async fn overrides(client: &mut Client, name: &str) -> Vec<(String, String)> {
     let resource =
         DescribeConfigsResource { resource_type: 2, resource_name: Str::from(name), ..Default::default() };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let mut response = client.call(&request, 4).await;
     let configs = response.results.remove(0).configs.into_iter().filter(|config| config.config_source == 1);
     configs.map(|config| (config.name.to_string(), config.value.unwrap().to_string())).collect()
@@ -41,6 +43,7 @@ async fn what_alter_configs_does_not_name_is_unset() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("retention.ms", "5"), ("segment.ms", "7")]).await;
+
     for (wrong, code) in [
         (&[("nonsense", Some("1"))][..], ErrorCode::InvalidConfig),
         (&[("retention.ms", Some("x"))], ErrorCode::InvalidConfig),
@@ -50,10 +53,12 @@ async fn what_alter_configs_does_not_name_is_unset() {
     }
     assert_eq!(replace(&mut client, "nowhere", &[]).await, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(overrides(&mut client, "t").await.len(), 2);
+
     let wanted = [("segment.ms", Some("7")), ("max.message.bytes", Some("9000"))];
     assert_eq!(replace(&mut client, "t", &wanted).await, ErrorCode::None);
     let is = [("max.message.bytes", "9000"), ("segment.ms", "7")].map(|(k, v)| (k.to_owned(), v.to_owned()));
     assert_eq!(overrides(&mut client, "t").await, is);
+
     assert_eq!(replace(&mut client, "t", &[]).await, ErrorCode::None);
     assert_eq!(overrides(&mut client, "t").await, []);
     node.stop().await;
@@ -64,6 +69,7 @@ async fn resources_are_listed_by_kind() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
+
     for (kinds, expected) in [
         (vec![2], vec![(2, "t")]),
         (vec![4], vec![(4, "1")]),
@@ -76,6 +82,7 @@ async fn resources_are_listed_by_kind() {
             response.config_resources.iter().map(|row| (row.resource_type, &*row.resource_name)).collect();
         assert_eq!((response.error_code, found), (0, expected));
     }
+
     let request = ListConfigResourcesRequest { resource_types: vec![3], ..Default::default() };
     assert_eq!(client.call(&request, 1).await.error_code, ErrorCode::UnsupportedVersion.code());
     assert!(client.call(&ListConfigResourcesRequest::default(), 0).await.config_resources.is_empty());
@@ -86,6 +93,7 @@ async fn update(client: &mut Client, feature: &str, level: i16, upgrade_type: i8
     let feature = Str::from(feature);
     let update = FeatureUpdateKey { feature, max_version_level: level, upgrade_type, ..Default::default() };
     let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+
     let response = client.call(&request, 2).await;
     let message = response.error_message.unwrap_or_default().to_string();
     (ErrorCode::try_from(response.error_code).unwrap(), message)
@@ -95,6 +103,7 @@ async fn update(client: &mut Client, feature: &str, level: i16, upgrade_type: i8
 async fn features_go_up_and_down_only_where_nothing_is_lost() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
+
     for (feature, level, kind, named) in [
         ("metadata.version", 34, 1, "metadata.version"),
         ("metadata.version", 29, 1, "downgrade"),
@@ -112,6 +121,7 @@ async fn features_go_up_and_down_only_where_nothing_is_lost() {
             "{feature} {level} {kind}: {code} {message}"
         );
     }
+
     assert_eq!(update(&mut client, "metadata.version", 33, 1).await.0, ErrorCode::None);
     let request = ApiVersionsRequest {
         client_software_name: Str::from("test"),

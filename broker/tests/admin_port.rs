@@ -1,4 +1,4 @@
-//! The admin port: who is answered there and what, and certificates that are renewed while it serves.
+//! The admin port: client authentication, endpoints, and certificate renewal without a restart.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,10 +26,8 @@ use tokio_rustls::client::TlsStream;
 use crate::common::pair::Pair;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch};
 
-/// A certificate authority.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
-/// A certificate and its key.
 #[derive(Clone)]
 pub struct Made {
     certificate: String,
@@ -37,7 +35,7 @@ pub struct Made {
 }
 
 impl Made {
-    /// Both in one file.
+    /// The certificate and the key as one PEM file.
     pub fn pem(&self) -> String {
         format!("{}{}", self.certificate, self.key)
     }
@@ -56,7 +54,7 @@ impl Authority {
         self.issue_for(name, vec![usage], until_year)
     }
 
-    /// As the operator gives it to nodes.
+    /// A certificate for both server and client authentication, like those the operator issues to nodes.
     pub fn peer(&self, name: &str) -> Made {
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.issue_for(name, usages, 4000)
@@ -67,6 +65,7 @@ impl Authority {
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         params.extended_key_usages = usages;
         params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
+
         let certificate = params.signed_by(&key, &self.0).unwrap().pem();
         Made { certificate, key: key.serialize_pem() }
     }
@@ -84,7 +83,7 @@ impl Authority {
     }
 }
 
-/// Files as a mounted Secret's: a link to a directory, which is moved to the next one as a whole.
+/// Mimics a mounted Secret: an update atomically switches a symlink to a new directory.
 pub struct Mounted {
     dir: TempDir,
     version: u32,
@@ -106,6 +105,7 @@ impl Mounted {
         {
             std::fs::write(root.join(&name).join(file), text).unwrap();
         }
+
         std::os::unix::fs::symlink(&name, root.join("..new")).unwrap();
         std::fs::rename(root.join("..new"), root.join("..data")).unwrap();
     }
@@ -141,7 +141,7 @@ pub fn identity(made: &Made, authorities: &str) -> Identity {
     Identity::read(made.certificate.as_bytes(), made.key.as_bytes(), authorities.as_bytes()).unwrap()
 }
 
-/// Asks a node that is `name`.
+/// An admin client that expects the server name `name`.
 fn client(address: SocketAddr, made: &Made, trusted: &str, name: &str) -> AdminClient {
     AdminClient::new(&identity(made, trusted), address.to_string(), name, TEST_TIMEOUT).unwrap()
 }
@@ -151,6 +151,7 @@ async fn the_port_is_where_configured() {
     let node = TestNode::start().await;
     assert_eq!(node.node.admin_address(), None, "unless it is asked for there is none");
     node.stop().await;
+
     let ours = Authority::new("ours");
     let node = start(&Mounted::new(&ours.node("node"), &ours.pem())).await;
     let state = client(address(&node), &ours.operator(), &ours.pem(), "node").state().await.unwrap();
@@ -172,15 +173,18 @@ async fn traffic_and_ends_are_told_and_what_a_follower_copies_is_not_out() {
     let mounted = Mounted::new(&ours.node("node"), &ours.pem());
     let pair = Pair::start_with(&borrowed(&mounted.settings()), &[]).await;
     let asked = client(pair.controller.admin_address().unwrap(), &ours.operator(), &ours.pem(), "node");
+
     let mut producer = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     producer.create_on("copied", &[1, 2]).await;
     let records = batch(&["a", "b"], None);
     let size = records.len() as u64;
     pair.controller.broker().until(|image| image.topics.by_name("copied").is_some()).await;
     assert_eq!(producer.produce("copied", 0, records).await.error_code, 0);
+
     let activity = asked.activity().await.unwrap();
     assert_eq!((activity.records_in, activity.bytes_in, activity.bytes_out), (2, size, 0));
     assert_eq!(asked.progress().await.unwrap().ends["copied"], [(0, 2)]);
+
     producer.fetch("copied", 0, 0).await;
     assert_eq!(asked.activity().await.unwrap().bytes_out, size);
     pair.stop().await;
@@ -193,6 +197,7 @@ async fn the_files_are_where_configured() {
     let both = ours.pem() + &foreign.pem();
     let first = Mounted::new(&ours.node("first"), &ours.pem());
     let second = Mounted::new(&ours.node("second"), &both);
+
     for (mounted, name, takes_foreign) in [(&first, "first", false), (&second, "second", true)] {
         let node = start(mounted).await;
         let asked = client(address(&node), &ours.operator(), &ours.pem(), name);
@@ -212,14 +217,15 @@ async fn who_shows_no_certificate_of_the_clusters_for_asking_is_refused() {
         client(address(&node), made, trusted, name).state().await
     };
     let both = ours.pem() + &foreign.pem();
+
     assert!(ask(&ours.operator(), &both, "node").await.is_ok());
     let expired = ours.issue("operator", ExtendedKeyUsagePurpose::ClientAuth, 2020);
-    // The last is another node's certificate, which is for answering.
+    // The last one is another node's certificate, which is only valid for server authentication.
     for stranger in [foreign.operator(), expired, ours.node("node")] {
         let refused = ask(&stranger, &both, "node").await;
         assert!(matches!(refused, Err(AdminError::Io { .. })), "{refused:?}");
     }
-    // Nor does the client take any node for the one that it asks.
+    // The client also verifies the server's certificate.
     for (trusted, name, why) in
         [(foreign.pem(), "node", "UnknownIssuer"), (ours.pem(), "elsewhere", "not valid for name")]
     {
@@ -254,6 +260,7 @@ async fn where_nodes_ask_each_other_the_operator_alone_is_answered() {
     };
     let node = start(&Mounted::new(&peer("node"), &ours.pem())).await;
     let ask = async |made: &Made| client(address(&node), made, &ours.pem(), "node").state().await;
+
     let operator = ours.issue(OPERATOR, ExtendedKeyUsagePurpose::ClientAuth, 4000);
     assert!(ask(&operator).await.is_ok());
     for other in [peer("node"), peer("another"), ours.operator()] {
@@ -280,14 +287,16 @@ async fn connect(
     TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
 }
 
-/// One question on a connection that stays; the head of the answer.
+/// Sends a GET request on a persistent connection, and returns the raw response.
 async fn ask(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<String> {
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n").as_bytes()).await?;
+
     let mut answer = Vec::new();
     loop {
         let mut buffer = [0; 4096];
         let count = tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut buffer)).await??;
         answer.extend_from_slice(&buffer[..count]);
+
         let text = String::from_utf8_lossy(&answer).into_owned();
         let length = text.lines().find_map(|line| line.strip_prefix("content-length: "));
         let length: usize = length.and_then(|length| length.parse().ok()).unwrap_or(usize::MAX);
@@ -300,7 +309,7 @@ async fn ask(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<S
     }
 }
 
-/// The certificate that a new connection is answered with, in the end.
+/// Waits until the node presents `wanted` to new connections.
 async fn until_served(node: &TestNode, client: &Identity, wanted: &Made) {
     let wanted = rustls::pki_types::CertificateDer::from_pem_slice(wanted.certificate.as_bytes()).unwrap();
     let until = tokio::time::Instant::now() + TEST_TIMEOUT;
@@ -317,7 +326,7 @@ async fn until_served(node: &TestNode, client: &Identity, wanted: &Made) {
     }
 }
 
-/// Longer than the node takes to look at its files twice.
+/// Longer than two of the node's checks for changed TLS files.
 const TWO_LOOKS: Duration = Duration::from_millis(4500);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -328,13 +337,14 @@ async fn renewed_certificates_are_served_to_new_connections_and_old_ones_live_on
     let first = ours.node("node");
     let mut mounted = Mounted::new(&first, &ours.pem());
     let node = start(&mounted).await;
+
     let old = identity(&ours.operator(), &both);
     until_served(&node, &old, &first).await;
     let mut connection = connect(address(&node), old.client().unwrap(), "node").await;
     assert!(ask(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"));
 
-    // What does not hold changes nothing: expired; another's key; of an authority that is not the cluster's;
-    // no file.
+    // Invalid updates are ignored: an expired certificate, a mismatched key, an untrusted issuer, empty
+    // files.
     let expired = ours.issue("node", ExtendedKeyUsagePurpose::ServerAuth, 2020);
     let mixed = Made { certificate: ours.node("node").certificate, key: first.key.clone() };
     let empty = Made { certificate: String::new(), key: String::new() };
@@ -346,13 +356,14 @@ async fn renewed_certificates_are_served_to_new_connections_and_old_ones_live_on
         until_served(&node, &old, &first).await;
     }
 
-    // A new authority, and the old one while certificates change.
+    // CA rotation: both CAs are trusted while the certificates are replaced.
     let second = next.node("node");
     mounted.put(&second, &both);
     until_served(&node, &old, &second).await;
     let new = client(address(&node), &next.operator(), &next.pem(), "node");
     assert_eq!(new.state().await.unwrap().node, 1);
-    // Then the new one alone.
+
+    // Then only the new CA is trusted.
     mounted.put(&second, &next.pem());
     tokio::time::sleep(TWO_LOOKS).await;
     assert!(client(address(&node), &ours.operator(), &both, "node").state().await.is_err());
@@ -367,10 +378,12 @@ async fn a_node_without_certificates_serves_clients_and_its_port_when_they_come(
     let made = ours.node("node");
     let mut mounted = Mounted::new(&made, &ours.pem());
     std::fs::remove_file(mounted.path("tls.key")).unwrap();
+
     let node = start(&mounted).await;
     let asked = client(address(&node), &ours.operator(), &ours.pem(), "node");
     assert!(asked.state().await.is_err());
     node.client().await.create_topic("t", 1, &[]).await;
+
     mounted.put(&made, &ours.pem());
     until_served(&node, &identity(&ours.operator(), &ours.pem()), &made).await;
     assert!(asked.state().await.is_ok());
@@ -383,11 +396,13 @@ async fn a_lone_node_may_always_stop_and_has_caught_up() {
     let node = start(&Mounted::new(&ours.node("node"), &ours.pem())).await;
     node.client().await.create_topic("t", 2, &[]).await;
     let asked = client(address(&node), &ours.operator(), &ours.pem(), "node");
+
     let Permit::Granted { for_ms, cost } = asked.ask_permit(1, 1).await.unwrap() else { panic!("refused") };
     assert!((1..=30_000).contains(&for_ms) && cost.majority, "{for_ms}");
     assert_eq!(cost.partitions, ["t-0", "t-1"]);
     asked.return_permit(1).await.unwrap();
     assert_eq!(asked.ask_permit(7, 1).await.unwrap(), Permit::NotNeeded, "no such node");
+
     let all = CaughtUp {
         caught_up: true,
         logs: Some(Logs::default()),
@@ -406,6 +421,7 @@ async fn the_logs_that_a_start_opens_are_told() {
     let mounted = Mounted::new(&ours.node("node"), &ours.pem());
     let node = start(&mounted).await;
     node.client().await.create_topic("t", 5, &[]).await;
+
     let node = node.restart(&borrowed(&mounted.settings())).await;
     let asked = client(address(&node), &ours.operator(), &ours.pem(), "node");
     let told = asked.caught_up().await.unwrap();
@@ -425,13 +441,15 @@ async fn a_broker_that_is_not_the_active_controller_says_who_is() {
     };
     let controller = asked(&pair.controller);
     let broker = asked(&pair.broker);
+
     for elsewhere in [broker.ask_permit(2, 1).await.map(drop), broker.return_permit(2).await] {
         let Err(AdminError::NotActive(NotActive { active_controller })) = elsewhere else {
             panic!("{elsewhere:?}")
         };
         assert_eq!(active_controller, Some(1));
     }
-    // It is the cluster's first: nobody has permitted anything before.
+
+    // This is the cluster's first active controller, so no earlier permit can be outstanding.
     assert!(matches!(controller.ask_permit(2, 1).await.unwrap(), Permit::Granted { .. }));
     let Permit::Refused { blockers, .. } = controller.ask_permit(1, 1).await.unwrap() else {
         panic!("granted")
@@ -441,7 +459,7 @@ async fn a_broker_that_is_not_the_active_controller_says_who_is() {
     pair.stop().await;
 }
 
-/// What `client` is told about broker 2: host and port of its only listener, where it is not fenced.
+/// The host and port of broker 2 in a Metadata response, or `None` if it is fenced.
 async fn told_of_the_other(client: &mut Client) -> Option<(String, i32)> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     let metadata = client.call(&request, 12).await;
@@ -475,7 +493,8 @@ async fn a_broker_that_is_told_of_its_new_address_serves_on_and_clients_are_told
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         println!("clients are told after {:?}", began.elapsed());
-        // The broker itself has the metadata a moment after the controller.
+
+        // The broker receives the metadata update shortly after the controller.
         while asked.addresses().await.unwrap() != found_at(host, port) {
             assert!(began.elapsed() < TEST_TIMEOUT, "not registered at {host}");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -504,12 +523,14 @@ async fn what_is_no_question_is_refused() {
     let node = start(&Mounted::new(&ours.node("node"), &ours.pem())).await;
     let own = identity(&ours.operator(), &ours.pem());
     let mut stream = connect(address(&node), own.client().unwrap(), "node").await;
+
     assert!(ask(&mut stream, "/v1/nothing").await.unwrap().starts_with("HTTP/1.1 404"));
     assert!(ask(&mut stream, PERMIT).await.unwrap().starts_with("HTTP/1.1 405"));
     assert!(
         ask(&mut stream, "/metrics").await.unwrap().starts_with("HTTP/1.1 404"),
         "that is open elsewhere"
     );
+
     let post = format!("POST {PERMIT}");
     let put = format!("PUT {ADDRESSES}");
     for (question, body, code) in [
@@ -524,6 +545,7 @@ async fn what_is_no_question_is_refused() {
         let request = format!("{question} HTTP/1.1\r\nHost: node\r\nContent-Length: {length}\r\n\r\n{body}");
         let mut stream = connect(address(&node), own.client().unwrap(), "node").await;
         stream.write_all(request.as_bytes()).await.unwrap();
+
         let mut answer = [0; 12];
         stream.read_exact(&mut answer).await.unwrap();
         assert_eq!(String::from_utf8_lossy(&answer), format!("HTTP/1.1 {code}"));

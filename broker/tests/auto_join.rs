@@ -15,6 +15,7 @@ async fn a_controller_joins_the_quorum_by_itself() {
         ("controller.quorum.auto.join.enable", "true"),
     ];
     let pair = Pair::start_with(&[], &second).await;
+
     let joined = async {
         while pair.controller.broker().controller.quorum_status().await.unwrap().voters.len() < 2 {
             tokio::time::sleep(Duration::from_millis(20)).await;

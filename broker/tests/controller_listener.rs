@@ -1,5 +1,5 @@
-//! The controller's own listener: what other nodes ask there, what clients ask of controllers, and what
-//! brokers pass on.
+//! The controller listener: requests from other nodes, direct admin requests, and requests forwarded by
+//! brokers.
 
 use bytes::Bytes;
 use ottla_wire::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -18,7 +18,7 @@ use crate::common::{Client, TestNode, registration};
 
 const METADATA: Uuid = Uuid::from_bytes([0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
 
-/// A node, and a client of its controller.
+/// A node, and a client connected to its controller listener.
 struct Controller {
     node: TestNode,
     client: Client,
@@ -48,16 +48,18 @@ async fn it_says_what_it_serves_and_nothing_of_brokers() {
         client_software_version: "1".into(),
         ..Default::default()
     };
+
     let response = controller.client.call(&request, 4).await;
     let mut keys: Vec<i16> = response.api_keys.iter().map(|range| range.api_key).collect();
     keys.sort_unstable();
-    // Kafka's, less what only our brokers answer.
+    // The APIs of Kafka's controller listener, except those that Ottla handles only on brokers.
     let kafkas = [
         1, 17, 18, 19, 20, 29, 30, 31, 32, 33, 36, 37, 38, 39, 40, 43, 44, 45, 46, 49, 51, 52, 53, 54, 55,
         56, 57, 58, 59, 60, 62, 63, 64, 67, 70, 73, 80, 81, 82, 94,
     ];
     assert_eq!(keys, kafkas);
     assert!(response.finalized_features.iter().any(|feature| &*feature.name == "metadata.version"));
+
     controller.client.send(&MetadataRequest::default(), 12).await;
     assert!(controller.client.is_closed().await, "it is no broker");
     controller.stop().await;
@@ -68,6 +70,7 @@ async fn a_broker_registers_lives_and_is_forgotten() {
     let mut controller = Controller::start().await;
     let registration = registration(7, controller.cluster_id());
     let client = &mut controller.client;
+
     let elsewhere = BrokerRegistrationRequest { cluster_id: "other".into(), ..registration.clone() };
     let refused = client.call(&elsewhere, 4).await.error_code;
     assert_eq!(refused, ErrorCode::InconsistentClusterId.code());
@@ -93,6 +96,7 @@ async fn a_broker_registers_lives_and_is_forgotten() {
     };
     let block = client.call(&ids, 0).await;
     assert_eq!((block.error_code, block.producer_id_len), (0, 1000));
+
     let alter = AlterPartitionRequest { broker_id: 7, broker_epoch: 0, ..Default::default() };
     assert_eq!(client.call(&alter, 3).await.error_code, ErrorCode::StaleBrokerEpoch.code());
     let assign = AssignReplicasToDirsRequest { broker_id: 7, broker_epoch: 0, ..Default::default() };
@@ -126,10 +130,12 @@ async fn the_metadata_log_is_read_by_others_of_the_cluster() {
         }],
         ..Default::default()
     };
+
     let fetched = client.call(&fetch(cluster_id.clone(), METADATA), 17).await;
     let partition = &fetched.responses[0].partitions[0];
     assert_eq!((fetched.error_code, partition.error_code), (0, 0));
     assert!(partition.high_watermark > 0 || partition.snapshot_id.end_offset >= 0, "{partition:?}");
+
     let other = client.call(&fetch("other".into(), METADATA), 17).await;
     assert_eq!(other.error_code, ErrorCode::InconsistentClusterId.code());
     let data = client.call(&fetch(cluster_id.clone(), Uuid::from_bytes([5; 16])), 17).await;
@@ -183,6 +189,7 @@ async fn clients_may_ask_a_controller() {
     let mut controller = Controller::start().await;
     let cluster_id = controller.cluster_id();
     let client = &mut controller.client;
+
     let cluster = |endpoint_type| DescribeClusterRequest { endpoint_type, ..Default::default() };
     let described = client.call(&cluster(2), 1).await;
     assert_eq!((described.error_code, &described.cluster_id), (0, &cluster_id));
@@ -201,8 +208,10 @@ async fn clients_may_ask_a_controller() {
     };
     let configs = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     assert_eq!(client.call(&configs, 4).await.results[0].configs.len(), 1);
+
     let listed = client.call(&ListPartitionReassignmentsRequest::default(), 0).await;
     assert_eq!((listed.error_code, listed.topics.len()), (0, 0));
+
     let asked = describe_quorum_request::TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![describe_quorum_request::PartitionData::default()],
@@ -212,6 +221,7 @@ async fn clients_may_ask_a_controller() {
     let partition = &quorum.topics[0].partitions[0];
     assert_eq!((partition.leader_id, partition.current_voters.len(), partition.observers.len()), (1, 1, 0));
     assert!(partition.current_voters[0].log_end_offset > 0 && partition.high_watermark > 0);
+
     let topic = delete_topics_request::DeleteTopicState { name: Some("t".into()), ..Default::default() };
     let delete = DeleteTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
     assert_eq!(client.call(&delete, 6).await.responses[0].error_code, 0);
@@ -224,7 +234,7 @@ fn create(name: &str) -> CreateTopicsRequest {
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, ..Default::default() }
 }
 
-/// As a broker wraps a request of its client.
+/// Wraps a client's request as a forwarding broker does.
 fn envelope<R: Request>(request: &R, version: i16, client: &str) -> EnvelopeRequest {
     let parts = encode_request(request, version, 77, Some(client.into())).unwrap();
     EnvelopeRequest {
@@ -253,6 +263,7 @@ async fn what_brokers_pass_on_is_decided() {
         let answer = controller.client.call(&envelope(&request, version, "c"), 0).await;
         assert_eq!(opened::<CreateTopicsRequest>(answer, version).topics[0].error_code, 0);
     }
+
     let answer = controller.client.call(&envelope(&create("t-7"), 7, "c"), 0).await;
     let exists = opened::<CreateTopicsRequest>(answer, 7).topics[0].error_code;
     assert_eq!(exists, ErrorCode::TopicAlreadyExists.code());
@@ -304,6 +315,7 @@ async fn a_passed_on_request_is_paid_for_by_its_client() {
         let response = opened::<CreateTopicsRequest>(answer, 7);
         outcomes.push((response.topics[0].error_code, response.throttle_time_ms > 0));
     }
+
     let exceeded = (ErrorCode::ThrottlingQuotaExceeded.code(), true);
     assert_eq!(outcomes[3], (0, false), "the broker's connection is not kept waiting");
     assert!(outcomes.contains(&exceeded) && !outcomes[0].1, "{outcomes:?}");

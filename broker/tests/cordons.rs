@@ -1,4 +1,4 @@
-//! `cordoned.log.dirs` (KIP-1066): directories, and brokers, that get no new partitions.
+//! `cordoned.log.dirs` (KIP-1066): cordoned directories and brokers get no new partitions.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ async fn start(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Client) {
     (node, client)
 }
 
-/// Directories that are described as cordoned, by the ends of their names.
+/// The base names of the directories that DescribeLogDirs reports as cordoned.
 async fn cordoned(client: &mut Client, dir: &Path, version: i16) -> Vec<&'static str> {
     let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     let results = client.call(&request, version).await.results;
@@ -44,6 +44,7 @@ async fn create(client: &mut Client, name: &str, partitions: i32, replicas: &[i3
         assignments: if replicas.is_empty() { Vec::new() } else { vec![by_hand] },
         ..Default::default()
     };
+
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
     ErrorCode::try_from(client.call(&request, 7).await.topics[0].error_code).unwrap()
 }
@@ -70,11 +71,13 @@ async fn cordoned_directories_get_no_new_partitions() {
     assert_eq!(cordoned(&mut client, dir.path(), 5).await, [here]);
     assert!(cordoned(&mut client, dir.path(), 4).await.is_empty(), "not known in that version");
     until("registered", || registered(&node, 1) == 1).await;
+
     client.create_topic("u", 4, &[]).await;
     for partition in 0..4 {
         let is_there = is_there(dir.path(), &format!("u-{partition}"));
         assert_eq!(is_there, [here == "d1", here == "d0"], "u-{partition} is not in {here}");
     }
+
     let target = path(dir.path(), here);
     assert_eq!(move_to(&mut client, target.clone(), "u", 0).await, ErrorCode::InvalidReplicaAssignment);
     assert_eq!(client.produce("t", 0, batch(&["a"], None)).await.error_code, 0, "what lies there is served");
@@ -85,10 +88,12 @@ async fn cordoned_directories_get_no_new_partitions() {
     node.stop().await;
     let (node, mut client) = start(dir.path(), &[]).await;
     assert_eq!(cordoned(&mut client, dir.path(), 5).await, [here], "after a restart, too");
+
     for unknown in ["/elsewhere", "*,/elsewhere", "d0"] {
         assert!(alter(&mut client, "1", KEY, Some(unknown)).await.is_err(), "{unknown}");
     }
     assert!(alter(&mut client, "", KEY, Some("*")).await.is_err(), "each broker has its own directories");
+
     alter(&mut client, "1", KEY, None).await.unwrap();
     assert!(cordoned(&mut client, dir.path(), 5).await.is_empty());
     assert_eq!(move_to(&mut client, target, "u", 0).await, ErrorCode::None);
@@ -98,6 +103,7 @@ async fn cordoned_directories_get_no_new_partitions() {
     assert_eq!(cordoned(&mut client, dir.path(), 5).await, ["d0", "d1"], "as it was started");
     until("registered", || registered(&node, 1) == 2).await;
     assert_eq!(create(&mut client, "v", 1, &[]).await, ErrorCode::InvalidReplicationFactor);
+
     alter(&mut client, "1", KEY, Some("")).await.unwrap();
     until("registered", || registered(&node, 1) == 0).await;
     assert_eq!(create(&mut client, "v", 1, &[]).await, ErrorCode::None);
@@ -110,12 +116,14 @@ async fn a_broker_without_another_directory_gets_nothing_by_hand_either() {
     let mut client = pair.client().await;
     alter(&mut client, "2", KEY, Some("*")).await.unwrap();
     until("registered", || registered(&pair.controller, 2) == 1).await;
+
     assert_eq!(create(&mut client, "t", 6, &[]).await, ErrorCode::None);
     let image = || pair.controller.broker().controller.image();
     let placed = image();
     let partitions = &placed.topics.by_name("t").unwrap().partitions;
     assert!(partitions.values().all(|partition| partition.replicas == [1]), "{partitions:?}");
     assert_eq!(create(&mut client, "by-hand", 1, &[2]).await, ErrorCode::InvalidReplicaAssignment);
+
     alter(&mut client, "2", KEY, None).await.unwrap();
     until("registered", || registered(&pair.controller, 2) == 0).await;
     assert_eq!(create(&mut client, "u", 6, &[]).await, ErrorCode::None);

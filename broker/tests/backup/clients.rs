@@ -60,6 +60,7 @@ async fn assert_producers_continue(node: TestNode, settings: &[(&str, &str)], id
     assert_eq!(send(&mut client, ids[0], 10).await, 0, "at once");
     until_downloaded(&mut client).await;
     assert_eq!(send(&mut client, ids[1], 10).await, 0, "after the download");
+
     let (node, mut client) = start_in(node.stop().await, settings).await;
     assert_eq!(send(&mut client, ids[2], 10).await, 0, "after a restart");
     for id in ids {
@@ -128,6 +129,7 @@ async fn a_second_restore_of_a_point_repeats_no_producer_id_and_no_leader_epoch(
     let (node, mut client) = store.source(&[], &["a"]).await;
     let mut previous = (new_producer_id(&mut client).await, leader_epoch(&node));
     destroy(node).await;
+
     let mut second = 0;
     for _ in 0..2 {
         until("leader epochs count seconds", || now_ms() / 1000 > second).await;

@@ -58,6 +58,7 @@ fn formatted(store: &Store, dir: &TempDir, id: &str, quorum: &str) -> Config {
         "1" => ("broker,controller", format!("{plain},CONTROLLER://{quorum}"), Controllers::Standalone),
         _ => ("broker", plain.to_owned(), Controllers::Elsewhere),
     };
+
     let settings = store.restore(&[
         ("ottla.restore.brokers", "2"),
         ("node.id", id),
@@ -103,9 +104,11 @@ async fn the_restore_properties_are_ignored_at_a_restart() {
     let (node, mut client) = store.source(&[], &["a"]).await;
     client.create_topic("deleted", 1, &[]).await;
     destroy(node).await;
+
     let (mut node, mut client) = start(&store.restore(&[])).await;
     append(&mut client, "t", &["b"]).await;
     delete_topic(&mut client, "deleted").await;
+
     for settings in [store.restore(&[]), store.restore(&[("ottla.restore.time", "2001-01-01T00:00:00Z")])] {
         (node, client) = start_in(node.stop().await, &settings).await;
         assert_eq!(consume(&mut client, "t", 0).await, "0:a 1:b");
@@ -119,6 +122,7 @@ async fn revoke(client: &mut Client) {
     let deletions = vec![ScramCredentialDeletion { name: "ada".into(), mechanism: 1, ..Default::default() }];
     let request = AlterUserScramCredentialsRequest { deletions, ..Default::default() };
     assert_eq!(client.call(&request, 0).await.results[0].error_code, 0);
+
     let filters = vec![DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: Some("t".into()),

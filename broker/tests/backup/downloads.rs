@@ -11,9 +11,11 @@ async fn assert_serves_intact_records(client: &mut Client, pack: &Path, time: Ti
     let found = poll(async || status(client).await, |it| it.download_problem.is_some()).await;
     assert!(found.downloading.iter().any(|it| it == "t") && found.remaining_bytes > 0, "{found:?}");
     assert_fails(found.download_problem.map_or(Ok(()), Err), file_name(pack));
+
     let damaged = fetch_committed(client, "t", 0).await;
     assert_eq!(damaged.error_code, ErrorCode::CorruptMessage.code());
     assert!(damaged.records.is_none_or(|it| it.is_empty()));
+
     assert_eq!(consume(client, "t", 1).await, "1:intact 4:committed 8:new");
     assert_eq!(consume(client, "t", 4).await, "4:committed 8:new");
     assert_eq!(client.list_offset("t", 0, EARLIEST).await, 0);
@@ -26,6 +28,7 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
     let (node, mut client) = store.source(&[], &["damaged"]).await;
     let time = next_point(&mut client).await;
     append(&mut client, "t", &["intact"]).await;
+
     let mut producer = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
     for (value, commits) in [("aborted", false), ("committed", true)] {
         produce_transactional(&mut client, producer, "t", value).await.unwrap();
@@ -34,6 +37,7 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
         producer = end_transaction(&mut client, producer, commits).await.unwrap();
     }
     produce_transactional(&mut client, producer, "t", "open").await.unwrap();
+
     let source = destroy(node).await;
     let (pack, position) = store.find(&source, "damaged");
     let flip = || {

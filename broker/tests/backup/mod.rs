@@ -163,6 +163,7 @@ async fn poll<T: Debug>(mut probe: impl AsyncFnMut() -> T, is_wanted: impl Fn(&T
         if is_wanted(&found) {
             return found;
         }
+
         assert!(began.elapsed() < TEST_TIMEOUT, "still {found:?}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

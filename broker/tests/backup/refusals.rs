@@ -63,9 +63,11 @@ async fn a_missing_pack_is_named() {
     take_point(&mut client).await;
     let (pack, _) = store.find(&node.node.broker().image().cluster_id, "missing");
     std::fs::remove_file(&pack).unwrap();
+
     let cause = format!("{} is missing", file_name(&pack));
     assert_fails(restore_topic(&mut client, copy_to("copy", None)).await, &cause);
     assert!(!has_topic(&node, "copy"));
+
     node.stop().await;
     assert_start_fails(&tempdir().unwrap(), &store.restore(&[]), &cause).await;
 }

@@ -80,11 +80,13 @@ pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> Strin
     while offset < end {
         let data = fetch_committed(client, topic, offset).await;
         assert_eq!(data.error_code, 0, "at offset {offset} of {topic}");
+
         let mut aborted = data.aborted_transactions.unwrap_or_default();
         for batch in batches(&data.records.unwrap().read().unwrap()).map(Result::unwrap) {
             batch.verify_crc().unwrap();
             let header = &batch.header;
             assert_eq!((header.base_offset, header.record_count), (offset, 1));
+
             match aborted
                 .iter()
                 .position(|it| it.producer_id == header.producer_id && it.first_offset <= offset)
@@ -99,6 +101,7 @@ pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> Strin
             offset += 1;
         }
     }
+
     found.join(" ")
 }
 

@@ -47,6 +47,7 @@ async fn an_earlier_state_is_restored_under_another_name() {
 
 async fn start_share_group_at(client: &mut Client, start_offset: i64) {
     find_coordinator(client, "g", 0).await;
+
     let partitions = vec![AlterShareGroupOffsetsRequestPartition { start_offset, ..Default::default() }];
     let topics =
         vec![AlterShareGroupOffsetsRequestTopic { topic_name: "t".into(), partitions, ..Default::default() }];

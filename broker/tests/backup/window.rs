@@ -14,6 +14,7 @@ async fn points_follow_the_interval() {
     let (slow_node, mut slow) = start(&hourly.backup(&[("ottla.backup.interval.ms", "3600000")])).await;
     let only = point_after(&mut slow, TimestampMs(0)).await;
     let (fast_node, mut fast) = start(&frequent.backup(&[])).await;
+
     let distance = async || {
         let point = next_point(&mut fast).await;
         point_after(&mut fast, point).await.0 - point.0
@@ -21,6 +22,7 @@ async fn points_follow_the_interval() {
     // Half of the default.
     poll(distance, |ms| *ms < 2500).await;
     assert_eq!(status(&mut slow).await.newest_point, Some(only));
+
     slow_node.stop().await;
     fast_node.stop().await;
 }
@@ -32,6 +34,7 @@ async fn old_points_expire() {
     let point = next_point(&mut client).await;
     poll(async || status(&mut client).await, |it| it.oldest_point > Some(point)).await;
     destroy(node).await;
+
     let point = time::format(point);
     let settings = store.restore(&[("ottla.restore.time", &point)]);
     assert_start_fails(&tempdir().unwrap(), &settings, "is outside the backup").await;

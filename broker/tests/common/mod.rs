@@ -1,4 +1,4 @@
-//! A node in this process and a small client, for tests.
+//! An in-process node and a minimal client for tests.
 
 pub mod pair;
 pub mod process;
@@ -30,10 +30,10 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Longer than anything here takes; a test that hangs fails instead.
+/// Longer than any operation should take, so that a test fails instead of hanging.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A running node with its data in a directory of its own.
+/// A running node with a temporary data directory.
 pub struct TestNode {
     pub node: Node,
     pub dir: TempDir,
@@ -51,12 +51,12 @@ impl TestNode {
         Self::of(node, dir)
     }
 
-    /// Stops the node and starts another over the same data.
+    /// Restarts the node with the same data directory.
     pub async fn restart(self, overrides: &[(&str, &str)]) -> Self {
         Self::start_in(self.stop().await, overrides).await
     }
 
-    /// Starts a node over the data of a stopped one.
+    /// Starts a node with the data directory of a stopped node.
     pub async fn start_in(dir: TempDir, overrides: &[(&str, &str)]) -> Self {
         let node = node_in(dir.path(), overrides).await;
         Self::of(node, dir)
@@ -77,7 +77,7 @@ impl TestNode {
     }
 }
 
-/// A node on another disk; its `log.dirs` are among the overrides.
+/// Starts a node on the given `Disk` implementation. The overrides must include `log.dirs`.
 pub async fn node_on(
     disk: Arc<dyn ottla_log::disk::Disk>,
     overrides: &[(&str, &str)],
@@ -90,6 +90,7 @@ pub async fn node_on(
         ("offsets.topic.num.partitions", "3"),
     ];
     all.extend_from_slice(overrides);
+
     let config = Config::from_overrides(&all).unwrap();
     node::start_on(config, disk).await.map_err(|error| error.to_string())
 }
@@ -105,6 +106,7 @@ async fn node_in(dir: &Path, overrides: &[(&str, &str)]) -> Node {
         ("offsets.topic.num.partitions", "3"),
     ];
     all.extend_from_slice(overrides);
+
     node::start(Config::from_overrides(&all).unwrap()).await.unwrap()
 }
 
@@ -155,21 +157,23 @@ impl Client {
         tokio::time::timeout(TEST_TIMEOUT, read).await.expect("an answer in time").unwrap()
     }
 
-    /// As [`Client::send`]; `None` when the connection is broken.
+    /// Like [`Client::send`], but returns `None` if the connection is broken.
     pub async fn try_send<R: Request>(&mut self, request: &R, version: i16) -> Option<i32> {
         self.next += 1;
         let parts = ottla_wire::encode_request(request, version, self.next, None).unwrap();
         let frame = parts.into_bytes().unwrap();
         let length = i32::try_from(frame.len()).unwrap().to_be_bytes();
+
         self.socket.write_all(&[&length[..], &frame].concat()).await.ok()?;
         Some(self.next)
     }
 
-    /// As [`Client::receive`]; `None` when the connection is broken.
+    /// Like [`Client::receive`], but returns `None` if the connection is broken.
     pub async fn try_receive<R: Request>(&mut self, version: i16) -> Option<(i32, R::Response)> {
         let length = self.socket.read_i32().await.ok()?;
         let mut frame = vec![0; usize::try_from(length).unwrap()];
         self.socket.read_exact(&mut frame).await.ok()?;
+
         let mut decoder = Decoder::new(Bytes::from(frame));
         let header_version = R::KEY.response_header_version(version);
         let header = ottla_wire::messages::ResponseHeader::decode(&mut decoder, header_version).unwrap();
@@ -203,12 +207,13 @@ impl Client {
             configs: configs.iter().map(config).collect(),
             ..Default::default()
         };
+
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, ..Default::default() };
         let response = self.call(&request, 7).await;
         assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
     }
 
-    /// Makes a topic of one partition on these nodes, the first of which leads.
+    /// Creates a topic with one partition on the given brokers. The first broker is the leader.
     pub async fn create_on(&mut self, name: &str, broker_ids: &[i32]) {
         let assignment = CreatableReplicaAssignment { broker_ids: broker_ids.to_vec(), ..Default::default() };
         let topic = CreatableTopic {
@@ -218,12 +223,13 @@ impl Client {
             assignments: vec![assignment],
             ..Default::default()
         };
+
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
         let response = self.call(&request, 7).await;
         assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
     }
 
-    /// Makes topics with so many partitions, all with one request.
+    /// Creates topics, given as names and partition counts, in a single request.
     pub async fn create_topics(&mut self, topics: &[(String, i32)]) {
         let topic = |(name, partitions): &(String, i32)| CreatableTopic {
             name: Str::from(name.clone()),
@@ -232,6 +238,7 @@ impl Client {
             ..Default::default()
         };
         let topics = topics.iter().map(topic).collect();
+
         let response =
             self.call(&CreateTopicsRequest { topics, timeout_ms: 5000, ..Default::default() }, 7).await;
         for topic in &response.topics {
@@ -239,7 +246,7 @@ impl Client {
         }
     }
 
-    /// Produces one batch with acks=all; the partition's part of the response.
+    /// Produces one batch with acks=all, and returns the partition's response.
     pub async fn produce(&mut self, topic: &str, partition: i32, batch: Bytes) -> PartitionProduceResponse {
         let response = self.call(&produce_request(topic, partition, batch, -1), 9).await;
         only_partition(response)
@@ -252,13 +259,14 @@ impl Client {
         response.responses.remove(0).partitions.remove(0)
     }
 
-    /// Every value from `offset` to the high watermark, with its offset.
+    /// Reads all values from the log start offset to the high watermark, with their offsets.
     pub async fn read_all(&mut self, topic: &str, partition: i32) -> Vec<(i64, String)> {
         let mut offset = self.list_offset(topic, partition, -2).await;
         let mut all = Vec::new();
         loop {
             let data = self.fetch(topic, partition, offset).await;
             assert_eq!(data.error_code, 0);
+
             let found = values(&data);
             all.extend(found.into_iter().filter(|(at, _)| *at >= offset));
             offset = all.last().map_or(offset, |(last, _)| last + 1);
@@ -273,6 +281,7 @@ impl Client {
         let topic =
             ListOffsetsTopic { name: Str::from(topic), partitions: vec![partition], ..Default::default() };
         let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+
         let response = self.call(&request, 7).await;
         let found = &response.topics[0].partitions[0];
         assert_eq!(found.error_code, 0);
@@ -305,12 +314,13 @@ pub fn fetch_request(topic: &str, partition: i32, fetch_offset: i64) -> FetchReq
     }
 }
 
-/// A batch of values without keys; of an idempotent producer if `(id, epoch, first sequence)` is given.
+/// A batch of values without keys. For an idempotent producer, `producer` is `(id, epoch, first sequence)`.
 pub fn batch(values: &[&str], producer: Option<(i64, i16, i32)>) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     if let Some((id, epoch, sequence)) = producer {
         builder = builder.producer(id, epoch, sequence);
     }
+
     for value in values {
         builder.push(Record {
             timestamp: now_ms(),
@@ -329,6 +339,7 @@ pub fn now_ms() -> i64 {
 /// The values in fetched records, with their offsets.
 pub fn values(data: &PartitionData) -> Vec<(i64, String)> {
     let Some(Records::Bytes(bytes)) = &data.records else { return Vec::new() };
+
     let mut found = Vec::new();
     for batch in ottla_wire::batch::batches(bytes) {
         let batch = batch.unwrap();
@@ -344,7 +355,7 @@ pub fn values(data: &PartitionData) -> Vec<(i64, String)> {
     found
 }
 
-/// What a broker that is none says to the controller.
+/// A registration request for a fake broker.
 pub fn registration(broker_id: i32, cluster_id: Str) -> BrokerRegistrationRequest {
     let feature = |feature: features::SupportedFeature| broker_registration_request::Feature {
         name: feature.name.into(),
@@ -358,6 +369,7 @@ pub fn registration(broker_id: i32, cluster_id: Str) -> BrokerRegistrationReques
         port: 9,
         ..Default::default()
     };
+
     BrokerRegistrationRequest {
         broker_id,
         cluster_id,

@@ -1,4 +1,4 @@
-//! Two nodes in this process.
+//! An in-process cluster of two nodes.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -13,12 +13,12 @@ use super::Client;
 
 const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 
-/// Two nodes, of which the first is the only controller.
+/// Two brokers. The first is also the only controller.
 pub struct Pair {
     pub controller: Node,
     pub broker: Node,
     pub dir: tempfile::TempDir,
-    /// To start the nodes again.
+    /// Kept for restarting the nodes.
     pub configs: Box<[Config; 2]>,
 }
 
@@ -27,12 +27,13 @@ impl Pair {
         Self::start_with(&[], &[]).await
     }
 
-    /// With configurations of the first and of the second.
+    /// Starts the nodes with config overrides for each.
     pub async fn start_with(controller: &[(&str, &str)], broker: &[(&str, &str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let free = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);
+
         let quorum = format!("127.0.0.1:{port}");
         let own = format!("CONTROLLER://127.0.0.1:{port}");
         let listeners = format!("PLAINTEXT://127.0.0.1:0,{own}");
@@ -50,17 +51,19 @@ impl Pair {
         ];
         let first = [&first, controller].concat();
         let second = [&second, broker].concat();
+
         let configs = [
             formatted(&dir.path().join("1"), &first, Controllers::Standalone),
             formatted(&dir.path().join("2"), &second, Controllers::Elsewhere),
         ];
+
         let controller = node::start(configs[0].clone()).await.unwrap();
         let broker = node::start(configs[1].clone()).await.unwrap();
         assert!(controller.broker().controller.is_active() && !broker.broker().controller.is_active());
         Self { controller, broker, dir, configs: Box::new(configs) }
     }
 
-    /// A client of the broker that is no controller.
+    /// Connects to the broker-only node.
     pub async fn client(&self) -> Client {
         Client::connect(self.broker.address("PLAINTEXT").unwrap()).await
     }

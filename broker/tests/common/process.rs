@@ -1,4 +1,4 @@
-//! The real binary as a process of its own.
+//! Runs the broker binary as a child process.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,8 +12,8 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts it with its data and its log in `dir`, on `port` and the two behind it, and waits until it
-    /// serves; `set` are properties, `descriptors` the most that it may have.
+    /// Starts the broker on `port` and the next two ports, and waits until it accepts connections. Its data
+    /// and log output go to `dir`. `descriptors` limits its open files.
     pub async fn start(dir: &Path, port: u16, set: &[&str], descriptors: Option<usize>) -> Self {
         let log = std::fs::File::options().create(true).append(true).open(dir.join("log.txt")).unwrap();
         let own = [
@@ -23,12 +23,14 @@ impl Process {
             format!("ottla.http.listener=127.0.0.1:{}", port + 2),
         ];
         let all = own.iter().map(String::as_str).chain(set.iter().copied());
+
         let child = command(descriptors)
             .args(all.map(|property| format!("--override={property}")))
             .stdout(Stdio::from(log.try_clone().unwrap()))
             .stderr(Stdio::from(log))
             .spawn()
             .unwrap();
+
         let mut process = Self { child, address: SocketAddr::from(([127, 0, 0, 1], port)) };
         process.wait_until_serving(dir).await;
         process
@@ -39,6 +41,7 @@ impl Process {
             if tokio::net::TcpStream::connect(self.address).await.is_ok() {
                 return;
             }
+
             let gone = self.child.try_wait().unwrap();
             let log = || std::fs::read_to_string(dir.join("log.txt")).unwrap();
             assert!(gone.is_none(), "the broker does not start: {}", log());
@@ -47,14 +50,14 @@ impl Process {
         panic!("the broker does not serve");
     }
 
-    /// Its own memory, in bytes, without pages of files.
+    /// Anonymous resident memory, which excludes file-backed pages.
     pub fn resident(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
         line.trim().strip_suffix(" kB").unwrap().parse::<usize>().unwrap() * 1024
     }
 
-    /// Descriptors that it has.
+    /// The number of open file descriptors.
     pub fn open_files(&self) -> usize {
         std::fs::read_dir(format!("/proc/{}/fd", self.child.id())).unwrap().count()
     }
@@ -82,12 +85,13 @@ impl Drop for Process {
 fn command(descriptors: Option<usize>) -> Command {
     let broker = env!("CARGO_BIN_EXE_ottla-broker");
     let Some(descriptors) = descriptors else { return Command::new(broker) };
+
     let mut command = Command::new("sh");
     command.args(["-c", &format!("ulimit -n {descriptors} && exec \"$0\" \"$@\""), broker]);
     command
 }
 
-/// The first of three ports in a row that nobody has.
+/// The first of three consecutive free ports.
 pub fn free_port() -> u16 {
     loop {
         let probe = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -39,25 +39,26 @@ async fn overrides(client: &mut Client, name: &str) -> Vec<(String, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_alter_configs_does_not_name_is_unset() {
+async fn alter_configs_unsets_omitted_properties() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("retention.ms", "5"), ("segment.ms", "7")]).await;
 
-    for (wrong, code) in [
+    for (invalid, code) in [
         (&[("nonsense", Some("1"))][..], ErrorCode::InvalidConfig),
         (&[("retention.ms", Some("x"))], ErrorCode::InvalidConfig),
         (&[("retention.ms", None)], ErrorCode::InvalidRequest),
     ] {
-        assert_eq!(replace(&mut client, "t", wrong).await, code, "{wrong:?}");
+        assert_eq!(replace(&mut client, "t", invalid).await, code, "{invalid:?}");
     }
     assert_eq!(replace(&mut client, "nowhere", &[]).await, ErrorCode::UnknownTopicOrPartition);
     assert_eq!(overrides(&mut client, "t").await.len(), 2);
 
     let wanted = [("segment.ms", Some("7")), ("max.message.bytes", Some("9000"))];
     assert_eq!(replace(&mut client, "t", &wanted).await, ErrorCode::None);
-    let is = [("max.message.bytes", "9000"), ("segment.ms", "7")].map(|(k, v)| (k.to_owned(), v.to_owned()));
-    assert_eq!(overrides(&mut client, "t").await, is);
+    let expected =
+        [("max.message.bytes", "9000"), ("segment.ms", "7")].map(|(k, v)| (k.to_owned(), v.to_owned()));
+    assert_eq!(overrides(&mut client, "t").await, expected);
 
     assert_eq!(replace(&mut client, "t", &[]).await, ErrorCode::None);
     assert_eq!(overrides(&mut client, "t").await, []);
@@ -65,18 +66,18 @@ async fn what_alter_configs_does_not_name_is_unset() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn resources_are_listed_by_kind() {
+async fn config_resources_are_listed_by_type() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
 
-    for (kinds, expected) in [
+    for (types, expected) in [
         (vec![2], vec![(2, "t")]),
         (vec![4], vec![(4, "1")]),
         (vec![16, 32], vec![]),
         (vec![], vec![(8, "1"), (4, "1"), (2, "t")]),
     ] {
-        let request = ListConfigResourcesRequest { resource_types: kinds, ..Default::default() };
+        let request = ListConfigResourcesRequest { resource_types: types, ..Default::default() };
         let response = client.call(&request, 1).await;
         let found: Vec<_> =
             response.config_resources.iter().map(|row| (row.resource_type, &*row.resource_name)).collect();
@@ -100,11 +101,11 @@ async fn update(client: &mut Client, feature: &str, level: i16, upgrade_type: i8
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn features_go_up_and_down_only_where_nothing_is_lost() {
+async fn invalid_feature_levels_and_lossy_downgrades_are_rejected() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
 
-    for (feature, level, kind, named) in [
+    for (feature, level, upgrade_type, expected_text) in [
         ("metadata.version", 34, 1, "metadata.version"),
         ("metadata.version", 29, 1, "downgrade"),
         ("metadata.version", 29, 2, "4.4-IV2 to 4.2-IV1"),
@@ -115,10 +116,10 @@ async fn features_go_up_and_down_only_where_nothing_is_lost() {
         ("kraft.version", 0, 2, "downgrade"),
         ("metadata.version", 33, 9, "upgrade type"),
     ] {
-        let (code, message) = update(&mut client, feature, level, kind).await;
+        let (code, message) = update(&mut client, feature, level, upgrade_type).await;
         assert!(
-            code == ErrorCode::InvalidUpdateVersion && message.contains(named),
-            "{feature} {level} {kind}: {code} {message}"
+            code == ErrorCode::InvalidUpdateVersion && message.contains(expected_text),
+            "{feature} {level} {upgrade_type}: {code} {message}"
         );
     }
 

@@ -90,19 +90,18 @@ pub struct Mounted {
 }
 
 impl Mounted {
-    pub fn new(made: &Made, authorities: &str) -> Self {
+    pub fn new(cert: &Made, ca_bundle: &str) -> Self {
         let mut mounted = Self { dir: tempfile::tempdir().unwrap(), version: 0 };
-        mounted.put(made, authorities);
+        mounted.put(cert, ca_bundle);
         mounted
     }
 
-    fn put(&mut self, made: &Made, authorities: &str) {
+    fn put(&mut self, cert: &Made, ca_bundle: &str) {
         self.version += 1;
         let root = self.dir.path();
         let name = format!("..{}", self.version);
         std::fs::create_dir(root.join(&name)).unwrap();
-        for (file, text) in [("tls.crt", &*made.certificate), ("tls.key", &made.key), ("ca.crt", authorities)]
-        {
+        for (file, text) in [("tls.crt", &*cert.certificate), ("tls.key", &cert.key), ("ca.crt", ca_bundle)] {
             std::fs::write(root.join(&name).join(file), text).unwrap();
         }
 
@@ -137,24 +136,24 @@ fn address(node: &TestNode) -> SocketAddr {
     node.node.admin_address().unwrap()
 }
 
-pub fn identity(made: &Made, authorities: &str) -> Identity {
-    Identity::read(made.certificate.as_bytes(), made.key.as_bytes(), authorities.as_bytes()).unwrap()
+pub fn identity(cert: &Made, ca_bundle: &str) -> Identity {
+    Identity::read(cert.certificate.as_bytes(), cert.key.as_bytes(), ca_bundle.as_bytes()).unwrap()
 }
 
 /// An admin client that expects the server name `name`.
-fn client(address: SocketAddr, made: &Made, trusted: &str, name: &str) -> AdminClient {
-    AdminClient::new(&identity(made, trusted), address.to_string(), name, TEST_TIMEOUT).unwrap()
+fn client(address: SocketAddr, cert: &Made, trusted: &str, name: &str) -> AdminClient {
+    AdminClient::new(&identity(cert, trusted), address.to_string(), name, TEST_TIMEOUT).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_port_is_where_configured() {
+async fn the_admin_port_listens_only_if_configured() {
     let node = TestNode::start().await;
-    assert_eq!(node.node.admin_address(), None, "unless it is asked for there is none");
+    assert_eq!(node.node.admin_address(), None, "disabled by default");
     node.stop().await;
 
-    let ours = Authority::new("ours");
-    let node = start(&Mounted::new(&ours.node("node"), &ours.pem())).await;
-    let state = client(address(&node), &ours.operator(), &ours.pem(), "node").state().await.unwrap();
+    let ca = Authority::new("ours");
+    let node = start(&Mounted::new(&ca.node("node"), &ca.pem())).await;
+    let state = client(address(&node), &ca.operator(), &ca.pem(), "node").state().await.unwrap();
     assert_eq!(
         (state.node, state.ready, &*state.roles),
         (1, true, &["broker".into(), "controller".into()][..])
@@ -168,11 +167,11 @@ async fn the_port_is_where_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn traffic_and_ends_are_told_and_what_a_follower_copies_is_not_out() {
-    let ours = Authority::new("ours");
-    let mounted = Mounted::new(&ours.node("node"), &ours.pem());
+async fn reports_end_offsets_and_traffic_excluding_replication() {
+    let ca = Authority::new("ours");
+    let mounted = Mounted::new(&ca.node("node"), &ca.pem());
     let pair = Pair::start_with(&borrowed(&mounted.settings()), &[]).await;
-    let asked = client(pair.controller.admin_address().unwrap(), &ours.operator(), &ours.pem(), "node");
+    let admin = client(pair.controller.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node");
 
     let mut producer = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     producer.create_on("copied", &[1, 2]).await;
@@ -181,98 +180,98 @@ async fn traffic_and_ends_are_told_and_what_a_follower_copies_is_not_out() {
     pair.controller.broker().until(|image| image.topics.by_name("copied").is_some()).await;
     assert_eq!(producer.produce("copied", 0, records).await.error_code, 0);
 
-    let activity = asked.activity().await.unwrap();
+    let activity = admin.activity().await.unwrap();
     assert_eq!((activity.records_in, activity.bytes_in, activity.bytes_out), (2, size, 0));
-    assert_eq!(asked.progress().await.unwrap().ends["copied"], [(0, 2)]);
+    assert_eq!(admin.progress().await.unwrap().ends["copied"], [(0, 2)]);
 
     producer.fetch("copied", 0, 0).await;
-    assert_eq!(asked.activity().await.unwrap().bytes_out, size);
+    assert_eq!(admin.activity().await.unwrap().bytes_out, size);
     pair.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_files_are_where_configured() {
-    let ours = Authority::new("ours");
+async fn tls_files_are_read_from_the_configured_paths() {
+    let ca = Authority::new("ours");
     let foreign = Authority::new("foreign");
-    let both = ours.pem() + &foreign.pem();
-    let first = Mounted::new(&ours.node("first"), &ours.pem());
-    let second = Mounted::new(&ours.node("second"), &both);
+    let both = ca.pem() + &foreign.pem();
+    let first = Mounted::new(&ca.node("first"), &ca.pem());
+    let second = Mounted::new(&ca.node("second"), &both);
 
-    for (mounted, name, takes_foreign) in [(&first, "first", false), (&second, "second", true)] {
+    for (mounted, name, trusts_foreign) in [(&first, "first", false), (&second, "second", true)] {
         let node = start(mounted).await;
-        let asked = client(address(&node), &ours.operator(), &ours.pem(), name);
-        assert_eq!(asked.state().await.unwrap().node, 1);
-        let asked = client(address(&node), &foreign.operator(), &both, name);
-        assert_eq!(asked.state().await.is_ok(), takes_foreign, "{name}");
+        let admin = client(address(&node), &ca.operator(), &ca.pem(), name);
+        assert_eq!(admin.state().await.unwrap().node, 1);
+        let admin = client(address(&node), &foreign.operator(), &both, name);
+        assert_eq!(admin.state().await.is_ok(), trusts_foreign, "{name}");
         node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_shows_no_certificate_of_the_clusters_for_asking_is_refused() {
-    let ours = Authority::new("ours");
+async fn rejects_clients_without_a_valid_client_certificate_from_the_cluster_ca() {
+    let ca = Authority::new("ours");
     let foreign = Authority::new("foreign");
-    let node = start(&Mounted::new(&ours.node("node"), &ours.pem())).await;
-    let ask = async |made: &Made, trusted: &str, name: &str| {
-        client(address(&node), made, trusted, name).state().await
+    let node = start(&Mounted::new(&ca.node("node"), &ca.pem())).await;
+    let get_state = async |cert: &Made, trusted: &str, name: &str| {
+        client(address(&node), cert, trusted, name).state().await
     };
-    let both = ours.pem() + &foreign.pem();
+    let both = ca.pem() + &foreign.pem();
 
-    assert!(ask(&ours.operator(), &both, "node").await.is_ok());
-    let expired = ours.issue("operator", ExtendedKeyUsagePurpose::ClientAuth, 2020);
+    assert!(get_state(&ca.operator(), &both, "node").await.is_ok());
+    let expired = ca.issue("operator", ExtendedKeyUsagePurpose::ClientAuth, 2020);
     // The last one is another node's certificate, which is only valid for server authentication.
-    for stranger in [foreign.operator(), expired, ours.node("node")] {
-        let refused = ask(&stranger, &both, "node").await;
-        assert!(matches!(refused, Err(AdminError::Io { .. })), "{refused:?}");
+    for invalid_cert in [foreign.operator(), expired, ca.node("node")] {
+        let result = get_state(&invalid_cert, &both, "node").await;
+        assert!(matches!(result, Err(AdminError::Io { .. })), "{result:?}");
     }
     // The client also verifies the server's certificate.
-    for (trusted, name, why) in
-        [(foreign.pem(), "node", "UnknownIssuer"), (ours.pem(), "elsewhere", "not valid for name")]
+    for (trusted, name, reason) in
+        [(foreign.pem(), "node", "UnknownIssuer"), (ca.pem(), "elsewhere", "not valid for name")]
     {
-        let told = ask(&ours.operator(), &trusted, name).await.unwrap_err().to_string();
-        assert!(told.contains(why), "{told}");
+        let message = get_state(&ca.operator(), &trusted, name).await.unwrap_err().to_string();
+        assert!(message.contains(reason), "{message}");
     }
 
-    let nobody =
+    let anonymous =
         rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .unwrap()
-            .with_root_certificates(roots(&ours))
+            .with_root_certificates(roots(&ca))
             .with_no_client_auth();
-    let mut stream = connect(address(&node), nobody, "node").await;
+    let mut stream = connect(address(&node), anonymous, "node").await;
     assert!(self::ask(&mut stream, STATE).await.is_err());
 
     let mut plain = TcpStream::connect(address(&node)).await.unwrap();
     plain.write_all(b"GET /v1/state HTTP/1.1\r\nHost: node\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // A TLS alert, or nothing.
-    drop(tokio::time::timeout(TEST_TIMEOUT, plain.read_to_end(&mut answer)).await.expect("closed in time"));
-    assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
+    drop(tokio::time::timeout(TEST_TIMEOUT, plain.read_to_end(&mut response)).await.expect("closed in time"));
+    assert!(!response.starts_with(b"HTTP"), "{response:?}");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_nodes_ask_each_other_the_operator_alone_is_answered() {
-    let ours = Authority::new("ours");
+async fn only_the_operator_is_accepted_if_nodes_have_client_certificates() {
+    let ca = Authority::new("ours");
     let peer = |name| {
         let usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        ours.issue_for(name, usages, 4000)
+        ca.issue_for(name, usages, 4000)
     };
-    let node = start(&Mounted::new(&peer("node"), &ours.pem())).await;
-    let ask = async |made: &Made| client(address(&node), made, &ours.pem(), "node").state().await;
+    let node = start(&Mounted::new(&peer("node"), &ca.pem())).await;
+    let get_state = async |cert: &Made| client(address(&node), cert, &ca.pem(), "node").state().await;
 
-    let operator = ours.issue(OPERATOR, ExtendedKeyUsagePurpose::ClientAuth, 4000);
-    assert!(ask(&operator).await.is_ok());
-    for other in [peer("node"), peer("another"), ours.operator()] {
-        let refused = ask(&other).await;
-        assert!(matches!(refused, Err(AdminError::Io { .. })), "{refused:?}");
+    let operator = ca.issue(OPERATOR, ExtendedKeyUsagePurpose::ClientAuth, 4000);
+    assert!(get_state(&operator).await.is_ok());
+    for other in [peer("node"), peer("another"), ca.operator()] {
+        let result = get_state(&other).await;
+        assert!(matches!(result, Err(AdminError::Io { .. })), "{result:?}");
     }
     node.stop().await;
 }
 
-fn roots(authority: &Authority) -> rustls::RootCertStore {
+fn roots(ca: &Authority) -> rustls::RootCertStore {
     let mut roots = rustls::RootCertStore::empty();
-    let der = rustls::pki_types::CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap();
+    let der = rustls::pki_types::CertificateDer::from_pem_slice(ca.pem().as_bytes()).unwrap();
     roots.add(der).unwrap();
     roots
 }
@@ -291,13 +290,13 @@ async fn connect(
 async fn ask(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<String> {
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n").as_bytes()).await?;
 
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     loop {
         let mut buffer = [0; 4096];
         let count = tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut buffer)).await??;
-        answer.extend_from_slice(&buffer[..count]);
+        response.extend_from_slice(&buffer[..count]);
 
-        let text = String::from_utf8_lossy(&answer).into_owned();
+        let text = String::from_utf8_lossy(&response).into_owned();
         let length = text.lines().find_map(|line| line.strip_prefix("content-length: "));
         let length: usize = length.and_then(|length| length.parse().ok()).unwrap_or(usize::MAX);
         if text.split_once("\r\n\r\n").is_some_and(|(_, body)| body.len() >= length) {
@@ -312,7 +311,7 @@ async fn ask(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<S
 /// Waits until the node presents `wanted` to new connections.
 async fn until_served(node: &TestNode, client: &Identity, wanted: &Made) {
     let wanted = rustls::pki_types::CertificateDer::from_pem_slice(wanted.certificate.as_bytes()).unwrap();
-    let until = tokio::time::Instant::now() + TEST_TIMEOUT;
+    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     loop {
         let stream = TcpStream::connect(address(node)).await.unwrap();
         let connector = TlsConnector::from(Arc::new(client.client().unwrap()));
@@ -321,7 +320,7 @@ async fn until_served(node: &TestNode, client: &Identity, wanted: &Made) {
         {
             return;
         }
-        assert!(tokio::time::Instant::now() < until, "the new certificate is not served");
+        assert!(tokio::time::Instant::now() < deadline, "the new certificate is not served");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
@@ -330,121 +329,124 @@ async fn until_served(node: &TestNode, client: &Identity, wanted: &Made) {
 const TWO_LOOKS: Duration = Duration::from_millis(4500);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn renewed_certificates_are_served_to_new_connections_and_old_ones_live_on() {
-    let ours = Authority::new("ours");
-    let next = Authority::new("next");
-    let both = ours.pem() + &next.pem();
-    let first = ours.node("node");
-    let mut mounted = Mounted::new(&first, &ours.pem());
+async fn renewed_certificates_apply_to_new_connections_and_existing_ones_stay_open() {
+    let old_ca = Authority::new("ours");
+    let new_ca = Authority::new("next");
+    let both = old_ca.pem() + &new_ca.pem();
+    let first = old_ca.node("node");
+    let mut mounted = Mounted::new(&first, &old_ca.pem());
     let node = start(&mounted).await;
 
-    let old = identity(&ours.operator(), &both);
+    let old = identity(&old_ca.operator(), &both);
     until_served(&node, &old, &first).await;
     let mut connection = connect(address(&node), old.client().unwrap(), "node").await;
     assert!(ask(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"));
 
     // Invalid updates are ignored: an expired certificate, a mismatched key, an untrusted issuer, empty
     // files.
-    let expired = ours.issue("node", ExtendedKeyUsagePurpose::ServerAuth, 2020);
-    let mixed = Made { certificate: ours.node("node").certificate, key: first.key.clone() };
+    let expired = old_ca.issue("node", ExtendedKeyUsagePurpose::ServerAuth, 2020);
+    let mixed = Made { certificate: old_ca.node("node").certificate, key: first.key.clone() };
     let empty = Made { certificate: String::new(), key: String::new() };
-    for (wrong, authorities) in
-        [(&expired, ours.pem()), (&mixed, ours.pem()), (&next.node("node"), ours.pem()), (&empty, ours.pem())]
-    {
-        mounted.put(wrong, &authorities);
+    for (invalid, ca_bundle) in [
+        (&expired, old_ca.pem()),
+        (&mixed, old_ca.pem()),
+        (&new_ca.node("node"), old_ca.pem()),
+        (&empty, old_ca.pem()),
+    ] {
+        mounted.put(invalid, &ca_bundle);
         tokio::time::sleep(TWO_LOOKS).await;
         until_served(&node, &old, &first).await;
     }
 
     // CA rotation: both CAs are trusted while the certificates are replaced.
-    let second = next.node("node");
+    let second = new_ca.node("node");
     mounted.put(&second, &both);
     until_served(&node, &old, &second).await;
-    let new = client(address(&node), &next.operator(), &next.pem(), "node");
+    let new = client(address(&node), &new_ca.operator(), &new_ca.pem(), "node");
     assert_eq!(new.state().await.unwrap().node, 1);
 
     // Then only the new CA is trusted.
-    mounted.put(&second, &next.pem());
+    mounted.put(&second, &new_ca.pem());
     tokio::time::sleep(TWO_LOOKS).await;
-    assert!(client(address(&node), &ours.operator(), &both, "node").state().await.is_err());
+    assert!(client(address(&node), &old_ca.operator(), &both, "node").state().await.is_err());
     assert!(new.state().await.is_ok());
-    assert!(ask(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"), "it began before");
+    assert!(ask(&mut connection, STATE).await.unwrap().starts_with("HTTP/1.1 200"), "existing connection");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_certificates_serves_clients_and_its_port_when_they_come() {
-    let ours = Authority::new("ours");
-    let made = ours.node("node");
-    let mut mounted = Mounted::new(&made, &ours.pem());
+async fn a_node_starts_without_certificates_and_loads_them_when_they_appear() {
+    let ca = Authority::new("ours");
+    let cert = ca.node("node");
+    let mut mounted = Mounted::new(&cert, &ca.pem());
     std::fs::remove_file(mounted.path("tls.key")).unwrap();
 
     let node = start(&mounted).await;
-    let asked = client(address(&node), &ours.operator(), &ours.pem(), "node");
-    assert!(asked.state().await.is_err());
+    let admin = client(address(&node), &ca.operator(), &ca.pem(), "node");
+    assert!(admin.state().await.is_err());
     node.client().await.create_topic("t", 1, &[]).await;
 
-    mounted.put(&made, &ours.pem());
-    until_served(&node, &identity(&ours.operator(), &ours.pem()), &made).await;
-    assert!(asked.state().await.is_ok());
+    mounted.put(&cert, &ca.pem());
+    until_served(&node, &identity(&ca.operator(), &ca.pem()), &cert).await;
+    assert!(admin.state().await.is_ok());
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lone_node_may_always_stop_and_has_caught_up() {
-    let ours = Authority::new("ours");
-    let node = start(&Mounted::new(&ours.node("node"), &ours.pem())).await;
+async fn a_single_node_may_always_stop_and_is_caught_up() {
+    let ca = Authority::new("ours");
+    let node = start(&Mounted::new(&ca.node("node"), &ca.pem())).await;
     node.client().await.create_topic("t", 2, &[]).await;
-    let asked = client(address(&node), &ours.operator(), &ours.pem(), "node");
+    let admin = client(address(&node), &ca.operator(), &ca.pem(), "node");
 
-    let Permit::Granted { for_ms, cost } = asked.ask_permit(1, 1).await.unwrap() else { panic!("refused") };
+    let Permit::Granted { for_ms, cost } = admin.ask_permit(1, 1).await.unwrap() else { panic!("refused") };
     assert!((1..=30_000).contains(&for_ms) && cost.majority, "{for_ms}");
     assert_eq!(cost.partitions, ["t-0", "t-1"]);
-    asked.return_permit(1).await.unwrap();
-    assert_eq!(asked.ask_permit(7, 1).await.unwrap(), Permit::NotNeeded, "no such node");
+    admin.return_permit(1).await.unwrap();
+    assert_eq!(admin.ask_permit(7, 1).await.unwrap(), Permit::NotNeeded, "no such node");
 
-    let all = CaughtUp {
+    let expected = CaughtUp {
         caught_up: true,
         logs: Some(Logs::default()),
         coordinators_loaded: true,
         ..CaughtUp::default()
     };
-    let told = asked.caught_up().await.unwrap();
-    assert!(told.open_for_ms.is_some());
-    assert_eq!(CaughtUp { open_for_ms: None, ..told }, all);
+    let reported = admin.caught_up().await.unwrap();
+    assert!(reported.open_for_ms.is_some());
+    assert_eq!(CaughtUp { open_for_ms: None, ..reported }, expected);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_logs_that_a_start_opens_are_told() {
-    let ours = Authority::new("ours");
-    let mounted = Mounted::new(&ours.node("node"), &ours.pem());
+async fn reports_the_logs_opened_at_startup() {
+    let ca = Authority::new("ours");
+    let mounted = Mounted::new(&ca.node("node"), &ca.pem());
     let node = start(&mounted).await;
     node.client().await.create_topic("t", 5, &[]).await;
 
     let node = node.restart(&borrowed(&mounted.settings())).await;
-    let asked = client(address(&node), &ours.operator(), &ours.pem(), "node");
-    let told = asked.caught_up().await.unwrap();
-    assert_eq!(told.logs, Some(Logs { found: 5, opened: 5 }));
-    assert!(told.open_for_ms.is_some());
+    let admin = client(address(&node), &ca.operator(), &ca.pem(), "node");
+    let reported = admin.caught_up().await.unwrap();
+    assert_eq!(reported.logs, Some(Logs { found: 5, opened: 5 }));
+    assert!(reported.open_for_ms.is_some());
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_not_the_active_controller_says_who_is() {
-    let ours = Authority::new("ours");
-    let mounted = Mounted::new(&ours.node("node"), &ours.pem());
+async fn a_broker_redirects_permit_requests_to_the_active_controller() {
+    let ca = Authority::new("ours");
+    let mounted = Mounted::new(&ca.node("node"), &ca.pem());
     let settings = mounted.settings();
     let pair = Pair::start_with(&borrowed(&settings), &borrowed(&settings)).await;
-    let asked = |node: &ottla_broker::node::Node| {
-        client(node.admin_address().unwrap(), &ours.operator(), &ours.pem(), "node")
+    let admin_client = |node: &ottla_broker::node::Node| {
+        client(node.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node")
     };
-    let controller = asked(&pair.controller);
-    let broker = asked(&pair.broker);
+    let controller = admin_client(&pair.controller);
+    let broker = admin_client(&pair.broker);
 
-    for elsewhere in [broker.ask_permit(2, 1).await.map(drop), broker.return_permit(2).await] {
-        let Err(AdminError::NotActive(NotActive { active_controller })) = elsewhere else {
-            panic!("{elsewhere:?}")
+    for result in [broker.ask_permit(2, 1).await.map(drop), broker.return_permit(2).await] {
+        let Err(AdminError::NotActive(NotActive { active_controller })) = result else {
+            panic!("{result:?}")
         };
         assert_eq!(active_controller, Some(1));
     }
@@ -463,7 +465,7 @@ async fn a_broker_that_is_not_the_active_controller_says_who_is() {
 async fn told_of_the_other(client: &mut Client) -> Option<(String, i32)> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     let metadata = client.call(&request, 12).await;
-    let broker = metadata.brokers.iter().find(|it| it.node_id == 2)?;
+    let broker = metadata.brokers.iter().find(|broker| broker.node_id == 2)?;
     Some((broker.host.to_string(), broker.port))
 }
 
@@ -473,67 +475,67 @@ fn found_at(host: &str, port: u16) -> Addresses {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_told_of_its_new_address_serves_on_and_clients_are_told_of_it() {
-    let ours = Authority::new("ours");
-    let mounted = Mounted::new(&ours.node("node"), &ours.pem());
+async fn advertised_addresses_change_without_a_restart() {
+    let ca = Authority::new("ours");
+    let mounted = Mounted::new(&ca.node("node"), &ca.pem());
     let settings = mounted.settings();
     let pair = Pair::start_with(&[], &borrowed(&settings)).await;
-    let asked = client(pair.broker.admin_address().unwrap(), &ours.operator(), &ours.pem(), "node");
+    let admin = client(pair.broker.admin_address().unwrap(), &ca.operator(), &ca.pem(), "node");
     let own = pair.broker.address("PLAINTEXT").unwrap();
-    assert_eq!(asked.addresses().await.unwrap(), found_at("127.0.0.1", own.port()));
-    let before = asked.state().await.unwrap().broker;
+    assert_eq!(admin.addresses().await.unwrap(), found_at("127.0.0.1", own.port()));
+    let before = admin.state().await.unwrap().broker;
     let mut clients = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
 
     for (host, port) in [("kafka-2.example.org", 443), ("2001:db8::7", 31_000), ("127.0.0.1", own.port())] {
         let began = std::time::Instant::now();
-        asked.set_addresses(&found_at(host, port)).await.unwrap();
+        admin.set_addresses(&found_at(host, port)).await.unwrap();
         let new = Some((host.to_owned(), i32::from(port)));
         while told_of_the_other(&mut clients).await != new {
-            assert!(began.elapsed() < TEST_TIMEOUT, "not told of {host}");
+            assert!(began.elapsed() < TEST_TIMEOUT, "{host} is not advertised");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         println!("clients are told after {:?}", began.elapsed());
 
         // The broker receives the metadata update shortly after the controller.
-        while asked.addresses().await.unwrap() != found_at(host, port) {
+        while admin.addresses().await.unwrap() != found_at(host, port) {
             assert!(began.elapsed() < TEST_TIMEOUT, "not registered at {host}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        assert_eq!(asked.state().await.unwrap().broker, before, "as registered as before");
+        assert_eq!(admin.state().await.unwrap().broker, before, "same registration");
     }
 
-    for (wrong, why) in [
+    for (invalid, reason) in [
         (Addresses::default(), "inter-broker listener PLAINTEXT is missing"),
         (found_at("0.0.0.0", 1), "is a wildcard address"),
         (found_at("kafka", 0), "port 0 cannot be advertised"),
         (Addresses(BTreeMap::from([("OTHER".to_owned(), None)])), "unknown listener OTHER"),
     ] {
-        match asked.set_addresses(&wrong).await {
-            Err(AdminError::Refused { code: 400, text }) => assert!(text.contains(why), "{text}"),
+        match admin.set_addresses(&invalid).await {
+            Err(AdminError::Refused { code: 400, text }) => assert!(text.contains(reason), "{text}"),
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(asked.addresses().await.unwrap(), found_at("127.0.0.1", own.port()));
+    assert_eq!(admin.addresses().await.unwrap(), found_at("127.0.0.1", own.port()));
     pair.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_question_is_refused() {
-    let ours = Authority::new("ours");
-    let node = start(&Mounted::new(&ours.node("node"), &ours.pem())).await;
-    let own = identity(&ours.operator(), &ours.pem());
+async fn rejects_invalid_requests() {
+    let ca = Authority::new("ours");
+    let node = start(&Mounted::new(&ca.node("node"), &ca.pem())).await;
+    let own = identity(&ca.operator(), &ca.pem());
     let mut stream = connect(address(&node), own.client().unwrap(), "node").await;
 
     assert!(ask(&mut stream, "/v1/nothing").await.unwrap().starts_with("HTTP/1.1 404"));
     assert!(ask(&mut stream, PERMIT).await.unwrap().starts_with("HTTP/1.1 405"));
     assert!(
         ask(&mut stream, "/metrics").await.unwrap().starts_with("HTTP/1.1 404"),
-        "that is open elsewhere"
+        "metrics have their own port"
     );
 
     let post = format!("POST {PERMIT}");
     let put = format!("PUT {ADDRESSES}");
-    for (question, body, code) in [
+    for (method_and_path, body, code) in [
         (&post, "{}".to_owned(), 400),
         (&post, "x".repeat(5000), 413),
         (&put, "[]".to_owned(), 400),
@@ -542,13 +544,14 @@ async fn what_is_no_question_is_refused() {
         (&put, "x".repeat(5000), 413),
     ] {
         let length = body.len();
-        let request = format!("{question} HTTP/1.1\r\nHost: node\r\nContent-Length: {length}\r\n\r\n{body}");
+        let request =
+            format!("{method_and_path} HTTP/1.1\r\nHost: node\r\nContent-Length: {length}\r\n\r\n{body}");
         let mut stream = connect(address(&node), own.client().unwrap(), "node").await;
         stream.write_all(request.as_bytes()).await.unwrap();
 
-        let mut answer = [0; 12];
-        stream.read_exact(&mut answer).await.unwrap();
-        assert_eq!(String::from_utf8_lossy(&answer), format!("HTTP/1.1 {code}"));
+        let mut status_line = [0; 12];
+        stream.read_exact(&mut status_line).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&status_line), format!("HTTP/1.1 {code}"));
     }
     node.stop().await;
 }

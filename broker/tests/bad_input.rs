@@ -6,12 +6,12 @@ use ottla_wire::{Decoder, ErrorCode, Message as _, Str};
 use tokio::io::AsyncWriteExt as _;
 
 /// Runs `misbehave` on one connection, and checks that another, older connection still works.
-async fn unharmed(node: &TestNode, harm: impl AsyncFnOnce(&mut Client)) {
+async fn unharmed(node: &TestNode, misbehave: impl AsyncFnOnce(&mut Client)) {
     let mut other = node.client().await;
     let mut bad = node.client().await;
     let before = other.produce("t", 0, batch(&["before"], None)).await;
 
-    harm(&mut bad).await;
+    misbehave(&mut bad).await;
     let after = other.produce("t", 0, batch(&["after"], None)).await;
     assert_eq!((after.error_code, after.base_offset), (0, before.base_offset + 1));
 }
@@ -23,7 +23,7 @@ async fn node() -> TestNode {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn broken_frames_close_the_connection() {
+async fn malformed_frames_close_the_connection() {
     let node = node().await;
     let frames: [(&str, Vec<u8>); 5] = [
         ("a negative length", (-1_i32).to_be_bytes().to_vec()),
@@ -33,10 +33,10 @@ async fn broken_frames_close_the_connection() {
         ("an unknown version of metadata", framed(&[0, 3, 0x7f, 0, 0, 0, 0, 1, 0xff, 0xff])),
     ];
 
-    for (what, bytes) in frames {
+    for (case, bytes) in frames {
         unharmed(&node, async |client: &mut Client| {
             client.socket.write_all(&bytes).await.unwrap();
-            assert!(client.is_closed().await, "{what}");
+            assert!(client.is_closed().await, "{case}");
         })
         .await;
     }
@@ -44,7 +44,7 @@ async fn broken_frames_close_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_behind_the_body_are_ignored_as_by_kafka() {
+async fn trailing_bytes_are_ignored_as_in_kafka() {
     let node = node().await;
     let mut client = node.client().await;
     let request = ottla_wire::encode_request(&ApiVersionsRequest::default(), 0, 1, None).unwrap();
@@ -57,7 +57,7 @@ async fn bytes_behind_the_body_are_ignored_as_by_kafka() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_half_frame_is_dropped_with_its_connection() {
+async fn a_partial_frame_is_dropped_with_its_connection() {
     let node = node().await;
     unharmed(&node, async |client: &mut Client| {
         client.socket.write_all(&1000_i32.to_be_bytes()).await.unwrap();
@@ -70,7 +70,7 @@ async fn a_half_frame_is_dropped_with_its_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lengths_within_a_frame_are_not_believed() {
+async fn lengths_inside_a_frame_are_validated() {
     let node = node().await;
     // A Metadata v1 and a Produce v9 request, each with an array length in the billions.
     let metadata = [&[0, 3, 0, 1, 0, 0, 0, 1, 0xff, 0xff][..], &i32::MAX.to_be_bytes()].concat();
@@ -88,7 +88,7 @@ async fn lengths_within_a_frame_are_not_believed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
+async fn an_unknown_api_versions_version_gets_a_v0_response() {
     let node = node().await;
     let mut client = node.client().await;
     client.send_frame(&[0, 18, 0x7f, 0, 0, 0, 0, 42, 0xff, 0xff, 1, 2, 3]).await;
@@ -115,7 +115,7 @@ async fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bad_batches_are_refused_and_nothing_is_appended() {
+async fn invalid_batches_are_rejected_and_not_appended() {
     let node = node().await;
     let mut client = node.client().await;
     let good = batch(&["good"], None);
@@ -123,27 +123,27 @@ async fn bad_batches_are_refused_and_nothing_is_appended() {
     *bad_crc.last_mut().unwrap() ^= 1;
     let mut old_magic = good.to_vec();
     old_magic[16] = 1;
-    let cut = good[..good.len() - 1].to_vec();
+    let truncated = good[..good.len() - 1].to_vec();
     let two = [good.to_vec(), good.to_vec()].concat();
     let cases = [
         ("bad crc", bad_crc, ErrorCode::CorruptMessage),
         ("old magic", old_magic, ErrorCode::InvalidRecord),
         ("two batches", two, ErrorCode::InvalidRecord),
-        ("cut short", cut, ErrorCode::InvalidRecord),
+        ("cut short", truncated, ErrorCode::InvalidRecord),
         ("nothing", Vec::new(), ErrorCode::InvalidRecord),
     ];
 
-    for (what, bytes, expected) in cases {
+    for (case, bytes, expected) in cases {
         let response = client.produce("t", 0, bytes.into()).await;
         let code = ErrorCode::try_from(response.error_code).unwrap();
-        assert_eq!(code, expected, "{what}: {:?}", response.error_message);
+        assert_eq!(code, expected, "{case}: {:?}", response.error_message);
     }
     assert_eq!(client.list_offset("t", 0, -1).await, 0);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_never_reads_stops_being_read() {
+async fn a_client_that_never_reads_gets_backpressure() {
     let node = node().await;
     let value = "x".repeat(500_000);
     let mut client = node.client().await;
@@ -151,13 +151,13 @@ async fn a_client_that_never_reads_stops_being_read() {
         client.produce("t", 0, batch(&[&value], None)).await;
     }
 
-    unharmed(&node, async |deaf: &mut Client| {
+    unharmed(&node, async |stalled: &mut Client| {
         // Each response is 10 MB and none is read, so the broker must soon stop reading requests.
         let mut request = fetch_request("t", 0, 0);
         request.topics[0].partitions[0].partition_max_bytes = 10 << 20;
         let flood = async {
             loop {
-                deaf.send(&request, 12).await;
+                stalled.send(&request, 12).await;
             }
         };
         let blocked = tokio::time::timeout(std::time::Duration::from_secs(2), flood).await;

@@ -31,15 +31,15 @@ async fn gauge(node: &TestNode, name: &str) -> usize {
 }
 
 /// Waits until the gauge `name` satisfies `condition`.
-pub async fn until(node: &TestNode, name: &str, fits: impl Fn(usize) -> bool) {
-    let begun = Instant::now();
+pub async fn until(node: &TestNode, name: &str, condition: impl Fn(usize) -> bool) {
+    let started = Instant::now();
     loop {
         let value = gauge(node, name).await;
-        if fits(value) {
+        if condition(value) {
             return;
         }
 
-        assert!(begun.elapsed() < TEST_TIMEOUT, "{name} is still {value}");
+        assert!(started.elapsed() < TEST_TIMEOUT, "{name} is still {value}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -65,7 +65,7 @@ fn many_descriptors() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_announced_and_not_sent_costs_nothing() {
+async fn a_length_prefix_alone_reserves_no_memory() {
     let node = node_with_budget().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
@@ -107,30 +107,30 @@ async fn ordinary_requests_do_not_wait_for_large_ones() {
 
 /// A connection that stalls in the middle of a large frame is closed once another request needs its memory.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_stops_in_the_middle_does_not_lock_out_others() {
+async fn a_stalled_sender_does_not_block_other_clients() {
     let node = node_with_budget().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
 
-    let mut alone = begun(&node, 90 * MIB, 50_000).await;
+    let mut stalled = begun(&node, 90 * MIB, 50_000).await;
     until(&node, USED, |used| used == 90 * MIB).await;
 
     // Long enough for the broker to close the connection if another request were waiting.
     tokio::time::sleep(Duration::from_secs(6)).await;
-    alone.socket.write_all(&[0]).await.unwrap();
-    assert_eq!(gauge(&node, USED).await, 90 * MIB, "nobody waits");
+    stalled.socket.write_all(&[0]).await.unwrap();
+    assert_eq!(gauge(&node, USED).await, 90 * MIB, "no other request is waiting");
 
     let request = produce_request("t", 0, sized(30 * MIB), -1);
     client.send(&request, 9).await;
     let (_, response) = client.receive::<ProduceRequest>(9).await;
     assert_eq!(only_partition(response).error_code, 0);
-    assert!(alone.is_closed().await);
+    assert!(stalled.is_closed().await);
     until(&node, USED, |used| used == 0).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_requests_are_served_in_turn_within_the_budget() {
+async fn large_requests_queue_to_stay_within_the_memory_limit() {
     const SENDERS: usize = 6;
     const SIZE: usize = 60 * MIB;
     let node = node_with_budget().await;
@@ -146,26 +146,26 @@ async fn large_requests_are_served_in_turn_within_the_budget() {
         senders.spawn(async move { client.produce("t", 0, records).await.error_code });
     }
 
-    let mut most = 0;
+    let mut peak = 0;
     let mut done = 0;
     while done < SENDERS {
         tokio::select! {
-            answer = senders.join_next() => {
-                assert_eq!(answer.unwrap().unwrap(), 0);
+            result = senders.join_next() => {
+                assert_eq!(result.unwrap().unwrap(), 0);
                 done += 1;
             }
-            used = gauge(&node, USED) => most = most.max(used),
+            used = gauge(&node, USED) => peak = peak.max(used),
         }
     }
 
-    assert!((SIZE..=BUDGET).contains(&most), "{most} bytes were used at the most");
+    assert!((SIZE..=BUDGET).contains(&peak), "{peak} bytes at the peak");
     assert_eq!(client.list_offset("t", 0, -1).await, SENDERS as i64);
     until(&node, USED, |used| used == 0).await;
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn fetches_that_nobody_reads_hold_no_memory() {
+async fn unread_fetch_responses_use_no_memory() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
@@ -198,13 +198,13 @@ async fn fetches_that_nobody_reads_hold_no_memory() {
 /// For responses built in memory, the broker stops reading a connection after a few, and limits the total
 /// size.
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_that_nobody_reads_are_bounded() {
+async fn unread_responses_use_bounded_memory() {
     const TOPICS: usize = 30;
     // Unsent responses may use half of the limit.
     const ALLOWED: usize = 2 * MIB;
-    let budget = (2 * ALLOWED).to_string();
+    let limit = (2 * ALLOWED).to_string();
     let small = ("socket.request.max.bytes", "1000000");
-    let node = TestNode::start_with(&[("queued.max.request.bytes", &budget), small]).await;
+    let node = TestNode::start_with(&[("queued.max.request.bytes", &limit), small]).await;
     let mut client = node.client().await;
     for topic in 0..TOPICS {
         client.create_topic(&format!("topic-{topic}-{}", "x".repeat(200)), 100, &[]).await;
@@ -237,7 +237,7 @@ async fn answers_that_nobody_reads_are_bounded() {
 /// Measures the memory used by idle connections and barely started frames. The broker runs as a separate
 /// process so that nothing else is counted.
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_cost_little() {
+async fn connections_use_little_memory() {
     let descriptors = usize::try_from(many_descriptors()).unwrap_or(usize::MAX);
     let idle = 2000.min(descriptors - 200);
     let dir = tempfile::tempdir().unwrap();
@@ -252,8 +252,8 @@ async fn connections_cost_little() {
     for _ in idle / 10..idle {
         clients.push(used_once(&broker).await);
     }
-    let each = broker.resident().saturating_sub(before) / (idle - idle / 10);
-    assert!(each < 16 * 1024, "{each} bytes for each");
+    let per_connection = broker.resident().saturating_sub(before) / (idle - idle / 10);
+    assert!(per_connection < 16 * 1024, "{per_connection} bytes per connection");
 
     let before = broker.resident();
     for client in clients.iter_mut().take(300) {
@@ -261,8 +261,8 @@ async fn connections_cost_little() {
         client.socket.write_all(&[0]).await.unwrap();
     }
     assert!(is_served(clients.last_mut().unwrap(), TEST_TIMEOUT).await);
-    let grown = broker.resident().saturating_sub(before);
-    assert!(grown < 16 * MIB, "{grown} bytes for 300 frames of 100 MiB that were announced");
+    let growth = broker.resident().saturating_sub(before);
+    assert!(growth < 16 * MIB, "{growth} bytes for 300 frames of 100 MiB that were announced");
 }
 
 async fn used_once(broker: &Process) -> Client {
@@ -273,26 +273,26 @@ async fn used_once(broker: &Process) -> Client {
 
 /// A frame can arrive in chunks of any size, immediately followed by the next frame.
 #[tokio::test(flavor = "multi_thread")]
-async fn frames_of_all_sizes_follow_each_other() {
+async fn frames_of_all_sizes_can_be_pipelined() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
 
     let sizes = [10, 4000, 4096, 32_700, 32_768, 33_000, 70_000, MIB - 500, MIB, MIB + 1, 3 * MIB, 20];
-    let mut all = Vec::new();
+    let mut stream = Vec::new();
     for (number, size) in (1_i32..).zip(sizes) {
         let request = produce_request("t", 0, sized(size), -1);
         let parts = ottla_wire::encode_request(&request, 9, number, None).unwrap();
         let frame = parts.into_bytes().unwrap();
-        all.extend_from_slice(&i32::try_from(frame.len()).unwrap().to_be_bytes());
-        all.extend_from_slice(&frame);
+        stream.extend_from_slice(&i32::try_from(frame.len()).unwrap().to_be_bytes());
+        stream.extend_from_slice(&frame);
     }
 
-    for piece in [all.len(), 50_001] {
+    for piece in [stream.len(), 50_001] {
         let mut client = node.client().await;
         let (mut read, mut write) = client.socket.split();
         let sending = async {
-            for piece in all.chunks(piece) {
+            for piece in stream.chunks(piece) {
                 write.write_all(piece).await.unwrap();
             }
         };
@@ -305,8 +305,8 @@ async fn frames_of_all_sizes_follow_each_other() {
         };
         tokio::time::timeout(TEST_TIMEOUT, async { tokio::join!(sending, receiving) }).await.unwrap();
 
-        let answered = client.call(&ApiVersionsRequest::default(), 0).await;
-        assert_eq!(answered.error_code, 0);
+        let response = client.call(&ApiVersionsRequest::default(), 0).await;
+        assert_eq!(response.error_code, 0);
     }
 
     assert_eq!(client.list_offset("t", 0, -1).await, 2 * sizes.len() as i64);
@@ -320,7 +320,7 @@ async fn frames_of_all_sizes_follow_each_other() {
 
 /// This runtime has one worker, and the test's synchronous I/O blocks it.
 #[tokio::test]
-async fn a_blocked_worker_holds_up_no_listener_and_no_probe() {
+async fn a_blocked_worker_delays_neither_listeners_nor_probes() {
     use std::io::{Read as _, Write as _};
 
     let node = TestNode::start_with(&[("max.connections.per.ip", "1")]).await;

@@ -41,7 +41,7 @@ impl Controller {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_says_what_it_serves_and_nothing_of_brokers() {
+async fn supports_only_controller_apis() {
     let mut controller = Controller::start().await;
     let request = ApiVersionsRequest {
         client_software_name: "t".into(),
@@ -53,27 +53,27 @@ async fn it_says_what_it_serves_and_nothing_of_brokers() {
     let mut keys: Vec<i16> = response.api_keys.iter().map(|range| range.api_key).collect();
     keys.sort_unstable();
     // The APIs of Kafka's controller listener, except those that Ottla handles only on brokers.
-    let kafkas = [
+    let expected = [
         1, 17, 18, 19, 20, 29, 30, 31, 32, 33, 36, 37, 38, 39, 40, 43, 44, 45, 46, 49, 51, 52, 53, 54, 55,
         56, 57, 58, 59, 60, 62, 63, 64, 67, 70, 73, 80, 81, 82, 94,
     ];
-    assert_eq!(keys, kafkas);
+    assert_eq!(keys, expected);
     assert!(response.finalized_features.iter().any(|feature| &*feature.name == "metadata.version"));
 
     controller.client.send(&MetadataRequest::default(), 12).await;
-    assert!(controller.client.is_closed().await, "it is no broker");
+    assert!(controller.client.is_closed().await, "Metadata is a broker API");
     controller.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_registers_lives_and_is_forgotten() {
+async fn a_broker_registers_heartbeats_and_is_unregistered() {
     let mut controller = Controller::start().await;
     let registration = registration(7, controller.cluster_id());
     let client = &mut controller.client;
 
-    let elsewhere = BrokerRegistrationRequest { cluster_id: "other".into(), ..registration.clone() };
-    let refused = client.call(&elsewhere, 4).await.error_code;
-    assert_eq!(refused, ErrorCode::InconsistentClusterId.code());
+    let wrong_cluster = BrokerRegistrationRequest { cluster_id: "other".into(), ..registration.clone() };
+    let error_code = client.call(&wrong_cluster, 4).await.error_code;
+    assert_eq!(error_code, ErrorCode::InconsistentClusterId.code());
     let registered = client.call(&registration, 4).await;
     assert_eq!(registered.error_code, 0);
 
@@ -102,14 +102,14 @@ async fn a_broker_registers_lives_and_is_forgotten() {
     let assign = AssignReplicasToDirsRequest { broker_id: 7, broker_epoch: 0, ..Default::default() };
     assert_eq!(client.call(&assign, 0).await.error_code, ErrorCode::StaleBrokerEpoch.code());
 
-    let forget = UnregisterBrokerRequest { broker_id: 7, ..Default::default() };
-    assert_eq!(client.call(&forget, 0).await.error_code, 0);
-    assert_eq!(client.call(&forget, 0).await.error_code, ErrorCode::BrokerIdNotRegistered.code());
+    let unregister = UnregisterBrokerRequest { broker_id: 7, ..Default::default() };
+    assert_eq!(client.call(&unregister, 0).await.error_code, 0);
+    assert_eq!(client.call(&unregister, 0).await.error_code, ErrorCode::BrokerIdNotRegistered.code());
     controller.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_metadata_log_is_read_by_others_of_the_cluster() {
+async fn nodes_of_the_same_cluster_can_fetch_the_metadata_log() {
     let mut controller = Controller::start().await;
     let cluster_id = controller.cluster_id();
     let client = &mut controller.client;
@@ -178,23 +178,23 @@ async fn the_metadata_log_is_read_by_others_of_the_cluster() {
         }],
         ..Default::default()
     };
-    let voted = client.call(&vote, 2).await;
-    let partition = &voted.topics[0].partitions[0];
+    let vote_response = client.call(&vote, 2).await;
+    let partition = &vote_response.topics[0].partitions[0];
     assert!(!partition.vote_granted && partition.leader_id == 1, "{partition:?}");
     controller.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_may_ask_a_controller() {
+async fn admin_clients_can_connect_to_a_controller() {
     let mut controller = Controller::start().await;
     let cluster_id = controller.cluster_id();
     let client = &mut controller.client;
 
     let cluster = |endpoint_type| DescribeClusterRequest { endpoint_type, ..Default::default() };
-    let described = client.call(&cluster(2), 1).await;
-    assert_eq!((described.error_code, &described.cluster_id), (0, &cluster_id));
-    assert_eq!((described.controller_id, described.endpoint_type), (1, 2));
-    let controllers: Vec<i32> = described.brokers.iter().map(|row| row.broker_id).collect();
+    let description = client.call(&cluster(2), 1).await;
+    assert_eq!((description.error_code, &description.cluster_id), (0, &cluster_id));
+    assert_eq!((description.controller_id, description.endpoint_type), (1, 2));
+    let controllers: Vec<i32> = description.brokers.iter().map(|row| row.broker_id).collect();
     assert_eq!(controllers, [1]);
     assert_eq!(client.call(&cluster(1), 1).await.error_code, ErrorCode::MismatchedEndpointType.code());
     assert_eq!(client.call(&cluster(3), 1).await.error_code, ErrorCode::UnsupportedEndpointType.code());
@@ -212,12 +212,13 @@ async fn clients_may_ask_a_controller() {
     let listed = client.call(&ListPartitionReassignmentsRequest::default(), 0).await;
     assert_eq!((listed.error_code, listed.topics.len()), (0, 0));
 
-    let asked = describe_quorum_request::TopicData {
+    let metadata_topic = describe_quorum_request::TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![describe_quorum_request::PartitionData::default()],
         ..Default::default()
     };
-    let quorum = client.call(&DescribeQuorumRequest { topics: vec![asked], ..Default::default() }, 2).await;
+    let quorum =
+        client.call(&DescribeQuorumRequest { topics: vec![metadata_topic], ..Default::default() }, 2).await;
     let partition = &quorum.topics[0].partitions[0];
     assert_eq!((partition.leader_id, partition.current_voters.len(), partition.observers.len()), (1, 1, 0));
     assert!(partition.current_voters[0].log_end_offset > 0 && partition.high_watermark > 0);
@@ -249,53 +250,53 @@ fn opened<R: Request>(envelope: EnvelopeResponse, version: i16) -> R::Response {
     assert_eq!(envelope.error_code, 0);
     let mut decoder = Decoder::new(envelope.response_data.unwrap());
     let header = ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(version)).unwrap();
-    assert_eq!(header.correlation_id, 77, "the client's own");
+    assert_eq!(header.correlation_id, 77, "the client's correlation ID");
     let response = R::Response::decode(&mut decoder, version).unwrap();
     assert_eq!(decoder.remaining(), 0);
     response
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_brokers_pass_on_is_decided() {
+async fn handles_forwarded_requests() {
     let mut controller = Controller::start().await;
     for version in ApiKey::CreateTopics.versions() {
         let request = create(&format!("t-{version}"));
-        let answer = controller.client.call(&envelope(&request, version, "c"), 0).await;
-        assert_eq!(opened::<CreateTopicsRequest>(answer, version).topics[0].error_code, 0);
+        let response = controller.client.call(&envelope(&request, version, "c"), 0).await;
+        assert_eq!(opened::<CreateTopicsRequest>(response, version).topics[0].error_code, 0);
     }
 
-    let answer = controller.client.call(&envelope(&create("t-7"), 7, "c"), 0).await;
-    let exists = opened::<CreateTopicsRequest>(answer, 7).topics[0].error_code;
+    let response = controller.client.call(&envelope(&create("t-7"), 7, "c"), 0).await;
+    let exists = opened::<CreateTopicsRequest>(response, 7).topics[0].error_code;
     assert_eq!(exists, ErrorCode::TopicAlreadyExists.code());
 
-    let whole = envelope(&create("t"), 7, "c");
+    let valid = envelope(&create("t"), 7, "c");
     let garbage = Bytes::from_static(b"\0\x13\0\x07");
-    let wrong = [
+    let invalid = [
         (envelope(&MetadataRequest::default(), 12, "c"), ErrorCode::InvalidRequest),
         (envelope(&EnvelopeRequest::default(), 0, "c"), ErrorCode::InvalidRequest),
         (
-            EnvelopeRequest { request_principal: None, ..whole.clone() },
+            EnvelopeRequest { request_principal: None, ..valid.clone() },
             ErrorCode::PrincipalDeserializationFailure,
         ),
         (
-            EnvelopeRequest { request_principal: Some(Bytes::from_static(b"\0\x09")), ..whole.clone() },
+            EnvelopeRequest { request_principal: Some(Bytes::from_static(b"\0\x09")), ..valid.clone() },
             ErrorCode::PrincipalDeserializationFailure,
         ),
-        (EnvelopeRequest { client_host_address: Bytes::new(), ..whole.clone() }, ErrorCode::InvalidRequest),
-        (EnvelopeRequest { request_data: garbage, ..whole.clone() }, ErrorCode::UnsupportedVersion),
+        (EnvelopeRequest { client_host_address: Bytes::new(), ..valid.clone() }, ErrorCode::InvalidRequest),
+        (EnvelopeRequest { request_data: garbage, ..valid.clone() }, ErrorCode::UnsupportedVersion),
         (
-            EnvelopeRequest { request_data: whole.request_data.slice(..20), ..whole },
+            EnvelopeRequest { request_data: valid.request_data.slice(..20), ..valid },
             ErrorCode::UnsupportedVersion,
         ),
     ];
-    for (request, code) in wrong {
+    for (request, code) in invalid {
         assert_eq!(controller.client.call(&request, 0).await.error_code, code.code(), "{request:?}");
     }
     controller.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_passed_on_request_is_paid_for_by_its_client() {
+async fn a_forwarded_request_counts_against_the_quota_of_its_client() {
     let mut controller = Controller::start().await;
     let entity = EntityData {
         entity_type: "client-id".into(),
@@ -305,19 +306,19 @@ async fn a_passed_on_request_is_paid_for_by_its_client() {
     let op = OpData { key: "controller_mutation_rate".into(), value: 0.01, ..Default::default() };
     let entry = EntryData { entity: vec![entity], ops: vec![op], ..Default::default() };
     let limit = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
-    let answer = controller.client.call(&envelope(&limit, 1, "admin"), 0).await;
-    assert_eq!(opened::<AlterClientQuotasRequest>(answer, 1).entries[0].error_code, 0);
+    let wrapped = controller.client.call(&envelope(&limit, 1, "admin"), 0).await;
+    assert_eq!(opened::<AlterClientQuotasRequest>(wrapped, 1).entries[0].error_code, 0);
     controller.node.node.broker().catch_up().await;
 
     let mut outcomes = Vec::new();
     for (name, client) in [("a", "greedy"), ("b", "greedy"), ("c", "greedy"), ("d", "modest")] {
-        let answer = controller.client.call(&envelope(&create(name), 7, client), 0).await;
-        let response = opened::<CreateTopicsRequest>(answer, 7);
+        let wrapped = controller.client.call(&envelope(&create(name), 7, client), 0).await;
+        let response = opened::<CreateTopicsRequest>(wrapped, 7);
         outcomes.push((response.topics[0].error_code, response.throttle_time_ms > 0));
     }
 
     let exceeded = (ErrorCode::ThrottlingQuotaExceeded.code(), true);
-    assert_eq!(outcomes[3], (0, false), "the broker's connection is not kept waiting");
+    assert_eq!(outcomes[3], (0, false), "the broker's connection is not throttled");
     assert!(outcomes.contains(&exceeded) && !outcomes[0].1, "{outcomes:?}");
     controller.stop().await;
 }

@@ -27,12 +27,13 @@ async fn start(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Client) {
 async fn cordoned(client: &mut Client, dir: &Path, version: i16) -> Vec<&'static str> {
     let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
     let results = client.call(&request, version).await.results;
-    let is = |name: &&str| results.iter().any(|it| *it.log_dir == *path(dir, name) && it.is_cordoned);
-    ["d0", "d1"].into_iter().filter(is).collect()
+    let is_cordoned =
+        |name: &&str| results.iter().any(|result| *result.log_dir == *path(dir, name) && result.is_cordoned);
+    ["d0", "d1"].into_iter().filter(is_cordoned).collect()
 }
 
 async fn create(client: &mut Client, name: &str, partitions: i32, replicas: &[i32]) -> ErrorCode {
-    let by_hand = CreatableReplicaAssignment {
+    let assignment = CreatableReplicaAssignment {
         partition_index: 0,
         broker_ids: replicas.to_vec(),
         ..Default::default()
@@ -41,7 +42,7 @@ async fn create(client: &mut Client, name: &str, partitions: i32, replicas: &[i3
         name: Str::from(name),
         num_partitions: if replicas.is_empty() { partitions } else { -1 },
         replication_factor: if replicas.is_empty() { 1 } else { -1 },
-        assignments: if replicas.is_empty() { Vec::new() } else { vec![by_hand] },
+        assignments: if replicas.is_empty() { Vec::new() } else { vec![assignment] },
         ..Default::default()
     };
 
@@ -63,31 +64,39 @@ async fn cordoned_directories_get_no_new_partitions() {
     let dir = tempfile::tempdir().unwrap();
     let (node, mut client) = start(dir.path(), &[]).await;
     client.create_topic("t", 2, &[]).await;
-    let here = if other(dir.path(), 0) == "d1" { "d0" } else { "d1" };
-    let there = other(dir.path(), 0);
+    let cordoned_dir = if other(dir.path(), 0) == "d1" { "d0" } else { "d1" };
+    let other_dir = other(dir.path(), 0);
     assert!(cordoned(&mut client, dir.path(), 5).await.is_empty());
 
-    alter(&mut client, "1", KEY, Some(&path(dir.path(), here))).await.unwrap();
-    assert_eq!(cordoned(&mut client, dir.path(), 5).await, [here]);
-    assert!(cordoned(&mut client, dir.path(), 4).await.is_empty(), "not known in that version");
+    alter(&mut client, "1", KEY, Some(&path(dir.path(), cordoned_dir))).await.unwrap();
+    assert_eq!(cordoned(&mut client, dir.path(), 5).await, [cordoned_dir]);
+    assert!(cordoned(&mut client, dir.path(), 4).await.is_empty(), "version 4 lacks the field");
     until("registered", || registered(&node, 1) == 1).await;
 
     client.create_topic("u", 4, &[]).await;
     for partition in 0..4 {
         let is_there = is_there(dir.path(), &format!("u-{partition}"));
-        assert_eq!(is_there, [here == "d1", here == "d0"], "u-{partition} is not in {here}");
+        assert_eq!(
+            is_there,
+            [cordoned_dir == "d1", cordoned_dir == "d0"],
+            "u-{partition} is not in {cordoned_dir}"
+        );
     }
 
-    let target = path(dir.path(), here);
+    let target = path(dir.path(), cordoned_dir);
     assert_eq!(move_to(&mut client, target.clone(), "u", 0).await, ErrorCode::InvalidReplicaAssignment);
-    assert_eq!(client.produce("t", 0, batch(&["a"], None)).await.error_code, 0, "what lies there is served");
-    assert_eq!(move_to(&mut client, path(dir.path(), there), "t", 0).await, ErrorCode::None);
-    until_moved(&mut client, dir.path(), there, 0).await;
+    assert_eq!(
+        client.produce("t", 0, batch(&["a"], None)).await.error_code,
+        0,
+        "existing partitions still work"
+    );
+    assert_eq!(move_to(&mut client, path(dir.path(), other_dir), "t", 0).await, ErrorCode::None);
+    until_moved(&mut client, dir.path(), other_dir, 0).await;
     assert_eq!(client.read_all("t", 0).await, [(0, "a".to_owned())]);
 
     node.stop().await;
     let (node, mut client) = start(dir.path(), &[]).await;
-    assert_eq!(cordoned(&mut client, dir.path(), 5).await, [here], "after a restart, too");
+    assert_eq!(cordoned(&mut client, dir.path(), 5).await, [cordoned_dir], "after a restart, too");
 
     for unknown in ["/elsewhere", "*,/elsewhere", "d0"] {
         assert!(alter(&mut client, "1", KEY, Some(unknown)).await.is_err(), "{unknown}");
@@ -100,7 +109,7 @@ async fn cordoned_directories_get_no_new_partitions() {
     node.stop().await;
 
     let (node, mut client) = start(dir.path(), &[(KEY, "*")]).await;
-    assert_eq!(cordoned(&mut client, dir.path(), 5).await, ["d0", "d1"], "as it was started");
+    assert_eq!(cordoned(&mut client, dir.path(), 5).await, ["d0", "d1"], "from the static config");
     until("registered", || registered(&node, 1) == 2).await;
     assert_eq!(create(&mut client, "v", 1, &[]).await, ErrorCode::InvalidReplicationFactor);
 
@@ -111,7 +120,7 @@ async fn cordoned_directories_get_no_new_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_without_another_directory_gets_nothing_by_hand_either() {
+async fn a_fully_cordoned_broker_gets_no_automatic_or_manual_assignments() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
     alter(&mut client, "2", KEY, Some("*")).await.unwrap();
@@ -119,16 +128,16 @@ async fn a_broker_without_another_directory_gets_nothing_by_hand_either() {
 
     assert_eq!(create(&mut client, "t", 6, &[]).await, ErrorCode::None);
     let image = || pair.controller.broker().controller.image();
-    let placed = image();
-    let partitions = &placed.topics.by_name("t").unwrap().partitions;
+    let snapshot = image();
+    let partitions = &snapshot.topics.by_name("t").unwrap().partitions;
     assert!(partitions.values().all(|partition| partition.replicas == [1]), "{partitions:?}");
     assert_eq!(create(&mut client, "by-hand", 1, &[2]).await, ErrorCode::InvalidReplicaAssignment);
 
     alter(&mut client, "2", KEY, None).await.unwrap();
     until("registered", || registered(&pair.controller, 2) == 0).await;
     assert_eq!(create(&mut client, "u", 6, &[]).await, ErrorCode::None);
-    let placed = image();
-    let partitions = &placed.topics.by_name("u").unwrap().partitions;
+    let snapshot = image();
+    let partitions = &snapshot.topics.by_name("u").unwrap().partitions;
     assert!(partitions.values().any(|partition| partition.replicas == [2]), "{partitions:?}");
     pair.stop().await;
 }

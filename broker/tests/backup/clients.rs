@@ -192,7 +192,7 @@ async fn a_partition_that_is_added_again_starts_at_the_restored_epoch() {
     let request = CreatePartitionsRequest { topics, timeout_ms: 20_000, ..Default::default() };
     assert_eq!(client.call(&request, 3).await.results[0].error_code, 0);
 
-    let added = || node.node.broker().image().partition("t", 1).map(|it| it.leader_epoch);
+    let added = || node.node.broker().image().partition("t", 1).map(|partition| partition.leader_epoch);
     until("the partition exists", || added().is_some()).await;
     assert_eq!(added(), Some(leader_epoch(&node)));
     node.stop().await;

@@ -43,10 +43,10 @@ async fn excluded_topics_are_left_out() {
     let store = Store::new();
     let names = ["scratch-1", "tmp", "tmp2"];
     let (node, mut client) = start(&store.backup(&[("ottla.backup.exclude.topics", "scratch-.*|tmp")])).await;
-    client.create_topics(&names.map(|it| (it.to_owned(), 1))).await;
+    client.create_topics(&names.map(|name| (name.to_owned(), 1))).await;
     destroy(node).await;
     let (node, _) = start(&store.restore(&[])).await;
-    assert_eq!(names.map(|it| has_topic(&node, it)), [false, false, true]);
+    assert_eq!(names.map(|name| has_topic(&node, name)), [false, false, true]);
     node.stop().await;
 }
 
@@ -88,7 +88,7 @@ async fn a_restore_waits_for_its_brokers() {
     let both = futures::future::try_join(first, node::start(formatted(&store, &dir, "2", &quorum)));
     let (first, second) = tokio::time::timeout(TEST_TIMEOUT, both).await.unwrap().unwrap();
 
-    let leaders = [0, 1, 2, 3].map(|it| first.broker().image().partition("t", it).unwrap().leader);
+    let leaders = [0, 1, 2, 3].map(|index| first.broker().image().partition("t", index).unwrap().leader);
     assert_eq!(BTreeSet::from(leaders), BTreeSet::from([1, 2]));
     let leader = if leaders[0] == 1 { &first } else { &second };
     let mut client = Client::connect(leader.address("PLAINTEXT").unwrap()).await;
@@ -181,7 +181,7 @@ async fn the_remote_records_of_a_tiered_topic_are_backed_up() {
         ("local.retention.bytes", "1"),
     ];
     client.create_topic("t", 1, &configs).await;
-    let [a, b, c] = ["a", "b", "c"].map(|it| it.repeat(600));
+    let [a, b, c] = ["a", "b", "c"].map(|letter| letter.repeat(600));
     append(&mut client, "t", &[&a, &b, &c]).await;
     let first_segment = node.dir.path().join("data/t-0/00000000000000000000.log");
     until("the first segment is only remote", || !first_segment.exists()).await;

@@ -59,7 +59,7 @@ async fn consent_can_follow_when_the_download_has_found_the_damage() {
     std::fs::write(pack, "truncated").unwrap();
 
     let (node, mut client) = start(&store.restore(&[])).await;
-    let stopped = poll(async || status(&mut client).await, |it| it.download_problem.is_some()).await;
+    let stopped = poll(async || status(&mut client).await, |status| status.download_problem.is_some()).await;
     assert_fails(stopped.download_problem.map_or(Ok(()), Err), CONSENT.0);
     assert!(stopped.details.lost.is_empty());
 
@@ -111,7 +111,8 @@ async fn a_failing_collection_shows_in_the_status_until_it_works_again() {
     std::fs::create_dir_all(plan.parent().unwrap()).unwrap();
     std::fs::write(&plan, "corrupt").unwrap();
 
-    let problem = |it: BackupStatus| it.details.problems.get(&ProblemKind::CollectionFailing).cloned();
+    let problem =
+        |status: BackupStatus| status.details.problems.get(&ProblemKind::CollectionFailing).cloned();
     let message = poll(async || problem(status(&mut client).await), Option::is_some).await.unwrap();
     assert!(message.contains(file_name(&plan)), "{message}");
 
@@ -124,7 +125,7 @@ async fn a_failing_collection_shows_in_the_status_until_it_works_again() {
 async fn verify_lists_the_records_of_missing_and_of_corrupt_packs() {
     let store = Store::new();
     let (node, ..) = source_with_three_packs(&store).await;
-    let [missing, corrupt] = ["first", "third"].map(|it| store.find(&cluster_id(&node), it).0);
+    let [missing, corrupt] = ["first", "third"].map(|value| store.find(&cluster_id(&node), value).0);
     node.stop().await;
     std::fs::remove_file(&missing).unwrap();
     std::fs::write(&corrupt, vec![0; std::fs::read(&corrupt).unwrap().len()]).unwrap();

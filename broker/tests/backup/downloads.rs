@@ -8,8 +8,8 @@ use crate::keys::topic::record;
 
 /// Offset 0 is in the corrupt pack. Offset 1 is the first record after `time`.
 async fn assert_serves_intact_records(client: &mut Client, pack: &Path, time: TimestampMs) {
-    let found = poll(async || status(client).await, |it| it.download_problem.is_some()).await;
-    assert!(found.downloading.iter().any(|it| it == "t") && found.remaining_bytes > 0, "{found:?}");
+    let found = poll(async || status(client).await, |status| status.download_problem.is_some()).await;
+    assert!(found.downloading.iter().any(|topic| topic == "t") && found.remaining_bytes > 0, "{found:?}");
     assert_fails(found.download_problem.map_or(Ok(()), Err), file_name(pack));
 
     let damaged = fetch_committed(client, "t", 0).await;
@@ -81,7 +81,7 @@ async fn a_restart_does_not_download_a_pack_again() {
     let (pack, intact) = corrupt(&store, &source, "later");
 
     let (node, mut client) = start(&store.restore(&[])).await;
-    poll(async || status(&mut client).await, |it| it.download_problem.is_some()).await;
+    poll(async || status(&mut client).await, |status| status.download_problem.is_some()).await;
     let dir = node.stop().await;
     std::fs::write(pack, intact).unwrap();
     corrupt(&store, &source, "early");
@@ -96,8 +96,8 @@ pub(super) async fn offset_of_max_timestamp(client: &mut Client) -> i64 {
     let partitions = vec![ListOffsetsPartition { timestamp: MAX_TIMESTAMP, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: "t".into(), partitions, ..Default::default() }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
-    let ask = async || client.call(&request, 7).await.topics.remove(0).partitions.remove(0);
-    poll(ask, |it| it.error_code == 0).await.offset
+    let list_offset = async || client.call(&request, 7).await.topics.remove(0).partitions.remove(0);
+    poll(list_offset, |partition| partition.error_code == 0).await.offset
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -99,8 +99,10 @@ impl Store {
     fn find(&self, cluster_id: &str, value: &str) -> (PathBuf, usize) {
         let packs = files_in(&self.0.path().join(format!("backups/{cluster_id}/packs")), "");
         let search = |path: PathBuf| {
-            let position =
-                std::fs::read(&path).ok()?.windows(value.len()).position(|it| it == value.as_bytes())?;
+            let position = std::fs::read(&path)
+                .ok()?
+                .windows(value.len())
+                .position(|window| window == value.as_bytes())?;
             Some((path, position))
         };
         packs.into_iter().filter_map(search).max().unwrap()

@@ -127,7 +127,7 @@ async fn a_partial_point_needs_consent() {
     append(&mut client, "t", &["a"]).await;
     next_point(&mut client).await;
     pair.broker.stop().await;
-    poll(async || status(&mut client).await, |it| it.problem.is_some()).await;
+    poll(async || status(&mut client).await, |status| status.problem.is_some()).await;
 
     // The status shows only complete points.
     let properties = [("storage.backend.class", "directory"), ("storage.root", store.root())];
@@ -135,7 +135,7 @@ async fn a_partial_point_needs_consent() {
     let repository = BackupLocation::open("", &properties).unwrap().0.find(None).await.unwrap();
     let before = repository.newest().await.unwrap().bytes();
     append(&mut client, "t", &["b"]).await;
-    poll(async || repository.newest().await.unwrap().bytes(), |it| *it > before).await;
+    poll(async || repository.newest().await.unwrap().bytes(), |bytes| *bytes > before).await;
     pair.controller.stop().await;
 
     assert_eq!(restored(&store.restore(&[])).await, "0:a");

@@ -27,7 +27,7 @@ pub async fn status(client: &mut Client) -> BackupStatus {
 }
 
 pub async fn point_after(client: &mut Client, time: TimestampMs) -> TimestampMs {
-    poll(async || status(client).await, |it| it.newest_point > Some(time)).await.newest_point.unwrap()
+    poll(async || status(client).await, |status| status.newest_point > Some(time)).await.newest_point.unwrap()
 }
 
 /// Waits for a complete point that has everything up to now.
@@ -44,7 +44,7 @@ pub async fn take_point(client: &mut Client) -> TimestampMs {
 }
 
 pub async fn until_downloaded(client: &mut Client) {
-    poll(async || status(client).await, |it| it.downloading.is_empty()).await;
+    poll(async || status(client).await, |status| status.downloading.is_empty()).await;
 }
 
 /// Restores `t` under this name, without group offsets.
@@ -66,9 +66,9 @@ pub async fn append(client: &mut Client, topic: &str, values: &[&str]) {
 /// Repeats a `read_committed` fetch until it has records or a lasting error.
 pub async fn fetch_committed(client: &mut Client, topic: &str, offset: i64) -> PartitionData {
     let request = FetchRequest { isolation_level: 1, max_wait_ms: 100, ..fetch_request(topic, 0, offset) };
-    let is_final = |it: &PartitionData| {
-        it.records.as_ref().is_some_and(|it| !it.is_empty())
-            || ![0, ErrorCode::ReplicaNotAvailable.code()].contains(&it.error_code)
+    let is_final = |partition: &PartitionData| {
+        partition.records.as_ref().is_some_and(|records| !records.is_empty())
+            || ![0, ErrorCode::ReplicaNotAvailable.code()].contains(&partition.error_code)
     };
     poll(async || client.call(&request, 12).await.responses.remove(0).partitions.remove(0), is_final).await
 }
@@ -87,10 +87,9 @@ pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> Strin
             let header = &batch.header;
             assert_eq!((header.base_offset, header.record_count), (offset, 1));
 
-            match aborted
-                .iter()
-                .position(|it| it.producer_id == header.producer_id && it.first_offset <= offset)
-            {
+            match aborted.iter().position(|transaction| {
+                transaction.producer_id == header.producer_id && transaction.first_offset <= offset
+            }) {
                 Some(index) if header.is_control() => drop(aborted.remove(index)),
                 None if !header.is_control() => {
                     let value = batch.records().unwrap().next().unwrap().unwrap().value.unwrap();
@@ -132,8 +131,11 @@ pub async fn commit_offset(client: &mut Client, topic: &str, committed_offset: i
     let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
     let topics = vec![OffsetCommitRequestTopic { name: topic.into(), partitions, ..Default::default() }];
     let request = OffsetCommitRequest { group_id: "g".into(), topics, ..Default::default() };
-    poll(async || client.call(&request, 8).await, |it| has_succeeded(it.topics[0].partitions[0].error_code))
-        .await;
+    poll(
+        async || client.call(&request, 8).await,
+        |response| has_succeeded(response.topics[0].partitions[0].error_code),
+    )
+    .await;
 }
 
 pub async fn committed_offset(client: &mut Client, topic: &str) -> i64 {
@@ -141,13 +143,16 @@ pub async fn committed_offset(client: &mut Client, topic: &str) -> i64 {
         OffsetFetchRequestTopic { name: topic.into(), partition_indexes: vec![0], ..Default::default() };
     let request =
         OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
-    let response = poll(async || client.call(&request, 7).await, |it| has_succeeded(it.error_code)).await;
+    let response =
+        poll(async || client.call(&request, 7).await, |response| has_succeeded(response.error_code)).await;
     response.topics[0].partitions[0].committed_offset
 }
 
 pub async fn new_producer_id(client: &mut Client) -> i64 {
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    poll(async || client.call(&request, 4).await, |it| has_succeeded(it.error_code)).await.producer_id
+    poll(async || client.call(&request, 4).await, |response| has_succeeded(response.error_code))
+        .await
+        .producer_id
 }
 
 pub async fn init_transactions(
@@ -162,7 +167,8 @@ pub async fn init_transactions(
         producer_epoch,
         ..Default::default()
     };
-    let response = poll(async || client.call(&request, 5).await, |it| !is_retriable(it.error_code)).await;
+    let response =
+        poll(async || client.call(&request, 5).await, |response| !is_retriable(response.error_code)).await;
     checked(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
 }
 
@@ -191,13 +197,14 @@ pub async fn end_transaction(
     let transactional_id = "tx".into();
     let request =
         EndTxnRequest { transactional_id, producer_id, producer_epoch, committed, ..Default::default() };
-    let response = poll(async || client.call(&request, 5).await, |it| !is_retriable(it.error_code)).await;
+    let response =
+        poll(async || client.call(&request, 5).await, |response| !is_retriable(response.error_code)).await;
     checked(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
 }
 
 pub async fn find_coordinator(client: &mut Client, key: &str, key_type: i8) {
     let request = FindCoordinatorRequest { key: key.into(), key_type, ..Default::default() };
-    poll(async || client.call(&request, 3).await, |it| has_succeeded(it.error_code)).await;
+    poll(async || client.call(&request, 3).await, |response| has_succeeded(response.error_code)).await;
 }
 
 fn is_retriable(code: i16) -> bool {

@@ -18,7 +18,7 @@ fn large(letter: &str) -> String {
 }
 
 fn local_start(node: &Node, topic: &str) -> i64 {
-    node.broker().partitions.find(topic, 0).map_or(-1, |it| it.local_start_offset().0)
+    node.broker().partitions.find(topic, 0).map_or(-1, |partition| partition.local_start_offset().0)
 }
 
 /// Backs up a tiered topic of four offsets. Returns the cluster's ID, and what a consumer gets.
@@ -66,9 +66,10 @@ async fn the_status_names_a_tier_prefix_that_the_old_cluster_owns() {
 
     let mut settings = store.restore(&tier.tiering());
     let (node, mut client) = start(&settings).await;
-    let problem =
-        async || status(&mut client).await.download_problem.map(|it| it.to_string()).unwrap_or_default();
-    poll(problem, |it| it.contains("its own prefix")).await;
+    let problem = async || {
+        status(&mut client).await.download_problem.map(|problem| problem.to_string()).unwrap_or_default()
+    };
+    poll(problem, |message| message.contains("its own prefix")).await;
     assert!(status(&mut client).await.remaining_bytes >= 1200);
     assert_eq!(consume(&mut client, "t", 0).await, history);
 
@@ -119,21 +120,22 @@ async fn a_new_leader_finishes_the_copy() {
     let intact = std::fs::read(&pack).unwrap();
     std::fs::write(&pack, vec![0; intact.len()]).unwrap();
     restore_topic(&mut client, copy_to("copy", None)).await.unwrap();
-    let leader = || image().partition("copy", 0).map(|it| it.leader);
+    let leader = || image().partition("copy", 0).map(|partition| partition.leader);
     until("the topic exists", || leader().is_some()).await;
     let (old, new, new_id) = match leader() {
         Some(1) => (&pair.controller, &pair.broker, 2),
         _ => (&pair.broker, &pair.controller, 1),
     };
-    let problem = async || old.broker().backup.status().download_problem.map(|it| it.to_string());
-    poll(problem, |it| it.as_ref().is_some_and(|it| it.contains(file_name(&pack)))).await;
+    let problem = async || old.broker().backup.status().download_problem.map(|problem| problem.to_string());
+    poll(problem, |problem| problem.as_ref().is_some_and(|message| message.contains(file_name(&pack)))).await;
 
     let partitions = vec![ReassignablePartition { replicas: Some(vec![new_id]), ..Default::default() }];
     let topics = vec![ReassignableTopic { name: "copy".into(), partitions, ..Default::default() }];
     let request = AlterPartitionReassignmentsRequest { timeout_ms: 20_000, topics, ..Default::default() };
     assert_eq!(client.call(&request, 0).await.responses[0].partitions[0].error_code, 0);
-    let has_moved =
-        |node: &Node| node.broker().image().partition("copy", 0).is_some_and(|it| it.leader == new_id);
+    let has_moved = |node: &Node| {
+        node.broker().image().partition("copy", 0).is_some_and(|partition| partition.leader == new_id)
+    };
     until("the leader has changed", || has_moved(old) && has_moved(new)).await;
 
     std::fs::write(&pack, intact).unwrap();

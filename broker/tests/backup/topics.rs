@@ -16,7 +16,7 @@ async fn a_deleted_topic_comes_back_with_its_group_offsets() {
     commit_offset(&mut client, "t", 1).await;
     next_point(&mut client).await;
     delete_topic(&mut client, "t").await;
-    poll(async || committed_offset(&mut client, "t").await, |it| *it == -1).await;
+    poll(async || committed_offset(&mut client, "t").await, |offset| *offset == -1).await;
     next_point(&mut client).await;
 
     let request = TopicRestore { group_offsets: true, ..copy_to("t", None) };
@@ -54,7 +54,7 @@ async fn start_share_group_at(client: &mut Client, start_offset: i64) {
     let request = AlterShareGroupOffsetsRequest { group_id: "g".into(), topics, ..Default::default() };
     poll(
         async || client.call(&request, 0).await,
-        |it| it.error_code == 0 && it.responses[0].partitions[0].error_code == 0,
+        |response| response.error_code == 0 && response.responses[0].partitions[0].error_code == 0,
     )
     .await;
 }

@@ -32,7 +32,7 @@ async fn old_points_expire() {
     let store = Store::new();
     let (node, mut client) = store.source(&[("ottla.backup.retention.ms", "1000")], &["a"]).await;
     let point = next_point(&mut client).await;
-    poll(async || status(&mut client).await, |it| it.oldest_point > Some(point)).await;
+    poll(async || status(&mut client).await, |status| status.oldest_point > Some(point)).await;
     destroy(node).await;
 
     let point = time::format(point);
@@ -65,7 +65,7 @@ async fn create_expired(client: &mut Client, topic: &str) {
 }
 
 async fn until_expired(client: &mut Client, topic: &str) {
-    poll(async || client.list_offset(topic, 0, EARLIEST).await, |it| *it == 1).await;
+    poll(async || client.list_offset(topic, 0, EARLIEST).await, |offset| *offset == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,7 +111,7 @@ async fn the_hold_is_shown_and_can_be_changed_and_ended() {
     let later = TimestampMs(now_ms() + 3 * DAY);
     assert_fails(change_hold(&mut client, Some(TimestampMs(0))).await, "has passed");
     assert_eq!(change_hold(&mut client, Some(later)).await.unwrap(), ["t"]);
-    let holds = poll(async || status(&mut client).await.details.holds, |it| it["t"] == later).await;
+    let holds = poll(async || status(&mut client).await.details.holds, |holds| holds["t"] == later).await;
     assert!(holds["empty"] < later);
     assert_eq!(consume(&mut client, "t", 0).await, "0:x");
 
@@ -133,7 +133,7 @@ async fn a_hold_ends_after_the_stores_properties_are_removed() {
     let (node, mut client) = start_in(node.stop().await, &[]).await;
     let shorten = async || change_hold(&mut client, Some(TimestampMs(now_ms() + 500))).await;
     assert_eq!(poll(shorten, Result::is_ok).await.unwrap(), ["t"]);
-    poll(async || status(&mut client).await.details.holds, |it| it.is_empty()).await;
+    poll(async || status(&mut client).await.details.holds, |holds| holds.is_empty()).await;
     node.stop().await;
 }
 

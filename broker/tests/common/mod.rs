@@ -82,22 +82,22 @@ pub async fn node_on(
     disk: Arc<dyn ottla_log::disk::Disk>,
     overrides: &[(&str, &str)],
 ) -> Result<Node, String> {
-    let mut all = vec![
+    let mut settings = vec![
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("advertised.listeners", "PLAINTEXT://127.0.0.1:0"),
         ("controller.listener.names", "CONTROLLER"),
         ("ottla.http.listener", ""),
         ("offsets.topic.num.partitions", "3"),
     ];
-    all.extend_from_slice(overrides);
+    settings.extend_from_slice(overrides);
 
-    let config = Config::from_overrides(&all).unwrap();
+    let config = Config::from_overrides(&settings).unwrap();
     node::start_on(config, disk).await.map_err(|error| error.to_string())
 }
 
 async fn node_in(dir: &Path, overrides: &[(&str, &str)]) -> Node {
     let dir = dir.join("data");
-    let mut all = vec![
+    let mut settings = vec![
         ("log.dirs", dir.to_str().unwrap()),
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("advertised.listeners", "PLAINTEXT://127.0.0.1:0"),
@@ -105,9 +105,9 @@ async fn node_in(dir: &Path, overrides: &[(&str, &str)]) -> Node {
         ("ottla.http.listener", "127.0.0.1:0"),
         ("offsets.topic.num.partitions", "3"),
     ];
-    all.extend_from_slice(overrides);
+    settings.extend_from_slice(overrides);
 
-    node::start(Config::from_overrides(&all).unwrap()).await.unwrap()
+    node::start(Config::from_overrides(&settings).unwrap()).await.unwrap()
 }
 
 /// One connection; requests may be pipelined.
@@ -143,7 +143,7 @@ impl Client {
         let header_version = R::KEY.response_header_version(version);
         let header = ottla_wire::messages::ResponseHeader::decode(&mut decoder, header_version).unwrap();
         let response = R::Response::decode(&mut decoder, version).unwrap();
-        assert_eq!(decoder.remaining(), 0, "the response has nothing behind it");
+        assert_eq!(decoder.remaining(), 0, "the response has trailing bytes");
         (header.correlation_id, response)
     }
 
@@ -154,7 +154,7 @@ impl Client {
             self.socket.read_exact(&mut frame).await?;
             Ok::<_, std::io::Error>(Bytes::from(frame))
         };
-        tokio::time::timeout(TEST_TIMEOUT, read).await.expect("an answer in time").unwrap()
+        tokio::time::timeout(TEST_TIMEOUT, read).await.expect("a response in time").unwrap()
     }
 
     /// Like [`Client::send`], but returns `None` if the connection is broken.

@@ -35,8 +35,8 @@ impl Pair {
         drop(free);
 
         let quorum = format!("127.0.0.1:{port}");
-        let own = format!("CONTROLLER://127.0.0.1:{port}");
-        let listeners = format!("PLAINTEXT://127.0.0.1:0,{own}");
+        let controller_listener = format!("CONTROLLER://127.0.0.1:{port}");
+        let listeners = format!("PLAINTEXT://127.0.0.1:0,{controller_listener}");
         let first = [
             ("process.roles", "broker,controller"),
             ("node.id", "1"),
@@ -75,7 +75,7 @@ impl Pair {
 }
 
 fn formatted(dir: &Path, overrides: &[(&str, &str)], controllers: Controllers) -> Config {
-    let mut all = vec![
+    let mut settings = vec![
         ("log.dirs", dir.to_str().unwrap()),
         ("advertised.listeners", "PLAINTEXT://127.0.0.1:0"),
         ("controller.listener.names", "CONTROLLER"),
@@ -83,8 +83,8 @@ fn formatted(dir: &Path, overrides: &[(&str, &str)], controllers: Controllers) -
         ("offsets.topic.num.partitions", "3"),
         ("offsets.topic.replication.factor", "1"),
     ];
-    all.extend_from_slice(overrides);
-    format_node(&all, CLUSTER, controllers)
+    settings.extend_from_slice(overrides);
+    format_node(&settings, CLUSTER, controllers)
 }
 
 /// Formats the log directories of a node with these settings.

@@ -14,18 +14,18 @@ pub struct Process {
 impl Process {
     /// Starts the broker on `port` and the next two ports, and waits until it accepts connections. Its data
     /// and log output go to `dir`. `descriptors` limits its open files.
-    pub async fn start(dir: &Path, port: u16, set: &[&str], descriptors: Option<usize>) -> Self {
+    pub async fn start(dir: &Path, port: u16, overrides: &[&str], descriptors: Option<usize>) -> Self {
         let log = std::fs::File::options().create(true).append(true).open(dir.join("log.txt")).unwrap();
-        let own = [
+        let defaults = [
             format!("listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}", port + 1),
             "controller.listener.names=CONTROLLER".to_owned(),
             format!("log.dirs={}", dir.join("data").display()),
             format!("ottla.http.listener=127.0.0.1:{}", port + 2),
         ];
-        let all = own.iter().map(String::as_str).chain(set.iter().copied());
+        let properties = defaults.iter().map(String::as_str).chain(overrides.iter().copied());
 
         let child = command(descriptors)
-            .args(all.map(|property| format!("--override={property}")))
+            .args(properties.map(|property| format!("--override={property}")))
             .stdout(Stdio::from(log.try_clone().unwrap()))
             .stderr(Stdio::from(log))
             .spawn()
@@ -42,12 +42,12 @@ impl Process {
                 return;
             }
 
-            let gone = self.child.try_wait().unwrap();
+            let exit_status = self.child.try_wait().unwrap();
             let log = || std::fs::read_to_string(dir.join("log.txt")).unwrap();
-            assert!(gone.is_none(), "the broker does not start: {}", log());
+            assert!(exit_status.is_none(), "the broker failed to start: {}", log());
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        panic!("the broker does not serve");
+        panic!("the broker does not accept connections");
     }
 
     /// Anonymous resident memory, which excludes file-backed pages.

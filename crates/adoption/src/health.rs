@@ -18,6 +18,7 @@ pub(crate) fn problem(
     if let Some(id) = brokers.iter().find(|id| counts(id) && !metadata.brokers.contains(id)) {
         return Some(format!("broker {id} is fenced"));
     }
+
     for (topic, partitions) in &metadata.topics {
         for (index, partition) in partitions {
             if let Some(id) = partition.replicas.iter().find(|id| counts(id) && !partition.isr.contains(id)) {
@@ -28,6 +29,7 @@ pub(crate) fn problem(
             }
         }
     }
+
     None
 }
 
@@ -44,6 +46,7 @@ mod tests {
             let voters = [0, 1, 2].map(|id| (id, id != lagging)).into();
             problem(&voters, &ClusterMetadata { brokers: brokers.to_vec(), topics }, &[0, 1, 2], ignored)
         };
+
         assert_eq!(check(2, &[0, 1], &[0, 1], Some(2)), None);
         assert_eq!(check(2, &[0, 1], &[0, 1], Some(1)).unwrap(), "controller 2 lags behind the quorum");
         assert_eq!(check(9, &[0, 1], &[0, 1], Some(1)).unwrap(), "broker 2 is fenced");

@@ -57,6 +57,7 @@ impl Audit {
                 packs.pop_last();
             }
         }
+
         Self {
             repository,
             packs: packs.into_iter().collect(),
@@ -103,6 +104,7 @@ impl Audit {
             }
             last += consecutive as u64;
         }
+
         Ok(false)
     }
 }
@@ -156,6 +158,7 @@ impl Repository {
                 }
             }
         }
+
         Ok(missing)
     }
 

@@ -157,12 +157,14 @@ impl PartitionBackup {
                 let from = self.extents.partition_point(|it| it.offsets.end <= first.offsets.start);
                 let to = self.extents.partition_point(|it| it.offsets.start < last.offsets.end).max(from);
                 self.extents.splice(from..to, new.iter().cloned());
+
                 let around = self.extents.iter().skip(from.saturating_sub(1)).take(new.len() + 2);
                 if !around.is_sorted_by(|one, next| one.offsets.end == next.offsets.start) {
                     return false;
                 }
             }
         }
+
         self.extents.drain(..self.extents.partition_point(|it| it.offsets.end <= self.start));
         self.extents.first().is_none_or(|first| first.offsets.start <= self.start)
     }

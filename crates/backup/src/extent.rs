@@ -79,14 +79,17 @@ impl Extent {
         let base = Offset(header.base_offset);
         let producer_id = header.producer_id;
         let is_whole = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
+
         self.is_compacted |= base != self.offsets.end || !is_whole;
         self.offsets.end = Offset(header.next_offset());
         self.bytes += batch.bytes.len() as u64;
         self.last_epoch = LeaderEpoch(header.partition_leader_epoch);
         self.max_timestamp = self.max_timestamp.max(TimestampMs(header.max_timestamp));
+
         if !header.is_transactional() {
             return;
         }
+
         match (self.open.binary_search_by_key(&producer_id, |it| it.producer_id), marker_commits(batch)) {
             (Ok(index), Some(commits)) => {
                 let first = self.open.remove(index).first;

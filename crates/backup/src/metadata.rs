@@ -83,6 +83,7 @@ pub(crate) fn revoked_since(restored: &Catalog, newest: &Catalog) -> BTreeSet<St
     const DENY: i8 = 2;
     let removed = restored.records.difference(&newest.records).map(|it| (true, it));
     let added = newest.records.difference(&restored.records).map(|it| (false, it));
+
     let describe = |(is_removed, encoded): (bool, &Vec<u8>)| match decode_record(encoded).ok()? {
         MetadataRecord::AccessControlEntry(it) if is_removed != (it.permission_type == DENY) => {
             let name = |names: &'static str, code: i8| {
@@ -99,5 +100,6 @@ pub(crate) fn revoked_since(restored: &Catalog, newest: &Catalog) -> BTreeSet<St
         }
         _ => None,
     };
+
     removed.chain(added).filter_map(describe).collect()
 }

@@ -113,6 +113,7 @@ mod tests {
         let ready =
             |at| json!({"observedGeneration": at, "conditions": [{"type": "Ready", "status": "True"}]});
         let live = json!({"partitions": 3, "config": {"retention.ms": "-1"}});
+
         assert_eq!(spec(ready(2)), live);
         assert_eq!(spec(Value::Null), live, "no topic operator has ever applied it");
         assert_eq!(

@@ -55,6 +55,7 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
             source.name
         ));
     }
+
     let mut nodes = Vec::new();
     for set in &sets {
         let pool =
@@ -70,6 +71,7 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
             nodes.push(SourceNode { workload: set.name().to_owned(), pool: pool.to_owned(), ..node });
         }
     }
+
     Survey::read(platform, name, (sets, nodes), &sasl::credentials)
 }
 

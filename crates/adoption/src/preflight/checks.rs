@@ -38,6 +38,7 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
     let Some((voters, active)) = endpoints.find_map(|it| Some((platform.voters(&it).ok()?, it))) else {
         return refuse("no active controller responds: adopt the cluster when it is healthy");
     };
+
     if !platform.may_upgrade_features(&active)? {
         findings.refusals.insert(format!(
             "the nodes' user on listener {} may not raise feature levels, which the commit does: give it \
@@ -53,6 +54,7 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
     findings
         .refusals
         .extend(problem.map(|it| format!("{it}: wait until the cluster is healthy and no partition moves")));
+
     if !voters.keys().eq(&expected) || metadata.brokers.iter().any(|id| !brokers.contains(id)) {
         findings
             .refusals
@@ -61,6 +63,7 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
     if voters.len() < 3 {
         findings.downtime.insert(format!("the quorum of {} has no spare controller", voters.len()));
     }
+
     let configs = platform.topic_configs(&broker, &Vec::from_iter(metadata.topics.keys().cloned()))?;
     let min_isr = |topic| configs.get(topic)?.all.get("min.insync.replicas")?.parse().ok();
     let mut tight = metadata.topics.iter().filter(|(topic, partitions)| {
@@ -72,6 +75,7 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
             "{count} topic(s), such as {topic}, have no more replicas than min.insync.replicas"
         ));
     }
+
     findings.refusals.extend(version_problem(survey));
     check_preallocation(&configs, findings);
     Ok(())
@@ -109,6 +113,7 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
                 .insert(format!("PVC {name} is shared, or is not ReadWriteOnce: {USE_MIRRORMAKER}"));
         }
     }
+
     for (kind, field) in [(HPAS, "/spec/scaleTargetRef/name"), (VPAS, "/spec/targetRef/name")] {
         let is_target = |name: &str| survey.nodes.iter().any(|it| it.workload == name || it.pool == name);
         for scaler in platform.list(kind, "")?.iter().filter(|it| is_target(it.text(field))) {
@@ -117,9 +122,11 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
                 .insert(format!("{kind}/{} would restart or scale the nodes: delete it", scaler.name()));
         }
     }
+
     let managed =
         if survey.kafka.is_null() { &survey.workloads } else { std::slice::from_ref(&survey.kafka) };
     findings.refusals.extend(managed.iter().filter_map(gitops_problem));
+
     for kind in [PVCS, SECRETS] {
         if let Some(object) = platform.list(kind, &format!("{CLUSTER_LABEL}={}", survey.name))?.first() {
             findings.refusals.insert(format!(

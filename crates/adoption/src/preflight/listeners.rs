@@ -140,6 +140,7 @@ fn certificate(survey: &Survey, port: u16) -> Result<Option<String>, String> {
     if listener.at("/authentication/type") == "custom" {
         return Err("has custom authentication, which cannot be adopted: remove it first".to_owned());
     }
+
     let own = listener.at("/configuration/brokerCertChainAndKey");
     if !own.is_null() && (own.at("/certificate") != "tls.crt" || own.at("/key") != "tls.key") {
         return Err("needs its certificate under the keys tls.crt and tls.key: rename them first".to_owned());
@@ -202,6 +203,7 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
             ["helm.sh/", "kubectl.", "external-dns.", "argocd."].iter().any(|it| key.contains(it));
         !is_specific && all.iter().all(|it| it.annotation(key) == value.as_str())
     });
+
     let ranges: Vec<_> =
         service.items("/spec/loadBalancerSourceRanges").iter().filter_map(Value::as_str).collect();
     if !ranges.is_empty() {
@@ -210,6 +212,7 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
             ranges.join(",").into(),
         );
     }
+
     annotations.into_iter().map(|(key, value)| (key, value.text("").to_owned())).collect()
 }
 

@@ -94,9 +94,11 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
             .map(|it| services::redirect(survey, it, Some(node)))
             .collect(),
     };
+
     let nodes: Vec<_> = survey.nodes.iter().map(planned).collect();
     let claims = nodes.iter().flat_map(|it| &it.claims).map(|name| (PVCS.to_owned(), name.clone()));
     let all_services = survey.services.iter().map(|it| (SERVICES.to_owned(), it.name().to_owned()));
+
     AdoptionPlan {
         source: source.clone(),
         cluster: cluster(survey, findings),

@@ -12,6 +12,7 @@ use crate::platform::Platform;
 
 pub(super) fn check(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) {
     findings.refusals.extend(survey.nodes.iter().filter_map(|it| node_problem(survey, it)));
+
     let policies = platform.list_everywhere(NETWORK_POLICIES, "").unwrap_or_else(|error| {
         findings.notes.insert(format!("the NetworkPolicies of other namespaces were not checked: {error}"));
         survey.network_policies.clone()
@@ -25,10 +26,12 @@ pub(super) fn check(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
             policy.name()
         ));
     }
+
     findings.notes.insert(format!(
         "the old pods' labels and annotations are dropped: PodMonitors and the policies of your CNI or \
          service mesh must select {CLUSTER_LABEL}={cluster}"
     ));
+
     let dns = platform.list_everywhere(PODS, "k8s-app=kube-dns").unwrap_or_default();
     if dns.iter().flat_map(|it| it.items("/spec/containers")).any(|it| it.at("/name") == "kubedns") {
         findings.refusals.insert(
@@ -54,6 +57,7 @@ fn cuts_off(policy: &Value, old: &Value, cluster: &str) -> bool {
             may_be_here && matches(peer.at("/podSelector"), pod)
         })
     };
+
     policy.items("/spec/egress").iter().any(|rule| admits(rule, old) && !admits(rule, &new))
 }
 
@@ -64,6 +68,7 @@ fn node_problem(survey: &Survey, node: &SourceNode) -> Option<String> {
             "NetworkPolicies select only some of the nodes: make them select all or none".to_owned(),
         );
     }
+
     let policy = survey.policies_of(node, "Egress").next()?.name();
     let mut rules = survey.policies_of(node, "Egress").flat_map(|it| it.items("/spec/egress"));
     (!rules.any(|it| it.items("/to").is_empty() && it.items("/ports").is_empty())).then(|| {
@@ -88,6 +93,7 @@ mod tests {
                 &json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}}),
             )
         };
+
         for (namespace, to, expected) in [
             ("kafka", json!([old]), true),
             ("kafka", json!([old, new]), false),

@@ -47,17 +47,20 @@ impl SourceNode {
                 "pod {name} is not ready: adopt the cluster when all its nodes are healthy"
             ));
         };
+
         let file = read_properties(platform, name, config_path)?;
         if file.contains_key("zookeeper.connect") || !file.contains_key("process.roles") {
             return refuse(format!(
                 "pod {name} uses ZooKeeper: migrate to KRaft first, or {USE_MIRRORMAKER}"
             ));
         }
+
         let id = |flag| number(name, "user ID", &platform.exec(name, &["id", flag])?);
         let machine = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
         let mut node = Self { pod, file, user: (id("-u")?, id("-g")?), machine, ..Self::default() };
         let directories = (0..).zip(node.log_directories()?);
         node.volumes = directories.map(|(id, it)| node.volume(platform, id, it)).collect::<Result<_>>()?;
+
         let stored = node.volumes.first().and_then(|it| it.meta.get("node.id"));
         node.id = number(name, "node.id", stored.map_or("", String::as_str))?;
         Ok(node)
@@ -146,6 +149,7 @@ impl SourceNode {
             let pod = self.pod.name();
             return refuse(format!("pod {pod}: metadata.log.dir is not one of log.dirs: {USE_MIRRORMAKER}"));
         }
+
         all.sort_by_key(|it| *it != metadata);
         Ok(all)
     }
@@ -158,10 +162,12 @@ impl SourceNode {
         let Some(claim) = platform.get(PVCS, claim)?.filter(|it| !it.is_terminating()) else {
             return refuse(format!("PVC {claim} is being deleted: let Kafka rebuild pod {pod} first"));
         };
+
         let meta = read_properties(platform, pod, &format!("{directory}/meta.properties"))?;
         if !meta.contains_key("directory.id") {
             return refuse(format!("pod {pod}: {directory} has no directory ID: upgrade Kafka to 3.9 first"));
         }
+
         let cluster_id = meta.get("cluster.id").map_or("", String::as_str);
         let is_plain = cluster_id.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
         if !is_plain || cluster_id.starts_with('-') || !(1..=64).contains(&cluster_id.len()) {
@@ -169,6 +175,7 @@ impl SourceNode {
                 "pod {pod}: the operator cannot use the cluster ID {cluster_id:?}: {USE_MIRRORMAKER}"
             ));
         }
+
         Ok(SourceVolume { id, claim, path, meta })
     }
 
@@ -182,6 +189,7 @@ impl SourceNode {
         };
         let mounts = self.container().items("/volumeMounts").iter().filter_map(below);
         let (mount, rest) = mounts.min_by_key(|(_, rest)| rest.as_os_str().len())?;
+
         let volume = self.pod.items("/spec/volumes").iter().find(|it| it.at("/name") == mount.at("/name"))?;
         let path = format!("{}/{}", mount.text("/subPath"), rest.display()).trim_matches('/').to_owned();
         let is_usable = !path.is_empty() && mount.at("/subPathExpr").is_null();

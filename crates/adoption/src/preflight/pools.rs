@@ -29,6 +29,7 @@ pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<NodePo
     for node in &survey.nodes {
         let (first, replicas) = pools.entry(&node.pool).or_insert((node, 0));
         *replicas += 1;
+
         let shape =
             |it: &SourceNode| (it.workload.clone(), it.is_broker(), it.is_controller(), it.volumes.len());
         if shape(first) != shape(node) {
@@ -37,10 +38,12 @@ pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<NodePo
                 node.pool
             ));
         }
+
         for sidecar in node.pod.items("/spec/containers").iter().filter(|it| *it != node.container()) {
             findings.notes.insert(format!("the sidecar {} is dropped", sidecar.text("/name")));
         }
     }
+
     pools.into_values().map(|(node, replicas)| node_pool(survey, node, replicas)).collect()
 }
 
@@ -80,6 +83,7 @@ fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
     fields.retain(|key, _| SCHEDULING.contains(&key.as_str()));
     let mut spec = Value::from(fields);
     retarget(&mut spec, &survey.name, &survey.nodes);
+
     // New pods must also avoid the old ones that are left.
     for (key, old) in node.pod.entries("/spec/affinity/podAntiAffinity") {
         if let Some(Value::Array(terms)) = spec.pointer_mut(&format!("/affinity/podAntiAffinity/{key}")) {
@@ -87,6 +91,7 @@ fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
             terms.extend(replaced);
         }
     }
+
     let (user, group) = node.user;
     let context = node.pod.at("/spec/securityContext");
     let ids = json!({
@@ -129,10 +134,12 @@ pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Ado
                 .refusals
                 .insert(format!("controller {} is reached as {host}: use its pod's DNS name", node.id));
         }
+
         let rack = Some(node.get("broker.rack")).filter(|it| !it.is_empty());
         findings.notes.extend(
             rack.map(|_| "brokers keep their racks: set spec.rack before you add brokers".to_owned()),
         );
+
         let names: BTreeSet<_> = node.certificate_names.iter().chain(&controller).cloned().collect();
         let volume = |it: &SourceVolume| AdoptedVolume {
             id: it.id,
@@ -151,6 +158,7 @@ pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Ado
             volumes: node.volumes.iter().map(volume).collect(),
         }
     };
+
     survey.nodes.iter().map(adopted).collect()
 }
 

@@ -28,6 +28,7 @@ pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str
     if node.protocol(listener) == "PLAINTEXT" {
         return Ok(NodeCredentials::Anonymous);
     }
+
     let mut options = options(node, listener, &mechanism).unwrap_or_default();
     match (options.remove("username"), options.remove("password")) {
         (Some(username), Some(password)) => Ok(NodeCredentials::Sasl { mechanism, username, password }),
@@ -48,6 +49,7 @@ pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> S
                 findings.refusals.insert(format!("{key} differs between nodes: restart them with one value"));
             }
         }
+
         for (name, ..) in node.addresses("listeners").filter(|it| between_nodes.contains(&&it.0)) {
             if node.protocol(&name) != "PLAINTEXT" {
                 let mechanisms = node.get(&node.listener_key(&name, "sasl.enabled.mechanisms"));
@@ -58,8 +60,10 @@ pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> S
             }
         }
     }
+
     let protocols = between_nodes.map(|name| format!("{name}:{}", survey.broker.protocol(name)));
     all.insert("listener.security.protocol.map".to_owned(), protocols.join(","));
+
     let escaped = |value: &str| value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r");
     all.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect()
 }
@@ -74,6 +78,7 @@ pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<
         if !has_plain || node.protocol(&name) == "PLAINTEXT" {
             continue;
         }
+
         let user =
             |(key, password): (String, String)| Some((key.strip_prefix("user_")?.to_owned(), password));
         let users =
@@ -84,6 +89,7 @@ pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<
                 .insert(format!("listener {name} has its own PLAIN users: list all in sasl.client.users"));
         }
     }
+
     found.flatten().unwrap_or_default()
 }
 
@@ -103,6 +109,7 @@ pub(super) fn check_scram_passwords(
         };
         let listener = survey.client_listeners(node).into_iter().find(|it| offers(&it.0));
         let Some(((_, port), password)) = listener.zip(plain_users.get(&username).cloned()) else { continue };
+
         let problem = format!(
             "user {username} has different passwords for PLAIN and {mechanism}: make them equal, or delete \
              the unused credential with kafka-configs.sh"

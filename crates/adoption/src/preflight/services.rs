@@ -48,6 +48,7 @@ pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNod
     let mut selector = service.entries("/spec/selector");
     selector.values_mut().for_each(|it| *it = Value::Null);
     selector.extend(pod_selector(&survey.name, node.map(|it| it.id)).entries(""));
+
     let port = |port: &Value| {
         let number = survey.nodes.iter().find_map(|it| it.port_number(port.at("/targetPort")));
         let target = match number {
@@ -59,6 +60,7 @@ pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNod
         merged(port, &json!({"targetPort": target}))
     };
     let ports: Vec<_> = service.items("/spec/ports").iter().map(port).collect();
+
     ReversibleChange::new(SERVICES, service, json!({"spec": {"selector": selector, "ports": ports}}))
 }
 

@@ -47,6 +47,7 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
             "Kafka {cluster} is not Ready: unpause it, and wait until Strimzi has reconciled it"
         ));
     }
+
     let sets =
         platform.list(STRIMZI_POD_SETS, &format!("{},strimzi.io/name={cluster}-kafka", source.selector()))?;
     let mut nodes = Vec::new();
@@ -62,6 +63,7 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
             });
         }
     }
+
     let part = |suffix: &str, key| value(platform, &format!("{cluster}-{suffix}"), key);
     let keystore = [
         part("cluster-operator-certs", "cluster-operator.key")?,
@@ -77,6 +79,7 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
             refuse(format!("listener {listener} does not use mTLS: restore Strimzi's default between nodes"))
         }
     };
+
     Ok(Survey { kafka, ..Survey::read(platform, name, (sets, nodes), &credentials)? })
 }
 
@@ -87,6 +90,7 @@ fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result
     if node.pod.annotation(revision) != manifest.annotation(revision) {
         return refuse(format!("pod {pod} has an outdated template: wait for Strimzi's rolling restart"));
     }
+
     // Before Strimzi 0.46, all nodes shared one Secret.
     let key = format!("{pod}.crt");
     let pem =
@@ -162,10 +166,12 @@ fn check_tls(survey: &Survey, findings: &mut Findings) {
                     node.pod.name()
                 ));
             }
+
             let problem = cipher_problem(key, node.get(key)).filter(|_| serves_tls12);
             findings.refusals.extend(problem.map(|it| format!("in spec.kafka.config, {it}")));
         }
     }
+
     findings.notes.insert(
         "the nodes' RSA keys become ECDSA keys: TLS 1.2 clients must offer an ECDHE_ECDSA cipher suite with \
          GCM or ChaCha20"
@@ -202,11 +208,13 @@ fn import_authorities(
                 .insert(format!("spec.{field} is your own CA, which cannot be adopted: {USE_MIRRORMAKER}"));
             continue;
         }
+
         let private = format!("{}-{old}", kafka.name());
         let public = format!("{}-{old}-cert", kafka.name());
         let key = value(platform, &private, "ca.key")?;
         let certificate = value(platform, &public, "ca.crt")?;
         lasting_certificate(platform, &format!("Secret {public}"), &certificate)?;
+
         let secret = platform.get(SECRETS, &public)?.unwrap_or_default();
         let files = secret.entries("/data");
         let previous = files.keys().filter(|it| it.ends_with(".crt") && *it != "ca.crt");
@@ -214,6 +222,7 @@ fn import_authorities(
         let mut data = vec![("ca.crt", &*certificate), ("ca.key", &key), ("origin", "adopted")];
         data.extend((!previous.is_empty()).then_some(("old.crt", &*previous)));
         plan.secrets.push(json::secret(&new, &labels, &data));
+
         if field == "clusterCa" {
             plan.handovers.push(ReversibleChange::new(
                 SECRETS,
@@ -244,6 +253,7 @@ fn lasting_certificate(platform: &dyn Platform, owner: &str, pem: &str) -> Resul
             "the certificate of {owner} is not valid for {MIN_VALIDITY_DAYS} more days: let Strimzi renew it"
         ));
     };
+
     let name = |name: &GeneralName<'_>| match *name {
         GeneralName::DNSName(name) => Some(name.to_owned()),
         GeneralName::IPAddress(bytes) => {

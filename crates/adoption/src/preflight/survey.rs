@@ -49,6 +49,7 @@ impl Survey {
             };
             Ok(InterNodeListener { credentials: credentials(node, &name, mechanism)?, name, port })
         };
+
         let controller = listener(
             SourceNode::is_controller,
             "controller.listener.names",
@@ -59,15 +60,19 @@ impl Survey {
             "inter.broker.listener.name",
             "sasl.mechanism.inter.broker.protocol",
         )?;
+
         for node in nodes.iter_mut().filter(|it| it.is_broker()) {
             node.effective = platform.broker_config(&node.endpoint(&replication), node.id)?;
         }
+
         // A StatefulSet can only give up its highest ordinal.
         let ordinal = |node: &SourceNode| node.pod.name().rsplit('-').next()?.parse::<u32>().ok();
         nodes.sort_by_key(|it| (it.is_controller(), it.workload.clone(), Reverse(ordinal(it))));
         let broker = nodes.iter().find(|it| it.is_broker()).cloned().unwrap_or_default();
+
         let mut services = platform.list(SERVICES, "")?;
         services.retain(|service| nodes.iter().any(|node| selects(service, node)));
+
         Ok(Self {
             name: name.to_owned(),
             kafka: Value::Null,

@@ -113,6 +113,7 @@ impl Procedure<'_> {
     fn disown_from_helm(&self) -> Result<()> {
         let annotations = json!({HELM_RELEASE: null, HELM_NAMESPACE: null, ADOPTED_BY: self.plan.name()});
         let patch = json!({"metadata": {"annotations": annotations}});
+
         for (kind, name) in self.plan.guarded.iter().filter(|(kind, _)| kind == SERVICES || kind == SECRETS) {
             let object = self.platform.get(kind, name)?.unwrap_or_default();
             if object.annotation(HELM_RELEASE) == Some(self.plan.source.name.as_str()) {

@@ -49,6 +49,7 @@ impl Procedure<'_> {
         let progress = self.progress()?;
         let broker = self.broker_endpoint(&progress, node);
         let wanted = properties(progress.spec(), node.id);
+
         for key in self.platform.broker_config(&broker, node.id)?.dynamic.keys() {
             if wanted.contains_key(key) && !is_cluster_wide(key) {
                 self.platform.delete_broker_config(&broker, node.id, key)?;
@@ -119,6 +120,7 @@ mod tests {
         const KEY: &str = "log.retention.ms";
         let dynamic = [(KEY, "-1"), ("leader.replication.throttled.rate", "1000")];
         let dynamic = dynamic.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+
         for (spec, expected) in [
             (json!({"config": {KEY: "-1"}}), false),
             (json!({"config": {KEY: -1}}), false),

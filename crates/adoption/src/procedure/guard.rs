@@ -34,10 +34,12 @@ impl Procedure<'_> {
         let metadata = json!({"name": name, "ownerReferences": Vec::from_iter(owners)});
         let object =
             |kind, spec| json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata, "spec": spec});
+
         self.create_if_missing(
             ADMISSION_POLICIES,
             &object("ValidatingAdmissionPolicy", spec(self.plan, 0, true)),
         )?;
+
         let binding = json!({"policyName": name, "validationActions": ["Deny"]});
         self.create_if_missing(ADMISSION_BINDINGS, &object("ValidatingAdmissionPolicyBinding", binding))
     }
@@ -46,6 +48,7 @@ impl Procedure<'_> {
     pub(super) fn fence(&self, node: &PlannedNode, taken: usize) -> Result<()> {
         let name = name(self.plan);
         self.platform.patch(ADMISSION_POLICIES, &name, &json!({"spec": spec(self.plan, taken, true)}))?;
+
         let (key, value) = match self.plan.nodes.iter().take(taken).any(|it| it.id == node.id) {
             true => self.plan.source.pod_label(),
             false => (CLUSTER_LABEL, self.plan.name().to_owned()),
@@ -100,6 +103,7 @@ fn spec(plan: &AdoptionPlan, taken: usize, is_migrating: bool) -> Value {
     let mut guarded = plan.guarded.clone();
     guarded.extend([(CLUSTERS.to_owned(), plan.name().to_owned()), (SECRETS.to_owned(), plan.secret_name())]);
     guarded.retain(|(kind, _)| !operations(kind, is_migrating).is_empty());
+
     let kinds: BTreeSet<_> = guarded.iter().map(|(kind, _)| kind.as_str()).collect();
     let rule = |kind: &str| {
         let (plural, group) = kind.split_once('.').unwrap_or((kind, ""));
@@ -113,9 +117,11 @@ fn spec(plan: &AdoptionPlan, taken: usize, is_migrating: bool) -> Value {
     };
     let pods =
         json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"]});
+
     let claims =
         |nodes: &[PlannedNode]| json!(Vec::from_iter(nodes.iter().flat_map(|it| &it.claims))).to_string();
     let (adopted, old) = plan.nodes.split_at(taken.min(plan.nodes.len()));
+
     json!({
         "failurePolicy": "Fail",
         "matchConstraints": {
@@ -136,6 +142,7 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
             json!(value)
         )
     };
+
     let annotation = |object, key| format!("{object}.metadata.?annotations[?'{key}'].orValue('')");
     let [mark, old_mark] = ["object", "oldObject"].map(|it| annotation(it, WRITE_MARK));
     let [pause, old_pause] = ["object", "oldObject"].map(|it| annotation(it, PAUSE));
@@ -144,6 +151,7 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
          (request.operation == 'UPDATE' && (!({mark} in ['', {old_mark}]) || ({pause} == {old_pause} && \
          dyn(object).?spec == dyn(oldObject).?spec && dyn(object).?data == dyn(oldObject).?data)))"
     );
+
     let cluster = plan.name();
     let source = &plan.source;
     let (unchanged, message) = match is_migrating {
@@ -156,12 +164,14 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
             format!("KafkaCluster {cluster} has replaced {source}. Remove its old manifests"),
         ),
     };
+
     // The commit orphans the source's objects. Any other owner could not be deleted without its dependents.
     let is_not_in_use = format!(
         "request.operation != 'DELETE' || namespaceObject.status.phase == 'Terminating' || \
          has(oldObject.metadata.ownerReferences) || {} == ''",
         annotation("oldObject", ADOPTED_BY)
     );
+
     json!([
         {
             "expression": excludes(source.pod_label(), "adopted"),

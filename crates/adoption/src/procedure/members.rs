@@ -132,6 +132,7 @@ impl Procedure<'_> {
             self.platform.patch(STRIMZI_TOPICS, topic.name(), &json!({"metadata": metadata}))?;
             self.platform.delete(STRIMZI_TOPICS, topic.name(), Dependents::Orphan)?;
         }
+
         let users = of_strimzi(self.platform, self.plan, STRIMZI_USERS)?;
         users.iter().try_for_each(|it| self.platform.delete(STRIMZI_USERS, it.name(), Dependents::Orphan))
     }

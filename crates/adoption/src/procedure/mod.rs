@@ -52,6 +52,7 @@ impl Procedure<'_> {
     /// A step failed. A node that does not recover is given back first.
     pub fn adopt(&self, limit: usize) -> Result<usize> {
         self.prepare()?;
+
         let progress = self.progress()?;
         let left: Vec<_> =
             self.plan.nodes.iter().filter(|it| progress.state(it) != AdoptedNodeState::Adopted).collect();
@@ -61,6 +62,7 @@ impl Procedure<'_> {
             }
             self.take(node)?;
         }
+
         Ok(left.len().saturating_sub(limit))
     }
 
@@ -88,6 +90,7 @@ impl Procedure<'_> {
                 Ok(Some(obstacle)) | Err(AdoptionError::Request(obstacle)) => obstacle,
                 Err(error) => return Err(error),
             };
+
             let now = self.platform.now();
             if now - start >= self.timing.timeout.into() {
                 return Err(AdoptionError::Timeout { goal: goal.to_owned(), obstacle });
@@ -96,6 +99,7 @@ impl Procedure<'_> {
                 self.platform.say(&format!("  waiting until {goal}: {obstacle}"));
                 reported = now;
             }
+
             self.platform.sleep(POLL_SECONDS);
         }
     }
@@ -125,6 +129,7 @@ impl Procedure<'_> {
                 metadata.insert("annotations".to_owned(), annotations.into());
             }
             fields.insert("metadata".to_owned(), metadata.into());
+
             self.platform.patch(kind, name, &json!(fields))?;
         }
         Ok(true)

@@ -22,6 +22,7 @@ impl Procedure<'_> {
             node.old_pod,
             node.new_pod()
         ));
+
         if self.progress()?.state(node) != Adopting {
             self.until("the operator accepts the KafkaCluster", || Ok(self.progress()?.operator_obstacle()))?;
             self.advance(node, Source, Preparing)?;
@@ -31,6 +32,7 @@ impl Procedure<'_> {
                 self.until_old_pod_exists(node)?;
             }
         }
+
         match self.replace(node, taken) {
             Ok(()) => self.advance(node, Adopting, Adopted),
             Err(error @ AdoptionError::Timeout { .. }) => {
@@ -53,15 +55,18 @@ impl Procedure<'_> {
                 self.dns_obstacle(node)
             })?;
             self.until("the cluster is healthy", || self.health_problem(None))?;
+
             self.apply(&node.services)?;
             self.route_bootstrap(taken)?;
             self.fence(node, taken)?;
             self.advance(node, Preparing, Adopting)?;
         }
+
         self.until("the other nodes are healthy", || match self.is_ready(&node.old_pod)? {
             true => self.health_problem_with_old_pod(node),
             false => Ok(None),
         })?;
+
         self.resize_workload(node, taken)?;
         self.until_new_pod_is_ready(node)?;
         self.until_recovered(node)
@@ -71,18 +76,21 @@ impl Procedure<'_> {
         let kept = self.position(node);
         let state = self.progress()?.state(node);
         self.platform.say(&format!("node {}: giving it back to pod {}", node.id, node.old_pod));
+
         self.until("the other nodes are healthy", || match state {
             _ if !self.is_ready(&node.new_pod())? => Ok(None),
             Adopted => self.health_problem(Some(node.id)),
             // This node may be why the others are not in sync.
             _ => self.unready_pod(&self.progress()?, Some(node.id)),
         })?;
+
         self.advance(node, state, Returning)?;
         self.until("the operator has stopped the node", || {
             Ok((!self.progress()?.is_observed()).then(|| "check that the operator runs".to_owned()))
         })?;
         self.until_gone(STATEFUL_SETS, &node.name)?;
         self.until_gone(PODS, &node.new_pod())?;
+
         self.undo(&node.services)?;
         self.fence(node, kept)?;
         self.resize_workload(node, kept)?;
@@ -90,6 +98,7 @@ impl Procedure<'_> {
             self.route_bootstrap(kept)?;
         }
         self.amend(PODS, &node.old_pod, &inverse(&Value::Null, &self.bridge_labels(node)))?;
+
         self.until_old_pod_exists(node)?;
         self.until_recovered(node)?;
         self.route_bootstrap(kept)?;
@@ -102,6 +111,7 @@ impl Procedure<'_> {
             self.until_gone(STATEFUL_SETS, &node.name)?;
             self.until_gone(PODS, &node.new_pod())?;
         }
+
         self.delete_guard()?;
         for node in &self.plan.nodes {
             self.undo(&node.services)?;
@@ -112,6 +122,7 @@ impl Procedure<'_> {
                 self.until_old_pod_exists(node)?;
             }
         }
+
         self.route_bootstrap(0)
     }
 
@@ -164,6 +175,7 @@ impl Procedure<'_> {
             if pod.is("Ready") {
                 return Ok(None);
             }
+
             let crashes = pod.at("/status/containerStatuses/0/restartCount").as_u64();
             match self.unready_pod(&self.progress()?, None)? {
                 Some(obstacle) if crashes >= Some(MAX_CRASHES) => {

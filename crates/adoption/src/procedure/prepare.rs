@@ -25,6 +25,7 @@ impl Procedure<'_> {
         if let Some(progress) = self.progress_if_created()? {
             return progress.require_migrating();
         }
+
         self.platform.say(&format!("pausing {} and creating KafkaCluster {}", plan.source, plan.name()));
         self.create_if_missing(SECRETS, &plan.to_secret())?;
         self.apply(&plan.pauses)?;
@@ -34,9 +35,11 @@ impl Procedure<'_> {
                 Ok((!kafka.is("ReconciliationPaused")).then(|| "check that its operator runs".to_owned()))
             })?;
         }
+
         self.create_guard()?;
         self.require_unchanged()?;
         self.apply(&plan.handovers)?;
+
         plan.secrets.iter().try_for_each(|it| self.create_if_missing(SECRETS, it))?;
         self.bridge_policies().iter().try_for_each(|it| self.create_if_missing(NETWORK_POLICIES, it))?;
         self.platform.create(CLUSTERS, &json!(plan.cluster))
@@ -59,6 +62,7 @@ impl Procedure<'_> {
                         && pod.label("controller-revision-hash") == set.at("/status/updateRevision").as_str()
                 }
             };
+
             if !is_same || pod.text("/metadata/uid") != node.old_pod_uid {
                 return refuse(format!(
                     "pod {} has changed since preflight: use --rollback, and start again",
@@ -77,6 +81,7 @@ impl Procedure<'_> {
         let new = json!({"matchLabels": {CLUSTER_LABEL: plan.name()}});
         let ports = [CONTROLLER_PORT, REPLICATION_PORT, plan.controller.port, plan.replication.port];
         let ports = ports.map(|port| json!({"port": port, "protocol": "TCP"}));
+
         let policy = |(side, pods): (&str, &Value)| {
             json!({
                 "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
@@ -87,6 +92,7 @@ impl Procedure<'_> {
                 },
             })
         };
+
         [("new", &new)]
             .into_iter()
             .chain(plan.has_network_policy.then_some(("old", &old)))
@@ -99,16 +105,19 @@ impl Procedure<'_> {
         if self.progress_if_created()?.is_none() && !self.is_rolling_back()? {
             self.restart_old_pods()?;
         }
+
         self.platform.say(&format!("deleting KafkaCluster {} and resuming {}", plan.name(), plan.source));
         self.amend(
             SECRETS,
             &plan.secret_name(),
             &json!({"metadata": {"annotations": {ROLLING_BACK: "true"}}}),
         )?;
+
         self.delete_guard()?;
         self.delete_released(CLUSTERS, plan.name(), Dependents::Delete)?;
         self.undo(&plan.handovers)?;
         self.undo(&plan.pauses)?;
+
         for secret in self.platform.list(SECRETS, &format!("{CLUSTER_LABEL}={}", plan.name()))? {
             self.platform.delete(SECRETS, secret.name(), Dependents::Delete)?;
         }

@@ -78,9 +78,11 @@ impl Procedure<'_> {
         if let Some(problem) = self.unready_pod(&progress, ignored)? {
             return Ok(Some(problem));
         }
+
         let (_, voters) = self.active_controller(&progress)?;
         let brokers = self.plan.nodes.iter().filter(|it| it.is_broker);
         let ids: Vec<_> = brokers.clone().map(|it| it.id).collect();
+
         let mut problem = health::problem(&voters, &Default::default(), &[], ignored);
         for node in brokers.filter(|it| Some(it.id) != ignored) {
             if problem.is_none() {

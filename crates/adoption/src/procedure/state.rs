@@ -123,6 +123,7 @@ impl Procedure<'_> {
     ) -> Result<()> {
         self.update(|progress| {
             progress.require_migrating()?;
+
             let mut nodes = self.plan.nodes.iter();
             let is_next = nodes
                 .by_ref()
@@ -132,6 +133,7 @@ impl Procedure<'_> {
             if !is_next || ![from, to].contains(&progress.state(node)) {
                 return refuse(CONCURRENT_RUN);
             }
+
             progress.set_state(node, to);
             Ok(())
         })

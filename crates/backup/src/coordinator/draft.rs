@@ -38,8 +38,10 @@ impl PointDraft<'_> {
     pub(super) async fn build(&mut self) -> Result<(), BackupError> {
         self.adopt_restored().await?;
         self.check_new_leaders().await?;
+
         let image = &self.sample.image;
         self.bases.retain(|key, _| image.topics.by_id(&key.topic_id()).is_some());
+
         let mut tasks = BTreeMap::<i32, Vec<UploadTask>>::new();
         for (&key, (broker, sample)) in &self.sample.partitions {
             if self.knows_leader(sample) {
@@ -52,6 +54,7 @@ impl PointDraft<'_> {
         }
         tasks.retain(|_, it| !it.is_empty());
         self.upload(tasks).await?;
+
         for (key, (_, sample)) in &self.sample.partitions {
             if let Some(damage) = self.bases.get(key).and_then(|it| it.repairs.clone()) {
                 self.note_problem(*key, &damage);
@@ -112,11 +115,13 @@ impl PointDraft<'_> {
         for (broker, sample) in self.sample.partitions.values().filter(|(_, it)| !self.knows_leader(it)) {
             new.entry(*broker).or_default().push(sample);
         }
+
         let requests = new
             .iter()
             .map(|(id, all)| (*id, EpochsRequest(all.iter().map(|it| (it.key, it.epoch)).collect())));
         let requests: Vec<_> = requests.collect();
         let results = call_each(self.cluster, requests).await;
+
         for (samples, (_, result)) in new.into_values().zip(results) {
             let mut histories = result.unwrap_or_default().into_iter();
             for &PartitionSample { key, epoch, end, .. } in samples {
@@ -124,6 +129,7 @@ impl PointDraft<'_> {
                     self.note_problem(key, &"its leader has changed");
                     continue;
                 };
+
                 let extents = self.catalog.partitions.get(&key).map_or(&[][..], |it| &it.extents);
                 let restored = state::restored_offsets(&self.sample.image, self.topic_name(key), key.index);
                 let keep = match is_enforced(Invariant::CompareBackupEpochs) {
@@ -160,6 +166,7 @@ impl PointDraft<'_> {
         if has_outgrown(stored, sample, self.point.header.oldest, self.settings) {
             self.bases.entry(sample.key).or_insert_with(|| PendingBase::new(sample.epoch, end));
         }
+
         let base = self.bases.get(&sample.key);
         let mut work = Vec::new();
         // An empty task still moves the cleaner's limit.
@@ -183,6 +190,7 @@ impl PointDraft<'_> {
             let request = UploadRequest { location, first_pack, pack_bytes, tasks: tasks.clone() };
             requests.push((*broker, request));
         }
+
         let results = call_each(self.cluster, requests).await;
         for (tasks, (broker, result)) in tasks.into_values().zip(results) {
             let failed = TaskOutcome { error: result.as_ref().err().cloned(), ..TaskOutcome::default() };
@@ -209,6 +217,7 @@ impl PointDraft<'_> {
             })
             .zip(0..)
             .collect();
+
         ranked.sort_unstable();
         ranked.truncate(ranked.partition_point(|((kind, _), _)| *kind < 2) + REWRITES_PER_REQUEST);
         *tasks = ranked.into_iter().filter_map(|(_, index): (_, usize)| tasks.get(index).cloned()).collect();

@@ -140,6 +140,7 @@ impl BackupCoordinator {
             let first = extents.partition_point(|it| it.offsets.end <= lost.offsets.start);
             extents.get(first..extents.partition_point(|it| it.offsets.start < lost.offsets.end))
         });
+
         let unchecked = overlapping.flatten().filter(|it| {
             it.bytes > 0
                 && !self.missing.contains(&it.pack)
@@ -169,12 +170,14 @@ impl BackupCoordinator {
                 Chain::load(&self.repository, &self.settings).await?
             }
         };
+
         let taken = self.extend(&mut chain, cluster).await;
         if chain.unpublished.is_none() && !chain.is_outdated {
             let oldest = chain.catalog.first_complete.max(chain.oldest_catalog);
             self.window =
                 oldest.zip(chain.catalog.last_complete).map(|(first, last)| (first.time, last.time));
         }
+
         self.chain = Some(chain);
         taken
     }

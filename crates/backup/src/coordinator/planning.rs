@@ -122,6 +122,7 @@ fn next_rewrite<'a>(
         })?;
         run.get(..=last).filter(|it| it.len() > 1)
     };
+
     let mut runs = extents.chunk_by(|one, next| is_small(one) && is_small(next) && one.level == next.level);
     let moved =
         || extents.iter().find(|it| it.bytes > 0 && wasteful.contains(&it.pack)).map(std::slice::from_ref);

@@ -132,6 +132,7 @@ impl ClusterSample {
                     self.partitions.insert(key, (leader, *sample));
                     continue;
                 }
+
                 self.problem.get_or_insert_with(|| match failures.get(&leader) {
                     Some(error) => {
                         format!("{name}-{index} is behind, because broker {leader} failed: {error}")
@@ -156,6 +157,7 @@ impl ClusterSample {
                 });
                 continue;
             };
+
             self.committing.extend(found.committing.iter().filter_map(|(topic, index, producer_id)| {
                 Some((PartitionKey::new(topics.by_name(topic)?.id, *index), *producer_id))
             }));

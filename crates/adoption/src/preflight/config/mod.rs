@@ -80,6 +80,7 @@ fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
         findings.notes.insert(format!("{key} is dropped: {why}"));
         false
     };
+
     let obstacle = match classify(key, node.get(key)) {
         PropertyClass::Portable => return true,
         PropertyClass::Managed | PropertyClass::Security | PropertyClass::Default => return false,
@@ -92,6 +93,7 @@ fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
         PropertyClass::Cordoned => "the paths of log directories change",
         PropertyClass::Secret => "its value is secret, and cannot be copied into a KafkaCluster",
     };
+
     findings.refusals.insert(format!("{key} is set, but {obstacle}: remove it first"));
     false
 }
@@ -143,6 +145,7 @@ fn controller_access(
         let principals: Vec<_> = own.iter().map(|name| format!("User:{name}")).collect();
         overrides.insert(SUPER_USERS.to_owned(), principals.join(";"));
     }
+
     if common.contains_key(ALLOW_EVERYONE) && node.get(ALLOW_EVERYONE).is_empty() {
         overrides.insert(ALLOW_EVERYONE.to_owned(), "false".to_owned());
     }

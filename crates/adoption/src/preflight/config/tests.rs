@@ -39,6 +39,7 @@ fn retention_and_security_settings_are_kept_or_refused() {
     ] {
         assert_eq!(treatment(key, "1"), "kept", "{key}");
     }
+
     for key in [
         "authorizer.class.name",
         "principal.builder.class",
@@ -49,6 +50,7 @@ fn retention_and_security_settings_are_kept_or_refused() {
     ] {
         assert_eq!(treatment(key, "org.example.Custom"), "refused", "{key}");
     }
+
     assert_eq!(treatment("config.providers.strimzienv.class", "org.example.Env"), "omitted");
     assert_eq!(treatment("listener.name.tls-9093.ssl.keystore.key", "${a:b}"), "omitted");
     assert_eq!(treatment("inter.broker.protocol.version", "3.9"), "dropped");

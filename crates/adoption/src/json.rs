@@ -37,7 +37,10 @@ pub(crate) trait Fields {
     }
 
     fn condition(&self, type_: &str) -> &Value {
-        self.items("/status/conditions").iter().find(|it| it.at("/type") == type_).unwrap_or(&Value::Null)
+        self.items("/status/conditions")
+            .iter()
+            .find(|condition| condition.at("/type") == type_)
+            .unwrap_or(&Value::Null)
     }
 
     fn is(&self, condition: &str) -> bool {

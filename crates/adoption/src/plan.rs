@@ -79,7 +79,7 @@ impl FromStr for SourceCluster {
     fn from_str(text: &str) -> Result<Self> {
         let is_name = |name: &str| {
             name.starts_with(char::is_alphanumeric)
-                && name.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
+                && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
         };
         match text.split_once('/').filter(|(_, name)| is_name(name)) {
             Some(("strimzi", name)) => Ok(Self { kind: SourceKind::Strimzi, name: name.to_owned() }),
@@ -189,7 +189,7 @@ impl AdoptionPlan {
     /// # Errors
     /// They cannot be read.
     pub fn stored(platform: &dyn Platform) -> Result<Vec<Self>> {
-        let read = |secret: &Value| match secret.decoded(PLAN_KEY).map(|it| serde_json::from_str(&it)) {
+        let read = |secret: &Value| match secret.decoded(PLAN_KEY).map(|json| serde_json::from_str(&json)) {
             Some(Ok(plan)) => Ok(plan),
             _ => refuse(format!(
                 "Secret {} has no readable adoption plan: use the plugin version that started the adoption",
@@ -206,7 +206,9 @@ impl AdoptionPlan {
 
     /// For each node in order: its ID, old pod, new pod and PVCs.
     pub fn steps(&self) -> impl Iterator<Item = [String; 4]> {
-        self.nodes.iter().map(|it| [it.id.to_string(), it.old_pod.clone(), it.new_pod(), it.claims.join(",")])
+        self.nodes
+            .iter()
+            .map(|node| [node.id.to_string(), node.old_pod.clone(), node.new_pod(), node.claims.join(",")])
     }
 
     pub(crate) fn namespace(&self) -> &str {

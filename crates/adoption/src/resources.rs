@@ -8,11 +8,11 @@ use crate::json::Fields;
 use crate::platform::Platform;
 
 pub(crate) fn get<T: DeserializeOwned>(platform: &dyn Platform, kind: &str, name: &str) -> Result<Option<T>> {
-    platform.get(kind, name)?.map(|it| parse(kind, &it)).transpose()
+    platform.get(kind, name)?.map(|object| parse(kind, &object)).transpose()
 }
 
 pub(crate) fn list<T: DeserializeOwned>(platform: &dyn Platform, kind: &str) -> Result<Vec<T>> {
-    platform.list(kind, "")?.iter().map(|it| parse(kind, it)).collect()
+    platform.list(kind, "")?.iter().map(|object| parse(kind, object)).collect()
 }
 
 fn parse<T: DeserializeOwned>(kind: &str, object: &Value) -> Result<T> {

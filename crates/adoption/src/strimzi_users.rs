@@ -19,7 +19,7 @@ impl StrimziUsers {
     pub fn add(&mut self, resources: &[Value]) {
         // The spec of a paused user says nothing about its access.
         let is_reconciled =
-            |it: &&Value| !it.items("/status/conditions").is_empty() && !it.is("ReconciliationPaused");
+            |user: &&Value| !user.items("/status/conditions").is_empty() && !user.is("ReconciliationPaused");
         for user in resources.iter().filter(is_reconciled) {
             let has_acls = user.at("/spec/authorization").is_object();
             let names = if has_acls { &mut self.with_acls } else { &mut self.without_acls };

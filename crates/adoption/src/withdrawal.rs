@@ -38,8 +38,8 @@ impl Withdrawal {
         let mut withdrawal = Self::default();
         for acl in acls {
             let name = acl.principal.strip_prefix("User:").unwrap_or_default();
-            let declared = users.get(name).into_iter().flatten().flat_map(|it| &it.spec.authorization);
-            if declared.flat_map(|it| &it.acls).any(|rule| declares(rule, &acl)) {
+            let declared = users.get(name).into_iter().flatten().flat_map(|user| &user.spec.authorization);
+            if declared.flat_map(|authorization| &authorization.acls).any(|rule| declares(rule, &acl)) {
                 continue;
             }
             if acl.permission_type == ALLOW
@@ -53,7 +53,7 @@ impl Withdrawal {
 
         for name in passwords {
             // Deleting a user's Secret is how a password is rotated in Strimzi.
-            let is_declared = users.get(&name).into_iter().flatten().any(|it| has_password(it));
+            let is_declared = users.get(&name).into_iter().flatten().any(|user| has_password(user));
             if is_declared && !members.lacking_password.contains(&name) {
                 continue;
             }
@@ -68,21 +68,22 @@ impl Withdrawal {
 }
 
 fn has_password(user: &KafkaUser) -> bool {
-    let type_ = user.spec.authentication.as_ref().map(|it| it.type_);
+    let type_ = user.spec.authentication.as_ref().map(|auth| auth.type_);
     matches!(type_, Some(AuthenticationType::ScramSha512 | AuthenticationType::ScramSha256))
 }
 
 fn declares(rule: &AclRule, acl: &AclBinding) -> bool {
     let pattern = if rule.resource.pattern_type == PatternType::Prefix { PREFIXED } else { LITERAL };
     // An IPv6 address has several spellings.
-    let is_same_address = rule.host.parse::<IpAddr>().is_ok_and(|it| acl.host.parse::<IpAddr>() == Ok(it));
+    let is_same_address =
+        rule.host.parse::<IpAddr>().is_ok_and(|address| acl.host.parse::<IpAddr>() == Ok(address));
 
     (rule.type_ == Permission::Allow) == (acl.permission_type == ALLOW)
         && resource_code(rule.resource.type_) == acl.resource_type
         && rule.resource.name() == acl.resource_name
         && pattern == acl.pattern_type
         && (rule.host == acl.host || is_same_address)
-        && rule.operations.iter().any(|it| operation_code(*it) == acl.operation)
+        && rule.operations.iter().any(|operation| operation_code(*operation) == acl.operation)
 }
 
 fn resource_code(resource: ResourceType) -> i8 {
@@ -147,7 +148,7 @@ mod tests {
     #[test]
     fn deleted_users_removed_acls_and_a_former_principal_are_withdrawn() {
         let mut old = StrimziUsers::default();
-        old.add(&["ada", "bob"].map(|it| reconciled(it, &json!({"authorization": {}}))));
+        old.add(&["ada", "bob"].map(|name| reconciled(name, &json!({"authorization": {}}))));
         let removed = vec![write("ada", "ledger"), write("CN=ada", "orders"), write("bob", "orders")];
         let acls = [vec![write("ada", "orders")], removed.clone()].concat();
 
@@ -168,7 +169,7 @@ mod tests {
         let deny = AclBinding { permission_type: 2, ..write("ada", "orders") };
         let acls = vec![deny, write("bob", "orders"), write("eve", "orders")];
 
-        let kept = ["ada", "bob", "eve", "max"].map(|it| format!("User:{it}")).into();
+        let kept = ["ada", "bob", "eve", "max"].map(|name| format!("User:{name}")).into();
         assert_eq!(
             Withdrawal::new(&old, &members(), acls, vec!["max".to_owned()]),
             Withdrawal { kept, ..Withdrawal::default() }

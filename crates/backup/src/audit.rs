@@ -50,7 +50,7 @@ impl Audit {
         // One more than it can list, so that running out of packs means the end of the pass.
         let count = pages * PAGE_KEYS + 1;
         let mut packs = BTreeSet::new();
-        for pack in newest.packs().filter(|it| *it > after) {
+        for pack in newest.packs().filter(|pack| *pack > after) {
             if packs.len() < count {
                 packs.insert(pack);
             } else if packs.last() > Some(&pack) && packs.insert(pack) {
@@ -134,13 +134,14 @@ impl Repository {
         for _ in 0..pages {
             let Some(first) = remaining.first() else { break };
             let page = self.packs_after(predecessor(*first)).await?;
-            let count = remaining.partition_point(|it| page.continues_after().is_none_or(|last| *it <= last));
+            let count =
+                remaining.partition_point(|pack| page.continues_after().is_none_or(|last| *pack <= last));
             let (covered, rest) = remaining.split_at(count.max(1));
             remaining = rest;
 
             // Not every store lists a new object at once.
             let unlisted: Vec<_> =
-                covered.iter().copied().filter(|it| page.items.binary_search(it).is_err()).collect();
+                covered.iter().copied().filter(|pack| page.items.binary_search(pack).is_err()).collect();
             missing.extend(self.find_missing(&unlisted).await?);
         }
         Ok((packs.len() - remaining.len(), missing))
@@ -150,7 +151,7 @@ impl Repository {
     pub(crate) async fn find_missing(&self, packs: &[PackId]) -> Result<Vec<PackId>, BackupError> {
         let mut missing = Vec::new();
         for packs in packs.chunks(CONCURRENT_CHECKS) {
-            let checks: Vec<_> = packs.iter().map(|it| self.has_pack(*it)).collect();
+            let checks: Vec<_> = packs.iter().map(|pack| self.has_pack(*pack)).collect();
             let results = join_all(checks).await;
             for (pack, exists) in packs.iter().zip(results) {
                 if !exists? {

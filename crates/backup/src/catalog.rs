@@ -128,7 +128,7 @@ impl Point {
             PartitionChange::Extents(extents) => Some(extents),
             _ => None,
         });
-        added.flatten().map(|it| it.pack)
+        added.flatten().map(|extent| extent.pack)
     }
 }
 
@@ -141,7 +141,7 @@ impl TopicEntry {
 impl PartitionBackup {
     /// From the log start offset to the end of the last extent.
     pub fn offsets(&self) -> Range<Offset> {
-        self.start..self.extents.last().map_or(self.start, |it| it.offsets.end)
+        self.start..self.extents.last().map_or(self.start, |extent| extent.offsets.end)
     }
 
     /// Returns false if the change leaves a gap or an overlap.
@@ -154,8 +154,9 @@ impl PartitionBackup {
             PartitionChange::Start(start) => self.start = *start,
             PartitionChange::Extents(new) => {
                 let Some((first, last)) = new.first().zip(new.last()) else { return false };
-                let from = self.extents.partition_point(|it| it.offsets.end <= first.offsets.start);
-                let to = self.extents.partition_point(|it| it.offsets.start < last.offsets.end).max(from);
+                let from = self.extents.partition_point(|extent| extent.offsets.end <= first.offsets.start);
+                let to =
+                    self.extents.partition_point(|extent| extent.offsets.start < last.offsets.end).max(from);
                 self.extents.splice(from..to, new.iter().cloned());
 
                 let around = self.extents.iter().skip(from.saturating_sub(1)).take(new.len() + 2);
@@ -165,7 +166,7 @@ impl PartitionBackup {
             }
         }
 
-        self.extents.drain(..self.extents.partition_point(|it| it.offsets.end <= self.start));
+        self.extents.drain(..self.extents.partition_point(|extent| extent.offsets.end <= self.start));
         self.extents.first().is_none_or(|first| first.offsets.start <= self.start)
     }
 }
@@ -188,13 +189,15 @@ impl Catalog {
 
     /// About how much memory it takes.
     pub fn index_bytes(&self) -> u64 {
-        let size = |it: &Extent| size_of::<Extent>() + size_of_val(&*it.aborted) + size_of_val(&*it.open);
-        self.extents().map(|it| size(it) as u64).sum()
+        let size = |extent: &Extent| {
+            size_of::<Extent>() + size_of_val(&*extent.aborted) + size_of_val(&*extent.open)
+        };
+        self.extents().map(|extent| size(extent) as u64).sum()
     }
 
     /// The pack of each extent that has records.
     pub(crate) fn packs(&self) -> impl Iterator<Item = PackId> {
-        self.extents().filter(|it| it.bytes > 0).map(|it| it.pack)
+        self.extents().filter(|extent| extent.bytes > 0).map(|extent| extent.pack)
     }
 
     /// The names of the topics.
@@ -203,7 +206,7 @@ impl Catalog {
     }
 
     pub(crate) fn extents(&self) -> impl Iterator<Item = &Extent> {
-        self.partitions.values().flat_map(|it| &it.extents)
+        self.partitions.values().flat_map(|partition| &partition.extents)
     }
 
     /// Advances to the next point.
@@ -227,8 +230,8 @@ impl Catalog {
     ) -> Result<(), BackupError> {
         if let PartitionChange::Extents(extents) = change {
             let sequence = self.id().sequence + 1;
-            let late = extents.iter().filter(|it| it.pack.sequence < sequence);
-            self.late_packs.extend(late.map(|it| (it.pack, sequence)));
+            let late = extents.iter().filter(|extent| extent.pack.sequence < sequence);
+            self.late_packs.extend(late.map(|extent| (extent.pack, sequence)));
         }
         if self.partitions.entry(key).or_default().apply(change) { Ok(()) } else { Err(self.mismatch()) }
     }
@@ -237,7 +240,7 @@ impl Catalog {
     pub(crate) fn finish(&mut self, point: &Point) {
         for (name, entry) in &point.topics {
             let replaced =
-                self.topics.remove(name).filter(|old| entry.as_ref().is_none_or(|it| it.id != old.id));
+                self.topics.remove(name).filter(|old| entry.as_ref().is_none_or(|new| new.id != old.id));
             if let Some(old) = replaced {
                 self.partitions.extract_if(old.key(0)..=old.key(i32::MAX), |_, _| true).for_each(drop);
                 self.deleted.push(DeletedTopic { name: name.clone(), last_point: self.id() });
@@ -259,7 +262,7 @@ impl Catalog {
             self.last_complete = Some(self.id());
             self.first_complete = self.first_complete.or(self.last_complete);
         }
-        self.deleted.retain(|it| it.last_point.sequence >= point.header.oldest);
+        self.deleted.retain(|topic| topic.last_point.sequence >= point.header.oldest);
     }
 
     fn mismatch(&self) -> BackupError {

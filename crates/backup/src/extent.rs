@@ -90,7 +90,10 @@ impl Extent {
             return;
         }
 
-        match (self.open.binary_search_by_key(&producer_id, |it| it.producer_id), marker_commits(batch)) {
+        match (
+            self.open.binary_search_by_key(&producer_id, |transaction| transaction.producer_id),
+            marker_commits(batch),
+        ) {
             (Ok(index), Some(commits)) => {
                 let first = self.open.remove(index).first;
                 self.aborted.extend((!commits).then_some(AbortedRange { producer_id, first, marker: base }));
@@ -116,7 +119,7 @@ impl Extent {
 
 /// Whether a transaction marker commits. `None` for any other batch.
 pub(crate) fn marker_commits(batch: &Batch) -> Option<bool> {
-    let record = Some(batch).filter(|it| it.header.is_control())?.records().ok()?.next()?.ok()?;
+    let record = Some(batch).filter(|batch| batch.header.is_control())?.records().ok()?.next()?.ok()?;
     match record.key?.get(2..4)? {
         [0, kind @ (0 | 1)] => Some(*kind == 1),
         _ => None,
@@ -125,5 +128,5 @@ pub(crate) fn marker_commits(batch: &Batch) -> Option<bool> {
 
 /// The length of all these extents.
 pub(crate) fn total_bytes<'a>(extents: impl IntoIterator<Item = &'a Extent>) -> u64 {
-    extents.into_iter().fold(0, |sum, it| sum.saturating_add(it.bytes))
+    extents.into_iter().fold(0, |sum, extent| sum.saturating_add(extent.bytes))
 }

@@ -116,11 +116,13 @@ impl Collection {
 
     async fn delete_catalogs(&self, from: u64) -> Result<Phase, BackupError> {
         let mut page = self.repository.catalogs_from(from).await?;
-        page.end_at(|it| *it >= self.oldest);
+        page.end_at(|id| *id >= self.oldest);
 
-        let keys: Vec<_> = page.items.iter().map(|it| self.repository.catalog_key(*it)).collect();
+        let keys: Vec<_> = page.items.iter().map(|id| self.repository.catalog_key(*id)).collect();
         self.delete(&keys).await?;
-        Ok(page.continues_after().map_or(Phase::ReadPlans, |it| Phase::Catalogs { from: it.sequence + 1 }))
+        Ok(page
+            .continues_after()
+            .map_or(Phase::ReadPlans, |last| Phase::Catalogs { from: last.sequence + 1 }))
     }
 
     async fn read_plans(&mut self) -> Result<Phase, BackupError> {
@@ -137,16 +139,16 @@ impl Collection {
         let last = repository.last_sequence(self.scope.newest).await?;
         let mut points = repository.successors(self.scope.newest..last);
         while let Some(point) = points.next().await {
-            self.needed.extend(point?.packs().filter(|it| it.sequence <= self.oldest.sequence));
+            self.needed.extend(point?.packs().filter(|pack| pack.sequence <= self.oldest.sequence));
         }
         Ok(Phase::Points { after: 0 })
     }
 
     async fn delete_points(&self, after: u64) -> Result<Phase, BackupError> {
         let mut page = self.repository.points_after(after).await?;
-        page.end_at(|it| *it >= self.oldest.sequence);
+        page.end_at(|sequence| *sequence >= self.oldest.sequence);
 
-        let keys: Vec<_> = page.items.iter().map(|it| self.repository.point_key(*it)).collect();
+        let keys: Vec<_> = page.items.iter().map(|sequence| self.repository.point_key(*sequence)).collect();
         self.delete(&keys).await?;
         Ok(match page.continues_after() {
             Some(after) => Phase::Points { after },
@@ -156,9 +158,9 @@ impl Collection {
 
     async fn delete_steps(&self, kind: StepKind, from: u64) -> Result<Phase, BackupError> {
         let mut page = self.repository.steps_from(kind, from).await?;
-        page.end_at(|it| it.to > self.oldest);
+        page.end_at(|step| step.to > self.oldest);
 
-        let keys: Vec<_> = page.items.iter().map(|it| self.repository.step_key(kind, *it)).collect();
+        let keys: Vec<_> = page.items.iter().map(|step| self.repository.step_key(kind, *step)).collect();
         self.delete(&keys).await?;
         Ok(match (page.continues_after(), kind) {
             (Some(last), _) => Phase::Steps { kind, from: last.to.sequence + 1 },
@@ -178,13 +180,15 @@ impl Collection {
 
     async fn delete_packs(&self, after: PackId, pages: u32) -> Result<Phase, BackupError> {
         let mut page = self.repository.packs_after(after).await?;
-        page.end_at(|it| it.sequence > self.oldest.sequence || it.sequence >= self.scope.unpublished_from);
+        page.end_at(|pack| {
+            pack.sequence > self.oldest.sequence || pack.sequence >= self.scope.unpublished_from
+        });
 
         let keys: Vec<_> = page
             .items
             .iter()
-            .filter(|it| !self.needed.contains(*it))
-            .map(|it| self.repository.pack_key(*it))
+            .filter(|pack| !self.needed.contains(*pack))
+            .map(|pack| self.repository.pack_key(*pack))
             .collect();
         self.delete(&keys).await?;
 

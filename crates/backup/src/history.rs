@@ -145,8 +145,9 @@ impl Repository {
 
         let mut found = self.newest().await?;
         let mut next_time = now;
-        let deleted = found.deleted.iter().rfind(|it| it.name == name && !found.topics.contains_key(name));
-        if let Some(last) = deleted.map(|it| it.last_point) {
+        let deleted =
+            found.deleted.iter().rfind(|topic| topic.name == name && !found.topics.contains_key(name));
+        if let Some(last) = deleted.map(|topic| topic.last_point) {
             drop(found);
             found = self.retained_state(last).await?;
             next_time = self.time_of(last.sequence.saturating_add(1)).await?.unwrap_or(now);
@@ -181,7 +182,7 @@ impl Repository {
     async fn usable_point(&self, found: Catalog, choice: PointChoice) -> Result<ChosenPoint, BackupError> {
         let target = choice.time.unwrap_or(found.id().time);
         let usable = if choice.allows_partial { Some(found.id()) } else { found.last_complete };
-        let Some(usable) = usable.filter(|it| it.sequence > 0) else {
+        let Some(usable) = usable.filter(|point| point.sequence > 0) else {
             return Err(self.outside_window(target).await?);
         };
         if behind_ms(usable, target) > GAP_MS.max(longest_pause_ms(found.header.interval_ms)) {
@@ -211,14 +212,14 @@ impl Repository {
         let mut second = PointId::default();
         let mut end = u64::MAX;
         while end > 0 {
-            let first = resets.pop().map(|it| it.to).unwrap_or_default();
+            let first = resets.pop().map(|reset| reset.to).unwrap_or_default();
             if first.time <= target {
                 let mut found =
                     self.replay(ChainPosition { sequences: first.sequence..end, time: target }).await?;
                 if found.id().time > closest.id().time {
                     std::mem::swap(&mut found, &mut closest);
                 }
-                second = std::cmp::max_by_key(second, found.id(), |it| it.time);
+                second = std::cmp::max_by_key(second, found.id(), |point| point.time);
             }
             end = first.sequence;
         }
@@ -262,7 +263,7 @@ impl Repository {
                 || (id.sequence >= position.sequences.start && id.time > position.time)
         };
         let next = self.catalogs_from(known + 1).await?.items.first().copied();
-        let last = match next.filter(|it| is_beyond(*it)) {
+        let last = match next.filter(|point| is_beyond(*point)) {
             Some(_) if base.is_none() => return Ok(catalog),
             Some(next) => next.sequence,
             None => self.last_sequence(known).await?,

@@ -47,8 +47,11 @@ impl Repository {
         let directory = self.key(directory);
         loop {
             let page = self.store().list_page(&directory, Some(after.as_str()), PAGE_KEYS).await?;
-            let items: Vec<T> =
-                page.objects.iter().filter_map(|it| parse(it.key.strip_prefix(&directory)?)).collect();
+            let items: Vec<T> = page
+                .objects
+                .iter()
+                .filter_map(|object| parse(object.key.strip_prefix(&directory)?))
+                .collect();
             match page.next {
                 Some(next) if items.is_empty() => after = next,
                 next => return Ok(ListingPage { items, has_more: next.is_some() }),
@@ -88,7 +91,7 @@ impl Repository {
             let from = sequences.start + if width <= page_span { 0 } else { stride.min(width / 2) };
             let page = self.catalogs_from(from).await?;
 
-            let last = page.items.iter().rfind(|it| sequences.contains(&it.sequence) && it.time <= time);
+            let last = page.items.iter().rfind(|id| sequences.contains(&id.sequence) && id.time <= time);
             let Some((first, last)) = page.items.first().zip(last) else {
                 sequences.end = from;
                 continue;
@@ -109,7 +112,7 @@ impl Repository {
     pub(crate) async fn last_sequence(&self, mut known: u64) -> Result<u64, BackupError> {
         loop {
             let page = self.points_after(known).await?;
-            match page.items.last().filter(|it| **it > known) {
+            match page.items.last().filter(|last| **last > known) {
                 Some(last) if page.has_more => known = *last,
                 last => return Ok(last.copied().unwrap_or(known)),
             }

@@ -26,14 +26,16 @@ pub(crate) fn record_changes(
     image: &MetadataImage,
     topics: &[&TopicImage],
 ) -> Result<(), BackupError> {
-    let topics: BTreeMap<_, _> = topics.iter().map(|it| (&*it.name, topic_entry(image, it))).collect();
+    let topics: BTreeMap<_, _> =
+        topics.iter().map(|topic| (&*topic.name, topic_entry(image, topic))).collect();
     let removed = catalog.topics().filter(|name| !topics.contains_key(name));
     point.topics = removed.map(|name| (name.to_owned(), None)).collect();
     let changed = topics.into_iter().filter(|(name, entry)| catalog.topics.get(*name) != Some(entry));
     point.topics.extend(changed.map(|(name, entry)| (name.to_owned(), Some(entry))));
 
     let records = MetadataImage { topics: Default::default(), ..image.clone() }.to_records();
-    let records = records.iter().filter(|it| is_backed_up(&it.record)).map(|it| it.encode().map(Vec::from));
+    let records =
+        records.iter().filter(|entry| is_backed_up(&entry.record)).map(|entry| entry.encode().map(Vec::from));
     let records: BTreeSet<_> = records.collect::<Result<_, _>>().map_err(BackupError::unavailable)?;
     point.removed_records = catalog.records.difference(&records).cloned().collect();
     point.added_records = records.difference(&catalog.records).cloned().collect();
@@ -41,8 +43,10 @@ pub(crate) fn record_changes(
 }
 
 fn topic_entry(image: &MetadataImage, topic: &TopicImage) -> TopicEntry {
-    let replicas =
-        topic.partitions.values().map(|it| it.replicas.len().saturating_sub(it.removing_replicas.len()));
+    let replicas = topic
+        .partitions
+        .values()
+        .map(|partition| partition.replicas.len().saturating_sub(partition.removing_replicas.len()));
     let configs = image.configs.topic(&topic.name);
     // Throttles name brokers, and a restore reassigns the replicas.
     let configs = configs.iter().filter(|(key, _)| !key.ends_with(".replication.throttled.replicas"));
@@ -81,22 +85,22 @@ pub fn decode_record(encoded: &[u8]) -> Result<MetadataRecord, BackupError> {
 /// Describes the access that `restored` grants and `newest` does not.
 pub(crate) fn revoked_since(restored: &Catalog, newest: &Catalog) -> BTreeSet<String> {
     const DENY: i8 = 2;
-    let removed = restored.records.difference(&newest.records).map(|it| (true, it));
-    let added = newest.records.difference(&restored.records).map(|it| (false, it));
+    let removed = restored.records.difference(&newest.records).map(|record| (true, record));
+    let added = newest.records.difference(&restored.records).map(|record| (false, record));
 
     let describe = |(is_removed, encoded): (bool, &Vec<u8>)| match decode_record(encoded).ok()? {
-        MetadataRecord::AccessControlEntry(it) if is_removed != (it.permission_type == DENY) => {
+        MetadataRecord::AccessControlEntry(acl) if is_removed != (acl.permission_type == DENY) => {
             let name = |names: &'static str, code: i8| {
                 names.split(' ').nth(code.unsigned_abs().into()).unwrap_or("?")
             };
-            let kind = name(RESOURCE_TYPES, it.resource_type);
-            let operation = name(OPERATIONS, it.operation);
+            let kind = name(RESOURCE_TYPES, acl.resource_type);
+            let operation = name(OPERATIONS, acl.operation);
             let how = if is_removed { "Allow removed" } else { "Deny added" };
-            Some(format!("access of {} to {} ({kind}, {operation}, {how})", it.principal, it.resource_name))
+            Some(format!("access of {} to {} ({kind}, {operation}, {how})", acl.principal, acl.resource_name))
         }
-        MetadataRecord::UserScramCredential(it) if is_removed => Some(format!("password of {}", it.name)),
-        MetadataRecord::DelegationToken(it) if is_removed => {
-            Some(format!("delegation token of {}", it.owner))
+        MetadataRecord::UserScramCredential(user) if is_removed => Some(format!("password of {}", user.name)),
+        MetadataRecord::DelegationToken(token) if is_removed => {
+            Some(format!("delegation token of {}", token.owner))
         }
         _ => None,
     };

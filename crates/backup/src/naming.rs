@@ -32,17 +32,18 @@ impl Repository {
         }
 
         let clusters = self.location.clusters().await?;
-        let named: BTreeSet<&str> = entries.iter().filter_map(|it| Some(it.split_once('.')?.0)).collect();
+        let named: BTreeSet<&str> =
+            entries.iter().filter_map(|entry| Some(entry.split_once('.')?.0)).collect();
         let others = clusters.into_iter().filter(|id| *id != self.cluster_id);
         Ok(others
             .map(|id| EarlierBackup { is_named: entries.contains(&format!("{id}.{name}")), cluster_id: id })
-            .filter(|it| it.is_named || !named.contains(it.cluster_id.as_str()))
+            .filter(|backup| backup.is_named || !named.contains(backup.cluster_id.as_str()))
             .collect())
     }
 }
 
 fn check_name(name: &str) -> Result<(), BackupError> {
-    let is_plain = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-.".contains(&it));
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
     if is_plain && (1..=MAX_NAME_BYTES).contains(&name.len()) {
         return Ok(());
     }

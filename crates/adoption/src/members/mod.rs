@@ -53,8 +53,8 @@ impl Members {
     /// The resources to create, by kind.
     pub fn manifests(&self) -> [(&'static str, Vec<Value>); 2] {
         [
-            (USERS, self.new_users.iter().map(|it| json!(it)).collect()),
-            (TOPICS, self.new_topics.iter().map(|it| json!(it)).collect()),
+            (USERS, self.new_users.iter().map(|user| json!(user)).collect()),
+            (TOPICS, self.new_topics.iter().map(|topic| json!(topic)).collect()),
         ]
     }
 

@@ -25,7 +25,7 @@ pub(super) fn read(
     findings: &mut Findings,
 ) -> Result<Vec<KafkaTopic>> {
     let mut old = of_strimzi(platform, plan, STRIMZI_TOPICS)?;
-    old.retain(|it| !it.is_terminating() && it.annotation(MANAGED) != Some("false"));
+    old.retain(|topic| !topic.is_terminating() && topic.annotation(MANAGED) != Some("false"));
     let old =
         without_successor(old, &resources::list::<KafkaTopic>(platform, TOPICS)?, plan.name(), findings);
     if old.is_empty() {
@@ -62,15 +62,17 @@ fn without_successor(
     cluster: &str,
     findings: &mut Findings,
 ) -> Vec<Value> {
-    let is_ours = |it: &KafkaTopic| {
-        let namespace = &it.spec.cluster_namespace;
-        it.spec.cluster == cluster && (namespace.is_none() || *namespace == it.metadata.namespace)
+    let is_ours = |topic: &KafkaTopic| {
+        let namespace = &topic.spec.cluster_namespace;
+        topic.spec.cluster == cluster && (namespace.is_none() || *namespace == topic.metadata.namespace)
     };
-    let by_name: BTreeMap<_, _> = present.iter().map(|it| (it.name_any(), is_ours(it))).collect();
+    let by_name: BTreeMap<_, _> = present.iter().map(|topic| (topic.name_any(), is_ours(topic))).collect();
     let mut covered: BTreeSet<_> =
-        present.iter().filter(|it| is_ours(it)).map(KafkaTopic::topic_name).collect();
+        present.iter().filter(|topic| is_ours(topic)).map(KafkaTopic::topic_name).collect();
 
-    old.sort_by_cached_key(|it| (!it.is("Ready"), it.text("/metadata/creationTimestamp").to_owned()));
+    old.sort_by_cached_key(|topic| {
+        (!topic.is("Ready"), topic.text("/metadata/creationTimestamp").to_owned())
+    });
     old.retain(|it| {
         let topic = topic_name(it);
         match by_name.get(it.name()) {

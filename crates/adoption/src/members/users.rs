@@ -23,9 +23,9 @@ type SecretsByName = BTreeMap<String, Value>;
 
 pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut Findings) -> Result<Members> {
     let cluster = plan.name();
-    let is_ours = |it: &KafkaUser| it.spec.cluster == cluster && !it.is_of_tenant();
+    let is_ours = |user: &KafkaUser| user.spec.cluster == cluster && !user.is_of_tenant();
     let present: Vec<KafkaUser> = resources::list(platform, USERS)?;
-    let by_name: BTreeMap<_, _> = present.iter().map(|it| (it.name_any(), is_ours(it))).collect();
+    let by_name: BTreeMap<_, _> = present.iter().map(|user| (user.name_any(), is_ours(user))).collect();
 
     let mut members = Members::default();
     for (index, name) in plan.plain_users.keys().enumerate() {
@@ -42,12 +42,13 @@ pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut 
         }
     }
 
-    let taken = members.adopted_users.iter().filter(|it| by_name.get(*it) == Some(&false));
-    findings.refusals.extend(taken.map(|it| name_taken(USERS, it)));
+    let taken = members.adopted_users.iter().filter(|name| by_name.get(*name) == Some(&false));
+    findings.refusals.extend(taken.map(|name| name_taken(USERS, name)));
     members.existing_users = present.into_iter().filter(is_ours).collect();
 
     if !members.new_users.is_empty() {
-        let secrets = platform.list(SECRETS, "")?.into_iter().map(|it| (it.name().to_owned(), it));
+        let secrets =
+            platform.list(SECRETS, "")?.into_iter().map(|secret| (secret.name().to_owned(), secret));
         check_credentials(&mut members, plan, &secrets.collect(), findings);
     }
     Ok(members)
@@ -55,14 +56,14 @@ pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut 
 
 fn strimzi_users(platform: &dyn Platform, plan: &AdoptionPlan) -> Result<Vec<Value>> {
     let mut users = of_strimzi(platform, plan, STRIMZI_USERS)?;
-    users.retain(|it| !it.is_terminating());
+    users.retain(|user| !user.is_terminating());
     if users.is_empty() {
         return Ok(users);
     }
 
     let kafka = platform.get(STRIMZI_KAFKAS, &plan.source.name)?.unwrap_or_default();
     let prefix = kafka.text("/spec/entityOperator/userOperator/secretPrefix");
-    Ok(users.into_iter().map(|it| with_secret_name(it, prefix)).collect())
+    Ok(users.into_iter().map(|user| with_secret_name(user, prefix)).collect())
 }
 
 /// The status of a new, paused or failed user does not name its Secret.
@@ -80,7 +81,7 @@ pub(crate) fn is_user_secret_of_strimzi(secret: &Value) -> bool {
 
 fn of_chart(cluster: &str, index: usize, user: &str) -> KafkaUser {
     let is_plain_name =
-        user.len() <= 30 && user.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit());
+        user.len() <= 30 && user.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
     let name =
         if is_plain_name { format!("{cluster}-user-{user}") } else { format!("{cluster}-user-no-{index}") };
 
@@ -125,7 +126,9 @@ fn check_credentials(
 ) {
     for user in &members.new_users {
         let name = user.name_any();
-        findings.refusals.extend(secret_problem(user, secrets).map(|it| format!("KafkaUser/{name}: {it}")));
+        findings
+            .refusals
+            .extend(secret_problem(user, secrets).map(|problem| format!("KafkaUser/{name}: {problem}")));
 
         if let Some(password) = plan.plain_users.get(&user.username()) {
             if !is_usable(password) {
@@ -146,7 +149,7 @@ fn check_credentials(
 /// Why the operator could not give the user its credentials.
 fn secret_problem(user: &KafkaUser, secrets: &SecretsByName) -> Option<String> {
     let authentication =
-        user.spec.authentication.as_ref().filter(|it| it.type_ != AuthenticationType::TlsExternal)?;
+        user.spec.authentication.as_ref().filter(|auth| auth.type_ != AuthenticationType::TlsExternal)?;
     if let Some(secret) = secrets.get(&user.name_any())
         && !is_user_secret_of_strimzi(secret)
         && secret.label(USER_OF) != Some(user.spec.cluster.as_str())
@@ -155,7 +158,7 @@ fn secret_problem(user: &KafkaUser, secrets: &SecretsByName) -> Option<String> {
     }
 
     let source = &authentication.password.as_ref()?.value_from.secret_key_ref;
-    let problem = match secrets.get(&source.name).and_then(|it| it.decoded(&source.key)) {
+    let problem = match secrets.get(&source.name).and_then(|secret| secret.decoded(&source.key)) {
         Some(password) if is_usable(&password) => return None,
         Some(_) => "is not one line of text: check for a trailing newline",
         None => "does not exist: create it, or delete the user",
@@ -165,9 +168,9 @@ fn secret_problem(user: &KafkaUser, secrets: &SecretsByName) -> Option<String> {
 
 fn lacks_password(user: &KafkaUser, secrets: &SecretsByName) -> bool {
     let is_generated =
-        |it: &Authentication| it.type_ == AuthenticationType::ScramSha512 && it.password.is_none();
+        |auth: &Authentication| auth.type_ == AuthenticationType::ScramSha512 && auth.password.is_none();
     user.spec.authentication.as_ref().is_some_and(is_generated)
-        && secrets.get(&user.name_any()).and_then(|it| it.decoded("password")).is_none()
+        && secrets.get(&user.name_any()).and_then(|secret| secret.decoded("password")).is_none()
 }
 
 fn is_usable(password: &str) -> bool {

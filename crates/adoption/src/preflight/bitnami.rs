@@ -40,10 +40,11 @@ const DROPPED_CONTAINER_FIELDS: [&str; 8] = [
 
 pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
     let sets = platform.list(STATEFUL_SETS, KAFKA_SETS)?;
-    let releases: BTreeSet<_> = sets.iter().filter_map(|it| it.label("app.kubernetes.io/instance")).collect();
+    let releases: BTreeSet<_> =
+        sets.iter().filter_map(|set| set.label("app.kubernetes.io/instance")).collect();
     Ok(releases
         .into_iter()
-        .map(|it| SourceCluster { kind: SourceKind::Bitnami, name: it.to_owned() })
+        .map(|release| SourceCluster { kind: SourceKind::Bitnami, name: release.to_owned() })
         .collect())
 }
 
@@ -99,8 +100,8 @@ pub(super) fn complete(
         plan.guarded.push((PDBS.to_owned(), budget.name().to_owned()));
     }
     let secrets = platform.list(SECRETS, &selector)?;
-    plan.handovers.extend(secrets.iter().map(|it| ReversibleChange::new(SECRETS, it, never_prune())));
-    plan.guarded.extend(secrets.iter().map(|it| (SECRETS.to_owned(), it.name().to_owned())));
+    plan.handovers.extend(secrets.iter().map(|secret| ReversibleChange::new(SECRETS, secret, never_prune())));
+    plan.guarded.extend(secrets.iter().map(|secret| (SECRETS.to_owned(), secret.name().to_owned())));
     import_logins(platform, survey, plan, findings)
 }
 
@@ -140,19 +141,29 @@ pub(super) fn sasl_secret(cluster: &str) -> String {
 /// It lists only names, because a variable can hold a password.
 fn dropped_settings(node: &SourceNode) -> Vec<String> {
     let pod = node.pod.at("/spec");
-    let of_pod = DROPPED_POD_FIELDS.into_iter().filter(|it| pod.get(it).is_some());
-    let of_container = DROPPED_CONTAINER_FIELDS.into_iter().filter(|it| node.container().get(it).is_some());
+    let of_pod = DROPPED_POD_FIELDS.into_iter().filter(|field| pod.get(field).is_some());
+    let of_container =
+        DROPPED_CONTAINER_FIELDS.into_iter().filter(|field| node.container().get(field).is_some());
     let has_logs = |volume: &Value| {
-        node.volumes.iter().any(|it| volume.at("/persistentVolumeClaim/claimName") == it.claim.name())
+        node.volumes
+            .iter()
+            .any(|log_volume| volume.at("/persistentVolumeClaim/claimName") == log_volume.claim.name())
     };
 
     let lists: [(&str, Vec<&str>); 4] = [
         ("fields", of_pod.chain(of_container).collect()),
-        ("init containers", pod.items("/initContainers").iter().map(|it| it.text("/name")).collect()),
-        ("variables", node.container().items("/env").iter().map(|it| it.text("/name")).collect()),
+        (
+            "init containers",
+            pod.items("/initContainers").iter().map(|container| container.text("/name")).collect(),
+        ),
+        ("variables", node.container().items("/env").iter().map(|variable| variable.text("/name")).collect()),
         (
             "volumes",
-            pod.items("/volumes").iter().filter(|it| !has_logs(it)).map(|it| it.text("/name")).collect(),
+            pod.items("/volumes")
+                .iter()
+                .filter(|volume| !has_logs(volume))
+                .map(|volume| volume.text("/name"))
+                .collect(),
         ),
     ];
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());

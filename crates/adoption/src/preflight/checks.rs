@@ -32,10 +32,12 @@ const GITOPS_MARKS: [&str; 4] = [
 ];
 
 pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) -> Result<()> {
-    let controllers = survey.nodes.iter().filter(|it| it.is_controller());
-    let expected: BTreeSet<_> = controllers.clone().map(|it| it.id).collect();
-    let mut endpoints = controllers.map(|it| it.endpoint(&survey.controller));
-    let Some((voters, active)) = endpoints.find_map(|it| Some((platform.voters(&it).ok()?, it))) else {
+    let controllers = survey.nodes.iter().filter(|node| node.is_controller());
+    let expected: BTreeSet<_> = controllers.clone().map(|node| node.id).collect();
+    let mut endpoints = controllers.map(|node| node.endpoint(&survey.controller));
+    let Some((voters, active)) =
+        endpoints.find_map(|endpoint| Some((platform.voters(&endpoint).ok()?, endpoint)))
+    else {
         return refuse("no active controller responds: adopt the cluster when it is healthy");
     };
 
@@ -49,11 +51,11 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
 
     let broker = survey.broker.endpoint(&survey.replication);
     let metadata = platform.metadata(&broker)?;
-    let brokers = Vec::from_iter(survey.brokers().map(|it| it.id));
+    let brokers = Vec::from_iter(survey.brokers().map(|node| node.id));
     let problem = health::problem(&voters, &metadata, &brokers, None);
-    findings
-        .refusals
-        .extend(problem.map(|it| format!("{it}: wait until the cluster is healthy and no partition moves")));
+    findings.refusals.extend(
+        problem.map(|problem| format!("{problem}: wait until the cluster is healthy and no partition moves")),
+    );
 
     if !voters.keys().eq(&expected) || metadata.brokers.iter().any(|id| !brokers.contains(id)) {
         findings
@@ -67,7 +69,7 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
     let configs = platform.topic_configs(&broker, &Vec::from_iter(metadata.topics.keys().cloned()))?;
     let min_isr = |topic| configs.get(topic)?.all.get("min.insync.replicas")?.parse().ok();
     let mut tight = metadata.topics.iter().filter(|(topic, partitions)| {
-        partitions.values().any(|it| it.replicas.len() <= min_isr(*topic).unwrap_or(1))
+        partitions.values().any(|partition| partition.replicas.len() <= min_isr(*topic).unwrap_or(1))
     });
     if let Some((topic, _)) = tight.next() {
         let count = tight.count() + 1;
@@ -105,7 +107,7 @@ fn version_problem(survey: &Survey) -> Option<String> {
 
 pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) -> Result<()> {
     let mut seen = BTreeSet::new();
-    for claim in survey.nodes.iter().flat_map(|it| &it.volumes).map(|it| &it.claim) {
+    for claim in survey.nodes.iter().flat_map(|node| &node.volumes).map(|volume| &volume.claim) {
         let name = claim.name();
         if !seen.insert(name) || *claim.at("/spec/accessModes") != json!(["ReadWriteOnce"]) {
             findings
@@ -115,8 +117,9 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
     }
 
     for (kind, field) in [(HPAS, "/spec/scaleTargetRef/name"), (VPAS, "/spec/targetRef/name")] {
-        let is_target = |name: &str| survey.nodes.iter().any(|it| it.workload == name || it.pool == name);
-        for scaler in platform.list(kind, "")?.iter().filter(|it| is_target(it.text(field))) {
+        let is_target =
+            |name: &str| survey.nodes.iter().any(|node| node.workload == name || node.pool == name);
+        for scaler in platform.list(kind, "")?.iter().filter(|scaler| is_target(scaler.text(field))) {
             findings
                 .refusals
                 .insert(format!("{kind}/{} would restart or scale the nodes: delete it", scaler.name()));
@@ -140,7 +143,7 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
 }
 
 fn gitops_problem(object: &Value) -> Option<String> {
-    let mark = GITOPS_MARKS.into_iter().find(|it| object.label(it).or(object.annotation(it)).is_some())?;
+    let mark = GITOPS_MARKS.into_iter().find(|key| object.label(key).or(object.annotation(key)).is_some())?;
     (object.annotation(SYNC_SUSPENDED) != Some("true")).then(|| {
         format!(
             "{} {} has {mark}, so Argo CD or Flux would undo the adoption: suspend its sync, and then annotate \

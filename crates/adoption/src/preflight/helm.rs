@@ -26,8 +26,8 @@ pub(super) fn retire_records(
 ) -> Result<()> {
     let records = records(platform, survey, plan, findings)?;
     let is_kafka =
-        |record: &Value| release(record).is_some_and(|it| it.at("/chart/metadata/name") == "kafka");
-    if records.last().is_some_and(|it| !is_kafka(it)) {
+        |record: &Value| release(record).is_some_and(|decoded| decoded.at("/chart/metadata/name") == "kafka");
+    if records.last().is_some_and(|record| !is_kafka(record)) {
         let name = &plan.source.name;
         findings.refusals.insert(format!("Kafka is only a part of Helm release {name}: {USE_MIRRORMAKER}"));
     }
@@ -57,7 +57,7 @@ fn records(
 ) -> Result<Vec<Value>> {
     let name = &plan.source.name;
     let selector = format!("owner=helm,name={name}");
-    let annotated = survey.workloads.iter().find_map(|it| it.annotation(HELM_NAMESPACE));
+    let annotated = survey.workloads.iter().find_map(|workload| workload.annotation(HELM_NAMESPACE));
     let target = annotated.unwrap_or(plan.namespace());
 
     let mut records = of_release(platform.list(SECRETS, &selector)?, target);
@@ -72,7 +72,7 @@ fn records(
             }
         }
     }
-    records.sort_by_key(|it| it.label("version").and_then(|it| it.parse::<u64>().ok()));
+    records.sort_by_key(|version| version.label("version").and_then(|it| it.parse::<u64>().ok()));
     Ok(records)
 }
 

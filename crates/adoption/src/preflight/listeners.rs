@@ -27,7 +27,9 @@ pub(super) fn all(survey: &Survey, findings: &mut Findings) -> Vec<Listener> {
             node.protocol(name) == survey.broker.protocol(name)
                 && authentication(node, name) == authentication(&survey.broker, name)
         };
-        if survey.client_listeners(node) != listeners || !listeners.iter().all(|it| is_alike(&it.0)) {
+        if survey.client_listeners(node) != listeners
+            || !listeners.iter().all(|listener| is_alike(&listener.0))
+        {
             findings
                 .refusals
                 .insert("the brokers have different listeners: give all of them the same".to_owned());
@@ -41,9 +43,9 @@ fn listener(survey: &Survey, name: &str, port: u16, findings: &mut Findings) -> 
     listener.tls = survey.broker.protocol(name).ends_with("SSL");
     let results = [
         check_name_and_port(&listener),
-        authentication(&survey.broker, name).map(|it| listener.authentication = it),
-        certificate(survey, port).map(|it| listener.certificate_secret = it),
-        allowed_peers(survey, port).map(|it| listener.allow_from = it),
+        authentication(&survey.broker, name).map(|auth| listener.authentication = auth),
+        certificate(survey, port).map(|secret| listener.certificate_secret = secret),
+        allowed_peers(survey, port).map(|peers| listener.allow_from = peers),
         expose(&mut listener, survey, name, port),
     ];
     let problems = results.into_iter().filter_map(Result::err);
@@ -85,11 +87,12 @@ fn internal(name: &str, port: u16) -> Listener {
 /// Neither can change, because old and new brokers must agree on them.
 fn check_name_and_port(listener: &Listener) -> Result<(), String> {
     let name = listener.name.as_str();
-    let is_port = |text: &str| (4..=5).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_digit());
+    let is_port =
+        |text: &str| (4..=5).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     let stem = name.rsplit_once('-').filter(|(_, suffix)| is_port(suffix)).map_or(name, |(stem, _)| stem);
     let is_valid = stem.len() <= MAX_LISTENER_NAME
-        && stem.starts_with(|it: char| it.is_ascii_lowercase())
-        && stem.bytes().all(|it| it.is_ascii_alphanumeric());
+        && stem.starts_with(|first: char| first.is_ascii_lowercase())
+        && stem.bytes().all(|byte| byte.is_ascii_alphanumeric());
 
     let problem = if !is_valid {
         format!("needs a name of at most {MAX_LISTENER_NAME} letters and digits that starts with a letter")
@@ -105,7 +108,7 @@ fn check_name_and_port(listener: &Listener) -> Result<(), String> {
 
 fn mechanism(name: &str) -> Result<SaslMechanism, String> {
     let known = [SaslMechanism::Plain, SaslMechanism::ScramSha256, SaslMechanism::ScramSha512];
-    let found = known.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(name));
+    let found = known.into_iter().find(|candidate| candidate.as_str().eq_ignore_ascii_case(name));
     found
         .ok_or_else(|| format!("uses SASL/{}, which cannot be adopted: remove it first", name.to_uppercase()))
 }
@@ -135,7 +138,8 @@ fn authentication(node: &SourceNode, name: &str) -> Result<Option<Authentication
 
 /// The user's own server certificate on a Strimzi listener.
 fn certificate(survey: &Survey, port: u16) -> Result<Option<String>, String> {
-    let listener = survey.kafka.items("/spec/kafka/listeners").iter().find(|it| it.at("/port") == port);
+    let listener =
+        survey.kafka.items("/spec/kafka/listeners").iter().find(|listener| listener.at("/port") == port);
     let listener = listener.unwrap_or(&Value::Null);
     if listener.at("/authentication/type") == "custom" {
         return Err("has custom authentication, which cannot be adopted: remove it first".to_owned());
@@ -149,8 +153,9 @@ fn certificate(survey: &Survey, port: u16) -> Result<Option<String>, String> {
 }
 
 fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Result<(), String> {
-    let service_of =
-        |node| services::of_node(survey, node).find(|it| services::port_to(it, node, port).is_some());
+    let service_of = |node| {
+        services::of_node(survey, node).find(|service| services::port_to(service, node, port).is_some())
+    };
     let own_services: Vec<_> = survey.brokers().filter_map(service_of).collect();
     let service = own_services.first().copied().unwrap_or(&Value::Null);
     let type_ = match service.text("/spec/type") {
@@ -170,28 +175,31 @@ fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Re
     }
 
     for node in survey.brokers() {
-        let found = node.addresses("advertised.listeners").find(|it| it.0 == name);
+        let found = node.addresses("advertised.listeners").find(|address| address.0 == name);
         let (_, host, port) = found.ok_or("is not advertised by every broker: advertise it first")?;
-        let of_machine = node.machine.items("/status/addresses").iter().find(|it| it.at("/address") == host);
-        if node.pod.at("/status/podIP") == host || (of_machine.is_some() && type_ == ListenerType::Internal) {
+        let node_address =
+            node.machine.items("/status/addresses").iter().find(|address| address.at("/address") == host);
+        if node.pod.at("/status/podIP") == host || (node_address.is_some() && type_ == ListenerType::Internal)
+        {
             return Err("advertises pod or host ports, which cannot be kept: use a Service first".to_owned());
         }
         // An address of the Kubernetes node follows the pod.
-        let of_machine = of_machine.filter(|_| type_ == ListenerType::Nodeport).map(|it| it.at("/type"));
-        if let Some(address_type) = of_machine.and_then(|it| AddressType::deserialize(it).ok())
+        let node_address =
+            node_address.filter(|_| type_ == ListenerType::Nodeport).map(|address| address.at("/type"));
+        if let Some(address_type) = node_address.and_then(|value| AddressType::deserialize(value).ok())
             && !listener.preferred_address_types.contains(&address_type)
         {
             listener.preferred_address_types.push(address_type);
         }
         listener.advertised.push(Advertised {
             node: node.id,
-            host: of_machine.is_none().then(|| host.to_owned()),
+            host: node_address.is_none().then(|| host.to_owned()),
             port: Some(port.into()),
             node_port: None,
             annotations: BTreeMap::new(),
         });
     }
-    listener.advertised.sort_by_key(|it| it.node);
+    listener.advertised.sort_by_key(|address| address.node);
     Ok(())
 }
 
@@ -200,8 +208,8 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
     let mut annotations = service.entries("/metadata/annotations");
     annotations.retain(|key, value| {
         let is_specific =
-            ["helm.sh/", "kubectl.", "external-dns.", "argocd."].iter().any(|it| key.contains(it));
-        !is_specific && all.iter().all(|it| it.annotation(key) == value.as_str())
+            ["helm.sh/", "kubectl.", "external-dns.", "argocd."].iter().any(|marker| key.contains(marker));
+        !is_specific && all.iter().all(|other| other.annotation(key) == value.as_str())
     });
 
     let ranges: Vec<_> =
@@ -219,16 +227,18 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
 /// The sources that today's NetworkPolicies admit to a port. An empty list stands for all.
 fn allowed_peers(survey: &Survey, port: u16) -> Result<Vec<Peer>, String> {
     let node = &survey.broker;
-    let covers = |it: &Value| {
-        let first = node.port_number(it.at("/port"));
-        let last = node.port_number(it.at("/endPort"));
-        it.at("/port").is_null() || first.is_some_and(|first| (first..=last.unwrap_or(first)).contains(&port))
+    let covers = |rule_port: &Value| {
+        let first = node.port_number(rule_port.at("/port"));
+        let last = node.port_number(rule_port.at("/endPort"));
+        rule_port.at("/port").is_null()
+            || first.is_some_and(|first| (first..=last.unwrap_or(first)).contains(&port))
     };
-    let rules = survey.policies_of(node, "Ingress").flat_map(|it| it.items("/spec/ingress"));
-    let rules: Vec<_> =
-        rules.filter(|it| it.items("/ports").is_empty() || it.items("/ports").iter().any(covers)).collect();
+    let rules = survey.policies_of(node, "Ingress").flat_map(|policy| policy.items("/spec/ingress"));
+    let rules: Vec<_> = rules
+        .filter(|rule| rule.items("/ports").is_empty() || rule.items("/ports").iter().any(covers))
+        .collect();
     if survey.policies_of(node, "Ingress").next().is_none()
-        || rules.iter().any(|it| it.items("/from").is_empty())
+        || rules.iter().any(|rule| rule.items("/from").is_empty())
     {
         return Ok(Vec::new());
     }
@@ -237,7 +247,7 @@ fn allowed_peers(survey: &Survey, port: u16) -> Result<Vec<Peer>, String> {
     let match_labels = [(names::CLUSTER.to_owned(), survey.name.clone())].into();
     let own = Selector { match_labels, ..Selector::default() };
     let mut peers = vec![Peer { pod_selector: Some(own), ..Peer::default() }];
-    for peer in rules.iter().flat_map(|it| it.items("/from")) {
+    for peer in rules.iter().flat_map(|rule| rule.items("/from")) {
         let unreadable = |error| format!("has an unsupported peer in a NetworkPolicy; remove it: {error}");
         peers.push(Peer::deserialize(peer).map_err(unreadable)?);
     }

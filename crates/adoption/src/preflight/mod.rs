@@ -87,17 +87,17 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
         old_pod_uid: node.pod.text("/metadata/uid").to_owned(),
         old_host: node.host(),
         name: node.new_name(&survey.name),
-        claims: node.volumes.iter().map(|it| it.claim.name().to_owned()).collect(),
+        claims: node.volumes.iter().map(|volume| volume.claim.name().to_owned()).collect(),
         workload: node.workload.clone(),
         manifest: Value::Null,
         services: services::of_node(survey, node)
-            .map(|it| services::redirect(survey, it, Some(node)))
+            .map(|service| services::redirect(survey, service, Some(node)))
             .collect(),
     };
 
     let nodes: Vec<_> = survey.nodes.iter().map(planned).collect();
-    let claims = nodes.iter().flat_map(|it| &it.claims).map(|name| (PVCS.to_owned(), name.clone()));
-    let all_services = survey.services.iter().map(|it| (SERVICES.to_owned(), it.name().to_owned()));
+    let claims = nodes.iter().flat_map(|node| &node.claims).map(|name| (PVCS.to_owned(), name.clone()));
+    let all_services = survey.services.iter().map(|service| (SERVICES.to_owned(), service.name().to_owned()));
 
     AdoptionPlan {
         source: source.clone(),
@@ -106,7 +106,9 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
         replication: survey.replication.clone(),
         pauses: Vec::new(),
         handovers: [pools::claim_handovers(survey), services::handovers(survey, findings)].concat(),
-        bootstrap_services: services::shared(survey).map(|it| services::redirect(survey, it, None)).collect(),
+        bootstrap_services: services::shared(survey)
+            .map(|service| services::redirect(survey, service, None))
+            .collect(),
         has_network_policy: survey.policies_of(&survey.broker, "Ingress").next().is_some(),
         secrets: Vec::new(),
         plain_users: Default::default(),

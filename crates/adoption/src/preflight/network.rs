@@ -11,14 +11,16 @@ use crate::plan::{CLUSTER_LABEL, operator_labels, pod_selector};
 use crate::platform::Platform;
 
 pub(super) fn check(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) {
-    findings.refusals.extend(survey.nodes.iter().filter_map(|it| node_problem(survey, it)));
+    findings.refusals.extend(survey.nodes.iter().filter_map(|node| node_problem(survey, node)));
 
     let policies = platform.list_everywhere(NETWORK_POLICIES, "").unwrap_or_else(|error| {
         findings.notes.insert(format!("the NetworkPolicies of other namespaces were not checked: {error}"));
         survey.network_policies.clone()
     });
     let cluster = &survey.name;
-    for policy in policies.iter().filter(|it| survey.brokers().any(|node| cuts_off(it, &node.pod, cluster))) {
+    for policy in
+        policies.iter().filter(|policy| survey.brokers().any(|node| cuts_off(policy, &node.pod, cluster)))
+    {
         findings.refusals.insert(format!(
             "NetworkPolicy {}/{} allows egress only to the old pods' labels: add a peer with \
              {CLUSTER_LABEL}={cluster} to that rule",
@@ -33,7 +35,11 @@ pub(super) fn check(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
     ));
 
     let dns = platform.list_everywhere(PODS, "k8s-app=kube-dns").unwrap_or_default();
-    if dns.iter().flat_map(|it| it.items("/spec/containers")).any(|it| it.at("/name") == "kubedns") {
+    if dns
+        .iter()
+        .flat_map(|pod| pod.items("/spec/containers"))
+        .any(|container| container.at("/name") == "kubedns")
+    {
         findings.refusals.insert(
             "kube-dns runs in this Kubernetes cluster, and cannot serve the old broker names from \
              EndpointSlices: switch to another DNS server, and scale kube-dns to zero"
@@ -52,7 +58,7 @@ fn cuts_off(policy: &Value, old: &Value, cluster: &str) -> bool {
             let named = peer.at("/namespaceSelector/matchLabels").get("kubernetes.io/metadata.name");
             let may_be_here = match peer.get("namespaceSelector") {
                 None => is_local && peer.get("ipBlock").is_none(),
-                Some(_) => named.is_none_or(|it| it == old.at("/metadata/namespace")),
+                Some(_) => named.is_none_or(|namespace| namespace == old.at("/metadata/namespace")),
             };
             may_be_here && matches(peer.at("/podSelector"), pod)
         })
@@ -70,8 +76,8 @@ fn node_problem(survey: &Survey, node: &SourceNode) -> Option<String> {
     }
 
     let policy = survey.policies_of(node, "Egress").next()?.name();
-    let mut rules = survey.policies_of(node, "Egress").flat_map(|it| it.items("/spec/egress"));
-    (!rules.any(|it| it.items("/to").is_empty() && it.items("/ports").is_empty())).then(|| {
+    let mut rules = survey.policies_of(node, "Egress").flat_map(|policy| policy.items("/spec/egress"));
+    (!rules.any(|rule| rule.items("/to").is_empty() && rule.items("/ports").is_empty())).then(|| {
         format!(
             "NetworkPolicy {policy} restricts the nodes' egress: allow all egress of old and new pods first"
         )

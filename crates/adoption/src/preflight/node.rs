@@ -42,7 +42,8 @@ pub(super) struct SourceVolume {
 
 impl SourceNode {
     pub fn read(platform: &dyn Platform, name: &str, config_path: &str) -> Result<Self> {
-        let Some(pod) = platform.get(PODS, name)?.filter(|it| it.is("Ready") && !it.is_terminating()) else {
+        let Some(pod) = platform.get(PODS, name)?.filter(|pod| pod.is("Ready") && !pod.is_terminating())
+        else {
             return refuse(format!(
                 "pod {name} is not ready: adopt the cluster when all its nodes are healthy"
             ));
@@ -59,16 +60,17 @@ impl SourceNode {
         let machine = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
         let mut node = Self { pod, file, user: (id("-u")?, id("-g")?), machine, ..Self::default() };
         let directories = (0..).zip(node.log_directories()?);
-        node.volumes = directories.map(|(id, it)| node.volume(platform, id, it)).collect::<Result<_>>()?;
+        node.volumes =
+            directories.map(|(id, directory)| node.volume(platform, id, directory)).collect::<Result<_>>()?;
 
-        let stored = node.volumes.first().and_then(|it| it.meta.get("node.id"));
+        let stored = node.volumes.first().and_then(|volume| volume.meta.get("node.id"));
         node.id = number(name, "node.id", stored.map_or("", String::as_str))?;
         Ok(node)
     }
 
     /// A value in effect, or "". Kafka has resolved the placeholders of config providers in it.
     pub fn get(&self, key: &str) -> &str {
-        self.effective.all.get(key).or(self.file.get(key)).map_or("", |it| it.trim())
+        self.effective.all.get(key).or(self.file.get(key)).map_or("", |value| value.trim())
     }
 
     /// The properties that are set, in the file or dynamically.
@@ -77,7 +79,7 @@ impl SourceNode {
     }
 
     pub fn list(&self, key: &str) -> impl Iterator<Item = &str> + use<'_> {
-        self.get(key).split(',').map(str::trim).filter(|it| !it.is_empty())
+        self.get(key).split(',').map(str::trim).filter(|item| !item.is_empty())
     }
 
     /// The key that sets a property for one listener: its own, or else the common one.
@@ -88,28 +90,28 @@ impl SourceNode {
 
     /// The names, hosts and ports in `listeners` or `advertised.listeners`.
     pub fn addresses(&self, key: &str) -> impl Iterator<Item = (String, &str, u16)> + use<'_> {
-        self.list(key).filter_map(|it| {
-            let (name, address) = it.split_once("://")?;
+        self.list(key).filter_map(|entry| {
+            let (name, address) = entry.split_once("://")?;
             let (host, port) = address.rsplit_once(':')?;
             Some((name.to_uppercase(), host, port.parse().ok()?))
         })
     }
 
     pub fn protocol(&self, listener: &str) -> String {
-        let mut pairs = self.list("listener.security.protocol.map").filter_map(|it| it.split_once(':'));
+        let mut pairs = self.list("listener.security.protocol.map").filter_map(|entry| entry.split_once(':'));
         pairs
             .find(|(name, _)| name.eq_ignore_ascii_case(listener))
-            .map_or(listener, |it| it.1)
+            .map_or(listener, |pair| pair.1)
             .trim()
             .to_uppercase()
     }
 
     pub fn is_broker(&self) -> bool {
-        self.list("process.roles").any(|it| it == "broker")
+        self.list("process.roles").any(|role| role == "broker")
     }
 
     pub fn is_controller(&self) -> bool {
-        self.list("process.roles").any(|it| it == "controller")
+        self.list("process.roles").any(|role| role == "controller")
     }
 
     /// The pod's DNS name, without the cluster domain.
@@ -123,14 +125,21 @@ impl SourceNode {
     }
 
     pub fn container(&self) -> &Value {
-        self.pod.items("/spec/containers").iter().find(|it| it.at("/name") == "kafka").unwrap_or(&Value::Null)
+        self.pod
+            .items("/spec/containers")
+            .iter()
+            .find(|container| container.at("/name") == "kafka")
+            .unwrap_or(&Value::Null)
     }
 
     /// The number of a port that a Service or NetworkPolicy gives by name or by number.
     pub fn port_number(&self, port: &Value) -> Option<u16> {
-        let named =
-            self.container().items("/ports").iter().find(|it| port.is_string() && it.at("/name") == port);
-        named.map_or(port, |it| it.at("/containerPort")).as_u64()?.try_into().ok()
+        let named = self
+            .container()
+            .items("/ports")
+            .iter()
+            .find(|declared| port.is_string() && declared.at("/name") == port);
+        named.map_or(port, |declared| declared.at("/containerPort")).as_u64()?.try_into().ok()
     }
 
     pub fn endpoint(&self, listener: &InterNodeListener) -> NodeEndpoint {
@@ -143,14 +152,14 @@ impl SourceNode {
 
     fn log_directories(&self) -> Result<Vec<&str>> {
         let key = if self.file.contains_key("log.dirs") { "log.dirs" } else { "log.dir" };
-        let mut all: Vec<_> = self.list(key).map(|it| it.trim_end_matches('/')).collect();
+        let mut all: Vec<_> = self.list(key).map(|directory| directory.trim_end_matches('/')).collect();
         let metadata = self.get("metadata.log.dir").trim_end_matches('/');
         if !metadata.is_empty() && !all.contains(&metadata) {
             let pod = self.pod.name();
             return refuse(format!("pod {pod}: metadata.log.dir is not one of log.dirs: {USE_MIRRORMAKER}"));
         }
 
-        all.sort_by_key(|it| *it != metadata);
+        all.sort_by_key(|directory| *directory != metadata);
         Ok(all)
     }
 
@@ -159,7 +168,7 @@ impl SourceNode {
         let Some((claim, path)) = self.location(directory) else {
             return refuse(format!("pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"));
         };
-        let Some(claim) = platform.get(PVCS, claim)?.filter(|it| !it.is_terminating()) else {
+        let Some(claim) = platform.get(PVCS, claim)?.filter(|pvc| !pvc.is_terminating()) else {
             return refuse(format!("PVC {claim} is being deleted: let Kafka rebuild pod {pod} first"));
         };
 
@@ -169,7 +178,7 @@ impl SourceNode {
         }
 
         let cluster_id = meta.get("cluster.id").map_or("", String::as_str);
-        let is_plain = cluster_id.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+        let is_plain = cluster_id.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         if !is_plain || cluster_id.starts_with('-') || !(1..=64).contains(&cluster_id.len()) {
             return refuse(format!(
                 "pod {pod}: the operator cannot use the cluster ID {cluster_id:?}: {USE_MIRRORMAKER}"
@@ -190,7 +199,8 @@ impl SourceNode {
         let mounts = self.container().items("/volumeMounts").iter().filter_map(below);
         let (mount, rest) = mounts.min_by_key(|(_, rest)| rest.as_os_str().len())?;
 
-        let volume = self.pod.items("/spec/volumes").iter().find(|it| it.at("/name") == mount.at("/name"))?;
+        let volume =
+            self.pod.items("/spec/volumes").iter().find(|volume| volume.at("/name") == mount.at("/name"))?;
         let path = format!("{}/{}", mount.text("/subPath"), rest.display()).trim_matches('/').to_owned();
         let is_usable = !path.is_empty() && mount.at("/subPathExpr").is_null();
         Some((volume.at("/persistentVolumeClaim/claimName").as_str()?, path)).filter(|_| is_usable)
@@ -201,7 +211,7 @@ fn read_properties(platform: &dyn Platform, pod: &str, path: &str) -> Result<Kaf
     let properties = ottla_log::properties::parse(platform.exec(pod, &["cat", path])?.as_bytes());
     let properties =
         properties.map_err(|error| AdoptionError::Request(format!("pod {pod}: {path}: {error}")))?;
-    Ok(properties.into_iter().map(|it| (it.key, it.value)).collect())
+    Ok(properties.into_iter().map(|property| (property.key, property.value)).collect())
 }
 
 fn number<T: std::str::FromStr>(pod: &str, what: &str, text: &str) -> Result<T> {

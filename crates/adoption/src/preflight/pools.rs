@@ -30,8 +30,9 @@ pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<NodePo
         let (first, replicas) = pools.entry(&node.pool).or_insert((node, 0));
         *replicas += 1;
 
-        let shape =
-            |it: &SourceNode| (it.workload.clone(), it.is_broker(), it.is_controller(), it.volumes.len());
+        let shape = |node: &SourceNode| {
+            (node.workload.clone(), node.is_broker(), node.is_controller(), node.volumes.len())
+        };
         if shape(first) != shape(node) {
             findings.refusals.insert(format!(
                 "the nodes of pool {} differ in roles or volumes: finish that change",
@@ -39,7 +40,9 @@ pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<NodePo
             ));
         }
 
-        for sidecar in node.pod.items("/spec/containers").iter().filter(|it| *it != node.container()) {
+        for sidecar in
+            node.pod.items("/spec/containers").iter().filter(|container| *container != node.container())
+        {
             findings.notes.insert(format!("the sidecar {} is dropped", sidecar.text("/name")));
         }
     }
@@ -48,10 +51,10 @@ pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<NodePo
 }
 
 fn node_pool(survey: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
-    let volume = |it: &SourceVolume| Volume {
-        id: it.id,
-        size: it.claim.text("/spec/resources/requests/storage").to_owned(),
-        class: Some(it.claim.text("/spec/storageClassName").to_owned()).filter(|it| !it.is_empty()),
+    let volume = |volume: &SourceVolume| Volume {
+        id: volume.id,
+        size: volume.claim.text("/spec/resources/requests/storage").to_owned(),
+        class: Some(volume.claim.text("/spec/storageClassName").to_owned()).filter(|class| !class.is_empty()),
         auto_grow: None,
     };
     let storage = Storage {
@@ -69,7 +72,8 @@ fn node_pool(survey: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
         roles: roles.into_iter().flatten().collect(),
         replicas,
         storage,
-        resources: resources.filter(|it| !it.requests.is_empty() || !it.limits.is_empty()),
+        resources: resources
+            .filter(|resources| !resources.requests.is_empty() || !resources.limits.is_empty()),
         pod_overrides: Some(without_nulls(&json!({"spec": pod_spec(survey, node)}))),
         leaving: Vec::new(),
         config: Default::default(),
@@ -87,7 +91,8 @@ fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
     // New pods must also avoid the old ones that are left.
     for (key, old) in node.pod.entries("/spec/affinity/podAntiAffinity") {
         if let Some(Value::Array(terms)) = spec.pointer_mut(&format!("/affinity/podAntiAffinity/{key}")) {
-            let replaced: Vec<_> = old.items("").iter().filter(|it| !terms.contains(it)).cloned().collect();
+            let replaced: Vec<_> =
+                old.items("").iter().filter(|term| !terms.contains(term)).cloned().collect();
             terms.extend(replaced);
         }
     }
@@ -107,11 +112,12 @@ fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
 /// Rules that keep the old pods apart must select the new ones.
 fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|it| retarget(it, cluster, nodes)),
+        Value::Array(items) => items.iter_mut().for_each(|item| retarget(item, cluster, nodes)),
         Value::Object(fields) => {
             for (key, field) in fields {
-                let selected = nodes.iter().filter(|it| key == "labelSelector" && matches(field, &it.pod));
-                let pools: BTreeSet<_> = selected.map(|it| &it.pool).collect();
+                let selected =
+                    nodes.iter().filter(|node| key == "labelSelector" && matches(field, &node.pod));
+                let pools: BTreeSet<_> = selected.map(|node| &node.pool).collect();
                 if pools.is_empty() {
                     retarget(field, cluster, nodes);
                 } else {
@@ -128,23 +134,24 @@ fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
 pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<AdoptedNode> {
     let adopted = |node: &SourceNode| {
         let controller = node.is_controller().then(|| controller_host(survey, node));
-        if let Some(host) = controller.as_ref().filter(|it| !it.starts_with(&format!("{}.", node.pod.name())))
+        if let Some(host) =
+            controller.as_ref().filter(|host| !host.starts_with(&format!("{}.", node.pod.name())))
         {
             findings
                 .refusals
                 .insert(format!("controller {} is reached as {host}: use its pod's DNS name", node.id));
         }
 
-        let rack = Some(node.get("broker.rack")).filter(|it| !it.is_empty());
+        let rack = Some(node.get("broker.rack")).filter(|rack| !rack.is_empty());
         findings.notes.extend(
             rack.map(|_| "brokers keep their racks: set spec.rack before you add brokers".to_owned()),
         );
 
         let names: BTreeSet<_> = node.certificate_names.iter().chain(&controller).cloned().collect();
-        let volume = |it: &SourceVolume| AdoptedVolume {
-            id: it.id,
-            claim: it.claim.name().to_owned(),
-            path: it.path.clone(),
+        let volume = |volume: &SourceVolume| AdoptedVolume {
+            id: volume.id,
+            claim: volume.claim.name().to_owned(),
+            path: volume.path.clone(),
         };
         AdoptedNode {
             id: node.id,
@@ -165,11 +172,13 @@ pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Ado
 fn controller_host(survey: &Survey, node: &SourceNode) -> String {
     let id = format!("{}@", node.id);
     let pod = format!("{}.", node.pod.name());
-    let voter = node.list("controller.quorum.voters").find_map(|it| it.strip_prefix(&id));
-    let listed =
-        voter.or_else(|| node.list("controller.quorum.bootstrap.servers").find(|it| it.starts_with(&pod)));
-    let advertised = node.addresses("advertised.listeners").find(|it| it.0 == survey.controller.name);
-    let host = listed.and_then(|it| Some(it.rsplit_once(':')?.0)).or(advertised.map(|it| it.1));
+    let voter = node.list("controller.quorum.voters").find_map(|voter| voter.strip_prefix(&id));
+    let listed = voter
+        .or_else(|| node.list("controller.quorum.bootstrap.servers").find(|server| server.starts_with(&pod)));
+    let advertised =
+        node.addresses("advertised.listeners").find(|address| address.0 == survey.controller.name);
+    let host =
+        listed.and_then(|address| Some(address.rsplit_once(':')?.0)).or(advertised.map(|address| address.1));
     host.map_or_else(|| node.host(), str::to_owned)
 }
 
@@ -192,5 +201,5 @@ pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
         });
         ReversibleChange::new(PVCS, &volume.claim, merged(&json!({"metadata": metadata}), &never_prune()))
     };
-    survey.nodes.iter().flat_map(|node| node.volumes.iter().map(|it| handover(node, it))).collect()
+    survey.nodes.iter().flat_map(|node| node.volumes.iter().map(|volume| handover(node, volume))).collect()
 }

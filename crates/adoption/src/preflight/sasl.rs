@@ -13,14 +13,14 @@ use crate::platform::{KafkaProperties, NodeCredentials, NodeEndpoint, Platform};
 
 fn options(node: &SourceNode, listener: &str, mechanism: &str) -> Option<BTreeMap<String, String>> {
     let key = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_lowercase();
-    Some(jaas::parse(node.file.get(&key).filter(|it| !it.contains("${"))?).ok()?.options)
+    Some(jaas::parse(node.file.get(&key).filter(|value| !value.contains("${"))?).ok()?.options)
 }
 
 /// How a node logs in to the others.
 pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str) -> Result<NodeCredentials> {
     let pod = node.pod.name();
     let mechanism = node.get(mechanism_key).to_uppercase();
-    if node.addresses("listeners").any(|it| node.protocol(&it.0).ends_with("SSL")) {
+    if node.addresses("listeners").any(|address| node.protocol(&address.0).ends_with("SSL")) {
         return refuse(format!(
             "pod {pod} uses TLS, and the chart keeps no CA key to renew it with: {USE_MIRRORMAKER}"
         ));
@@ -50,7 +50,7 @@ pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> S
             }
         }
 
-        for (name, ..) in node.addresses("listeners").filter(|it| between_nodes.contains(&&it.0)) {
+        for (name, ..) in node.addresses("listeners").filter(|address| between_nodes.contains(&&address.0)) {
             if node.protocol(&name) != "PLAINTEXT" {
                 let mechanisms = node.get(&node.listener_key(&name, "sasl.enabled.mechanisms"));
                 all.insert(
@@ -73,16 +73,17 @@ pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<
     let node = &survey.broker;
     let mut found = None;
     for (name, _) in survey.client_listeners(node) {
-        let has_plain =
-            node.list(&node.listener_key(&name, "sasl.enabled.mechanisms")).any(|it| it == "PLAIN");
+        let has_plain = node
+            .list(&node.listener_key(&name, "sasl.enabled.mechanisms"))
+            .any(|mechanism| mechanism == "PLAIN");
         if !has_plain || node.protocol(&name) == "PLAINTEXT" {
             continue;
         }
 
         let user =
             |(key, password): (String, String)| Some((key.strip_prefix("user_")?.to_owned(), password));
-        let users =
-            options(node, &name, "plain").map(|it| BTreeMap::from_iter(it.into_iter().filter_map(user)));
+        let users = options(node, &name, "plain")
+            .map(|options| BTreeMap::from_iter(options.into_iter().filter_map(user)));
         if users.is_none() || *found.get_or_insert_with(|| users.clone()) != users {
             findings
                 .refusals
@@ -105,9 +106,9 @@ pub(super) fn check_scram_passwords(
     for (username, mechanism) in platform.scram_credentials(&node.endpoint(&survey.replication))? {
         let offers = |name: &str| {
             let key = node.listener_key(name, "sasl.enabled.mechanisms");
-            node.protocol(name) != "PLAINTEXT" && node.list(&key).any(|it| it == mechanism)
+            node.protocol(name) != "PLAINTEXT" && node.list(&key).any(|enabled| enabled == mechanism)
         };
-        let listener = survey.client_listeners(node).into_iter().find(|it| offers(&it.0));
+        let listener = survey.client_listeners(node).into_iter().find(|listener| offers(&listener.0));
         let Some(((_, port), password)) = listener.zip(plain_users.get(&username).cloned()) else { continue };
 
         let problem = format!(

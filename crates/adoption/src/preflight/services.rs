@@ -15,42 +15,46 @@ const POD_LABELS: [&str; 3] =
     ["strimzi.io/pod-name", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"];
 
 fn is_for_one_pod(service: &Value) -> bool {
-    POD_LABELS.iter().any(|it| service.at("/spec/selector").get(it).is_some())
+    POD_LABELS.iter().any(|label| service.at("/spec/selector").get(label).is_some())
 }
 
 fn names_pods(survey: &Survey, service: &Value) -> bool {
-    survey.nodes.iter().any(|it| it.pod.text("/spec/subdomain") == service.name())
+    survey.nodes.iter().any(|node| node.pod.text("/spec/subdomain") == service.name())
 }
 
 /// The port of a Service that leads to a listener's port.
 pub(super) fn port_to<'a>(service: &'a Value, node: &SourceNode, port: u16) -> Option<&'a Value> {
-    service.items("/spec/ports").iter().find(|it| node.port_number(it.at("/targetPort")) == Some(port))
+    service
+        .items("/spec/ports")
+        .iter()
+        .find(|service_port| node.port_number(service_port.at("/targetPort")) == Some(port))
 }
 
 pub(super) fn of_node<'a>(survey: &'a Survey, node: &'a SourceNode) -> impl Iterator<Item = &'a Value> {
-    survey.services.iter().filter(|it| is_for_one_pod(it) && selects(it, node))
+    survey.services.iter().filter(|service| is_for_one_pod(service) && selects(service, node))
 }
 
 /// The bootstrap Services.
 pub(super) fn shared(survey: &Survey) -> impl Iterator<Item = &Value> {
     let has_kafka_port = |service: &Value| {
         let mut selected = survey.brokers().filter(|node| selects(service, node));
-        selected.any(|node| node.addresses("listeners").any(|it| port_to(service, node, it.2).is_some()))
+        selected.any(|node| {
+            node.addresses("listeners").any(|address| port_to(service, node, address.2).is_some())
+        })
     };
-    survey
-        .services
-        .iter()
-        .filter(move |it| !is_for_one_pod(it) && !names_pods(survey, it) && has_kafka_port(it))
+    survey.services.iter().filter(move |service| {
+        !is_for_one_pod(service) && !names_pods(survey, service) && has_kafka_port(service)
+    })
 }
 
 /// Points a Service at Ottla's brokers, or at one node. Their ports have other names.
 pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNode>) -> ReversibleChange {
     let mut selector = service.entries("/spec/selector");
-    selector.values_mut().for_each(|it| *it = Value::Null);
-    selector.extend(pod_selector(&survey.name, node.map(|it| it.id)).entries(""));
+    selector.values_mut().for_each(|value| *value = Value::Null);
+    selector.extend(pod_selector(&survey.name, node.map(|node| node.id)).entries(""));
 
     let port = |port: &Value| {
-        let number = survey.nodes.iter().find_map(|it| it.port_number(port.at("/targetPort")));
+        let number = survey.nodes.iter().find_map(|node| node.port_number(port.at("/targetPort")));
         let target = match number {
             Some(old) if old == survey.controller.port => CONTROLLER_PORT,
             Some(old) if old == survey.replication.port => REPLICATION_PORT,
@@ -67,10 +71,10 @@ pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNod
 /// Keeps the Services from being pruned, and lets the operator add the old pods' DNS names.
 pub(super) fn handovers(survey: &Survey, findings: &mut Findings) -> Vec<ReversibleChange> {
     for node in &survey.nodes {
-        if !survey.services.iter().any(|it| it.name() == node.pod.text("/spec/subdomain")) {
+        if !survey.services.iter().any(|service| service.name() == node.pod.text("/spec/subdomain")) {
             findings.refusals.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
         }
     }
     let mark = merged(&never_prune(), &json!({"metadata": {"annotations": {ADOPTED_BY: survey.name}}}));
-    survey.services.iter().map(|it| ReversibleChange::new(SERVICES, it, mark.clone())).collect()
+    survey.services.iter().map(|service| ReversibleChange::new(SERVICES, service, mark.clone())).collect()
 }

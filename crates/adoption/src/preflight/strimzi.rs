@@ -28,7 +28,7 @@ const MIN_VALIDITY_DAYS: i64 = 30;
 const MAX_NAMES_LENGTH: usize = 37;
 
 pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
-    let source = |it: &Value| SourceCluster { kind: SourceKind::Strimzi, name: it.name().to_owned() };
+    let source = |kafka: &Value| SourceCluster { kind: SourceKind::Strimzi, name: kafka.name().to_owned() };
     Ok(platform.list(STRIMZI_KAFKAS, "")?.iter().map(source).collect())
 }
 
@@ -108,9 +108,10 @@ pub(super) fn complete(
     let kafka = &survey.kafka;
     check_tls(survey, findings);
 
-    let manifests: Vec<_> = survey.workloads.iter().flat_map(|it| it.items("/spec/pods")).collect();
+    let manifests: Vec<_> =
+        survey.workloads.iter().flat_map(|workload| workload.items("/spec/pods")).collect();
     for node in &mut plan.nodes {
-        node.manifest = json!(manifests.iter().find(|it| it.name() == node.old_pod));
+        node.manifest = json!(manifests.iter().find(|manifest| manifest.name() == node.old_pod));
     }
     plan.pauses.push(ReversibleChange::new(
         STRIMZI_KAFKAS,
@@ -120,9 +121,9 @@ pub(super) fn complete(
     let members = format!("strimzi.io/cluster={cluster}");
     plan.strimzi_users.add(&platform.list(STRIMZI_USERS, &members)?);
     let pools = platform.list(STRIMZI_POOLS, &members)?;
-    findings
-        .notes
-        .extend(live::dropped_settings(kafka, &pools).iter().map(|it| format!("dropped from {it}")));
+    findings.notes.extend(
+        live::dropped_settings(kafka, &pools).iter().map(|setting| format!("dropped from {setting}")),
+    );
 
     let deployments = platform.list(DEPLOYMENTS, &plan.source.selector())?;
     for deployment in &deployments {
@@ -137,13 +138,13 @@ pub(super) fn complete(
         (STRIMZI_POOLS, pools),
         (STRIMZI_POD_SETS, survey.workloads.clone()),
     ] {
-        plan.retired.extend(objects.iter().map(|it| (kind.to_owned(), it.name().to_owned())));
+        plan.retired.extend(objects.iter().map(|object| (kind.to_owned(), object.name().to_owned())));
     }
     plan.guarded.extend(plan.retired.clone());
     for (kind, field) in [(STRIMZI_TOPICS, "topicOperator"), (STRIMZI_USERS, "userOperator")] {
         let operator = kafka.at(&format!("/spec/entityOperator/{field}"));
         let is_standalone =
-            operator.is_null() && platform.list(kind, &members)?.iter().any(|it| it.is("Ready"));
+            operator.is_null() && platform.list(kind, &members)?.iter().any(|member| member.is("Ready"));
         if is_standalone || !["", plan.namespace()].contains(&operator.text("/watchedNamespace")) {
             findings.refusals.insert(format!(
                 "{kind} must be in this namespace and managed by spec.entityOperator.{field}: move them first"
@@ -168,7 +169,7 @@ fn check_tls(survey: &Survey, findings: &mut Findings) {
             }
 
             let problem = cipher_problem(key, node.get(key)).filter(|_| serves_tls12);
-            findings.refusals.extend(problem.map(|it| format!("in spec.kafka.config, {it}")));
+            findings.refusals.extend(problem.map(|problem| format!("in spec.kafka.config, {problem}")));
         }
     }
 
@@ -217,8 +218,8 @@ fn import_authorities(
 
         let secret = platform.get(SECRETS, &public)?.unwrap_or_default();
         let files = secret.entries("/data");
-        let previous = files.keys().filter(|it| it.ends_with(".crt") && *it != "ca.crt");
-        let previous: String = previous.filter_map(|it| secret.decoded(it)).collect();
+        let previous = files.keys().filter(|file| file.ends_with(".crt") && *file != "ca.crt");
+        let previous: String = previous.filter_map(|file| secret.decoded(file)).collect();
         let mut data = vec![("ca.crt", &*certificate), ("ca.key", &key), ("origin", "adopted")];
         data.extend((!previous.is_empty()).then_some(("old.crt", &*previous)));
         plan.secrets.push(json::secret(&new, &labels, &data));
@@ -230,13 +231,13 @@ fn import_authorities(
                 json!({"metadata": {"annotations": {ADOPTED_BY: name}}}),
             ));
         }
-        plan.guarded.extend([private, public].map(|it| (SECRETS.to_owned(), it)));
+        plan.guarded.extend([private, public].map(|name| (SECRETS.to_owned(), name)));
     }
     Ok(())
 }
 
 fn value(platform: &dyn Platform, secret: &str, key: &str) -> Result<String> {
-    match platform.get(SECRETS, secret)?.and_then(|it| it.decoded(key)) {
+    match platform.get(SECRETS, secret)?.and_then(|secret| secret.decoded(key)) {
         Some(value) => Ok(value),
         None => refuse(format!("Secret {secret} has no {key}: adoption supports Strimzi 0.45 to 1.2")),
     }
@@ -245,9 +246,9 @@ fn value(platform: &dyn Platform, secret: &str, key: &str) -> Result<String> {
 /// The subject alternative names of a certificate that is valid for long enough.
 fn lasting_certificate(platform: &dyn Platform, owner: &str, pem: &str) -> Result<Vec<String>> {
     let pem = parse_x509_pem(pem.as_bytes()).ok();
-    let certificate = pem.as_ref().and_then(|(_, it)| it.parse_x509().ok());
+    let certificate = pem.as_ref().and_then(|(_, pem)| pem.parse_x509().ok());
     let needed_until = platform.now() + MIN_VALIDITY_DAYS * 86_400;
-    let Some(certificate) = certificate.filter(|it| it.validity().not_after.timestamp() > needed_until)
+    let Some(certificate) = certificate.filter(|cert| cert.validity().not_after.timestamp() > needed_until)
     else {
         return refuse(format!(
             "the certificate of {owner} is not valid for {MIN_VALIDITY_DAYS} more days: let Strimzi renew it"
@@ -263,5 +264,5 @@ fn lasting_certificate(platform: &dyn Platform, owner: &str, pem: &str) -> Resul
         _ => None,
     };
     let names = certificate.subject_alternative_name().ok().flatten();
-    Ok(names.iter().flat_map(|it| &it.value.general_names).filter_map(name).collect())
+    Ok(names.iter().flat_map(|extension| &extension.value.general_names).filter_map(name).collect())
 }

@@ -41,8 +41,12 @@ impl Survey {
         credentials: &dyn Fn(&SourceNode, &str, &str) -> Result<NodeCredentials>,
     ) -> Result<Self> {
         let listener = |has_role: fn(&SourceNode) -> bool, key: &str, mechanism: &str| {
-            let found = nodes.iter().find(|it| has_role(it)).and_then(|node| {
-                Some((node, node.addresses("listeners").find(|it| it.0.eq_ignore_ascii_case(node.get(key)))?))
+            let found = nodes.iter().find(|node| has_role(node)).and_then(|node| {
+                Some((
+                    node,
+                    node.addresses("listeners")
+                        .find(|address| address.0.eq_ignore_ascii_case(node.get(key)))?,
+                ))
             });
             let Some((node, (name, _, port))) = found else {
                 return refuse(format!("no running node has exactly one listener in {key}: set it first"));
@@ -61,14 +65,14 @@ impl Survey {
             "sasl.mechanism.inter.broker.protocol",
         )?;
 
-        for node in nodes.iter_mut().filter(|it| it.is_broker()) {
+        for node in nodes.iter_mut().filter(|node| node.is_broker()) {
             node.effective = platform.broker_config(&node.endpoint(&replication), node.id)?;
         }
 
         // A StatefulSet can only give up its highest ordinal.
         let ordinal = |node: &SourceNode| node.pod.name().rsplit('-').next()?.parse::<u32>().ok();
-        nodes.sort_by_key(|it| (it.is_controller(), it.workload.clone(), Reverse(ordinal(it))));
-        let broker = nodes.iter().find(|it| it.is_broker()).cloned().unwrap_or_default();
+        nodes.sort_by_key(|node| (node.is_controller(), node.workload.clone(), Reverse(ordinal(node))));
+        let broker = nodes.iter().find(|node| node.is_broker()).cloned().unwrap_or_default();
 
         let mut services = platform.list(SERVICES, "")?;
         services.retain(|service| nodes.iter().any(|node| selects(service, node)));
@@ -97,27 +101,27 @@ impl Survey {
     }
 
     pub fn brokers(&self) -> impl Iterator<Item = &SourceNode> {
-        self.nodes.iter().filter(|it| it.is_broker())
+        self.nodes.iter().filter(|node| node.is_broker())
     }
 
     /// The NetworkPolicies that restrict a node's `Ingress` or `Egress`.
     pub fn policies_of(&self, node: &SourceNode, direction: &str) -> impl Iterator<Item = &Value> {
-        self.network_policies.iter().filter(move |it| {
-            it.items("/spec/policyTypes").iter().any(|it| it == direction)
-                && matches(it.at("/spec/podSelector"), &node.pod)
+        self.network_policies.iter().filter(move |policy| {
+            policy.items("/spec/policyTypes").iter().any(|type_| type_ == direction)
+                && matches(policy.at("/spec/podSelector"), &node.pod)
         })
     }
 
     /// A voter list also works on a quorum that has been upgraded, so the file decides.
     pub fn has_static_quorum(&self) -> bool {
-        self.nodes.iter().any(|it| !it.get("controller.quorum.voters").is_empty())
+        self.nodes.iter().any(|node| !node.get("controller.quorum.voters").is_empty())
     }
 
     /// The names and ports of a broker's listeners for clients.
     pub fn client_listeners(&self, node: &SourceNode) -> Vec<(String, u16)> {
         let is_for_clients = |name: &String| *name != self.controller.name && *name != self.replication.name;
         node.addresses("listeners")
-            .filter(|it| is_for_clients(&it.0))
+            .filter(|address| is_for_clients(&address.0))
             .map(|(name, _, port)| (name, port))
             .collect()
     }
@@ -132,7 +136,7 @@ pub(super) fn selects(service: &Value, node: &SourceNode) -> bool {
 pub(super) fn matches(selector: &Value, pod: &Value) -> bool {
     let holds = |term: &Value| {
         let value = pod.label(term.text("/key"));
-        let is_listed = value.is_some_and(|value| term.items("/values").iter().any(|it| it == value));
+        let is_listed = value.is_some_and(|value| term.items("/values").iter().any(|listed| listed == value));
         match term.text("/operator") {
             "In" => is_listed,
             "NotIn" => !is_listed,

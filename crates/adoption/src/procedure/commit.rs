@@ -48,7 +48,8 @@ impl Procedure<'_> {
             self.timing.timeout.saturating_mul(self.plan.nodes.len().try_into().unwrap_or(u32::MAX));
         Procedure { timing: Timing { timeout, ..self.timing }, ..*self }
             .until("the rolling restart is done", || self.unsettled())?;
-        if let Some(secret) = self.plan.cluster.spec.adoption.as_ref().and_then(|it| it.sasl_secret.as_ref())
+        if let Some(secret) =
+            self.plan.cluster.spec.adoption.as_ref().and_then(|adoption| adoption.sasl_secret.as_ref())
         {
             self.platform.delete(SECRETS, secret, Dependents::Delete)?;
         }
@@ -62,7 +63,7 @@ impl Procedure<'_> {
             .plan
             .nodes
             .iter()
-            .find(|it| progress.state(it) != AdoptedNodeState::Adopted)
+            .find(|node| progress.state(node) != AdoptedNodeState::Adopted)
         {
             Some(node) => {
                 refuse(format!("node {} is not adopted yet: run the command without --commit", node.id))
@@ -78,19 +79,21 @@ impl Procedure<'_> {
                     .platform
                     .list(PODS, &format!("strimzi.io/name={}-entity-operator", self.plan.source.name))?;
                 let running =
-                    pods.iter().find(|it| !matches!(it.text("/status/phase"), "Failed" | "Succeeded"));
-                Ok(running.map(|it| format!("pod {} still exists", it.name())))
+                    pods.iter().find(|pod| !matches!(pod.text("/status/phase"), "Failed" | "Succeeded"));
+                Ok(running.map(|pod| format!("pod {} still exists", pod.name())))
             })?;
         }
 
         self.check_members()?;
         self.require_no_drift()?;
-        self.update(|it| require_adopted(it).map(|()| it.set_phase(AdoptionPhase::Committing)))
+        self.update(|progress| {
+            require_adopted(progress).map(|()| progress.set_phase(AdoptionPhase::Committing))
+        })
     }
 
     fn raise_feature(&self, feature: &str, level: i16) -> Obstacle {
         let (controller, _) = self.active_controller(&self.progress()?)?;
-        if self.platform.features(&controller)?.get(feature).is_some_and(|it| *it >= level) {
+        if self.platform.features(&controller)?.get(feature).is_some_and(|current| *current >= level) {
             return Ok(None);
         }
         self.platform.upgrade_feature(&controller, feature, level)?;
@@ -151,12 +154,15 @@ fn remove_temporary_settings(spec: &mut KafkaClusterSpec, planned: &KafkaCluster
     spec.reassignment.rebalance = Rebalance::default();
 
     for entry in &mut spec.node_config {
-        if planned.node_config.iter().any(|it| it.node == entry.node && it.config.0.contains_key(SUPER_USERS))
+        if planned
+            .node_config
+            .iter()
+            .any(|other| other.node == entry.node && other.config.0.contains_key(SUPER_USERS))
         {
             entry.config.0.remove(SUPER_USERS);
         }
     }
-    spec.node_config.retain(|it| !it.config.is_empty());
+    spec.node_config.retain(|entry| !entry.config.is_empty());
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ impl Procedure<'_> {
     /// Finds what the commit would overwrite, such as a retention that was raised after preflight.
     pub(super) fn require_no_drift(&self) -> Result<()> {
         let progress = self.progress()?;
-        for node in self.plan.nodes.iter().filter(|it| it.is_broker) {
+        for node in self.plan.nodes.iter().filter(|node| node.is_broker) {
             let live = self.platform.broker_config(&self.broker_endpoint(&progress, node), node.id)?;
             if let Some((key, value)) = drift(progress.spec(), node.id, &live.dynamic) {
                 return refuse(format!(
@@ -30,7 +30,7 @@ impl Procedure<'_> {
     /// Strimzi sets properties dynamically that the operator keeps in the nodes' files. Those values would
     /// override every later edit of the spec.
     pub(super) fn remove_dynamic_overrides(&self) -> Result<()> {
-        let mut brokers = self.plan.nodes.iter().filter(|it| it.is_broker);
+        let mut brokers = self.plan.nodes.iter().filter(|node| node.is_broker);
         let result = brokers.try_for_each(|node| {
             let goal = format!("the dynamic settings of broker {} are deleted", node.id);
             self.until(&goal, || self.remove_overrides_of(node).map(|()| None))
@@ -73,12 +73,13 @@ impl Procedure<'_> {
 
 /// What the spec sets for a node. The operator has accepted it, so its values can be rendered.
 fn properties(spec: &KafkaClusterSpec, node: i32) -> KafkaProperties {
-    let adopted = spec.adoption.iter().flat_map(|it| &it.nodes).find(|it| it.id == node);
-    let pool = spec.node_pools.iter().filter(|pool| adopted.is_some_and(|it| it.pool == pool.name));
-    let own = spec.node_config.iter().filter(|it| it.node == node);
+    let adopted =
+        spec.adoption.iter().flat_map(|adoption| &adoption.nodes).find(|adopted| adopted.id == node);
+    let pool = spec.node_pools.iter().filter(|pool| adopted.is_some_and(|adopted| adopted.pool == pool.name));
+    let own = spec.node_config.iter().filter(|entry| entry.node == node);
 
     let mut all = spec.config.rendered().unwrap_or_default();
-    for overrides in pool.map(|it| &it.config).chain(own.map(|it| &it.config)) {
+    for overrides in pool.map(|pool| &pool.config).chain(own.map(|entry| &entry.config)) {
         all.extend(overrides.rendered().unwrap_or_default());
     }
     all
@@ -92,7 +93,7 @@ fn drift<'a>(
     let wanted = properties(spec, node);
     dynamic.iter().find(|(key, value)| {
         classify(key, value) == PropertyClass::Portable
-            && wanted.get(*key).is_none_or(|it| normalized(key, it) != normalized(key, value))
+            && wanted.get(*key).is_none_or(|desired| normalized(key, desired) != normalized(key, value))
     })
 }
 

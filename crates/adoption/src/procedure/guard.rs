@@ -28,8 +28,8 @@ impl Procedure<'_> {
     pub(super) fn create_guard(&self) -> Result<()> {
         let name = name(self.plan);
         // They are deleted with the namespace.
-        let owners = self.platform.get(NAMESPACES, self.plan.namespace())?.map(|it| {
-            json!({"apiVersion": "v1", "kind": "Namespace", "name": it.name(), "uid": it.at("/metadata/uid")})
+        let owners = self.platform.get(NAMESPACES, self.plan.namespace())?.map(|namespace| {
+            json!({"apiVersion": "v1", "kind": "Namespace", "name": namespace.name(), "uid": namespace.at("/metadata/uid")})
         });
         let metadata = json!({"name": name, "ownerReferences": Vec::from_iter(owners)});
         let object =
@@ -44,12 +44,16 @@ impl Procedure<'_> {
         self.create_if_missing(ADMISSION_BINDINGS, &object("ValidatingAdmissionPolicyBinding", binding))
     }
 
-    /// Gives the PVCs of the first `taken` nodes to Ottla, and waits until that is in effect for `node`.
-    pub(super) fn fence(&self, node: &PlannedNode, taken: usize) -> Result<()> {
+    /// Gives the PVCs of the first `adopted_count` nodes to Ottla, and waits until that is in effect for `node`.
+    pub(super) fn fence(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
         let name = name(self.plan);
-        self.platform.patch(ADMISSION_POLICIES, &name, &json!({"spec": spec(self.plan, taken, true)}))?;
+        self.platform.patch(
+            ADMISSION_POLICIES,
+            &name,
+            &json!({"spec": spec(self.plan, adopted_count, true)}),
+        )?;
 
-        let (key, value) = match self.plan.nodes.iter().take(taken).any(|it| it.id == node.id) {
+        let (key, value) = match self.plan.nodes.iter().take(adopted_count).any(|other| other.id == node.id) {
             true => self.plan.source.pod_label(),
             false => (CLUSTER_LABEL, self.plan.name().to_owned()),
         };
@@ -99,7 +103,7 @@ fn operations(kind: &str, is_migrating: bool) -> &'static [&'static str] {
     }
 }
 
-fn spec(plan: &AdoptionPlan, taken: usize, is_migrating: bool) -> Value {
+fn spec(plan: &AdoptionPlan, adopted_count: usize, is_migrating: bool) -> Value {
     let mut guarded = plan.guarded.clone();
     guarded.extend([(CLUSTERS.to_owned(), plan.name().to_owned()), (SECRETS.to_owned(), plan.secret_name())]);
     guarded.retain(|(kind, _)| !operations(kind, is_migrating).is_empty());
@@ -112,15 +116,15 @@ fn spec(plan: &AdoptionPlan, taken: usize, is_migrating: bool) -> Value {
             "apiVersions": ["*"],
             "resources": [plural, format!("{plural}/scale")],
             "operations": operations(kind, is_migrating),
-            "resourceNames": Vec::from_iter(guarded.iter().filter(|it| it.0 == kind).map(|it| &it.1)),
+            "resourceNames": Vec::from_iter(guarded.iter().filter(|object| object.0 == kind).map(|object| &object.1)),
         })
     };
     let pods =
         json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"]});
 
     let claims =
-        |nodes: &[PlannedNode]| json!(Vec::from_iter(nodes.iter().flat_map(|it| &it.claims))).to_string();
-    let (adopted, old) = plan.nodes.split_at(taken.min(plan.nodes.len()));
+        |nodes: &[PlannedNode]| json!(Vec::from_iter(nodes.iter().flat_map(|node| &node.claims))).to_string();
+    let (adopted, old) = plan.nodes.split_at(adopted_count.min(plan.nodes.len()));
 
     json!({
         "failurePolicy": "Fail",
@@ -144,8 +148,8 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
     };
 
     let annotation = |object, key| format!("{object}.metadata.?annotations[?'{key}'].orValue('')");
-    let [mark, old_mark] = ["object", "oldObject"].map(|it| annotation(it, WRITE_MARK));
-    let [pause, old_pause] = ["object", "oldObject"].map(|it| annotation(it, PAUSE));
+    let [mark, old_mark] = ["object", "oldObject"].map(|object| annotation(object, WRITE_MARK));
+    let [pause, old_pause] = ["object", "oldObject"].map(|object| annotation(object, PAUSE));
     let unchanged = format!(
         "request.operation == 'CREATE' || namespaceObject.status.phase == 'Terminating' || \
          (request.operation == 'UPDATE' && (!({mark} in ['', {old_mark}]) || ({pause} == {old_pause} && \

@@ -32,14 +32,14 @@ impl Procedure<'_> {
         let mut findings = Findings::default();
         let members = Members::read(self.platform, self.plan, &broker, &mut findings)?;
         require_none(findings.refusals)?;
-        findings.notes.iter().for_each(|it| self.platform.say(&format!("note: {it}")));
+        findings.notes.iter().for_each(|note| self.platform.say(&format!("note: {note}")));
 
         // First, so that the operator can replace a withdrawn password.
         if self.plan.source.kind == SourceKind::Strimzi {
             self.withdraw_access(&members, &broker)?;
         }
 
-        for user in members.users().filter(|it| members.adopted_users.contains(&it.name_any())) {
+        for user in members.users().filter(|user| members.adopted_users.contains(&user.name_any())) {
             self.hand_over_secret(user)?;
         }
         for (kind, manifests) in members.manifests() {
@@ -69,8 +69,11 @@ impl Procedure<'_> {
             self.platform.delete_acl(broker, acl)?;
         }
 
-        let is_open = self.plan.cluster.spec.config.0.get(ALLOW_EVERYONE).and_then(|it| it.as_str());
-        if !withdrawal.acls.is_empty() && is_open.is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+        let allow_everyone =
+            self.plan.cluster.spec.config.0.get(ALLOW_EVERYONE).and_then(|value| value.as_str());
+        if !withdrawal.acls.is_empty()
+            && allow_everyone.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        {
             self.platform.say(&format!(
                 "warning: {ALLOW_EVERYONE} is true, so a resource that has no ACL left is open to all clients"
             ));
@@ -92,7 +95,7 @@ impl Procedure<'_> {
             return self.create_if_missing(SECRETS, &json::secret(&name, &labels, &[("password", password)]));
         }
 
-        if self.platform.get(SECRETS, &name)?.is_some_and(|it| is_user_secret_of_strimzi(&it)) {
+        if self.platform.get(SECRETS, &name)?.is_some_and(|secret| is_user_secret_of_strimzi(&secret)) {
             let patch = json!({"metadata": {"labels": labels, "ownerReferences": null}});
             self.platform.patch(SECRETS, &name, &patch)?;
         }
@@ -110,7 +113,8 @@ impl Procedure<'_> {
                 continue;
             }
 
-            let message = conditions::of(ConditionType::Ready, &found).map_or("", |it| it.message.as_str());
+            let message = conditions::of(ConditionType::Ready, &found)
+                .map_or("", |condition| condition.message.as_str());
             let problem = format!("{USERS}/{name}: {message}");
             if self.plan.source.kind == SourceKind::Bitnami
                 || !conditions::holds(ConditionType::Degraded, &found)
@@ -119,22 +123,24 @@ impl Procedure<'_> {
             }
             failures.push(problem);
         }
-        failures.iter().for_each(|it| self.platform.say(&format!("warning: {it}")));
+        failures.iter().for_each(|failure| self.platform.say(&format!("warning: {failure}")));
         Ok(None)
     }
 
     /// Only `strimzi.io/managed=false` keeps a topic operator from deleting the topic too.
     pub(super) fn delete_strimzi_members(&self) -> Result<()> {
         for topic in of_strimzi(self.platform, self.plan, STRIMZI_TOPICS)? {
-            let others =
-                topic.items("/metadata/finalizers").iter().filter(|it| *it != "strimzi.io/topic-operator");
+            let others = topic
+                .items("/metadata/finalizers")
+                .iter()
+                .filter(|finalizer| *finalizer != "strimzi.io/topic-operator");
             let metadata = json!({"annotations": {MANAGED: "false"}, "finalizers": Vec::from_iter(others)});
             self.platform.patch(STRIMZI_TOPICS, topic.name(), &json!({"metadata": metadata}))?;
             self.platform.delete(STRIMZI_TOPICS, topic.name(), Dependents::Orphan)?;
         }
 
         let users = of_strimzi(self.platform, self.plan, STRIMZI_USERS)?;
-        users.iter().try_for_each(|it| self.platform.delete(STRIMZI_USERS, it.name(), Dependents::Orphan))
+        users.iter().try_for_each(|user| self.platform.delete(STRIMZI_USERS, user.name(), Dependents::Orphan))
     }
 }
 

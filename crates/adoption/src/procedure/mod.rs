@@ -54,16 +54,16 @@ impl Procedure<'_> {
         self.prepare()?;
 
         let progress = self.progress()?;
-        let left: Vec<_> =
-            self.plan.nodes.iter().filter(|it| progress.state(it) != AdoptedNodeState::Adopted).collect();
-        for node in left.iter().take(limit) {
+        let remaining: Vec<_> =
+            self.plan.nodes.iter().filter(|node| progress.state(node) != AdoptedNodeState::Adopted).collect();
+        for node in remaining.iter().take(limit) {
             if progress.state(node) == AdoptedNodeState::Returning {
                 self.give_back(node)?;
             }
             self.take(node)?;
         }
 
-        Ok(left.len().saturating_sub(limit))
+        Ok(remaining.len().saturating_sub(limit))
     }
 
     /// Gives all nodes back, and restores the old objects.
@@ -74,7 +74,7 @@ impl Procedure<'_> {
         if let Some(progress) = self.progress_if_created()? {
             progress.require_migrating()?;
             let taken =
-                self.plan.nodes.iter().rev().filter(|it| progress.state(it) != AdoptedNodeState::Source);
+                self.plan.nodes.iter().rev().filter(|node| progress.state(node) != AdoptedNodeState::Source);
             taken.into_iter().try_for_each(|node| self.give_back(node))?;
         }
         self.restore()
@@ -136,13 +136,16 @@ impl Procedure<'_> {
     }
 
     fn apply(&self, changes: &[ReversibleChange]) -> Result<()> {
-        changes.iter().try_for_each(|it| match self.amend(&it.kind, &it.name, &it.apply)? {
+        changes.iter().try_for_each(|change| match self.amend(&change.kind, &change.name, &change.apply)? {
             true => Ok(()),
-            false => refuse(format!("{}/{} was deleted: restore it, or roll back", it.kind, it.name)),
+            false => refuse(format!("{}/{} was deleted: restore it, or roll back", change.kind, change.name)),
         })
     }
 
     fn undo(&self, changes: &[ReversibleChange]) -> Result<()> {
-        changes.iter().rev().try_for_each(|it| self.amend(&it.kind, &it.name, &it.undo).map(drop))
+        changes
+            .iter()
+            .rev()
+            .try_for_each(|change| self.amend(&change.kind, &change.name, &change.undo).map(drop))
     }
 }

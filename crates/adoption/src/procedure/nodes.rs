@@ -14,10 +14,10 @@ const MAX_CRASHES: u64 = 4;
 
 impl Procedure<'_> {
     pub(super) fn take(&self, node: &PlannedNode) -> Result<()> {
-        let taken = self.position(node) + 1;
+        let adopted_count = self.position(node) + 1;
         let count = self.plan.nodes.len();
         self.platform.say(&format!(
-            "[{taken}/{count}] node {}: replacing pod {} with {}",
+            "[{adopted_count}/{count}] node {}: replacing pod {} with {}",
             node.id,
             node.old_pod,
             node.new_pod()
@@ -28,12 +28,12 @@ impl Procedure<'_> {
             self.advance(node, Source, Preparing)?;
             // An interrupted run may have left the old pod unable to restart.
             if !self.is_ready(&node.old_pod)? {
-                self.fence(node, taken - 1)?;
+                self.fence(node, adopted_count - 1)?;
                 self.until_old_pod_exists(node)?;
             }
         }
 
-        match self.replace(node, taken) {
+        match self.replace(node, adopted_count) {
             Ok(()) => self.advance(node, Adopting, Adopted),
             Err(error @ AdoptionError::Timeout { .. }) => {
                 self.platform.say(&format!("node {}: {error}", node.id));
@@ -47,7 +47,7 @@ impl Procedure<'_> {
         }
     }
 
-    fn replace(&self, node: &PlannedNode, taken: usize) -> Result<()> {
+    fn replace(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
         if self.progress()?.state(node) == Preparing {
             // With these labels, a Service can select the node whichever pod runs it.
             self.until("the old DNS name leads to the new Service", || {
@@ -57,8 +57,8 @@ impl Procedure<'_> {
             self.until("the cluster is healthy", || self.health_problem(None))?;
 
             self.apply(&node.services)?;
-            self.route_bootstrap(taken)?;
-            self.fence(node, taken)?;
+            self.route_bootstrap(adopted_count)?;
+            self.fence(node, adopted_count)?;
             self.advance(node, Preparing, Adopting)?;
         }
 
@@ -67,7 +67,7 @@ impl Procedure<'_> {
             false => Ok(None),
         })?;
 
-        self.resize_workload(node, taken)?;
+        self.resize_workload(node, adopted_count)?;
         self.until_new_pod_is_ready(node)?;
         self.until_recovered(node)
     }
@@ -94,7 +94,7 @@ impl Procedure<'_> {
         self.undo(&node.services)?;
         self.fence(node, kept)?;
         self.resize_workload(node, kept)?;
-        if self.plan.nodes.iter().take(kept).all(|it| !it.is_broker) {
+        if self.plan.nodes.iter().take(kept).all(|other| !other.is_broker) {
             self.route_bootstrap(kept)?;
         }
         self.amend(PODS, &node.old_pod, &inverse(&Value::Null, &self.bridge_labels(node)))?;
@@ -117,7 +117,7 @@ impl Procedure<'_> {
             self.undo(&node.services)?;
             // Before the handover, the workload is the user's, and may have changed.
             let claim = self.platform.get(PVCS, node.claims.first().map_or("", String::as_str))?;
-            if claim.is_some_and(|it| it.label(CLUSTER_LABEL).is_some()) {
+            if claim.is_some_and(|pvc| pvc.label(CLUSTER_LABEL).is_some()) {
                 self.resize_workload(node, 0)?;
                 self.until_old_pod_exists(node)?;
             }
@@ -127,7 +127,7 @@ impl Procedure<'_> {
     }
 
     fn position(&self, node: &PlannedNode) -> usize {
-        self.plan.nodes.iter().take_while(|it| it.id != node.id).count()
+        self.plan.nodes.iter().take_while(|other| other.id != node.id).count()
     }
 
     fn bridge_labels(&self, node: &PlannedNode) -> Value {
@@ -141,28 +141,30 @@ impl Procedure<'_> {
         let service = self.platform.get(SERVICES, &node.name)?.unwrap_or_default();
         let address = service.text("/spec/clusterIP");
         let host = &node.old_host;
-        let answer = self.platform.exec(&node.old_pod, &["getent", "ahosts", host])?;
-        Ok((!answer.split_whitespace().any(|it| it == address))
+        let output = self.platform.exec(&node.old_pod, &["getent", "ahosts", host])?;
+        Ok((!output.split_whitespace().any(|word| word == address))
             .then(|| format!("{host} does not resolve to {address} yet")))
     }
 
     /// The bootstrap Services select the side with more brokers, so one of them always runs.
     fn route_bootstrap(&self, taken: usize) -> Result<()> {
-        let brokers = |count| self.plan.nodes.iter().take(count).filter(|it| it.is_broker).count();
+        let brokers = |count| self.plan.nodes.iter().take(count).filter(|node| node.is_broker).count();
         match 2 * brokers(taken) > brokers(usize::MAX) {
             true => self.apply(&self.plan.bootstrap_services),
             false => self.undo(&self.plan.bootstrap_services),
         }
     }
 
-    /// Leaves the node's old workload with the pods that are not among the first `taken` nodes.
-    fn resize_workload(&self, node: &PlannedNode, taken: usize) -> Result<()> {
-        let left = self.plan.nodes.iter().skip(taken).filter(|it| it.workload == node.workload);
+    /// Leaves the node's old workload with the pods that are not among the first `adopted_count` nodes.
+    fn resize_workload(&self, node: &PlannedNode, adopted_count: usize) -> Result<()> {
+        let remaining =
+            self.plan.nodes.iter().skip(adopted_count).filter(|other| other.workload == node.workload);
         let (kind, spec) = match self.plan.source.kind {
-            SourceKind::Strimzi => {
-                (STRIMZI_POD_SETS, json!({"pods": Vec::from_iter(left.rev().map(|it| &it.manifest))}))
-            }
-            SourceKind::Bitnami => (STATEFUL_SETS, json!({"replicas": left.count()})),
+            SourceKind::Strimzi => (
+                STRIMZI_POD_SETS,
+                json!({"pods": Vec::from_iter(remaining.rev().map(|node| &node.manifest))}),
+            ),
+            SourceKind::Bitnami => (STATEFUL_SETS, json!({"replicas": remaining.count()})),
         };
         self.amend(kind, &node.workload, &json!({"spec": spec})).map(drop)
     }

@@ -40,15 +40,17 @@ impl Procedure<'_> {
         self.require_unchanged()?;
         self.apply(&plan.handovers)?;
 
-        plan.secrets.iter().try_for_each(|it| self.create_if_missing(SECRETS, it))?;
-        self.bridge_policies().iter().try_for_each(|it| self.create_if_missing(NETWORK_POLICIES, it))?;
+        plan.secrets.iter().try_for_each(|secret| self.create_if_missing(SECRETS, secret))?;
+        self.bridge_policies()
+            .iter()
+            .try_for_each(|policy| self.create_if_missing(NETWORK_POLICIES, policy))?;
         self.platform.create(CLUSTERS, &json!(plan.cluster))
     }
 
     /// The old cluster may have changed between preflight and the pause.
     fn require_unchanged(&self) -> Result<()> {
         for node in &self.plan.nodes {
-            let peers = self.plan.nodes.iter().filter(|it| it.workload == node.workload).count();
+            let peers = self.plan.nodes.iter().filter(|other| other.workload == node.workload).count();
             let workload = |kind| self.platform.get(kind, &node.workload).map(Option::unwrap_or_default);
             let pod = self.platform.get(PODS, &node.old_pod)?.unwrap_or_default();
             let is_same = match self.plan.source.kind {
@@ -130,7 +132,7 @@ impl Procedure<'_> {
             self.platform.delete(NETWORK_POLICIES, policy.name(), Dependents::Delete)?;
         }
         for (kind, name) in &self.plan.guarded {
-            if self.platform.get(kind, name)?.is_some_and(|it| it.annotation(WRITE_MARK).is_some()) {
+            if self.platform.get(kind, name)?.is_some_and(|object| object.annotation(WRITE_MARK).is_some()) {
                 self.platform.patch(kind, name, &json!({"metadata": {"annotations": {WRITE_MARK: null}}}))?;
             }
         }
@@ -139,6 +141,6 @@ impl Procedure<'_> {
 
     fn is_rolling_back(&self) -> Result<bool> {
         let stored = self.platform.get(SECRETS, &self.plan.secret_name())?;
-        Ok(stored.is_some_and(|it| it.annotation(ROLLING_BACK).is_some()))
+        Ok(stored.is_some_and(|secret| secret.annotation(ROLLING_BACK).is_some()))
     }
 }

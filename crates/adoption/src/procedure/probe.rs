@@ -36,17 +36,17 @@ fn failure(pod: &Value) -> String {
         container.text("/state/waiting/reason"),
         container.text("/lastState/terminated/message").trim_end().lines().next_back().unwrap_or_default(),
     ];
-    details.into_iter().filter(|it| !it.is_empty()).flat_map(|it| [": ", it]).collect()
+    details.into_iter().filter(|detail| !detail.is_empty()).flat_map(|detail| [": ", detail]).collect()
 }
 
 impl Procedure<'_> {
     pub(super) fn is_ready(&self, pod: &str) -> Result<bool> {
-        Ok(self.platform.get(PODS, pod)?.is_some_and(|it| it.is("Ready") && !it.is_terminating()))
+        Ok(self.platform.get(PODS, pod)?.is_some_and(|pod| pod.is("Ready") && !pod.is_terminating()))
     }
 
     pub(super) fn unready_pod(&self, progress: &Progress, ignored: Option<i32>) -> Obstacle {
         let pods = self.platform.list(PODS, "")?;
-        let problem = |name: String| match pods.iter().find(|it| it.name() == name) {
+        let problem = |name: String| match pods.iter().find(|pod| pod.name() == name) {
             None => Some(format!("pod {name} does not exist")),
             Some(pod) if pod.is("Ready") && !pod.is_terminating() => None,
             Some(pod) => Some(format!("pod {name} is not ready{}", failure(pod))),
@@ -55,8 +55,8 @@ impl Procedure<'_> {
             .plan
             .nodes
             .iter()
-            .filter(|it| Some(it.id) != ignored)
-            .find_map(|it| problem(pod(progress, it))))
+            .filter(|node| Some(node.id) != ignored)
+            .find_map(|node| problem(pod(progress, node))))
     }
 
     pub(super) fn health_problem(&self, ignored: Option<i32>) -> Obstacle {
@@ -80,11 +80,11 @@ impl Procedure<'_> {
         }
 
         let (_, voters) = self.active_controller(&progress)?;
-        let brokers = self.plan.nodes.iter().filter(|it| it.is_broker);
-        let ids: Vec<_> = brokers.clone().map(|it| it.id).collect();
+        let brokers = self.plan.nodes.iter().filter(|node| node.is_broker);
+        let ids: Vec<_> = brokers.clone().map(|node| node.id).collect();
 
         let mut problem = health::problem(&voters, &Default::default(), &[], ignored);
-        for node in brokers.filter(|it| Some(it.id) != ignored) {
+        for node in brokers.filter(|node| Some(node.id) != ignored) {
             if problem.is_none() {
                 let metadata = self.platform.metadata(&self.broker_endpoint(&progress, node))?;
                 problem = health::problem(&voters, &metadata, &ids, ignored);
@@ -98,7 +98,7 @@ impl Procedure<'_> {
     }
 
     pub(super) fn any_broker(&self) -> Result<NodeEndpoint> {
-        match self.plan.nodes.iter().find(|it| it.is_broker) {
+        match self.plan.nodes.iter().find(|node| node.is_broker) {
             Some(node) => Ok(self.broker_endpoint(&self.progress()?, node)),
             None => {
                 refuse(format!("the plan in Secret {} has no broker: restore it", self.plan.secret_name()))
@@ -111,7 +111,7 @@ impl Procedure<'_> {
         progress: &Progress,
     ) -> Result<(NodeEndpoint, BTreeMap<i32, bool>)> {
         let mut errors = Vec::new();
-        for node in self.plan.nodes.iter().filter(|it| it.is_controller) {
+        for node in self.plan.nodes.iter().filter(|node| node.is_controller) {
             let endpoint = endpoint(progress, node, &self.plan.controller, CONTROLLER_PORT);
             match self.platform.voters(&endpoint) {
                 Ok(voters) => return Ok((endpoint, voters)),

@@ -27,7 +27,7 @@ impl Progress {
     }
 
     pub fn is_in(&self, phase: AdoptionPhase) -> bool {
-        self.0.spec.adoption.as_ref().is_some_and(|it| it.phase == phase)
+        self.0.spec.adoption.as_ref().is_some_and(|adoption| adoption.phase == phase)
     }
 
     pub fn set_phase(&mut self, phase: AdoptionPhase) {
@@ -41,12 +41,12 @@ impl Progress {
     }
 
     fn recorded_state(&self, node: &PlannedNode) -> Option<AdoptedNodeState> {
-        Some(self.0.spec.adoption.as_ref()?.nodes.iter().find(|it| it.id == node.id)?.state)
+        Some(self.0.spec.adoption.as_ref()?.nodes.iter().find(|entry| entry.id == node.id)?.state)
     }
 
     pub fn set_state(&mut self, node: &PlannedNode, state: AdoptedNodeState) {
-        let entries = self.0.spec.adoption.iter_mut().flat_map(|it| &mut it.nodes);
-        entries.filter(|it| it.id == node.id).for_each(|it| it.state = state);
+        let entries = self.0.spec.adoption.iter_mut().flat_map(|adoption| &mut adoption.nodes);
+        entries.filter(|entry| entry.id == node.id).for_each(|entry| entry.state = state);
     }
 
     pub fn is_on_ottla(&self, node: &PlannedNode) -> bool {
@@ -61,13 +61,13 @@ impl Progress {
     }
 
     pub fn is_observed(&self) -> bool {
-        self.0.status.as_ref().is_some_and(|it| it.observed_generation == self.0.metadata.generation)
+        self.0.status.as_ref().is_some_and(|status| status.observed_generation == self.0.metadata.generation)
     }
 
     /// The message of a condition, unless it has the `wanted` status.
     pub fn unmet(&self, type_: ConditionType, wanted: bool) -> Option<String> {
-        let all = self.0.status.as_ref().map(|it| it.conditions.as_slice()).unwrap_or_default();
-        let message = conditions::of(type_, all).map_or("", |it| it.message.as_str());
+        let all = self.0.status.as_ref().map(|status| status.conditions.as_slice()).unwrap_or_default();
+        let message = conditions::of(type_, all).map_or("", |condition| condition.message.as_str());
         (conditions::holds(type_, all) != wanted).then(|| message.to_owned())
     }
 
@@ -89,7 +89,7 @@ impl Procedure<'_> {
         let Some(cluster) = resources::get(self.platform, CLUSTERS, name)? else { return Ok(None) };
 
         let progress = Progress(cluster);
-        if self.plan.nodes.iter().any(|it| progress.recorded_state(it).is_none()) {
+        if self.plan.nodes.iter().any(|node| progress.recorded_state(node).is_none()) {
             return refuse(format!("KafkaCluster {name} is not part of this adoption: rename it"));
         }
         Ok(Some(progress))
@@ -127,9 +127,9 @@ impl Procedure<'_> {
             let mut nodes = self.plan.nodes.iter();
             let is_next = nodes
                 .by_ref()
-                .take_while(|it| it.id != node.id)
-                .all(|it| progress.state(it) == AdoptedNodeState::Adopted)
-                && nodes.all(|it| progress.state(it) == AdoptedNodeState::Source);
+                .take_while(|other| other.id != node.id)
+                .all(|earlier| progress.state(earlier) == AdoptedNodeState::Adopted)
+                && nodes.all(|later| progress.state(later) == AdoptedNodeState::Source);
             if !is_next || ![from, to].contains(&progress.state(node)) {
                 return refuse(CONCURRENT_RUN);
             }

@@ -69,7 +69,7 @@ impl Chain {
         // The last coordinator may have stopped between a point and the record of its jump.
         let to = chain.catalog.id();
         if to.sequence > 1
-            && chain.jumps.last().is_none_or(|it| it.to < to)
+            && chain.jumps.last().is_none_or(|jump| jump.to < to)
             && let Some(from) = repository.time_of(to.sequence - 1).await?
         {
             chain.note_jump(TimeStep { from, to }, settings);
@@ -94,7 +94,7 @@ impl Chain {
         header.id.sequence += 1;
         header.id.time = next_time(header.id.time, header.id.time);
         header.interval_ms = settings.interval_ms;
-        header.problem = self.damage.take().map(|it| it.to_string());
+        header.problem = self.damage.take().map(|error| error.to_string());
         self.append(&Point { header, ..Point::default() }, settings);
         Ok(())
     }
@@ -105,7 +105,7 @@ impl Chain {
         if to.sequence > 1 {
             self.note_jump(TimeStep { from: self.catalog.id().time, to }, settings);
         }
-        if let Some(gap) = self.catalog.last_complete.map(|it| TimeStep { from: it.time, to })
+        if let Some(gap) = self.catalog.last_complete.map(|last| TimeStep { from: last.time, to })
             && point.header.problem.is_none()
             && gap.duration_ms() > longest_pause_ms(settings.interval_ms)
         {
@@ -147,7 +147,7 @@ impl Chain {
             return Err(BackupError::Fenced(repository.location.name.clone()));
         }
         self.check_unchanged(repository, head).await?;
-        repository.register(state::get(&image, CLUSTER, state::PLAN).map(|it: PlanId| it.source)).await?;
+        repository.register(state::get(&image, CLUSTER, state::PLAN).map(|plan: PlanId| plan.source)).await?;
 
         // A writer that has lost one point to another never writes again.
         let is_replaced = |(nonce, first): &(&str, &str)| {
@@ -155,7 +155,7 @@ impl Chain {
         };
         let replaced = writers.into_iter().filter(is_replaced);
         let mut entries: Vec<_> =
-            replaced.map(|(it, _)| StateEntry::remove(CLUSTER, &format!("{prefix}{it}"))).collect();
+            replaced.map(|(suffix, _)| StateEntry::remove(CLUSTER, &format!("{prefix}{suffix}"))).collect();
         let nonce = cluster.nonce();
         entries.push(StateEntry::set(CLUSTER, &format!("{prefix}{nonce}"), &(head + 1)));
         cluster.change(MetadataChange::State(entries)).await?;
@@ -167,13 +167,13 @@ impl Chain {
     async fn check_unchanged(&mut self, repository: &Repository, head: u64) -> Result<(), BackupError> {
         let known = self.last_catalog.unwrap_or_default().sequence;
         let last = repository.last_catalog(known..u64::MAX, ANY_TIME).await?;
-        if last < self.last_catalog || last.is_some_and(|it| it.sequence > head) {
+        if last < self.last_catalog || last.is_some_and(|last| last.sequence > head) {
             return Err(self.outdated());
         }
 
         self.oldest_catalog = repository.oldest_catalog().await?;
         self.last_catalog = last;
-        self.jumps.retain(|it| Some(it.to) > self.oldest_catalog);
+        self.jumps.retain(|jump| Some(jump.to) > self.oldest_catalog);
         Ok(())
     }
 

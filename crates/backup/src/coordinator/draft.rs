@@ -52,14 +52,14 @@ impl PointDraft<'_> {
                 tasks.entry(*broker).or_default().extend(own);
             }
         }
-        tasks.retain(|_, it| !it.is_empty());
+        tasks.retain(|_, broker_tasks| !broker_tasks.is_empty());
         self.upload(tasks).await?;
 
         for (key, (_, sample)) in &self.sample.partitions {
-            if let Some(damage) = self.bases.get(key).and_then(|it| it.repairs.clone()) {
+            if let Some(damage) = self.bases.get(key).and_then(|base| base.repairs.clone()) {
                 self.note_problem(*key, &damage);
             }
-            if self.catalog.partitions.get(key).map(|it| it.offsets().end) != Some(sample.end) {
+            if self.catalog.partitions.get(key).map(|stored| stored.offsets().end) != Some(sample.end) {
                 self.note_problem(*key, &"its upload has not finished");
             }
         }
@@ -67,7 +67,10 @@ impl PointDraft<'_> {
     }
 
     fn knows_leader(&self, sample: &PartitionSample) -> bool {
-        self.catalog.partitions.get(&sample.key).is_some_and(|it| it.leader_epoch == Some(sample.epoch))
+        self.catalog
+            .partitions
+            .get(&sample.key)
+            .is_some_and(|stored| stored.leader_epoch == Some(sample.epoch))
     }
 
     fn change(&mut self, key: PartitionKey, change: PartitionChange) -> Result<(), BackupError> {
@@ -79,7 +82,7 @@ impl PointDraft<'_> {
     }
 
     fn topic_name(&self, key: PartitionKey) -> &str {
-        self.sample.image.topics.by_id(&key.topic_id()).map_or("", |it| &it.name)
+        self.sample.image.topics.by_id(&key.topic_id()).map_or("", |topic| &topic.name)
     }
 
     fn note_problem(&mut self, key: PartitionKey, cause: &dyn Display) {
@@ -93,9 +96,9 @@ impl PointDraft<'_> {
     async fn adopt_restored(&mut self) -> Result<(), BackupError> {
         let image = &self.sample.image;
         for (name, id) in state::topics_with::<PlanId>(image, state::PLAN) {
-            let known = self.catalog.topics.get(&*name).map(|it| it.key(0).topic_id());
-            let is_new =
-                known != image.topics.by_name(&name).map(|it| it.id) && !(self.settings.excludes)(&name);
+            let known = self.catalog.topics.get(&*name).map(|topic| topic.key(0).topic_id());
+            let is_new = known != image.topics.by_name(&name).map(|topic| topic.id)
+                && !(self.settings.excludes)(&name);
             if is_new
                 && id.source == self.repository.cluster_id
                 && let Ok(plan) = self.repository.load_plan(id.nonce).await
@@ -112,13 +115,15 @@ impl PointDraft<'_> {
     /// After an unclean election, the same offsets can hold other records.
     async fn check_new_leaders(&mut self) -> Result<(), BackupError> {
         let mut new = BTreeMap::<i32, Vec<&PartitionSample>>::new();
-        for (broker, sample) in self.sample.partitions.values().filter(|(_, it)| !self.knows_leader(it)) {
+        for (broker, sample) in
+            self.sample.partitions.values().filter(|(_, sample)| !self.knows_leader(sample))
+        {
             new.entry(*broker).or_default().push(sample);
         }
 
-        let requests = new
-            .iter()
-            .map(|(id, all)| (*id, EpochsRequest(all.iter().map(|it| (it.key, it.epoch)).collect())));
+        let requests = new.iter().map(|(id, all)| {
+            (*id, EpochsRequest(all.iter().map(|sample| (sample.key, sample.epoch)).collect()))
+        });
         let requests: Vec<_> = requests.collect();
         let results = call_each(self.cluster, requests).await;
 
@@ -130,7 +135,7 @@ impl PointDraft<'_> {
                     continue;
                 };
 
-                let extents = self.catalog.partitions.get(&key).map_or(&[][..], |it| &it.extents);
+                let extents = self.catalog.partitions.get(&key).map_or(&[][..], |stored| &stored.extents);
                 let restored = state::restored_offsets(&self.sample.image, self.topic_name(key), key.index);
                 let keep = match is_enforced(Invariant::CompareBackupEpochs) {
                     true => common_extents(extents, &epochs, end, restored.map(|(_, end)| end)),
@@ -150,9 +155,9 @@ impl PointDraft<'_> {
     }
 
     fn use_base(&mut self, sample: &PartitionSample) -> Result<(), BackupError> {
-        let is_valid = |it: &PendingBase| it.epoch == sample.epoch && it.end > sample.start;
+        let is_valid = |base: &PendingBase| base.epoch == sample.epoch && base.end > sample.start;
         let Some(mut base) = self.bases.remove(&sample.key).filter(is_valid) else { return Ok(()) };
-        base.extents.retain(|it| it.offsets.end > sample.start);
+        base.extents.retain(|extent| extent.offsets.end > sample.start);
         if base.is_uploaded() {
             return self.change(sample.key, PartitionChange::Extents(base.extents));
         }
@@ -170,7 +175,7 @@ impl PointDraft<'_> {
         let base = self.bases.get(&sample.key);
         let mut work = Vec::new();
         // An empty task still moves the cleaner's limit.
-        if (end < sample.end || sample.compacted_bytes.is_some()) && base.is_none_or(|it| it.end <= end) {
+        if (end < sample.end || sample.compacted_bytes.is_some()) && base.is_none_or(|base| base.end <= end) {
             work.push(UploadWork::Tail(range_after(&stored.extents, stored.start, sample.end)));
         }
         match base {
@@ -204,7 +209,8 @@ impl PointDraft<'_> {
 
     /// Short tails go first, so that one partition's backlog delays no other. Rewrites take turns.
     fn prioritize(&self, tasks: &mut Vec<UploadTask>) {
-        let is_needed = |key, end| self.catalog.partitions.get(key).is_some_and(|it| it.offsets().end < end);
+        let is_needed =
+            |key, end| self.catalog.partitions.get(key).is_some_and(|stored| stored.offsets().end < end);
         let mut ranked: Vec<_> = tasks
             .iter()
             .map(|task| match &task.work {
@@ -213,7 +219,7 @@ impl PointDraft<'_> {
                 UploadWork::Tail(range) if self.is_restored(task.key, range) => (0, u64::MAX),
                 UploadWork::Tail(range) => (0, range.end.0.abs_diff(range.from.offsets.end.0)),
                 UploadWork::Base(range, _) => (1, u64::from(!is_needed(&task.key, range.end))),
-                UploadWork::Rewrite(parts) => (2, parts.last().map_or(0, |it| it.pack.sequence)),
+                UploadWork::Rewrite(parts) => (2, parts.last().map_or(0, |extent| extent.pack.sequence)),
             })
             .zip(0..)
             .collect();
@@ -233,7 +239,7 @@ impl PointDraft<'_> {
     fn repaired_by(&self, task: &UploadTask) -> Option<&Extent> {
         let UploadWork::Tail(range) = &task.work else { return None };
         let extents = &self.catalog.partitions.get(&task.key)?.extents;
-        let index = extents.binary_search_by_key(&range.end, |it| it.offsets.end).ok()?;
+        let index = extents.binary_search_by_key(&range.end, |extent| extent.offsets.end).ok()?;
         extents.get(index).filter(|_| range.from.offsets.end < range.end)
     }
 
@@ -245,14 +251,19 @@ impl PointDraft<'_> {
         mut outcome: TaskOutcome,
     ) -> Result<(), BackupError> {
         if outcome.needs_base {
-            let end = self.catalog.partitions.get(&task.key).map_or(lost.offsets.end, |it| it.offsets().end);
+            let end = self
+                .catalog
+                .partitions
+                .get(&task.key)
+                .map_or(lost.offsets.end, |stored| stored.offsets().end);
             let damage = format!("{} is missing or corrupt", self.repository.pack_key(lost.pack));
             let base = self.bases.entry(task.key).or_insert_with(|| PendingBase::new(task.epoch, end));
             base.repairs = Some(BackupError::Damaged(damage));
             return Ok(());
         }
 
-        let Some(last) = outcome.extents.last_mut().filter(|it| it.offsets.end == lost.offsets.end) else {
+        let Some(last) = outcome.extents.last_mut().filter(|extent| extent.offsets.end == lost.offsets.end)
+        else {
             return Ok(());
         };
         // A transaction can have begun below the log start offset.
@@ -284,14 +295,14 @@ impl PointDraft<'_> {
             }
             (UploadWork::Base(..), _) => {}
             (UploadWork::Rewrite(_), None) if matches!(error, Some(BackupError::Damaged(_))) => {
-                let end = self.catalog.partitions.get(&key).map_or(sample.end, |it| it.offsets().end);
+                let end = self.catalog.partitions.get(&key).map_or(sample.end, |stored| stored.offsets().end);
                 self.bases
                     .insert(key, PendingBase { repairs: error.clone(), ..PendingBase::new(task.epoch, end) });
             }
             _ if needs_base => drop(self.bases.insert(key, PendingBase::new(task.epoch, sample.end))),
             _ => self.change(key, PartitionChange::Extents(extents))?,
         }
-        if self.catalog.partitions.get(&key).is_some_and(|it| it.offsets().end < sample.end) {
+        if self.catalog.partitions.get(&key).is_some_and(|stored| stored.offsets().end < sample.end) {
             // Other partitions can use up the request's limits before this one starts.
             let is_deferred =
                 error.is_none() && matches!(&task.work, UploadWork::Tail(it) if it.from.offsets.end < it.end);

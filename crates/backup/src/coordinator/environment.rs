@@ -60,7 +60,7 @@ impl BackupSettings {
         let is_excluded = |name: &str| {
             name == TRANSACTIONS_TOPIC || (SampleScope::Data.includes(name) && (self.excludes)(name))
         };
-        image.topics.iter().map(|it| &**it).filter(|it| !is_excluded(&it.name)).collect()
+        image.topics.iter().map(|topic| &**topic).filter(|topic| !is_excluded(&topic.name)).collect()
     }
 }
 
@@ -70,9 +70,13 @@ pub async fn call_each<C: BackupCall>(
     requests: Vec<(i32, C)>,
 ) -> Vec<(i32, Result<C::Response, BackupError>)> {
     let (brokers, calls): (Vec<_>, Vec<_>) =
-        requests.into_iter().map(|(id, it)| (id, cluster.call(id, it.into()))).unzip();
+        requests.into_iter().map(|(id, request)| (id, cluster.call(id, request.into()))).unzip();
     let responses = join_all(calls).await;
-    brokers.into_iter().zip(responses).map(|(id, it)| (id, it.and_then(|it| C::result_of(&it)))).collect()
+    brokers
+        .into_iter()
+        .zip(responses)
+        .map(|(id, response)| (id, response.and_then(|body| C::result_of(&body))))
+        .collect()
 }
 
 /// The same request for each of these brokers.

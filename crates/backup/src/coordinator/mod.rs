@@ -120,7 +120,7 @@ impl BackupCoordinator {
 
     /// The next step of the search for missing objects. Its report goes to [`Self::repair`].
     pub fn next_audit(&self) -> Option<Audit> {
-        let chain = self.chain.as_ref().filter(|it| it.unpublished.is_none() && !it.is_outdated)?;
+        let chain = self.chain.as_ref().filter(|chain| chain.unpublished.is_none() && !chain.is_outdated)?;
         let pages = usize::try_from(self.settings.interval_ms / AUDIT_PAGE_MS).unwrap_or(0).max(1);
         Some(Audit::new(
             self.repository.clone(),
@@ -137,14 +137,14 @@ impl BackupCoordinator {
         let overlapping = self.lost.iter().filter_map(|lost| {
             let key = catalog.topics.get(&lost.topic)?.key(lost.partition);
             let extents = &catalog.partitions.get(&key)?.extents;
-            let first = extents.partition_point(|it| it.offsets.end <= lost.offsets.start);
-            extents.get(first..extents.partition_point(|it| it.offsets.start < lost.offsets.end))
+            let first = extents.partition_point(|extent| extent.offsets.end <= lost.offsets.start);
+            extents.get(first..extents.partition_point(|extent| extent.offsets.start < lost.offsets.end))
         });
 
-        let unchecked = overlapping.flatten().filter(|it| {
-            it.bytes > 0
-                && !self.missing.contains(&it.pack)
-                && !self.verified.contains(&(it.pack, it.position))
+        let unchecked = overlapping.flatten().filter(|extent| {
+            extent.bytes > 0
+                && !self.missing.contains(&extent.pack)
+                && !self.verified.contains(&(extent.pack, extent.position))
         });
         unchecked.take(SUSPECTS_PER_AUDIT).cloned().collect()
     }
@@ -162,7 +162,7 @@ impl BackupCoordinator {
     /// # Errors
     /// The store or the quorum is not available, or another cluster writes this backup.
     pub async fn take_point(&mut self, cluster: &dyn BackupCluster) -> Result<PointTaken, BackupError> {
-        let mut chain = match self.chain.take().filter(|it| !it.is_outdated) {
+        let mut chain = match self.chain.take().filter(|chain| !chain.is_outdated) {
             Some(chain) => chain,
             None => {
                 // Another coordinator may have deleted their packs.
@@ -171,7 +171,7 @@ impl BackupCoordinator {
             }
         };
 
-        let taken = self.extend(&mut chain, cluster).await;
+        let result = self.extend(&mut chain, cluster).await;
         if chain.unpublished.is_none() && !chain.is_outdated {
             let oldest = chain.catalog.first_complete.max(chain.oldest_catalog);
             self.window =
@@ -179,7 +179,7 @@ impl BackupCoordinator {
         }
 
         self.chain = Some(chain);
-        taken
+        result
     }
 
     async fn extend(
@@ -200,7 +200,7 @@ impl BackupCoordinator {
 
         self.index_bytes = chain.catalog.index_bytes();
         if !self.missing.is_empty() {
-            self.missing = chain.catalog.packs().filter(|it| self.missing.contains(it)).collect();
+            self.missing = chain.catalog.packs().filter(|pack| self.missing.contains(pack)).collect();
         }
 
         let collection = self.maintain(chain, point_bytes).await?;
@@ -228,7 +228,7 @@ impl BackupCoordinator {
             problem: sample.problem.clone(),
             committing: sample.committing.clone(),
             next_producer_id: sample.image.producer_ids.next,
-            oldest: chain.oldest_catalog.map_or(0, |it| it.sequence),
+            oldest: chain.oldest_catalog.map_or(0, |id| id.sequence),
         };
         let mut point = Point { header, ..Point::default() };
         let catalog = &mut chain.catalog;
@@ -253,7 +253,8 @@ impl BackupCoordinator {
     async fn read_clocks(&mut self, cluster: &dyn BackupCluster, brokers: &[i32]) -> TimestampMs {
         let own = cluster.now();
         let results = call_each(cluster, for_all(brokers, &ProbeRequest)).await;
-        self.probes = BrokerProbes(results.into_iter().filter_map(|(id, it)| Some((id, it.ok()?))).collect());
+        self.probes =
+            BrokerProbes(results.into_iter().filter_map(|(id, probe)| Some((id, probe.ok()?))).collect());
         self.probes.agreed_time(own)
     }
 
@@ -264,9 +265,9 @@ impl BackupCoordinator {
         point_bytes: u64,
     ) -> Result<Option<Collection>, BackupError> {
         let id = chain.catalog.id();
-        let is_due = chain.maintained.is_none_or(|it| {
-            id.sequence >= it.sequence + POINTS_PER_CATALOG
-                || id.time.0.abs_diff(it.time.0) >= self.settings.retention_ms.unsigned_abs() / 4
+        let is_due = chain.maintained.is_none_or(|last| {
+            id.sequence >= last.sequence + POINTS_PER_CATALOG
+                || id.time.0.abs_diff(last.time.0) >= self.settings.retention_ms.unsigned_abs() / 4
         });
         // With many active partitions, the points would soon take longer to load than the catalog.
         let replay_bytes =
@@ -294,7 +295,8 @@ impl BackupCoordinator {
         let complete = chain.catalog.last_complete.unwrap_or(newest);
         keep_from.sequences.end = keep_from.sequences.end.min(complete.sequence + 1);
 
-        let unpublished = self.bases.values().filter_map(|it| it.extents.first()).map(|it| it.pack.sequence);
+        let unpublished =
+            self.bases.values().filter_map(|base| base.extents.first()).map(|extent| extent.pack.sequence);
         let scope = CollectionScope {
             keep_from,
             unpublished_from: unpublished.min().unwrap_or(u64::MAX),

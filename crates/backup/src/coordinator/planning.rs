@@ -32,7 +32,7 @@ impl PendingBase {
     }
 
     pub(super) fn is_uploaded(&self) -> bool {
-        self.extents.last().is_some_and(|it| it.offsets.end >= self.end)
+        self.extents.last().is_some_and(|extent| extent.offsets.end >= self.end)
     }
 
     pub(super) fn next_work(&self, start: Offset) -> UploadWork {
@@ -53,13 +53,18 @@ pub(super) fn common_extents(
     end: Offset,
     restored_end: Option<Offset>,
 ) -> usize {
-    let is_common = |it: &Extent| {
-        let epoch = epochs.iter().rfind(|(_, start)| *start < it.offsets.end).map(|(epoch, _)| *epoch);
-        Some(it.offsets.end) <= restored_end || (it.offsets.end <= end && epoch == Some(it.last_epoch))
+    let is_common = |extent: &Extent| {
+        let epoch = epochs.iter().rfind(|(_, start)| *start < extent.offsets.end).map(|(epoch, _)| *epoch);
+        Some(extent.offsets.end) <= restored_end
+            || (extent.offsets.end <= end && epoch == Some(extent.last_epoch))
     };
     let count = extents.iter().rposition(is_common).map_or(0, |last| last + 1);
     // The cleaner may have relied on the records that the new leader lacks.
-    if count < extents.len() && extents.iter().take(count).any(|it| it.is_compacted) { 0 } else { count }
+    if count < extents.len() && extents.iter().take(count).any(|extent| extent.is_compacted) {
+        0
+    } else {
+        count
+    }
 }
 
 /// Whether the backup of a compacted log has outgrown the log, or still has removed records from before the
@@ -70,7 +75,7 @@ pub(super) fn has_outgrown(
     oldest: u64,
     settings: &BackupSettings,
 ) -> bool {
-    let limit = |local: u64| match stored.extents.iter().any(|it| it.pack.sequence < oldest) {
+    let limit = |local: u64| match stored.extents.iter().any(|extent| extent.pack.sequence < oldest) {
         true => local,
         false => local.saturating_mul(2).saturating_add(settings.pack_bytes),
     };
@@ -85,11 +90,12 @@ pub(super) fn next_rewrites(
     settings: &BackupSettings,
 ) -> Vec<UploadWork> {
     let extents = &stored.extents;
-    let lost = extents.iter().enumerate().filter(|(_, it)| it.bytes > 0 && missing.contains(&it.pack));
+    let lost =
+        extents.iter().enumerate().filter(|(_, extent)| extent.bytes > 0 && missing.contains(&extent.pack));
     let mut work: Vec<_> =
-        lost.take(REPAIRS_PER_POINT).map(|(index, it)| repair(stored, index, it)).collect();
+        lost.take(REPAIRS_PER_POINT).map(|(index, extent)| repair(stored, index, extent)).collect();
     if work.is_empty() {
-        work.extend(next_rewrite(extents, wasteful, settings).map(|it| UploadWork::Rewrite(it.to_vec())));
+        work.extend(next_rewrite(extents, wasteful, settings).map(|run| UploadWork::Rewrite(run.to_vec())));
     }
     work
 }
@@ -113,26 +119,30 @@ fn next_rewrite<'a>(
     wasteful: &BTreeSet<PackId>,
     settings: &BackupSettings,
 ) -> Option<&'a [Extent]> {
-    let is_small = |it: &Extent| it.bytes < settings.pack_bytes / 4;
+    let is_small = |extent: &Extent| extent.bytes < settings.pack_bytes / 4;
     let full_prefix = |run: &'a [Extent]| {
         let mut bytes = 0;
-        let last = run.iter().zip(1..).position(|(it, count)| {
-            bytes += it.bytes;
+        let last = run.iter().zip(1..).position(|(extent, count)| {
+            bytes += extent.bytes;
             count >= settings.merge_count || bytes >= settings.pack_bytes / 2
         })?;
-        run.get(..=last).filter(|it| it.len() > 1)
+        run.get(..=last).filter(|prefix| prefix.len() > 1)
     };
 
     let mut runs = extents.chunk_by(|one, next| is_small(one) && is_small(next) && one.level == next.level);
-    let moved =
-        || extents.iter().find(|it| it.bytes > 0 && wasteful.contains(&it.pack)).map(std::slice::from_ref);
+    let moved = || {
+        extents
+            .iter()
+            .find(|extent| extent.bytes > 0 && wasteful.contains(&extent.pack))
+            .map(std::slice::from_ref)
+    };
     runs.find_map(full_prefix).or_else(moved)
 }
 
 /// The packs up to a sequence number of which less than half is in use.
 pub(super) fn wasteful_packs(catalog: &Catalog, up_to: u64) -> BTreeSet<PackId> {
     let mut used = BTreeMap::<_, u64>::new();
-    for extent in catalog.extents().filter(|it| it.pack.sequence <= up_to) {
+    for extent in catalog.extents().filter(|extent| extent.pack.sequence <= up_to) {
         *used.entry((extent.pack, extent.pack_bytes)).or_default() += extent.bytes;
     }
     used.into_iter().filter(|((_, size), used)| *used < size / 2).map(|((pack, _), _)| pack).collect()

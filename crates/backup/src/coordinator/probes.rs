@@ -17,17 +17,17 @@ pub(super) struct BrokerProbes(pub(super) Vec<(i32, BrokerProbe)>);
 impl BrokerProbes {
     /// The coordinator's `own` time, unless most brokers agree on another.
     pub(super) fn agreed_time(&self, own: TimestampMs) -> TimestampMs {
-        let mut times: Vec<_> = self.0.iter().map(|(_, it)| it.now).collect();
+        let mut times: Vec<_> = self.0.iter().map(|(_, probe)| probe.now).collect();
         times.sort_unstable();
         let median = times.get(times.len() / 2).copied().unwrap_or(own);
 
-        let votes = times.iter().filter(|it| agree(**it, median)).count();
+        let votes = times.iter().filter(|time| agree(**time, median)).count();
         if votes >= 2 && 2 * votes > times.len() && !agree(own, median) { median } else { own }
     }
 
     pub(super) fn clock_problem(&self) -> Option<String> {
-        let (behind, earliest) = self.0.iter().min_by_key(|(_, it)| it.now)?;
-        let (ahead, latest) = self.0.iter().max_by_key(|(_, it)| it.now)?;
+        let (behind, earliest) = self.0.iter().min_by_key(|(_, probe)| probe.now)?;
+        let (ahead, latest) = self.0.iter().max_by_key(|(_, probe)| probe.now)?;
         (!agree(earliest.now, latest.now)).then(|| {
             let [earliest, latest] = [earliest.now, latest.now].map(time::format);
             format!(
@@ -47,7 +47,8 @@ impl BrokerProbes {
             ));
         }
 
-        let (memory, broker) = self.0.iter().filter_map(|(id, it)| Some((it.memory_bytes?, *id))).min()?;
+        let (memory, broker) =
+            self.0.iter().filter_map(|(id, probe)| Some((probe.memory_bytes?, *id))).min()?;
         let needed = index_bytes.saturating_mul(INDEX_COPIES);
         (needed > memory / 2).then(|| {
             format!(
@@ -72,7 +73,9 @@ mod tests {
     const WRONG: TimestampMs = TimestampMs(9_000_000);
 
     fn clocks(times: &[TimestampMs]) -> BrokerProbes {
-        BrokerProbes((1..).zip(times.iter().map(|it| BrokerProbe { now: *it, memory_bytes: None })).collect())
+        BrokerProbes(
+            (1..).zip(times.iter().map(|time| BrokerProbe { now: *time, memory_bytes: None })).collect(),
+        )
     }
 
     #[test]

@@ -53,7 +53,8 @@ async fn attempt(
     image: &MetadataImage,
     duration_ms: i64,
 ) -> Result<ClusterSample, BackupError> {
-    let brokers = image.cluster.brokers.values().filter(|it| !it.fenced).map(|it| it.id).collect();
+    let brokers =
+        image.cluster.brokers.values().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
     let mut rounds = Rounds { cluster, brokers, failures: BTreeMap::new() };
     let mut scopes = vec![SampleScope::Offsets];
     scopes.extend(image.topics.by_name(SHARE_STATE_TOPIC).map(|_| SampleScope::ShareState));
@@ -68,9 +69,13 @@ async fn attempt(
         ends.append(&mut rounds.sample(scope).await);
     }
     let released: Vec<(i32, i32)> = rounds.ask(ReleaseRequest { nonce }).await;
-    held.retain(|(broker, it)| released.contains(&(*broker, it.index)));
+    held.retain(|(broker, coordinator)| released.contains(&(*broker, coordinator.index)));
     ends.retain(|key, end| {
-        starts.get(key).filter(|it| it.epoch == end.epoch).inspect(|it| end.start = it.start).is_some()
+        starts
+            .get(key)
+            .filter(|sample| sample.epoch == end.epoch)
+            .inspect(|sample| end.start = sample.start)
+            .is_some()
     });
 
     let (partitions, committing, problem) = Default::default();
@@ -100,17 +105,17 @@ impl Rounds<'_> {
         let mut rows = Vec::new();
         for (broker, result) in call_each(self.cluster, for_all(&self.brokers, &request)).await {
             match result {
-                Ok(own) => rows.extend(own.into_iter().map(|it| (broker, it))),
+                Ok(own) => rows.extend(own.into_iter().map(|row| (broker, row))),
                 Err(error) => drop(self.failures.insert(broker, error)),
             }
         }
-        self.brokers.retain(|it| !self.failures.contains_key(it));
+        self.brokers.retain(|broker| !self.failures.contains_key(broker));
         rows
     }
 
     async fn sample(&mut self, scope: SampleScope) -> SamplesByBroker {
         let rows = self.ask(scope).await;
-        rows.into_iter().map(|(broker, it)| ((broker, it.key), it)).collect()
+        rows.into_iter().map(|(broker, sample)| ((broker, sample.key), sample)).collect()
     }
 }
 
@@ -127,7 +132,7 @@ impl ClusterSample {
                 let leader = state.leader;
                 let name = &topic.name;
                 if let Some(sample) =
-                    samples.get(&(leader, key)).filter(|it| it.epoch.0 == state.leader_epoch)
+                    samples.get(&(leader, key)).filter(|sample| sample.epoch.0 == state.leader_epoch)
                 {
                     self.partitions.insert(key, (leader, *sample));
                     continue;
@@ -148,9 +153,13 @@ impl ClusterSample {
 
     fn accept_coordinators(&mut self, held: &[(i32, HeldCoordinator)]) {
         let topics = &self.image.topics;
-        for (index, state) in topics.by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|it| &it.partitions) {
+        for (index, state) in
+            topics.by_name(TRANSACTIONS_TOPIC).into_iter().flat_map(|topic| &topic.partitions)
+        {
             let leader = (state.leader, *index, state.leader_epoch);
-            let Some((_, found)) = held.iter().find(|(broker, it)| (*broker, it.index, it.epoch.0) == leader)
+            let Some((_, found)) = held
+                .iter()
+                .find(|(broker, coordinator)| (*broker, coordinator.index, coordinator.epoch.0) == leader)
             else {
                 self.problem.get_or_insert_with(|| {
                     format!("the coordinator of {TRANSACTIONS_TOPIC}-{index} is not available")

@@ -30,14 +30,17 @@ pub(super) struct ClusterConfig {
 
 /// Whether the operator sets a property in the metadata. All others are in the nodes' files.
 pub(crate) fn is_cluster_wide(key: &str) -> bool {
-    keys::broker(key).is_some_and(|it| ottla_config::is_dynamic(it) && it.mode == UpdateMode::ClusterWide)
+    keys::broker(key).is_some_and(|definition| {
+        ottla_config::is_dynamic(definition) && definition.mode == UpdateMode::ClusterWide
+    })
 }
 
 pub(super) fn translate(nodes: &[SourceNode], findings: &mut Findings) -> ClusterConfig {
     let authorization = authorization(nodes, findings);
     let all: Vec<_> = nodes.iter().map(|node| (node, kept(node, nodes, findings))).collect();
 
-    let mut common = all.iter().find(|it| it.0.is_broker()).map(|it| it.1.clone()).unwrap_or_default();
+    let mut common =
+        all.iter().find(|entry| entry.0.is_broker()).map(|entry| entry.1.clone()).unwrap_or_default();
     common.retain(|key, value| {
         let is_shared = all.iter().all(|(node, own)| !node.is_broker() || own.get(key) == Some(value));
         // A dedicated controller has no client listeners.
@@ -51,7 +54,7 @@ pub(super) fn translate(nodes: &[SourceNode], findings: &mut Findings) -> Cluste
             let replaced = own.keys().filter(|key| is_cluster_wide(key));
             findings.notes.extend(replaced.map(|key| format!("controllers get the brokers' {key}")));
             own.retain(|key, _| !is_cluster_wide(key));
-            own.extend(authorization.iter().flat_map(|it| controller_access(node, it, &common)));
+            own.extend(authorization.iter().flat_map(|brokers| controller_access(node, brokers, &common)));
         }
         if !own.is_empty() {
             node_config.push(NodeConfig { node: node.id, config: mapping(own) });
@@ -67,7 +70,7 @@ fn mapping(properties: KafkaProperties) -> ConfigMapping {
 /// A key that any broker sets is read from all of them. Strimzi applies changes dynamically, so only the pods
 /// that have restarted since have them in their files.
 fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
-    let of_brokers = nodes.iter().filter(|it| it.is_broker()).flat_map(SourceNode::keys);
+    let of_brokers = nodes.iter().filter(|node| node.is_broker()).flat_map(SourceNode::keys);
     let pinned = ALWAYS_PINNED.into_iter().chain(of_brokers).filter(|key| !node.get(key).is_empty());
 
     let keys = node.keys().chain(pinned).filter(|key| is_kept(node, key, findings));
@@ -76,7 +79,7 @@ fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> Kaf
 
 /// Reports a property that is neither kept nor expressed by another field.
 fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
-    let mut note = |why: &str| {
+    let mut drop_with_note = |why: &str| {
         findings.notes.insert(format!("{key} is dropped: {why}"));
         false
     };
@@ -84,10 +87,12 @@ fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
     let obstacle = match classify(key, node.get(key)) {
         PropertyClass::Portable => return true,
         PropertyClass::Managed | PropertyClass::Security | PropertyClass::Default => return false,
-        PropertyClass::NoEffect | PropertyClass::Unknown => return note("it has no effect in Ottla"),
+        PropertyClass::NoEffect | PropertyClass::Unknown => {
+            return drop_with_note("it has no effect in Ottla");
+        }
         // A dynamic value is in the metadata, and applies whatever the spec says.
         PropertyClass::Preallocation if node.effective.dynamic.contains_key(key) => PREALLOCATION,
-        PropertyClass::Preallocation => return note(PREALLOCATION),
+        PropertyClass::Preallocation => return drop_with_note(PREALLOCATION),
         PropertyClass::Plugin => "Ottla cannot load Java plugins",
         PropertyClass::TieredStorage => "a cluster with tiered storage cannot be adopted",
         PropertyClass::Cordoned => "the paths of log directories change",
@@ -108,7 +113,7 @@ fn authorization(nodes: &[SourceNode], findings: &mut Findings) -> Option<Author
     }
 
     let lists = |of_brokers: bool| -> Vec<&str> {
-        nodes.iter().filter(|it| it.is_broker() == of_brokers).map(|it| it.get(SUPER_USERS)).collect()
+        nodes.iter().filter(|node| node.is_broker() == of_brokers).map(|node| node.get(SUPER_USERS)).collect()
     };
     let users = super_users::by_role(&lists(true), &lists(false));
     for name in &users.on_some_brokers {

@@ -88,7 +88,7 @@ fn a_super_user_of_the_controllers_gets_no_access_to_the_brokers() {
     assert_eq!(spec.authorization.unwrap().super_users, ["inter_broker_user"]);
     assert_eq!(json!(spec.node_config), json!([{"node": 7, "config": {SUPER_USERS: both}}]));
     assert!(spec.config.is_empty() && findings.refusals.is_empty());
-    assert!(findings.notes.iter().any(|it| it.starts_with("User:ANONYMOUS is a super user only on")));
+    assert!(findings.notes.iter().any(|note| note.starts_with("User:ANONYMOUS is a super user only on")));
 }
 
 #[test]

@@ -1,30 +1,30 @@
-//! Conditions: `Ready`, `Progressing`, `Degraded`, and of clusters some that are about one thing each, a list
-//! map by type. A transition time changes with the status alone, so that writing the same outcome twice is no
-//! change.
+//! Status conditions, stored as a list map keyed by type. Every resource has `Ready`, `Progressing` and
+//! `Degraded`, and clusters have additional, more specific ones. `lastTransitionTime` changes only when the
+//! condition's status does, so writing the same outcome twice is a no-op.
 //!
-//! While a spec is being carried out, or cannot be, what was there before serves on: `Ready` holds, and its
-//! `observedGeneration` is that of the last spec that was carried out. `kubectl wait` looks at that, and
-//! waits.
+//! While a new spec is rolling out or is blocked, the resource keeps running with the previous spec. `Ready`
+//! stays `True`, and its `observedGeneration` stays at the last fully applied spec. `kubectl wait` checks
+//! that generation, so it keeps waiting.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// The types that every resource here carries.
+/// The condition types that the operator reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ConditionType {
-    /// What the spec asks for is there and serves.
+    /// The resource is provisioned and available.
     Ready,
-    /// Work towards it goes on; the next pass may change something.
+    /// The spec is still being applied. The next reconciliation may make further changes.
     Progressing,
-    /// Something stands in the way that waiting alone does not mend.
+    /// There is a problem that will not resolve by itself.
     Degraded,
-    /// Clients can reach all brokers on all listeners, as far as addresses go.
+    /// Every broker has an advertised address on every listener.
     ListenersReady,
-    /// What is set while brokers run is in effect on all of them.
+    /// The dynamic configuration is in effect on all brokers.
     ConfigurationApplied,
-    /// The volumes are there, have what they hold, and are as large as asked for.
+    /// All volumes exist, still have their data, and have the requested size.
     VolumesReady,
-    /// No partition holds a transaction open that no coordinator will end.
+    /// No partition has a hanging transaction.
     TransactionsEnding,
     /// No topic has a single replica although there are several brokers.
     TopicsReplicated,
@@ -43,7 +43,7 @@ pub enum ConditionType {
 }
 
 impl ConditionType {
-    /// As in `type`.
+    /// The value of the condition's `type` field.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "Ready",
@@ -64,31 +64,31 @@ impl ConditionType {
     }
 }
 
-/// What a pass came to, the source of all three conditions.
+/// The result of a reconciliation. It determines `Ready`, `Progressing` and `Degraded`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// One CamelCase word.
     pub reason: &'static str,
-    /// For people; names the field or the object in question.
+    /// Human-readable explanation that names the affected field or object.
     pub message: String,
-    /// Which of the states it is.
+    /// The resulting state of the resource.
     pub state: State,
 }
 
-/// The states of a resource; the conditions follow from it.
+/// The state of a resource, from which its conditions are derived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     /// Ready, nothing to do.
     Ready,
-    /// Serves, and a change is being carried out.
+    /// Available, with a change in progress.
     ReadyProgressing,
-    /// Does not serve yet, and work goes on.
+    /// Not available yet, but making progress.
     Progressing,
-    /// Something is wrong while what was there before still serves.
+    /// Still available with the previous spec, but there is a problem.
     ReadyDegraded,
-    /// Something is wrong and it does not serve.
+    /// Unavailable because of a problem.
     Degraded,
-    /// Does not serve, as was asked for.
+    /// Stopped at the user's request.
     Stopped,
 }
 
@@ -98,18 +98,19 @@ impl Outcome {
         Self { reason: "Ready", message: message.into(), state: State::Ready }
     }
 
-    /// On the way, for `reason`.
+    /// Not ready yet, but making progress.
     pub fn progressing(reason: &'static str, message: impl Into<String>) -> Self {
         Self { reason, message: message.into(), state: State::Progressing }
     }
 
-    /// Wrong, for `reason`; `serving` says whether what was there before still serves.
+    /// Degraded. `serving` is whether the resource is still available with its previous spec.
     pub fn degraded(reason: &'static str, message: impl Into<String>, serving: bool) -> Self {
         let state = if serving { State::ReadyDegraded } else { State::Degraded };
         Self { reason, message: message.into(), state }
     }
 
-    /// The three conditions, with the transition times of `previous` where the status is the same.
+    /// Builds the three standard conditions. A condition whose status is unchanged keeps its transition time
+    /// from `previous`.
     pub fn conditions(
         &self,
         previous: &[Condition],
@@ -128,11 +129,13 @@ impl Outcome {
             let why = if tells { (self.reason, self.message.clone()) } else { AS_EXPECTED };
             condition(type_, holds, why, previous, generation, now)
         };
+
         let serves_as_before = matches!(self.state, State::ReadyProgressing | State::ReadyDegraded);
         let before =
             previous.iter().find(|it| it.type_ == ConditionType::Ready.as_str() && it.status == "True");
         let carried_out = before.filter(|_| serves_as_before).map_or(generation, |it| it.observed_generation);
-        // `Ready` always tells why; the others only where they hold.
+
+        // `Ready` always has the reason. The other conditions have it only when they are `True`.
         vec![
             Condition { observed_generation: carried_out, ..condition(ConditionType::Ready, ready, true) },
             condition(ConditionType::Progressing, progressing, progressing),
@@ -153,6 +156,7 @@ fn condition(
 ) -> Condition {
     let status = if holds { "True" } else { "False" };
     let before = previous.iter().find(|c| c.type_ == type_.as_str() && c.status == status);
+
     Condition {
         type_: type_.as_str().to_owned(),
         status: status.to_owned(),
@@ -163,7 +167,7 @@ fn condition(
     }
 }
 
-/// A condition about one thing: whether it `holds`, for a reason with a message where there is one.
+/// Builds a single condition. `why` is its reason and message, and defaults to `AsExpected`.
 pub fn about(
     type_: ConditionType,
     holds: bool,
@@ -175,7 +179,7 @@ pub fn about(
     condition(type_, holds, why.unwrap_or(AS_EXPECTED), previous, generation, now)
 }
 
-/// Adds the last word on what `conditions` say nothing about.
+/// Copies the conditions of `previous` whose types are missing from `conditions`.
 pub fn keep(conditions: &mut Vec<Condition>, previous: &[Condition]) {
     let is_missing = |c: &&Condition| conditions.iter().all(|now| now.type_ != c.type_);
     let kept: Vec<_> = previous.iter().filter(is_missing).cloned().collect();
@@ -206,17 +210,17 @@ pub fn of(type_: ConditionType, conditions: &[Condition]) -> Option<&Condition> 
     conditions.iter().find(|c| c.type_ == type_.as_str())
 }
 
-/// Whether `conditions` has this one, and it does not hold, for this reason.
+/// Whether the condition is present, is not `True`, and has this reason.
 pub fn lacks(type_: ConditionType, reason: &str, conditions: &[Condition]) -> bool {
     of(type_, conditions).is_some_and(|c| c.status != "True" && c.reason == reason)
 }
 
-/// Whether `conditions` has this one, and it holds.
+/// Whether the condition is present and `True`.
 pub fn holds(type_: ConditionType, conditions: &[Condition]) -> bool {
     of(type_, conditions).is_some_and(|c| c.status == "True")
 }
 
-/// The generation of the last spec that was carried out, as `Ready` has it.
+/// The generation of the last fully applied spec, from the `Ready` condition.
 pub fn carried_out(conditions: &[Condition]) -> Option<i64> {
     of(ConditionType::Ready, conditions)?.observed_generation
 }
@@ -254,6 +258,7 @@ mod tests {
     fn a_transition_takes_the_new_time_and_the_others_keep_theirs() {
         let first = Outcome::progressing("PodsStarting", "x").conditions(&[], Some(1), at(10));
         let second = Outcome::ready("all nodes serve").conditions(&first, Some(1), at(99));
+
         assert!(is_ready(&second) && !is_ready(&first));
         let times: Vec<_> = second.iter().map(|c| c.last_transition_time.0.as_second()).collect();
         assert_eq!(times, [99, 99, 10]);
@@ -279,6 +284,7 @@ mod tests {
                 conditions[1].observed_generation,
             )
         };
+
         assert_eq!(
             after(State::ReadyProgressing, 1),
             (true, Some(1), Some(1)),
@@ -298,18 +304,22 @@ mod tests {
             let holds = lacking.is_none();
             super::about(ConditionType::ListenersReady, holds, lacking, previous, Some(second), at(second))
         };
+
         let first = about(Some("Service a"), &[], 1);
         let second = about(Some("Service b"), std::slice::from_ref(&first), 2);
         assert_eq!((&*second.status, &*second.message), ("False", "Service b"));
         assert_eq!(second.last_transition_time, first.last_transition_time);
+
         let known = about(None, &[second], 3);
         assert_eq!(
             (&*known.status, &*known.reason, known.last_transition_time.0),
             ("True", "AsExpected", at(3))
         );
+
         let mut conditions = Outcome::ready("x").conditions(&[], None, at(4));
         keep(&mut conditions, std::slice::from_ref(&known));
         assert_eq!(conditions.last(), Some(&known));
+
         keep(&mut conditions, &[about(Some("Service c"), &[], 5)]);
         assert_eq!((conditions.len(), conditions.last()), (4, Some(&known)));
     }

@@ -1,7 +1,8 @@
 //! The API `ottla.dev/v1alpha1`: resource types, CEL rules, object names and condition reasons.
 //!
-//! What can be judged from the object alone is refused at admission, by the schema or a CEL rule. What needs
-//! the cluster's state becomes a condition. A field that has no effect does not exist.
+//! Errors that can be detected from the object alone are rejected at admission, by the schema or a CEL rule.
+//! Errors that depend on the cluster's state are reported as conditions. A field is added only once it has an
+//! effect.
 
 pub mod balance;
 pub mod cluster;
@@ -49,7 +50,7 @@ pub fn duration(text: &str) -> Option<std::time::Duration> {
     Some(std::time::Duration::from_secs(number.parse::<u64>().ok()?.saturating_mul(seconds)))
 }
 
-/// A cluster as it was read: parsed, or why not.
+/// A `KafkaCluster` from the API server, or the error from deserializing it.
 pub type Guarded = DeserializeGuard<KafkaCluster>;
 
 /// Whether data is deleted together with its resource.
@@ -62,18 +63,18 @@ pub enum DeletionPolicy {
     Delete,
 }
 
-/// Kafka's own configuration names with values as strings, numbers or booleans.
+/// Kafka properties, with strings, numbers or booleans as values.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ConfigMapping(pub BTreeMap<String, serde_json::Value>);
 
-/// Why an entry of a [`ConfigMapping`] has no rendering.
+/// An entry of a [`ConfigMapping`] that cannot be rendered as a Kafka property.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("config[{key}]: {reason}")]
 pub struct ConfigValueError {
-    /// The key in question.
+    /// The property name.
     pub key: String,
-    /// What is wrong with its value.
+    /// The problem with the name or value.
     pub reason: &'static str,
 }
 
@@ -83,11 +84,11 @@ impl ConfigMapping {
         self.0.is_empty()
     }
 
-    /// The entries as Kafka takes them: `name → text`.
+    /// Renders all values as strings, as Kafka expects them.
     ///
     /// # Errors
-    /// The first value that is null, a list or an object, or text that would not fit a line of a properties
-    /// file.
+    /// Fails on the first entry with an invalid name, or whose value is null, a list, an object, or text that
+    /// does not fit on one line of a properties file.
     pub fn rendered(&self) -> Result<BTreeMap<String, String>, ConfigValueError> {
         self.0.iter().map(|(key, value)| Ok((key.clone(), render(key, value)?))).collect()
     }
@@ -101,6 +102,7 @@ fn render(key: &str, value: &serde_json::Value) -> Result<String, ConfigValueErr
     {
         return Err(refuse("not a valid property name (at most 255 letters, digits, '.', '-' and '_')"));
     }
+
     match value {
         serde_json::Value::String(text) if text.contains(['\n', '\r', '\0']) => {
             Err(refuse("the value must be a single line"))
@@ -112,7 +114,7 @@ fn render(key: &str, value: &serde_json::Value) -> Result<String, ConfigValueErr
     }
 }
 
-/// Whole numbers without a fraction, also where YAML wrote `1e9`: Kafka reads `long`, not `double`.
+/// Renders whole numbers as integers, even if written as `1e9` in YAML, because Kafka parses them as `long`.
 fn render_number(number: &serde_json::Number) -> String {
     const EXACT: f64 = 9_007_199_254_740_992.0;
     match number.as_f64() {
@@ -123,7 +125,8 @@ fn render_number(number: &serde_json::Number) -> String {
     }
 }
 
-/// `spec.config` of a cluster: any key, but those that the operator owns are declared, so that CEL sees them.
+/// Schema of a cluster's `spec.config`. It allows unknown properties, but declares the operator-owned ones so
+/// that CEL rules can reject them.
 pub(crate) fn cluster_config_schema(_: &mut SchemaGenerator) -> Schema {
     let owned: serde_json::Map<_, _> = OPERATOR_OWNED_KEYS
         .iter()
@@ -135,6 +138,7 @@ pub(crate) fn cluster_config_schema(_: &mut SchemaGenerator) -> Schema {
             ((*key).to_owned(), never)
         })
         .collect();
+
     let rules: Vec<_> = OPERATOR_OWNED_KEYS
         .iter()
         .map(|(key, hint)| {
@@ -145,6 +149,7 @@ pub(crate) fn cluster_config_schema(_: &mut SchemaGenerator) -> Schema {
             })
         })
         .collect();
+
     json_schema!({
         "type": "object",
         "maxProperties": 512,
@@ -154,12 +159,12 @@ pub(crate) fn cluster_config_schema(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Kafka's configuration of some nodes: any key, of which the operator judges itself.
+/// Schema of a map of arbitrary Kafka properties, which the operator validates during reconciliation.
 pub(crate) fn config_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "object", "maxProperties": 512, "x-kubernetes-preserve-unknown-fields": true })
 }
 
-/// Resource names to quantities.
+/// Schema of a map from resource names to quantities.
 pub(crate) fn quantities_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({
         "type": "object",
@@ -173,7 +178,7 @@ pub(crate) fn quantities_schema(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// A map whose keys and values the operator checks itself.
+/// Schema of an arbitrary object, which the operator validates during reconciliation.
 pub(crate) fn open_object_schema(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true })
 }
@@ -210,6 +215,7 @@ mod tests {
     fn a_value_cannot_smuggle_in_a_second_line() {
         let error = mapping(serde_json::json!({"a": "1\nnode.id=7"})).rendered().unwrap_err();
         assert_eq!(error.key, "a");
+
         let error = mapping(serde_json::json!({"a=1\nb": "1"})).rendered().unwrap_err();
         assert!(error.reason.starts_with("not a valid property name"));
     }

@@ -1,4 +1,4 @@
-//! Names, labels and annotations of what the operator makes, and the ports that it keeps for itself.
+//! Names, labels and annotations of the objects that the operator creates, and its reserved ports.
 
 use crate::ids::NodeId;
 use std::collections::BTreeMap;
@@ -10,13 +10,13 @@ pub const FIELD_MANAGER: &str = "ottla-operator";
 pub const CLUSTER: &str = "ottla.dev/cluster";
 /// Label: name of the node pool.
 pub const POOL: &str = "ottla.dev/pool";
-/// Label: the node's id.
+/// Label: the node ID.
 pub const NODE: &str = "ottla.dev/node-id";
-/// Label on pods that clients may be sent to.
+/// Label on pods that may receive client connections.
 pub const BROKER: &str = "ottla.dev/broker";
-/// Label on pods that are found through Services.
+/// Label that Services select. Removing it takes the pod out of their endpoints.
 pub const REACHED: &str = "ottla.dev/reached";
-/// Label on pods that vote or are to vote.
+/// Label on pods that are, or will become, quorum voters.
 pub const CONTROLLER: &str = "ottla.dev/controller";
 /// Label of a pod whose data is in an `emptyDir`.
 pub const EPHEMERAL: &str = "ottla.dev/ephemeral";
@@ -28,51 +28,51 @@ pub const FORMAT_OPTION: &str = "ottla.dev/format-option";
 pub const INITIAL_VOTERS: &str = "ottla.dev/initial-voters";
 /// Annotation of a PVC, or of a pod of an ephemeral quorum: Kafka's cluster ID.
 pub const CLUSTER_ID: &str = "ottla.dev/cluster-id";
-/// Annotation of a claim: the log directory's id.
+/// Annotation of a PVC: the log directory ID.
 pub const DIRECTORY_ID: &str = "ottla.dev/directory-id";
-/// Annotation of a claim: the directory was formatted once, and is never formatted again.
+/// Annotation of a PVC: the directory has been formatted, and must never be formatted again.
 pub const FORMATTED: &str = "ottla.dev/formatted";
-/// Annotation of a pod: ids of the directories that it was made to format, joined by commas.
+/// Annotation of a pod: comma-separated IDs of the directories that it was created to format.
 pub const FORMATS: &str = "ottla.dev/formats";
-/// Annotation of a claim: how far its volume is on its way out of the node.
+/// Annotation of a PVC: progress of the volume's removal from the node.
 pub const LEAVING: &str = "ottla.dev/leaving";
-/// Annotation of a claim: bytes that its file system had when the volume last grew by itself.
+/// Annotation of a PVC: file system size in bytes at the time of the last automatic expansion.
 pub const GROWN_FROM: &str = "ottla.dev/grown-from-bytes";
-/// Annotation of a claim, set by users: id of the directory that may begin anew although other copies of what
-/// was in it are missing.
+/// Annotation of a PVC, set by users: ID of the directory that may be rebuilt empty even though other
+/// replicas of its data are missing.
 pub const REBUILD: &str = "ottla.dev/rebuild";
 /// Annotation of a `KafkaTopic`, `KafkaUser` or `KafkaTenant`: its own name, as [`qualify`] returns it. The
 /// resource then wins a conflict that has no other owner.
 pub const OWNER: &str = "ottla.dev/owner";
-/// Annotation of a claim: whether the node is among those that the quorum began with, and still has the
-/// directory that it had then.
+/// Annotation of a PVC: whether the node is one of the initial voters and still has its original directory.
 pub const FIRST_VOTER: &str = "ottla.dev/first-voter";
-/// Annotation of a claim: id of the volume in the pool.
+/// Annotation of a PVC: the volume's ID in the pool.
 pub const VOLUME: &str = "ottla.dev/volume-id";
-/// Annotation of StatefulSet and pod: digest of what the pod was rendered to.
+/// Annotation of a StatefulSet and its pod: digest of the rendered pod template.
 pub const TEMPLATE: &str = "ottla.dev/template";
-/// Annotation of a StatefulSet: digest of all in it and in the node's configuration that makes a difference
-/// to a node that runs.
+/// Annotation of a StatefulSet: digest of the parts of its spec and of the node's configuration that affect a
+/// running node.
 pub const CONTENT: &str = "ottla.dev/content";
-/// Annotation of a node's StatefulSet and ConfigMap: what [`TEMPLATE`] was when the node last served.
+/// Annotation of a node's StatefulSet and ConfigMap: the value of [`TEMPLATE`] when the node was last ready.
 pub const SERVED: &str = "ottla.dev/served";
-/// Annotation of a node's StatefulSet and ConfigMap: all that it served with then.
+/// Annotation of a node's StatefulSet and ConfigMap: snapshot of the revision with which it was last ready.
 pub const FORMER: &str = "ottla.dev/former";
-/// Annotation of a StatefulSet: digest of what was asked for when it was rendered.
+/// Annotation of a StatefulSet: digest of the spec from which it was rendered.
 pub const REQUEST: &str = "ottla.dev/request";
-/// Annotation of a `KafkaCluster`: another value restarts all nodes, with what this operator renders. Of a
-/// pod: that node alone, as it is.
+/// On a `KafkaCluster`, changing this annotation restarts all nodes with the templates of this operator
+/// version. On a pod, it restarts only that node, with its current template.
 pub const RESTART: &str = "ottla.dev/restart";
-/// Annotation of a pod: digest of the certificates that it is to have. A change has its machine look at the
-/// pod's Secrets at once, where it would take a minute otherwise.
+/// Annotation of a pod: digest of its desired certificates. A change makes the kubelet refresh the mounted
+/// Secrets immediately instead of after a minute.
 pub const CERTIFICATE: &str = "ottla.dev/certificate";
 /// Annotation of a pod: digest of the revocation list in its Secret. A change makes the kubelet update the
 /// mounted files.
 pub const REVOCATIONS: &str = "ottla.dev/revocations";
-/// Annotation of a StatefulSet: when Kubernetes was last asked to try again to make its pod.
+/// Annotation of a StatefulSet: the last time that the operator made Kubernetes retry creating its pod.
 pub const TRIED: &str = "ottla.dev/tried";
 
-/// Annotation of a `KafkaCluster`: id of the plan that may begin, whatever else holds it.
+/// Annotation of a `KafkaCluster`: ID of the approved rollout plan, which starts even if it is otherwise
+/// blocked.
 pub const APPROVE: &str = "ottla.dev/approve";
 /// Annotation of a `KafkaCluster`: ID of a change of the object store's location that the user confirms.
 pub const STORE_CHANGE: &str = "ottla.dev/store-change";
@@ -97,13 +97,13 @@ pub const DRILL_CONTAINER: &str = "drill";
 
 /// The controllers' listener.
 pub const CONTROLLER_PORT: i32 = 9090;
-/// The listener of the brokers among themselves, and of the operator.
+/// The inter-broker listener, which the operator also uses.
 pub const REPLICATION_PORT: i32 = 9091;
 /// Health and metrics.
 pub const HTTP_PORT: i32 = 9404;
-/// Questions of the operator, over TLS.
+/// The admin API, which the operator calls over TLS.
 pub const ADMIN_PORT: i32 = 9405;
-/// Name of that port on pods and Services.
+/// Name of the admin port on pods and Services.
 pub const ADMIN: &str = "admin";
 
 /// The longest label value, DNS label or Service name.
@@ -120,52 +120,52 @@ pub const RESERVED_LISTENERS: [&str; 4] = ["controller", "replication", "http", 
 /// User and group of the processes, as in the images.
 pub const USER: i64 = 65532;
 
-/// Where the node's configuration is mounted.
+/// Mount path of the node's configuration.
 pub const CONFIG_DIRECTORY: &str = "/etc/ottla";
 /// Name of the properties file in [`CONFIG_DIRECTORY`].
 pub const CONFIG_FILE: &str = "server.properties";
 
-/// Where the certificates of the admin port are mounted.
+/// Mount path of the admin port's certificates.
 pub const ADMIN_DIRECTORY: &str = "/etc/ottla-admin";
 /// In a Secret: the certificate.
 pub const CERTIFICATE_FILE: &str = "tls.crt";
-/// In a Secret: its key.
+/// In a Secret: the private key.
 pub const KEY_FILE: &str = "tls.key";
-/// In a Secret: certificates of the authorities that count.
+/// In a Secret: the trusted CA certificates.
 pub const AUTHORITIES_FILE: &str = "ca.crt";
 
-/// In the Secret of a node that encrypts: its key and its certificate in one file, as Kafka reads them.
+/// In the Secret of a node with TLS: its private key and certificate, as a Kafka PEM key store.
 pub const KEY_STORE_FILE: &str = "tls.pem";
-/// In the Secret of a node that asks clients for certificates: those of the authorities that count.
+/// In the Secret of a node with mutual TLS: the trusted clients CA certificates.
 pub const CLIENTS_AUTHORITIES_FILE: &str = "clients-ca.crt";
-/// In a node's Secret: the keys of security, which the node follows while it runs.
+/// In a node's Secret: the security properties, which the node reloads without a restart.
 pub const SECURITY_FILE: &str = "security.properties";
 /// In a node's Secret: the `--command-config` of the tools in its pod.
 pub const CLIENT_FILE: &str = "client.properties";
-/// The variable that tells a node where that file is. Earlier releases take no notice of it.
+/// Environment variable with the path of `SECURITY_FILE`. Earlier releases ignore it.
 pub const SECURITY_PATH: &str = "KAFKA_OTTLA_SECURITY_CONFIG_PATH";
-/// In a Secret for clients: the authorities for Java, and the password of that file.
+/// In a Secret for clients: the Java trust store and its password.
 pub const TRUST_STORE_FILES: [&str; 2] = ["ca.p12", "ca.password"];
 
-/// Kafka's configuration: whether nodes take connections of each other that are not encrypted.
+/// Broker property: whether nodes accept plaintext connections from each other.
 pub const PLAINTEXT_BETWEEN_NODES: &str = "ottla.nodes.plaintext.enable";
 
-/// The container that serves.
+/// The main container, which runs the Kafka node.
 pub const BROKER_CONTAINER: &str = "broker";
 /// The init container that formats a new node's storage.
 pub const FORMAT_CONTAINER: &str = "format";
 
-/// Label: whose instance something is. Argo CD takes what carries it and has no owner for part of the
-/// application of that name, and deletes it as such.
+/// Label: the application instance. Argo CD treats an object with this label and no owner reference as part
+/// of the application of that name, and prunes it.
 pub const INSTANCE: &str = "app.kubernetes.io/instance";
 
-/// Whether a label or annotation is one that the operator writes.
+/// Whether the label or annotation key is reserved for the operator.
 pub fn is_own_key(key: &str) -> bool {
     const LABELS: [&str; 3] = ["app.kubernetes.io/name", INSTANCE, "app.kubernetes.io/managed-by"];
     key.starts_with("ottla.dev/") || LABELS.contains(&key)
 }
 
-/// Whether a volume of a pod is one that the operator makes.
+/// Whether the pod volume name is reserved for the operator.
 pub fn is_own_volume(name: &str) -> bool {
     name == "config" || name == ADMIN || name.starts_with("data-")
 }
@@ -180,7 +180,7 @@ pub fn labels(cluster: &str) -> BTreeMap<String, String> {
     ])
 }
 
-/// Labels of what belongs to one node.
+/// Labels of a node's objects.
 pub fn node_labels(cluster: &str, pool: &str, node: NodeId) -> BTreeMap<String, String> {
     let mut labels = labels(cluster);
     labels.insert(POOL.into(), pool.into());
@@ -188,7 +188,7 @@ pub fn node_labels(cluster: &str, pool: &str, node: NodeId) -> BTreeMap<String, 
     labels
 }
 
-/// Labels of a node's claims, which may outlive the cluster and have no owner then.
+/// Labels of a node's PVCs. They omit `INSTANCE`, because a retained PVC has no owner reference.
 pub fn claim_labels(cluster: &str, pool: &str, node: NodeId) -> BTreeMap<String, String> {
     let mut labels = node_labels(cluster, pool, node);
     labels.remove(INSTANCE);
@@ -220,19 +220,20 @@ pub fn pod(node_name: &str) -> String {
     format!("{node_name}-0")
 }
 
-/// The claim of one volume of a node.
+/// The PVC of one volume of a node.
 pub fn claim(node_name: &str, volume: i32) -> String {
     format!("data-{volume}-{node_name}")
 }
 
-/// The volume, pool and node that a claim is named after; none where it is none of the cluster's.
+/// Parses a PVC name into volume ID, pool and node ID. Returns `None` if it is not a PVC name of this
+/// cluster.
 pub fn claimed(cluster: &str, claim: &str) -> Option<(i32, String, NodeId)> {
     let (volume, node) = claim.strip_prefix("data-")?.split_once('-')?;
     let (pool, id) = node.strip_prefix(cluster)?.strip_prefix('-')?.rsplit_once('-')?;
     Some((volume.parse().ok()?, pool.to_owned(), NodeId(id.parse().ok()?)))
 }
 
-/// A PVC's name for [`claimed`].
+/// The name to pass to `parse_pvc_name`. For an adopted PVC, it differs from the actual name.
 pub fn standard_name(claim: &impl kube::ResourceExt) -> String {
     claim.annotations().get(ADOPTED_AS).cloned().unwrap_or_else(|| claim.name_any())
 }
@@ -245,13 +246,13 @@ pub fn container_port(listener: &str) -> String {
     }
 }
 
-/// Pool and id that the labels of a node's object say.
+/// Reads the pool and node ID from an object's labels.
 pub fn pool_and_id<K: kube::Resource>(object: &K) -> Option<(String, NodeId)> {
     let id = object.meta().labels.as_ref()?.get(NODE)?.parse().ok().map(NodeId)?;
     Some((object.meta().labels.as_ref()?.get(POOL)?.clone(), id))
 }
 
-/// The Service of one listener of a node, where it has one.
+/// The per-broker Service of a listener.
 pub fn node_listener(node_name: &str, listener: &str) -> String {
     format!("{node_name}-{listener}")
 }
@@ -261,7 +262,7 @@ pub fn bootstrap(cluster: &str, listener: &str) -> String {
     format!("{cluster}-{listener}-bootstrap")
 }
 
-/// The NetworkPolicy over all nodes.
+/// The NetworkPolicy that covers all nodes.
 pub fn nodes_policy(cluster: &str) -> String {
     format!("{cluster}-nodes")
 }
@@ -271,7 +272,7 @@ pub fn clients_policy(cluster: &str, listener: &str) -> String {
     format!("{cluster}-{listener}-clients")
 }
 
-/// The record of the topics that were made for resources of a cluster.
+/// The ConfigMap that records the topics created for a cluster's `KafkaTopic` resources.
 pub fn topic_record(cluster: &str) -> String {
     format!("{cluster}-topics")
 }
@@ -291,22 +292,22 @@ pub fn last_valid_spec(cluster: &str) -> String {
     format!("{cluster}.last-valid-spec")
 }
 
-/// The Secret with the authority that signs the certificates of a cluster's nodes, its key among it.
+/// The Secret with the certificate and private key of the cluster CA, which signs node certificates.
 pub fn authority_secret(cluster: &str) -> String {
     format!("{cluster}-admin-ca")
 }
 
-/// The Secret with the authority that signs the certificates of a cluster's users, its key among it.
+/// The Secret with the certificate and private key of the clients CA, which signs user certificates.
 pub fn clients_authority_secret(cluster: &str) -> String {
     format!("{cluster}-clients-ca")
 }
 
-/// The Secret with what clients check the brokers' certificates with.
+/// The Secret with the CA certificates that clients use to verify the brokers.
 pub fn trust_secret(cluster: &str) -> String {
     format!("{cluster}-cluster-ca-cert")
 }
 
-/// The Secret with which the operator asks a cluster's nodes.
+/// The Secret with the operator's client certificate for the cluster's nodes.
 pub fn operator_secret(cluster: &str) -> String {
     format!("{cluster}-admin-operator")
 }
@@ -316,7 +317,7 @@ pub fn node_secret(node_name: &str) -> String {
     format!("{node_name}-admin")
 }
 
-/// Where a node answers the operator.
+/// The address of a node's admin API.
 pub fn admin_address(node_name: &str, namespace: &str) -> String {
     format!("{}:{ADMIN_PORT}", service_host(node_name, namespace))
 }
@@ -326,17 +327,18 @@ pub fn service_host(service: &str, namespace: &str) -> String {
     format!("{service}.{namespace}.svc")
 }
 
-/// Where a node with the role controller is reached as one.
+/// The address of a node's controller listener.
 pub fn voter_address(node_name: &str, namespace: &str) -> String {
     format!("{}:{CONTROLLER_PORT}", service_host(node_name, namespace))
 }
 
-/// Where a broker is reached by the others, and by the operator.
+/// The address of a broker's inter-broker listener, which the operator also uses.
 pub fn replication_address(service: &str, namespace: &str) -> String {
     format!("{}:{REPLICATION_PORT}", service_host(service, namespace))
 }
 
-/// Puts a tenant's namespace before a name. Neither resources nor topics can have a slash in theirs.
+/// Prefixes a name with a tenant's namespace. This is unambiguous, because resource and topic names cannot
+/// contain a slash.
 pub fn qualify(tenant_namespace: Option<&str>, name: &str) -> String {
     tenant_namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"))
 }
@@ -351,43 +353,44 @@ pub fn kafka_listener(name: &str) -> String {
     name.to_ascii_uppercase()
 }
 
-/// Variable of the pod: what clients are told when it starts.
+/// Environment variable: the advertised listeners at startup.
 pub const ADVERTISED_LISTENERS: &str = "KAFKA_ADVERTISED_LISTENERS";
-/// Name of that variable's value in the node's ConfigMap: addresses change, and the pod's template does not.
+/// The key in the node's ConfigMap that backs `ADVERTISED_LISTENERS`, so that addresses can change without
+/// changing the pod template.
 pub const ADDRESSES: &str = "advertised.listeners";
 
-/// Variable of the container that formats, and its value's name in the node's ConfigMap: what it is told of
-/// the first voters. Kubernetes may run that container again, as after a reboot of the machine; by then a
-/// disk that is empty was lost, and is not what the quorum began with.
+/// Environment variable of the format container, and its key in the node's ConfigMap: the initial voters
+/// option. Kubernetes may rerun that container, for example after a node reboot. An empty disk then means
+/// data loss, and must not be formatted as an initial voter again.
 pub const FIRST_CONTROLLERS: &str = "FIRST_CONTROLLERS";
 
-/// Variable of the pod: the address of its machine.
+/// Environment variable: the IP of the pod's Kubernetes node.
 pub const HOST_IP: &str = "HOST_IP";
 
-/// Variable of the pod: its own address.
+/// Environment variable: the pod IP.
 pub const POD_IP: &str = "OTTLA_POD_IP";
 
-/// Variable of the pod: the rack, from the pod's own label.
+/// Environment variable: the rack, from the pod's own label.
 pub const RACK: &str = "KAFKA_BROKER_RACK";
 
 /// The pod's environment variable for the longest time by which a broker delays a shutdown that would harm
 /// availability.
 pub const SHUTDOWN_DELAY_TIMEOUT: &str = "KAFKA_OTTLA_STOP_PATIENCE_MS";
 
-/// Variable of the pod: the cluster's id. A broker refuses the disks of another one.
+/// Environment variable: the cluster ID. A broker rejects disks from another cluster.
 pub const OWN_CLUSTER_ID: &str = "OTTLA_CLUSTER_ID";
 
-/// Where a volume is mounted.
+/// The mount path of a volume.
 pub fn mount_path(volume: i32) -> String {
     format!("/var/lib/ottla/{volume}")
 }
 
-/// The log directory on a volume: below the mount point, which may hold `lost+found`.
+/// The log directory on a volume. It is a subdirectory, because the mount point may contain `lost+found`.
 pub fn log_directory(volume: i32) -> String {
     format!("/var/lib/ottla/{volume}/log")
 }
 
-/// The volume whose log directory this is.
+/// Parses the volume ID from a log directory path.
 pub fn volume_of(log_directory: &str) -> Option<i32> {
     log_directory.strip_prefix("/var/lib/ottla/")?.strip_suffix("/log")?.parse().ok()
 }
@@ -400,6 +403,7 @@ mod tests {
     fn a_claim_is_of_the_node_that_it_is_named_after() {
         let name = claim(&node("demo", "quick-ssd", NodeId(12)), 3);
         assert_eq!(claimed("demo", &name), Some((3, "quick-ssd".to_owned(), NodeId(12))));
+
         for other in
             ["data-0-demos-main-0", "data-0-demo-0", "data-x-demo-main-0", "data-0-demo-main-x", "old"]
         {
@@ -431,6 +435,7 @@ mod tests {
     #[test]
     fn a_pool_name_of_12_characters_always_fits() {
         let node_name = node(&"c".repeat(28), &"p".repeat(12), NodeId(99_999));
+
         // The StatefulSet controller appends `-` and ten characters in the label `controller-revision-hash`.
         assert!(node_name.len() + 11 <= 63);
         assert!(node_listener(&node_name, &"l".repeat(12)).len() <= 63);

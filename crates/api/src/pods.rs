@@ -209,7 +209,7 @@ pub enum WhenUnsatisfiable {
 }
 
 impl WhenUnsatisfiable {
-    /// Kubernetes' word for it.
+    /// The value in a pod spec.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::DoNotSchedule => "DoNotSchedule",
@@ -382,7 +382,7 @@ pub struct Resources {
     pub limits: BTreeMap<String, Quantity>,
 }
 
-/// `cpu: 2` is as good as `cpu: "2"`.
+/// Accepts both `cpu: 2` and `cpu: "2"`.
 fn quantities<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, Quantity>, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -390,6 +390,7 @@ fn quantities<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<Str
         Text(String),
         Number(i64),
     }
+
     let given = BTreeMap::<String, Given>::deserialize(deserializer)?;
     let quantity = |given| match given {
         Given::Text(text) => Quantity(text),
@@ -415,7 +416,7 @@ pub(super) fn annotations_schema(_: &mut SchemaGenerator) -> Schema {
 }
 
 impl PodSettings {
-    /// These over `base`: a pool's over the cluster's.
+    /// Merges a pool's settings over `base`, the cluster's settings.
     #[must_use]
     pub fn over(&self, base: &Self) -> Self {
         let own = self.clone();
@@ -443,7 +444,7 @@ impl PodSettings {
         }
     }
 
-    /// Nothing is asked for.
+    /// Whether no field is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -453,7 +454,7 @@ fn merged(base: &BTreeMap<String, String>, own: BTreeMap<String, String>) -> BTr
     base.clone().into_iter().chain(own).collect()
 }
 
-/// Those of `base` that `own` does not name, then its own.
+/// Returns the entries of `base` that `own` does not override, followed by `own`.
 fn named<T: Clone>(base: &[T], own: Vec<T>, name: impl Fn(&T) -> &String) -> Vec<T> {
     let kept = base.iter().filter(|b| own.iter().all(|o| name(o) != name(b))).cloned();
     kept.collect::<Vec<_>>().into_iter().chain(own).collect()
@@ -485,6 +486,7 @@ mod tests {
             "env": [{"name": "A", "value": "2"}],
             "livenessProbe": {"failureThreshold": 9},
         }));
+
         let expected = settings(json!({
             "metadata": {"labels": {"team": "shop", "tier": "quorum"}},
             "nodeSelector": {"disk": "fast", "arch": "arm"},

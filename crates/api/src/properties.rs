@@ -1,6 +1,6 @@
 //! The Kafka properties that the operator owns.
 
-/// Keys of `spec.config` that the operator writes itself, and what to set in their place.
+/// The properties that the operator sets, each with a hint for users who put it in `spec.config`.
 pub const OPERATOR_OWNED_KEYS: &[(&str, &str)] = &[
     ("node.id", "node IDs are assigned automatically and listed in status.nodeIds"),
     ("broker.id", "node IDs are assigned automatically and listed in status.nodeIds"),
@@ -29,7 +29,7 @@ pub const OPERATOR_OWNED_KEYS: &[(&str, &str)] = &[
     ("ottla.admin.tls.key.path", "the admin API's certificates are issued automatically"),
 ];
 
-/// What to set instead, if the operator owns this property.
+/// The hint for this property, if the operator owns it.
 pub fn owned_hint(key: &str) -> Option<&'static str> {
     OPERATOR_OWNED_KEYS.iter().find(|(owned, _)| *owned == key).map(|(_, hint)| *hint)
 }

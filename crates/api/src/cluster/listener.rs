@@ -151,7 +151,7 @@ pub enum ListenerType {
 }
 
 impl ListenerType {
-    /// As in the resource.
+    /// The value of the `type` field.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Internal => "internal",
@@ -163,7 +163,7 @@ impl ListenerType {
         }
     }
 
-    /// Each broker has a Service for it.
+    /// Whether this type needs a Service per broker.
     pub fn has_node_services(self) -> bool {
         matches!(self, Self::ClusterIp | Self::Gateway | Self::Nodeport | Self::Loadbalancer)
     }
@@ -181,7 +181,7 @@ pub enum ExternalTrafficPolicy {
 }
 
 impl ExternalTrafficPolicy {
-    /// As Kubernetes writes it.
+    /// The value in a Service spec.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Cluster => "Cluster",
@@ -210,7 +210,7 @@ pub enum AddressType {
 }
 
 impl AddressType {
-    /// As Kubernetes writes it.
+    /// The value in a Node's `status.addresses[].type`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::ExternalIp => "ExternalIP",
@@ -228,7 +228,7 @@ impl Listener {
         self.advertised.iter().find(|it| it.node == node.0)
     }
 
-    /// The host that the spec gives a broker, in `advertised` or by `hosts`.
+    /// The broker's advertised host from `advertised` or, failing that, from `hosts`.
     pub fn host_of(&self, node: NodeId) -> Option<String> {
         let own = self.advertised_by(node).and_then(|it| it.host.as_deref());
         let own = own.map(|it| it.trim_start_matches('[').trim_end_matches(']').to_owned());
@@ -256,7 +256,7 @@ impl Listener {
         self.authentication.as_ref().is_some_and(|it| it.mechanisms.contains(&mechanism))
     }
 
-    /// Whether clients have to show a certificate.
+    /// Whether clients must present a certificate (mutual TLS).
     pub fn asks_for_certificates(&self) -> bool {
         self.authentication.as_ref().is_some_and(|it| it.type_ == AuthenticationType::Tls)
     }

@@ -78,7 +78,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Kafka's word for it, as in `process.roles`.
+    /// The role's name in `process.roles`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Broker => "broker",

@@ -125,19 +125,25 @@ impl Outcome {
             State::Degraded => (false, false, true),
             State::Stopped => (false, false, false),
         };
-        let condition = |type_, holds, tells| {
-            let why = if tells { (self.reason, self.message.clone()) } else { AS_EXPECTED };
-            condition(type_, holds, why, previous, generation, now)
+        let condition = |type_, is_true, has_reason| {
+            let why = if has_reason { (self.reason, self.message.clone()) } else { AS_EXPECTED };
+            condition(type_, is_true, why, previous, generation, now)
         };
 
-        let serves_as_before = matches!(self.state, State::ReadyProgressing | State::ReadyDegraded);
-        let before =
-            previous.iter().find(|it| it.type_ == ConditionType::Ready.as_str() && it.status == "True");
-        let carried_out = before.filter(|_| serves_as_before).map_or(generation, |it| it.observed_generation);
+        let runs_previous_spec = matches!(self.state, State::ReadyProgressing | State::ReadyDegraded);
+        let previous_ready = previous
+            .iter()
+            .find(|entry| entry.type_ == ConditionType::Ready.as_str() && entry.status == "True");
+        let ready_generation = previous_ready
+            .filter(|_| runs_previous_spec)
+            .map_or(generation, |entry| entry.observed_generation);
 
         // `Ready` always has the reason. The other conditions have it only when they are `True`.
         vec![
-            Condition { observed_generation: carried_out, ..condition(ConditionType::Ready, ready, true) },
+            Condition {
+                observed_generation: ready_generation,
+                ..condition(ConditionType::Ready, ready, true)
+            },
             condition(ConditionType::Progressing, progressing, progressing),
             condition(ConditionType::Degraded, degraded, degraded),
         ]
@@ -148,14 +154,14 @@ const AS_EXPECTED: (&str, String) = ("AsExpected", String::new());
 
 fn condition(
     type_: ConditionType,
-    holds: bool,
+    is_true: bool,
     (reason, message): (&str, String),
     previous: &[Condition],
     generation: Option<i64>,
     now: Timestamp,
 ) -> Condition {
-    let status = if holds { "True" } else { "False" };
-    let before = previous.iter().find(|c| c.type_ == type_.as_str() && c.status == status);
+    let status = if is_true { "True" } else { "False" };
+    let unchanged = previous.iter().find(|c| c.type_ == type_.as_str() && c.status == status);
 
     Condition {
         type_: type_.as_str().to_owned(),
@@ -163,20 +169,20 @@ fn condition(
         reason: reason.to_owned(),
         message,
         observed_generation: generation,
-        last_transition_time: before.map_or(Time(now), |c| c.last_transition_time.clone()),
+        last_transition_time: unchanged.map_or(Time(now), |c| c.last_transition_time.clone()),
     }
 }
 
 /// Builds a single condition. `why` is its reason and message, and defaults to `AsExpected`.
 pub fn about(
     type_: ConditionType,
-    holds: bool,
+    is_true: bool,
     why: Option<(&'static str, String)>,
     previous: &[Condition],
     generation: Option<i64>,
     now: Timestamp,
 ) -> Condition {
-    condition(type_, holds, why.unwrap_or(AS_EXPECTED), previous, generation, now)
+    condition(type_, is_true, why.unwrap_or(AS_EXPECTED), previous, generation, now)
 }
 
 /// Copies the conditions of `previous` whose types are missing from `conditions`.
@@ -233,7 +239,8 @@ pub fn is_ready(conditions: &[Condition]) -> bool {
 /// Whether the condition reports a problem or unfinished work. An unknown type is expected to be `True`.
 pub fn is_abnormal(condition: &Condition) -> bool {
     let negative = [ConditionType::Degraded, ConditionType::Progressing, ConditionType::StoreFenced];
-    let normal = if negative.iter().any(|it| it.as_str() == condition.type_) { "False" } else { "True" };
+    let normal =
+        if negative.iter().any(|type_| type_.as_str() == condition.type_) { "False" } else { "True" };
     condition.status != normal
 }
 
@@ -246,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_outcome_later_is_the_same_status() {
+    fn repeating_an_outcome_leaves_the_conditions_unchanged() {
         let first =
             Outcome::progressing("PodsStarting", "waiting for pod a-0").conditions(&[], Some(1), at(10));
         let second =
@@ -255,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transition_takes_the_new_time_and_the_others_keep_theirs() {
+    fn only_changed_conditions_get_a_new_transition_time() {
         let first = Outcome::progressing("PodsStarting", "x").conditions(&[], Some(1), at(10));
         let second = Outcome::ready("all nodes serve").conditions(&first, Some(1), at(99));
 
@@ -265,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn degraded_may_still_serve() {
+    fn a_degraded_resource_can_stay_ready() {
         let conditions =
             Outcome::degraded("InvalidSpec", "spec.config[a]", true).conditions(&[], None, at(1));
         let status: Vec<_> = conditions.iter().map(|c| c.status.as_str()).collect();
@@ -273,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn ready_speaks_of_the_last_spec_that_was_carried_out() {
+    fn ready_reports_the_last_applied_generation() {
         let state = |state| Outcome { reason: "x", message: String::new(), state };
         let mut conditions = state(State::Progressing).conditions(&[], Some(1), at(1));
         let mut after = |next, generation| {
@@ -288,7 +295,7 @@ mod tests {
         assert_eq!(
             after(State::ReadyProgressing, 1),
             (true, Some(1), Some(1)),
-            "it has never served with another one"
+            "no earlier generation was ever ready"
         );
         assert_eq!(after(State::Ready, 1), (true, Some(1), Some(1)));
         assert_eq!(after(State::ReadyProgressing, 2), (true, Some(1), Some(2)));
@@ -298,29 +305,36 @@ mod tests {
     }
 
     #[test]
-    fn one_thing_has_a_condition_of_its_own_that_stays_until_there_is_news() {
-        let about = |lacking: Option<&str>, previous: &[Condition], second| {
-            let lacking = lacking.map(|message| ("AddressPending", message.to_owned()));
-            let holds = lacking.is_none();
-            super::about(ConditionType::ListenersReady, holds, lacking, previous, Some(second), at(second))
+    fn a_specific_condition_is_carried_over_until_replaced() {
+        let listeners_ready = |problem: Option<&str>, previous: &[Condition], second| {
+            let problem = problem.map(|message| ("AddressPending", message.to_owned()));
+            let is_resolved = problem.is_none();
+            super::about(
+                ConditionType::ListenersReady,
+                is_resolved,
+                problem,
+                previous,
+                Some(second),
+                at(second),
+            )
         };
 
-        let first = about(Some("Service a"), &[], 1);
-        let second = about(Some("Service b"), std::slice::from_ref(&first), 2);
+        let first = listeners_ready(Some("Service a"), &[], 1);
+        let second = listeners_ready(Some("Service b"), std::slice::from_ref(&first), 2);
         assert_eq!((&*second.status, &*second.message), ("False", "Service b"));
         assert_eq!(second.last_transition_time, first.last_transition_time);
 
-        let known = about(None, &[second], 3);
+        let resolved = listeners_ready(None, &[second], 3);
         assert_eq!(
-            (&*known.status, &*known.reason, known.last_transition_time.0),
+            (&*resolved.status, &*resolved.reason, resolved.last_transition_time.0),
             ("True", "AsExpected", at(3))
         );
 
         let mut conditions = Outcome::ready("x").conditions(&[], None, at(4));
-        keep(&mut conditions, std::slice::from_ref(&known));
-        assert_eq!(conditions.last(), Some(&known));
+        keep(&mut conditions, std::slice::from_ref(&resolved));
+        assert_eq!(conditions.last(), Some(&resolved));
 
-        keep(&mut conditions, &[about(Some("Service c"), &[], 5)]);
-        assert_eq!((conditions.len(), conditions.last()), (4, Some(&known)));
+        keep(&mut conditions, &[listeners_ready(Some("Service c"), &[], 5)]);
+        assert_eq!((conditions.len(), conditions.last()), (4, Some(&resolved)));
     }
 }

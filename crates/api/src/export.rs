@@ -19,7 +19,7 @@ pub fn ca_secrets(cluster: &str) -> [String; 2] {
 
 /// Whether this Secret has one of the cluster's CAs, or its truststore.
 pub fn is_ca_or_truststore(cluster: &str, secret: &str) -> bool {
-    secret == names::trust_secret(cluster) || ca_secrets(cluster).iter().any(|it| it == secret)
+    secret == names::trust_secret(cluster) || ca_secrets(cluster).iter().any(|name| name == secret)
 }
 
 /// The base64 text of each certificate, without white space. Its SHA-256 is the fingerprint.

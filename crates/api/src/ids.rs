@@ -40,7 +40,7 @@ impl FromStr for ClusterId {
 
     /// Accepts only what is safe in arguments, properties and object keys.
     fn from_str(text: &str) -> Result<Self, ()> {
-        let is_plain = text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+        let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
         (is_plain && (1..=Self::MAX_LENGTH).contains(&text.len())).then(|| Self::padded(text)).ok_or(())
     }
 }

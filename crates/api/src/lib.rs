@@ -95,22 +95,22 @@ impl ConfigMapping {
 }
 
 fn render(key: &str, value: &serde_json::Value) -> Result<String, ConfigValueError> {
-    let refuse = |reason| ConfigValueError { key: key.to_owned(), reason };
+    let invalid = |reason| ConfigValueError { key: key.to_owned(), reason };
     if key.is_empty()
         || key.len() > 255
         || !key.bytes().all(|b| b.is_ascii_alphanumeric() || b".-_".contains(&b))
     {
-        return Err(refuse("not a valid property name (at most 255 letters, digits, '.', '-' and '_')"));
+        return Err(invalid("not a valid property name (at most 255 letters, digits, '.', '-' and '_')"));
     }
 
     match value {
         serde_json::Value::String(text) if text.contains(['\n', '\r', '\0']) => {
-            Err(refuse("the value must be a single line"))
+            Err(invalid("the value must be a single line"))
         }
         serde_json::Value::String(text) => Ok(text.clone()),
         serde_json::Value::Bool(flag) => Ok(flag.to_string()),
         serde_json::Value::Number(number) => Ok(render_number(number)),
-        _ => Err(refuse("the value must be a string, a number or a boolean")),
+        _ => Err(invalid("the value must be a string, a number or a boolean")),
     }
 }
 
@@ -131,11 +131,11 @@ pub(crate) fn cluster_config_schema(_: &mut SchemaGenerator) -> Schema {
     let owned: serde_json::Map<_, _> = OPERATOR_OWNED_KEYS
         .iter()
         .map(|(key, hint)| {
-            let never = serde_json::json!({
+            let forbidden = serde_json::json!({
                 "description": format!("Not allowed: {hint}."),
                 "x-kubernetes-int-or-string": true,
             });
-            ((*key).to_owned(), never)
+            ((*key).to_owned(), forbidden)
         })
         .collect();
 
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_no_scalar_is_refused_by_name() {
+    fn rejects_a_non_scalar_value_and_names_the_property() {
         for bad in [serde_json::json!(null), serde_json::json!([1]), serde_json::json!({"x": 1})] {
             let error = mapping(serde_json::json!({ "retention.ms": bad })).rendered().unwrap_err();
             assert_eq!(
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_cannot_smuggle_in_a_second_line() {
+    fn rejects_line_breaks_in_names_and_values() {
         let error = mapping(serde_json::json!({"a": "1\nnode.id=7"})).rendered().unwrap_err();
         assert_eq!(error.key, "a");
 

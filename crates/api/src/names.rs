@@ -227,15 +227,15 @@ pub fn claim(node_name: &str, volume: i32) -> String {
 
 /// Parses a PVC name into volume ID, pool and node ID. Returns `None` if it is not a PVC name of this
 /// cluster.
-pub fn claimed(cluster: &str, claim: &str) -> Option<(i32, String, NodeId)> {
-    let (volume, node) = claim.strip_prefix("data-")?.split_once('-')?;
+pub fn claimed(cluster: &str, pvc_name: &str) -> Option<(i32, String, NodeId)> {
+    let (volume, node) = pvc_name.strip_prefix("data-")?.split_once('-')?;
     let (pool, id) = node.strip_prefix(cluster)?.strip_prefix('-')?.rsplit_once('-')?;
     Some((volume.parse().ok()?, pool.to_owned(), NodeId(id.parse().ok()?)))
 }
 
 /// The name to pass to `parse_pvc_name`. For an adopted PVC, it differs from the actual name.
-pub fn standard_name(claim: &impl kube::ResourceExt) -> String {
-    claim.annotations().get(ADOPTED_AS).cloned().unwrap_or_else(|| claim.name_any())
+pub fn standard_name(pvc: &impl kube::ResourceExt) -> String {
+    pvc.annotations().get(ADOPTED_AS).cloned().unwrap_or_else(|| pvc.name_any())
 }
 
 /// The name of a listener's container port, which can have at most 15 characters.
@@ -400,7 +400,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_is_of_the_node_that_it_is_named_after() {
+    fn pvc_names_round_trip() {
         let name = claim(&node("demo", "quick-ssd", NodeId(12)), 3);
         assert_eq!(claimed("demo", &name), Some((3, "quick-ssd".to_owned(), NodeId(12))));
 
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_directory_is_that_of_its_volume() {
+    fn log_directory_paths_round_trip() {
         assert_eq!(volume_of(&log_directory(12)), Some(12));
         assert_eq!(volume_of("/var/lib/ottla/12"), None);
     }

@@ -391,12 +391,12 @@ fn quantities<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<Str
         Number(i64),
     }
 
-    let given = BTreeMap::<String, Given>::deserialize(deserializer)?;
-    let quantity = |given| match given {
+    let raw = BTreeMap::<String, Given>::deserialize(deserializer)?;
+    let quantity = |raw| match raw {
         Given::Text(text) => Quantity(text),
         Given::Number(number) => Quantity(number.to_string()),
     };
-    Ok(given.into_iter().map(|(name, given)| (name, quantity(given))).collect())
+    Ok(raw.into_iter().map(|(name, raw)| (name, quantity(raw))).collect())
 }
 
 pub(super) fn labels_schema(_: &mut SchemaGenerator) -> Schema {
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_adds_to_what_has_names_and_replaces_the_rest() {
+    fn pool_settings_merge_keyed_fields_and_replace_the_rest() {
         let cluster = settings(json!({
             "metadata": {"labels": {"team": "shop", "tier": "data"}},
             "nodeSelector": {"disk": "fast"},
@@ -502,9 +502,9 @@ mod tests {
 
     #[test]
     fn quantities_may_be_numbers() {
-        let found: Resources =
+        let resources: Resources =
             serde_json::from_value(json!({"requests": {"cpu": 2, "memory": "1Gi"}})).unwrap();
-        assert_eq!(found.requests["cpu"], Quantity("2".into()));
-        assert_eq!(found.requests["memory"], Quantity("1Gi".into()));
+        assert_eq!(resources.requests["cpu"], Quantity("2".into()));
+        assert_eq!(resources.requests["memory"], Quantity("1Gi".into()));
     }
 }

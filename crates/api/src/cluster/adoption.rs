@@ -140,7 +140,7 @@ pub struct AdoptedVolume {
 impl Adoption {
     /// The entry of a node, if it was adopted.
     pub fn node(&self, pool: &str, id: i32) -> Option<&AdoptedNode> {
-        self.nodes.iter().find(|it| it.id == id && it.pool == pool)
+        self.nodes.iter().find(|node| node.id == id && node.pool == pool)
     }
 
     /// Whether nodes still need the settings that they share with the old ones.
@@ -165,6 +165,6 @@ impl AdoptedNodeState {
 impl AdoptedNode {
     /// The entry of a volume, if it was adopted.
     pub fn volume(&self, id: i32) -> Option<&AdoptedVolume> {
-        self.volumes.iter().find(|it| it.id == id)
+        self.volumes.iter().find(|volume| volume.id == id)
     }
 }

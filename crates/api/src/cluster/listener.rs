@@ -225,19 +225,19 @@ impl AddressType {
 impl Listener {
     /// A node's entry in `advertised`.
     pub fn advertised_by(&self, node: NodeId) -> Option<&Advertised> {
-        self.advertised.iter().find(|it| it.node == node.0)
+        self.advertised.iter().find(|entry| entry.node == node.0)
     }
 
     /// The broker's advertised host from `advertised` or, failing that, from `hosts`.
     pub fn host_of(&self, node: NodeId) -> Option<String> {
-        let own = self.advertised_by(node).and_then(|it| it.host.as_deref());
-        let own = own.map(|it| it.trim_start_matches('[').trim_end_matches(']').to_owned());
-        own.or_else(|| Some(self.hosts.as_ref()?.of(node)))
+        let explicit = self.advertised_by(node).and_then(|entry| entry.host.as_deref());
+        let explicit = explicit.map(|host| host.trim_start_matches('[').trim_end_matches(']').to_owned());
+        explicit.or_else(|| Some(self.hosts.as_ref()?.of(node)))
     }
 
     /// Kafka's security protocol.
     pub fn security_protocol(&self) -> SecurityProtocol {
-        let sasl = self.authentication.as_ref().filter(|it| it.type_ != AuthenticationType::Tls);
+        let sasl = self.authentication.as_ref().filter(|auth| auth.type_ != AuthenticationType::Tls);
         match (self.tls, sasl) {
             (false, None) => SecurityProtocol::Plaintext,
             (true, None) => SecurityProtocol::Ssl,
@@ -253,12 +253,12 @@ impl Listener {
 
     /// Whether `authentication.mechanisms` lists this mechanism.
     pub fn offers(&self, mechanism: SaslMechanism) -> bool {
-        self.authentication.as_ref().is_some_and(|it| it.mechanisms.contains(&mechanism))
+        self.authentication.as_ref().is_some_and(|auth| auth.mechanisms.contains(&mechanism))
     }
 
     /// Whether clients must present a certificate (mutual TLS).
     pub fn asks_for_certificates(&self) -> bool {
-        self.authentication.as_ref().is_some_and(|it| it.type_ == AuthenticationType::Tls)
+        self.authentication.as_ref().is_some_and(|auth| auth.type_ == AuthenticationType::Tls)
     }
 }
 

@@ -194,7 +194,7 @@ impl KafkaCluster {
     /// Whether the nodes are stopped, or stopping. The mode of a rejected spec is not in effect.
     pub fn is_hibernated(&self) -> bool {
         let is_rejected =
-            |it: &KafkaClusterStatus| conditions::holds(ConditionType::Degraded, &it.conditions);
+            |status: &KafkaClusterStatus| conditions::holds(ConditionType::Degraded, &status.conditions);
         self.spec.mode == Mode::Paused && !self.status.as_ref().is_some_and(is_rejected)
     }
 }

@@ -1,12 +1,12 @@
-//! A limit on a process's memory, its page cache included, as a container has it: a control group of version
-//! 2 or 1.
+//! Limits a process's memory, including its page cache, with a cgroup (v2 or v1), as a container runtime
+//! does.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 
-/// A version of control groups: where they are, and what their files are called.
+/// The mount point, file names and `memory.stat` keys of a cgroup version.
 struct Version {
     root: &'static str,
     /// The file that shows whether memory can be limited below `root`.
@@ -39,31 +39,31 @@ const VERSIONS: [Version; 2] = [
     },
 ];
 
-/// A control group, removed when dropped. The processes in it must have ended by then.
+/// A cgroup that is removed on drop. Its processes must have exited by then.
 pub struct MemoryLimit {
     directory: PathBuf,
     version: &'static Version,
 }
 
-/// The memory that a group used, in bytes.
+/// A cgroup's memory usage, in bytes.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
 pub struct GroupUsage {
-    /// The most that it used at any time, page cache included.
+    /// Peak usage, including the page cache.
     pub peak: u64,
-    /// Memory of processes now.
+    /// Current anonymous memory.
     pub anonymous: u64,
-    /// Page cache now.
+    /// Current page cache size.
     pub cached: u64,
-    /// Processes that the kernel killed for want of memory.
+    /// The number of OOM kills.
     pub kills: u64,
 }
 
 impl MemoryLimit {
-    /// Makes a group that may use so many bytes. This needs the right to make groups, which root has.
+    /// Creates a cgroup limited to `bytes`. Requires permission to create cgroups, which root has.
     ///
     /// # Errors
     ///
-    /// The machine has no control groups for memory, or they cannot be made.
+    /// Fails if the host has no memory controller, or if the cgroup cannot be created.
     pub fn new(bytes: u64) -> anyhow::Result<Self> {
         let usable = |version: &&Version| {
             let probe = fs::read_to_string(Path::new(version.root).join(version.probe));
@@ -71,15 +71,17 @@ impl MemoryLimit {
         };
         let version =
             VERSIONS.iter().find(usable).context("no control groups for memory in /sys/fs/cgroup")?;
+
         let directory = Path::new(version.root).join(format!("ottla-bench-{}", std::process::id()));
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let group = Self { directory, version };
+
         let limit = group.directory.join(version.limit);
         fs::write(&limit, bytes.to_string()).with_context(|| limit.display().to_string())?;
         Ok(group)
     }
 
-    /// A command that puts itself into the group before it becomes the program.
+    /// Wraps `command` in a shell that joins the cgroup and then execs it.
     #[must_use]
     pub fn wrapped(&self, command: &[String]) -> Vec<String> {
         let enter = format!("echo $$ >{}/cgroup.procs && exec \"$@\"", self.directory.display());
@@ -87,11 +89,11 @@ impl MemoryLimit {
         shell.into_iter().chain(command.iter().cloned()).collect()
     }
 
-    /// What was used until now.
+    /// Reads the cgroup's memory usage.
     ///
     /// # Errors
     ///
-    /// The group's files are missing, or not as they should be.
+    /// Fails if the cgroup's files are missing or malformed.
     pub fn usage(&self) -> anyhow::Result<GroupUsage> {
         let read = |name: &str| {
             let path = self.directory.join(name);
@@ -102,8 +104,9 @@ impl MemoryLimit {
             let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' '));
             value.and_then(|value| value.trim().parse::<u64>().ok())
         };
+
         Ok(GroupUsage {
-            // Older kernels do not keep the peak.
+            // Older kernels do not track the peak.
             peak: read(self.version.peak).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(0),
             anonymous: number(&stat, self.version.anonymous).context("memory.stat")?,
             cached: number(&stat, self.version.cached).context("memory.stat")?,

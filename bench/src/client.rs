@@ -1,4 +1,4 @@
-//! librdkafka, set up as our loads need it.
+//! librdkafka configuration and helpers for the load generators.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -12,10 +12,10 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
-/// How many of a client's complaints are shown.
+/// The maximum number of errors printed per client.
 const SHOWN: u32 = 3;
 
-/// Prints the errors of a client, up to a bound: the client reports a broker that is away at every attempt.
+/// Prints only a client's first few errors, because librdkafka reports an unreachable broker on every retry.
 #[derive(Debug, Default)]
 pub struct Complaints {
     who: String,
@@ -23,13 +23,13 @@ pub struct Complaints {
 }
 
 impl Complaints {
-    /// For the client that `who` names.
+    /// Creates a logger that prefixes each error with `client_name`.
     #[must_use]
     pub fn of(who: String) -> Self {
         Self { who, count: AtomicU32::new(0) }
     }
 
-    /// Prints one more error, unless enough were printed.
+    /// Prints an error, unless the limit has been reached.
     pub fn say(&self, complaint: &str) {
         let before = self.count.fetch_add(1, Ordering::Relaxed);
         if before < SHOWN {
@@ -60,11 +60,11 @@ pub struct Target {
     pub settings: Vec<(String, String)>,
 }
 
-/// `key=value` of the command line.
+/// Parses a `key=value` command-line argument.
 ///
 /// # Errors
 ///
-/// Where there is no `=`.
+/// Fails if there is no `=`.
 pub fn pair(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or_else(|| format!("{text}: must be key=value"))?;
     Ok((key.trim().to_owned(), value.trim().to_owned()))
@@ -76,7 +76,7 @@ impl Target {
     pub fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", &self.bootstrap);
-        // Clients find a node that comes back within a second.
+        // Reconnect to a restarted broker within a second.
         config.set("reconnect.backoff.ms", "50").set("reconnect.backoff.max.ms", "1000");
         for (key, value) in &self.settings {
             config.set(key, value);
@@ -84,19 +84,22 @@ impl Target {
         config
     }
 
-    /// TLS for connections without librdkafka, from its keys `ssl.ca.location`, `ssl.certificate.location`
-    /// and `ssl.key.location`. Each connection shakes hands in full, as a client of its own would.
+    /// Builds the TLS config for raw connections from librdkafka's `ssl.ca.location`,
+    /// `ssl.certificate.location` and `ssl.key.location`. Each connection does a full handshake, as a
+    /// separate client would.
     ///
     /// # Errors
     ///
-    /// A file cannot be read.
+    /// Fails if a file cannot be read.
     pub fn tls(&self) -> anyhow::Result<Option<Arc<rustls::ClientConfig>>> {
         let file = |key: &str| self.settings.iter().find(|(name, _)| name == key).map(|(_, path)| path);
         let certificates =
             |path: &String| CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
+
         let Some(authorities) = file("ssl.ca.location") else { return Ok(None) };
         let mut roots = rustls::RootCertStore::empty();
         roots.add_parsable_certificates(certificates(authorities)?);
+
         let config = rustls::ClientConfig::builder().with_root_certificates(roots);
         let mut config = match file("ssl.certificate.location").zip(file("ssl.key.location")) {
             Some((own, key)) => {
@@ -108,11 +111,11 @@ impl Target {
         Ok(Some(Arc::new(config)))
     }
 
-    /// A consumer that joins no group: [`assign`] gives it its partitions.
+    /// Creates a consumer that joins no group. Use [`assign`] to set its partitions.
     ///
     /// # Errors
     ///
-    /// A setting that librdkafka does not know.
+    /// Fails if librdkafka rejects a property.
     pub fn reader(&self, who: &str) -> anyhow::Result<BaseConsumer<Complaints>> {
         let mut config = self.config();
         config.set("group.id", format!("{who}-unused")).set("enable.auto.commit", "false");
@@ -121,12 +124,12 @@ impl Target {
         BaseConsumer::from_config_and_context(&config, Complaints::of(who.to_owned())).context("consumer")
     }
 
-    /// Makes a topic, or takes the one that is there. Returns its number of partitions once each has a
-    /// leader.
+    /// Creates the topic unless it exists, waits until every partition has a leader, and returns the
+    /// partition count.
     ///
     /// # Errors
     ///
-    /// Where that takes more than a minute.
+    /// Times out after a minute.
     pub fn topic(&self, topic: &Topic) -> anyhow::Result<i32> {
         let end = Instant::now() + Duration::from_secs(60);
         let mut last = anyhow::anyhow!("no response");
@@ -137,6 +140,7 @@ impl Target {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
+
         Err(last.context(format!("topic {}", topic.name)))
     }
 
@@ -151,6 +155,7 @@ impl Target {
             |wanted, (key, value)| wanted.set(key, value),
         );
         let options = AdminOptions::new().request_timeout(Some(Duration::from_secs(10)));
+
         let answers = futures::executor::block_on(self.admin()?.create_topics([&wanted], &options))?;
         match answers.into_iter().next() {
             Some(Ok(_)) | Some(Err((_, rdkafka::types::RDKafkaErrorCode::TopicAlreadyExists))) => Ok(()),
@@ -163,7 +168,7 @@ impl Target {
     ///
     /// # Errors
     ///
-    /// What the broker says.
+    /// Returns the broker's error.
     pub fn delete(&self, topic: &str) -> anyhow::Result<()> {
         let options = AdminOptions::new().request_timeout(Some(Duration::from_secs(10)));
         let answers = futures::executor::block_on(self.admin()?.delete_topics(&[topic], &options))?;
@@ -177,30 +182,31 @@ impl Target {
         let metadata = self.admin()?.inner().fetch_metadata(Some(topic), Duration::from_secs(10))?;
         let found =
             metadata.topics().iter().find(|found| found.name() == topic).context("not in the metadata")?;
+
         let led = found.partitions().iter().filter(|partition| partition.leader() >= 0).count();
         anyhow::ensure!(led > 0 && led == found.partitions().len(), "partitions have no leader yet");
         Ok(i32::try_from(led)?)
     }
 }
 
-/// A topic to be made.
+/// A topic to create.
 #[derive(Debug, Clone)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
-    /// Its number of partitions, if it is not there yet.
+    /// The partition count. Ignored if the topic exists.
     pub partitions: i32,
-    /// Replicas of each.
+    /// The replication factor.
     pub replication: i32,
-    /// Its configuration.
+    /// Topic-level properties.
     pub configs: Vec<(String, String)>,
 }
 
-/// The first and the next offset of each partition.
+/// Returns the low and high watermarks of each partition.
 ///
 /// # Errors
 ///
-/// Where a partition has not answered by `end`.
+/// Fails if a partition's offsets are still unavailable at `deadline`.
 pub fn watermarks<C: ConsumerContext>(
     reader: &BaseConsumer<C>,
     topic: &str,
@@ -216,8 +222,8 @@ pub fn watermarks<C: ConsumerContext>(
                         return Err(error).with_context(|| format!("offsets of {topic}-{partition}"));
                     }
                     Err(_) => {
-                        // librdkafka keeps its metadata for minutes. A partition whose leader it has
-                        // forgotten stays "unknown" until somebody asks for the topic's metadata again.
+                        // librdkafka caches metadata for minutes. Once it drops a partition's leader, the
+                        // partition stays "unknown" until the topic's metadata is requested again.
                         let _ = reader.fetch_metadata(Some(topic), Duration::from_secs(5));
                         std::thread::sleep(Duration::from_millis(50));
                     }
@@ -227,11 +233,11 @@ pub fn watermarks<C: ConsumerContext>(
         .collect()
 }
 
-/// Tells a reader which partitions to read, and from which offsets.
+/// Assigns partitions and their start offsets to a consumer.
 ///
 /// # Errors
 ///
-/// What librdkafka says.
+/// Returns librdkafka's error.
 pub fn assign<C: ConsumerContext>(
     reader: &BaseConsumer<C>,
     topic: &str,

@@ -1,4 +1,4 @@
-//! `ottla-bench`: Apache Kafka and ours in turn, under the same load.
+//! `ottla-bench`: runs Apache Kafka and Ottla alternately under the same load.
 
 use std::process::ExitCode;
 
@@ -75,6 +75,7 @@ fn main() -> ExitCode {
         Command::Strain(options) => strain::run(&options).map(|rows| print!("{}", strain::table(&rows))),
         Command::Targets(options) => targets::run(&options),
     };
+
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -1,5 +1,5 @@
-//! `ottla-verify`: writes a load and judges whether the log holds it. It prints JSON and exits with 0 if all
-//! is well, with 1 if not, and with 2 if it could not judge.
+//! `ottla-verify`: produces records and verifies that the log contains them. Prints JSON, and exits with 0 if
+//! the verification passes, 1 if it fails, and 2 if it could not run.
 
 use std::process::ExitCode;
 
@@ -24,6 +24,7 @@ fn main() -> ExitCode {
         println!("{}", serde_json::to_string(&summary)?);
         Ok(summary.good)
     });
+
     match done {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),

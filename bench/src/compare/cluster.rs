@@ -1,4 +1,4 @@
-//! The nodes of one cluster, each a process. The CPU time and memory that they use are added up.
+//! A cluster of node processes, whose CPU time and memory usage are summed.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,11 +14,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Formats so many nodes in directories below `home`.
+    /// Formats `nodes` nodes in directories derived from `home`.
     ///
     /// # Errors
     ///
-    /// Where the format command fails; the error holds its output.
+    /// Fails if the format command fails. The error includes its output.
     pub fn format(
         kind: Kind,
         home: &Path,
@@ -45,30 +45,31 @@ impl Cluster {
         Ok(Self { nodes: nodes.collect::<Result<_, _>>()? })
     }
 
-    /// Its nodes.
+    /// Iterates over the nodes.
     pub fn nodes(&mut self) -> impl Iterator<Item = &mut Node> {
         self.nodes.iter_mut()
     }
 
-    /// Starts all nodes, on one CPU if one is named. They are not ready when this returns.
+    /// Starts all nodes, pinned to `cpu` if given. Does not wait until they are ready.
     ///
     /// # Errors
     ///
-    /// Where the program cannot be started.
+    /// Fails if a process cannot be spawned.
     pub fn start(&mut self, cpu: Option<usize>) -> anyhow::Result<()> {
         self.nodes().try_for_each(|node| node.start(cpu))
     }
 
-    /// Ends the nodes. A single one is asked to stop. Of several all are killed, because the last ones could
-    /// not stop cleanly without a quorum.
+    /// Stops the cluster. A single node shuts down gracefully. Multiple nodes are killed, because the last
+    /// ones could not shut down cleanly without a quorum.
     ///
     /// # Errors
     ///
-    /// A node had ended by itself, or does not stop.
+    /// Fails if a node has already exited, or does not stop.
     pub fn stop(&mut self) -> anyhow::Result<()> {
         if let [node] = self.nodes.as_mut_slice() {
             return node.stop();
         }
+
         self.pids()?;
         self.nodes().for_each(Node::kill);
         Ok(())
@@ -78,12 +79,12 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// The cluster has no nodes.
+    /// Fails if the cluster has no nodes.
     pub fn first(&self) -> anyhow::Result<SocketAddr> {
         Ok(self.nodes.first().context("a cluster without a node")?.address())
     }
 
-    /// The addresses of all nodes, as clients take them in `bootstrap.servers`.
+    /// The addresses of all nodes, formatted for `bootstrap.servers`.
     #[must_use]
     pub fn bootstrap(&self) -> String {
         self.nodes.iter().map(|node| node.address().to_string()).collect::<Vec<_>>().join(",")
@@ -93,7 +94,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Where a node does not run; the error holds the end of its log.
+    /// Fails if a node is not running. The error includes the tail of its log.
     pub fn pids(&mut self) -> anyhow::Result<Vec<u32>> {
         self.nodes().map(Node::pid).collect()
     }
@@ -102,7 +103,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Where a node does not run.
+    /// Fails if a node is not running.
     pub fn cpu_seconds(&mut self) -> anyhow::Result<f64> {
         self.nodes().map(|node| usage::cpu_seconds(node.pid()?)).sum()
     }

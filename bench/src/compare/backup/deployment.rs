@@ -118,13 +118,16 @@ impl BackedUpBroker {
         self.wait_for_point_after(newest)?;
         let before = self.bucket.list("points")?.len();
         self.bucket.minio.proxy.take_traffic();
+
         let (result, bytes) = load(&mut self.broker)?;
         let points_under_load = self.bucket.list("points")?.len() - before;
         self.wait_until_backed_up()?;
+
         let traffic = self.bucket.minio.proxy.take_traffic();
         let points = self.bucket.list("points")?.len() - before;
         let puts = traffic.puts;
         let uploaded = traffic.uploaded as f64;
+
         ensure!(bytes > 0.0 && uploaded >= bytes, "produced {bytes:.0} bytes, but uploaded {uploaded}");
         ensure!(points > 0 && puts > points as u64, "counted {points} points and {puts} PUTs");
         Ok((result, BackupWork { points, points_under_load, puts, uploaded_per_byte: uploaded / bytes }))
@@ -147,9 +150,11 @@ impl BackedUpBroker {
         let address = self.broker.node()?.http_address();
         let mut socket = TcpStream::connect(address)?;
         let mut response = String::new();
+
         socket.set_read_timeout(Some(READY))?;
         socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
         socket.read_to_string(&mut response)?;
+
         let value = response.lines().find_map(|line| line.strip_prefix(NEWEST_POINT));
         Ok(value.context("the broker has no backup metrics; check --ottla")?.parse()?)
     }

@@ -106,6 +106,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
         (options.latency_rate, options.puts_rate, options.partitions, options.backup_mb) = (1, 1, 300, 5);
         options.upload_mb = 50;
     }
+
     let options = &options;
     let mut shared = None;
     Report::collect(&options.output, "backup", &options.measures, |measure, report| {
@@ -117,6 +118,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
             Measure::Recovery => restore::recovery,
             Measure::Download => restore::download,
         };
+
         let write = || restore::StoredBackup::write(options, "small", options.backup_mb);
         let small = shared.take().map_or_else(write, Ok)?;
         measure(options, shared.insert(small), report)

@@ -22,6 +22,7 @@ pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<
     for _ in 0..options.pairs {
         let (without, _) = produce(options, &mut plain)?;
         let (with, work) = backed_up.run(|broker| produce(options, broker))?;
+
         let sides = [&with, &without];
         report.pair("latency: p99 ms, with backup / without", sides.map(|it| it.outcome.latency.p99_ms));
         report.pair("latency: p50 ms", sides.map(|it| it.outcome.latency.p50_ms));
@@ -49,6 +50,7 @@ pub(super) fn transactions(options: &Options, report: &mut Report) -> anyhow::Re
         }
         Ok(())
     };
+
     // Later measures must not inherit the affinity.
     std::thread::scope(|scope| join(scope.spawn(pairs)))
 }
@@ -68,9 +70,11 @@ fn produce(options: &Options, broker: &mut Broker) -> anyhow::Result<(Phase, f64
     let rate = options.latency_rate;
     let command = format!("pour --topic={TOPIC} --rate={rate} --seconds={seconds} --ramp={RAMP_SECONDS}");
     let arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
+
     let phase =
         Phase::of(&mut broker.cluster, &arguments, None, broker.home.path(), f64::from(seconds + 120))?;
     ensure!(phase.outcome.failed == 0, "failed to produce {} records", phase.outcome.failed);
+
     let bytes = phase.outcome.bytes as f64;
     Ok((phase, bytes))
 }

@@ -23,17 +23,20 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
     let run = |side: &mut BackedUpBroker, partitions| {
         side.run(|broker| produce(options, broker, partitions, bytes))
     };
+
     for _ in 0..options.pairs {
         let sides = std::thread::scope(|scope| {
             let baseline = scope.spawn(|| run(&mut few, FEW_PARTITIONS.into()));
             anyhow::Ok([run(&mut many, options.partitions)?, join(baseline)?])
         })?;
+
         let rates = sides.each_ref().map(|it| it.0);
         let work = sides.each_ref().map(|it| &it.1);
         report.pair("puts: PUTs, many partitions / 100", work.map(|it| it.puts as f64));
         report.pair("puts: points", work.map(|it| it.points as f64));
         report.pair("puts: bytes uploaded per byte produced", work.map(|it| it.uploaded_per_byte));
         report.pair("puts: MB/s produced", rates);
+
         if rates.iter().any(|rate| *rate < 0.95 * f64::from(options.puts_rate)) {
             report.warn("puts: a producer fell behind".to_owned());
         }
@@ -62,6 +65,7 @@ fn produce(options: &Options, broker: &Broker, partitions: i32, bytes: f64) -> a
         ..Record::default()
     });
     let mut batches = (0..partitions).cycle().zip(std::iter::repeat(batch.build()));
+
     let start = Instant::now();
     let mut sent = 0.0;
     while sent < bytes {
@@ -70,5 +74,6 @@ fn produce(options: &Options, broker: &Broker, partitions: i32, bytes: f64) -> a
         let due = Duration::try_from_secs_f64(sent / MB / f64::from(options.puts_rate))?;
         std::thread::sleep(due.saturating_sub(start.elapsed()));
     }
+
     Ok((sent / MB / start.elapsed().as_secs_f64(), sent))
 }

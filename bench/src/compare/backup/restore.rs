@@ -42,6 +42,7 @@ pub(super) fn download(options: &Options, backup: &StoredBackup, report: &mut Re
         let raw = backup.raw_rate(options)?;
         let [received, synced, with_start] =
             backup.time_download(options)?.map(|seconds| backup.log_bytes as f64 / MB / seconds);
+
         report.pair("download: MB/s, restore / raw GETs", [synced, raw]);
         report.pair("download: MB/s without the final sync", [received, raw]);
         report.pair("download: MB/s from the broker's start", [with_start, raw]);
@@ -53,11 +54,14 @@ impl StoredBackup {
     pub fn write(options: &Options, name: &str, megabytes: u32) -> anyhow::Result<Self> {
         let mut source = BackedUpBroker::start(options, name, Side::Measured, None)?;
         source.bucket.minio.proxy.set_delay(0);
+
         let partition = Partition::write(&mut source.broker.cluster, TOPIC, megabytes, SEGMENT_BYTES)?;
         source.wait_until_backed_up()?;
+
         let log_bytes: u64 = segments(&partition.directory)?.values().sum();
         let uploaded = source.bucket.minio.proxy.take_traffic().uploaded;
         ensure!(uploaded >= log_bytes, "the log has {log_bytes} bytes, but only {uploaded} were uploaded");
+
         source.bucket.minio.proxy.set_delay(options.delay_ms);
         Ok(Self { end_offset: partition.end_offset()?, log_bytes, bucket: source.bucket })
     }
@@ -67,12 +71,14 @@ impl StoredBackup {
         let Bucket { client, runtime, minio } = &self.bucket;
         // A killed broker leaves its plan behind.
         runtime.block_on(client.delete(&self.bucket.list("restores")?))?;
+
         let mut properties = minio.properties("ottla.restore.store.");
         properties.push(("ottla.restore.brokers".to_owned(), "1".to_owned()));
         let mut broker = Broker::format(options, Side::Measured, NEW_CLUSTER_ID, &properties)?;
         let node = broker.node()?;
         let partition =
             Partition { topic: TOPIC.into(), leader: node.address(), directory: directory(node, TOPIC) };
+
         minio.proxy.take_traffic();
         let start = Instant::now();
         node.start(None)?;
@@ -85,6 +91,7 @@ impl StoredBackup {
         let acknowledged = first_ack::wait(partition.leader, TOPIC, start + READY);
         broker.cluster.pids().and(acknowledged)?;
         let produced = start.elapsed().as_secs_f64();
+
         let mut reader = CheckingReader::open(&partition, FETCH_BYTES)?;
         // Until the replica has the restore plan, a fetch can fail.
         wait_for("offset 0", || match reader.fetch(&mut 0) {
@@ -92,6 +99,7 @@ impl StoredBackup {
             bytes => Ok(bytes? > 0),
         })?;
         let fetched = start.elapsed().as_secs_f64();
+
         let end = partition.end_offset()?;
         ensure!(end > self.end_offset, "the restored log ends at {end}, not after {}", self.end_offset);
         Ok((produced, fetched))
@@ -107,6 +115,7 @@ impl StoredBackup {
         let is_complete =
             || segments(&partition.directory).is_ok_and(|it| it.values().sum::<u64>() >= self.log_bytes);
         let staging = partition.directory.join("restore");
+
         let mut bytes = 0;
         let began = time_of("the download to start", &mut || staging.exists() || is_complete())?;
         ensure!(!is_complete(), "the download was too short to time; raise --backup-mb");
@@ -115,6 +124,7 @@ impl StoredBackup {
             bytes >= self.log_bytes
         })?;
         let synced = time_of("the restored segments", &mut || is_complete() && !staging.exists())?;
+
         CheckingReader::open(&partition, FETCH_BYTES)?.read(0..self.end_offset)?;
         Ok([received - began, synced - began, synced])
     }

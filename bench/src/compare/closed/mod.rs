@@ -1,4 +1,5 @@
-//! What a closed listener costs: TLS beside Apache Kafka's, and access control beside none.
+//! Measures the overhead of a secured listener: TLS compared with Apache Kafka's, and SCRAM with ACLs
+//! compared with no access control.
 
 mod server;
 
@@ -10,11 +11,11 @@ use super::phase::Phase;
 use super::results::{median, spread};
 use super::{Kind, Programs};
 
-/// Clients that connect at once.
+/// The number of clients in a connection storm.
 const CLIENTS: usize = 5000;
-/// MB/s of the loads at a rate.
+/// The rate of the fixed-rate loads, in MB/s.
 const RATE: u32 = 20;
-/// A flood in the batches of Java's producer, unless it is told otherwise (`batch.size`).
+/// A `flood` load with the Java producer's default `batch.size`.
 const SMALL_FLOOD: &str = "flood --batch=16384";
 
 /// What to run.
@@ -43,21 +44,23 @@ pub struct Options {
     pub tmpfs: PathBuf,
 }
 
-/// Measures, and returns a table in Markdown.
+/// Runs the benchmark and returns a Markdown table.
 ///
 /// # Errors
 ///
-/// Where a broker or a load fails, or takes too long.
+/// Fails if a broker or a load generator fails or times out.
 pub fn run(options: &Options) -> anyhow::Result<String> {
     let mut table = Table::default();
     if !options.without_tls {
         encryption(options, &mut table)?;
     }
+
     let mut guarded = Server::guarded(options, 0)?;
     let open = Server::open(options, 1)?;
     guarded.load("pour", Listener::Plain, 1, 1.0)?;
     guarded.make_entries(1000)?;
     side_by_side("SCRAM and 1,000 ACLs / neither", (guarded, Listener::Scram), open, options, &mut table)?;
+
     if let Some(before) = &options.before {
         let programs = Programs { ottla: Some(before.clone()), ..options.programs.clone() };
         let before = Server::open(&Options { programs, ..options.clone() }, 1)?;
@@ -69,16 +72,18 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
             &mut table,
         )?;
     }
+
     Ok(table.text())
 }
 
-/// Both brokers in turn, each on one CPU, with TLS 1.3 and client certificates.
+/// Measures both brokers alternately, each on one CPU, with TLS 1.3 and client certificates.
 fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
     let mut ours = Server::encrypted(Kind::Ottla, options, 0)?;
     let mut apache = Server::encrypted(Kind::Apache, options, 1)?;
     for (load, rate) in [("flood", 0), (SMALL_FLOOD, 0), ("pour", RATE)] {
         apache.load(load, Listener::Tls, rate, options.warm_up / 3.0)?;
     }
+
     for _ in 0..options.rounds {
         let mut both = |load, rate| -> anyhow::Result<[Phase; 2]> {
             Ok([
@@ -86,15 +91,18 @@ fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
                 apache.load(load, Listener::Tls, rate, options.seconds)?,
             ])
         };
+
         let steady = both("pour", RATE)?;
         let peak = both("flood", 0)?.map(|it| it.outcome.rate);
         let small = both(SMALL_FLOOD, 0)?.map(|it| it.outcome.rate);
         table.note_steady("TLS, Ottla / Apache", &steady);
         table.note("TLS, Ottla / Apache: peak, MB/s", peak);
         table.note("TLS, Ottla / Apache: peak in batches of 16 KiB, MB/s", small);
+
         let plain = ours.load("flood", Listener::Plain, 0, options.seconds)?;
         table.note("Ottla, TLS / plain text: peak, MB/s", [peak[0], plain.outcome.rate]);
     }
+
     table.note(
         "TLS, Ottla / Apache: 5,000 clients connect, s",
         [ours.storm(CLIENTS)?, apache.storm(CLIENTS)?],
@@ -102,8 +110,8 @@ fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Two nodes under the same load at the same time, so that whatever disturbs one disturbs the other. Runs in
-/// turn differ by more than the few percent in question.
+/// Runs the same load on two nodes concurrently, so that noise affects both equally. Alternating runs vary by
+/// more than the few percent being measured.
 fn side_by_side(
     title: &str,
     (mut one, listener): (Server, Listener),
@@ -118,10 +126,12 @@ fn side_by_side(
             Ok([first.join().map_err(|_| anyhow::anyhow!("a load's thread panicked"))??, second])
         })
     };
+
     for _ in 0..options.rounds {
         table.note_steady(title, &both("pour", RATE)?);
     }
-    // The flood knows no SASL.
+
+    // `flood` does not support SASL.
     for _ in (0..options.rounds).filter(|_| listener == Listener::Plain) {
         table.note(
             &format!("{title}: peak on a shared CPU, MB/s"),
@@ -131,7 +141,7 @@ fn side_by_side(
     Ok(())
 }
 
-/// Pairs of figures, by what they measure.
+/// Pairs of measurements, grouped by row label.
 #[derive(Default)]
 struct Table(Vec<(String, Vec<[f64; 2]>)>);
 
@@ -164,6 +174,7 @@ impl Table {
                 cell(|it| it[0] / it[1])
             );
         }
+
         text
     }
 }

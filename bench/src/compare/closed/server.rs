@@ -1,4 +1,5 @@
-//! One node with an open listener and maybe a closed one, and the loads on them.
+//! A single node with a plaintext listener and an optional secured listener, and the loads that run against
+//! it.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -19,14 +20,14 @@ use crate::compare::phase::Phase;
 use crate::compare::{BOUNDED, BROKER_CPU, Cluster, GENERATOR_CPU, Kind, Programs};
 use crate::connection::Connection;
 
-/// Ports of one node: three as always, then that of the closed listener.
+/// Ports per node: the usual three, followed by the secured listener's port.
 const PORTS: u16 = 4;
-/// Handshakes that are under way in a storm.
+/// The number of concurrent handshakes in a connection storm.
 const AT_ONCE: usize = 250;
-/// The user's name, its password, and its topic.
+/// Used as the user name, the password and the topic name.
 const NAME: &str = "bench";
 
-/// How a load comes in.
+/// The listener that a load generator connects to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Listener {
     Plain,
@@ -41,12 +42,12 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Ours with nothing closed. Nodes that run together have different `place`s.
+    /// Starts Ottla without security. Concurrent nodes need distinct values of `slot`.
     pub(super) fn open(options: &Options, place: u16) -> anyhow::Result<Self> {
         Self::start(Kind::Ottla, options, place, None, &[])
     }
 
-    /// Ours with SCRAM and the authorizer.
+    /// Starts Ottla with SCRAM and the authorizer.
     pub(super) fn guarded(options: &Options, place: u16) -> anyhow::Result<Self> {
         let settings = [
             ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
@@ -56,7 +57,7 @@ impl Server {
         Self::start(Kind::Ottla, options, place, Some("SASL_PLAINTEXT"), &settings)
     }
 
-    /// With TLS. Node and clients show the same certificate.
+    /// Starts a node with TLS. The node and its clients present the same certificate.
     pub(super) fn encrypted(kind: Kind, options: &Options, place: u16) -> anyhow::Result<Self> {
         let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
         let pem = made.signing_key.serialize_pem() + &made.cert.pem();
@@ -70,8 +71,10 @@ impl Server {
             ("ssl.client.auth", "required"),
             ("ssl.enabled.protocols", "TLSv1.3"),
         ];
+
         let files = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+
         let server = Self::start(kind, options, place, Some("SSL"), &settings)?;
         std::fs::write(server.home.join("both.pem"), pem)?;
         Ok(server)
@@ -98,16 +101,19 @@ impl Server {
             ("log.retention.check.interval.ms", "1000"),
             ("log.initial.task.delay.ms", "1000"),
         ];
+
         let home =
             std::path::absolute(&options.tmpfs)?.join(format!("ottla-bench-{}-{place}", std::process::id()));
         std::fs::create_dir_all(&home)?;
+
         let programs = Programs { port, ..options.programs.clone() };
         let mut cluster = Cluster::format(kind, &home, &programs, 1, &[&common, more].concat())?;
         cluster.start(Some(BROKER_CPU))?;
         Ok(Self { cluster, home })
     }
 
-    /// Makes the user, and so many entries for it. Half of them are prefixes; one allows its topic.
+    /// Creates the user and `count` ACLs for it. Half of the ACLs are prefixed, and one allows access to the
+    /// topic.
     pub(super) fn make_entries(&self, count: usize) -> anyhow::Result<()> {
         let mut admin = Connection::open(self.cluster.first()?, NAME)?;
         let user = ScramCredentialUpsertion {
@@ -121,6 +127,7 @@ impl Server {
             ..Default::default()
         };
         admin.call(&AlterUserScramCredentialsRequest { upsertions: vec![user], ..Default::default() }, 0)?;
+
         let topic = 2;
         let all = 2;
         let allow = 3;
@@ -136,6 +143,7 @@ impl Server {
             permission_type: allow,
             ..Default::default()
         };
+
         let made = admin.call(
             &CreateAclsRequest { creations: (0..count).map(entry).collect(), ..Default::default() },
             3,
@@ -163,6 +171,7 @@ impl Server {
                 ("sasl.password", NAME),
             ],
         };
+
         let bootstrap = format!("127.0.0.1:{}", self.cluster.first()?.port() + PORTS - 1);
         Ok(Target {
             bootstrap,
@@ -170,7 +179,8 @@ impl Server {
         })
     }
 
-    /// Runs `pour` or `flood`, which flags may follow, with values of 1 KiB, at so many MB/s.
+    /// Runs a load with 1 KiB values at `rate` MB/s. `load` is `pour` or `flood`, optionally followed by
+    /// flags.
     pub(super) fn load(
         &mut self,
         load: &str,
@@ -185,13 +195,15 @@ impl Server {
         let mut arguments: Vec<_> = words.split(' ').map(str::to_owned).collect();
         arguments.extend(BOUNDED.map(|config| format!("--topic-config={config}")));
         arguments.extend(settings.iter().map(|(key, value)| format!("--client={key}={value}")));
+
         let phase =
             Phase::of(&mut self.cluster, &arguments, Some(GENERATOR_CPU), &self.home, seconds + 120.0)?;
         anyhow::ensure!(phase.outcome.failed == 0, "{} records have failed", phase.outcome.failed);
         Ok(phase)
     }
 
-    /// Seconds until so many clients have shaken hands and have their metadata. All stay connected.
+    /// Returns the seconds until all clients have completed the TLS handshake and fetched metadata. They all
+    /// stay connected until then.
     pub(super) fn storm(&self, clients: usize) -> anyhow::Result<f64> {
         let target = self.target(Listener::Tls)?;
         let address = target.bootstrap.parse::<SocketAddr>()?;
@@ -202,6 +214,7 @@ impl Server {
             connection.call(&MetadataRequest::default(), 9)?;
             Ok(connection)
         };
+
         let began = Instant::now();
         let _connected = std::thread::scope(|scope| {
             let some = || (0..clients / AT_ONCE).map(connect).collect::<anyhow::Result<Vec<_>>>();

@@ -1,5 +1,6 @@
-//! Loads of consumer groups (KIP-848). Members send heartbeats when the broker says, and at once after their
-//! partitions have changed, as Java's and librdkafka's do. They give up and take up partitions in no time.
+//! Consumer group workloads (KIP-848). Like the Java and librdkafka consumers, members heartbeat at the
+//! broker's interval, and immediately after an assignment change. They revoke and accept partitions
+//! instantly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -14,13 +15,13 @@ use crate::connection::Connection;
 const WIDE: &str = "wide";
 const PARTITIONS: usize = 900;
 const MEMBERS: usize = 100;
-/// Between two members that start.
+/// The delay between member starts.
 const START_PACE: Duration = Duration::from_millis(20);
-/// Between two members that restart.
+/// The delay between member restarts.
 const RESTART_PACE: Duration = Duration::from_millis(100);
 const GROUPS: usize = 1_000;
 const GROUP_MEMBERS: usize = 10;
-/// How long many groups take to come to rest, and then how long they are measured.
+/// The duration of each phase of `many_groups`: first the groups stabilize, then they idle.
 const PHASE: Duration = Duration::from_secs(30);
 
 /// A group grows from one member to a hundred. Then each of them is replaced, at a fixed pace.
@@ -29,10 +30,12 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
     if target.round == 0 {
         create(target.address, WIDE, i32::try_from(PARTITIONS)?)?;
     }
+
     let group = Str::from(format!("wide-{}", target.round));
     let mut members = Members::new(target, WIDE)?;
     members.join(&group, 0);
     members.until_shared()?;
+
     let growing = members.measured(&format!("1 to {MEMBERS} members"), |members| {
         (1..MEMBERS).try_for_each(|at| {
             members.join(&group, at);
@@ -42,6 +45,7 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
     let restarting = members.measured("their restart at a fixed pace", |members| {
         members.replace_all(&group, |members| members.run_for(RESTART_PACE))
     })?;
+
     (MEMBERS..2 * MEMBERS).try_for_each(|at| members.leave(at))?;
     Ok([growing, restarting].concat())
 }
@@ -50,19 +54,22 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
 pub(super) fn rolling_restart(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(0)?;
     create(target.address, WIDE, i32::try_from(PARTITIONS)?)?;
+
     let group = Str::from_static("rolled");
     let mut members = Members::new(target, WIDE)?;
     (0..MEMBERS).for_each(|at| members.join(&group, at));
     members.until_shared()?;
+
     members.measured(&format!("rolling restart of {MEMBERS} members"), |members| {
         members.replace_all(&group, Members::until_shared)
     })
 }
 
-/// A thousand groups form at once, and then rest.
+/// Forms a thousand groups concurrently, and then leaves them idle.
 pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
     const CLIENTS: usize = 8;
     target.find_coordinator(0)?;
+
     let mut clients = (0..CLIENTS).map(|_| Members::new(target, TOPIC)).collect::<Result<Vec<_>, _>>()?;
     for (group, client) in (0..GROUPS).zip((0..CLIENTS).cycle()) {
         let name = Str::from(format!("small-{group}"));
@@ -71,12 +78,14 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
             .into_iter()
             .for_each(|it| (0..GROUP_MEMBERS).for_each(|at| it.join(&name, group * GROUP_MEMBERS + at)));
     }
+
     let what = format!("{GROUPS} groups of {GROUP_MEMBERS}");
     let mut figures = Figures::new();
     for phase in ["form", "rest"] {
         let (_, _, cpu) = target.together(clients.iter_mut().collect(), |members| members.run_for(PHASE))?;
         figures.push((format!("CPU-s while {what} {phase} for {PHASE:?}"), cpu));
     }
+
     figures.push((format!("RSS MB with {what}"), target.resident_mb()?));
     Ok(figures)
 }
@@ -87,11 +96,11 @@ struct Member {
     epoch: i32,
     topic_id: Uuid,
     partitions: BTreeSet<i32>,
-    /// The broker knows which partitions it has.
+    /// Whether the member has reported its current partitions to the coordinator.
     has_told: bool,
 }
 
-/// Members on one connection, and the time in which their partitions are read by nobody.
+/// Group members that share a connection. Tracks how long partitions have no owner.
 struct Members {
     connection: Connection,
     topic: &'static str,
@@ -107,18 +116,21 @@ impl Members {
         Ok(Self { connection: target.connect()?, topic, members, due, unread_since, gaps })
     }
 
-    /// How long a change takes until the partitions are shared evenly, and what goes unread meanwhile.
+    /// Applies `change`. Measures the time until the assignment is balanced, and how long partitions have no
+    /// owner.
     fn measured(
         &mut self,
         what: &str,
         change: impl FnOnce(&mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<Figures> {
-        // Long enough for every broker to take the group for calm.
+        // Long enough for either broker to consider the group settled.
         self.run_for(Duration::from_secs(12))?;
         self.gaps.clear();
+
         let began = Instant::now();
         change(self)?;
         self.until_shared()?;
+
         let longest = self.gaps.iter().max().copied().unwrap_or_default();
         Ok(vec![
             (format!("{what}: s until all are stable"), began.elapsed().as_secs_f64()),
@@ -139,7 +151,7 @@ impl Members {
         insist(&mut self.connection, &request, 1, |it| it.error_code).map(drop)
     }
 
-    /// Each member leaves and a new one joins. Then `pause` says when the next one does.
+    /// Replaces the members one by one, calling `pause` after each.
     fn replace_all(&mut self, group: &Str, pause: fn(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         (0..MEMBERS).try_for_each(|at| {
             self.leave(at)?;
@@ -165,6 +177,7 @@ impl Members {
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
             self.heartbeat(at)?;
         }
+
         std::thread::sleep(end.saturating_duration_since(Instant::now()));
         Ok(())
     }
@@ -174,6 +187,7 @@ impl Members {
         let answer = insist(&mut self.connection, &request(member, at, self.topic), 1, |it| it.error_code)?;
         let now = Instant::now();
         (member.epoch, member.has_told) = (answer.member_epoch, true);
+
         if let Some(assignment) = answer.assignment {
             let topic = assignment.topic_partitions.into_iter().next().unwrap_or_default();
             let partitions: BTreeSet<i32> = topic.partitions.into_iter().collect();
@@ -184,6 +198,7 @@ impl Members {
             member.has_told = partitions == member.partitions;
             (member.topic_id, member.partitions) = (topic.topic_id, partitions);
         }
+
         let rest = if member.has_told { answer.heartbeat_interval_ms.unsigned_abs() } else { 0 };
         self.due.insert((now + Duration::from_millis(rest.into()), at));
         Ok(())
@@ -194,6 +209,7 @@ fn request(member: &Member, at: usize, topic: &'static str) -> ConsumerGroupHear
     let joins = member.epoch == 0;
     let partitions = Vec::from_iter(member.partitions.iter().copied());
     let owned = TopicPartitions { topic_id: member.topic_id, partitions, ..Default::default() };
+
     ConsumerGroupHeartbeatRequest {
         group_id: member.group.clone(),
         member_id: format!("member-{at:015}").into(),

@@ -1,4 +1,4 @@
-//! Loads of classic groups: commits, rebalances of a large group, and many groups.
+//! Classic group workloads: offset commits, rebalances of a large group, and many groups.
 
 use std::time::Instant;
 
@@ -18,9 +18,10 @@ const MEMBERS: usize = 1_000;
 const REBALANCES: u32 = 10;
 const GROUPS: usize = 10_000;
 
-/// Commits of four partitions each, as fast as they are answered.
+/// Commits offsets for four partitions per request, as fast as the broker responds.
 pub(super) fn commits(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(0)?;
+
     let end = Instant::now() + target.time;
     let (counts, seconds, cpu) = target.together((0..COMMITTERS).collect(), |client| {
         let mut connection = target.connect()?;
@@ -31,16 +32,18 @@ pub(super) fn commits(target: &Target) -> anyhow::Result<Figures> {
         }
         Ok(count)
     })?;
+
     let count = f64::from(counts.into_iter().sum::<u32>());
     Ok(vec![("commits a second".into(), count / seconds), ("CPU-µs a commit".into(), cpu * 1e6 / count)])
 }
 
-/// All members join with a new subscription and get their assignments, again and again.
+/// Rebalances repeatedly: all members rejoin with a new subscription and receive their assignments.
 pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
     let group = Str::from(format!("large-{}", target.round));
     let mut first = target.connect()?;
-    // Until the first member joins again, the group waits for all who have been given an id.
+    // Until the first member rejoins, the group waits for all members that have been assigned an ID.
     let id = insist(&mut first, &join(&group, Str::default(), 0), 3, |it| it.error_code)?.member_id;
+
     let mut members = Vec::new();
     for _ in 1..MEMBERS {
         let mut connection = target.connect()?;
@@ -50,15 +53,17 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
     }
     members.push((first, id));
     rebalance(&group, &mut members, 1)?;
+
     let again =
         |members: &mut Vec<_>| (0..REBALANCES).try_for_each(|round| rebalance(&group, members, round + 2));
     let (_, seconds, _) = target.together(vec![&mut members], again)?;
     Ok(vec![(format!("rebalances of {MEMBERS} members a second"), f64::from(REBALANCES) / seconds)])
 }
 
-/// Stable groups with a member and four offsets each.
+/// Measures the memory usage of stable groups with one member and four offsets each.
 pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(0)?;
+
     target.together((0..8).collect(), |client| {
         let mut connection = target.connect()?;
         for group in (client..GROUPS).step_by(8).map(|index| Str::from(format!("group-{index}"))) {
@@ -68,6 +73,7 @@ pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
         }
         Ok(())
     })?;
+
     Ok(vec![(format!("RSS MB with {GROUPS} groups"), target.resident_mb()?)])
 }
 
@@ -75,11 +81,13 @@ fn rebalance(group: &Str, members: &mut [(Connection, Str)], subscription: u32) 
     for (connection, id) in members.iter_mut() {
         connection.send(&connection.frame(&join(group, id.clone(), subscription), 5)?)?;
     }
+
     for (connection, _) in members.iter_mut() {
         let joined = connection.receive::<JoinGroupRequest>(5)?;
         anyhow::ensure!(joined.error_code == 0, "join: error code {}", joined.error_code);
         connection.send(&connection.frame(&sync(group, &joined), 3)?)?;
     }
+
     for (connection, _) in members {
         let synced = connection.receive::<SyncGroupRequest>(3)?;
         (synced.error_code == 0 && !synced.assignment.is_empty())
@@ -135,6 +143,7 @@ fn commit(connection: &mut Connection, group_id: Str, member_id: Str, generation
         topics: vec![topic],
         ..Default::default()
     };
+
     let partitions = |it: &ottla_wire::messages::OffsetCommitResponse| {
         it.topics
             .iter()

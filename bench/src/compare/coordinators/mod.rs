@@ -1,7 +1,8 @@
-//! Measures groups and transactions: Apache Kafka, ours, and an earlier build of ours, in turn.
+//! Benchmarks groups and transactions, alternating between Ottla and either Apache Kafka or an earlier Ottla
+//! build.
 //!
-//! The clients speak the protocol directly, a thread each, so that all brokers get the same requests and no
-//! library's pauses count. They run on one CPU, and the broker on the other.
+//! Each client is a thread that uses the wire protocol directly, so all brokers receive the same requests and
+//! no client library adds delays. The clients run on one CPU, and the broker on the other.
 
 mod consumers;
 mod groups;
@@ -30,7 +31,7 @@ pub(super) const TOPIC: &str = "load";
 const PARTITIONS: i32 = 16;
 /// How long to retry a request that the broker cannot serve yet.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause before that: Java's, while a transaction ends.
+/// Matches the Java producer's backoff while a transaction is completing.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// What to run.
@@ -78,7 +79,7 @@ pub enum Load {
     Transactions,
 }
 
-/// Figures by name, in the order of the table.
+/// Labeled values, in table order.
 type Figures = Vec<(String, f64)>;
 
 /// A broker under load.
@@ -87,9 +88,9 @@ struct Target {
     pid: u32,
     /// How long each load lasts.
     time: Duration,
-    /// Makes names that no earlier round has used.
+    /// Used to make names unique across rounds.
     round: u32,
-    /// How many topics each of many share groups reads.
+    /// The number of topics per share group in the many-groups workload.
     share_topics: usize,
 }
 
@@ -97,9 +98,10 @@ struct Target {
 ///
 /// # Errors
 ///
-/// Where a broker does not start, or refuses a request for good.
+/// Fails if a broker does not start, or if a request fails permanently.
 pub fn run(options: &Options) -> anyhow::Result<String> {
     pin_clients()?;
+
     let other = Programs {
         ottla: options.before.clone(),
         port: options.programs.port + 3,
@@ -109,6 +111,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         if options.before.is_some() { ("before", Kind::Ottla) } else { ("Apache Kafka", Kind::Apache) };
     let sides = [(kind, &other), (Kind::Ottla, &options.programs)];
     let mut figures = [Figures::new(), Figures::new()];
+
     let mut nodes = sides
         .iter()
         .map(|(kind, programs)| start(options, *kind, programs))
@@ -122,12 +125,14 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         }
     }
     drop(nodes);
+
     for load in &options.loads {
         for ((kind, programs), figures) in sides.into_iter().zip(&mut figures) {
             let mut fresh = start(options, kind, programs)?;
             figures.extend(load.at_scale(&target(options, &mut fresh, 0)?)?);
         }
     }
+
     Ok(table(name, &figures))
 }
 
@@ -142,7 +147,7 @@ impl Load {
         }
     }
 
-    /// What very many groups or ids cost a broker that has done nothing else.
+    /// Measures the cost of many groups or transactional IDs on a freshly started broker.
     fn at_scale(self, target: &Target) -> anyhow::Result<Figures> {
         match self {
             Self::Classic => groups::memory(target),
@@ -154,11 +159,12 @@ impl Load {
     }
 }
 
-/// Moves this thread, and those that it will start, to the generator's CPU.
+/// Pins this thread, and the threads that it spawns later, to the load generator's CPU.
 pub(super) fn pin_clients() -> anyhow::Result<()> {
     let cpu = GENERATOR_CPU.to_string();
     let link = std::fs::read_link("/proc/thread-self")?;
     let thread = link.file_name().context("/proc/thread-self has no thread ID")?;
+
     let pinned =
         std::process::Command::new("taskset").args(["-pc", &cpu]).arg(thread).output().context("taskset")?;
     anyhow::ensure!(pinned.status.success(), "this process cannot run on CPU {cpu}");
@@ -175,11 +181,13 @@ fn start(options: &Options, kind: Kind, programs: &Programs) -> anyhow::Result<N
     ];
     let mut node = Node::format(kind, home, programs, Place::ALONE, &more)?;
     node.start(Some(BROKER_CPU))?;
+
     let end = Instant::now() + RETRY_TIMEOUT;
     while Connection::open(node.address(), "coordinators").is_err() {
         anyhow::ensure!(Instant::now() < end, "process {} does not listen", node.pid()?);
         std::thread::sleep(PAUSE);
     }
+
     create(node.address(), TOPIC, PARTITIONS)?;
     Ok(node)
 }
@@ -223,6 +231,7 @@ pub(super) fn produce_to(
         topic_data: vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }],
         ..Default::default()
     };
+
     let error = |it: &ProduceResponse| {
         let partitions = it.responses.iter().flat_map(|topic| &topic.partition_responses);
         partitions.map(|it| it.error_code).find(|code| *code != 0).unwrap_or(0)
@@ -245,7 +254,8 @@ impl Target {
         Connection::open(self.address, "coordinators")
     }
 
-    /// Has the topic of a coordinator made: 0 is that of groups, 1 that of transactions.
+    /// Triggers creation of a coordinator's internal topic. `key_type` is 0 for groups and 1 for
+    /// transactions.
     fn find_coordinator(&self, key_type: i8) -> anyhow::Result<()> {
         let request = ottla_wire::messages::FindCoordinatorRequest {
             key: "any".into(),
@@ -259,7 +269,7 @@ impl Target {
         Ok(usage::resident(self.pid)? as f64 / crate::load::MB)
     }
 
-    /// Runs each client on a thread of its own. Returns their results, the seconds, and the broker's
+    /// Runs each client on its own thread. Returns their results, the elapsed seconds and the broker's
     /// CPU-seconds.
     fn together<C: Send, T: Send>(
         &self,
@@ -268,6 +278,7 @@ impl Target {
     ) -> anyhow::Result<(Vec<T>, f64, f64)> {
         let began = Instant::now();
         let cpu = usage::cpu_seconds(self.pid)?;
+
         let run = &run;
         let results = std::thread::scope(|scope| {
             let threads: Vec<_> =
@@ -277,11 +288,12 @@ impl Target {
                 .map(|thread| thread.join().ok().context("a client has panicked")?)
                 .collect::<Result<_, _>>()
         })?;
+
         Ok((results, began.elapsed().as_secs_f64(), usage::cpu_seconds(self.pid)? - cpu))
     }
 }
 
-/// Sends a request until it succeeds. `error` finds the code in its answer.
+/// Retries a request until it succeeds. `error` extracts the error code from the response.
 fn insist<R: Request>(
     connection: &mut Connection,
     request: &R,
@@ -295,6 +307,7 @@ fn insist<R: Request>(
         if code == ErrorCode::None {
             return Ok(response);
         }
+
         let passes = code.is_retriable() || code == ErrorCode::ConcurrentTransactions;
         anyhow::ensure!(passes && Instant::now() < end, "{:?}: {code}", R::KEY);
         std::thread::sleep(PAUSE);
@@ -320,5 +333,6 @@ fn table(other: &str, [theirs, ours]: &[Figures; 2]) -> String {
             shown.push(name);
         }
     }
+
     table
 }

@@ -1,4 +1,4 @@
-//! Loads of transactions of version 2, as Java sends them.
+//! Transaction workloads that use transaction version 2, as the Java producer does.
 
 use std::time::{Duration, Instant};
 
@@ -14,21 +14,23 @@ use super::{Figures, TOPIC, Target, insist, produce};
 use crate::compare::{GIB, Node};
 use crate::connection::Connection;
 
-/// What all producers together would commit in a second, if no broker held them up.
+/// The offered load: total commits per second if the broker responded instantly.
 const OFFERED: u64 = 8_000;
-/// KiB a second of the load whose latency counts, in writes every `WRITE_EVERY`.
+/// The rate of the latency workload in KiB/s. It writes once per `WRITE_INTERVAL`.
 const RATE: u64 = 19_200;
 const WRITE_EVERY: Duration = Duration::from_millis(10);
 const IDS: usize = 100_000;
 
-/// With commits every 10 and 100 ms, to 1 and 16 partitions.
+/// Runs the workloads with commits every 10 and 100 ms, on 1 and 16 partitions.
 pub(super) fn all(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(1)?;
+
     let mut figures = Figures::new();
     for (ms, partitions) in [(10, 1), (10, 16), (100, 1), (100, 16)] {
         let every = Duration::from_millis(ms);
         let name = format!("{ms} ms, {partitions} partitions");
         figures.push((format!("transactions a second: {name}"), most(target, every, partitions)?));
+
         let (reads, cpu) = steady(target, every, partitions)?;
         let last_write = |due: Duration| last_write_due(due, every);
         figures.extend([
@@ -37,22 +39,26 @@ pub(super) fn all(target: &Target) -> anyhow::Result<Figures> {
             (format!("... CPU-s/GiB: {name}"), cpu),
         ]);
     }
+
     Ok(figures)
 }
 
-/// Transactional ids that do nothing.
+/// Measures the memory usage of idle transactional IDs.
 pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(1)?;
+
     target.together((0..16).collect(), |client| {
         let mut connection = target.connect()?;
         (client..IDS)
             .step_by(16)
             .try_for_each(|index| init(&mut connection, &format!("idle-{index}").into()).map(drop))
     })?;
+
     Ok(vec![(format!("RSS MB with {IDS} transactional ids"), target.resident_mb()?)])
 }
 
-/// Transactions a second, each with a record of 1 KiB for every partition, of more producers than are served.
+/// Measures transactions per second with enough producers to saturate the broker. Each transaction writes a 1
+/// KiB record to every partition.
 fn most(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<f64> {
     let count = OFFERED * u64::try_from(every.as_millis())? / 1_000;
     rate(target, count, every, partitions)
@@ -68,6 +74,7 @@ pub(crate) fn unpaced(node: &mut Node, producers: u64, time: Duration) -> anyhow
 fn rate(target: &Target, count: u64, every: Duration, partitions: i32) -> anyhow::Result<f64> {
     let producers = (0..count).map(|index| Producer::new(target, format!("most-{index}"), partitions));
     let producers = producers.collect::<Result<Vec<_>, _>>()?;
+
     let began = Instant::now();
     let (counts, seconds, _) = target.together(producers, |mut producer| {
         let mut count = 0_u32;
@@ -80,16 +87,18 @@ fn rate(target: &Target, count: u64, every: Duration, partitions: i32) -> anyhow
         }
         Ok(count)
     })?;
+
     Ok(f64::from(counts.into_iter().sum::<u32>()) / seconds)
 }
 
-/// One producer at a fixed rate, and a reader of what is committed. Returns each batch that was read, and the
-/// broker's CPU-seconds for a GiB.
+/// Runs one fixed-rate producer and a `read_committed` consumer. Returns the timing of each batch, and the
+/// broker's CPU-seconds per GiB.
 fn steady(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<(Vec<Read>, f64)> {
     let mut producer = Producer::new(target, "steady".to_owned(), partitions)?;
     let mut reader = Reader::new(target, partitions)?;
     let writes = u32::try_from(target.time.as_millis() / WRITE_EVERY.as_millis())?;
     let records = RATE * u64::try_from(WRITE_EVERY.as_millis())? / 1_000 / u64::try_from(partitions)?;
+
     let began = Instant::now();
     let mut write = || {
         for (done, due) in (1..=writes).map(|done| (done, WRITE_EVERY * (done - 1))) {
@@ -103,26 +112,27 @@ fn steady(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<(
     };
     let batches = usize::try_from(writes)? * usize::try_from(partitions)?;
     let mut read = || reader.read(batches, began);
+
     let both: Vec<&mut (dyn FnMut() -> anyhow::Result<Vec<Read>> + Send)> = vec![&mut write, &mut read];
     let (results, _, cpu) = target.together(both, |client| client())?;
     Ok((results.concat(), cpu * GIB / (batches as f64 * records as f64 * 1_024.0)))
 }
 
-/// When a batch was due and when it was read, both since the load began.
+/// When a batch was scheduled and when it was read, both relative to the start of the load.
 #[derive(Clone, Copy)]
 struct Read {
     due: Duration,
     at: Duration,
 }
 
-/// `since` says from when a batch counts that was due at a time.
+/// `since` maps a batch's scheduled time to the start of its latency measurement.
 fn p99_ms(reads: &[Read], since: impl Fn(Duration) -> Duration) -> anyhow::Result<f64> {
     let mut latencies: Vec<_> = reads.iter().map(|read| read.at.saturating_sub(since(read.due))).collect();
     latencies.sort();
     Ok(latencies.get(latencies.len() * 99 / 100).context("nothing was read")?.as_secs_f64() * 1e3)
 }
 
-/// When the last write of the same transaction is due. No broker can show a record before that.
+/// The scheduled time of the last write in the same transaction. No broker can expose a record before then.
 fn last_write_due(due: Duration, every: Duration) -> Duration {
     let into_transaction = Duration::from_nanos_u128(due.as_nanos() % every.as_nanos());
     due - into_transaction + every - WRITE_EVERY
@@ -153,7 +163,7 @@ impl Producer {
         Ok(Self { connection, id, producer, partitions, sequence: 0 })
     }
 
-    /// Writes a batch to each partition. Its records begin with `due`.
+    /// Writes a batch to each partition. Each record's value starts with `due`.
     fn write(&mut self, records: u64, due: u64) -> anyhow::Result<()> {
         let value = Bytes::from([&due.to_be_bytes()[..], &[b'x'; 1_016]].concat());
         let timestamp = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
@@ -162,6 +172,7 @@ impl Producer {
             .transactional(true);
         (0..records)
             .for_each(|_| batch.push(Record { timestamp, value: Some(value.clone()), ..Record::default() }));
+
         let batches = std::iter::repeat_n(batch.build(), usize::try_from(self.partitions)?);
         produce(&mut self.connection, Some(self.id.clone()), TOPIC, batches)?;
         self.sequence += i32::try_from(records)?;
@@ -178,6 +189,7 @@ impl Producer {
             committed: true,
             ..Default::default()
         };
+
         let next = insist(&mut self.connection, &request, 5, |it| it.error_code)?;
         (self.producer, self.sequence) = ((next.producer_id, next.producer_epoch), 0);
         Ok(())
@@ -190,7 +202,7 @@ struct Reader {
 }
 
 impl Reader {
-    /// At the end of each partition.
+    /// Starts at the end of each partition.
     fn new(target: &Target, partitions: i32) -> anyhow::Result<Self> {
         let partition =
             |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
@@ -199,6 +211,7 @@ impl Reader {
             partitions: (0..partitions).map(partition).collect(),
             ..Default::default()
         };
+
         let mut connection = target.connect()?;
         let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
         let mut ends: Vec<_> =
@@ -207,7 +220,7 @@ impl Reader {
         Ok(Self { connection, positions: ends.into_iter().map(|end| end.offset).collect() })
     }
 
-    /// Reads so many batches.
+    /// Reads `count` batches.
     fn read(&mut self, count: usize, began: Instant) -> anyhow::Result<Vec<Read>> {
         let mut reads = Vec::with_capacity(count);
         while reads.len() < count {
@@ -216,6 +229,7 @@ impl Reader {
                 "{} of {count} batches were read",
                 reads.len()
             );
+
             let response = self.connection.call(&self.request(), 12)?;
             let at = began.elapsed();
             for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
@@ -224,7 +238,8 @@ impl Reader {
                     .positions
                     .get_mut(usize::try_from(partition.partition_index)?)
                     .context("a partition")?;
-                // The last batch of an answer may be cut off.
+
+                // The last batch of a response may be truncated.
                 for batch in batches(&partition.records.unwrap_or_default().read()?).map_while(Result::ok) {
                     *position = batch.header.next_offset();
                     if !batch.header.is_control() {
@@ -236,6 +251,7 @@ impl Reader {
                 }
             }
         }
+
         Ok(reads)
     }
 

@@ -1,4 +1,5 @@
-//! A share consumer that sends what Java's sends with its defaults, and accepts every record.
+//! A share consumer that sends the same requests as the Java client with default settings, and accepts every
+//! record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -18,7 +19,7 @@ use super::super::{Target, insist};
 use super::label;
 use crate::connection::Connection;
 
-/// Of `ShareFetch` and `ShareAcknowledge`.
+/// The API version of `ShareFetch` and `ShareAcknowledge`.
 const VERSION: i16 = 2;
 /// `max.poll.records`.
 const MAX_RECORDS: i32 = 500;
@@ -26,9 +27,9 @@ const ACCEPT: i8 = 1;
 /// The epoch that leaves a group, or closes a session.
 const LAST_EPOCH: i32 = -1;
 
-/// A topic's id and an index.
+/// A topic ID and a partition index.
 pub(super) type Partition = (Uuid, i32);
-/// Runs of offsets.
+/// Offset ranges by partition.
 pub(super) type Offsets = BTreeMap<Partition, Vec<Range<i64>>>;
 
 pub(super) struct Member {
@@ -43,14 +44,15 @@ pub(super) struct Member {
     session_epoch: i32,
     in_session: BTreeSet<Partition>,
     unacknowledged: Offsets,
-    /// When the fetch was sent that has brought them. A broker that is too slow lets their locks expire.
+    /// When the unacknowledged records were requested. Their acquisition locks expire if the broker is too
+    /// slow.
     asked: Instant,
-    /// All that it has been given.
+    /// All offsets delivered to this member.
     pub(super) received: Offsets,
 }
 
 impl Member {
-    /// It joins with its first heartbeat.
+    /// Connects to the broker. The member joins the group with its first heartbeat.
     pub(super) fn new(target: &Target, group: &Str, index: usize, topics: &[Str]) -> anyhow::Result<Self> {
         Ok(Self {
             coordinator: target.connect()?,
@@ -78,6 +80,7 @@ impl Member {
             ..Default::default()
         };
         let answer = insist(&mut self.coordinator, &request, 1, |it| it.error_code)?;
+
         let rest = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
         (self.epoch, self.next_heartbeat) = (answer.member_epoch, Instant::now() + rest);
         if let Some(assignment) = answer.assignment {
@@ -88,18 +91,20 @@ impl Member {
         Ok(())
     }
 
-    /// Sends a heartbeat if one is due.
     pub(super) fn stay(&mut self) -> anyhow::Result<()> {
         if Instant::now() < self.next_heartbeat { Ok(()) } else { self.heartbeat() }
     }
 
-    /// Fetches once, and thereby accepts what the fetch before has brought. Returns how many records came.
+    /// Fetches once, which also acknowledges the previous fetch's records. Returns the number of records
+    /// acquired.
     pub(super) fn poll(&mut self) -> anyhow::Result<i64> {
         self.stay()?;
+
         let request = self.next_fetch();
         let before = std::mem::replace(&mut self.asked, Instant::now());
         let answer = self.leader.call(&request, VERSION)?;
         succeeded("fetch", answer.error_code)?;
+
         let mut count = 0;
         for topic in answer.responses {
             for data in topic.partitions {
@@ -108,6 +113,7 @@ impl Member {
                 if !ErrorCode::try_from(data.error_code).is_ok_and(|code| code.is_retriable()) {
                     succeeded("fetch of a partition", data.error_code)?;
                 }
+
                 let partition = (topic.topic_id, data.partition_index);
                 for run in acquired(data)? {
                     count += run.end - run.start;
@@ -116,33 +122,38 @@ impl Member {
                 }
             }
         }
+
         Ok(count)
     }
 
-    /// Accepts what the last fetch has brought.
+    /// Acknowledges the last fetch's records.
     pub(super) fn commit(&mut self) -> anyhow::Result<()> {
         if self.unacknowledged.is_empty() {
             return Ok(());
         }
+
         self.session_epoch += 1;
         self.acknowledge(self.session_epoch - 1)
     }
 
-    /// Closes its session and leaves the group.
+    /// Closes the share session and leaves the group.
     pub(super) fn close(mut self) -> anyhow::Result<()> {
         if self.session_epoch > 0 {
             self.acknowledge(LAST_EPOCH)?;
         }
+
         self.epoch = LAST_EPOCH;
         self.heartbeat()
     }
 
-    /// Names only the partitions that are new to the session, that leave it, or that have acknowledgements.
+    /// Builds an incremental fetch. It lists only partitions that were added, were removed or have
+    /// acknowledgments.
     fn next_fetch(&mut self) -> ShareFetchRequest {
         let mut named = std::mem::take(&mut self.unacknowledged);
         for partition in self.assigned.difference(&self.in_session) {
             named.entry(*partition).or_default();
         }
+
         let accept = |run: Range<i64>| AcknowledgementBatch {
             first_offset: run.start,
             last_offset: run.end - 1,
@@ -156,6 +167,7 @@ impl Member {
         });
         let gone =
             by_topic(self.in_session.difference(&self.assigned).map(|it| (*it, ())), |index, ()| index);
+
         self.in_session.clone_from(&self.assigned);
         self.session_epoch += 1;
         ShareFetchRequest {
@@ -201,6 +213,7 @@ impl Member {
             topics: topics.into_iter().map(topic).collect(),
             ..Default::default()
         };
+
         let answer = self.leader.call(&request, VERSION)?;
         let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
         let mut codes = partitions.map(|it| it.error_code).chain([answer.error_code]);
@@ -208,8 +221,8 @@ impl Member {
     }
 }
 
-/// The offsets that are acquired, neighbours joined. Each must come with the record that was written there;
-/// batches may hold others too.
+/// Returns the acquired offsets, with adjacent ranges merged. Checks that the response has the expected
+/// record at each of them. Batches may also contain other records.
 fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
     let mut runs = Vec::<Range<i64>>::new();
     for range in &data.acquired_records {
@@ -218,9 +231,10 @@ fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
             None => runs.push(range.first_offset..range.last_offset + 1),
         }
     }
+
     let index = data.partition_index;
     let mut due = runs.clone().into_iter().flatten().peekable();
-    // The last batch of an answer may be cut off.
+    // The last batch of a response may be truncated.
     for batch in batches(&data.records.unwrap_or_default().read()?).map_while(Result::ok) {
         for record in batch.records()? {
             let record = record?;
@@ -233,6 +247,7 @@ fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
             }
         }
     }
+
     match due.next() {
         Some(offset) => anyhow::bail!("partition {index}: offset {offset} is acquired, and has no record"),
         None => Ok(runs),

@@ -1,4 +1,4 @@
-//! Loads of share groups (KIP-932). A load fails unless each of its groups gets every record exactly once.
+//! Share group workloads (KIP-932). A workload fails unless each group receives every record exactly once.
 
 mod member;
 
@@ -19,20 +19,20 @@ use crate::compare::GIB;
 use crate::usage;
 
 const VALUE_BYTES: usize = 1_024;
-/// So many records fit into a batch of Java's producer, which has 16 KiB.
+/// The number of records that fit into the Java producer's 16 KiB batch.
 const BATCH_RECORDS: i32 = 15;
-/// Of the topic that is drained. Two members share each partition.
+/// The partition count of the queue topic. Two members share each partition.
 const PARTITIONS: i32 = 8;
 const MEMBERS: usize = 16;
-/// What each of its partitions gets for a second of `--seconds`: 300,000 records in all.
+/// Batches per partition for each second of `--seconds`: 300,000 records across all partitions.
 const BATCHES_A_SECOND: u64 = 2_500;
 const GROUPS: usize = 100;
-/// Many groups read from so many topics, of `TOPIC_PARTITIONS` each.
+/// The number of topics in `many_groups`. Each has `TOPIC_PARTITIONS` partitions.
 pub(super) const TOPICS: u16 = 100;
 const TOPIC_PARTITIONS: i32 = 10;
-/// Between the heartbeats of a member that waits for its group to form.
+/// The heartbeat interval while a group is forming.
 const JOIN_PACE: Duration = Duration::from_secs(1);
-/// The type of a group, as a resource that has configs.
+/// The config resource type of a group.
 const GROUP_RESOURCE: i8 = 32;
 
 /// A new group drains a topic that was filled in the first round.
@@ -42,14 +42,17 @@ pub(super) fn queue(target: &Target) -> anyhow::Result<Figures> {
     if target.round == 0 {
         fill(target, &topics, PARTITIONS, batches)?;
     }
+
     let name = format!("workers-{}", target.round);
     let mut groups = [Group::new(target, name, MEMBERS, &topics, PARTITIONS, batches)?];
     form(&mut groups)?;
+
     let own = || usage::cpu_seconds(std::process::id());
     let records = groups.iter().map(Group::records).sum::<i64>() as f64;
     let before = own()?;
     let (seconds, cpu) = drain(target, &mut groups)?;
     let busy = (own()? - before) / seconds;
+
     groups.into_iter().flat_map(|group| group.members).try_for_each(Member::close)?;
     Ok(vec![
         (format!("records a second to {MEMBERS} share consumers"), records / seconds),
@@ -59,10 +62,12 @@ pub(super) fn queue(target: &Target) -> anyhow::Result<Figures> {
     ])
 }
 
-/// Each group has a member, which takes a batch from each of its partitions and keeps its session.
+/// Measures memory usage with many groups. Each has one member, which fetches one batch per partition and
+/// keeps its session open.
 pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
     let topics: Vec<Str> = (0..TOPICS).map(|index| format!("jobs-{index}").into()).collect();
     fill(target, &topics, TOPIC_PARTITIONS, 1)?;
+
     let group = |index| {
         let own: Vec<_> = topics.iter().cycle().skip(index).take(target.share_topics).cloned().collect();
         Group::new(target, format!("team-{index}"), 1, &own, TOPIC_PARTITIONS, 1)
@@ -70,6 +75,7 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
     let mut groups = (0..GROUPS).map(group).collect::<Result<Vec<_>, _>>()?;
     form(&mut groups)?;
     drain(target, &mut groups)?;
+
     let all = i32::from(TOPICS) * TOPIC_PARTITIONS;
     let each = groups.first().map_or(0, |it| it.partitions);
     let what = format!("{GROUPS} share groups, each on {each} of {all} partitions");
@@ -79,14 +85,15 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
 struct Group {
     name: Str,
     members: Vec<Member>,
-    /// Of all its topics.
+    /// The total partition count of the subscribed topics.
     partitions: usize,
-    /// Where each of them ends.
+    /// The end offset of every partition.
     end: i64,
 }
 
 impl Group {
-    /// It is to read its topics from their start. Each has so many `partitions` of so many `batches`.
+    /// Creates a group that reads from the earliest offset. `partitions` is per topic, and `batches` per
+    /// partition.
     fn new(
         target: &Target,
         name: String,
@@ -111,6 +118,7 @@ impl Group {
         insist(&mut target.connect()?, &request, 1, |it| {
             it.responses.first().map_or(-1, |it| it.error_code)
         })?;
+
         target.find_coordinator(0)?;
         Ok(Self {
             members: (0..members)
@@ -126,7 +134,7 @@ impl Group {
         self.partitions as i64 * self.end
     }
 
-    /// All members have their part of the same assignment, and that leaves no partition out.
+    /// Whether all members have the same epoch and at least one partition, and every partition is assigned.
     fn is_stable(&self) -> bool {
         let epochs: BTreeSet<_> = self.members.iter().map(|member| member.epoch).collect();
         let assigned: BTreeSet<_> = self.members.iter().flat_map(|member| &member.assigned).collect();
@@ -139,6 +147,7 @@ impl Group {
         for (partition, runs) in self.members.iter().flat_map(|member| &member.received) {
             all.entry(*partition).or_default().extend_from_slice(runs);
         }
+
         anyhow::ensure!(
             all.len() == self.partitions,
             "{} of {} partitions were read",
@@ -151,13 +160,16 @@ impl Group {
     }
 }
 
-/// Makes the topics, and writes so many batches to each partition.
+/// Creates the topics, and writes `batches` batches to each partition.
 fn fill(target: &Target, topics: &[Str], partitions: i32, batches: i32) -> anyhow::Result<()> {
     topics.iter().try_for_each(|topic| create(target.address, topic, partitions))?;
+
     let mut connection = target.connect()?;
-    // Idempotent, so that a request which is sent again moves no record from the offset that it names.
+    // The producer is idempotent, so a retry cannot shift records away from the offsets encoded in their
+    // values.
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
     let producer = insist(&mut connection, &request, 5, |it| it.error_code)?;
+
     let timestamp = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
     let batch = |partition, first| {
         let mut batch = BatchBuilder::new(0).producer(producer.producer_id, producer.producer_epoch, first);
@@ -168,6 +180,7 @@ fn fill(target: &Target, topics: &[Str], partitions: i32, batches: i32) -> anyho
         }
         batch.build()
     };
+
     for topic in topics {
         for first in (0..batches).map(|index| index * BATCH_RECORDS) {
             produce(&mut connection, None, topic, (0..partitions).map(|partition| batch(partition, first)))?;
@@ -176,12 +189,13 @@ fn fill(target: &Target, topics: &[Str], partitions: i32, batches: i32) -> anyho
     Ok(())
 }
 
-/// What the value of the record at this place begins with.
+/// The expected value prefix of the record at this partition and offset.
 fn label(partition: i32, offset: i64) -> [u8; 16] {
     ((i128::from(partition) << 64) | i128::from(offset)).to_be_bytes()
 }
 
-/// Sends heartbeats sooner than the broker asks for them, so that no round waits for its intervals.
+/// Waits until all groups are stable. Heartbeats early, so that no round waits for the broker's heartbeat
+/// interval.
 fn form(groups: &mut [Group]) -> anyhow::Result<()> {
     let end = Instant::now() + 2 * RETRY_TIMEOUT;
     while let Some(group) = groups.iter().find(|group| !group.is_stable()) {
@@ -195,8 +209,8 @@ fn form(groups: &mut [Group]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// All members poll until all records have come. Returns the seconds until the last one did, and the broker's
-/// CPU-seconds until it was acknowledged.
+/// Polls with all members until every record is delivered. Returns the seconds until the last delivery, and
+/// the broker's CPU-seconds until the last acknowledgment.
 fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
     let left = AtomicI64::new(groups.iter().map(Group::records).sum());
     let began = Instant::now();
@@ -212,15 +226,17 @@ fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
         }
         member.commit().map(|()| last)
     };
+
     let members = groups.iter_mut().flat_map(|group| &mut group.members).collect();
-    // The others are not to wait for the records of a member that has failed.
+    // If a member fails, stop the others instead of letting them wait for its records.
     let (lasts, _, cpu) = target
         .together(members, |member| consume(member).inspect_err(|_| left.store(0, Ordering::Relaxed)))?;
+
     groups.iter().try_for_each(|group| group.check().with_context(|| format!("group {}", group.name)))?;
     Ok((lasts.into_iter().max().unwrap_or_default().as_secs_f64(), cpu))
 }
 
-/// Fails unless the runs hold each offset below `end` once, and no other.
+/// Fails unless the ranges cover exactly `0..end`, without overlaps.
 fn each_once(mut runs: Vec<Range<i64>>, end: i64) -> anyhow::Result<()> {
     runs.sort_by_key(|run| run.start);
     let mut next = 0;
@@ -229,6 +245,7 @@ fn each_once(mut runs: Vec<Range<i64>>, end: i64) -> anyhow::Result<()> {
         anyhow::ensure!(run.start == next, "offset {} was delivered twice", run.start);
         next = run.end;
     }
+
     anyhow::ensure!(next == end, "only {next} of {end} records were delivered");
     Ok(())
 }

@@ -25,16 +25,17 @@ pub struct Complaints {
 impl Complaints {
     /// Creates a logger that prefixes each error with `client_name`.
     #[must_use]
-    pub fn of(who: String) -> Self {
-        Self { who, count: AtomicU32::new(0) }
+    pub fn of(client_name: String) -> Self {
+        Self { who: client_name, count: AtomicU32::new(0) }
     }
 
     /// Prints an error, unless the limit has been reached.
-    pub fn say(&self, complaint: &str) {
-        let before = self.count.fetch_add(1, Ordering::Relaxed);
-        if before < SHOWN {
-            let more = if before + 1 == SHOWN { " (further occurrences are not logged)" } else { "" };
-            eprintln!("{}: {complaint}{more}", self.who);
+    pub fn say(&self, message: &str) {
+        let previous_count = self.count.fetch_add(1, Ordering::Relaxed);
+        if previous_count < SHOWN {
+            let suffix =
+                if previous_count + 1 == SHOWN { " (further occurrences are not logged)" } else { "" };
+            eprintln!("{}: {message}{suffix}", self.who);
         }
     }
 }
@@ -96,15 +97,14 @@ impl Target {
         let certificates =
             |path: &String| CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
 
-        let Some(authorities) = file("ssl.ca.location") else { return Ok(None) };
+        let Some(ca_file) = file("ssl.ca.location") else { return Ok(None) };
         let mut roots = rustls::RootCertStore::empty();
-        roots.add_parsable_certificates(certificates(authorities)?);
+        roots.add_parsable_certificates(certificates(ca_file)?);
 
         let config = rustls::ClientConfig::builder().with_root_certificates(roots);
         let mut config = match file("ssl.certificate.location").zip(file("ssl.key.location")) {
-            Some((own, key)) => {
-                config.with_client_auth_cert(certificates(own)?, PrivateKeyDer::from_pem_file(key)?)?
-            }
+            Some((certificate, key)) => config
+                .with_client_auth_cert(certificates(certificate)?, PrivateKeyDer::from_pem_file(key)?)?,
             None => config.with_no_client_auth(),
         };
         config.resumption = rustls::client::Resumption::disabled();
@@ -116,12 +116,13 @@ impl Target {
     /// # Errors
     ///
     /// Fails if librdkafka rejects a property.
-    pub fn reader(&self, who: &str) -> anyhow::Result<BaseConsumer<Complaints>> {
+    pub fn reader(&self, client_name: &str) -> anyhow::Result<BaseConsumer<Complaints>> {
         let mut config = self.config();
-        config.set("group.id", format!("{who}-unused")).set("enable.auto.commit", "false");
+        config.set("group.id", format!("{client_name}-unused")).set("enable.auto.commit", "false");
         config.set("enable.partition.eof", "true").set("check.crcs", "true");
         config.set("auto.offset.reset", "error");
-        BaseConsumer::from_config_and_context(&config, Complaints::of(who.to_owned())).context("consumer")
+        BaseConsumer::from_config_and_context(&config, Complaints::of(client_name.to_owned()))
+            .context("consumer")
     }
 
     /// Creates the topic unless it exists, waits until every partition has a leader, and returns the
@@ -131,33 +132,33 @@ impl Target {
     ///
     /// Times out after a minute.
     pub fn topic(&self, topic: &Topic) -> anyhow::Result<i32> {
-        let end = Instant::now() + Duration::from_secs(60);
-        let mut last = anyhow::anyhow!("no response");
-        while Instant::now() < end {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut last_error = anyhow::anyhow!("no response");
+        while Instant::now() < deadline {
             match self.create(topic).and_then(|()| self.partitions(&topic.name)) {
                 Ok(partitions) => return Ok(partitions),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
             std::thread::sleep(Duration::from_millis(100));
         }
 
-        Err(last.context(format!("topic {}", topic.name)))
+        Err(last_error.context(format!("topic {}", topic.name)))
     }
 
     fn admin(&self) -> anyhow::Result<AdminClient<Complaints>> {
-        let complaints = Complaints::of("admin".to_owned());
-        AdminClient::from_config_and_context(&self.config(), complaints).context("admin client")
+        let logger = Complaints::of("admin".to_owned());
+        AdminClient::from_config_and_context(&self.config(), logger).context("admin client")
     }
 
     fn create(&self, topic: &Topic) -> anyhow::Result<()> {
-        let wanted = topic.configs.iter().fold(
+        let new_topic = topic.configs.iter().fold(
             NewTopic::new(&topic.name, topic.partitions, TopicReplication::Fixed(topic.replication)),
-            |wanted, (key, value)| wanted.set(key, value),
+            |new_topic, (key, value)| new_topic.set(key, value),
         );
         let options = AdminOptions::new().request_timeout(Some(Duration::from_secs(10)));
 
-        let answers = futures::executor::block_on(self.admin()?.create_topics([&wanted], &options))?;
-        match answers.into_iter().next() {
+        let results = futures::executor::block_on(self.admin()?.create_topics([&new_topic], &options))?;
+        match results.into_iter().next() {
             Some(Ok(_)) | Some(Err((_, rdkafka::types::RDKafkaErrorCode::TopicAlreadyExists))) => Ok(()),
             Some(Err((_, code))) => anyhow::bail!("create: {code}"),
             None => anyhow::bail!("no response to CreateTopics"),
@@ -171,8 +172,8 @@ impl Target {
     /// Returns the broker's error.
     pub fn delete(&self, topic: &str) -> anyhow::Result<()> {
         let options = AdminOptions::new().request_timeout(Some(Duration::from_secs(10)));
-        let answers = futures::executor::block_on(self.admin()?.delete_topics(&[topic], &options))?;
-        match answers.into_iter().next() {
+        let results = futures::executor::block_on(self.admin()?.delete_topics(&[topic], &options))?;
+        match results.into_iter().next() {
             Some(Err((_, code))) => anyhow::bail!("delete {topic}: {code}"),
             _ => Ok(()),
         }
@@ -183,9 +184,12 @@ impl Target {
         let found =
             metadata.topics().iter().find(|found| found.name() == topic).context("not in the metadata")?;
 
-        let led = found.partitions().iter().filter(|partition| partition.leader() >= 0).count();
-        anyhow::ensure!(led > 0 && led == found.partitions().len(), "partitions have no leader yet");
-        Ok(i32::try_from(led)?)
+        let with_leader = found.partitions().iter().filter(|partition| partition.leader() >= 0).count();
+        anyhow::ensure!(
+            with_leader > 0 && with_leader == found.partitions().len(),
+            "partitions have no leader yet"
+        );
+        Ok(i32::try_from(with_leader)?)
     }
 }
 
@@ -211,14 +215,14 @@ pub fn watermarks<C: ConsumerContext>(
     reader: &BaseConsumer<C>,
     topic: &str,
     partitions: i32,
-    end: Instant,
+    deadline: Instant,
 ) -> anyhow::Result<Vec<(i64, i64)>> {
     (0..partitions)
         .map(|partition| {
             loop {
                 match reader.fetch_watermarks(topic, partition, Duration::from_secs(5)) {
                     Ok(marks) => return Ok(marks),
-                    Err(error) if Instant::now() > end => {
+                    Err(error) if Instant::now() > deadline => {
                         return Err(error).with_context(|| format!("offsets of {topic}-{partition}"));
                     }
                     Err(_) => {

@@ -55,7 +55,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let done = match Cli::parse().command {
+    let result = match Cli::parse().command {
         Command::Run(options) => compare::run(options).map(|results| print!("{}", results.table())),
         Command::Production(options) => compare::production::run(&options),
         Command::Parity(options) => compare::parity::run(options),
@@ -65,7 +65,7 @@ fn main() -> ExitCode {
         Command::Durable(options) => compare::durable::run(&options).map(|table| print!("{table}")),
         Command::Closed(options) => compare::closed::run(&options).map(|table| print!("{table}")),
         Command::Coordinators(options) => compare::coordinators::run(&options).map(|table| print!("{table}")),
-        Command::Partitions(options) => compare::partitions::run(&options).map(|figures| print!("{figures}")),
+        Command::Partitions(options) => compare::partitions::run(&options).map(|results| print!("{results}")),
         Command::Metadata(options) => compare::metadata::run(&options).map(|table| print!("{table}")),
         Command::Tiering(options) => compare::tiering::run(options),
         Command::Backup(options) => compare::backup::run(options),
@@ -76,7 +76,7 @@ fn main() -> ExitCode {
         Command::Targets(options) => targets::run(&options),
     };
 
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("ottla-bench: {error:#}");

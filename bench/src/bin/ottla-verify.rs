@@ -19,13 +19,13 @@ struct Cli {
 fn main() -> ExitCode {
     let options = Cli::parse().options;
     let svg = options.svg.clone();
-    let done = verify::run(options).and_then(|summary| {
+    let result = verify::run(options).and_then(|summary| {
         verify::draw(&summary, svg.as_deref())?;
         println!("{}", serde_json::to_string(&summary)?);
         Ok(summary.good)
     });
 
-    match done {
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(error) => {

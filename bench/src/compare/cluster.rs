@@ -24,9 +24,9 @@ impl Cluster {
         home: &Path,
         programs: &Programs,
         nodes: u16,
-        more: &[(&str, &str)],
+        extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let cluster = Self::configure(kind, home, programs, nodes, more)?;
+        let cluster = Self::configure(kind, home, programs, nodes, extra_properties)?;
         cluster.nodes.iter().try_for_each(Node::format_storage)?;
         Ok(cluster)
     }
@@ -37,11 +37,12 @@ impl Cluster {
         home: &Path,
         programs: &Programs,
         nodes: u16,
-        more: &[(&str, &str)],
+        extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let place = |index| Place { index, nodes };
+        let slot = |index| Place { index, nodes };
         let home = |index: u16| home.with_extension(index.to_string());
-        let nodes = (0..nodes).map(|index| Node::configure(kind, home(index), programs, place(index), more));
+        let nodes = (0..nodes)
+            .map(|index| Node::configure(kind, home(index), programs, slot(index), extra_properties));
         Ok(Self { nodes: nodes.collect::<Result<_, _>>()? })
     }
 

@@ -24,10 +24,11 @@ pub(super) fn latency(options: &Options, report: &mut Report) -> anyhow::Result<
         let (with, work) = backed_up.run(|broker| produce(options, broker))?;
 
         let sides = [&with, &without];
-        report.pair("latency: p99 ms, with backup / without", sides.map(|it| it.outcome.latency.p99_ms));
-        report.pair("latency: p50 ms", sides.map(|it| it.outcome.latency.p50_ms));
-        report.pair("latency: broker CPU s", sides.map(|it| it.cpu));
-        report.pair("latency: cores of the store and other processes", sides.map(|it| it.others));
+        report
+            .pair("latency: p99 ms, with backup / without", sides.map(|phase| phase.outcome.latency.p99_ms));
+        report.pair("latency: p50 ms", sides.map(|phase| phase.outcome.latency.p50_ms));
+        report.pair("latency: broker CPU s", sides.map(|phase| phase.cpu));
+        report.pair("latency: cores of the store and other processes", sides.map(|phase| phase.others));
         report.value("latency: points under load", work.points_under_load as f64);
         report.value("latency: bytes uploaded per byte produced", work.uploaded_per_byte);
         warn_if_behind(options, "latency", &work, report);

@@ -30,11 +30,11 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
             anyhow::Ok([run(&mut many, options.partitions)?, join(baseline)?])
         })?;
 
-        let rates = sides.each_ref().map(|it| it.0);
-        let work = sides.each_ref().map(|it| &it.1);
-        report.pair("puts: PUTs, many partitions / 100", work.map(|it| it.puts as f64));
-        report.pair("puts: points", work.map(|it| it.points as f64));
-        report.pair("puts: bytes uploaded per byte produced", work.map(|it| it.uploaded_per_byte));
+        let rates = sides.each_ref().map(|side| side.0);
+        let work = sides.each_ref().map(|side| &side.1);
+        report.pair("puts: PUTs, many partitions / 100", work.map(|side| side.puts as f64));
+        report.pair("puts: points", work.map(|side| side.points as f64));
+        report.pair("puts: bytes uploaded per byte produced", work.map(|side| side.uploaded_per_byte));
         report.pair("puts: MB/s produced", rates);
 
         if rates.iter().any(|rate| *rate < 0.95 * f64::from(options.puts_rate)) {

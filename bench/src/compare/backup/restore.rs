@@ -28,11 +28,14 @@ pub(super) struct StoredBackup {
 
 pub(super) fn recovery(options: &Options, small: &StoredBackup, report: &mut Report) -> anyhow::Result<()> {
     let large = StoredBackup::write(options, "large", 10 * options.backup_mb)?;
-    report.pair("recovery: MB in the backup", [&large, small].map(|it| it.log_bytes as f64 / MB));
+    report.pair("recovery: MB in the backup", [&large, small].map(|backup| backup.log_bytes as f64 / MB));
     for _ in 0..options.pairs {
         let sides = [large.time_first_requests(options)?, small.time_first_requests(options)?];
-        report.pair("recovery: ms to the first produce and fetch, large / small", sides.map(|it| it.1 * 1e3));
-        report.pair("recovery: ms to the first produce", sides.map(|it| it.0 * 1e3));
+        report.pair(
+            "recovery: ms to the first produce and fetch, large / small",
+            sides.map(|seconds| seconds.1 * 1e3),
+        );
+        report.pair("recovery: ms to the first produce", sides.map(|seconds| seconds.0 * 1e3));
     }
     Ok(())
 }
@@ -109,11 +112,13 @@ impl StoredBackup {
     /// place. The third time is from the broker's start until then.
     fn time_download(&self, options: &Options) -> anyhow::Result<[f64; 3]> {
         let (mut broker, partition, start) = self.restore(options)?;
-        let mut time_of = |what, holds: &mut dyn FnMut() -> bool| {
-            wait_for(what, || broker.cluster.pids().map(|_| holds())).map(|()| start.elapsed().as_secs_f64())
+        let mut time_of = |what, condition: &mut dyn FnMut() -> bool| {
+            wait_for(what, || broker.cluster.pids().map(|_| condition()))
+                .map(|()| start.elapsed().as_secs_f64())
         };
-        let is_complete =
-            || segments(&partition.directory).is_ok_and(|it| it.values().sum::<u64>() >= self.log_bytes);
+        let is_complete = || {
+            segments(&partition.directory).is_ok_and(|sizes| sizes.values().sum::<u64>() >= self.log_bytes)
+        };
         let staging = partition.directory.join("restore");
 
         let mut bytes = 0;

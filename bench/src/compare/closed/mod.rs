@@ -55,11 +55,17 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         encryption(options, &mut table)?;
     }
 
-    let mut guarded = Server::guarded(options, 0)?;
-    let open = Server::open(options, 1)?;
-    guarded.load("pour", Listener::Plain, 1, 1.0)?;
-    guarded.make_entries(1000)?;
-    side_by_side("SCRAM and 1,000 ACLs / neither", (guarded, Listener::Scram), open, options, &mut table)?;
+    let mut secured = Server::guarded(options, 0)?;
+    let unsecured = Server::open(options, 1)?;
+    secured.load("pour", Listener::Plain, 1, 1.0)?;
+    secured.make_entries(1000)?;
+    side_by_side(
+        "SCRAM and 1,000 ACLs / neither",
+        (secured, Listener::Scram),
+        unsecured,
+        options,
+        &mut table,
+    )?;
 
     if let Some(before) = &options.before {
         let programs = Programs { ottla: Some(before.clone()), ..options.programs.clone() };
@@ -78,34 +84,34 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
 
 /// Measures both brokers alternately, each on one CPU, with TLS 1.3 and client certificates.
 fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
-    let mut ours = Server::encrypted(Kind::Ottla, options, 0)?;
+    let mut ottla = Server::encrypted(Kind::Ottla, options, 0)?;
     let mut apache = Server::encrypted(Kind::Apache, options, 1)?;
     for (load, rate) in [("flood", 0), (SMALL_FLOOD, 0), ("pour", RATE)] {
         apache.load(load, Listener::Tls, rate, options.warm_up / 3.0)?;
     }
 
     for _ in 0..options.rounds {
-        let mut both = |load, rate| -> anyhow::Result<[Phase; 2]> {
+        let mut run_both = |load, rate| -> anyhow::Result<[Phase; 2]> {
             Ok([
-                ours.load(load, Listener::Tls, rate, options.seconds)?,
+                ottla.load(load, Listener::Tls, rate, options.seconds)?,
                 apache.load(load, Listener::Tls, rate, options.seconds)?,
             ])
         };
 
-        let steady = both("pour", RATE)?;
-        let peak = both("flood", 0)?.map(|it| it.outcome.rate);
-        let small = both(SMALL_FLOOD, 0)?.map(|it| it.outcome.rate);
+        let steady = run_both("pour", RATE)?;
+        let peak = run_both("flood", 0)?.map(|phase| phase.outcome.rate);
+        let small = run_both(SMALL_FLOOD, 0)?.map(|phase| phase.outcome.rate);
         table.note_steady("TLS, Ottla / Apache", &steady);
         table.note("TLS, Ottla / Apache: peak, MB/s", peak);
         table.note("TLS, Ottla / Apache: peak in batches of 16 KiB, MB/s", small);
 
-        let plain = ours.load("flood", Listener::Plain, 0, options.seconds)?;
+        let plain = ottla.load("flood", Listener::Plain, 0, options.seconds)?;
         table.note("Ottla, TLS / plain text: peak, MB/s", [peak[0], plain.outcome.rate]);
     }
 
     table.note(
         "TLS, Ottla / Apache: 5,000 clients connect, s",
-        [ours.storm(CLIENTS)?, apache.storm(CLIENTS)?],
+        [ottla.storm(CLIENTS)?, apache.storm(CLIENTS)?],
     );
     Ok(())
 }
@@ -119,7 +125,7 @@ fn side_by_side(
     options: &Options,
     table: &mut Table,
 ) -> anyhow::Result<()> {
-    let mut both = |load, rate| {
+    let mut run_both = |load, rate| {
         std::thread::scope(|scope| -> anyhow::Result<[Phase; 2]> {
             let first = scope.spawn(|| one.load(load, listener, rate, options.seconds));
             let second = other.load(load, Listener::Plain, rate, options.seconds)?;
@@ -128,14 +134,14 @@ fn side_by_side(
     };
 
     for _ in 0..options.rounds {
-        table.note_steady(title, &both("pour", RATE)?);
+        table.note_steady(title, &run_both("pour", RATE)?);
     }
 
     // `flood` does not support SASL.
     for _ in (0..options.rounds).filter(|_| listener == Listener::Plain) {
         table.note(
             &format!("{title}: peak on a shared CPU, MB/s"),
-            both("flood", 0)?.map(|it| it.outcome.rate),
+            run_both("flood", 0)?.map(|phase| phase.outcome.rate),
         );
     }
     Ok(())
@@ -146,32 +152,32 @@ fn side_by_side(
 struct Table(Vec<(String, Vec<[f64; 2]>)>);
 
 impl Table {
-    fn note(&mut self, what: &str, pair: [f64; 2]) {
-        match self.0.iter_mut().find(|(known, _)| known == what) {
+    fn note(&mut self, label: &str, pair: [f64; 2]) {
+        match self.0.iter_mut().find(|(existing, _)| existing == label) {
             Some((_, pairs)) => pairs.push(pair),
-            None => self.0.push((what.to_owned(), vec![pair])),
+            None => self.0.push((label.to_owned(), vec![pair])),
         }
     }
 
     fn note_steady(&mut self, title: &str, phases: &[Phase; 2]) {
         self.note(&format!("{title}: CPU-s per GiB"), phases.each_ref().map(Phase::cpu_per_gib));
-        self.note(&format!("{title}: p99, ms"), phases.each_ref().map(|it| it.outcome.latency.p99_ms));
-        self.note(&format!("{title}: RSS, MB"), phases.each_ref().map(|it| it.resident as f64 / 1e6));
+        self.note(&format!("{title}: p99, ms"), phases.each_ref().map(|phase| phase.outcome.latency.p99_ms));
+        self.note(&format!("{title}: RSS, MB"), phases.each_ref().map(|phase| phase.resident as f64 / 1e6));
     }
 
     fn text(&self) -> String {
         let mut text = "| first / second | first | second | ratio |\n|---|---|---|---|\n".to_owned();
-        for (what, pairs) in &self.0 {
-            let cell = |of: fn(&[f64; 2]) -> f64| {
-                let values: Vec<_> = pairs.iter().map(of).collect();
+        for (label, pairs) in &self.0 {
+            let cell = |select: fn(&[f64; 2]) -> f64| {
+                let values: Vec<_> = pairs.iter().map(select).collect();
                 median(&values).map(|median| spread(median, &values)).unwrap_or_default()
             };
             let _ = writeln!(
                 text,
-                "| {what} | {} | {} | {} |",
-                cell(|it| it[0]),
-                cell(|it| it[1]),
-                cell(|it| it[0] / it[1])
+                "| {label} | {} | {} | {} |",
+                cell(|pair| pair[0]),
+                cell(|pair| pair[1]),
+                cell(|pair| pair[0] / pair[1])
             );
         }
 

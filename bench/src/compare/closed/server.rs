@@ -43,24 +43,24 @@ pub(super) struct Server {
 
 impl Server {
     /// Starts Ottla without security. Concurrent nodes need distinct values of `slot`.
-    pub(super) fn open(options: &Options, place: u16) -> anyhow::Result<Self> {
-        Self::start(Kind::Ottla, options, place, None, &[])
+    pub(super) fn open(options: &Options, slot: u16) -> anyhow::Result<Self> {
+        Self::start(Kind::Ottla, options, slot, None, &[])
     }
 
     /// Starts Ottla with SCRAM and the authorizer.
-    pub(super) fn guarded(options: &Options, place: u16) -> anyhow::Result<Self> {
+    pub(super) fn guarded(options: &Options, slot: u16) -> anyhow::Result<Self> {
         let settings = [
             ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
             ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
             ("super.users", "User:ANONYMOUS"),
         ];
-        Self::start(Kind::Ottla, options, place, Some("SASL_PLAINTEXT"), &settings)
+        Self::start(Kind::Ottla, options, slot, Some("SASL_PLAINTEXT"), &settings)
     }
 
     /// Starts a node with TLS. The node and its clients present the same certificate.
-    pub(super) fn encrypted(kind: Kind, options: &Options, place: u16) -> anyhow::Result<Self> {
-        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
-        let pem = made.signing_key.serialize_pem() + &made.cert.pem();
+    pub(super) fn encrypted(kind: Kind, options: &Options, slot: u16) -> anyhow::Result<Self> {
+        let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+        let pem = generated.signing_key.serialize_pem() + &generated.cert.pem();
         let line = pem.replace('\n', "\\n");
         let settings = [
             ("ssl.keystore.type", "PEM"),
@@ -75,7 +75,7 @@ impl Server {
         let files = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
 
-        let server = Self::start(kind, options, place, Some("SSL"), &settings)?;
+        let server = Self::start(kind, options, slot, Some("SSL"), &settings)?;
         std::fs::write(server.home.join("both.pem"), pem)?;
         Ok(server)
     }
@@ -83,15 +83,15 @@ impl Server {
     fn start(
         kind: Kind,
         options: &Options,
-        place: u16,
-        closed: Option<&str>,
-        more: &[(&str, &str)],
+        slot: u16,
+        secured: Option<&str>,
+        extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let port = options.programs.port + place * PORTS;
-        let closed = closed
+        let port = options.programs.port + slot * PORTS;
+        let secured = secured
             .map(|protocol| format!(",{protocol}://127.0.0.1:{}", port + PORTS - 1))
             .unwrap_or_default();
-        let listeners = format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}{closed}", port + 1);
+        let listeners = format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}{secured}", port + 1);
         let common = [
             ("listeners", &*listeners),
             (
@@ -103,11 +103,11 @@ impl Server {
         ];
 
         let home =
-            std::path::absolute(&options.tmpfs)?.join(format!("ottla-bench-{}-{place}", std::process::id()));
+            std::path::absolute(&options.tmpfs)?.join(format!("ottla-bench-{}-{slot}", std::process::id()));
         std::fs::create_dir_all(&home)?;
 
         let programs = Programs { port, ..options.programs.clone() };
-        let mut cluster = Cluster::format(kind, &home, &programs, 1, &[&common, more].concat())?;
+        let mut cluster = Cluster::format(kind, &home, &programs, 1, &[&common, extra_properties].concat())?;
         cluster.start(Some(BROKER_CPU))?;
         Ok(Self { cluster, home })
     }
@@ -133,7 +133,7 @@ impl Server {
         let allow = 3;
         let literal = 3;
         let prefixed = 4;
-        let entry = |number: usize| AclCreation {
+        let acl = |number: usize| AclCreation {
             resource_type: topic,
             resource_name: if number == 0 { NAME.into() } else { format!("b{number}").into() },
             resource_pattern_type: if number.is_multiple_of(2) { prefixed } else { literal },
@@ -144,11 +144,12 @@ impl Server {
             ..Default::default()
         };
 
-        let made = admin.call(
-            &CreateAclsRequest { creations: (0..count).map(entry).collect(), ..Default::default() },
-            3,
-        )?;
-        anyhow::ensure!(made.results.iter().all(|it| it.error_code == 0), "failed to create the ACLs");
+        let response = admin
+            .call(&CreateAclsRequest { creations: (0..count).map(acl).collect(), ..Default::default() }, 3)?;
+        anyhow::ensure!(
+            response.results.iter().all(|result| result.error_code == 0),
+            "failed to create the ACLs"
+        );
         Ok(())
     }
 
@@ -189,10 +190,10 @@ impl Server {
         seconds: f64,
     ) -> anyhow::Result<Phase> {
         let Target { bootstrap, settings } = self.target(listener)?;
-        let words = format!(
+        let command = format!(
             "{load} --bootstrap={bootstrap} --topic={NAME} --partitions=4 --rate={rate} --seconds={seconds} --ramp=1"
         );
-        let mut arguments: Vec<_> = words.split(' ').map(str::to_owned).collect();
+        let mut arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
         arguments.extend(BOUNDED.map(|config| format!("--topic-config={config}")));
         arguments.extend(settings.iter().map(|(key, value)| format!("--client={key}={value}")));
 
@@ -215,16 +216,16 @@ impl Server {
             Ok(connection)
         };
 
-        let began = Instant::now();
+        let start = Instant::now();
         let _connected = std::thread::scope(|scope| {
-            let some = || (0..clients / AT_ONCE).map(connect).collect::<anyhow::Result<Vec<_>>>();
-            let threads: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(some)).collect();
-            let ended = threads
+            let connect_clients = || (0..clients / AT_ONCE).map(connect).collect::<anyhow::Result<Vec<_>>>();
+            let threads: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(connect_clients)).collect();
+            let results = threads
                 .into_iter()
-                .map(|it| it.join().map_err(|_| anyhow::anyhow!("a client's thread panicked"))?);
-            ended.collect::<anyhow::Result<Vec<_>>>()
+                .map(|thread| thread.join().map_err(|_| anyhow::anyhow!("a client's thread panicked"))?);
+            results.collect::<anyhow::Result<Vec<_>>>()
         })?;
-        Ok(began.elapsed().as_secs_f64())
+        Ok(start.elapsed().as_secs_f64())
     }
 }
 

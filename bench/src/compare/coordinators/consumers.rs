@@ -37,8 +37,8 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
     members.until_shared()?;
 
     let growing = members.measured(&format!("1 to {MEMBERS} members"), |members| {
-        (1..MEMBERS).try_for_each(|at| {
-            members.join(&group, at);
+        (1..MEMBERS).try_for_each(|index| {
+            members.join(&group, index);
             members.run_for(START_PACE)
         })
     })?;
@@ -46,7 +46,7 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
         members.replace_all(&group, |members| members.run_for(RESTART_PACE))
     })?;
 
-    (MEMBERS..2 * MEMBERS).try_for_each(|at| members.leave(at))?;
+    (MEMBERS..2 * MEMBERS).try_for_each(|index| members.leave(index))?;
     Ok([growing, restarting].concat())
 }
 
@@ -57,7 +57,7 @@ pub(super) fn rolling_restart(target: &Target) -> anyhow::Result<Figures> {
 
     let group = Str::from_static("rolled");
     let mut members = Members::new(target, WIDE)?;
-    (0..MEMBERS).for_each(|at| members.join(&group, at));
+    (0..MEMBERS).for_each(|index| members.join(&group, index));
     members.until_shared()?;
 
     members.measured(&format!("rolling restart of {MEMBERS} members"), |members| {
@@ -74,20 +74,20 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
     for (group, client) in (0..GROUPS).zip((0..CLIENTS).cycle()) {
         let name = Str::from(format!("small-{group}"));
         let members = clients.get_mut(client);
-        members
-            .into_iter()
-            .for_each(|it| (0..GROUP_MEMBERS).for_each(|at| it.join(&name, group * GROUP_MEMBERS + at)));
+        members.into_iter().for_each(|client_members| {
+            (0..GROUP_MEMBERS).for_each(|index| client_members.join(&name, group * GROUP_MEMBERS + index))
+        });
     }
 
-    let what = format!("{GROUPS} groups of {GROUP_MEMBERS}");
-    let mut figures = Figures::new();
+    let label = format!("{GROUPS} groups of {GROUP_MEMBERS}");
+    let mut measurements = Figures::new();
     for phase in ["form", "rest"] {
         let (_, _, cpu) = target.together(clients.iter_mut().collect(), |members| members.run_for(PHASE))?;
-        figures.push((format!("CPU-s while {what} {phase} for {PHASE:?}"), cpu));
+        measurements.push((format!("CPU-s while {label} {phase} for {PHASE:?}"), cpu));
     }
 
-    figures.push((format!("RSS MB with {what}"), target.resident_mb()?));
-    Ok(figures)
+    measurements.push((format!("RSS MB with {label}"), target.resident_mb()?));
+    Ok(measurements)
 }
 
 #[derive(Default)]
@@ -120,51 +120,51 @@ impl Members {
     /// owner.
     fn measured(
         &mut self,
-        what: &str,
+        label: &str,
         change: impl FnOnce(&mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<Figures> {
         // Long enough for either broker to consider the group settled.
         self.run_for(Duration::from_secs(12))?;
         self.gaps.clear();
 
-        let began = Instant::now();
+        let start = Instant::now();
         change(self)?;
         self.until_shared()?;
 
         let longest = self.gaps.iter().max().copied().unwrap_or_default();
         Ok(vec![
-            (format!("{what}: s until all are stable"), began.elapsed().as_secs_f64()),
-            (format!("{what}: partition-seconds unread"), self.gaps.iter().sum::<Duration>().as_secs_f64()),
-            (format!("{what}: longest gap of a partition, s"), longest.as_secs_f64()),
+            (format!("{label}: s until all are stable"), start.elapsed().as_secs_f64()),
+            (format!("{label}: partition-seconds unread"), self.gaps.iter().sum::<Duration>().as_secs_f64()),
+            (format!("{label}: longest gap of a partition, s"), longest.as_secs_f64()),
         ])
     }
 
-    fn join(&mut self, group: &Str, at: usize) {
-        self.members.insert(at, Member { group: group.clone(), ..Member::default() });
-        self.due.insert((Instant::now(), at));
+    fn join(&mut self, group: &Str, index: usize) {
+        self.members.insert(index, Member { group: group.clone(), ..Member::default() });
+        self.due.insert((Instant::now(), index));
     }
 
-    fn leave(&mut self, at: usize) -> anyhow::Result<()> {
-        let Some(member) = self.members.remove(&at) else { return Ok(()) };
+    fn leave(&mut self, index: usize) -> anyhow::Result<()> {
+        let Some(member) = self.members.remove(&index) else { return Ok(()) };
         self.unread_since.extend(member.partitions.iter().map(|partition| (*partition, Instant::now())));
-        let request = request(&Member { epoch: -1, has_told: true, ..member }, at, self.topic);
-        insist(&mut self.connection, &request, 1, |it| it.error_code).map(drop)
+        let request = request(&Member { epoch: -1, has_told: true, ..member }, index, self.topic);
+        insist(&mut self.connection, &request, 1, |response| response.error_code).map(drop)
     }
 
     /// Replaces the members one by one, calling `pause` after each.
     fn replace_all(&mut self, group: &Str, pause: fn(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
-        (0..MEMBERS).try_for_each(|at| {
-            self.leave(at)?;
-            self.join(group, MEMBERS + at);
+        (0..MEMBERS).try_for_each(|index| {
+            self.leave(index)?;
+            self.join(group, MEMBERS + index);
             pause(self)
         })
     }
 
     fn until_shared(&mut self) -> anyhow::Result<()> {
-        let end = Instant::now() + 2 * RETRY_TIMEOUT;
-        let share = PARTITIONS / self.members.len().max(1);
-        while self.members.values().any(|member| member.partitions.len() != share) {
-            anyhow::ensure!(Instant::now() < end, "the group did not become stable");
+        let deadline = Instant::now() + 2 * RETRY_TIMEOUT;
+        let per_member = PARTITIONS / self.members.len().max(1);
+        while self.members.values().any(|member| member.partitions.len() != per_member) {
+            anyhow::ensure!(Instant::now() < deadline, "the group did not become stable");
             self.run_for(Duration::from_millis(5))?;
         }
         Ok(())
@@ -172,52 +172,56 @@ impl Members {
 
     fn run_for(&mut self, time: Duration) -> anyhow::Result<()> {
         let end = Instant::now() + time;
-        while let Some((due, at)) = self.due.first().copied().filter(|(due, _)| *due < end) {
+        while let Some((due, index)) = self.due.first().copied().filter(|(due, _)| *due < end) {
             self.due.pop_first();
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
-            self.heartbeat(at)?;
+            self.heartbeat(index)?;
         }
 
         std::thread::sleep(end.saturating_duration_since(Instant::now()));
         Ok(())
     }
 
-    fn heartbeat(&mut self, at: usize) -> anyhow::Result<()> {
-        let Some(member) = self.members.get_mut(&at) else { return Ok(()) };
-        let answer = insist(&mut self.connection, &request(member, at, self.topic), 1, |it| it.error_code)?;
+    fn heartbeat(&mut self, index: usize) -> anyhow::Result<()> {
+        let Some(member) = self.members.get_mut(&index) else { return Ok(()) };
+        let heartbeat = insist(&mut self.connection, &request(member, index, self.topic), 1, |response| {
+            response.error_code
+        })?;
         let now = Instant::now();
-        (member.epoch, member.has_told) = (answer.member_epoch, true);
+        (member.epoch, member.has_told) = (heartbeat.member_epoch, true);
 
-        if let Some(assignment) = answer.assignment {
+        if let Some(assignment) = heartbeat.assignment {
             let topic = assignment.topic_partitions.into_iter().next().unwrap_or_default();
             let partitions: BTreeSet<i32> = topic.partitions.into_iter().collect();
-            self.unread_since.extend(member.partitions.difference(&partitions).map(|it| (*it, now)));
-            let taken =
-                partitions.difference(&member.partitions).filter_map(|it| self.unread_since.remove(it));
-            self.gaps.extend(taken.map(|since| now - since));
+            self.unread_since
+                .extend(member.partitions.difference(&partitions).map(|partition| (*partition, now)));
+            let unowned_since = partitions
+                .difference(&member.partitions)
+                .filter_map(|partition| self.unread_since.remove(partition));
+            self.gaps.extend(unowned_since.map(|since| now - since));
             member.has_told = partitions == member.partitions;
             (member.topic_id, member.partitions) = (topic.topic_id, partitions);
         }
 
-        let rest = if member.has_told { answer.heartbeat_interval_ms.unsigned_abs() } else { 0 };
-        self.due.insert((now + Duration::from_millis(rest.into()), at));
+        let delay_ms = if member.has_told { heartbeat.heartbeat_interval_ms.unsigned_abs() } else { 0 };
+        self.due.insert((now + Duration::from_millis(delay_ms.into()), index));
         Ok(())
     }
 }
 
-fn request(member: &Member, at: usize, topic: &'static str) -> ConsumerGroupHeartbeatRequest {
-    let joins = member.epoch == 0;
+fn request(member: &Member, index: usize, topic: &'static str) -> ConsumerGroupHeartbeatRequest {
+    let is_joining = member.epoch == 0;
     let partitions = Vec::from_iter(member.partitions.iter().copied());
     let owned = TopicPartitions { topic_id: member.topic_id, partitions, ..Default::default() };
 
     ConsumerGroupHeartbeatRequest {
         group_id: member.group.clone(),
-        member_id: format!("member-{at:015}").into(),
+        member_id: format!("member-{index:015}").into(),
         member_epoch: member.epoch,
-        rebalance_timeout_ms: if joins { 300_000 } else { -1 },
-        subscribed_topic_names: joins.then(|| vec![topic.into()]),
+        rebalance_timeout_ms: if is_joining { 300_000 } else { -1 },
+        subscribed_topic_names: is_joining.then(|| vec![topic.into()]),
         topic_partitions: (!member.has_told)
-            .then(|| Vec::from_iter(Some(owned).filter(|it| !it.partitions.is_empty()))),
+            .then(|| Vec::from_iter(Some(owned).filter(|entry| !entry.partitions.is_empty()))),
         ..Default::default()
     }
 }

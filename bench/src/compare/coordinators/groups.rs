@@ -42,21 +42,26 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
     let group = Str::from(format!("large-{}", target.round));
     let mut first = target.connect()?;
     // Until the first member rejoins, the group waits for all members that have been assigned an ID.
-    let id = insist(&mut first, &join(&group, Str::default(), 0), 3, |it| it.error_code)?.member_id;
+    let id =
+        insist(&mut first, &join(&group, Str::default(), 0), 3, |response| response.error_code)?.member_id;
 
     let mut members = Vec::new();
     for _ in 1..MEMBERS {
         let mut connection = target.connect()?;
-        let given = connection.call(&join(&group, Str::default(), 0), 5)?;
-        anyhow::ensure!(given.error_code == ErrorCode::MemberIdRequired.code(), "join: {}", given.error_code);
-        members.push((connection, given.member_id));
+        let rejection = connection.call(&join(&group, Str::default(), 0), 5)?;
+        anyhow::ensure!(
+            rejection.error_code == ErrorCode::MemberIdRequired.code(),
+            "join: {}",
+            rejection.error_code
+        );
+        members.push((connection, rejection.member_id));
     }
     members.push((first, id));
     rebalance(&group, &mut members, 1)?;
 
-    let again =
+    let run_rebalances =
         |members: &mut Vec<_>| (0..REBALANCES).try_for_each(|round| rebalance(&group, members, round + 2));
-    let (_, seconds, _) = target.together(vec![&mut members], again)?;
+    let (_, seconds, _) = target.together(vec![&mut members], run_rebalances)?;
     Ok(vec![(format!("rebalances of {MEMBERS} members a second"), f64::from(REBALANCES) / seconds)])
 }
 
@@ -67,8 +72,9 @@ pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
     target.together((0..8).collect(), |client| {
         let mut connection = target.connect()?;
         for group in (client..GROUPS).step_by(8).map(|index| Str::from(format!("group-{index}"))) {
-            let joined = insist(&mut connection, &join(&group, Str::default(), 0), 3, |it| it.error_code)?;
-            insist(&mut connection, &sync(&group, &joined), 3, |it| it.error_code)?;
+            let joined =
+                insist(&mut connection, &join(&group, Str::default(), 0), 3, |response| response.error_code)?;
+            insist(&mut connection, &sync(&group, &joined), 3, |response| response.error_code)?;
             commit(&mut connection, group, joined.member_id, joined.generation_id)?;
         }
         Ok(())
@@ -144,13 +150,14 @@ fn commit(connection: &mut Connection, group_id: Str, member_id: Str, generation
         ..Default::default()
     };
 
-    let partitions = |it: &ottla_wire::messages::OffsetCommitResponse| {
-        it.topics
+    let first_error = |response: &ottla_wire::messages::OffsetCommitResponse| {
+        response
+            .topics
             .iter()
             .flat_map(|topic| &topic.partitions)
-            .map(|it| it.error_code)
+            .map(|result| result.error_code)
             .find(|code| *code != 0)
             .unwrap_or(0)
     };
-    insist(connection, &request, 8, partitions).map(drop)
+    insist(connection, &request, 8, first_error).map(drop)
 }

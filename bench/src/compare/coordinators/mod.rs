@@ -110,30 +110,30 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     let (name, kind) =
         if options.before.is_some() { ("before", Kind::Ottla) } else { ("Apache Kafka", Kind::Apache) };
     let sides = [(kind, &other), (Kind::Ottla, &options.programs)];
-    let mut figures = [Figures::new(), Figures::new()];
+    let mut measurements = [Figures::new(), Figures::new()];
 
     let mut nodes = sides
         .iter()
         .map(|(kind, programs)| start(options, *kind, programs))
         .collect::<Result<Vec<_>, _>>()?;
     for round in 0..options.warm_up + options.rounds {
-        for (node, figures) in nodes.iter_mut().zip(&mut figures) {
+        for (node, measurements) in nodes.iter_mut().zip(&mut measurements) {
             for load in &options.loads {
                 let measured = load.round(&target(options, node, round)?)?;
-                figures.extend(measured.into_iter().filter(|_| round >= options.warm_up));
+                measurements.extend(measured.into_iter().filter(|_| round >= options.warm_up));
             }
         }
     }
     drop(nodes);
 
     for load in &options.loads {
-        for ((kind, programs), figures) in sides.into_iter().zip(&mut figures) {
+        for ((kind, programs), measurements) in sides.into_iter().zip(&mut measurements) {
             let mut fresh = start(options, kind, programs)?;
-            figures.extend(load.at_scale(&target(options, &mut fresh, 0)?)?);
+            measurements.extend(load.at_scale(&target(options, &mut fresh, 0)?)?);
         }
     }
 
-    Ok(table(name, &figures))
+    Ok(table(name, &measurements))
 }
 
 impl Load {
@@ -173,18 +173,18 @@ pub(super) fn pin_clients() -> anyhow::Result<()> {
 
 fn start(options: &Options, kind: Kind, programs: &Programs) -> anyhow::Result<Node> {
     let home = home(&options.disk.join(programs.port.to_string()))?;
-    let more = [
+    let extra_properties = [
         ("group.initial.rebalance.delay.ms", "0"),
         ("socket.listen.backlog.size", "4096"),
         ("share.coordinator.state.topic.replication.factor", "1"),
         ("share.coordinator.state.topic.min.isr", "1"),
     ];
-    let mut node = Node::format(kind, home, programs, Place::ALONE, &more)?;
+    let mut node = Node::format(kind, home, programs, Place::ALONE, &extra_properties)?;
     node.start(Some(BROKER_CPU))?;
 
-    let end = Instant::now() + RETRY_TIMEOUT;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     while Connection::open(node.address(), "coordinators").is_err() {
-        anyhow::ensure!(Instant::now() < end, "process {} does not listen", node.pid()?);
+        anyhow::ensure!(Instant::now() < deadline, "process {} does not listen", node.pid()?);
         std::thread::sleep(PAUSE);
     }
 
@@ -232,9 +232,9 @@ pub(super) fn produce_to(
         ..Default::default()
     };
 
-    let error = |it: &ProduceResponse| {
-        let partitions = it.responses.iter().flat_map(|topic| &topic.partition_responses);
-        partitions.map(|it| it.error_code).find(|code| *code != 0).unwrap_or(0)
+    let error = |response: &ProduceResponse| {
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+        partitions.map(|partition| partition.error_code).find(|code| *code != 0).unwrap_or(0)
     };
     insist(connection, &request, 12, error).map(drop)
 }
@@ -276,7 +276,7 @@ impl Target {
         clients: Vec<C>,
         run: impl Fn(C) -> anyhow::Result<T> + Sync,
     ) -> anyhow::Result<(Vec<T>, f64, f64)> {
-        let began = Instant::now();
+        let start = Instant::now();
         let cpu = usage::cpu_seconds(self.pid)?;
 
         let run = &run;
@@ -289,7 +289,7 @@ impl Target {
                 .collect::<Result<_, _>>()
         })?;
 
-        Ok((results, began.elapsed().as_secs_f64(), usage::cpu_seconds(self.pid)? - cpu))
+        Ok((results, start.elapsed().as_secs_f64(), usage::cpu_seconds(self.pid)? - cpu))
     }
 }
 
@@ -300,7 +300,7 @@ fn insist<R: Request>(
     version: i16,
     error: impl Fn(&R::Response) -> i16,
 ) -> anyhow::Result<R::Response> {
-    let end = Instant::now() + RETRY_TIMEOUT;
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         let response = connection.call(request, version)?;
         let code = ErrorCode::try_from(error(&response)).unwrap_or(ErrorCode::UnknownServerError);
@@ -308,27 +308,30 @@ fn insist<R: Request>(
             return Ok(response);
         }
 
-        let passes = code.is_retriable() || code == ErrorCode::ConcurrentTransactions;
-        anyhow::ensure!(passes && Instant::now() < end, "{:?}: {code}", R::KEY);
+        let is_retriable = code.is_retriable() || code == ErrorCode::ConcurrentTransactions;
+        anyhow::ensure!(is_retriable && Instant::now() < deadline, "{:?}: {code}", R::KEY);
         std::thread::sleep(PAUSE);
     }
 }
 
-fn table(other: &str, [theirs, ours]: &[Figures; 2]) -> String {
+fn table(other: &str, [baseline, ottla]: &[Figures; 2]) -> String {
     let mut table = format!("| | {other} | Ottla | ratio |\n|---|---|---|---|\n");
     let mut shown = Vec::new();
-    for (name, _) in ours {
-        let values =
-            |side: &Figures| side.iter().filter(|it| it.0 == *name).map(|it| it.1).collect::<Vec<_>>();
-        let theirs = values(theirs);
-        let ours = values(ours);
-        if let (Some(their), Some(our), false) = (median(&theirs), median(&ours), shown.contains(&name)) {
+    for (name, _) in ottla {
+        let values = |side: &Figures| {
+            side.iter().filter(|entry| entry.0 == *name).map(|entry| entry.1).collect::<Vec<_>>()
+        };
+        let baseline = values(baseline);
+        let ottla = values(ottla);
+        if let (Some(baseline_median), Some(ottla_median), false) =
+            (median(&baseline), median(&ottla), shown.contains(&name))
+        {
             let _ = writeln!(
                 table,
                 "| {name} | {} | {} | {:.2} |",
-                spread(their, &theirs),
-                spread(our, &ours),
-                our / their
+                spread(baseline_median, &baseline),
+                spread(ottla_median, &ottla),
+                ottla_median / baseline_median
             );
             shown.push(name);
         }

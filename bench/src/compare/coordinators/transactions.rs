@@ -25,22 +25,22 @@ const IDS: usize = 100_000;
 pub(super) fn all(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(1)?;
 
-    let mut figures = Figures::new();
+    let mut measurements = Figures::new();
     for (ms, partitions) in [(10, 1), (10, 16), (100, 1), (100, 16)] {
-        let every = Duration::from_millis(ms);
+        let interval = Duration::from_millis(ms);
         let name = format!("{ms} ms, {partitions} partitions");
-        figures.push((format!("transactions a second: {name}"), most(target, every, partitions)?));
+        measurements.push((format!("transactions a second: {name}"), most(target, interval, partitions)?));
 
-        let (reads, cpu) = steady(target, every, partitions)?;
-        let last_write = |due: Duration| last_write_due(due, every);
-        figures.extend([
+        let (reads, cpu) = steady(target, interval, partitions)?;
+        let last_write = |due: Duration| last_write_due(due, interval);
+        measurements.extend([
             (format!("... at 20 MB/s, p99 ms to a reader: {name}"), p99_ms(&reads, |due| due)?),
             (format!("... of these, after the last write: {name}"), p99_ms(&reads, last_write)?),
             (format!("... CPU-s/GiB: {name}"), cpu),
         ]);
     }
 
-    Ok(figures)
+    Ok(measurements)
 }
 
 /// Measures the memory usage of idle transactional IDs.
@@ -59,9 +59,9 @@ pub(super) fn memory(target: &Target) -> anyhow::Result<Figures> {
 
 /// Measures transactions per second with enough producers to saturate the broker. Each transaction writes a 1
 /// KiB record to every partition.
-fn most(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<f64> {
-    let count = OFFERED * u64::try_from(every.as_millis())? / 1_000;
-    rate(target, count, every, partitions)
+fn most(target: &Target, interval: Duration, partitions: i32) -> anyhow::Result<f64> {
+    let count = OFFERED * u64::try_from(interval.as_millis())? / 1_000;
+    rate(target, count, interval, partitions)
 }
 
 /// Transactions per second of producers that never pause. Each has one record of 1 KiB for [`TOPIC`].
@@ -71,15 +71,15 @@ pub(crate) fn unpaced(node: &mut Node, producers: u64, time: Duration) -> anyhow
     rate(&target, producers, Duration::ZERO, 1)
 }
 
-fn rate(target: &Target, count: u64, every: Duration, partitions: i32) -> anyhow::Result<f64> {
+fn rate(target: &Target, count: u64, interval: Duration, partitions: i32) -> anyhow::Result<f64> {
     let producers = (0..count).map(|index| Producer::new(target, format!("most-{index}"), partitions));
     let producers = producers.collect::<Result<Vec<_>, _>>()?;
 
-    let began = Instant::now();
+    let start = Instant::now();
     let (counts, seconds, _) = target.together(producers, |mut producer| {
         let mut count = 0_u32;
-        while began.elapsed() < target.time {
-            let due = Instant::now() + every;
+        while start.elapsed() < target.time {
+            let due = Instant::now() + interval;
             producer.write(1, 0)?;
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
             producer.commit()?;
@@ -93,25 +93,25 @@ fn rate(target: &Target, count: u64, every: Duration, partitions: i32) -> anyhow
 
 /// Runs one fixed-rate producer and a `read_committed` consumer. Returns the timing of each batch, and the
 /// broker's CPU-seconds per GiB.
-fn steady(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<(Vec<Read>, f64)> {
+fn steady(target: &Target, interval: Duration, partitions: i32) -> anyhow::Result<(Vec<Read>, f64)> {
     let mut producer = Producer::new(target, "steady".to_owned(), partitions)?;
     let mut reader = Reader::new(target, partitions)?;
     let writes = u32::try_from(target.time.as_millis() / WRITE_EVERY.as_millis())?;
     let records = RATE * u64::try_from(WRITE_EVERY.as_millis())? / 1_000 / u64::try_from(partitions)?;
 
-    let began = Instant::now();
+    let start = Instant::now();
     let mut write = || {
         for (done, due) in (1..=writes).map(|done| (done, WRITE_EVERY * (done - 1))) {
-            std::thread::sleep(due.saturating_sub(began.elapsed()));
+            std::thread::sleep(due.saturating_sub(start.elapsed()));
             producer.write(records, u64::try_from(due.as_micros())?)?;
-            if done == writes || (WRITE_EVERY * done).as_millis().is_multiple_of(every.as_millis()) {
+            if done == writes || (WRITE_EVERY * done).as_millis().is_multiple_of(interval.as_millis()) {
                 producer.commit()?;
             }
         }
         Ok(Vec::new())
     };
     let batches = usize::try_from(writes)? * usize::try_from(partitions)?;
-    let mut read = || reader.read(batches, began);
+    let mut read = || reader.read(batches, start);
 
     let both: Vec<&mut (dyn FnMut() -> anyhow::Result<Vec<Read>> + Send)> = vec![&mut write, &mut read];
     let (results, _, cpu) = target.together(both, |client| client())?;
@@ -133,9 +133,9 @@ fn p99_ms(reads: &[Read], since: impl Fn(Duration) -> Duration) -> anyhow::Resul
 }
 
 /// The scheduled time of the last write in the same transaction. No broker can expose a record before then.
-fn last_write_due(due: Duration, every: Duration) -> Duration {
-    let into_transaction = Duration::from_nanos_u128(due.as_nanos() % every.as_nanos());
-    due - into_transaction + every - WRITE_EVERY
+fn last_write_due(due: Duration, interval: Duration) -> Duration {
+    let into_transaction = Duration::from_nanos_u128(due.as_nanos() % interval.as_nanos());
+    due - into_transaction + interval - WRITE_EVERY
 }
 
 fn init(connection: &mut Connection, id: &Str) -> anyhow::Result<(i64, i16)> {
@@ -144,7 +144,8 @@ fn init(connection: &mut Connection, id: &Str) -> anyhow::Result<(i64, i16)> {
         transaction_timeout_ms: 60_000,
         ..Default::default()
     };
-    insist(connection, &request, 5, |it| it.error_code).map(|it| (it.producer_id, it.producer_epoch))
+    insist(connection, &request, 5, |response| response.error_code)
+        .map(|response| (response.producer_id, response.producer_epoch))
 }
 
 struct Producer {
@@ -190,7 +191,7 @@ impl Producer {
             ..Default::default()
         };
 
-        let next = insist(&mut self.connection, &request, 5, |it| it.error_code)?;
+        let next = insist(&mut self.connection, &request, 5, |response| response.error_code)?;
         (self.producer, self.sequence) = ((next.producer_id, next.producer_epoch), 0);
         Ok(())
     }
@@ -221,17 +222,17 @@ impl Reader {
     }
 
     /// Reads `count` batches.
-    fn read(&mut self, count: usize, began: Instant) -> anyhow::Result<Vec<Read>> {
+    fn read(&mut self, count: usize, start: Instant) -> anyhow::Result<Vec<Read>> {
         let mut reads = Vec::with_capacity(count);
         while reads.len() < count {
             anyhow::ensure!(
-                began.elapsed() < super::RETRY_TIMEOUT * 2,
+                start.elapsed() < super::RETRY_TIMEOUT * 2,
                 "{} of {count} batches were read",
                 reads.len()
             );
 
             let response = self.connection.call(&self.request(), 12)?;
-            let at = began.elapsed();
+            let read_at = start.elapsed();
             for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                 anyhow::ensure!(partition.error_code == 0, "fetch: error code {}", partition.error_code);
                 let position = self
@@ -246,7 +247,7 @@ impl Reader {
                         let value =
                             batch.records()?.next().context("an empty batch")??.value.unwrap_or_default();
                         let due = u64::from_be_bytes(*value.first_chunk().context("a foreign record")?);
-                        reads.push(Read { due: Duration::from_micros(due), at });
+                        reads.push(Read { due: Duration::from_micros(due), at: read_at });
                     }
                 }
             }
@@ -284,8 +285,9 @@ mod tests {
 
     #[test]
     fn a_record_waits_for_the_last_write_of_its_own_transaction() {
-        let last =
-            |due, every| last_write_due(Duration::from_millis(due), Duration::from_millis(every)).as_millis();
+        let last = |due, interval| {
+            last_write_due(Duration::from_millis(due), Duration::from_millis(interval)).as_millis()
+        };
         assert_eq!([0, 10, 90, 100, 190].map(|due| last(due, 100)), [90, 90, 90, 190, 190]);
         assert_eq!([0, 10, 90].map(|due| last(due, 10)), [0, 10, 90]);
     }

@@ -79,14 +79,15 @@ impl Member {
             subscribed_topic_names: (self.epoch == 0).then(|| self.topics.clone()),
             ..Default::default()
         };
-        let answer = insist(&mut self.coordinator, &request, 1, |it| it.error_code)?;
+        let response = insist(&mut self.coordinator, &request, 1, |reply| reply.error_code)?;
 
-        let rest = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
-        (self.epoch, self.next_heartbeat) = (answer.member_epoch, Instant::now() + rest);
-        if let Some(assignment) = answer.assignment {
+        let interval = Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+        (self.epoch, self.next_heartbeat) = (response.member_epoch, Instant::now() + interval);
+        if let Some(assignment) = response.assignment {
             let topics = assignment.topic_partitions.iter();
-            self.assigned =
-                topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect();
+            self.assigned = topics
+                .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
+                .collect();
         }
         Ok(())
     }
@@ -101,15 +102,16 @@ impl Member {
         self.stay()?;
 
         let request = self.next_fetch();
-        let before = std::mem::replace(&mut self.asked, Instant::now());
-        let answer = self.leader.call(&request, VERSION)?;
-        succeeded("fetch", answer.error_code)?;
+        let previous_fetch_sent = std::mem::replace(&mut self.asked, Instant::now());
+        let response = self.leader.call(&request, VERSION)?;
+        succeeded("fetch", response.error_code)?;
 
         let mut count = 0;
-        for topic in answer.responses {
+        for topic in response.responses {
             for data in topic.partitions {
-                succeeded("acknowledgement", data.acknowledge_error_code)
-                    .with_context(|| format!("records that were asked for {:.1?} ago", before.elapsed()))?;
+                succeeded("acknowledgement", data.acknowledge_error_code).with_context(|| {
+                    format!("records that were asked for {:.1?} ago", previous_fetch_sent.elapsed())
+                })?;
                 if !ErrorCode::try_from(data.error_code).is_ok_and(|code| code.is_retriable()) {
                     succeeded("fetch of a partition", data.error_code)?;
                 }
@@ -149,9 +151,9 @@ impl Member {
     /// Builds an incremental fetch. It lists only partitions that were added, were removed or have
     /// acknowledgments.
     fn next_fetch(&mut self) -> ShareFetchRequest {
-        let mut named = std::mem::take(&mut self.unacknowledged);
+        let mut to_send = std::mem::take(&mut self.unacknowledged);
         for partition in self.assigned.difference(&self.in_session) {
-            named.entry(*partition).or_default();
+            to_send.entry(*partition).or_default();
         }
 
         let accept = |run: Range<i64>| AcknowledgementBatch {
@@ -160,13 +162,13 @@ impl Member {
             acknowledge_types: vec![ACCEPT],
             ..Default::default()
         };
-        let topics = by_topic(named, |partition_index, runs| FetchPartition {
+        let topics = by_topic(to_send, |partition_index, runs| FetchPartition {
             partition_index,
             acknowledgement_batches: runs.into_iter().map(accept).collect(),
             ..Default::default()
         });
-        let gone =
-            by_topic(self.in_session.difference(&self.assigned).map(|it| (*it, ())), |index, ()| index);
+        let forgotten =
+            by_topic(self.in_session.difference(&self.assigned).map(|key| (*key, ())), |index, ()| index);
 
         self.in_session.clone_from(&self.assigned);
         self.session_epoch += 1;
@@ -183,7 +185,7 @@ impl Member {
                 .into_iter()
                 .map(|(topic_id, partitions)| FetchTopic { topic_id, partitions, ..Default::default() })
                 .collect(),
-            forgotten_topics_data: gone
+            forgotten_topics_data: forgotten
                 .into_iter()
                 .map(|(topic_id, partitions)| ForgottenTopic { topic_id, partitions, ..Default::default() })
                 .collect(),
@@ -214,9 +216,9 @@ impl Member {
             ..Default::default()
         };
 
-        let answer = self.leader.call(&request, VERSION)?;
-        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        let mut codes = partitions.map(|it| it.error_code).chain([answer.error_code]);
+        let response = self.leader.call(&request, VERSION)?;
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let mut codes = partitions.map(|partition| partition.error_code).chain([response.error_code]);
         codes.try_for_each(|code| succeeded("acknowledgement", code))
     }
 }
@@ -233,12 +235,12 @@ fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
     }
 
     let index = data.partition_index;
-    let mut due = runs.clone().into_iter().flatten().peekable();
+    let mut expected_offsets = runs.clone().into_iter().flatten().peekable();
     // The last batch of a response may be truncated.
     for batch in batches(&data.records.unwrap_or_default().read()?).map_while(Result::ok) {
         for record in batch.records()? {
             let record = record?;
-            if let Some(offset) = due.next_if_eq(&record.offset) {
+            if let Some(offset) = expected_offsets.next_if_eq(&record.offset) {
                 let value = record.value.context("a record without a value")?;
                 anyhow::ensure!(
                     value.starts_with(&label(index, offset)),
@@ -248,7 +250,7 @@ fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
         }
     }
 
-    match due.next() {
+    match expected_offsets.next() {
         Some(offset) => anyhow::bail!("partition {index}: offset {offset} is acquired, and has no record"),
         None => Ok(runs),
     }
@@ -259,16 +261,16 @@ fn by_topic<T, P>(
     entry: impl Fn(i32, T) -> P,
 ) -> BTreeMap<Uuid, Vec<P>> {
     let mut topics = BTreeMap::<Uuid, Vec<P>>::new();
-    for ((topic, index), rest) in partitions {
-        topics.entry(topic).or_default().push(entry(index, rest));
+    for ((topic, index), value) in partitions {
+        topics.entry(topic).or_default().push(entry(index, value));
     }
     topics
 }
 
-fn succeeded(what: &str, code: i16) -> anyhow::Result<()> {
+fn succeeded(operation: &str, code: i16) -> anyhow::Result<()> {
     anyhow::ensure!(
         code == 0,
-        "{what}: {}",
+        "{operation}: {}",
         ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError)
     );
     Ok(())

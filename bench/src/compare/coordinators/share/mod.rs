@@ -47,11 +47,11 @@ pub(super) fn queue(target: &Target) -> anyhow::Result<Figures> {
     let mut groups = [Group::new(target, name, MEMBERS, &topics, PARTITIONS, batches)?];
     form(&mut groups)?;
 
-    let own = || usage::cpu_seconds(std::process::id());
+    let client_cpu = || usage::cpu_seconds(std::process::id());
     let records = groups.iter().map(Group::records).sum::<i64>() as f64;
-    let before = own()?;
+    let before = client_cpu()?;
     let (seconds, cpu) = drain(target, &mut groups)?;
-    let busy = (own()? - before) / seconds;
+    let busy = (client_cpu()? - before) / seconds;
 
     groups.into_iter().flat_map(|group| group.members).try_for_each(Member::close)?;
     Ok(vec![
@@ -69,17 +69,18 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
     fill(target, &topics, TOPIC_PARTITIONS, 1)?;
 
     let group = |index| {
-        let own: Vec<_> = topics.iter().cycle().skip(index).take(target.share_topics).cloned().collect();
-        Group::new(target, format!("team-{index}"), 1, &own, TOPIC_PARTITIONS, 1)
+        let subscribed: Vec<_> =
+            topics.iter().cycle().skip(index).take(target.share_topics).cloned().collect();
+        Group::new(target, format!("team-{index}"), 1, &subscribed, TOPIC_PARTITIONS, 1)
     };
     let mut groups = (0..GROUPS).map(group).collect::<Result<Vec<_>, _>>()?;
     form(&mut groups)?;
     drain(target, &mut groups)?;
 
-    let all = i32::from(TOPICS) * TOPIC_PARTITIONS;
-    let each = groups.first().map_or(0, |it| it.partitions);
-    let what = format!("{GROUPS} share groups, each on {each} of {all} partitions");
-    Ok(vec![(format!("RSS MB with {what}"), target.resident_mb()?)])
+    let total = i32::from(TOPICS) * TOPIC_PARTITIONS;
+    let per_group = groups.first().map_or(0, |first| first.partitions);
+    let description = format!("{GROUPS} share groups, each on {per_group} of {total} partitions");
+    Ok(vec![(format!("RSS MB with {description}"), target.resident_mb()?)])
 }
 
 struct Group {
@@ -115,8 +116,8 @@ impl Group {
             ..Default::default()
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-        insist(&mut target.connect()?, &request, 1, |it| {
-            it.responses.first().map_or(-1, |it| it.error_code)
+        insist(&mut target.connect()?, &request, 1, |response| {
+            response.responses.first().map_or(-1, |result| result.error_code)
         })?;
 
         target.find_coordinator(0)?;
@@ -138,8 +139,8 @@ impl Group {
     fn is_stable(&self) -> bool {
         let epochs: BTreeSet<_> = self.members.iter().map(|member| member.epoch).collect();
         let assigned: BTreeSet<_> = self.members.iter().flat_map(|member| &member.assigned).collect();
-        let all_work = self.members.iter().all(|member| !member.assigned.is_empty());
-        epochs.len() == 1 && assigned.len() == self.partitions && all_work
+        let all_assigned = self.members.iter().all(|member| !member.assigned.is_empty());
+        epochs.len() == 1 && assigned.len() == self.partitions && all_assigned
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -168,7 +169,7 @@ fn fill(target: &Target, topics: &[Str], partitions: i32, batches: i32) -> anyho
     // The producer is idempotent, so a retry cannot shift records away from the offsets encoded in their
     // values.
     let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-    let producer = insist(&mut connection, &request, 5, |it| it.error_code)?;
+    let producer = insist(&mut connection, &request, 5, |response| response.error_code)?;
 
     let timestamp = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
     let batch = |partition, first| {
@@ -197,9 +198,9 @@ fn label(partition: i32, offset: i64) -> [u8; 16] {
 /// Waits until all groups are stable. Heartbeats early, so that no round waits for the broker's heartbeat
 /// interval.
 fn form(groups: &mut [Group]) -> anyhow::Result<()> {
-    let end = Instant::now() + 2 * RETRY_TIMEOUT;
+    let deadline = Instant::now() + 2 * RETRY_TIMEOUT;
     while let Some(group) = groups.iter().find(|group| !group.is_stable()) {
-        anyhow::ensure!(Instant::now() < end, "group {} did not become stable", group.name);
+        anyhow::ensure!(Instant::now() < deadline, "group {} did not become stable", group.name);
         std::thread::sleep(JOIN_PACE);
         for group in groups.iter_mut() {
             let beat = if group.is_stable() { Member::stay } else { Member::heartbeat };
@@ -212,16 +213,16 @@ fn form(groups: &mut [Group]) -> anyhow::Result<()> {
 /// Polls with all members until every record is delivered. Returns the seconds until the last delivery, and
 /// the broker's CPU-seconds until the last acknowledgment.
 fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
-    let left = AtomicI64::new(groups.iter().map(Group::records).sum());
-    let began = Instant::now();
+    let remaining = AtomicI64::new(groups.iter().map(Group::records).sum());
+    let start = Instant::now();
     let consume = |member: &mut Member| {
         let mut last = Duration::ZERO;
-        while left.load(Ordering::Relaxed) > 0 {
-            anyhow::ensure!(began.elapsed() < 2 * RETRY_TIMEOUT, "{left:?} records were not delivered");
+        while remaining.load(Ordering::Relaxed) > 0 {
+            anyhow::ensure!(start.elapsed() < 2 * RETRY_TIMEOUT, "{remaining:?} records were not delivered");
             let count = member.poll()?;
             if count > 0 {
-                last = began.elapsed();
-                left.fetch_sub(count, Ordering::Relaxed);
+                last = start.elapsed();
+                remaining.fetch_sub(count, Ordering::Relaxed);
             }
         }
         member.commit().map(|()| last)
@@ -229,11 +230,11 @@ fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
 
     let members = groups.iter_mut().flat_map(|group| &mut group.members).collect();
     // If a member fails, stop the others instead of letting them wait for its records.
-    let (lasts, _, cpu) = target
-        .together(members, |member| consume(member).inspect_err(|_| left.store(0, Ordering::Relaxed)))?;
+    let (last_deliveries, _, cpu) = target
+        .together(members, |member| consume(member).inspect_err(|_| remaining.store(0, Ordering::Relaxed)))?;
 
     groups.iter().try_for_each(|group| group.check().with_context(|| format!("group {}", group.name)))?;
-    Ok((lasts.into_iter().max().unwrap_or_default().as_secs_f64(), cpu))
+    Ok((last_deliveries.into_iter().max().unwrap_or_default().as_secs_f64(), cpu))
 }
 
 /// Fails unless the ranges cover exactly `0..end`, without overlaps.
@@ -255,11 +256,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_that_is_missing_or_doubled_fails_the_load() {
-        let fault = |runs: [Range<i64>; 2]| each_once(runs.into(), 9).err().map(|it| it.to_string());
-        assert_eq!(fault([4..9, 0..4]), None);
-        assert_eq!(fault([0..4, 5..9]).as_deref(), Some("offset 4 was not delivered"));
-        assert_eq!(fault([0..5, 4..8]).as_deref(), Some("offset 4 was delivered twice"));
-        assert_eq!(fault([0..4, 4..8]).as_deref(), Some("only 8 of 9 records were delivered"));
+    fn a_missing_or_duplicate_record_fails_the_load() {
+        let error_for =
+            |runs: [Range<i64>; 2]| each_once(runs.into(), 9).err().map(|error| error.to_string());
+        assert_eq!(error_for([4..9, 0..4]), None);
+        assert_eq!(error_for([0..4, 5..9]).as_deref(), Some("offset 4 was not delivered"));
+        assert_eq!(error_for([0..5, 4..8]).as_deref(), Some("offset 4 was delivered twice"));
+        assert_eq!(error_for([0..4, 4..8]).as_deref(), Some("only 8 of 9 records were delivered"));
     }
 }

@@ -1,5 +1,5 @@
-//! Links the operator smaller: the relocations of a position independent binary take 0.9 MB as a table, and
-//! next to nothing packed (DT_RELR, which glibc knows since 2.36). Older linkers pass over the flag.
+//! Shrinks the operator binary by packing its relative relocations (DT_RELR, glibc 2.36 or later), which
+//! otherwise take 0.9 MB. Older linkers ignore the flag.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

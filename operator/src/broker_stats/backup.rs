@@ -149,6 +149,7 @@ pub fn is_due(old: &BackupHealth, new: &BackupHealth, age: Duration) -> bool {
         let reasons = [&it.problem, &it.maintenance_problem].map(|it| it.as_ref().map(|it| it.0));
         (reasons, it.reports_maintenance, restore, it.restore.lost_offsets.is_some())
     };
+
     let is_quiet = new.problem.is_none() && new.restore.downloading_topics == 0;
     verdict(old) != verdict(new)
         || old.restore.retention_holds != new.restore.retention_holds
@@ -188,6 +189,7 @@ mod tests {
             reason(after(0, Some(POINT), Some(BackupError::Fenced("b".into())), None)),
             Some("BackupFenced")
         );
+
         let old = after(0, Some(POINT), None, None);
         assert_eq!(reason(after(20, None, None, Some(&old))), None);
         assert_eq!(reason(after(200, None, None, Some(&old))), Some("BackupBehind"));

@@ -1,8 +1,8 @@
-//! Decides which late transactions hang (KIP-664). Users are told to abort these, so a sound one must never
-//! be among them.
+//! Detects hanging transactions (KIP-664) among the late ones. Users are advised to abort them, so there must
+//! be no false positives.
 //!
-//! A transaction hangs if it was open, then no coordinator knew it, and then it was still open. One that
-//! merely ended between the first two looks fails the third.
+//! A transaction is hanging if three consecutive checks find it open, unknown to every coordinator, and still
+//! open. The third check excludes a transaction that completed between the first two.
 
 use crate::kafka::transactions::Enlisted;
 use ottla_client::admin::LateTransaction;
@@ -13,13 +13,15 @@ const STATE_TOPIC: &str = "__transaction_state";
 
 type Transactions = BTreeSet<LateTransaction>;
 
-/// The transactions that no coordinator knew in an earlier round.
+/// The late transactions that were unknown to all coordinators in the previous poll.
 #[derive(Debug, Default)]
 pub struct Suspects(Transactions);
 
 impl Suspects {
-    /// What hangs; none where this round cannot tell. `orphans` are those of `late` that no coordinator
-    /// knows, if all have answered. `is_complete` says that all brokers have told what is late.
+    /// Returns the hanging transactions, or `None` if this poll is inconclusive.
+    ///
+    /// `orphans` is the subset of `late` that is unknown to the coordinators, or `None` if one did not
+    /// respond. `is_complete` is true if all brokers reported their late transactions.
     pub fn judge(
         &mut self,
         late: &Transactions,
@@ -33,20 +35,20 @@ impl Suspects {
     }
 }
 
-/// The late transactions whose partition no coordinator has for their producer.
+/// The late transactions for which no coordinator lists the producer and partition.
 pub fn orphans(late: &Transactions, enlisted: &[Enlisted]) -> Transactions {
     let is_known =
         |it: &LateTransaction| enlisted.contains(&(it.producer_id, it.topic.clone(), it.partition));
     late.iter().filter(|it| !is_known(it)).cloned().collect()
 }
 
-/// The brokers that coordinate transactions. -1 is among them while some transactions have no coordinator.
+/// The IDs of the transaction coordinators. Includes -1 while a state partition has no leader.
 pub fn coordinators(image: &MetadataImage) -> BTreeSet<i32> {
     let topic = image.topics.by_name(STATE_TOPIC);
     topic.iter().flat_map(|it| it.partitions.iter()).map(|(_, partition)| partition.leader).collect()
 }
 
-/// Whether no transaction has got another coordinator in between.
+/// Whether no transaction coordinator has moved between the two images.
 pub fn have_same_coordinators(before: &MetadataImage, after: &MetadataImage) -> bool {
     before.topics.by_name(STATE_TOPIC) == after.topics.by_name(STATE_TOPIC)
 }
@@ -82,9 +84,11 @@ mod tests {
         for offset in [1, 2, 3] {
             assert_eq!(suspects.judge(&at(&[offset]), Some(at(&[offset])), true), None, "each ends in time");
         }
+
         for _ in 0..2 {
             assert_eq!(suspects.judge(&at(&[4]), None, true), None, "its coordinator is away");
         }
+
         for _ in 0..2 {
             assert_eq!(suspects.judge(&at(&[4]), Some(at(&[])), true), Some(at(&[])), "it knows it");
         }

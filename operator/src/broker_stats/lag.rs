@@ -1,15 +1,16 @@
-//! Works out the lag of groups: coordinators know what is committed, and leaders where partitions end.
+//! Computes consumer lag from the coordinators' committed offsets and the leaders' end offsets.
 
 use crate::context::readings::{Lag, Lags};
 use ottla_client::admin::{CommittedOffsets, Progress};
 use std::collections::BTreeMap;
 
-/// So many groups are named.
+/// The maximum number of groups listed.
 const NAMED: usize = 50;
 
-/// `are_all` says that each broker that serves has answered.
+/// Combines the brokers' reports. `is_complete` is true if every ready broker responded.
 pub fn of(answers: Vec<Progress>, are_all: bool) -> Lags {
     let is_partial = !are_all || answers.iter().any(|it| it.is_partial);
+
     let mut ends = BTreeMap::<String, BTreeMap<i32, i64>>::new();
     let mut groups = BTreeMap::new();
     for answer in answers {
@@ -19,6 +20,7 @@ pub fn of(answers: Vec<Progress>, are_all: bool) -> Lags {
         // Two brokers may report a group that moves between them.
         groups.extend(answer.groups.into_iter().map(|it| (it.group.clone(), it)));
     }
+
     let mut named: Vec<_> = groups.into_values().map(|group| lag(group, &ends)).collect();
     let count = named.len();
     named.sort_by_key(|it| std::cmp::Reverse(it.lag));
@@ -33,6 +35,7 @@ fn lag(group: CommittedOffsets, ends: &BTreeMap<String, BTreeMap<i32, i64>>) -> 
         });
         (behind.fold(0, i64::saturating_add), topic)
     };
+
     let topics: Vec<_> = group.offsets.into_iter().map(in_topic).collect();
     Lag {
         name: group.group,
@@ -59,6 +62,7 @@ mod tests {
             {"ends": {"orders": [[1, 20]], "bills": [[0, 3]]}, "groups": [groups[1]], "isPartial": false},
         ]);
         let lags = |are_all| of(serde_json::from_value(answers.clone()).unwrap(), are_all);
+
         let found = lags(true);
         let named: Vec<_> = found.named.iter().map(|it| (&*it.name, it.lag, it.topic.as_deref())).collect();
         assert_eq!(named, [("behind", 9, Some("orders")), ("ahead", 0, None)]);

@@ -41,6 +41,7 @@ impl LoadMeter {
             }
             _ => *self = Self::default(),
         }
+
         self.last = Some((now, reports));
     }
 
@@ -52,6 +53,7 @@ impl LoadMeter {
             let sum = u128::from(old) * total.saturating_sub(weight) + u128::from(new) * weight;
             u64::try_from(sum / total).unwrap_or(u64::MAX)
         };
+
         for (topic, partitions) in &mut sample.partitions {
             let known = self.averages.partitions.get(topic);
             for (index, new) in partitions {
@@ -73,6 +75,7 @@ fn rates(before: &Reports, after: &Reports, elapsed: Duration) -> ClusterLoad {
         |bytes: u64| u64::try_from(u128::from(bytes) * 1000 / elapsed.as_millis().max(1)).unwrap_or(u64::MAX);
     // A counter starts again at zero when its broker restarts.
     let increase = |old: u64, new: u64| per_second(new.checked_sub(old).unwrap_or(new));
+
     let mut load = ClusterLoad::default();
     for (broker, report) in after {
         load.space.insert(*broker, space(&report.file_systems));

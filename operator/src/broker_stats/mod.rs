@@ -1,5 +1,5 @@
-//! Polls brokers for traffic, consumer lag, late transactions and the state of their stores, and keeps the
-//! results in [`Context::readings`]. Its only change is to name each backup.
+//! Polls brokers for traffic, consumer lag, late transactions and the state of their stores, and saves the
+//! results in [`Context::clusters`]. The only write to a cluster sets the name of its backup.
 //!
 //! A broker of an earlier release lacks these endpoints, and is treated as having nothing to report.
 
@@ -30,13 +30,12 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The pause between two rounds that ask for traffic and late transactions.
+/// The delay between polls for traffic and late transactions.
 const PAUSE: Duration = Duration::from_secs(10);
-/// The same for the lag of groups, while somebody looks at it.
+/// The delay between polls for consumer lag, which run only while the web UI shows it.
 const LAG_PAUSE: Duration = Duration::from_secs(4);
-/// For a broker's answer.
 const DEADLINE: Duration = Duration::from_secs(3);
-/// Rates that are kept of each cluster: a quarter of an hour.
+/// The number of traffic samples kept per cluster: 15 minutes.
 const RATES: usize = 90;
 
 /// A cluster and its ready brokers.
@@ -55,7 +54,7 @@ struct PolledCluster {
     load_window: Option<Duration>,
 }
 
-/// What one round leaves to the next.
+/// The state of one cluster that is kept between polls.
 #[derive(Default)]
 struct Memory {
     counters: Counters,
@@ -68,7 +67,7 @@ struct Memory {
     load: load::LoadMeter,
 }
 
-/// Asks while this instance holds the Lease, until `stop`.
+/// Polls while this instance holds the Lease, until `stop` is cancelled.
 pub async fn run(context: Arc<Context>, stop: CancellationToken) {
     stop.run_until_cancelled(join(follow_activity(&context), follow_lag(&context))).await;
 }
@@ -95,12 +94,13 @@ async fn follow_activity(context: &Context) {
             }
         });
         memories = join_all(rounds).await.into_iter().collect();
+
         context.clusters.retain_readings(|key| memories.contains_key(key));
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-/// Takes one cluster after the other, since these answers may be large.
+/// Polls the clusters sequentially, because the responses can be large.
 async fn follow_lag(context: &Context) {
     loop {
         context.lag_requested.notified().await;
@@ -137,6 +137,7 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
     let nodes = cluster.status.iter().flat_map(|it| &it.nodes).filter(|it| it.ready && is_broker(&it.pool));
     let backup = cluster.status.as_ref().and_then(|it| it.backup.as_ref());
     let mut warnings = cluster.status.iter().flat_map(|it| &it.warnings);
+
     PolledCluster {
         key: ClusterKey::of(cluster),
         is_tiered: cluster.status.as_ref().is_some_and(|it| it.tiered_storage.is_some()),
@@ -164,6 +165,7 @@ async fn round(cluster: &PolledCluster, memory: &mut Memory, context: &Context) 
     let late: BTreeSet<_> = answers.into_values().flat_map(|it: Activity| it.late_transactions).collect();
     let orphans = orphans(cluster, &late, context).await;
     let verdict = memory.suspects.judge(&late, orphans, is_complete);
+
     let is_news = context.clusters.update_reading(&cluster.key, |reading| {
         reading.rates.extend(rates);
         reading.rates.drain(..reading.rates.len().saturating_sub(RATES));
@@ -182,18 +184,21 @@ async fn poll_store(cluster: &PolledCluster, memory: &mut Memory, context: &Cont
             .clusters
             .update_reading(&cluster.key, |it| (it.store_health, it.store_usage) = (None, None));
     }
+
     let question = async |broker: AdminClient| match broker.tiering().await {
         Err(AdminError::Refused { code: 404, .. }) => Ok(TieringReport::default()),
         answer => answer,
     };
     let (reports, is_complete) = ask(cluster, context, question).await;
     let health = tiering::health(&reports, is_complete);
+
     let is_unreachable = health.as_ref().is_some_and(|it| it.unreachable.is_some());
     let age = memory.store_reported.map_or(Duration::MAX, |at| at.elapsed());
     let old = context.clusters.update_reading(&cluster.key, |reading| {
         reading.store_usage = health.as_ref().and_then(|it| it.usage);
         reading.store_health.clone()
     });
+
     if let Some(new) = health.filter(|new| old.is_none_or(|old| tiering::is_due(&old, new, age))) {
         context.clusters.update_reading(&cluster.key, |it| it.store_health = Some(new));
         memory.store_reported = Some(Instant::now());
@@ -212,11 +217,13 @@ async fn poll_backup(cluster: &PolledCluster, memory: &mut Memory, context: &Con
     let Some(interval) = cluster.backup_interval.filter(|_| !cluster.brokers.is_empty()) else {
         return context.clusters.update_reading(key, |it| it.backup = None);
     };
+
     let asked = cluster.brokers.values().map(async |name| {
         let broker = context.kafka.admin(key, &names::replication_address(name, &key.namespace));
         tokio::time::timeout(DEADLINE, broker.backup_status()).await.ok()?
     });
     let reports: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+
     let old = context.clusters.reading(key, |it| it.backup.clone()).flatten();
     let mut new = backup::health(&reports, old.as_ref(), interval, clock::now());
     if reports.is_empty() {
@@ -229,6 +236,7 @@ async fn poll_backup(cluster: &PolledCluster, memory: &mut Memory, context: &Con
             return;
         }
     }
+
     let age = memory.backup_reported.map_or(Duration::MAX, |at| at.elapsed());
     let is_due = old.is_none_or(|old| backup::is_due(&old, &new, age));
     context.clusters.update_reading(key, |it| it.backup = Some(new));
@@ -246,10 +254,12 @@ async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context
     if !meter.is_due(window, Instant::now()) {
         return;
     }
+
     let (reports, is_complete) = ask(cluster, context, async |broker| broker.load().await).await;
     if is_complete && reports.values().all(|it| !it.is_partial) {
         meter.sample(reports, window, Instant::now());
     }
+
     let load = meter.averages(window, Instant::now());
     if context.clusters.reading(&cluster.key, |it| it.load.as_deref() != load).unwrap_or(true) {
         context.clusters.update_reading(&cluster.key, |it| it.load = load.cloned().map(Arc::new));
@@ -257,7 +267,7 @@ async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context
     }
 }
 
-/// The answers by the brokers' ids, and whether each broker has answered or does not know the question.
+/// Returns the responses by broker ID, and whether every broker either responded or lacks the endpoint.
 async fn ask<T>(
     cluster: &PolledCluster,
     context: &Context,
@@ -270,6 +280,7 @@ async fn ask<T>(
         let host = names::service_host(name, namespace);
         question(AdminClient::new(&own, address, &host, DEADLINE)?).await
     });
+
     let mut answers = BTreeMap::new();
     let mut is_complete = !cluster.brokers.is_empty();
     for ((id, name), answer) in cluster.brokers.iter().zip(join_all(asked).await) {
@@ -285,7 +296,7 @@ async fn ask<T>(
     (answers, is_complete)
 }
 
-/// The late transactions that no coordinator will end; none unless all coordinators have answered.
+/// The late transactions that no coordinator will complete. `None` unless all coordinators respond.
 async fn orphans(
     cluster: &PolledCluster,
     late: &BTreeSet<LateTransaction>,
@@ -294,6 +305,7 @@ async fn orphans(
     if late.is_empty() {
         return Some(BTreeSet::new());
     }
+
     let producers: Vec<_> = late.iter().map(|it| it.producer_id).collect();
     let image = context.metadata.image(&cluster.key)?;
     let mut enlisted = Vec::new();
@@ -302,7 +314,8 @@ async fn orphans(
         let broker = context.kafka.admin(&cluster.key, &address);
         enlisted.extend(tokio::time::timeout(DEADLINE, broker.enlisted(&producers)).await.ok()?.ok()?);
     }
-    // A transaction whose coordinator has moved meanwhile may be in no answer.
+
+    // If a coordinator moved during the requests, its transactions may be missing from all responses.
     let now = context.metadata.image(&cluster.key)?;
     hanging::have_same_coordinators(&image, &now).then(|| hanging::orphans(late, &enlisted))
 }

@@ -1,11 +1,11 @@
-//! Turns the counters of brokers into the rates of a cluster.
+//! Derives a cluster's traffic rates from its brokers' counters.
 
 use crate::context::readings::Rates;
 use jiff::Timestamp;
 use ottla_client::admin::Activity;
 use std::collections::BTreeMap;
 
-/// What each broker counted in the last round, and when: records in, bytes in, bytes out.
+/// Each broker's counters at the last poll: records in, bytes in, bytes out.
 #[derive(Debug, Default)]
 pub struct Counters {
     at: Timestamp,
@@ -13,12 +13,14 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// The rates since the last round, of the brokers that have answered in both; none if there is none.
+    /// Returns the rates since the last poll, summed over the brokers that responded to both polls. `None` if
+    /// there is no such broker.
     pub fn advance(&mut self, answers: &BTreeMap<i32, Activity>, now: Timestamp) -> Option<Rates> {
         let brokers = answers.iter().map(|(id, it)| (*id, [it.records_in, it.bytes_in, it.bytes_out]));
         let before = std::mem::replace(self, Self { at: now, brokers: brokers.collect() });
         let ms =
             u64::try_from(now.as_millisecond() - before.at.as_millisecond()).ok().filter(|it| *it > 0)?;
+
         let pairs = self.brokers.iter().filter_map(|(id, new)| Some((before.brokers.get(id)?, new)));
         let mut sums = None;
         for (old, new) in pairs {
@@ -27,7 +29,8 @@ impl Counters {
                 *sum = sum.saturating_add(new.checked_sub(*old).unwrap_or(*new));
             }
         }
-        // Rounded up, so that a trickle does not look like nothing.
+
+        // Round up, so that very low traffic is not shown as zero.
         let [records_in, bytes_in, bytes_out] = sums?.map(|sum| sum.saturating_mul(1000).div_ceil(ms));
         Some(Rates { at: now.as_millisecond(), records_in, bytes_in, bytes_out })
     }
@@ -47,6 +50,7 @@ mod tests {
             let rates = counters.advance(&answers, Timestamp::from_second(second).unwrap());
             rates.map(|it| [it.records_in, it.bytes_in, it.bytes_out])
         };
+
         assert_eq!(rates(10, &[(0, 1000)]), None);
         assert_eq!(rates(20, &[(0, 1100), (1, 9000)]), Some([10, 20, 30]));
         assert_eq!(rates(30, &[(0, 50), (1, 9100)]), Some([15, 30, 45]));

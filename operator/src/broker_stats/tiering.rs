@@ -17,6 +17,7 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
     let first = |state| reports.iter().find(|(_, it)| it.state == state);
     let fenced = first(StoreState::Fenced);
     let is_owner_known = fenced.or(first(StoreState::Ready)).is_some();
+
     let unreachable = match (first(StoreState::Unreachable), first(StoreState::Off)) {
         (Some(broker), _) => Some(("StoreUnreachable", message(broker))),
         (_, Some((id, _))) => Some((
@@ -29,6 +30,7 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
         _ if is_owner_known => None,
         _ => Some(("StorePending", message(reports.first_key_value()?))),
     };
+
     let fenced = fenced.map(|broker| {
         let fix =
             |claim| format!(". On Kubernetes, do that with the annotation {}={claim}", names::STORE_TAKEOVER);
@@ -36,6 +38,7 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
     });
     let warning = reports.iter().find_map(|(id, it)| Some(quote(*id, it.warning.as_ref()?)));
     let is_counted = is_complete && first(StoreState::Checking).is_none();
+
     Some(StoreHealth {
         unreachable,
         fenced,
@@ -53,6 +56,7 @@ pub fn is_due(old: &StoreHealth, new: &StoreHealth, age: Duration) -> bool {
     let is_reworded =
         old.unreachable != new.unreachable || old.fenced != new.fenced || old.warning != new.warning;
     let is_recounted = new.usage.is_some() && old.usage != new.usage;
+
     verdict(old) != verdict(new)
         || (is_reworded && age >= MESSAGE_INTERVAL)
         || (is_recounted && (age >= USAGE_INTERVAL || has_data(old) != has_data(new)))

@@ -13,19 +13,19 @@ use ottla_api::{cluster::AuthoritySpec, names};
 use rcgen::KeyPair;
 use std::{collections::BTreeMap, fmt};
 
-/// How long an authority lasts, in seconds.
+/// The validity period of a generated CA, in seconds.
 pub const LIFE: i64 = 3650 * DAY;
-/// How long the next one is trusted before it signs, in seconds.
+/// How long a new CA is trusted before it starts signing, in seconds.
 pub const LEAD: i64 = 180 * DAY;
 
-/// Clients that have missed so many changes of the authority still believe the nodes.
+/// The number of CA rotations that a client can miss and still trust the nodes.
 const GENERATIONS: usize = 3;
 
 const KEY: &str = "ca.key";
-/// What an authority's Secret holds at times, in the order of [`CertificateAuthority::data`].
+/// The optional keys of a CA's Secret, in the order used by [`CertificateAuthority::data`].
 pub const AT_TIMES: [&str; 8] =
     ["next.crt", "next.key", "old.crt", "cross.crt", "parents.crt", "origin", "asked-at", "revoked"];
-/// The origin of an authority that is the user's.
+/// The origin of a user-provided CA.
 const GIVEN: &str = "given";
 /// The origin of a CA from Strimzi. It cannot cross-sign a successor, so it is renewed with its own key.
 const ADOPTED: &str = "adopted";
@@ -69,7 +69,8 @@ impl DesiredCa {
         self.spec.generation.filter(|it| *it != 0).map(|it| it.to_string()).unwrap_or_default()
     }
 
-    /// Whether it asks for another one than the newest. A Secret that cannot be used asks for nothing.
+    /// Whether the spec requires a different CA than the newest one. An unusable Secret never starts a
+    /// rotation.
     fn replaces(&self, authority: &CertificateAuthority) -> bool {
         let newest = authority.next.as_ref().unwrap_or(&authority.current);
         match &self.given {
@@ -86,23 +87,23 @@ impl DesiredCa {
     }
 }
 
-/// What is to be done about it.
+/// The next step in a CA's lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing.
+    /// No change is needed.
     Keep,
-    /// There is none that can sign: make one.
+    /// No CA can sign, so create one.
     Make(Why),
-    /// Make the next one.
+    /// Add the next CA, which is trusted but does not sign yet.
     AddNext,
-    /// The next one signs from now on.
+    /// Start signing with the next CA.
     Promote,
-    /// One that signed before has expired, or is not to be trusted any more.
+    /// Remove previous CAs that have expired or that the spec distrusts.
     ForgetOld,
 }
 
 impl Step {
-    /// What the step does, for the log.
+    /// A description for the log.
     pub fn description(&self) -> &'static str {
         match self {
             Self::Keep => "the signing CA stays the same",
@@ -114,12 +115,12 @@ impl Step {
     }
 }
 
-/// Why an authority is made.
+/// The reason for generating a CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
     /// Its Secret does not exist.
     Lost,
-    /// It lasted its time.
+    /// The CA has expired.
     Expired,
 }
 
@@ -132,17 +133,18 @@ impl fmt::Display for Why {
     }
 }
 
-/// What is due.
+/// Returns the step that is due at `now`.
 pub fn step(authority: Option<&CertificateAuthority>, desired: &DesiredCa, now: Timestamp) -> Step {
     let Some(authority) = authority else { return Step::Make(Why::Lost) };
     let has_expired = |pem: &str| each(pem).any(|(_, facts)| now >= facts.not_after);
     let is_expired = now >= authority.current.facts.not_after;
+
     match authority.next_signs_at(desired) {
         // A generated CA never takes the place of the one that the spec names.
         _ if is_expired && desired.spec.secret_name.is_some() && desired.given.is_none() => Step::Keep,
         _ if is_expired => Step::Make(Why::Expired),
         _ if desired.replaces(authority) => Step::AddNext,
-        // One that has come by age has been in the nodes' Secrets for months.
+        // After an automatic renewal, the next CA has been in the nodes' Secrets for months.
         Some(due) if now >= due && (desired.nodes_follow || authority.asked_at.is_none()) => Step::Promote,
         None if authority.origin != GIVEN && now >= authority.current.facts.renewed_at() => Step::AddNext,
         _ if has_expired(&authority.old) || has_expired(&authority.cross) => Step::ForgetOld,
@@ -151,11 +153,11 @@ pub fn step(authority: Option<&CertificateAuthority>, desired: &DesiredCa, now: 
     }
 }
 
-/// The authority after the [`step`] that is due. `title` begins its common name, `cluster` is its
-/// organisation.
+/// Applies the step that is due and returns the resulting CA. A generated CA has `title` as the prefix of its
+/// common name, and `cluster` as its organization.
 ///
 /// # Errors
-/// No certificate can be made.
+/// Fails if a certificate cannot be generated.
 pub fn take(
     before: Option<CertificateAuthority>,
     desired: &DesiredCa,
@@ -168,6 +170,7 @@ pub fn take(
         Ok(CertificateAuthority { origin: desired.origin(), ..CertificateAuthority::lone(signer) })
     };
     let mut new = || desired.given.clone().map_or_else(&mut own, Ok);
+
     let after = match (step(before.as_ref(), desired, now), before) {
         (_, None) | (Step::Make(_), _) => new()?,
         (Step::Keep, Some(authority)) => authority,
@@ -179,7 +182,7 @@ pub fn take(
             let new = new()?;
             let asked_at = desired.replaces(&authority).then_some(now);
             let parents = unexpired(&(authority.parents.clone() + &new.parents), now);
-            // A rotation that the spec asks for is no automatic renewal.
+            // A rotation requested in the spec is not an automatic renewal.
             let has_revoked = authority.has_revoked && new.origin == authority.origin;
             CertificateAuthority {
                 next: Some(new.current),
@@ -198,6 +201,7 @@ pub fn take(
             CertificateAuthority { old, cross: cross.map(|(pem, _)| pem).collect(), ..authority }
         }
     };
+
     let is_done = after.old.is_empty() && after.asked_at.is_none();
     Ok(CertificateAuthority {
         has_revoked: desired.spec.trust_former == Some(false) && (after.has_revoked || is_done),
@@ -205,20 +209,19 @@ pub fn take(
     })
 }
 
-/// The certificates that have not ended, each once.
+/// Removes expired and duplicate certificates from a PEM bundle.
 fn unexpired(pem: &str, now: Timestamp) -> String {
     let valid = each(pem).filter(|(_, facts)| now < facts.not_after);
     valid.fold(String::new(), |all, (one, _)| if all.contains(&one) { all } else { all + &one })
 }
 
 impl CertificateAuthority {
-    /// One without a past.
+    /// A CA without a predecessor or successor.
     pub fn lone(current: Signer) -> Self {
         let (next, old, cross, parents, origin, asked_at) = Default::default();
         Self { current, next, old, cross, parents, origin, asked_at, has_revoked: false }
     }
 
-    /// One of the user's.
     pub(super) fn given(current: Signer, parents: String) -> Self {
         Self { parents, origin: GIVEN.to_owned(), ..Self::lone(current) }
     }
@@ -228,7 +231,7 @@ impl CertificateAuthority {
         self.origin == GIVEN
     }
 
-    /// Reads its Secret; `None` where it cannot sign.
+    /// Reads a CA from its Secret. `None` if there is no matching certificate and key.
     pub fn read(secret: &Secret) -> Option<Self> {
         let current = Signer::read(text(secret, names::AUTHORITIES_FILE)?, text(secret, KEY)?)?;
         let [next, key, old, cross, parents, origin, asked_at, revoked] =
@@ -245,11 +248,12 @@ impl CertificateAuthority {
         })
     }
 
-    /// What is damaged in a CA's Secret. [`Self::read`] takes such a CA, or that part of it, for missing.
+    /// Describes any corruption in a CA's Secret. [`Self::read`] treats a corrupt CA or part as missing.
     pub fn damage(secret: &Secret) -> Option<String> {
         let has = |key: &str| secret.data.iter().any(|it| it.get(key).is_some_and(|it| !it.0.is_empty()));
         let part = |key| text(secret, key).unwrap_or_default();
         let [next, next_key, old, cross, parents, ..] = AT_TIMES;
+
         let rotation = (has(next) || has(next_key)).then_some((next, next_key));
         for (certificate, key) in [(names::AUTHORITIES_FILE, KEY)].into_iter().chain(rotation) {
             if Facts::read(part(certificate)).is_none() {
@@ -259,23 +263,25 @@ impl CertificateAuthority {
                 return Some(format!("{key} is missing or is not the private key of {certificate}"));
             }
         }
+
         let is_valid = |pem: &str| each(pem).count() == pem.matches("-----BEGIN").count().max(1);
         let bundle = [old, cross, parents].into_iter().find(|key| has(key) && !is_valid(part(key)))?;
         Some(format!("{bundle} is not a list of PEM certificates"))
     }
 
-    /// What its Secret holds.
+    /// The data of the CA's Secret.
     pub fn data(&self) -> BTreeMap<String, ByteString> {
         let (next, key) = self.next.as_ref().map_or(("", ""), |it| (&it.certificate, &it.key));
         let asked_at = self.asked_at.map(|it| it.to_string()).unwrap_or_default();
         let revoked = if self.has_revoked { "true" } else { "" };
+
         let at_times = [next, key, &self.old, &self.cross, &self.parents, &self.origin, &asked_at, revoked];
         let at_times = AT_TIMES.into_iter().zip(at_times).filter(|(_, value)| !value.is_empty());
         let always = [(names::AUTHORITIES_FILE, &*self.current.certificate), (KEY, &self.current.key)];
         always.into_iter().chain(at_times).map(|(key, value)| (key.to_owned(), bytes(value))).collect()
     }
 
-    /// All certificates that count, PEM.
+    /// The trust bundle, as PEM: the current, next and previous CAs.
     pub fn trusted(&self) -> String {
         let next = self.next.as_ref().map_or("", |next| next.certificate.as_str());
         format!("{}{next}{}", self.current.certificate, self.old)
@@ -286,6 +292,7 @@ impl CertificateAuthority {
     pub fn chain(&self) -> String {
         let known = format!("{}{}{}", self.current.certificate, self.old, self.parents);
         let known: Vec<_> = each(&known).filter(|(_, facts)| !facts.is_root).collect();
+
         let mut chain = self.cross.clone();
         let previous = each(&self.cross).last().map(|(_, facts)| facts.issuer);
         for mut name in previous.into_iter().chain([self.current.facts.subject.clone()]) {
@@ -299,24 +306,26 @@ impl CertificateAuthority {
         chain
     }
 
-    /// When clients will believe the next one; `None` if there is none.
+    /// The time from which clients are assumed to trust the next CA. `None` if there is no next CA.
     pub fn next_signs_at(&self, desired: &DesiredCa) -> Option<Timestamp> {
         let next = self.next.as_ref()?;
         let Some(asked_at) = self.asked_at else {
             return Some(later(next.facts.not_before, BACKDATED + LEAD));
         };
+
         let is_believed = desired.is_for_users || self.cross_of(next, asked_at).is_some();
         let lead = desired.spec.lead_seconds.unwrap_or(if is_believed { 0 } else { LEAD });
         Some(later(asked_at, lead).min(later(self.current.facts.not_after, -DAY)))
     }
 
-    /// The cross-certificates once `next` signs; `None` if the present one cannot vouch for it.
+    /// The cross-certificates to send once `next` signs. `None` if the current CA cannot cross-sign it.
     fn cross_of(&self, next: &Signer, now: Timestamp) -> Option<String> {
         let own = &self.current.facts;
         let other = &next.facts;
         if (&own.subject, &own.public_key) == (&other.subject, &other.public_key) {
             return Some(self.cross.clone());
         }
+
         let above = each(&self.parents).filter(|_| !own.is_root).all(|(_, parent)| !parent.limits_paths);
         let cross = self.current.vouch_for(next, now).filter(|_| above && !own.limits_paths)?;
         Some(each(&(cross + &self.cross)).take(GENERATIONS).map(|(pem, _)| pem).collect())

@@ -1,4 +1,4 @@
-//! A certificate that signs nothing: a node's, the operator's, or a user's.
+//! Leaf certificates for nodes, the operator and users.
 
 use super::{BACKDATED, Facts, IssueError, authority::CertificateAuthority, date, later};
 use crate::memo;
@@ -7,20 +7,20 @@ use ottla_client::admin::{Identity, Purpose, UnixTime};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
 use std::{collections::BTreeSet, fmt, mem::discriminant, time::Duration};
 
-/// What a certificate is to be.
+/// The desired properties of a leaf certificate.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// Whose it is: its common name.
+    /// The common name.
     pub subject: String,
     /// The organization in its subject.
     pub organization: Option<&'static str>,
-    /// The DNS names and addresses that it is for.
+    /// The subject alternative names: DNS names and IP addresses.
     pub names: BTreeSet<String>,
-    /// To answer, to ask, or both.
+    /// Server authentication, client authentication, or both.
     pub purpose: Purpose,
-    /// How long it lasts, in seconds; less where its authority ends earlier.
+    /// The validity period in seconds, capped at the CA's expiry.
     pub life: i64,
-    /// How long before its end the next one is made, in seconds; after two thirds of its time where absent.
+    /// How many seconds before expiry to renew. Default: after two thirds of the validity period.
     pub renewal: Option<i64>,
 }
 
@@ -29,20 +29,20 @@ pub struct Wanted {
 pub struct Signed {
     /// The certificate.
     pub certificate: String,
-    /// Its key.
+    /// The private key.
     pub key: String,
 }
 
-/// Why a certificate is made.
+/// The reason for issuing a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// There is none.
+    /// No certificate exists.
     Missing,
-    /// It cannot be used, or the authority that signs now has not signed it.
+    /// The certificate is unusable or was not signed by the current CA.
     Invalid(String),
-    /// Its time is nearly over.
+    /// The certificate expires soon.
     Old,
-    /// It is not for all names; for these.
+    /// A required name is missing. Contains the names that the certificate has.
     Names(BTreeSet<String>),
 }
 
@@ -58,7 +58,8 @@ impl fmt::Display for Due {
 }
 
 impl Wanted {
-    /// Why it is to be made now; `None` while what is there holds. `present` are certificate and key, PEM.
+    /// Returns why a certificate must be issued, or `None` if `existing` (certificate and key, as PEM) is
+    /// still good.
     pub fn due(
         &self,
         present: Option<(&str, &str)>,
@@ -73,14 +74,16 @@ impl Wanted {
         let Some(facts) = facts else {
             return Some(Due::Invalid("the certificate cannot be parsed".to_owned()));
         };
+
         let renewed_at = match self.renewal {
             Some(renewal) => later(facts.not_after, -renewal),
             None => facts.renewed_at(),
         };
-        // A new one would not last longer than its authority.
+        // Renewal is pointless if the certificate already expires with its CA.
         if now >= renewed_at && facts.not_after < authority.current.facts.not_after {
             return Some(Due::Old);
         }
+
         (!facts.names.is_superset(&self.names)).then_some(Due::Names(facts.names))
     }
 
@@ -102,10 +105,10 @@ impl Wanted {
         })
     }
 
-    /// Has it signed.
+    /// Issues a certificate for `key`.
     ///
     /// # Errors
-    /// It cannot be made.
+    /// Fails if the certificate cannot be signed.
     pub fn issue(
         &self,
         authority: &CertificateAuthority,
@@ -115,10 +118,10 @@ impl Wanted {
         Ok(Signed { certificate: self.sign(authority, now, key)?, key: key.serialize_pem() })
     }
 
-    /// The certificate for a public key, PEM.
+    /// Signs a certificate for a public key, and returns it as PEM.
     ///
     /// # Errors
-    /// It cannot be signed.
+    /// Fails if a name is invalid or the CA cannot sign.
     pub fn sign(
         &self,
         authority: &CertificateAuthority,
@@ -131,6 +134,7 @@ impl Wanted {
             params.distinguished_name.push(DnType::OrganizationName, organization);
         }
         params.distinguished_name.push(DnType::CommonName, self.subject.as_str());
+
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -141,6 +145,7 @@ impl Wanted {
         };
         params.not_before = date(later(now, -BACKDATED));
         params.not_after = date(later(now, self.life).min(authority.current.facts.not_after));
+
         Ok(authority.current.sign(&params, None, key)?)
     }
 }

@@ -1,8 +1,8 @@
-//! Certificates and the authorities that sign them: what is due follows from what is there and from the time
-//! ([`authority::step`], [`Wanted::due`]), and is made with keys that the caller gives.
+//! Certificates and their CAs. Renewal decisions depend only on the existing certificates and the time, and
+//! the caller supplies new keys.
 //!
-//! A cluster has two authorities. One signs its nodes' certificates, which clients check, and the operator's.
-//! The other signs users' certificates. Nodes trust it on listeners of clients alone.
+//! A cluster has two CAs. The cluster CA signs the certificates of the nodes and the operator. The clients CA
+//! signs user certificates, and nodes trust it only on client listeners.
 
 pub mod authority;
 mod leaf;
@@ -25,16 +25,16 @@ use x509_parser::extensions::GeneralName;
 
 /// A day, in seconds.
 pub const DAY: i64 = 86_400;
-/// Certificates count from so long before they are made, in seconds: clocks differ.
+/// Certificates are backdated by this many seconds to allow for clock skew.
 pub const BACKDATED: i64 = 300;
 
-/// A certificate could not be made.
+/// A failure to issue a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
-    /// The certificate itself.
+    /// Generating or signing the certificate failed.
     #[error("failed to issue a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// The file for Java.
+    /// Creating the PKCS12 file failed.
     #[error("failed to create a PKCS12 keystore: {0}")]
     Store(#[from] p12_keystore::error::Error),
     /// A CA's Secret is damaged, or the user-provided CA cannot sign and there is no usable copy of it.
@@ -42,26 +42,26 @@ pub enum IssueError {
     UnusableAuthority(String),
 }
 
-/// What a certificate says.
+/// The parsed fields of a certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
-    /// It counts from here on.
+    /// The start of the validity period.
     pub not_before: Timestamp,
-    /// Until here.
+    /// The end of the validity period.
     pub not_after: Timestamp,
-    /// The DNS names and addresses that it is for.
+    /// The subject alternative names: DNS names and IP addresses.
     pub names: BTreeSet<String>,
-    /// The key that it is for, as SubjectPublicKeyInfo in DER.
+    /// The SubjectPublicKeyInfo, as DER.
     pub public_key: Vec<u8>,
-    /// Whose it is.
+    /// The subject's distinguished name.
     pub subject: String,
-    /// Who signed it.
+    /// The issuer's distinguished name.
     pub issuer: String,
-    /// It may sign others.
+    /// Whether this is a CA certificate.
     pub is_authority: bool,
-    /// It is its own issuer.
+    /// Whether the subject and the issuer are the same.
     pub is_root: bool,
-    /// It limits the number of authorities below it.
+    /// Whether it has a path length constraint.
     pub limits_paths: bool,
 }
 
@@ -71,13 +71,14 @@ impl Facts {
         crate::memo::of(pem, || Self::of(&x509_parser::pem::parse_x509_pem(pem.as_bytes()).ok()?.1.contents))
     }
 
-    /// Reads a certificate, DER.
+    /// Parses a DER certificate.
     pub fn of(certificate: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
         let validity = certificate.validity();
         let at = |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp()).ok();
         let names = certificate.subject_alternative_name().ok()?;
         let names = names.iter().flat_map(|found| &found.value.general_names).filter_map(name);
+
         Some(Self {
             not_before: at(validity.not_before)?,
             not_after: at(validity.not_after)?,
@@ -94,21 +95,21 @@ impl Facts {
         })
     }
 
-    /// Whether clients take it for this host's.
+    /// Whether the certificate passes host name verification for `host`.
     pub fn is_for(&self, host: &str) -> bool {
         let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}")).unwrap_or_default();
         self.names.iter().any(|name| name.eq_ignore_ascii_case(host) || name.eq_ignore_ascii_case(&wildcard))
     }
 
-    /// The last sixth of its time has begun, long after the next one was made: whoever shows it still has not
-    /// taken that.
+    /// Whether the last sixth of the validity period has begun. The renewal was long before that, so a node
+    /// that still presents this certificate has failed to reload.
     pub fn is_late(&self, now: Timestamp) -> bool {
         let from = self.not_before.as_second();
         let to = self.not_after.as_second();
         now >= later(self.not_after, to.saturating_sub(from) / -6)
     }
 
-    /// After two thirds of its time.
+    /// The default renewal time: after two thirds of the validity period.
     pub fn renewed_at(&self) -> Timestamp {
         let from = self.not_before.as_second();
         let to = self.not_after.as_second();
@@ -116,10 +117,11 @@ impl Facts {
     }
 }
 
-/// The certificates in a text, each as PEM with nothing around it and with plain line ends.
+/// Splits a PEM bundle into certificates, dropping surrounding text and normalizing line endings.
 pub fn each(text: &str) -> impl Iterator<Item = (String, Facts)> {
     const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
     const END: &str = "-----END CERTIFICATE-----";
+
     text.split(BEGIN).skip(1).filter_map(|part| {
         let lines: Vec<_> = part.split_once(END)?.0.split_whitespace().collect();
         let pem = format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"));
@@ -127,14 +129,14 @@ pub fn each(text: &str) -> impl Iterator<Item = (String, Facts)> {
     })
 }
 
-/// The public root CAs, as browsers trust them, that have the name of a certificate's issuer; PEM.
+/// The public (Web PKI) root CAs whose subject matches the certificate's issuer, as PEM.
 pub fn public_roots(of: &Facts) -> Vec<String> {
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
     let issuers = roots.filter(|root| Facts::of(root).is_some_and(|it| it.subject == of.issuer));
     issuers.map(|root| pem(root)).collect()
 }
 
-/// A certificate in DER, as PEM.
+/// Converts a DER certificate to PEM.
 pub fn pem(certificate: &[u8]) -> String {
     // `ByteString` serializes as Base64.
     let encoded = serde_json::json!(ByteString(certificate.to_vec()));
@@ -154,28 +156,27 @@ fn name(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-/// So many seconds later.
+/// Adds `seconds` to a timestamp.
 pub fn later(from: Timestamp, seconds: i64) -> Timestamp {
     Timestamp::from_second(from.as_second().saturating_add(seconds)).unwrap_or(Timestamp::MAX)
 }
 
 fn date(at: Timestamp) -> time::OffsetDateTime {
-    // Years up to 9999 on either side.
+    // Both types support the years -9999 to 9999.
     time::OffsetDateTime::from_unix_timestamp(at.as_second()).unwrap_or(time::OffsetDateTime::UNIX_EPOCH)
 }
 
-/// A text in a Secret.
+/// Reads a value of a Secret as UTF-8.
 pub fn text<'a>(secret: &'a Secret, key: &str) -> Option<&'a str> {
     std::str::from_utf8(&secret.data.as_ref()?.get(key)?.0).ok()
 }
 
-/// A text as a Secret has it.
+/// Converts text to a Secret value.
 pub fn bytes(text: &str) -> ByteString {
     ByteString(text.as_bytes().to_vec())
 }
 
-/// The authority that signs the certificates of a cluster's users. There is none before the cluster's first
-/// pass, or while it has expired.
+/// Reads a cluster's clients CA. `None` before the cluster's first reconciliation, or if the CA has expired.
 pub fn of_clients(secret: Option<&Secret>, cluster: &str) -> Option<CertificateAuthority> {
     let secret = secret.filter(|secret| secret.labels().get(names::CLUSTER).is_some_and(|it| it == cluster));
     secret.and_then(CertificateAuthority::read).filter(|it| crate::clock::now() < it.current.facts.not_after)

@@ -17,6 +17,7 @@ pub(super) fn sign(
     let mut placeholder = CertificateParams::default();
     placeholder.key_identifier_method = key_identifier(ca);
     let draft = params.signed_by(key, &Issuer::new(placeholder, ca_key))?;
+
     let [to_be_signed, algorithm, _] = elements(draft.der())?[..] else { return Err(MALFORMED) };
     let mut fields = elements(to_be_signed)?;
     // RFC 5280, section 4.1.
@@ -25,6 +26,7 @@ pub(super) fn sign(
     };
     *issuer = ca.subject().as_raw();
     *drafted_subject = subject.unwrap_or(drafted_subject);
+
     let to_be_signed = encode(Tag::Sequence, &fields)?;
     let no_unused_bits = [0];
     let signature = encode(Tag::BitString, &[&no_unused_bits, &ca_key.sign(&to_be_signed)?])?;

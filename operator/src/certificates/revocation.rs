@@ -128,6 +128,7 @@ mod tests {
             prune(&mut list, Some(authority), at(day));
             list.subjects.len()
         };
+
         assert_eq!((left(1, &first, 366), left(1, &first, 367)), (1, 0));
         assert_eq!((left(5000, &first, 2), left(5000, &second, 2), left(1, &second, 2)), (5000, 0, 1));
         assert_eq!(left(5000, &CertificateAuthority { old: first.trusted(), ..second.clone() }, 2), 5000);

@@ -1,4 +1,4 @@
-//! A certificate that signs others, with its key.
+//! Signing with a CA certificate and its private key.
 
 use super::{BACKDATED, Facts, IssueError, authority::LIFE, date, later, pem, raw_names};
 use jiff::Timestamp;
@@ -9,18 +9,18 @@ use rcgen::{
 use std::fmt;
 use x509_parser::pem::parse_x509_pem;
 
-/// A certificate that signs others, and its key; both PEM.
+/// A CA certificate and its private key, both as PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Signer {
-    /// Its own certificate.
+    /// The CA certificate.
     pub certificate: String,
-    /// Its key.
+    /// The private key.
     pub key: String,
-    /// What the certificate says.
+    /// The parsed certificate.
     pub facts: Facts,
 }
 
-/// Without the key.
+/// Omits the private key.
 impl fmt::Debug for Signer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Signer").field("facts", &self.facts).finish_non_exhaustive()
@@ -28,7 +28,7 @@ impl fmt::Debug for Signer {
 }
 
 impl Signer {
-    /// `None` unless both can be read and go together.
+    /// Returns `None` unless both parse and the key matches the certificate.
     pub fn read(certificate: &str, key: &str) -> Option<Self> {
         let facts = Facts::read(certificate)?;
         let public = crate::memo::of(key, || Some(KeyPair::from_pem(key).ok()?.subject_public_key_info()))?;
@@ -41,11 +41,12 @@ impl Signer {
         now: Timestamp,
         key: &KeyPair,
     ) -> Result<Self, IssueError> {
-        // Two that are trusted at once differ in name, too.
+        // The suffix gives distinct names to CAs that are trusted at the same time.
         let mark: String = key.public_key_raw().iter().skip(1).take(4).map(|b| format!("{b:02x}")).collect();
         let mut name = DistinguishedName::new();
         name.push(DnType::OrganizationName, cluster);
         name.push(DnType::CommonName, format!("{title} {mark}"));
+
         let certificate = of_authority(name, now, later(now, LIFE)).self_signed(key)?.pem();
         let facts = Facts::read(&certificate).ok_or(rcgen::Error::CouldNotParseCertificate)?;
         Ok(Self { certificate, key: key.serialize_pem(), facts })
@@ -83,6 +84,7 @@ impl Signer {
     fn sign_authority(&self, next: &Self, now: Timestamp, end: Timestamp) -> Option<String> {
         let (_, pem) = parse_x509_pem(next.certificate.as_bytes()).ok()?;
         let original = pem.parse_x509().ok()?;
+
         let mut params = of_authority(DistinguishedName::new(), now, end);
         params.use_authority_key_identifier_extension = true;
         params.key_identifier_method = raw_names::key_identifier(&original);
@@ -90,7 +92,7 @@ impl Signer {
     }
 }
 
-/// The length of paths is not limited, so that an authority can vouch for its successors.
+/// Sets no path length constraint, so that the CA can cross-sign its successors.
 fn of_authority(name: DistinguishedName, now: Timestamp, end: Timestamp) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = name;

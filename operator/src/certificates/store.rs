@@ -1,13 +1,13 @@
-//! PKCS12 files, as Java and tools that know no PEM want them.
+//! PKCS12 keystores and truststores, for Java and other tools that do not read PEM.
 
 use super::{IssueError, leaf::Signed};
 use p12_keystore::{Certificate, KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain};
 use rcgen::KeyPair;
 
-/// Certificates that are trusted, from PEM.
+/// Builds a truststore from a PEM bundle.
 ///
 /// # Errors
-/// One of them cannot be read, or nothing can be written.
+/// Fails if a certificate cannot be parsed or the store cannot be encoded.
 pub fn trust_store(certificates: &str, password: &str) -> Result<Vec<u8>, IssueError> {
     let mut store = KeyStore::new();
     for (index, certificate) in read(certificates)?.into_iter().enumerate() {
@@ -16,10 +16,10 @@ pub fn trust_store(certificates: &str, password: &str) -> Result<Vec<u8>, IssueE
     Ok(store.writer(password).write()?)
 }
 
-/// A certificate with its key, under the name `alias`.
+/// Builds a keystore with a certificate and its key under `alias`.
 ///
 /// # Errors
-/// One of them cannot be read, or nothing can be written.
+/// Fails if the certificate or key cannot be parsed, or the store cannot be encoded.
 pub fn key_store(signed: &Signed, alias: &str, password: &str) -> Result<Vec<u8>, IssueError> {
     let key = PrivateKey::from_der(&KeyPair::from_pem(&signed.key)?.serialize_der())?;
     let chain = PrivateKeyChain::new(alias.as_bytes(), key, read(&signed.certificate)?);

@@ -41,6 +41,7 @@ fn each_step_of_an_authority_has_its_time() {
     let end = former.facts.not_after.as_second();
     let current = signer(end - LEAD, end + 2 * LEAD);
     let following = CertificateAuthority { old: former.certificate, ..CertificateAuthority::lone(current) };
+
     for (authority, now, expected) in [
         (None, 0, Step::Make(Why::Lost)),
         (Some(&lone), 2 * LEAD - 1, Step::Keep),
@@ -54,6 +55,7 @@ fn each_step_of_an_authority_has_its_time() {
     ] {
         assert_eq!(step(authority, at(now)), expected, "{now}");
     }
+
     let followed = CertificateAuthority { current: signer(0, 4 * LEAD), ..followed };
     assert_eq!(step(Some(&followed), at(3 * LEAD + BACKDATED - 1)), Step::Keep);
     assert_eq!(step(Some(&followed), at(3 * LEAD + BACKDATED)), Step::Promote);
@@ -65,6 +67,7 @@ fn a_users_certificate_holds_until_shortly_before_its_end_or_until_another_autho
     let authority = made(start);
     let wanted = user();
     assert_eq!(wanted.due(None, &authority, start), Some(Due::Missing));
+
     let signed = wanted.issue(&authority, start, &fresh_key().unwrap()).unwrap();
     let present = Some((signed.certificate.as_str(), signed.key.as_str()));
     let due = |authority: &CertificateAuthority, days: i64| {
@@ -73,6 +76,7 @@ fn a_users_certificate_holds_until_shortly_before_its_end_or_until_another_autho
     assert_eq!(due(&authority, 334), None);
     assert_eq!(due(&authority, 335), Some(Due::Old));
     assert!(matches!(due(&made(start), 1), Some(Due::Invalid(_))), "of another authority");
+
     let mut desired = DesiredCa { nodes_follow: true, ..DesiredCa::default() };
     desired.spec.generation = Some(1);
     let next = take(Some(authority), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
@@ -86,6 +90,7 @@ fn a_certificate_lasts_no_longer_than_its_authority() {
     let authority = made(at(1_790_000_000));
     let end = authority.current.facts.not_after;
     let signed = user().issue(&authority, later(end, -10 * DAY), &fresh_key().unwrap()).unwrap();
+
     assert_eq!(Facts::read(&signed.certificate).unwrap().not_after, end);
     let present = Some((&*signed.certificate, &*signed.key));
     assert_eq!(user().due(present, &authority, later(end, -DAY)), None, "another one would end as early");
@@ -97,6 +102,7 @@ fn a_certificate_says_names_and_addresses() {
     let names = ["10.0.0.7", "2001:db8::7", "kafka.example.org"].map(str::to_owned);
     let wanted = Wanted { names: names.clone().into(), purpose: Purpose::Both, ..user() };
     let signed = wanted.issue(&made(now), now, &fresh_key().unwrap()).unwrap();
+
     let facts = Facts::read(&signed.certificate).unwrap();
     assert_eq!(facts.names, names.into());
     assert!(!facts.is_late(later(now, 304 * DAY)) && facts.is_late(later(now, 305 * DAY)), "of 365 days");
@@ -109,9 +115,11 @@ fn stores_for_java_hold_what_they_were_made_of() {
     let one = made(now);
     let other = made(now);
     let read = |bytes: &[u8]| KeyStore::from_pkcs12(bytes, "secret", Pkcs12ImportPolicy::Strict).unwrap();
+
     let both = one.trusted() + &other.trusted();
     assert_eq!(read(&trust_store(&both, "secret").unwrap()).entries_len(), 2);
     assert!(trust_store("-----BEGIN CERTIFICATE-----\nnonsense", "secret").is_err());
+
     let signed = user().issue(&one, now, &fresh_key().unwrap()).unwrap();
     let store = read(&key_store(&signed, "ada", "secret").unwrap());
     let (alias, chain) = store.private_key_chain().unwrap();
@@ -141,6 +149,7 @@ fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files
             .map(|(name, it)| (name.to_owned(), bytes(&run(it))));
         let now = Facts::read(&run("cat ca")).unwrap().not_before;
         let secret = Secret { data: Some(data.into()), ..Secret::default() };
+
         let ca = user_provided::authority(&secret, BTreeSet::new(), now).unwrap();
         let previous = made(now).current;
         for (name, pem) in [
@@ -150,6 +159,7 @@ fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files
         ] {
             std::fs::write(directory.path().join(name), pem).unwrap();
         }
+
         assert_eq!(run("openssl verify -CAfile ca leaf"), "leaf: OK\n");
         assert_eq!(run("openssl verify -CAfile previous -untrusted cross leaf"), "leaf: OK\n");
     }

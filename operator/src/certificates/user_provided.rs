@@ -9,51 +9,52 @@ use ottla_client::admin::{Identity, Purpose};
 use rcgen::KeyPair;
 use std::collections::BTreeSet;
 
-/// Why a Secret is not used. The text follows the Secret's name.
+/// The reason for rejecting a Secret. Each message is appended to the Secret's name.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unusable {
-    /// It is not there.
+    /// The Secret does not exist.
     #[error("does not exist")]
     Missing,
-    /// A key of it is missing, or has something else.
+    /// A key of the Secret is missing or is not PEM.
     #[error("has no valid PEM data in {0}")]
     Lacks(&'static str),
-    /// Key and certificate do not belong together.
+    /// The private key does not match the certificate.
     #[error("has a tls.key that is encrypted or does not match the first certificate in tls.crt")]
     Key,
-    /// Its time.
+    /// The certificate is outside its validity period.
     #[error("has a certificate that is expired or not yet valid (valid from {0} to {1})")]
     Time(Timestamp, Timestamp),
-    /// Its names.
+    /// The certificate does not cover the advertised host.
     #[error("has a certificate that is not valid for host {0}")]
     Host(String),
-    /// It cannot sign.
+    /// The certificate cannot be used as a CA.
     #[error("has no CA that can sign certificates for this cluster: {0}")]
     Signs(String),
 }
 
-/// A text in a Secret, without what editors put around it.
+/// Reads a value of a Secret, without a byte order mark or surrounding whitespace.
 ///
 /// # Errors
-/// There is none.
+/// Fails if the value is missing or empty.
 pub fn part<'a>(secret: &'a Secret, key: &'static str) -> Result<&'a str, Unusable> {
     let found = text(secret, key).map(|it| it.trim_start_matches('\u{feff}').trim());
     found.filter(|it| !it.is_empty()).ok_or(Unusable::Lacks(key))
 }
 
-/// The authorities in `ca.crt`.
+/// The CA certificates in `ca.crt`.
 ///
 /// # Errors
-/// There is none.
+/// Fails if it contains no certificate.
 pub fn trusted(secret: &Secret) -> Result<String, Unusable> {
     let all: String = each(part(secret, AUTHORITIES_FILE)?).map(|(pem, _)| pem).collect();
     if all.is_empty() { Err(Unusable::Lacks(AUTHORITIES_FILE)) } else { Ok(all) }
 }
 
-/// A certificate for a listener that advertises `host`, with all above it that the Secret has.
+/// Reads the certificate for a listener that advertises `host`, with as much of its chain as the Secret
+/// contains.
 ///
 /// # Errors
-/// Clients would refuse it.
+/// Fails if clients would reject the certificate.
 pub fn certificate(secret: &Secret, host: Option<&str>, now: Timestamp) -> Result<Signed, Unusable> {
     let (own, facts, parents) = read(secret, now)?;
     match host.filter(|host| !facts.is_for(host)) {
@@ -62,10 +63,10 @@ pub fn certificate(secret: &Secret, host: Option<&str>, now: Timestamp) -> Resul
     }
 }
 
-/// An authority.
+/// Reads a user-provided CA.
 ///
 /// # Errors
-/// Nodes would not believe what it signs for these `names`.
+/// Fails if nodes would reject a certificate that the CA signs for `names`.
 pub fn authority(
     secret: &Secret,
     names: BTreeSet<String>,
@@ -75,8 +76,10 @@ pub fn authority(
     if !facts.is_authority {
         return Err(Unusable::Signs("its certificate lacks CA:TRUE".to_owned()));
     }
+
     let authority =
         CertificateAuthority::given(Signer::read(&own.certificate, &own.key).ok_or(Unusable::Key)?, parents);
+
     // The sample is thrown away, so any key will do.
     let key = KeyPair::from_pem(&own.key).map_err(|_| Unusable::Key)?;
     let wanted = Wanted {
@@ -94,16 +97,18 @@ pub fn authority(
     }
 }
 
-/// The first certificate with its key, what it says, and the certificates above it.
+/// Returns the first certificate with its key, its parsed fields, and the rest of the chain.
 fn read(secret: &Secret, now: Timestamp) -> Result<(Signed, Facts, String), Unusable> {
     let chain: Vec<_> = each(part(secret, CERTIFICATE_FILE)?).collect();
     let (certificate, facts) = chain.first().cloned().ok_or(Unusable::Lacks(CERTIFICATE_FILE))?;
     let key = format!("{}\n", without_leading_blocks(part(secret, KEY_FILE)?));
+
     Identity::read(certificate.as_bytes(), key.as_bytes(), certificate.as_bytes())
         .map_err(|_| Unusable::Key)?;
     if !(facts.not_before..facts.not_after).contains(&now) {
         return Err(Unusable::Time(facts.not_before, facts.not_after));
     }
+
     let roots = each(part(secret, AUTHORITIES_FILE).unwrap_or_default()).filter(|it| !chain.contains(it));
     let parents = chain.iter().skip(1).cloned().chain(roots).map(|(pem, _)| pem).collect();
     Ok((Signed { certificate, key }, facts, parents))

@@ -1,4 +1,5 @@
-//! What every reconcile shares: how to write, how to tell, how long to wait after an error.
+//! State shared by all reconcilers: the Kubernetes writer, the event publisher, Kafka connections and retry
+//! backoff.
 
 mod clusters;
 pub mod load;
@@ -33,11 +34,11 @@ use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{sync::Notify, time::Instant};
 
-/// A reconcile that takes longer is broken off and tried again, so that others have their turn. Each request
-/// has a deadline of its own, and what was written before is not written again.
+/// A reconciliation that takes longer is cancelled and retried, so that it cannot starve others. Each request
+/// also has its own timeout, and the retry does not repeat completed writes.
 pub const RECONCILE_DEADLINE: Duration = Duration::from_secs(120);
 
-/// Who says as which user and group pods run.
+/// The source of the user and group IDs of pods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum PodIds {
     /// Use the image's user and group, 65532.
@@ -47,19 +48,19 @@ pub enum PodIds {
     Platform,
 }
 
-/// Shared by all reconciles.
+/// State shared by all reconcilers.
 pub struct Context {
-    /// The one way to change the Kubernetes cluster.
+    /// All writes to Kubernetes objects go through this.
     pub writer: Writer,
-    /// What users are told.
+    /// Publishes Kubernetes events.
     pub events: Events,
-    /// Image of brokers that name none.
+    /// The broker image for clusters that do not specify one.
     pub default_image: String,
-    /// Who gives pods their user and group ids.
+    /// The source of the user and group IDs of pods.
     pub pod_ids: PodIds,
-    /// Listeners have to ask clients who they are.
+    /// Whether listeners must authenticate clients.
     pub requires_authentication: bool,
-    /// By which this operator is known: namespace and name of its Lease.
+    /// This operator's identity: the namespace and name of its Lease.
     pub operator: String,
     /// The namespace that the operator's own pods are in, if it runs in one.
     pub namespace: Option<String>,
@@ -75,13 +76,13 @@ pub struct Context {
     pub clusters: ClusterStates,
     /// Notified when the web UI shows consumer lag. Brokers are only asked for it then.
     pub lag_requested: Notify,
-    /// Which Secrets have not changed.
+    /// Tracks Secret versions to detect changes.
     pub secret_versions: SecretVersions,
-    /// The tenants, and what depends on them.
+    /// The tenants and the state derived from them.
     pub tenants: TenantState,
-    /// Calls for passes over a cluster's topics.
+    /// Triggers the reconciliation of a cluster's topics.
     pub triggers: Triggers,
-    /// Counters.
+    /// The operator's Prometheus metrics.
     pub metrics: Arc<Metrics>,
 }
 
@@ -95,12 +96,13 @@ impl Context {
         self.metrics.certificates.forget(&key.namespace, &key.name);
     }
 
-    /// Tells what an object came to, where that is new. A failure to tell is logged and no more.
+    /// Publishes an event if the reason of the `Ready` condition has changed. Failures are only logged.
     pub async fn tell(&self, object: &ObjectReference, previous: &[Condition], outcome: &Outcome) {
         let ready = previous.iter().find(|c| c.type_ == "Ready");
         if ready.is_some_and(|c| c.reason == outcome.reason) {
             return;
         }
+
         let type_ = match outcome.state {
             State::Degraded | State::ReadyDegraded => EventType::Warning,
             _ => EventType::Normal,
@@ -113,7 +115,7 @@ impl Context {
 #[derive(Debug, Default)]
 pub struct Backoff(Mutex<HashMap<String, Failures>>);
 
-/// Failures in a row.
+/// Consecutive failures.
 #[derive(Debug)]
 struct Failures {
     count: u32,
@@ -122,7 +124,7 @@ struct Failures {
 
 impl Backoff {
     const FIRST: Duration = Duration::from_millis(500);
-    /// What stood in the way is gone without news of it.
+    /// Kept short, because the cause of a failure can disappear without a watch event.
     const LONGEST: Duration = Duration::from_secs(10);
 
     /// The delay after one more failure of `key`.
@@ -134,13 +136,14 @@ impl Backoff {
         delay(failures.count, crate::ids::jitter())
     }
 
-    /// How long `key` has only failed. Their number says nothing of that: news cut the delays short.
+    /// How long `key` has failed continuously. The failure count does not show this, because watch events
+    /// trigger early retries.
     pub fn failing_for(&self, key: &str) -> Duration {
         let all = self.0.lock();
         all.get(key).map_or(Duration::ZERO, |failures| failures.since.elapsed())
     }
 
-    /// Forgets the failures of `key`.
+    /// Resets the backoff of `key`.
     pub fn succeeded(&self, key: &str) {
         self.0.lock().remove(key);
     }
@@ -173,6 +176,7 @@ mod tests {
         }
         assert!(backoff.failed("a") >= Backoff::LONGEST / 2);
         assert!(backoff.failed("b") < Duration::from_secs(1));
+
         backoff.succeeded("a");
         assert!(backoff.failed("a") < Duration::from_secs(1));
     }
@@ -184,9 +188,11 @@ mod tests {
             backoff.failed("a");
         }
         assert!(backoff.failing_for("a") < Duration::from_secs(1));
+
         std::thread::sleep(Duration::from_millis(20));
         backoff.failed("a");
         assert!(backoff.failing_for("a") >= Duration::from_millis(20), "since the first");
+
         backoff.succeeded("a");
         assert_eq!(backoff.failing_for("a"), Duration::ZERO);
     }

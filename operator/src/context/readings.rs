@@ -1,4 +1,4 @@
-//! What brokers have reported lately. It is kept in memory alone, for conditions and for the page.
+//! The latest statistics from the brokers, kept only in memory for status conditions and the web UI.
 
 use super::load::ClusterLoad;
 use jiff::Timestamp;
@@ -12,16 +12,16 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// What the brokers of one cluster have reported.
+/// The latest statistics from the brokers of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Reading {
-    /// The transactions that hang; none while that is not known.
+    /// The hanging transactions, or `None` if unknown.
     pub hanging: Option<BTreeSet<LateTransaction>>,
-    /// The oldest first.
+    /// Traffic samples, oldest first.
     pub rates: VecDeque<Rates>,
-    /// With the time at which the brokers were asked.
+    /// Consumer lag, with the time of the poll.
     pub lags: Option<(Instant, Lags)>,
-    /// By the id of their node.
+    /// Disk usage by node ID.
     pub disks: BTreeMap<i32, Vec<Disk>>,
     /// By node ID, as of the last reconciliation.
     pub nodes: BTreeMap<i32, DeployedNode>,
@@ -51,9 +51,9 @@ pub struct EarlierBackups {
 /// The restore point before a hibernation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LastPoint {
-    /// The brokers are taking it.
+    /// The brokers are creating the restore point.
     Pending,
-    /// Its time.
+    /// The time of the restore point.
     Taken(String),
     /// Why the last attempt failed.
     Failed(String),
@@ -68,7 +68,7 @@ pub struct BackupHealth {
     pub problem: Option<(&'static str, String)>,
     /// The reason and message if `BackupHealthy` is false.
     pub maintenance_problem: Option<(&'static str, String)>,
-    /// Whether the coordinator reports such problems. That of an earlier release does not.
+    /// Whether the coordinator reports maintenance problems. Earlier releases do not.
     pub reports_maintenance: bool,
     /// For `status.restore`.
     pub restore: RestoreStatus,
@@ -118,38 +118,38 @@ pub struct Rates {
     pub at: i64,
     /// Records from producers.
     pub records_in: u64,
-    /// Their bytes.
+    /// Bytes from producers.
     pub bytes_in: u64,
     /// Bytes to consumers.
     pub bytes_out: u64,
 }
 
-/// The groups of a cluster.
+/// The lag of a cluster's consumer groups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Lags {
-    /// How many there are.
+    /// The total number of groups.
     pub count: usize,
-    /// Those that are furthest behind.
+    /// The groups with the highest lag.
     pub named: Vec<Lag>,
-    /// A broker has not told everything, so groups may be missing and lags may be larger.
+    /// A broker's report is missing or incomplete, so groups may be missing and lag may be underestimated.
     pub is_partial: bool,
 }
 
-/// One group.
+/// The lag of one consumer group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Lag {
-    /// Its id.
+    /// The group ID.
     pub name: String,
-    /// How many members it has.
+    /// The number of members.
     pub members: usize,
-    /// Records behind its committed offsets, in all partitions together.
+    /// The lag in records, summed over all partitions.
     pub lag: i64,
-    /// The topic with most of them; none without any lag.
+    /// The topic with the highest lag. `None` if there is no lag.
     pub topic: Option<String>,
 }
 
-/// The file system behind a claim.
+/// The file system of a PVC.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Disk {
@@ -159,6 +159,6 @@ pub struct Disk {
     pub total: u64,
     /// Bytes that can still be written.
     pub usable: u64,
-    /// Its broker refuses producers.
+    /// Whether the broker rejects produce requests because the disk is full.
     pub is_full: bool,
 }

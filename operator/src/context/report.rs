@@ -1,4 +1,4 @@
-//! Telling users: events, and the status of objects that cannot be read.
+//! Publishes Kubernetes events, and writes the status of resources that cannot be parsed.
 
 use super::Context;
 use crate::{clock, lease::REQUEST, write::WriteError};
@@ -20,18 +20,18 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Why an object could not be reported on.
+/// A failure to update the status of an invalid resource.
 #[derive(Debug, thiserror::Error)]
 pub enum ReportError {
-    /// Reading its status.
+    /// Reading the status failed.
     #[error("failed to read the resource's status: {}", crate::api_error::describe(.0))]
     Read(#[from] Box<kube::Error>),
-    /// Writing it.
+    /// Writing the status failed.
     #[error(transparent)]
     Write(#[from] WriteError),
 }
 
-/// Publishes events, each note about an object once in a while.
+/// Publishes Kubernetes events and suppresses recent duplicates.
 pub struct Events {
     client: Client,
     reporter: Reporter,
@@ -39,16 +39,16 @@ pub struct Events {
     under_way: Arc<Semaphore>,
 }
 
-/// Uid of the object, whether it is a warning, reason and note.
+/// The object's UID, whether the event is a warning, its reason and its note.
 type Told = (Option<String>, bool, String, String);
 
-/// The same is not told again before.
+/// An identical event is not published again within this time.
 const AGAIN: Duration = Duration::from_secs(600);
-/// Events that are published at the same time. Until then nobody waits for it.
+/// Events are published in the background. Callers only wait when this many are in flight.
 const AT_ONCE: usize = 32;
 
 impl Events {
-    /// As `instance` of the operator.
+    /// Creates a publisher with `instance` as the reporting instance.
     pub fn new(client: Client, instance: &str) -> Self {
         let reporter = Reporter { controller: FIELD_MANAGER.to_owned(), instance: Some(instance.to_owned()) };
         Self { client, reporter, told: Mutex::default(), under_way: Arc::new(Semaphore::new(AT_ONCE)) }
@@ -63,7 +63,7 @@ impl Events {
     }
 }
 
-/// Publishes an event. A failure to tell is logged and no more.
+/// Publishes an event. Failures are only logged.
 pub async fn event(
     context: &Context,
     object: &ObjectReference,
@@ -77,6 +77,7 @@ pub async fn event(
     if !events.is_news(told, Instant::now()) {
         return;
     }
+
     let event = Event {
         type_,
         reason: reason.to_owned(),
@@ -85,8 +86,9 @@ pub async fn event(
         secondary: None,
     };
     context.metrics.writes();
-    // A recorder takes another note under the same reason for a repetition, and shows the first one: each
-    // event has its own.
+
+    // Use a new recorder for each event. A shared one would treat events with the same reason as a series and
+    // show only the first note.
     let recorder = Recorder::new(events.client.clone(), events.reporter.clone());
     let place = Arc::clone(&events.under_way).acquire_owned().await;
     let object = object.clone();
@@ -107,10 +109,11 @@ pub async fn event(
     });
 }
 
-/// Tells an object that this release cannot read it. Nothing of what it stands for is touched.
+/// Reports in a resource's status that this release cannot parse it. Changes nothing that the resource
+/// manages.
 ///
 /// # Errors
-/// When the API server does not answer.
+/// Fails if a request to the API server fails.
 pub async fn invalid<K: Resource<DynamicType = ()>>(
     invalid: &InvalidObject,
     context: &Context,
@@ -134,8 +137,8 @@ async fn read_status<K: Resource<DynamicType = ()>>(
     Ok(object.and_then(|o| o.data.get("status").cloned()).unwrap_or_else(|| json!({})))
 }
 
-/// The status with conditions that say why the object cannot be read; all else stays. `None` if it says so
-/// already.
+/// Returns the status with the parse error in its conditions and other fields unchanged. `None` if the
+/// conditions are already up to date.
 fn with_reason(before: &Value, invalid: &InvalidObject, now: Timestamp) -> Option<Value> {
     let conditions = before.get("conditions").cloned().and_then(|c| serde_json::from_value(c).ok());
     let previous: Vec<Condition> = conditions.unwrap_or_default();
@@ -145,6 +148,7 @@ fn with_reason(before: &Value, invalid: &InvalidObject, now: Timestamp) -> Optio
     if conditions == previous {
         return None;
     }
+
     let mut after = before.as_object().cloned().unwrap_or_default();
     after.insert("observedGeneration".to_owned(), json!(generation));
     after.insert("conditions".to_owned(), json!(conditions));
@@ -165,6 +169,7 @@ mod tests {
             let told = (Some("uid".to_owned()), false, "TopicDeleted".to_owned(), note.to_owned());
             events.is_news(told, start + Duration::from_secs(seconds))
         };
+
         assert!(is_news("a", 0) && is_news("b", 1));
         assert!(!is_news("a", 2) && !is_news("b", 599));
         assert!(is_news("a", 600) && !is_news("a", 700));
@@ -177,6 +182,7 @@ mod tests {
         let ready = Outcome::ready("all nodes serve").conditions(&[], Some(1), Timestamp::UNIX_EPOCH);
         let before =
             json!({"clusterId": "abc", "nodeIds": [0], "observedGeneration": 1, "conditions": ready});
+
         let after = with_reason(&before, &invalid, Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!((&after["clusterId"], &after["nodeIds"]), (&before["clusterId"], &before["nodeIds"]));
         assert_eq!(after["observedGeneration"], 2);

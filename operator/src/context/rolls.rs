@@ -1,29 +1,30 @@
-//! The restarts that this process has carried out, for the page. Nothing is decided by them.
+//! The history of rolling restarts by this process. It is only displayed in the web UI and affects no
+//! decision.
 
 use jiff::Timestamp;
 use serde::Serialize;
 use std::collections::VecDeque;
 
-/// Rolls that are remembered of each cluster.
+/// The number of rolling restarts kept per cluster.
 const KEPT: usize = 5;
 
 /// The rolling restarts of a cluster, oldest first.
 #[derive(Debug, Default)]
 pub struct Rolls(VecDeque<Roll>);
 
-/// Restarts that belong to one plan.
+/// One rolling restart: the node restarts of a single plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Roll {
-    /// What the nodes took, each change once.
+    /// The changes applied, without duplicates.
     pub changes: Vec<String>,
-    /// In the order in which they began. Each node has one at most.
+    /// The restarts in order of their start, at most one per node.
     pub restarts: Vec<Absence>,
-    /// All its nodes are back, and no other is to follow.
+    /// Whether all restarted nodes are ready and no more restarts are planned.
     pub is_over: bool,
 }
 
-/// The time for which one node was away.
+/// The downtime of one node during a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Absence {
     /// The node's id.
@@ -31,30 +32,33 @@ pub struct Absence {
     /// The uid of the pod that was deleted.
     #[serde(skip)]
     pub uid: String,
-    /// When that was, in ms since 1970.
+    /// The time of the deletion, in ms since 1970.
     pub from: i64,
-    /// When its successor was seen to serve.
+    /// When the replacement pod was first seen ready.
     pub until: Option<i64>,
 }
 
 impl Rolls {
-    /// The pod `uid` of a node was deleted to take these changes.
+    /// Records that a node's pod `uid` was deleted to apply `changes`.
     pub fn began(&mut self, node: i32, uid: &str, changes: &[String], now: Timestamp) {
         let rolls = &mut self.0;
         if rolls.iter().flat_map(|it| &it.restarts).any(|it| it.uid == uid) {
             return;
         }
+
         if rolls.back().is_none_or(|last| last.is_over || last.restarts.iter().any(|it| it.node == node)) {
             rolls.drain(..rolls.len().saturating_sub(KEPT - 1));
             rolls.push_back(Roll::default());
         }
+
         let Some(roll) = rolls.back_mut() else { return };
         let news: Vec<_> = changes.iter().filter(|it| !roll.changes.contains(it)).cloned().collect();
         roll.changes.extend(news);
         roll.restarts.push(Absence { node, uid: uid.to_owned(), from: now.as_millisecond(), until: None });
     }
 
-    /// Ends the absences that `is_over` says so of. Without a plan a roll ends with its last absence.
+    /// Ends the downtimes for which `is_over` returns true. If no plan remains, a rolling restart ends with
+    /// its last downtime.
     pub fn observe(&mut self, is_over: impl Fn(&Absence) -> bool, has_plan: bool, now: Timestamp) {
         let rolls = &mut self.0;
         let count = rolls.len();
@@ -89,6 +93,7 @@ mod tests {
     fn a_roll_has_the_restarts_of_one_plan_and_each_change_once() {
         let mut rolls = Rolls::default();
         let image = ["image".to_owned()];
+
         rolls.began(1, "a", &image, at(1));
         rolls.began(1, "a", &image, at(2));
         rolls.observe(|_| false, false, at(3));
@@ -96,6 +101,7 @@ mod tests {
         rolls.began(0, "b", &image, at(5));
         rolls.observe(|_| true, false, at(6));
         rolls.began(2, "c", &[], at(7));
+
         let [last, first] = &rolls.newest_first()[..] else { panic!("not two rolls") };
         let times: Vec<_> = first.restarts.iter().map(|it| (it.node, it.from, it.until)).collect();
         assert_eq!(times, [(1, 1, Some(4)), (0, 5, Some(6))]);

@@ -34,10 +34,11 @@ pub fn health(
     interval: Duration,
     now: Timestamp,
 ) -> BackupHealth {
-    let coordinator = reports.iter().filter(|it| it.is_coordinator).max_by_key(|it| it.newest_point);
-    let reported = coordinator.and_then(|it| {
+    let coordinator =
+        reports.iter().filter(|report| report.is_coordinator).max_by_key(|report| report.newest_point);
+    let reported = coordinator.and_then(|report| {
         let at = |millis| Timestamp::from_millisecond(millis).ok();
-        Some((at(it.oldest_point.or(it.newest_point)?.0)?, at(it.newest_point?.0)?))
+        Some((at(report.oldest_point.or(report.newest_point)?.0)?, at(report.newest_point?.0)?))
     });
     // A new coordinator knows no point until it has read the store.
     let window = reported.or_else(|| old?.window);
@@ -47,11 +48,11 @@ pub fn health(
         problem: point_problem(coordinator, window.map(|(_, newest)| newest), interval, now),
         maintenance_problem: match coordinator {
             Some(report) => maintenance_problem(report),
-            None => old.and_then(|it| it.maintenance_problem.clone()),
+            None => old.and_then(|health| health.maintenance_problem.clone()),
         },
-        reports_maintenance: coordinator.is_some_and(|it| it.details.is_enabled),
+        reports_maintenance: coordinator.is_some_and(|report| report.details.is_enabled),
         restore: restore(reports),
-        download_problem: reports.iter().find_map(|it| it.download_problem.as_ref()).map(shortened),
+        download_problem: reports.iter().find_map(|report| report.download_problem.as_ref()).map(shortened),
     }
 }
 
@@ -63,8 +64,8 @@ fn point_problem(
     now: Timestamp,
 ) -> Option<Problem> {
     let reported = |kind: ProblemKind| coordinator?.details.problems.get(&kind).map(shortened);
-    let error = coordinator.and_then(|it| it.problem.as_ref());
-    let failing = error.map(|it| ("BackupFailing", shortened(it)));
+    let error = coordinator.and_then(|report| report.problem.as_ref());
+    let failing = error.map(|error| ("BackupFailing", shortened(error)));
     match error {
         Some(error @ BackupError::Fenced(_)) => return Some(("BackupFenced", shortened(error))),
         Some(BackupError::Refused(_) | BackupError::Damaged(_)) => return failing,
@@ -110,7 +111,7 @@ fn restore(reports: &[BackupStatus]) -> RestoreStatus {
 
     // Brokers of an earlier release report neither losses nor holds.
     let lost = LostRange::merged(reports.iter().flat_map(|it| &it.details.lost).cloned().collect());
-    let lengths = lost.iter().map(|it| it.offsets.end.0.saturating_sub(it.offsets.start.0));
+    let lengths = lost.iter().map(|range| range.offsets.end.0.saturating_sub(range.offsets.start.0));
     let holds = retention_holds(reports);
 
     RestoreStatus {
@@ -143,11 +144,14 @@ fn shortened(text: &impl ToString) -> String {
 
 /// Whether to update the status, which was last done `age` ago.
 pub fn is_due(old: &BackupHealth, new: &BackupHealth, age: Duration) -> bool {
-    let verdict = |it: &BackupHealth| {
-        let restore =
-            (it.restore.point.is_some(), it.restore.downloading_topics > 0, it.download_problem.is_some());
-        let reasons = [&it.problem, &it.maintenance_problem].map(|it| it.as_ref().map(|it| it.0));
-        (reasons, it.reports_maintenance, restore, it.restore.lost_offsets.is_some())
+    let verdict = |health: &BackupHealth| {
+        let restore = (
+            health.restore.point.is_some(),
+            health.restore.downloading_topics > 0,
+            health.download_problem.is_some(),
+        );
+        let reasons = [&health.problem, &health.maintenance_problem].map(|it| it.as_ref().map(|it| it.0));
+        (reasons, health.reports_maintenance, restore, health.restore.lost_offsets.is_some())
     };
 
     let is_quiet = new.problem.is_none() && new.restore.downloading_topics == 0;
@@ -168,19 +172,19 @@ mod tests {
         problem: Option<BackupError>,
         old: Option<&BackupHealth>,
     ) -> BackupHealth {
-        let newest_point = point.map(|it| time::parse(it).unwrap());
+        let newest_point = point.map(|text| time::parse(text).unwrap());
         let coordinator = BackupStatus { is_coordinator: true, newest_point, problem, ..Default::default() };
         let now = POINT.parse::<Timestamp>().unwrap() + Duration::from_secs(seconds);
         health(&[BackupStatus::default(), coordinator], old, Duration::from_secs(5), now)
     }
 
     #[test]
-    fn a_passing_failure_is_tolerated_and_a_lasting_one_is_not() {
-        let reason = |health: BackupHealth| health.problem.map(|it| it.0);
-        let passing = || Some(BackupError::unavailable("no leader"));
+    fn tolerates_a_transient_failure_but_not_a_persistent_one() {
+        let reason = |health: BackupHealth| health.problem.map(|problem| problem.0);
+        let transient = || Some(BackupError::unavailable("no leader"));
         assert_eq!(reason(after(0, None, None, None)), Some("BackupPending"));
-        assert_eq!(reason(after(130, Some(POINT), passing(), None)), None);
-        assert_eq!(reason(after(131, Some(POINT), passing(), None)), Some("BackupFailing"));
+        assert_eq!(reason(after(130, Some(POINT), transient(), None)), None);
+        assert_eq!(reason(after(131, Some(POINT), transient(), None)), Some("BackupFailing"));
         assert_eq!(
             reason(after(0, Some(POINT), Some(BackupError::Refused("denied".into())), None)),
             Some("BackupFailing")

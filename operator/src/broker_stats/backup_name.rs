@@ -56,12 +56,12 @@ impl BackupNaming {
                 Some(if matches!(error, BackupError::Refused(_)) { RECHECK_AFTER } else { RETRY_AFTER })
             }
         };
-        self.due = pause.map(|it| Instant::now() + it);
+        self.due = pause.map(|pause| Instant::now() + pause);
     }
 }
 
 fn publish(found: EarlierBackups, key: &ClusterKey, context: &Context) {
-    let old = context.clusters.update_reading(key, |it| it.earlier_backups.replace(found.clone()));
+    let old = context.clusters.update_reading(key, |reading| reading.earlier_backups.replace(found.clone()));
     if old != Some(found) {
         context.metadata.call(key);
     }

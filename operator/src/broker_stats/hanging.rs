@@ -37,15 +37,16 @@ impl Suspects {
 
 /// The late transactions for which no coordinator lists the producer and partition.
 pub fn orphans(late: &Transactions, enlisted: &[Enlisted]) -> Transactions {
-    let is_known =
-        |it: &LateTransaction| enlisted.contains(&(it.producer_id, it.topic.clone(), it.partition));
-    late.iter().filter(|it| !is_known(it)).cloned().collect()
+    let is_known = |transaction: &LateTransaction| {
+        enlisted.contains(&(transaction.producer_id, transaction.topic.clone(), transaction.partition))
+    };
+    late.iter().filter(|transaction| !is_known(transaction)).cloned().collect()
 }
 
 /// The IDs of the transaction coordinators. Includes -1 while a state partition has no leader.
 pub fn coordinators(image: &MetadataImage) -> BTreeSet<i32> {
     let topic = image.topics.by_name(STATE_TOPIC);
-    topic.iter().flat_map(|it| it.partitions.iter()).map(|(_, partition)| partition.leader).collect()
+    topic.iter().flat_map(|topic| topic.partitions.iter()).map(|(_, partition)| partition.leader).collect()
 }
 
 /// Whether no transaction coordinator has moved between the two images.
@@ -59,43 +60,47 @@ mod tests {
 
     /// Transactions of producer 7 in `orders-0`, by their first offsets.
     fn at(offsets: &[i64]) -> Transactions {
-        let one = |start_offset: &i64| LateTransaction {
+        let transaction = |start_offset: &i64| LateTransaction {
             topic: "orders".to_owned(),
             partition: 0,
             start_offset: *start_offset,
             producer_id: 7,
         };
-        offsets.iter().map(one).collect()
+        offsets.iter().map(transaction).collect()
     }
 
     #[test]
-    fn one_hangs_from_its_second_round_until_it_is_gone() {
-        let mut suspects = Suspects::default();
-        assert_eq!(suspects.judge(&at(&[5]), Some(at(&[5])), true), None);
-        assert_eq!(suspects.judge(&at(&[5]), Some(at(&[5])), true), Some(at(&[5])));
-        assert_eq!(suspects.judge(&at(&[5]), None, true), Some(at(&[5])), "a coordinator is away");
-        assert_eq!(suspects.judge(&at(&[]), Some(at(&[])), false), None, "its leader is silent");
-        assert_eq!(suspects.judge(&at(&[]), Some(at(&[])), true), Some(at(&[])));
+    fn reports_a_transaction_from_the_second_poll_until_it_ends() {
+        let mut detector = Suspects::default();
+        assert_eq!(detector.judge(&at(&[5]), Some(at(&[5])), true), None);
+        assert_eq!(detector.judge(&at(&[5]), Some(at(&[5])), true), Some(at(&[5])));
+        assert_eq!(detector.judge(&at(&[5]), None, true), Some(at(&[5])), "a coordinator is down");
+        assert_eq!(detector.judge(&at(&[]), Some(at(&[])), false), None, "the leader does not respond");
+        assert_eq!(detector.judge(&at(&[]), Some(at(&[])), true), Some(at(&[])));
     }
 
     #[test]
-    fn sound_transactions_with_old_timestamps_never_hang() {
-        let mut suspects = Suspects::default();
+    fn does_not_report_healthy_transactions_with_old_timestamps() {
+        let mut detector = Suspects::default();
         for offset in [1, 2, 3] {
-            assert_eq!(suspects.judge(&at(&[offset]), Some(at(&[offset])), true), None, "each ends in time");
+            assert_eq!(detector.judge(&at(&[offset]), Some(at(&[offset])), true), None, "each ends in time");
         }
 
         for _ in 0..2 {
-            assert_eq!(suspects.judge(&at(&[4]), None, true), None, "its coordinator is away");
+            assert_eq!(detector.judge(&at(&[4]), None, true), None, "its coordinator is down");
         }
 
         for _ in 0..2 {
-            assert_eq!(suspects.judge(&at(&[4]), Some(at(&[])), true), Some(at(&[])), "it knows it");
+            assert_eq!(
+                detector.judge(&at(&[4]), Some(at(&[])), true),
+                Some(at(&[])),
+                "the coordinator lists it"
+            );
         }
     }
 
     #[test]
-    fn a_coordinator_has_to_know_the_producer_in_that_very_partition() {
+    fn coordinator_must_list_the_same_producer_and_partition() {
         let enlisted = |producer, topic: &str, partition| (producer, topic.to_owned(), partition);
         let others = [enlisted(8, "orders", 0), enlisted(7, "bills", 0), enlisted(7, "orders", 1)];
         assert_eq!(orphans(&at(&[5]), &others), at(&[5]));

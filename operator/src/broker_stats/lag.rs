@@ -8,22 +8,22 @@ use std::collections::BTreeMap;
 const NAMED: usize = 50;
 
 /// Combines the brokers' reports. `is_complete` is true if every ready broker responded.
-pub fn of(answers: Vec<Progress>, are_all: bool) -> Lags {
-    let is_partial = !are_all || answers.iter().any(|it| it.is_partial);
+pub fn of(reports: Vec<Progress>, is_complete: bool) -> Lags {
+    let is_partial = !is_complete || reports.iter().any(|it| it.is_partial);
 
     let mut ends = BTreeMap::<String, BTreeMap<i32, i64>>::new();
     let mut groups = BTreeMap::new();
-    for answer in answers {
-        for (topic, partitions) in answer.ends {
+    for report in reports {
+        for (topic, partitions) in report.ends {
             ends.entry(topic).or_default().extend(partitions);
         }
         // Two brokers may report a group that moves between them.
-        groups.extend(answer.groups.into_iter().map(|it| (it.group.clone(), it)));
+        groups.extend(report.groups.into_iter().map(|offsets| (offsets.group.clone(), offsets)));
     }
 
     let mut named: Vec<_> = groups.into_values().map(|group| lag(group, &ends)).collect();
     let count = named.len();
-    named.sort_by_key(|it| std::cmp::Reverse(it.lag));
+    named.sort_by_key(|group| std::cmp::Reverse(group.lag));
     named.truncate(NAMED);
     Lags { count, named, is_partial }
 }
@@ -51,20 +51,21 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn offsets_of_one_broker_meet_the_ends_of_another() {
+    fn combines_committed_and_end_offsets_from_different_brokers() {
         let group = |name, offsets| json!({"group": name, "members": 1, "offsets": offsets});
         let groups = [
             group("ahead", json!({"orders": [[0, 11], [1, -1]], "deleted": [[0, 1]]})),
             group("behind", json!({"orders": [[0, 9], [1, 15]], "bills": [[0, 0]]})),
         ];
-        let answers = json!([
+        let reports = json!([
             {"ends": {"orders": [[0, 10]]}, "groups": groups, "isPartial": false},
             {"ends": {"orders": [[1, 20]], "bills": [[0, 3]]}, "groups": [groups[1]], "isPartial": false},
         ]);
-        let lags = |are_all| of(serde_json::from_value(answers.clone()).unwrap(), are_all);
+        let lags = |is_complete| of(serde_json::from_value(reports.clone()).unwrap(), is_complete);
 
         let found = lags(true);
-        let named: Vec<_> = found.named.iter().map(|it| (&*it.name, it.lag, it.topic.as_deref())).collect();
+        let named: Vec<_> =
+            found.named.iter().map(|group| (&*group.name, group.lag, group.topic.as_deref())).collect();
         assert_eq!(named, [("behind", 9, Some("orders")), ("ahead", 0, None)]);
         assert!(found.count == 2 && !found.is_partial && lags(false).is_partial);
     }

@@ -58,7 +58,7 @@ impl LoadMeter {
             let known = self.averages.partitions.get(topic);
             for (index, new) in partitions {
                 let unknown = PartitionLoad { size: new.size, ..PartitionLoad::default() };
-                let old = known.and_then(|it| it.get(index)).copied().unwrap_or(unknown);
+                let old = known.and_then(|loads| loads.get(index)).copied().unwrap_or(unknown);
                 *new = PartitionLoad {
                     size: mix(old.size, new.size),
                     rate_in: mix(old.rate_in, new.rate_in),
@@ -80,10 +80,11 @@ fn rates(before: &Reports, after: &Reports, elapsed: Duration) -> ClusterLoad {
     for (broker, report) in after {
         load.space.insert(*broker, space(&report.file_systems));
         for (topic, replicas) in &report.replicas {
-            let earlier = before.get(broker).and_then(|it| it.replicas.get(topic));
+            let earlier = before.get(broker).and_then(|report| report.replicas.get(topic));
             let partitions = load.partitions.entry(topic.clone()).or_default();
             for (index, new @ ReplicaLoad(size, bytes_in, bytes_out)) in replicas {
-                let ReplicaLoad(_, old_in, old_out) = earlier.and_then(|it| it.get(index)).unwrap_or(new);
+                let ReplicaLoad(_, old_in, old_out) =
+                    earlier.and_then(|loads| loads.get(index)).unwrap_or(new);
                 let sum = partitions.entry(*index).or_default();
                 sum.size = sum.size.max(*size);
                 sum.rate_in = sum.rate_in.saturating_add(increase(*old_in, *bytes_in));
@@ -96,7 +97,7 @@ fn rates(before: &Reports, after: &Reports, elapsed: Duration) -> ClusterLoad {
 
 fn space(file_systems: &[FileSystemSpace]) -> BrokerSpace {
     let headroom =
-        |it: &FileSystemSpace| it.usable.saturating_sub(it.total / 100 * BrokerSpace::FREE_PERCENT);
+        |disk: &FileSystemSpace| disk.usable.saturating_sub(disk.total / 100 * BrokerSpace::FREE_PERCENT);
     BrokerSpace {
         capacity: file_systems.iter().map(|it| it.total).fold(0, u64::saturating_add),
         headroom: file_systems.iter().map(headroom).min().unwrap_or_default(),

@@ -73,29 +73,29 @@ pub async fn run(context: Arc<Context>, stop: CancellationToken) {
 }
 
 async fn follow_activity(context: &Context) {
-    let mut memories: HashMap<ClusterKey, Memory> = HashMap::new();
+    let mut states: HashMap<ClusterKey, Memory> = HashMap::new();
     loop {
-        let rounds = clusters(context).into_iter().map(|cluster| {
-            let mut memory = memories.remove(&cluster.key).unwrap_or_default();
+        let polls = clusters(context).into_iter().map(|cluster| {
+            let mut state = states.remove(&cluster.key).unwrap_or_default();
             async move {
-                round(&cluster, &mut memory, context).await;
-                poll_store(&cluster, &mut memory, context).await;
-                poll_backup(&cluster, &mut memory, context).await;
+                round(&cluster, &mut state, context).await;
+                poll_store(&cluster, &mut state, context).await;
+                poll_backup(&cluster, &mut state, context).await;
                 if let Some(location) = &cluster.backup_location
                     && !cluster.brokers.is_empty()
                 {
-                    memory
+                    state
                         .backup_naming
                         .poll(&cluster.key, location, cluster.warns_of_earlier_backup, context)
                         .await;
                 }
-                poll_load(&cluster, &mut memory.load, context).await;
-                (cluster.key, memory)
+                poll_load(&cluster, &mut state.load, context).await;
+                (cluster.key, state)
             }
         });
-        memories = join_all(rounds).await.into_iter().collect();
+        states = join_all(polls).await.into_iter().collect();
 
-        context.clusters.retain_readings(|key| memories.contains_key(key));
+        context.clusters.retain_readings(|key| states.contains_key(key));
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -105,12 +105,12 @@ async fn follow_lag(context: &Context) {
     loop {
         context.lag_requested.notified().await;
         for cluster in clusters(context) {
-            let (answers, _) = ask(&cluster, context, async |broker| broker.progress().await).await;
-            let are_all = answers.len() == cluster.brokers.len();
-            let lags = (!answers.is_empty()).then(|| lag::of(answers.into_values().collect(), are_all));
-            context
-                .clusters
-                .update_reading(&cluster.key, |it| it.lags = lags.map(|lags| (Instant::now(), lags)));
+            let (reports, _) = ask(&cluster, context, async |broker| broker.progress().await).await;
+            let is_complete = reports.len() == cluster.brokers.len();
+            let lags = (!reports.is_empty()).then(|| lag::of(reports.into_values().collect(), is_complete));
+            context.clusters.update_reading(&cluster.key, |reading| {
+                reading.lags = lags.map(|lags| (Instant::now(), lags))
+            });
         }
         tokio::time::sleep(LAG_PAUSE).await;
     }
@@ -124,124 +124,131 @@ fn clusters(context: &Context) -> Vec<PolledCluster> {
     // A cluster that is left out loses its readings, and with them the last point of a hibernation.
     let all = context.metrics.clusters.all();
     all.iter()
-        .filter_map(|it| context.clusters.parsed_or_substitute(it))
-        .map(|it| polled_cluster(&it))
+        .filter_map(|cluster| context.clusters.parsed_or_substitute(cluster))
+        .map(|cluster| polled_cluster(&cluster))
         .collect()
 }
 
 fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
     // A pool that has left the spec may still have brokers.
     let is_broker = |pool: &str| {
-        cluster.spec.node_pools.iter().all(|it| it.name != pool || it.roles.contains(&Role::Broker))
+        cluster.spec.node_pools.iter().all(|spec| spec.name != pool || spec.roles.contains(&Role::Broker))
     };
-    let nodes = cluster.status.iter().flat_map(|it| &it.nodes).filter(|it| it.ready && is_broker(&it.pool));
-    let backup = cluster.status.as_ref().and_then(|it| it.backup.as_ref());
-    let mut warnings = cluster.status.iter().flat_map(|it| &it.warnings);
+    let nodes = cluster
+        .status
+        .iter()
+        .flat_map(|status| &status.nodes)
+        .filter(|node| node.ready && is_broker(&node.pool));
+    let backup = cluster.status.as_ref().and_then(|status| status.backup.as_ref());
+    let mut warnings = cluster.status.iter().flat_map(|status| &status.warnings);
 
     PolledCluster {
         key: ClusterKey::of(cluster),
-        is_tiered: cluster.status.as_ref().is_some_and(|it| it.tiered_storage.is_some()),
+        is_tiered: cluster.status.as_ref().is_some_and(|status| status.tiered_storage.is_some()),
         backup_interval: cluster
             .status
             .as_ref()
-            .and_then(|it| it.applied_backup.as_ref())
+            .and_then(|status| status.applied_backup.as_ref())
             .map(|_| cluster.spec.backup.as_ref().and_then(BackupSpec::interval).unwrap_or_default()),
-        backup_location: backup.filter(|it| it.newest_point.is_some()).map(|it| it.location.clone()),
-        warns_of_earlier_backup: warnings.any(|it| it.starts_with(STARTED_EMPTY)),
-        restore: cluster.status.as_ref().and_then(|it| it.restore.clone()).unwrap_or_default(),
+        backup_location: backup
+            .filter(|backup| backup.newest_point.is_some())
+            .map(|backup| backup.location.clone()),
+        warns_of_earlier_backup: warnings.any(|warning| warning.starts_with(STARTED_EMPTY)),
+        restore: cluster.status.as_ref().and_then(|status| status.restore.clone()).unwrap_or_default(),
         load_window: cluster
             .spec
             .reassignment
             .balance
             .as_ref()
-            .map(|it| Duration::from_secs(60) * it.window_minutes.unsigned_abs()),
-        brokers: nodes.map(|it| (it.id, it.name.clone())).collect(),
+            .map(|balance| Duration::from_secs(60) * balance.window_minutes.unsigned_abs()),
+        brokers: nodes.map(|node| (node.id, node.name.clone())).collect(),
     }
 }
 
-async fn round(cluster: &PolledCluster, memory: &mut Memory, context: &Context) {
-    let (answers, is_complete) = ask(cluster, context, async |broker| broker.activity().await).await;
-    let rates = memory.counters.advance(&answers, clock::now());
-    let late: BTreeSet<_> = answers.into_values().flat_map(|it: Activity| it.late_transactions).collect();
+async fn round(cluster: &PolledCluster, state: &mut Memory, context: &Context) {
+    let (reports, is_complete) = ask(cluster, context, async |broker| broker.activity().await).await;
+    let rates = state.counters.advance(&reports, clock::now());
+    let late: BTreeSet<_> =
+        reports.into_values().flat_map(|activity: Activity| activity.late_transactions).collect();
     let orphans = orphans(cluster, &late, context).await;
-    let verdict = memory.suspects.judge(&late, orphans, is_complete);
+    let hanging = state.suspects.judge(&late, orphans, is_complete);
 
-    let is_news = context.clusters.update_reading(&cluster.key, |reading| {
+    let has_changed = context.clusters.update_reading(&cluster.key, |reading| {
         reading.rates.extend(rates);
         reading.rates.drain(..reading.rates.len().saturating_sub(RATES));
-        let is_news = verdict.is_some() && verdict != reading.hanging;
-        reading.hanging = verdict.or(reading.hanging.take());
-        is_news
+        let has_changed = hanging.is_some() && hanging != reading.hanging;
+        reading.hanging = hanging.or(reading.hanging.take());
+        has_changed
     });
-    if is_news {
+    if has_changed {
         context.metadata.call(&cluster.key);
     }
 }
 
-async fn poll_store(cluster: &PolledCluster, memory: &mut Memory, context: &Context) {
+async fn poll_store(cluster: &PolledCluster, state: &mut Memory, context: &Context) {
     if !cluster.is_tiered {
-        return context
-            .clusters
-            .update_reading(&cluster.key, |it| (it.store_health, it.store_usage) = (None, None));
+        return context.clusters.update_reading(&cluster.key, |reading| {
+            (reading.store_health, reading.store_usage) = (None, None)
+        });
     }
 
-    let question = async |broker: AdminClient| match broker.tiering().await {
+    let request = async |broker: AdminClient| match broker.tiering().await {
         Err(AdminError::Refused { code: 404, .. }) => Ok(TieringReport::default()),
-        answer => answer,
+        result => result,
     };
-    let (reports, is_complete) = ask(cluster, context, question).await;
+    let (reports, is_complete) = ask(cluster, context, request).await;
     let health = tiering::health(&reports, is_complete);
 
-    let is_unreachable = health.as_ref().is_some_and(|it| it.unreachable.is_some());
-    let age = memory.store_reported.map_or(Duration::MAX, |at| at.elapsed());
+    let is_unreachable = health.as_ref().is_some_and(|health| health.unreachable.is_some());
+    let age = state.store_reported.map_or(Duration::MAX, |at| at.elapsed());
     let old = context.clusters.update_reading(&cluster.key, |reading| {
-        reading.store_usage = health.as_ref().and_then(|it| it.usage);
+        reading.store_usage = health.as_ref().and_then(|health| health.usage);
         reading.store_health.clone()
     });
 
     if let Some(new) = health.filter(|new| old.is_none_or(|old| tiering::is_due(&old, new, age))) {
-        context.clusters.update_reading(&cluster.key, |it| it.store_health = Some(new));
-        memory.store_reported = Some(Instant::now());
+        context.clusters.update_reading(&cluster.key, |reading| reading.store_health = Some(new));
+        state.store_reported = Some(Instant::now());
         context.metadata.call(&cluster.key);
     } else if is_unreachable
-        && memory.store_rechecked.is_none_or(|at| at.elapsed() >= tiering::MESSAGE_INTERVAL)
+        && state.store_rechecked.is_none_or(|at| at.elapsed() >= tiering::MESSAGE_INTERVAL)
     {
         // Nothing else notices a corrected CA Secret soon.
-        memory.store_rechecked = Some(Instant::now());
+        state.store_rechecked = Some(Instant::now());
         context.metadata.call(&cluster.key);
     }
 }
 
-async fn poll_backup(cluster: &PolledCluster, memory: &mut Memory, context: &Context) {
+async fn poll_backup(cluster: &PolledCluster, state: &mut Memory, context: &Context) {
     let key = &cluster.key;
     let Some(interval) = cluster.backup_interval.filter(|_| !cluster.brokers.is_empty()) else {
-        return context.clusters.update_reading(key, |it| it.backup = None);
+        return context.clusters.update_reading(key, |reading| reading.backup = None);
     };
 
-    let asked = cluster.brokers.values().map(async |name| {
+    let requests = cluster.brokers.values().map(async |name| {
         let broker = context.kafka.admin(key, &names::replication_address(name, &key.namespace));
         tokio::time::timeout(DEADLINE, broker.backup_status()).await.ok()?
     });
-    let reports: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    let reports: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
 
-    let old = context.clusters.reading(key, |it| it.backup.clone()).flatten();
+    let old = context.clusters.reading(key, |reading| reading.backup.clone()).flatten();
     let mut new = backup::health(&reports, old.as_ref(), interval, clock::now());
     if reports.is_empty() {
         // The last point keeps aging, but nothing else is known.
         new.restore = cluster.restore.clone();
-        new.download_problem = old.as_ref().and_then(|it| it.download_problem.clone());
+        new.download_problem = old.as_ref().and_then(|health| health.download_problem.clone());
         if old.is_none()
-            && memory.backup_reported.get_or_insert_with(Instant::now).elapsed() < backup::TOLERATED_DELAY
+            && state.backup_reported.get_or_insert_with(Instant::now).elapsed() < backup::TOLERATED_DELAY
         {
             return;
         }
     }
 
-    let age = memory.backup_reported.map_or(Duration::MAX, |at| at.elapsed());
+    let age = state.backup_reported.map_or(Duration::MAX, |at| at.elapsed());
     let is_due = old.is_none_or(|old| backup::is_due(&old, &new, age));
-    context.clusters.update_reading(key, |it| it.backup = Some(new));
+    context.clusters.update_reading(key, |reading| reading.backup = Some(new));
     if is_due {
-        memory.backup_reported = Some(Instant::now());
+        state.backup_reported = Some(Instant::now());
         context.metadata.call(key);
     }
 }
@@ -249,20 +256,20 @@ async fn poll_backup(cluster: &PolledCluster, memory: &mut Memory, context: &Con
 async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context: &Context) {
     let Some(window) = cluster.load_window else {
         *meter = load::LoadMeter::default();
-        return context.clusters.update_reading(&cluster.key, |it| it.load = None);
+        return context.clusters.update_reading(&cluster.key, |reading| reading.load = None);
     };
     if !meter.is_due(window, Instant::now()) {
         return;
     }
 
     let (reports, is_complete) = ask(cluster, context, async |broker| broker.load().await).await;
-    if is_complete && reports.values().all(|it| !it.is_partial) {
+    if is_complete && reports.values().all(|report| !report.is_partial) {
         meter.sample(reports, window, Instant::now());
     }
 
     let load = meter.averages(window, Instant::now());
-    if context.clusters.reading(&cluster.key, |it| it.load.as_deref() != load).unwrap_or(true) {
-        context.clusters.update_reading(&cluster.key, |it| it.load = load.cloned().map(Arc::new));
+    if context.clusters.reading(&cluster.key, |reading| reading.load.as_deref() != load).unwrap_or(true) {
+        context.clusters.update_reading(&cluster.key, |reading| reading.load = load.cloned().map(Arc::new));
         context.metadata.call(&cluster.key);
     }
 }
@@ -271,21 +278,21 @@ async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context
 async fn ask<T>(
     cluster: &PolledCluster,
     context: &Context,
-    question: impl AsyncFn(AdminClient) -> Result<T, AdminError>,
+    request: impl AsyncFn(AdminClient) -> Result<T, AdminError>,
 ) -> (BTreeMap<i32, T>, bool) {
-    let Some(own) = context.kafka.identities.of(&cluster.key) else { return (BTreeMap::new(), false) };
+    let Some(identity) = context.kafka.identities.of(&cluster.key) else { return (BTreeMap::new(), false) };
     let namespace = &cluster.key.namespace;
-    let asked = cluster.brokers.values().map(async |name| {
+    let requests = cluster.brokers.values().map(async |name| {
         let address = names::admin_address(name, namespace);
         let host = names::service_host(name, namespace);
-        question(AdminClient::new(&own, address, &host, DEADLINE)?).await
+        request(AdminClient::new(&identity, address, &host, DEADLINE)?).await
     });
 
-    let mut answers = BTreeMap::new();
+    let mut responses = BTreeMap::new();
     let mut is_complete = !cluster.brokers.is_empty();
-    for ((id, name), answer) in cluster.brokers.iter().zip(join_all(asked).await) {
-        match answer {
-            Ok(answer) => drop(answers.insert(*id, answer)),
+    for ((id, name), response) in cluster.brokers.iter().zip(join_all(requests).await) {
+        match response {
+            Ok(response) => drop(responses.insert(*id, response)),
             Err(AdminError::Refused { code: 404, .. }) => {}
             Err(error) => {
                 tracing::debug!(node = name, %error, "failed to get client statistics from a broker");
@@ -293,7 +300,7 @@ async fn ask<T>(
             }
         }
     }
-    (answers, is_complete)
+    (responses, is_complete)
 }
 
 /// The late transactions that no coordinator will complete. `None` unless all coordinators respond.
@@ -306,7 +313,7 @@ async fn orphans(
         return Some(BTreeSet::new());
     }
 
-    let producers: Vec<_> = late.iter().map(|it| it.producer_id).collect();
+    let producers: Vec<_> = late.iter().map(|transaction| transaction.producer_id).collect();
     let image = context.metadata.image(&cluster.key)?;
     let mut enlisted = Vec::new();
     for id in hanging::coordinators(&image) {
@@ -316,6 +323,6 @@ async fn orphans(
     }
 
     // If a coordinator moved during the requests, its transactions may be missing from all responses.
-    let now = context.metadata.image(&cluster.key)?;
-    hanging::have_same_coordinators(&image, &now).then(|| hanging::orphans(late, &enlisted))
+    let latest = context.metadata.image(&cluster.key)?;
+    hanging::have_same_coordinators(&image, &latest).then(|| hanging::orphans(late, &enlisted))
 }

@@ -15,11 +15,11 @@ pub struct Counters {
 impl Counters {
     /// Returns the rates since the last poll, summed over the brokers that responded to both polls. `None` if
     /// there is no such broker.
-    pub fn advance(&mut self, answers: &BTreeMap<i32, Activity>, now: Timestamp) -> Option<Rates> {
-        let brokers = answers.iter().map(|(id, it)| (*id, [it.records_in, it.bytes_in, it.bytes_out]));
+    pub fn advance(&mut self, reports: &BTreeMap<i32, Activity>, now: Timestamp) -> Option<Rates> {
+        let brokers = reports.iter().map(|(id, it)| (*id, [it.records_in, it.bytes_in, it.bytes_out]));
         let before = std::mem::replace(self, Self { at: now, brokers: brokers.collect() });
         let ms =
-            u64::try_from(now.as_millisecond() - before.at.as_millisecond()).ok().filter(|it| *it > 0)?;
+            u64::try_from(now.as_millisecond() - before.at.as_millisecond()).ok().filter(|ms| *ms > 0)?;
 
         let pairs = self.brokers.iter().filter_map(|(id, new)| Some((before.brokers.get(id)?, new)));
         let mut sums = None;
@@ -41,14 +41,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_sums_that_neither_a_newcomer_nor_a_restart_distorts() {
+    fn new_and_restarted_brokers_do_not_distort_the_rates() {
         let mut counters = Counters::default();
         let mut rates = |second, brokers: &[(i32, u64)]| {
             let activity =
                 |n| Activity { records_in: n, bytes_in: n * 2, bytes_out: n * 3, ..Activity::default() };
-            let answers = brokers.iter().map(|(id, count)| (*id, activity(*count))).collect();
-            let rates = counters.advance(&answers, Timestamp::from_second(second).unwrap());
-            rates.map(|it| [it.records_in, it.bytes_in, it.bytes_out])
+            let reports = brokers.iter().map(|(id, count)| (*id, activity(*count))).collect();
+            let rates = counters.advance(&reports, Timestamp::from_second(second).unwrap());
+            rates.map(|rates| [rates.records_in, rates.bytes_in, rates.bytes_out])
         };
 
         assert_eq!(rates(10, &[(0, 1000)]), None);

@@ -14,7 +14,7 @@ type Reports = BTreeMap<i32, TieringReport>;
 
 /// `None` without a report. `is_complete` says whether all ready brokers have responded.
 pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
-    let first = |state| reports.iter().find(|(_, it)| it.state == state);
+    let first = |state| reports.iter().find(|(_, report)| report.state == state);
     let fenced = first(StoreState::Fenced);
     let is_owner_known = fenced.or(first(StoreState::Ready)).is_some();
 
@@ -36,7 +36,7 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
             |claim| format!(". On Kubernetes, do that with the annotation {}={claim}", names::STORE_TAKEOVER);
         message(broker) + &broker.1.takeover.map(fix).unwrap_or_default()
     });
-    let warning = reports.iter().find_map(|(id, it)| Some(quote(*id, it.warning.as_ref()?)));
+    let warning = reports.iter().find_map(|(id, report)| Some(quote(*id, report.warning.as_ref()?)));
     let is_counted = is_complete && first(StoreState::Checking).is_none();
 
     Some(StoreHealth {
@@ -50,9 +50,10 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
 
 /// Whether `new` replaces `old`, which has been in the status for `age`.
 pub fn is_due(old: &StoreHealth, new: &StoreHealth, age: Duration) -> bool {
-    let verdict =
-        |it: &StoreHealth| (it.unreachable.as_ref().map(|it| it.0), it.fenced.is_some(), it.is_owner_known);
-    let has_data = |it: &StoreHealth| it.usage.map(|it| it.remote_bytes > 0);
+    let verdict = |health: &StoreHealth| {
+        (health.unreachable.as_ref().map(|it| it.0), health.fenced.is_some(), health.is_owner_known)
+    };
+    let has_data = |health: &StoreHealth| health.usage.map(|it| it.remote_bytes > 0);
     let is_reworded =
         old.unreachable != new.unreachable || old.fenced != new.fenced || old.warning != new.warning;
     let is_recounted = new.usage.is_some() && old.usage != new.usage;
@@ -76,9 +77,9 @@ fn quote(id: i32, text: &str) -> String {
 fn usage(reports: &Reports) -> StoreUsage {
     let sum = |of: fn(&TieringReport) -> u64| reports.values().map(of).fold(0, i64::saturating_add_unsigned);
     StoreUsage {
-        remote_bytes: sum(|it| it.remote_bytes),
-        copy_lag_bytes: sum(|it| it.copy_lag_bytes),
-        copy_lag_segments: sum(|it| it.copy_lag_segments),
+        remote_bytes: sum(|report| report.remote_bytes),
+        copy_lag_bytes: sum(|report| report.copy_lag_bytes),
+        copy_lag_segments: sum(|report| report.copy_lag_segments),
     }
 }
 

@@ -66,7 +66,11 @@ pub struct DesiredCa {
 
 impl DesiredCa {
     fn origin(&self) -> String {
-        self.spec.generation.filter(|it| *it != 0).map(|it| it.to_string()).unwrap_or_default()
+        self.spec
+            .generation
+            .filter(|generation| *generation != 0)
+            .map(|generation| generation.to_string())
+            .unwrap_or_default()
     }
 
     /// Whether the spec requires a different CA than the newest one. An unusable Secret never starts a
@@ -74,7 +78,7 @@ impl DesiredCa {
     fn replaces(&self, authority: &CertificateAuthority) -> bool {
         let newest = authority.next.as_ref().unwrap_or(&authority.current);
         match &self.given {
-            Some(given) => given.current.certificate != newest.certificate,
+            Some(provided) => provided.current.certificate != newest.certificate,
             None => {
                 self.spec.secret_name.is_none()
                     && authority.origin.trim_start_matches(ADOPTED) != self.origin()
@@ -165,11 +169,11 @@ pub fn take(
     now: Timestamp,
     fresh_key: &mut impl FnMut() -> Result<KeyPair, rcgen::Error>,
 ) -> Result<CertificateAuthority, IssueError> {
-    let mut own = || -> Result<_, IssueError> {
+    let mut generate = || -> Result<_, IssueError> {
         let signer = Signer::make((title, cluster), now, &fresh_key()?)?;
         Ok(CertificateAuthority { origin: desired.origin(), ..CertificateAuthority::lone(signer) })
     };
-    let mut new = || desired.given.clone().map_or_else(&mut own, Ok);
+    let mut new = || desired.given.clone().map_or_else(&mut generate, Ok);
 
     let after = match (step(before.as_ref(), desired, now), before) {
         (_, None) | (Step::Make(_), _) => new()?,
@@ -180,7 +184,7 @@ pub fn take(
         }
         (Step::AddNext, Some(authority)) => {
             let new = new()?;
-            let asked_at = desired.replaces(&authority).then_some(now);
+            let requested_at = desired.replaces(&authority).then_some(now);
             let parents = unexpired(&(authority.parents.clone() + &new.parents), now);
             // A rotation requested in the spec is not an automatic renewal.
             let has_revoked = authority.has_revoked && new.origin == authority.origin;
@@ -189,7 +193,7 @@ pub fn take(
                 origin: new.origin,
                 has_revoked,
                 parents,
-                asked_at,
+                asked_at: requested_at,
                 ..authority
             }
         }
@@ -218,8 +222,8 @@ fn unexpired(pem: &str, now: Timestamp) -> String {
 impl CertificateAuthority {
     /// A CA without a predecessor or successor.
     pub fn lone(current: Signer) -> Self {
-        let (next, old, cross, parents, origin, asked_at) = Default::default();
-        Self { current, next, old, cross, parents, origin, asked_at, has_revoked: false }
+        let (next, old, cross, parents, origin, requested_at) = Default::default();
+        Self { current, next, old, cross, parents, origin, asked_at: requested_at, has_revoked: false }
     }
 
     pub(super) fn given(current: Signer, parents: String) -> Self {
@@ -234,7 +238,7 @@ impl CertificateAuthority {
     /// Reads a CA from its Secret. `None` if there is no matching certificate and key.
     pub fn read(secret: &Secret) -> Option<Self> {
         let current = Signer::read(text(secret, names::AUTHORITIES_FILE)?, text(secret, KEY)?)?;
-        let [next, key, old, cross, parents, origin, asked_at, revoked] =
+        let [next, key, old, cross, parents, origin, requested_at, revoked] =
             AT_TIMES.map(|key| text(secret, key).unwrap_or_default().to_owned());
         Some(Self {
             current,
@@ -243,14 +247,15 @@ impl CertificateAuthority {
             cross,
             parents,
             origin,
-            asked_at: asked_at.parse().ok(),
+            asked_at: requested_at.parse().ok(),
             has_revoked: !revoked.is_empty(),
         })
     }
 
     /// Describes any corruption in a CA's Secret. [`Self::read`] treats a corrupt CA or part as missing.
     pub fn damage(secret: &Secret) -> Option<String> {
-        let has = |key: &str| secret.data.iter().any(|it| it.get(key).is_some_and(|it| !it.0.is_empty()));
+        let has =
+            |key: &str| secret.data.iter().any(|data| data.get(key).is_some_and(|value| !value.0.is_empty()));
         let part = |key| text(secret, key).unwrap_or_default();
         let [next, next_key, old, cross, parents, ..] = AT_TIMES;
 
@@ -271,14 +276,15 @@ impl CertificateAuthority {
 
     /// The data of the CA's Secret.
     pub fn data(&self) -> BTreeMap<String, ByteString> {
-        let (next, key) = self.next.as_ref().map_or(("", ""), |it| (&it.certificate, &it.key));
-        let asked_at = self.asked_at.map(|it| it.to_string()).unwrap_or_default();
+        let (next, key) = self.next.as_ref().map_or(("", ""), |signer| (&signer.certificate, &signer.key));
+        let requested_at = self.asked_at.map(|time| time.to_string()).unwrap_or_default();
         let revoked = if self.has_revoked { "true" } else { "" };
 
-        let at_times = [next, key, &self.old, &self.cross, &self.parents, &self.origin, &asked_at, revoked];
-        let at_times = AT_TIMES.into_iter().zip(at_times).filter(|(_, value)| !value.is_empty());
-        let always = [(names::AUTHORITIES_FILE, &*self.current.certificate), (KEY, &self.current.key)];
-        always.into_iter().chain(at_times).map(|(key, value)| (key.to_owned(), bytes(value))).collect()
+        let optional =
+            [next, key, &self.old, &self.cross, &self.parents, &self.origin, &requested_at, revoked];
+        let optional = AT_TIMES.into_iter().zip(optional).filter(|(_, value)| !value.is_empty());
+        let required = [(names::AUTHORITIES_FILE, &*self.current.certificate), (KEY, &self.current.key)];
+        required.into_iter().chain(optional).map(|(key, value)| (key.to_owned(), bytes(value))).collect()
     }
 
     /// The trust bundle, as PEM: the current, next and previous CAs.
@@ -309,13 +315,13 @@ impl CertificateAuthority {
     /// The time from which clients are assumed to trust the next CA. `None` if there is no next CA.
     pub fn next_signs_at(&self, desired: &DesiredCa) -> Option<Timestamp> {
         let next = self.next.as_ref()?;
-        let Some(asked_at) = self.asked_at else {
+        let Some(requested_at) = self.asked_at else {
             return Some(later(next.facts.not_before, BACKDATED + LEAD));
         };
 
-        let is_believed = desired.is_for_users || self.cross_of(next, asked_at).is_some();
-        let lead = desired.spec.lead_seconds.unwrap_or(if is_believed { 0 } else { LEAD });
-        Some(later(asked_at, lead).min(later(self.current.facts.not_after, -DAY)))
+        let is_trusted = desired.is_for_users || self.cross_of(next, requested_at).is_some();
+        let lead = desired.spec.lead_seconds.unwrap_or(if is_trusted { 0 } else { LEAD });
+        Some(later(requested_at, lead).min(later(self.current.facts.not_after, -DAY)))
     }
 
     /// The cross-certificates to send once `next` signs. `None` if the current CA cannot cross-sign it.
@@ -326,8 +332,9 @@ impl CertificateAuthority {
             return Some(self.cross.clone());
         }
 
-        let above = each(&self.parents).filter(|_| !own.is_root).all(|(_, parent)| !parent.limits_paths);
-        let cross = self.current.vouch_for(next, now).filter(|_| above && !own.limits_paths)?;
+        let parents_allow =
+            each(&self.parents).filter(|_| !own.is_root).all(|(_, parent)| !parent.limits_paths);
+        let cross = self.current.vouch_for(next, now).filter(|_| parents_allow && !own.limits_paths)?;
         Some(each(&(cross + &self.cross)).take(GENERATIONS).map(|(pem, _)| pem).collect())
     }
 

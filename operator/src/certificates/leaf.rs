@@ -50,7 +50,7 @@ impl fmt::Display for Due {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing => f.write_str("no certificate exists yet"),
-            Self::Invalid(why) => f.write_str(why),
+            Self::Invalid(reason) => f.write_str(reason),
             Self::Old => f.write_str("the certificate is due for renewal"),
             Self::Names(_) => f.write_str("the host names or addresses have changed"),
         }
@@ -62,25 +62,25 @@ impl Wanted {
     /// still good.
     pub fn due(
         &self,
-        present: Option<(&str, &str)>,
+        existing: Option<(&str, &str)>,
         authority: &CertificateAuthority,
         now: Timestamp,
     ) -> Option<Due> {
-        let Some((certificate, key)) = present else { return Some(Due::Missing) };
+        let Some((certificate, key)) = existing else { return Some(Due::Missing) };
         let facts = Facts::read(certificate);
-        if let Err(why) = self.verify((certificate, key), facts.as_ref(), authority, now) {
-            return Some(Due::Invalid(why));
+        if let Err(reason) = self.verify((certificate, key), facts.as_ref(), authority, now) {
+            return Some(Due::Invalid(reason));
         }
         let Some(facts) = facts else {
             return Some(Due::Invalid("the certificate cannot be parsed".to_owned()));
         };
 
-        let renewed_at = match self.renewal {
+        let renewal_time = match self.renewal {
             Some(renewal) => later(facts.not_after, -renewal),
             None => facts.renewed_at(),
         };
         // Renewal is pointless if the certificate already expires with its CA.
-        if now >= renewed_at && facts.not_after < authority.current.facts.not_after {
+        if now >= renewal_time && facts.not_after < authority.current.facts.not_after {
             return Some(Due::Old);
         }
 
@@ -97,11 +97,11 @@ impl Wanted {
     ) -> Result<(), String> {
         let ca = &authority.current.certificate;
         // The result is the same throughout the validity period.
-        let is_current = facts.is_some_and(|it| (it.not_before..it.not_after).contains(&now));
+        let is_current = facts.is_some_and(|info| (info.not_before..info.not_after).contains(&now));
         memo::of((certificate, key, ca, discriminant(&self.purpose), (!is_current).then_some(now)), || {
             let at = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().try_into().unwrap_or(0)));
             let identity = Identity::read(certificate.as_bytes(), key.as_bytes(), ca.as_bytes());
-            identity.and_then(|it| it.check(self.purpose, at)).map_err(|why| why.to_string())
+            identity.and_then(|identity| identity.check(self.purpose, at)).map_err(|error| error.to_string())
         })
     }
 

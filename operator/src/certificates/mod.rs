@@ -77,7 +77,7 @@ impl Facts {
         let validity = certificate.validity();
         let at = |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp()).ok();
         let names = certificate.subject_alternative_name().ok()?;
-        let names = names.iter().flat_map(|found| &found.value.general_names).filter_map(name);
+        let names = names.iter().flat_map(|extension| &extension.value.general_names).filter_map(name);
 
         Some(Self {
             not_before: at(validity.not_before)?,
@@ -91,7 +91,7 @@ impl Facts {
             limits_paths: certificate
                 .basic_constraints()
                 .ok()?
-                .is_some_and(|it| it.value.path_len_constraint.is_some()),
+                .is_some_and(|constraints| constraints.value.path_len_constraint.is_some()),
         })
     }
 
@@ -130,9 +130,9 @@ pub fn each(text: &str) -> impl Iterator<Item = (String, Facts)> {
 }
 
 /// The public (Web PKI) root CAs whose subject matches the certificate's issuer, as PEM.
-pub fn public_roots(of: &Facts) -> Vec<String> {
+pub fn public_roots(certificate: &Facts) -> Vec<String> {
     let roots = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
-    let issuers = roots.filter(|root| Facts::of(root).is_some_and(|it| it.subject == of.issuer));
+    let issuers = roots.filter(|root| Facts::of(root).is_some_and(|info| info.subject == certificate.issuer));
     issuers.map(|root| pem(root)).collect()
 }
 
@@ -178,8 +178,9 @@ pub fn bytes(text: &str) -> ByteString {
 
 /// Reads a cluster's clients CA. `None` before the cluster's first reconciliation, or if the CA has expired.
 pub fn of_clients(secret: Option<&Secret>, cluster: &str) -> Option<CertificateAuthority> {
-    let secret = secret.filter(|secret| secret.labels().get(names::CLUSTER).is_some_and(|it| it == cluster));
-    secret.and_then(CertificateAuthority::read).filter(|it| crate::clock::now() < it.current.facts.not_after)
+    let secret =
+        secret.filter(|secret| secret.labels().get(names::CLUSTER).is_some_and(|label| label == cluster));
+    secret.and_then(CertificateAuthority::read).filter(|ca| crate::clock::now() < ca.current.facts.not_after)
 }
 
 #[cfg(test)]

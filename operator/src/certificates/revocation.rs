@@ -22,7 +22,7 @@ const ENTRY_BYTES: usize = 31;
 
 /// The list in a Secret. Invalid lines are dropped.
 pub fn read(secret: Option<&Secret>) -> RevocationList {
-    RevocationList::parse(secret.and_then(|it| text(it, REVOCATION_FILE)).unwrap_or_default()).0
+    RevocationList::parse(secret.and_then(|secret| text(secret, REVOCATION_FILE)).unwrap_or_default()).0
 }
 
 /// The size of a subject's entry, in bytes.
@@ -60,12 +60,12 @@ pub fn extend(
 /// A long list also drops those that are older than the only trusted CA. A short one keeps them, in case the
 /// previous CA is restored. A user-provided CA may be a renewal with the same key, so its age says nothing.
 pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>, now: Timestamp) {
-    list.subjects.retain(|_, it| now.as_second() <= it.expires.saturating_add(DAY));
+    list.subjects.retain(|_, entry| now.as_second() <= entry.expires.saturating_add(DAY));
     let is_alone =
-        |it: &&CertificateAuthority| !it.is_user_provided() && it.next.is_none() && it.old.is_empty();
+        |ca: &&CertificateAuthority| !ca.is_user_provided() && ca.next.is_none() && ca.old.is_empty();
     if let Some(authority) = authority.filter(is_alone).filter(|_| size(list) > MAX_BYTES / 4) {
         let since = authority.current.facts.not_before.as_second();
-        list.subjects.retain(|_, it| it.issued_before == 0 || it.issued_before > since);
+        list.subjects.retain(|_, entry| entry.issued_before == 0 || entry.issued_before > since);
     }
 }
 
@@ -81,7 +81,7 @@ pub fn issuers(bundle: &str) -> impl Iterator<Item = String> {
 /// reconciled concurrently, so the patch fails if the Secret has changed since it was read.
 pub fn patch(ca: &Secret, list: &RevocationList) -> Option<Value> {
     let wanted = list.to_string();
-    let is_stored = text(ca, REVOCATION_FILE).map_or(list.subjects.is_empty(), |it| it == wanted);
+    let is_stored = text(ca, REVOCATION_FILE).map_or(list.subjects.is_empty(), |stored| stored == wanted);
     let metadata = json!({"uid": ca.uid(), "resourceVersion": ca.resource_version()});
     (!is_stored).then(|| json!({"metadata": metadata, "data": {REVOCATION_FILE: bytes(&wanted)}}))
 }
@@ -112,26 +112,32 @@ mod tests {
         let rejected = extend(&mut list, users(6000));
         assert_eq!(rejected.len() + list.subjects.len(), 6000);
         assert!(!rejected.is_empty() && list.to_string().len() < MAX_BYTES + 100);
-        let again = users(1).map(|(name, it)| (name, Revocation { issued_before: NOW + 1, ..it }));
+        let again = users(1).map(|(name, entry)| (name, Revocation { issued_before: NOW + 1, ..entry }));
         assert!(extend(&mut list, again).is_empty());
         assert_eq!(list.subjects.values().next().unwrap().issued_before, NOW + 1);
     }
 
     #[test]
-    fn entries_end_with_their_certificates_or_in_a_long_list_with_their_ca() {
+    fn prunes_entries_on_expiry_or_from_a_long_list_after_ca_replacement() {
         let mut key = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
         let mut ca = |day| take(None, &DesiredCa::default(), ("Clients", "demo"), at(day), &mut key).unwrap();
         let first = ca(-1);
         let second = ca(1);
-        let left = |count, authority: &CertificateAuthority, day| {
+        let remaining = |count, authority: &CertificateAuthority, day| {
             let mut list = RevocationList { subjects: users(count).collect(), ..RevocationList::default() };
             prune(&mut list, Some(authority), at(day));
             list.subjects.len()
         };
 
-        assert_eq!((left(1, &first, 366), left(1, &first, 367)), (1, 0));
-        assert_eq!((left(5000, &first, 2), left(5000, &second, 2), left(1, &second, 2)), (5000, 0, 1));
-        assert_eq!(left(5000, &CertificateAuthority { old: first.trusted(), ..second.clone() }, 2), 5000);
-        assert_eq!(left(5000, &CertificateAuthority::given(second.current, String::new()), 2), 5000);
+        assert_eq!((remaining(1, &first, 366), remaining(1, &first, 367)), (1, 0));
+        assert_eq!(
+            (remaining(5000, &first, 2), remaining(5000, &second, 2), remaining(1, &second, 2)),
+            (5000, 0, 1)
+        );
+        assert_eq!(
+            remaining(5000, &CertificateAuthority { old: first.trusted(), ..second.clone() }, 2),
+            5000
+        );
+        assert_eq!(remaining(5000, &CertificateAuthority::given(second.current, String::new()), 2), 5000);
     }
 }

@@ -30,10 +30,10 @@ impl fmt::Debug for Signer {
 impl Signer {
     /// Returns `None` unless both parse and the key matches the certificate.
     pub fn read(certificate: &str, key: &str) -> Option<Self> {
-        let facts = Facts::read(certificate)?;
+        let info = Facts::read(certificate)?;
         let public = crate::memo::of(key, || Some(KeyPair::from_pem(key).ok()?.subject_public_key_info()))?;
-        let fits = public == facts.public_key;
-        fits.then(|| Self { certificate: certificate.to_owned(), key: key.to_owned(), facts })
+        let matches = public == info.public_key;
+        matches.then(|| Self { certificate: certificate.to_owned(), key: key.to_owned(), facts: info })
     }
 
     pub(super) fn make(
@@ -42,14 +42,15 @@ impl Signer {
         key: &KeyPair,
     ) -> Result<Self, IssueError> {
         // The suffix gives distinct names to CAs that are trusted at the same time.
-        let mark: String = key.public_key_raw().iter().skip(1).take(4).map(|b| format!("{b:02x}")).collect();
+        let suffix: String =
+            key.public_key_raw().iter().skip(1).take(4).map(|b| format!("{b:02x}")).collect();
         let mut name = DistinguishedName::new();
         name.push(DnType::OrganizationName, cluster);
-        name.push(DnType::CommonName, format!("{title} {mark}"));
+        name.push(DnType::CommonName, format!("{title} {suffix}"));
 
         let certificate = of_authority(name, now, later(now, LIFE)).self_signed(key)?.pem();
-        let facts = Facts::read(&certificate).ok_or(rcgen::Error::CouldNotParseCertificate)?;
-        Ok(Self { certificate, key: key.serialize_pem(), facts })
+        let info = Facts::read(&certificate).ok_or(rcgen::Error::CouldNotParseCertificate)?;
+        Ok(Self { certificate, key: key.serialize_pem(), facts: info })
     }
 
     /// Issues a certificate for `key`, as PEM. A `subject` in DER replaces the name in `params`.
@@ -62,12 +63,12 @@ impl Signer {
         subject: Option<&[u8]>,
         key: &impl PublicKeyData,
     ) -> Result<String, rcgen::Error> {
-        let own = parse_x509_pem(self.certificate.as_bytes()).ok();
-        let own = own
+        let ca = parse_x509_pem(self.certificate.as_bytes()).ok();
+        let ca = ca
             .as_ref()
-            .and_then(|(_, it)| it.parse_x509().ok())
+            .and_then(|(_, block)| block.parse_x509().ok())
             .ok_or(rcgen::Error::CouldNotParseCertificate)?;
-        Ok(pem(&raw_names::sign((params, subject), key, (&own, &KeyPair::from_pem(&self.key)?))?))
+        Ok(pem(&raw_names::sign((params, subject), key, (&ca, &KeyPair::from_pem(&self.key)?))?))
     }
 
     /// A cross-certificate: the name and key of `next`, signed by this CA. With it, clients that trust only

@@ -32,37 +32,38 @@ fn signer(from: i64, to: i64) -> Signer {
 }
 
 #[test]
-fn each_step_of_an_authority_has_its_time() {
+fn each_ca_step_is_due_at_the_right_time() {
     let life = 3 * LEAD;
-    let lone = CertificateAuthority::lone(signer(0, life));
+    let single = CertificateAuthority::lone(signer(0, life));
     let step = |authority: Option<&CertificateAuthority>, now| step(authority, &DesiredCa::default(), now);
-    let followed = CertificateAuthority { next: Some(signer(2 * LEAD, 5 * LEAD)), ..lone.clone() };
-    let former = made(at(0)).current;
-    let end = former.facts.not_after.as_second();
+    let with_next = CertificateAuthority { next: Some(signer(2 * LEAD, 5 * LEAD)), ..single.clone() };
+    let previous = made(at(0)).current;
+    let end = previous.facts.not_after.as_second();
     let current = signer(end - LEAD, end + 2 * LEAD);
-    let following = CertificateAuthority { old: former.certificate, ..CertificateAuthority::lone(current) };
+    let with_previous =
+        CertificateAuthority { old: previous.certificate, ..CertificateAuthority::lone(current) };
 
     for (authority, now, expected) in [
         (None, 0, Step::Make(Why::Lost)),
-        (Some(&lone), 2 * LEAD - 1, Step::Keep),
-        (Some(&lone), 2 * LEAD, Step::AddNext),
-        (Some(&followed), 3 * LEAD - 1, Step::Keep),
-        (Some(&lone), life - 1, Step::AddNext),
-        (Some(&lone), life, Step::Make(Why::Expired)),
-        (Some(&followed), life, Step::Make(Why::Expired)),
-        (Some(&following), end - 1, Step::Keep),
-        (Some(&following), end, Step::ForgetOld),
+        (Some(&single), 2 * LEAD - 1, Step::Keep),
+        (Some(&single), 2 * LEAD, Step::AddNext),
+        (Some(&with_next), 3 * LEAD - 1, Step::Keep),
+        (Some(&single), life - 1, Step::AddNext),
+        (Some(&single), life, Step::Make(Why::Expired)),
+        (Some(&with_next), life, Step::Make(Why::Expired)),
+        (Some(&with_previous), end - 1, Step::Keep),
+        (Some(&with_previous), end, Step::ForgetOld),
     ] {
         assert_eq!(step(authority, at(now)), expected, "{now}");
     }
 
-    let followed = CertificateAuthority { current: signer(0, 4 * LEAD), ..followed };
-    assert_eq!(step(Some(&followed), at(3 * LEAD + BACKDATED - 1)), Step::Keep);
-    assert_eq!(step(Some(&followed), at(3 * LEAD + BACKDATED)), Step::Promote);
+    let with_next = CertificateAuthority { current: signer(0, 4 * LEAD), ..with_next };
+    assert_eq!(step(Some(&with_next), at(3 * LEAD + BACKDATED - 1)), Step::Keep);
+    assert_eq!(step(Some(&with_next), at(3 * LEAD + BACKDATED)), Step::Promote);
 }
 
 #[test]
-fn a_users_certificate_holds_until_shortly_before_its_end_or_until_another_authority_signs() {
+fn user_certificate_is_reissued_near_expiry_or_when_the_signing_ca_changes() {
     let start = at(1_790_000_000);
     let authority = made(start);
     let wanted = user();
@@ -75,29 +76,29 @@ fn a_users_certificate_holds_until_shortly_before_its_end_or_until_another_autho
     };
     assert_eq!(due(&authority, 334), None);
     assert_eq!(due(&authority, 335), Some(Due::Old));
-    assert!(matches!(due(&made(start), 1), Some(Due::Invalid(_))), "of another authority");
+    assert!(matches!(due(&made(start), 1), Some(Due::Invalid(_))), "signed by another CA");
 
     let mut desired = DesiredCa { nodes_follow: true, ..DesiredCa::default() };
     desired.spec.generation = Some(1);
     let next = take(Some(authority), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
-    assert_eq!(due(&next, 1), None, "the next one does not sign yet");
+    assert_eq!(due(&next, 1), None, "the next CA does not sign yet");
     let next = take(Some(next), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
     assert!(matches!(due(&next, 1), Some(Due::Invalid(_))));
 }
 
 #[test]
-fn a_certificate_lasts_no_longer_than_its_authority() {
+fn certificate_does_not_outlive_its_ca() {
     let authority = made(at(1_790_000_000));
     let end = authority.current.facts.not_after;
     let signed = user().issue(&authority, later(end, -10 * DAY), &fresh_key().unwrap()).unwrap();
 
     assert_eq!(Facts::read(&signed.certificate).unwrap().not_after, end);
     let present = Some((&*signed.certificate, &*signed.key));
-    assert_eq!(user().due(present, &authority, later(end, -DAY)), None, "another one would end as early");
+    assert_eq!(user().due(present, &authority, later(end, -DAY)), None, "renewal would not extend it");
 }
 
 #[test]
-fn a_certificate_says_names_and_addresses() {
+fn certificate_contains_dns_names_and_ip_addresses() {
     let now = at(1_790_000_000);
     let names = ["10.0.0.7", "2001:db8::7", "kafka.example.org"].map(str::to_owned);
     let wanted = Wanted { names: names.clone().into(), purpose: Purpose::Both, ..user() };
@@ -105,11 +106,14 @@ fn a_certificate_says_names_and_addresses() {
 
     let facts = Facts::read(&signed.certificate).unwrap();
     assert_eq!(facts.names, names.into());
-    assert!(!facts.is_late(later(now, 304 * DAY)) && facts.is_late(later(now, 305 * DAY)), "of 365 days");
+    assert!(
+        !facts.is_late(later(now, 304 * DAY)) && facts.is_late(later(now, 305 * DAY)),
+        "valid for 365 days"
+    );
 }
 
 #[test]
-fn stores_for_java_hold_what_they_were_made_of() {
+fn pkcs12_stores_round_trip() {
     use p12_keystore::{KeyStore, Pkcs12ImportPolicy};
     let now = at(1_790_000_000);
     let one = made(now);
@@ -146,7 +150,7 @@ fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files
         let run = |script: &str| shell(directory.path(), script);
         run(&format!("openssl {key} >key; openssl req -x509 -utf8 -key key -subj {subject} -out ca"));
         let data = [("tls.crt", "cat ca"), ("tls.key", key_file)]
-            .map(|(name, it)| (name.to_owned(), bytes(&run(it))));
+            .map(|(name, script)| (name.to_owned(), bytes(&run(script))));
         let now = Facts::read(&run("cat ca")).unwrap().not_before;
         let secret = Secret { data: Some(data.into()), ..Secret::default() };
 

@@ -37,8 +37,8 @@ pub enum Unusable {
 /// # Errors
 /// Fails if the value is missing or empty.
 pub fn part<'a>(secret: &'a Secret, key: &'static str) -> Result<&'a str, Unusable> {
-    let found = text(secret, key).map(|it| it.trim_start_matches('\u{feff}').trim());
-    found.filter(|it| !it.is_empty()).ok_or(Unusable::Lacks(key))
+    let found = text(secret, key).map(|value| value.trim_start_matches('\u{feff}').trim());
+    found.filter(|value| !value.is_empty()).ok_or(Unusable::Lacks(key))
 }
 
 /// The CA certificates in `ca.crt`.
@@ -56,10 +56,10 @@ pub fn trusted(secret: &Secret) -> Result<String, Unusable> {
 /// # Errors
 /// Fails if clients would reject the certificate.
 pub fn certificate(secret: &Secret, host: Option<&str>, now: Timestamp) -> Result<Signed, Unusable> {
-    let (own, facts, parents) = read(secret, now)?;
-    match host.filter(|host| !facts.is_for(host)) {
+    let (leaf, info, parents) = read(secret, now)?;
+    match host.filter(|host| !info.is_for(host)) {
         Some(host) => Err(Unusable::Host(host.to_owned())),
-        None => Ok(Signed { certificate: own.certificate + &parents, ..own }),
+        None => Ok(Signed { certificate: leaf.certificate + &parents, ..leaf }),
     }
 }
 
@@ -72,16 +72,16 @@ pub fn authority(
     names: BTreeSet<String>,
     now: Timestamp,
 ) -> Result<CertificateAuthority, Unusable> {
-    let (own, facts, parents) = read(secret, now)?;
-    if !facts.is_authority {
+    let (ca, info, parents) = read(secret, now)?;
+    if !info.is_authority {
         return Err(Unusable::Signs("its certificate lacks CA:TRUE".to_owned()));
     }
 
     let authority =
-        CertificateAuthority::given(Signer::read(&own.certificate, &own.key).ok_or(Unusable::Key)?, parents);
+        CertificateAuthority::given(Signer::read(&ca.certificate, &ca.key).ok_or(Unusable::Key)?, parents);
 
     // The sample is thrown away, so any key will do.
-    let key = KeyPair::from_pem(&own.key).map_err(|_| Unusable::Key)?;
+    let key = KeyPair::from_pem(&ca.key).map_err(|_| Unusable::Key)?;
     let wanted = Wanted {
         subject: "sample".to_owned(),
         names,
@@ -91,8 +91,8 @@ pub fn authority(
         renewal: None,
     };
     let sample = wanted.issue(&authority, now, &key).map_err(|error| Unusable::Signs(error.to_string()))?;
-    match wanted.due(Some((&sample.certificate, &own.key)), &authority, now) {
-        Some(why) => Err(Unusable::Signs(why.to_string())),
+    match wanted.due(Some((&sample.certificate, &ca.key)), &authority, now) {
+        Some(reason) => Err(Unusable::Signs(reason.to_string())),
         None => Ok(authority),
     }
 }
@@ -100,18 +100,18 @@ pub fn authority(
 /// Returns the first certificate with its key, its parsed fields, and the rest of the chain.
 fn read(secret: &Secret, now: Timestamp) -> Result<(Signed, Facts, String), Unusable> {
     let chain: Vec<_> = each(part(secret, CERTIFICATE_FILE)?).collect();
-    let (certificate, facts) = chain.first().cloned().ok_or(Unusable::Lacks(CERTIFICATE_FILE))?;
+    let (certificate, info) = chain.first().cloned().ok_or(Unusable::Lacks(CERTIFICATE_FILE))?;
     let key = format!("{}\n", without_leading_blocks(part(secret, KEY_FILE)?));
 
     Identity::read(certificate.as_bytes(), key.as_bytes(), certificate.as_bytes())
         .map_err(|_| Unusable::Key)?;
-    if !(facts.not_before..facts.not_after).contains(&now) {
-        return Err(Unusable::Time(facts.not_before, facts.not_after));
+    if !(info.not_before..info.not_after).contains(&now) {
+        return Err(Unusable::Time(info.not_before, info.not_after));
     }
 
-    let roots = each(part(secret, AUTHORITIES_FILE).unwrap_or_default()).filter(|it| !chain.contains(it));
+    let roots = each(part(secret, AUTHORITIES_FILE).unwrap_or_default()).filter(|root| !chain.contains(root));
     let parents = chain.iter().skip(1).cloned().chain(roots).map(|(pem, _)| pem).collect();
-    Ok((Signed { certificate, key }, facts, parents))
+    Ok((Signed { certificate, key }, info, parents))
 }
 
 /// Drops the PEM blocks before a private key, such as the `EC PARAMETERS` that `openssl ecparam` writes.

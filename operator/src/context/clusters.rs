@@ -153,7 +153,8 @@ impl ClusterStates {
 
         self.read(&ClusterKey::of(cluster), |state| {
             // A cluster that was re-created under the same name must not inherit the substitute.
-            let known = state.substitute.as_deref().filter(|it| it.metadata.uid == invalid.metadata.uid)?;
+            let known =
+                state.substitute.as_deref().filter(|cluster| cluster.metadata.uid == invalid.metadata.uid)?;
             Some(KafkaCluster { metadata: invalid.metadata.clone(), ..known.clone() })
         })?
     }
@@ -177,7 +178,7 @@ mod tests {
         states.clear_substitute(&deleted);
         assert!(states.0.lock().is_empty());
 
-        states.update_reading(&deleted, |it| it.load = None);
+        states.update_reading(&deleted, |reading| reading.load = None);
         states.retain_readings(|_| false);
         assert!(states.0.lock().is_empty());
     }
@@ -187,7 +188,7 @@ mod tests {
         let states = ClusterStates::default();
         let demo = key("demo");
         states.set_volume_full(&demo, "data-0", true);
-        states.update_reading(&demo, |it| it.load = None);
+        states.update_reading(&demo, |reading| reading.load = None);
 
         states.retain_readings(|_| false);
         states.remove(&key("other"));

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn success_starts_over() {
+    fn success_resets_the_backoff() {
         let backoff = Backoff::default();
         for _ in 0..10 {
             backoff.failed("a");
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn many_failures_at_once_have_not_lasted() {
+    fn failure_duration_is_independent_of_the_failure_count() {
         let backoff = Backoff::default();
         for _ in 0..100 {
             backoff.failed("a");
@@ -191,7 +191,7 @@ mod tests {
 
         std::thread::sleep(Duration::from_millis(20));
         backoff.failed("a");
-        assert!(backoff.failing_for("a") >= Duration::from_millis(20), "since the first");
+        assert!(backoff.failing_for("a") >= Duration::from_millis(20), "since the first failure");
 
         backoff.succeeded("a");
         assert_eq!(backoff.failing_for("a"), Duration::ZERO);

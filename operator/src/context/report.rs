@@ -54,12 +54,12 @@ impl Events {
         Self { client, reporter, told: Mutex::default(), under_way: Arc::new(Semaphore::new(AT_ONCE)) }
     }
 
-    fn is_news(&self, told: Told, now: Instant) -> bool {
-        let mut all = self.told.lock();
-        all.retain(|_, at| now.saturating_duration_since(*at) < AGAIN);
-        let before = all.len();
-        all.entry(told).or_insert(now);
-        all.len() > before
+    fn is_news(&self, key: Told, now: Instant) -> bool {
+        let mut published = self.told.lock();
+        published.retain(|_, at| now.saturating_duration_since(*at) < AGAIN);
+        let before = published.len();
+        published.entry(key).or_insert(now);
+        published.len() > before
     }
 }
 
@@ -73,8 +73,8 @@ pub async fn event(
 ) {
     let note: String = note.chars().take(1000).collect();
     let events = &context.events;
-    let told = (object.uid.clone(), type_ == EventType::Warning, reason.to_owned(), note.clone());
-    if !events.is_news(told, Instant::now()) {
+    let key = (object.uid.clone(), type_ == EventType::Warning, reason.to_owned(), note.clone());
+    if !events.is_news(key, Instant::now()) {
         return;
     }
 
@@ -90,7 +90,7 @@ pub async fn event(
     // Use a new recorder for each event. A shared one would treat events with the same reason as a series and
     // show only the first note.
     let recorder = Recorder::new(events.client.clone(), events.reporter.clone());
-    let place = Arc::clone(&events.under_way).acquire_owned().await;
+    let permit = Arc::clone(&events.under_way).acquire_owned().await;
     let object = object.clone();
     tokio::spawn(async move {
         match tokio::time::timeout(REQUEST, recorder.publish(&event, &object)).await {
@@ -105,7 +105,7 @@ pub async fn event(
                 "timed out publishing a Kubernetes event; it is not retried"
             ),
         }
-        drop(place);
+        drop(permit);
     });
 }
 
@@ -161,22 +161,22 @@ mod tests {
     use kube::client::Body;
 
     #[tokio::test]
-    async fn the_same_is_told_once_in_a_while_and_anything_else_at_once() {
+    async fn suppresses_only_recent_duplicate_events() {
         let (service, _server) = tower_test::mock::pair::<http::Request<Body>, http::Response<Body>>();
         let events = Events::new(Client::new(service, "shop"), "me");
         let start = Instant::now();
-        let is_news = |note: &str, seconds| {
-            let told = (Some("uid".to_owned()), false, "TopicDeleted".to_owned(), note.to_owned());
-            events.is_news(told, start + Duration::from_secs(seconds))
+        let should_publish = |note: &str, seconds| {
+            let key = (Some("uid".to_owned()), false, "TopicDeleted".to_owned(), note.to_owned());
+            events.is_news(key, start + Duration::from_secs(seconds))
         };
 
-        assert!(is_news("a", 0) && is_news("b", 1));
-        assert!(!is_news("a", 2) && !is_news("b", 599));
-        assert!(is_news("a", 600) && !is_news("a", 700));
+        assert!(should_publish("a", 0) && should_publish("b", 1));
+        assert!(!should_publish("a", 2) && !should_publish("b", 599));
+        assert!(should_publish("a", 600) && !should_publish("a", 700));
     }
 
     #[test]
-    fn what_else_the_status_says_stays() {
+    fn parse_error_preserves_the_other_status_fields() {
         let metadata = serde_json::from_value(json!({"name": "demo", "generation": 2})).unwrap();
         let invalid = InvalidObject { error: "unknown variant".to_owned(), metadata };
         let ready = Outcome::ready("all nodes serve").conditions(&[], Some(1), Timestamp::UNIX_EPOCH);
@@ -186,12 +186,12 @@ mod tests {
         let after = with_reason(&before, &invalid, Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!((&after["clusterId"], &after["nodeIds"]), (&before["clusterId"], &before["nodeIds"]));
         assert_eq!(after["observedGeneration"], 2);
-        assert_eq!(after["conditions"][0]["status"], "True", "what runs goes on");
+        assert_eq!(after["conditions"][0]["status"], "True", "the cluster stays ready");
         assert_eq!(after["conditions"][2]["message"], "unknown variant");
         assert_eq!(
             with_reason(&after, &invalid, Timestamp::UNIX_EPOCH),
             None,
-            "the same is not written twice"
+            "an unchanged status is not rewritten"
         );
     }
 }

@@ -42,18 +42,22 @@ impl Rolls {
     /// Records that a node's pod `uid` was deleted to apply `changes`.
     pub fn began(&mut self, node: i32, uid: &str, changes: &[String], now: Timestamp) {
         let rolls = &mut self.0;
-        if rolls.iter().flat_map(|it| &it.restarts).any(|it| it.uid == uid) {
+        if rolls.iter().flat_map(|roll| &roll.restarts).any(|restart| restart.uid == uid) {
             return;
         }
 
-        if rolls.back().is_none_or(|last| last.is_over || last.restarts.iter().any(|it| it.node == node)) {
+        if rolls
+            .back()
+            .is_none_or(|last| last.is_over || last.restarts.iter().any(|restart| restart.node == node))
+        {
             rolls.drain(..rolls.len().saturating_sub(KEPT - 1));
             rolls.push_back(Roll::default());
         }
 
         let Some(roll) = rolls.back_mut() else { return };
-        let news: Vec<_> = changes.iter().filter(|it| !roll.changes.contains(it)).cloned().collect();
-        roll.changes.extend(news);
+        let new_changes: Vec<_> =
+            changes.iter().filter(|change| !roll.changes.contains(change)).cloned().collect();
+        roll.changes.extend(new_changes);
         roll.restarts.push(Absence { node, uid: uid.to_owned(), from: now.as_millisecond(), until: None });
     }
 
@@ -62,12 +66,14 @@ impl Rolls {
     pub fn observe(&mut self, is_over: impl Fn(&Absence) -> bool, has_plan: bool, now: Timestamp) {
         let rolls = &mut self.0;
         let count = rolls.len();
-        for (place, roll) in rolls.iter_mut().enumerate() {
-            for absence in roll.restarts.iter_mut().filter(|it| it.until.is_none() && is_over(it)) {
-                absence.until = Some(now.as_millisecond());
+        for (index, roll) in rolls.iter_mut().enumerate() {
+            for downtime in
+                roll.restarts.iter_mut().filter(|restart| restart.until.is_none() && is_over(restart))
+            {
+                downtime.until = Some(now.as_millisecond());
             }
-            let goes_on = has_plan && place + 1 == count;
-            roll.is_over |= !goes_on && roll.restarts.iter().all(|it| it.until.is_some());
+            let continues = has_plan && index + 1 == count;
+            roll.is_over |= !continues && roll.restarts.iter().all(|restart| restart.until.is_some());
         }
     }
 
@@ -90,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_roll_has_the_restarts_of_one_plan_and_each_change_once() {
+    fn groups_the_restarts_of_one_plan_and_deduplicates_changes() {
         let mut rolls = Rolls::default();
         let image = ["image".to_owned()];
 
@@ -103,16 +109,17 @@ mod tests {
         rolls.began(2, "c", &[], at(7));
 
         let [last, first] = &rolls.newest_first()[..] else { panic!("not two rolls") };
-        let times: Vec<_> = first.restarts.iter().map(|it| (it.node, it.from, it.until)).collect();
+        let times: Vec<_> =
+            first.restarts.iter().map(|restart| (restart.node, restart.from, restart.until)).collect();
         assert_eq!(times, [(1, 1, Some(4)), (0, 5, Some(6))]);
         assert_eq!((&*first.changes, first.is_over, last.is_over), (&image[..], true, false));
     }
 
     #[test]
-    fn a_node_that_restarts_again_begins_a_roll_and_the_oldest_goes() {
+    fn repeated_restart_starts_a_new_roll_and_evicts_the_oldest() {
         let mut rolls = Rolls::default();
         (0..9).for_each(|count| rolls.began(0, &count.to_string(), &[], at(count)));
-        let begins: Vec<_> = rolls.newest_first().iter().map(|it| it.restarts[0].from).collect();
-        assert_eq!(begins, [8, 7, 6, 5, 4]);
+        let start_times: Vec<_> = rolls.newest_first().iter().map(|roll| roll.restarts[0].from).collect();
+        assert_eq!(start_times, [8, 7, 6, 5, 4]);
     }
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let schemas = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("../wire/schemas");
     println!("cargo::rerun-if-changed=../wire/schemas");
+
     let mut files = ["Subscription", "Assignment"]
         .map(|it| schemas.join(format!("client/ConsumerProtocol{it}.json")))
         .to_vec();
@@ -14,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     }
     files.sort();
+
     let texts = files.iter().map(std::fs::read_to_string).collect::<Result<Vec<_>, _>>()?;
     Ok(std::fs::write(
         PathBuf::from(std::env::var("OUT_DIR")?).join("schemas.json"),

@@ -1,4 +1,4 @@
-//! Command lines, read as Kafka's two parsers read them, and the options that most tools share.
+//! Command line parsing compatible with Kafka's two parsers, and the options that most tools share.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::client::Client;
 use crate::output::Output;
 use crate::properties::Properties;
 
-/// Options that Kafka has removed, and what took their place.
+/// Options that Kafka has removed, with their replacements.
 const REMOVED: [(&str, &str); 6] = [
     ("--zookeeper", "--bootstrap-server HOST:9092 with a broker's address; Kafka no longer uses ZooKeeper"),
     ("--authorizer-properties", "--bootstrap-server HOST:9092 with a broker's address"),
@@ -22,12 +22,12 @@ const REMOVED: [(&str, &str); 6] = [
 
 const STRAY: &str = "stray-words";
 
-/// A command line that makes no sense. Each tool ends with 1 after it.
+/// An invalid command line. Every tool exits with status 1 on this error.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Usage(pub String);
 
-/// Returns with [`Usage`] unless the condition holds.
+/// Returns a usage error unless the condition is true.
 macro_rules! demand {
     ($holds:expr, $($message:tt)+) => {
         let holds: bool = $holds;
@@ -38,41 +38,46 @@ macro_rules! demand {
 }
 pub(crate) use demand;
 
-/// Reads the arguments of a tool. Each tool gets `--output` and `--version` here.
+/// Parses a tool's arguments. Adds `--output` and `--version` to every tool.
 pub fn read(command: Command, words: &[OsString]) -> Result<(ArgMatches, Output), clap::Error> {
     let output = Arg::new("output").short('o').long("output").value_parser(["text", "json"]).global(true);
     let mut command = takes_stray_words(takes_any_value(command))
         .arg(output.help("json: one object a line, and failures on standard error"))
         .version(concat!("(Ottla ", env!("CARGO_PKG_VERSION"), ") as in Kafka 4.4.0"))
         .arg_required_else_help(true);
+
     let mut known = Vec::new();
     long_names(&command, &mut known);
     let words: Vec<_> = words.iter().map(|word| with_two_dashes(word, &known)).collect();
+
     let matches =
         command.try_get_matches_from_mut([OsString::new()].into_iter().chain(words.iter().cloned()));
     let matches = matches.map_err(|error| match removed(&words, &known) {
         Some(advice) => command.error(ErrorKind::UnknownArgument, advice),
         None => error,
     })?;
-    // Not the words themselves: one may be the rest of an unquoted password.
+
+    // Do not print the arguments: one may be the rest of an unquoted password.
     if matches.try_contains_id(STRAY).unwrap_or(false) {
         eprintln!("{}: ignoring arguments that belong to no option", command.get_name());
     }
+
     let is_json = matches.get_one::<String>("output").is_some_and(|format| format == "json");
     Ok((matches, if is_json { Output::Json } else { Output::Text }))
 }
 
-/// Kafka's older parser ignores words without an option, as in `--cluster kafka-cluster`.
+/// Kafka's older parser ignores arguments that belong to no option, as in `--cluster kafka-cluster`.
 fn takes_stray_words(command: Command) -> Command {
     let newer = ["kafka-groups", "kafka-producer-perf-test", "kafka-verifiable-"];
     let is_newer = command.has_subcommands() || newer.iter().any(|it| command.get_name().starts_with(it));
     if is_newer || command.get_positionals().next().is_some() {
         return command;
     }
+
     command.arg(Arg::new(STRAY).action(ArgAction::Append).hide(true))
 }
 
-/// As in `--time -1` and `--property key.separator=-`. A switch may be repeated.
+/// Accepts values as in `--time -1` and `--property key.separator=-`, and repeated flags.
 fn takes_any_value(command: Command) -> Command {
     let adjust = |argument: Arg| match argument.get_action() {
         ArgAction::Set | ArgAction::Append if argument.get_num_args().is_none_or(|it| it.takes_values()) => {
@@ -92,7 +97,7 @@ fn long_names(command: &Command, names: &mut Vec<String>) {
     command.get_subcommands().for_each(|inner| long_names(inner, names));
 }
 
-/// Kafka takes `-topic` for `--topic`.
+/// Kafka accepts `-topic` for `--topic`.
 fn with_two_dashes(word: &OsString, known: &[String]) -> OsString {
     let longer = word.to_str().map(|word| format!("-{word}"));
     longer
@@ -131,7 +136,7 @@ impl Brokers {
         Ok(properties)
     }
 
-    /// A client that has not connected yet.
+    /// Creates a client, which connects on first use.
     pub fn client(&self) -> anyhow::Result<Client> {
         Ok(Client::new(&self.properties_or(None)?)?)
     }
@@ -152,7 +157,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// A client that has not connected yet.
+    /// Creates a client, which connects on first use.
     pub fn client(&self) -> anyhow::Result<Client> {
         let mut properties = Properties::of_file(self.command_config.as_deref())?;
         let servers = &self.bootstrap_server;
@@ -161,6 +166,7 @@ impl Nodes {
             servers.is_some() || controllers.is_some(),
             "specify --bootstrap-server or --bootstrap-controller"
         );
+
         properties.set("bootstrap.servers", servers.as_deref().unwrap_or_default());
         properties.set("bootstrap.controllers", controllers.as_deref().unwrap_or_default());
         Ok(Client::new(&properties)?)

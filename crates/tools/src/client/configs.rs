@@ -1,4 +1,4 @@
-//! The configs of topics, brokers, loggers, groups and subscriptions to metrics.
+//! Describes and alters the configs of topics, brokers, loggers, groups and client metrics subscriptions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,37 +13,37 @@ use ottla_wire::messages::{
 
 use super::{Client, Result, check};
 
-/// What has configs, by its number on the wire.
+/// A config resource type. The discriminants are the protocol's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ResourceKind {
     /// A topic.
     Topic = 2,
-    /// One broker, or all under an empty name.
+    /// One broker, or the cluster-wide defaults if the name is empty.
     Broker = 4,
     /// The loggers of a broker.
     Loggers = 8,
-    /// A subscription to the metrics of clients.
+    /// A client metrics subscription.
     ClientMetrics = 16,
     /// A group.
     Group = 32,
 }
 
-/// One thing with configs.
+/// A config resource: its type and name.
 #[derive(Debug, Clone)]
 pub struct Resource(pub ResourceKind, pub Str);
 
-/// A key with its new value; `None` deletes it.
+/// A config name with its new value. `None` deletes the config.
 pub type Change = (String, Option<String>);
 
 impl Resource {
-    /// The node that must be asked, if it cannot be any.
+    /// The node that must handle requests for this resource, or `None` if any node can.
     fn node(&self) -> Option<i32> {
         self.1.parse().ok().filter(|_| matches!(self.0, ResourceKind::Broker | ResourceKind::Loggers))
     }
 }
 
 impl Client {
-    /// The configs of each resource, in the order of their keys.
+    /// Returns the configs of each resource, sorted by name.
     pub async fn configs(&self, resources: &[Resource]) -> Result<Vec<Vec<DescribeConfigsResourceResult>>> {
         let mut all = Vec::new();
         for together in resources.chunk_by(|one, other| one.node() == other.node()) {
@@ -56,6 +56,7 @@ impl Client {
             let resources = together.iter().map(entry).collect();
             let request = DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
             let answer = self.ask_for(together.first().and_then(Resource::node), &request).await?;
+
             let mut found: BTreeMap<_, _> =
                 answer.results.into_iter().map(|it| (it.resource_name.clone(), it)).collect();
             for Resource(_, name) in together {
@@ -65,10 +66,11 @@ impl Client {
                 all.push(result.configs);
             }
         }
+
         Ok(all)
     }
 
-    /// The names of the resources of a kind that have configs.
+    /// Lists the names of the config resources of one type.
     pub async fn configured(&self, kind: ResourceKind) -> Result<BTreeSet<Str>> {
         let request = ListConfigResourcesRequest { resource_types: vec![kind as i8], ..Default::default() };
         let answer = self.ask(&request).await?;
@@ -90,14 +92,15 @@ impl Client {
             configs: changes.iter().map(entry).collect(),
             ..Default::default()
         }];
-        // Among controllers only the active one changes a broker's configs.
+
+        // Of the controllers, only the active one can alter a broker's configs.
         let node = resource.node().filter(|_| !self.to_controllers || resource.0 == ResourceKind::Loggers);
         let answer =
             self.ask_for(node, &IncrementalAlterConfigsRequest { resources, ..Default::default() }).await?;
         Ok(answer.responses.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
     }
 
-    /// Asks this node, or any.
+    /// Sends a request to `node`, or to any node if it is `None`.
     pub async fn ask_for<R: Request>(&self, node: Option<i32>, request: &R) -> Result<R::Response> {
         match node {
             Some(id) => self.ask_node(id, request).await,

@@ -1,4 +1,4 @@
-//! Why a request has failed, and whether another try may help.
+//! Request errors, and which of them are retriable.
 
 use std::fmt;
 use std::io::ErrorKind;
@@ -10,22 +10,22 @@ use ottla_wire::{ErrorCode, Str};
 /// The outcome of a request.
 pub type Result<T, E = ClientError> = std::result::Result<T, E>;
 
-/// A node's no.
+/// An error that a node returned in a response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct Refusal {
-    /// Its code.
+    /// The error code.
     pub code: ErrorCode,
-    /// Its own words.
+    /// The error message, if the response has one.
     pub message: Option<Str>,
 }
 
 impl Refusal {
-    /// One without words of its own.
+    /// Creates an error without a message.
     pub fn of(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
 
-    /// One with words.
+    /// Creates an error with a message.
     pub fn saying(code: ErrorCode, message: String) -> Self {
         Self { code, message: Some(message.into()) }
     }
@@ -48,19 +48,19 @@ pub fn check(code: i16, message: Option<&Str>) -> Result<(), Refusal> {
     }
 }
 
-/// Why a request has failed.
+/// A failed request.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// There is no answer.
+    /// No response was received.
     #[error("{0}{hint}", hint = hint(.0))]
     Call(CallError),
-    /// The answer is no.
+    /// The node responded with an error.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// Each try has failed; holds the last reason.
+    /// The retries timed out. Contains the timeout and the last error.
     #[error("timed out after {0:?}: {1}")]
     Late(Duration, String),
-    /// The user has named a node that the cluster does not know.
+    /// The user specified a node that is not in the cluster.
     #[error("the cluster has no running node {0}; kafka-cluster list-endpoints shows the nodes")]
     NoSuchNode(i32),
 }
@@ -71,7 +71,7 @@ impl From<CallError> for ClientError {
     }
 }
 
-/// A listener does not say why it ends a connection that lacks TLS or SASL.
+/// A listener closes a connection that lacks TLS or SASL without an error message, so suggest that cause.
 fn hint(error: &CallError) -> &'static str {
     let ended = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
     match error {
@@ -83,7 +83,7 @@ fn hint(error: &CallError) -> &'static str {
 }
 
 impl ClientError {
-    /// Whether another try may succeed. One after a failed handshake will not.
+    /// Whether a retry may succeed. A failed handshake is not retriable.
     pub fn may_pass(&self) -> bool {
         match self {
             Self::Call(CallError::Io { source, .. }) => source.kind() != ErrorKind::InvalidData,
@@ -93,12 +93,12 @@ impl ClientError {
         }
     }
 
-    /// Whether the node has refused with this code.
+    /// Whether the node responded with this error code.
     pub fn is(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.code == code)
     }
 
-    /// Whether the node does not serve the request.
+    /// Whether the node does not support the request.
     pub fn is_unsupported(&self) -> bool {
         matches!(self, Self::Call(CallError::Unsupported(_))) || self.is(ErrorCode::UnsupportedVersion)
     }

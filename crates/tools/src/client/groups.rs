@@ -1,4 +1,4 @@
-//! Groups and their offsets, as their coordinators know them.
+//! Group coordinator requests: lists and describes groups, and fetches and commits their offsets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,52 +17,52 @@ use ottla_wire::{Decoder, ErrorCode, Message, Request, Str};
 use super::{Client, Node, Refusal, Result, check};
 use crate::partition::{TopicPartition, by_topic};
 
-/// What a group has committed for a partition.
+/// A group's committed offset for a partition.
 #[derive(Debug, Clone, Copy)]
 pub struct Committed {
     /// The next record to read.
     pub offset: i64,
-    /// The epoch of the last one that was read.
+    /// The leader epoch of the last consumed record.
     pub leader_epoch: Option<i32>,
 }
 
 /// A consumer group of either protocol, or a share group.
 #[derive(Debug)]
 pub struct Group {
-    /// Its name.
+    /// The group ID.
     pub id: Str,
-    /// Its coordinator.
+    /// The group coordinator.
     pub coordinator: Node,
-    /// Such as `Stable`.
+    /// The group state, such as `Stable`.
     pub state: Str,
-    /// How partitions are divided.
+    /// The name of the partition assignor.
     pub assignor: Str,
-    /// The group's epoch and that of its target assignment. A classic group has none.
+    /// The group epoch and the target assignment epoch. `None` for a classic group.
     pub epochs: Option<(i32, i32)>,
-    /// Its members.
+    /// The members, sorted by ID.
     pub members: Vec<Member>,
 }
 
 /// A member of a [`Group`].
 #[derive(Debug, Default)]
 pub struct Member {
-    /// The id that the coordinator gave it.
+    /// The member ID.
     pub id: Str,
-    /// The id of a static member.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<Str>,
-    /// Its `client.id`.
+    /// The member's `client.id`.
     pub client_id: Str,
-    /// Its address.
+    /// The client's host.
     pub host: Str,
-    /// Its epoch, unless the group is classic.
+    /// The member epoch. `None` in a classic group.
     pub epoch: Option<i32>,
-    /// What it reads.
+    /// The current assignment.
     pub assigned: Vec<TopicPartition>,
-    /// What it is to read.
+    /// The target assignment.
     pub target: Vec<TopicPartition>,
 }
 
-/// Reads a message of the consumer protocol. It begins with its version, and later ones only add fields.
+/// Decodes a version-prefixed consumer protocol message. Newer versions only append fields.
 pub fn versioned<M: Message>(bytes: Bytes) -> Option<M> {
     let mut decoder = Decoder::new(bytes);
     let version = decoder.i16().ok()?.min(*M::VERSIONS.end());
@@ -75,7 +75,7 @@ pub fn assigned(bytes: Bytes) -> Vec<TopicPartition> {
     sorted(topics.iter().map(|it| (&it.topic, &it.partitions)))
 }
 
-/// The partitions of these topics, in order.
+/// Flattens per-topic partition indexes into a sorted list.
 pub(super) fn sorted<'a>(topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>) -> Vec<TopicPartition> {
     let mut all: Vec<_> = topics
         .flat_map(|(topic, numbers)| numbers.iter().map(|it| TopicPartition::new(topic, *it)))
@@ -110,7 +110,7 @@ impl From<modern::Member> for Member {
 }
 
 impl Client {
-    /// The groups of all brokers, in the order of their names.
+    /// Lists the groups of all brokers, sorted by ID.
     pub async fn groups(&self) -> Result<Vec<ListedGroup>> {
         let mut all = BTreeMap::new();
         for node in self.cluster(false).await?.1 {
@@ -121,10 +121,11 @@ impl Client {
             });
             all.extend(listed.await?.into_iter().map(|group| (group.group_id.clone(), group)));
         }
+
         Ok(all.into_values().collect())
     }
 
-    /// A group's coordinator.
+    /// Finds a group's coordinator.
     pub async fn coordinator(&self, group: &Str) -> Result<Node> {
         self.find_coordinator(group, 0).await
     }
@@ -140,7 +141,8 @@ impl Client {
         .await
     }
 
-    /// Asks a group's coordinator. `code` tells from the answer whether that was one, and was ready.
+    /// Sends a request to a group's coordinator, and retries on coordinator errors. `code` extracts the error
+    /// code from the response.
     pub async fn ask_coordinator<R: Request>(
         &self,
         group: &Str,
@@ -152,6 +154,7 @@ impl Client {
             ErrorCode::CoordinatorNotAvailable,
             ErrorCode::CoordinatorLoadInProgress,
         ];
+
         self.retry(async || {
             let answer =
                 self.call(&self.coordinator(group).await?.address(), request, Duration::ZERO).await?;
@@ -163,7 +166,7 @@ impl Client {
         .await
     }
 
-    /// A consumer group. One that does not exist is refused with `GroupIdNotFound`.
+    /// Describes a consumer group. Fails with `GroupIdNotFound` if it does not exist.
     pub async fn group(&self, id: &Str) -> Result<Group> {
         let mut group = match self.modern_group(id).await {
             Err(error) if error.is_unsupported() || error.is(ErrorCode::GroupIdNotFound) => {
@@ -181,6 +184,7 @@ impl Client {
             self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
         let found = answer.groups.pop().unwrap_or_default();
         check(found.error_code, found.error_message.as_ref())?;
+
         Ok(Group {
             id: id.clone(),
             coordinator: self.coordinator(id).await?,
@@ -197,6 +201,7 @@ impl Client {
             self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
         let found = answer.groups.pop().unwrap_or_default();
         check(found.error_code, found.error_message.as_ref())?;
+
         if found.group_state == "Dead" {
             return Err(Refusal::saying(ErrorCode::GroupIdNotFound, format!("Group {id} not found.")).into());
         }
@@ -205,6 +210,7 @@ impl Client {
                 format!("group {id} is not a consumer group: its protocol is {}", found.protocol_type);
             return Err(Refusal::saying(ErrorCode::InconsistentGroupProtocol, message).into());
         }
+
         Ok(Group {
             id: id.clone(),
             coordinator: self.coordinator(id).await?,
@@ -215,11 +221,12 @@ impl Client {
         })
     }
 
-    /// All that a group has committed.
+    /// Fetches all committed offsets of a group.
     pub async fn committed(&self, group: &Str) -> Result<BTreeMap<TopicPartition, Committed>> {
         let request = OffsetFetchRequest { group_id: group.clone(), topics: None, ..Default::default() };
         let answer = self.ask_coordinator(group, &request, |it| it.error_code).await?;
         check(answer.error_code, None)?;
+
         let mut all = BTreeMap::new();
         for topic in answer.topics {
             for it in topic.partitions.iter().filter(|it| it.committed_offset >= 0) {
@@ -228,10 +235,11 @@ impl Client {
                 all.insert(TopicPartition::new(&topic.name, it.partition_index), committed);
             }
         }
+
         Ok(all)
     }
 
-    /// Commits offsets. `who` names the group, and the member unless the group is empty.
+    /// Commits offsets. `template` identifies the group and, unless the group is empty, the member.
     pub async fn commit(
         &self,
         who: OffsetCommitRequest,
@@ -245,6 +253,7 @@ impl Client {
         let topic = |name, partitions| OffsetCommitRequestTopic { name, partitions, ..Default::default() };
         let topics = by_topic(offsets.iter().map(|(it, offset)| (it, entry(it, *offset))), topic);
         let request = OffsetCommitRequest { topics, ..who };
+
         let code: fn(&<OffsetCommitRequest as Request>::Response) -> i16 = |answer| {
             let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
             codes.find(|code| *code != 0).unwrap_or_default()

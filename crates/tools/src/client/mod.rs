@@ -1,5 +1,5 @@
-//! Asks a cluster. The client keeps connections, finds the node for a request, and tries again until
-//! `default.api.timeout.ms` has passed.
+//! The admin client. It pools connections, routes each request to the right node, and retries until
+//! `default.api.timeout.ms` expires.
 
 mod configs;
 mod error;
@@ -30,7 +30,8 @@ pub use shares::ShareStart;
 pub use topics::{Partition, Topic};
 pub use transactions::Marker;
 
-/// Later versions name topics by id, or ask for several groups at once. Every Kafka 4 serves these.
+/// Later versions identify topics by ID or batch several groups. Every Kafka 4 release supports these
+/// versions.
 const NEWEST: [(ApiKey, i16); 7] = [
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
@@ -40,21 +41,20 @@ const NEWEST: [(ApiKey, i16); 7] = [
     (ApiKey::DeleteTopics, 5),
     (ApiKey::ApiVersions, 4),
 ];
-/// The longest answer, in bytes.
 const LONGEST_ANSWER: usize = 1 << 30;
 
 /// A broker or a controller.
 #[derive(Debug, Clone)]
 pub struct Node {
-    /// Its id.
+    /// The node ID.
     pub id: i32,
-    /// Where it listens.
+    /// The advertised host.
     pub host: Str,
-    /// And on which port.
+    /// The advertised port.
     pub port: i32,
-    /// Its rack.
+    /// The rack, if configured.
     pub rack: Option<Str>,
-    /// Whether the controller takes it for gone.
+    /// Whether the controller has fenced the broker.
     pub is_fenced: bool,
 }
 
@@ -65,20 +65,20 @@ impl Node {
     }
 }
 
-/// A client of one cluster. Several requests may be under way at once, each on a connection of its own.
+/// A client for one cluster. Concurrent requests each use a separate connection.
 pub struct Client {
     bootstrap: Vec<String>,
-    /// Where to connect instead of an advertised address, such as to a forwarded port.
+    /// Overrides for advertised addresses, for example to use a forwarded port.
     forwarded: BTreeMap<String, String>,
     to_controllers: bool,
     options: Options,
-    /// How long a request is tried.
+    /// The time limit for a request, including retries.
     pub patience: Duration,
-    /// The pause between two tries.
+    /// The delay between attempts.
     pub backoff: Duration,
     idle: RefCell<Vec<(String, Connection)>>,
     nodes: RefCell<BTreeMap<i32, Node>>,
-    /// Counts the nodes that did not answer, so that the next try goes to another.
+    /// Advances when a node does not respond, so that the next attempt uses another address.
     turn: Cell<usize>,
     warned_at: Cell<Option<Instant>>,
 }
@@ -94,18 +94,20 @@ fn forwarded(properties: &Properties) -> Result<BTreeMap<String, String>, Proper
 }
 
 impl Client {
-    /// A client that has not connected yet.
+    /// Creates a client, which connects on first use.
     pub fn new(properties: &Properties) -> Result<Self, PropertyError> {
         let to_controllers = properties.text("bootstrap.controllers").is_some();
         let key = if to_controllers { "bootstrap.controllers" } else { "bootstrap.servers" };
         let bootstrap: Option<Vec<_>> = properties.list(key).map(host_and_port).collect();
         let bootstrap = bootstrap.filter(|addresses| !addresses.is_empty());
+
         let options = Options {
             client_id: properties.text("client.id").unwrap_or("ottla-tools").into(),
             deadline: properties.millis("request.timeout.ms", 30_000)?,
             longest_answer: LONGEST_ANSWER,
             security: security::of(properties)?,
         };
+
         Ok(Self {
             bootstrap: bootstrap
                 .ok_or_else(|| PropertyError::value(key, "must be a comma-separated list of HOST:PORT"))?,
@@ -121,27 +123,29 @@ impl Client {
         })
     }
 
-    /// How long a broker may work on a request, in ms.
+    /// The value for a request's `timeout_ms` field.
     pub fn timeout_ms(&self) -> i32 {
         i32::try_from(self.options.deadline.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// A connection that nobody else uses.
+    /// Returns a connection for exclusive use, from the pool if possible.
     pub async fn connect(&self, address: &str) -> Result<Connection> {
         let at = self.idle.borrow().iter().position(|(known, _)| known == address);
         if let Some(at) = at {
             return Ok(self.idle.borrow_mut().swap_remove(at).1);
         }
+
         let reached = self.forwarded.get(address).map_or(address, String::as_str);
         let mut connection = Connection::open(reached, self.options.clone()).await?;
         NEWEST.iter().for_each(|(api, version)| connection.limit_version(*api, *version));
         Ok(connection)
     }
 
-    /// One try. The node may hold the request for `wait` longer than others.
+    /// Sends a request once. `wait` extends the timeout, for requests that the node may delay.
     pub async fn call<R: Request>(&self, address: &str, request: &R, wait: Duration) -> Result<R::Response> {
         let mut connection = self.connect(address).await?;
         connection.set_deadline(self.options.deadline + wait);
+
         let answer = connection.send(request).await;
         if answer.as_ref().err().is_none_or(CallError::is_harmless) {
             self.idle.borrow_mut().push((address.to_owned(), connection));
@@ -149,7 +153,7 @@ impl Client {
         Ok(answer?)
     }
 
-    /// Repeats an attempt until it succeeds, fails for good, or time is up.
+    /// Repeats `attempt` until it succeeds, fails with a non-retriable error, or times out.
     pub async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
         let end = Instant::now() + self.patience;
         let mut last = None;
@@ -162,13 +166,14 @@ impl Client {
                 break;
             }
         }
+
         Err(ClientError::Late(
             self.patience,
             last.map_or("no response".to_owned(), |error| error.to_string()),
         ))
     }
 
-    /// Tells of a node that cannot be reached, at most every five seconds: a silent wait looks like a hang.
+    /// Warns about an unreachable node, at most every five seconds. Silent retries would look like a hang.
     pub fn warn(&self, error: &ClientError) {
         let is_due = self.warned_at.get().is_none_or(|at| at.elapsed() > Duration::from_secs(5));
         if is_due && matches!(error, ClientError::Call(_)) {
@@ -177,7 +182,8 @@ impl Client {
         }
     }
 
-    /// Asks any broker, which passes on what is for the controller. Among controllers, asks the active one.
+    /// Sends a request to any broker, which forwards controller requests. With `bootstrap.controllers`, sends
+    /// it to the active controller.
     pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Response> {
         self.retry(async || self.ask_once(request).await).await
     }
@@ -186,26 +192,28 @@ impl Client {
         if !self.to_controllers {
             return self.call_any(request).await;
         }
+
         let active = self.learn_nodes(false).await?.controller_id;
         self.call(&self.address_of(active)?, request, Duration::ZERO).await
     }
 
-    /// Asks one node.
+    /// Sends a request to a specific node, with retries.
     pub async fn ask_node<R: Request>(&self, id: i32, request: &R) -> Result<R::Response> {
         if self.address_of(id).is_err() {
             self.cluster(false).await?;
         }
+
         let address = self.address_of(id).map_err(|_| ClientError::NoSuchNode(id))?;
         self.retry(async || self.call(&address, request, Duration::ZERO).await).await
     }
 
-    /// The cluster's id and its nodes.
+    /// Returns the cluster ID and the nodes.
     pub async fn cluster(&self, with_fenced: bool) -> Result<(Str, Vec<Node>)> {
         let answer = self.retry(async || self.learn_nodes(with_fenced).await).await?;
         Ok((answer.cluster_id, self.nodes.borrow().values().cloned().collect()))
     }
 
-    /// Where a node was last said to be.
+    /// Returns a node's address from the cached metadata.
     pub fn address_of(&self, id: i32) -> Result<String> {
         let absent = || Refusal::of(ottla_wire::ErrorCode::LeaderNotAvailable).into();
         self.nodes.borrow().get(&id).map(Node::address).ok_or_else(absent)
@@ -216,6 +224,7 @@ impl Client {
         let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
         let mut answer = self.call_any(&request).await?;
         check(answer.error_code, answer.error_message.as_ref())?;
+
         self.note_nodes(answer.brokers.drain(..).map(|it| Node {
             id: it.broker_id,
             host: it.host,
@@ -230,11 +239,12 @@ impl Client {
         *self.nodes.borrow_mut() = nodes.map(|node| (node.id, node)).collect();
     }
 
-    /// One try, at the first address that the user gave. After a failure the others take their turns, and
-    /// then the nodes that the cluster has named.
+    /// Sends a request once, initially to the first bootstrap address. Failures rotate through the other
+    /// bootstrap addresses, and then the nodes from the metadata.
     async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response> {
         let known: Vec<_> = self.nodes.borrow().values().map(Node::address).collect();
         let address = self.bootstrap.iter().chain(&known).cycle().nth(self.turn.get());
+
         let answer = self.call(address.map_or("", String::as_str), request, Duration::ZERO).await;
         if answer.as_ref().is_err_and(ClientError::may_pass) {
             self.turn.set((self.turn.get() + 1) % (self.bootstrap.len() + known.len()));
@@ -243,7 +253,7 @@ impl Client {
     }
 }
 
-/// Kafka takes `PLAINTEXT://host:9092`, and `:9092` for this machine.
+/// Kafka accepts `PLAINTEXT://host:9092`, and `:9092` for localhost.
 fn host_and_port(text: &str) -> Option<String> {
     let (host, port) = text.rsplit("://").next()?.rsplit_once(':')?;
     let host = if host.is_empty() { "localhost" } else { host.trim_matches(['[', ']']) };

@@ -1,4 +1,4 @@
-//! Replicas on their way to other brokers, and the directories that hold them.
+//! Lists partition reassignments and the log directories of replicas.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use ottla_wire::messages::{DescribeLogDirsRequest, ListPartitionReassignmentsReq
 use super::{Client, Result, check};
 use crate::partition::TopicPartition;
 
-/// A broker's copy of a partition.
+/// A replica: the broker ID and the partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replica(pub i32, pub TopicPartition);
 
@@ -21,17 +21,17 @@ impl fmt::Display for Replica {
     }
 }
 
-/// The directories of a replica.
+/// The log directories of a replica.
 #[derive(Debug, Clone, Default)]
 pub struct Places {
-    /// Where it is.
+    /// The directory of the current log.
     pub current: Option<Str>,
-    /// Where it is being copied to.
+    /// The directory of the future log, during a move between directories.
     pub future: Option<Str>,
 }
 
 impl Client {
-    /// All reassignments that are under way.
+    /// Lists the reassignments in progress.
     pub async fn reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>> {
         let request = ListPartitionReassignmentsRequest {
             timeout_ms: self.timeout_ms(),
@@ -40,6 +40,7 @@ impl Client {
         };
         let answer = self.ask(&request).await?;
         check(answer.error_code, answer.error_message.as_ref())?;
+
         let mut all = BTreeMap::new();
         for topic in answer.topics {
             all.extend(
@@ -49,19 +50,21 @@ impl Client {
                     .map(|it| (TopicPartition::new(&topic.name, it.partition_index), it)),
             );
         }
+
         Ok(all)
     }
 
-    /// The log directories of a broker, in the order of their paths.
+    /// Describes a broker's log directories, sorted by path.
     pub async fn log_dirs(&self, broker: i32) -> Result<Vec<DescribeLogDirsResult>> {
         let mut answer =
             self.ask_node(broker, &DescribeLogDirsRequest { topics: None, ..Default::default() }).await?;
         check(answer.error_code, None)?;
+
         answer.results.sort_by(|one, other| one.log_dir.cmp(&other.log_dir));
         Ok(answer.results)
     }
 
-    /// Where the replicas of those of these brokers are that run.
+    /// Returns the log directories of the replicas on `brokers`. Skips brokers that are down.
     pub async fn places(&self, brokers: &[i32]) -> Result<BTreeMap<Replica, Places>> {
         let mut all = BTreeMap::<_, Places>::new();
         for node in self.cluster(false).await?.1.iter().filter(|node| brokers.contains(&node.id)) {
@@ -79,6 +82,7 @@ impl Client {
                 }
             }
         }
+
         Ok(all)
     }
 }

@@ -1,4 +1,4 @@
-//! What only the leader of a partition answers: its offsets, and the deletion of its records.
+//! Requests to partition leaders: ListOffsets and DeleteRecords.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,18 +12,18 @@ use ottla_wire::messages::{DeleteRecordsRequest, ListOffsetsRequest};
 use super::{Client, ClientError, Refusal, Result, check};
 use crate::partition::{TopicPartition, by_topic};
 
-/// The time that stands for the end of a log.
+/// The special timestamp for the latest offset.
 pub const LATEST: i64 = -1;
-/// The time that stands for its start.
+/// The special timestamp for the earliest offset.
 pub const EARLIEST: i64 = -2;
 
-/// A number for each partition: a time, or an offset.
+/// A timestamp or an offset for each partition.
 type Asked = BTreeMap<TopicPartition, i64>;
-/// An offset for each partition, or why there is none.
+/// An offset or an error for each partition.
 pub type Offsets = BTreeMap<TopicPartition, Result<i64, Refusal>>;
 
 impl Client {
-    /// The first offset at or after a time; -1 where there is none.
+    /// Returns each partition's first offset at or after `timestamp`, or -1 if there is none.
     pub async fn offsets_at<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
@@ -45,6 +45,7 @@ impl Client {
                 timeout_ms: self.timeout_ms(),
                 ..Default::default()
             };
+
             let mut found = Offsets::new();
             for topic in self.call(address, &request, Duration::ZERO).await?.topics {
                 for it in topic.partitions {
@@ -57,7 +58,7 @@ impl Client {
         .await
     }
 
-    /// As [`Client::offsets_at`], where each partition must have an answer.
+    /// Like [`Client::offsets_at`], but fails if any partition has an error.
     pub async fn all_offsets_at<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
@@ -70,7 +71,7 @@ impl Client {
             .collect()
     }
 
-    /// Deletes the records before these offsets. Returns where each log starts then.
+    /// Deletes the records before these offsets. Returns the new log start offsets.
     pub async fn delete_records(&self, before: &Asked) -> Result<Offsets> {
         self.ask_leaders(before, async |address, asked| {
             let entry = |it: &TopicPartition, offset| DeleteRecordsPartition {
@@ -82,6 +83,7 @@ impl Client {
             let topics = by_topic(asked.iter().map(|(it, offset)| (it, entry(it, *offset))), topic);
             let request =
                 DeleteRecordsRequest { topics, timeout_ms: self.timeout_ms(), ..Default::default() };
+
             let mut found = Offsets::new();
             for topic in self.call(address, &request, Duration::ZERO).await?.topics {
                 for it in topic.partitions {
@@ -94,8 +96,8 @@ impl Client {
         .await
     }
 
-    /// Asks each leader for its partitions, and again for those whose answer may change. When time is up,
-    /// these keep their last refusal.
+    /// Sends each leader a request for its partitions, and retries partitions with retriable errors. On
+    /// timeout, these partitions keep their last error.
     async fn ask_leaders(
         &self,
         asked: &Asked,
@@ -108,23 +110,27 @@ impl Client {
             };
             asked.iter().filter(|(it, _)| is_open(it)).map(|(it, number)| (it.clone(), *number)).collect()
         };
+
         let round = async || {
             let (led, refused) = self.by_leader(open()).await?;
             found.borrow_mut().extend(refused);
+
             let answers =
                 futures::future::join_all(led.iter().map(|(address, asked)| ask(address, asked))).await;
             let (answers, failures): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
             found.borrow_mut().extend(answers.into_iter().flatten().flatten());
             failures.into_iter().try_for_each(|failure| failure.map(drop))?;
+
             if open().is_empty() { Ok(()) } else { Err(Refusal::of(ErrorCode::LeaderNotAvailable).into()) }
         };
+
         match self.retry(round).await {
             Err(ClientError::Late(..)) if found.borrow().len() == asked.len() => Ok(found.take()),
             outcome => outcome.map(|()| found.take()),
         }
     }
 
-    /// The partitions by their leader's address, and those that have none.
+    /// Groups partitions by leader address. Also returns an error for each partition without a leader.
     async fn by_leader(&self, asked: Asked) -> Result<(BTreeMap<String, Asked>, Offsets)> {
         let mut led = BTreeMap::<_, Asked>::new();
         let mut refused = Offsets::new();
@@ -137,12 +143,13 @@ impl Client {
                 Err(refusal) => drop(refused.insert(name, Err(refusal))),
             }
         }
+
         Ok((led, refused))
     }
 }
 
-/// Nobody waits for a partition that the metadata lacks. A leader that lacks it is just behind, and says so
-/// without words.
+/// A partition that is missing from the metadata is not retried. The same error code from a leader only means
+/// that the leader lags behind, and comes without a message.
 fn may_change(refusal: &Refusal) -> bool {
     refusal.code.is_retriable()
         && (refusal.code != ErrorCode::UnknownTopicOrPartition || refusal.message.is_none())

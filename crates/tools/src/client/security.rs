@@ -1,4 +1,4 @@
-//! TLS and SASL as the properties of a Java client ask for them.
+//! Configures TLS and SASL from Java client properties.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,6 @@ use crate::properties::{Properties, PropertyError, read};
 
 type Result<T> = std::result::Result<T, PropertyError>;
 
-/// How connections are protected.
 pub(super) fn of(properties: &Properties) -> Result<Security> {
     let protocols = [
         ("PLAINTEXT", (false, false)),
@@ -24,6 +23,7 @@ pub(super) fn of(properties: &Properties) -> Result<Security> {
         ("SASL_SSL", (true, true)),
     ];
     let (has_tls, has_sasl) = properties.choice("security.protocol", &protocols)?;
+
     let tls = has_tls.then(|| tls(properties).map(Arc::new)).transpose()?;
     Ok(Security {
         encryption: tls.map(|settings| Encryption::new(move || Some(Arc::clone(&settings)), true)),
@@ -43,6 +43,7 @@ fn login(properties: &Properties) -> Result<Login> {
         )
     })?;
     let mechanism = properties.choice("sasl.mechanism", &mechanisms)?;
+
     let wrong = |reason: String| PropertyError::value("sasl.jaas.config", reason);
     let mut options = login_module(properties).map_err(wrong)?.options;
     let is_token = options.get("tokenauth").is_some_and(|it| it.eq_ignore_ascii_case("true"));
@@ -55,6 +56,7 @@ fn login_module(properties: &Properties) -> std::result::Result<LoginModule, Str
     if let Some(entry) = properties.text("sasl.jaas.config") {
         return jaas::parse(entry);
     }
+
     let file = std::env::var("KAFKA_OPTS").ok().and_then(|options| JaasFile::named_by(&options));
     let file = file.ok_or("is empty: set it, or name a JAAS file in KAFKA_OPTS")?;
     file.login(&["KafkaClient"]).cloned().map_err(|error| format!("is not set; {error}"))
@@ -67,10 +69,12 @@ fn tls(properties: &Properties) -> Result<ClientConfig> {
         truststore: truststore.unwrap_or_else(|| Truststore::of_anchors(webpki_roots::TLS_SERVER_ROOTS)),
         checks_host: properties.raw("ssl.endpoint.identification.algorithm").map(str::trim) != Some(""),
     };
+
     let config =
         ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
     let config = config.map_err(|error| PropertyError::value("ssl.enabled.protocols", error))?;
     let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+
     let keystore = store(properties, "ssl.keystore", &["key", "certificate.chain"], |bytes, password| {
         stores::read_keystore(bytes, password, properties.text("ssl.key.password"))
     })?;
@@ -79,6 +83,7 @@ fn tls(properties: &Properties) -> Result<ClientConfig> {
         eprintln!("ssl.keystore.location has no key, so no client certificate is presented");
         return Ok(config.with_no_client_auth());
     }
+
     let own = OwnKeys::new(keystore, PeerRole::Client, &provider, UnixTime::now())
         .map_err(|error| PropertyError::value("ssl.keystore.location", format!("cannot be used: {error}")))?;
     if let Some(warning) = own.ambiguity() {
@@ -87,7 +92,8 @@ fn tls(properties: &Properties) -> Result<ClientConfig> {
     Ok(config.with_client_cert_resolver(Arc::new(own)))
 }
 
-/// Opens the file that `PREFIX.location` names, or the PEM in the keys `inline`.
+/// Loads a keystore or truststore from the file in `PREFIX.location`, or from the PEM text in the `inline`
+/// properties.
 fn store<T>(
     properties: &Properties,
     prefix: &str,
@@ -107,5 +113,6 @@ fn store<T>(
             ));
         }
     };
+
     open(&bytes, value("password")).map(Some).map_err(|error| PropertyError::value(prefix, error))
 }

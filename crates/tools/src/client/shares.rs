@@ -1,4 +1,4 @@
-//! Share groups, and where they start in their partitions (KIP-932).
+//! Share groups and their start offsets (KIP-932).
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,14 @@ use super::groups::sorted;
 use super::{Client, Group, Member, Refusal, Result, check};
 use crate::partition::{TopicPartition, by_topic};
 
-/// How far a share group has come in a partition. Nothing is known before its first fetch there.
+/// A share group's progress in a partition. All fields are `None` before its first fetch from the partition.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ShareStart {
-    /// The first record that is not done with.
+    /// The share-partition start offset: the first record whose delivery is not complete.
     pub offset: Option<i64>,
-    /// The epoch of the partition's leader.
+    /// The partition's leader epoch.
     pub leader_epoch: Option<i32>,
-    /// The records from there on that are not done with.
+    /// The number of records from the start offset on whose delivery is not complete.
     pub lag: Option<i64>,
 }
 
@@ -42,13 +42,14 @@ impl From<share_group_describe_response::Member> for Member {
 }
 
 impl Client {
-    /// A share group. One that does not exist is refused with `GroupIdNotFound`.
+    /// Describes a share group. Fails with `GroupIdNotFound` if it does not exist.
     pub async fn share_group(&self, id: &Str) -> Result<Group> {
         let request = ShareGroupDescribeRequest { group_ids: vec![id.clone()], ..Default::default() };
         let mut answer =
             self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
         let found = answer.groups.pop().unwrap_or_default();
         check(found.error_code, found.error_message.as_ref())?;
+
         let mut members: Vec<_> = found.members.into_iter().map(Member::from).collect();
         members.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(Group {
@@ -61,7 +62,7 @@ impl Client {
         })
     }
 
-    /// Each partition of a share group. One whose state cannot be read is left out, with a warning.
+    /// Returns a share group's start offsets. Skips, with a warning, partitions whose state cannot be read.
     pub async fn share_starts(&self, id: &Str) -> Result<BTreeMap<TopicPartition, ShareStart>> {
         let groups = vec![AskedGroup { group_id: id.clone(), topics: None, ..Default::default() }];
         let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
@@ -69,6 +70,7 @@ impl Client {
             self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
         let found = answer.groups.pop().unwrap_or_default();
         check(found.error_code, found.error_message.as_ref())?;
+
         let mut all = BTreeMap::new();
         for topic in found.topics {
             for it in topic.partitions {
@@ -88,10 +90,11 @@ impl Client {
                 }
             }
         }
+
         Ok(all)
     }
 
-    /// Makes an empty share group start at these offsets, and forget what it has been given.
+    /// Sets the start offsets of an empty share group, which resets its delivery state.
     pub async fn move_share_starts(&self, id: &Str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
         let entry = |it: &TopicPartition, start_offset| AlteredPartition {
             partition_index: it.partition,
@@ -101,13 +104,14 @@ impl Client {
         let topic = |topic_name, partitions| AlteredTopic { topic_name, partitions, ..Default::default() };
         let topics = by_topic(offsets.iter().map(|(it, offset)| (it, entry(it, *offset))), topic);
         let request = AlterShareGroupOffsetsRequest { group_id: id.clone(), topics, ..Default::default() };
+
         let answer = self.ask_coordinator(id, &request, |it| it.error_code).await?;
         check(answer.error_code, answer.error_message.as_ref())?;
         let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
         Ok(partitions.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
     }
 
-    /// Deletes what an empty share group knows of these topics. Returns the outcome for each.
+    /// Deletes an empty share group's offsets for these topics. Returns the result for each topic.
     pub async fn delete_share_starts(
         &self,
         id: &Str,
@@ -119,6 +123,7 @@ impl Client {
             topics: topics.collect(),
             ..Default::default()
         };
+
         let answer = self.ask_coordinator(id, &request, |it| it.error_code).await?;
         check(answer.error_code, answer.error_message.as_ref())?;
         let results = answer.responses.into_iter();

@@ -1,4 +1,4 @@
-//! Topics, and where their partitions are.
+//! Topic and partition metadata, and topic deletion.
 
 use std::collections::BTreeMap;
 
@@ -12,36 +12,36 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use super::{Client, Node, Refusal, Result, check};
 use crate::partition::TopicPartition;
 
-/// A topic.
+/// A topic's metadata.
 #[derive(Debug, Clone)]
 pub struct Topic {
-    /// Its name.
+    /// The topic name.
     pub name: Str,
-    /// Its id.
+    /// The topic ID.
     pub id: Uuid,
-    /// Whether the brokers keep their own state in it.
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
-    /// Its partitions, by their numbers.
+    /// The partitions by index.
     pub partitions: BTreeMap<i32, Partition>,
 }
 
-/// A partition.
+/// A partition's metadata.
 #[derive(Debug, Clone)]
 pub struct Partition {
-    /// The broker that leads it.
+    /// The leader's broker ID.
     pub leader: Option<i32>,
-    /// The brokers that have it.
+    /// The assigned replicas.
     pub replicas: Vec<i32>,
-    /// Those in sync.
+    /// The in-sync replicas.
     pub isr: Vec<i32>,
-    /// The eligible leader replicas, if the answer has them.
+    /// The eligible leader replicas (ELR), if the response includes them.
     pub elr: Option<Vec<i32>>,
-    /// The last known ones.
+    /// The last known ELR.
     pub last_known_elr: Option<Vec<i32>>,
 }
 
 impl Topic {
-    /// The names of its partitions.
+    /// Iterates over the topic's partitions.
     pub fn names(&self) -> impl Iterator<Item = TopicPartition> {
         self.partitions.keys().map(|partition| TopicPartition::new(&self.name, *partition))
     }
@@ -55,6 +55,7 @@ impl Topic {
             (it.partition_index, Partition { leader, replicas, isr, elr: None, last_known_elr: None })
         };
         let partitions = topic.partitions.into_iter().map(partition).collect();
+
         let found =
             Self { name: name.clone(), id: topic.topic_id, is_internal: topic.is_internal, partitions };
         let checked = check_topic(&name, topic.error_code);
@@ -80,7 +81,7 @@ fn described(it: DescribeTopicPartitionsResponsePartition) -> (i32, Partition) {
 }
 
 impl Client {
-    /// These topics, or all. With `create` the brokers may make those that are missing.
+    /// Fetches the metadata of these topics, or of all topics. `create` allows automatic topic creation.
     pub async fn metadata(
         &self,
         names: Option<&[Str]>,
@@ -91,6 +92,7 @@ impl Client {
         let answer = self
             .ask(&MetadataRequest { topics, allow_auto_topic_creation: create, ..Default::default() })
             .await?;
+
         self.note_nodes(answer.brokers.into_iter().map(|it| Node {
             id: it.node_id,
             host: it.host,
@@ -101,12 +103,12 @@ impl Client {
         Ok(answer.topics.into_iter().map(Topic::of).collect())
     }
 
-    /// All topics that the client may see, in the order of their names.
+    /// Returns all topics that the client is authorized to describe, sorted by name.
     pub async fn all_topics(&self) -> Result<Vec<Topic>> {
         Ok(self.metadata(None, false).await?.into_values().flatten().collect())
     }
 
-    /// These topics, all of which must exist.
+    /// Returns these topics. Fails if one does not exist.
     pub async fn topics(&self, names: &[Str]) -> Result<Vec<Topic>> {
         Ok(self.metadata(Some(names), false).await?.into_values().collect::<Result<_, _>>()?)
     }
@@ -121,7 +123,7 @@ impl Client {
             .collect())
     }
 
-    /// Each of these partitions, or why there is none.
+    /// Returns the metadata or an error for each partition.
     pub async fn partitions<'a>(
         &self,
         wanted: impl IntoIterator<Item = &'a TopicPartition> + Clone,
@@ -130,6 +132,7 @@ impl Client {
         names.sort();
         names.dedup();
         let topics = self.metadata(Some(&names), false).await?;
+
         let find = |it: &TopicPartition| {
             let topic = topics.get(&it.topic).map(Result::as_ref).transpose().map_err(Clone::clone)?;
             let absent = || {
@@ -140,7 +143,8 @@ impl Client {
         Ok(wanted.into_iter().map(|it| (it.clone(), find(it))).collect())
     }
 
-    /// Adds the eligible leader replicas, `limit` partitions an answer. An old broker leaves them unknown.
+    /// Fills in the eligible leader replicas, with up to `limit` partitions per response. They stay unknown
+    /// if the broker does not support DescribeTopicPartitions.
     pub async fn describe_fully(&self, topics: &mut [Topic], limit: i32) -> Result<()> {
         let names = topics.iter().map(|it| TopicRequest { name: it.name.clone(), ..Default::default() });
         let mut request = DescribeTopicPartitionsRequest {
@@ -148,12 +152,14 @@ impl Client {
             response_partition_limit: limit,
             ..Default::default()
         };
-        // A request without a topic asks for all.
+
+        // An empty topic list would request all topics.
         while !request.topics.is_empty() {
             let answer = match self.ask(&request).await {
                 Err(error) if error.is_unsupported() => break,
                 answer => answer?,
             };
+
             for found in answer.topics {
                 let name = found.name.unwrap_or_default();
                 check_topic(&name, found.error_code)?;
@@ -163,12 +169,14 @@ impl Client {
                     topic.partitions.extend(found.partitions.into_iter().map(described));
                 }
             }
+
             let Some(next) = answer.next_cursor else { break };
             request.topics.retain(|it| it.name >= next.topic_name);
             let topic_name = next.topic_name;
             let partition_index = next.partition_index;
             request.cursor = Some(Cursor { topic_name, partition_index, ..Default::default() });
         }
+
         Ok(())
     }
 }

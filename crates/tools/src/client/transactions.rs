@@ -1,4 +1,4 @@
-//! Transactions, as their coordinators and their partitions know them.
+//! Transaction requests to coordinators and partition leaders.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,24 +17,25 @@ use ottla_wire::{ErrorCode, Request, Str};
 use super::{Client, Refusal, Result, check};
 use crate::partition::{TopicPartition, numbers_by_topic};
 
-/// The type of FindCoordinator's key for a transactional id.
+/// The FindCoordinator key type for a transactional ID.
 const TRANSACTION: i8 = 1;
-/// The most partitions that one request asks for their producers.
+/// The maximum number of partitions in one DescribeProducers request.
 const AT_ONCE: usize = 500;
 
-/// Whose transaction a marker ends, and in which coordinator's name.
+/// Identifies the producer and the coordinator epoch in a transaction marker.
 #[derive(Debug, Clone, Copy)]
 pub struct Marker {
-    /// The producer's id.
+    /// The producer ID.
     pub producer_id: i64,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: i16,
-    /// A partition refuses one that is lower than the last that it has seen.
+    /// A partition rejects a coordinator epoch below the last one that it has seen.
     pub coordinator_epoch: i32,
 }
 
 impl Client {
-    /// The transactions of all brokers that pass the request's filters, each with its coordinator's id.
+    /// Lists the transactions on all brokers that match the request's filters, each with its coordinator's
+    /// ID.
     pub async fn transactions(&self, request: &ListTransactionsRequest) -> Result<Vec<(i32, Listed)>> {
         let mut all = Vec::new();
         for node in self.cluster(false).await?.1 {
@@ -44,14 +45,16 @@ impl Client {
             });
             all.extend(listed.await?.into_iter().map(|it| (node.id, it)));
         }
+
         all.sort_by_key(|(node, it)| (*node, it.transactional_id.clone()));
         Ok(all)
     }
 
-    /// The last transaction of an id, with its coordinator's id.
+    /// Describes the latest transaction of a transactional ID. Also returns the coordinator's ID.
     pub async fn transaction(&self, id: &Str) -> Result<(i32, Described)> {
         let request =
             DescribeTransactionsRequest { transactional_ids: vec![id.clone()], ..Default::default() };
+
         self.retry(async || {
             let (coordinator, mut answer) = self.call_coordinator(id, &request).await?;
             let found = answer.transaction_states.pop().ok_or(Refusal::of(ErrorCode::UnknownServerError))?;
@@ -61,14 +64,15 @@ impl Client {
         .await
     }
 
-    /// Fences the producer that has a transactional id, and aborts what it has left open. Returns the next
-    /// producer's id and epoch.
+    /// Fences the current producer of a transactional ID, and aborts its open transaction. Returns the new
+    /// producer ID and epoch.
     pub async fn take_over(&self, id: &Str, transaction_timeout_ms: i32) -> Result<(i64, i16)> {
         let request = InitProducerIdRequest {
             transactional_id: Some(id.clone()),
             transaction_timeout_ms,
             ..Default::default()
         };
+
         self.retry(async || {
             let (_, answer) = self.call_coordinator(id, &request).await?;
             Ok(check(answer.error_code, None).map(|()| (answer.producer_id, answer.producer_epoch))?)
@@ -76,7 +80,7 @@ impl Client {
         .await
     }
 
-    /// Commits a producer's transaction. Returns the id and the epoch for its next one.
+    /// Commits a transaction. Returns the producer ID and epoch for the next transaction.
     pub async fn commit_transaction(
         &self,
         id: &Str,
@@ -89,6 +93,7 @@ impl Client {
             committed: true,
             ..Default::default()
         };
+
         self.retry(async || {
             let (_, answer) = self.call_coordinator(id, &request).await?;
             Ok(check(answer.error_code, None).map(|()| (answer.producer_id, answer.producer_epoch))?)
@@ -96,7 +101,8 @@ impl Client {
         .await
     }
 
-    /// The producers of these partitions, sorted by id: as this broker knows them, or each leader.
+    /// Describes the active producers of these partitions, sorted by ID. Queries `broker`, or else the
+    /// leaders.
     pub async fn producers(
         &self,
         partitions: &[TopicPartition],
@@ -106,11 +112,12 @@ impl Client {
         for some in partitions.chunks(AT_ONCE) {
             all.extend(self.retry(async || self.producers_once(some, broker).await).await??);
         }
+
         all.values_mut().for_each(|producers| producers.sort_by_key(|it| it.producer_id));
         Ok(all)
     }
 
-    /// Writes an abort marker into a partition, past the transaction's coordinator.
+    /// Writes an abort marker to a partition, bypassing the transaction coordinator.
     pub async fn abort(&self, partition: &TopicPartition, marker: Marker) -> Result<()> {
         let Marker { producer_id, producer_epoch, coordinator_epoch } = marker;
         let topic = |name, partition_indexes| WritableTxnMarkerTopic {
@@ -128,11 +135,13 @@ impl Client {
             ..Default::default()
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+
         let attempt = async || {
             let leaders = match self.asked_brokers(std::slice::from_ref(partition), None).await? {
                 Ok(leaders) => leaders,
                 Err(refusal) => return Ok(Err(refusal)),
             };
+
             for leader in leaders.keys() {
                 let topics =
                     self.ask_node(*leader, &request).await?.markers.into_iter().flat_map(|it| it.topics);
@@ -148,7 +157,7 @@ impl Client {
         Ok((coordinator.id, self.call(&coordinator.address(), request, Duration::ZERO).await?))
     }
 
-    /// The inner refusal is one that no other try mends.
+    /// The inner error must not be retried.
     async fn producers_once(
         &self,
         partitions: &[TopicPartition],
@@ -158,6 +167,7 @@ impl Client {
             Ok(asked) => asked,
             Err(refusal) => return Ok(Err(refusal)),
         };
+
         let mut found = Vec::new();
         for (node, partitions) in asked {
             let topic =
@@ -166,6 +176,7 @@ impl Client {
                 topics: numbers_by_topic(&partitions, topic),
                 ..Default::default()
             };
+
             for topic in self.ask_node(node, &request).await?.topics {
                 for it in topic.partitions {
                     match check(it.error_code, it.error_message.as_ref()) {
@@ -176,11 +187,12 @@ impl Client {
                 }
             }
         }
+
         Ok(Ok(found))
     }
 
-    /// The partitions by the broker to ask: this one, or their leaders. The inner refusal tells of a
-    /// partition that does not exist, for which nobody waits.
+    /// Groups the partitions by the broker to query: `broker`, or else their leader. The inner error means
+    /// that a partition does not exist, and must not be retried.
     async fn asked_brokers(
         &self,
         partitions: &[TopicPartition],
@@ -196,6 +208,7 @@ impl Client {
             };
             asked.entry(node.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))?).or_default().push(name);
         }
+
         Ok(Ok(asked))
     }
 }

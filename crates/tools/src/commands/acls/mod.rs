@@ -51,6 +51,7 @@ impl Tool for Acls {
         if self.list {
             return Ok(self.list(&client, out).await?);
         }
+
         let bindings = self.wanted.bindings()?;
         if self.add {
             demand!(
@@ -62,6 +63,7 @@ impl Tool for Acls {
                 "specify --allow-principal or --deny-principal"
             );
         }
+
         for (pattern, entries) in bindings {
             if self.add {
                 add(&client, &pattern, entries, out).await?;
@@ -69,6 +71,7 @@ impl Tool for Acls {
                 remove(&client, &pattern, &entries, out).await?;
             }
         }
+
         Ok(())
     }
 }
@@ -80,6 +83,7 @@ impl Acls {
         for pattern in &patterns {
             found.extend(existing(client, Some(pattern)).await?);
         }
+
         if self.principal.is_empty() {
             show(&found, None, out);
         }
@@ -113,8 +117,10 @@ async fn existing(client: &Client, pattern: Option<&Pattern>) -> Result<Bindings
         permission_type: ANY,
         ..Default::default()
     };
+
     let answer = client.ask(&request).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
+
     let bindings = answer.resources.into_iter().map(|it| {
         let pattern = Pattern {
             resource_type: it.resource_type,
@@ -137,10 +143,12 @@ async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: 
     for entry in entries.intersection(&there) {
         out.text(format!("Acl (pattern={pattern}, entry={entry}) already exists."));
     }
+
     let new: Vec<_> = entries.difference(&there).collect();
     if new.is_empty() {
         return Ok(());
     }
+
     out.text(format!("Adding ACLs for resource `{pattern}`: \n \t{}\n", joined(&new, "\n\t")));
     let creation = |entry: &&Entry| AclCreation {
         resource_type: pattern.resource_type,
@@ -152,10 +160,12 @@ async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: 
         permission_type: entry.permission,
         ..Default::default()
     };
+
     let answer = client
         .ask(&CreateAclsRequest { creations: new.iter().map(creation).collect(), ..Default::default() })
         .await?;
     answer.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?;
+
     new.iter().for_each(|entry| out.json(&pattern.json(entry)));
     Ok(())
 }
@@ -168,6 +178,7 @@ fn is_confirmed(pattern: &Pattern, entries: &BTreeSet<Entry>, out: Output) -> an
             joined(entries, "\n\t")
         ),
     });
+
     let answer = std::io::stdin().lines().next().transpose()?;
     demand!(answer.is_some(), "no confirmation received: add --force to remove ACLs without a prompt");
     Ok(answer.is_some_and(|answer| answer.trim().eq_ignore_ascii_case("y")))
@@ -186,6 +197,7 @@ async fn remove(client: &Client, pattern: &Pattern, entries: &BTreeSet<Entry>, o
     };
     let filters =
         if entries.is_empty() { vec![filter(None)] } else { entries.iter().map(Some).map(filter).collect() };
+
     for result in client.ask(&DeleteAclsRequest { filters, ..Default::default() }).await?.filter_results {
         check(result.error_code, result.error_message.as_ref())?;
         for it in result.matching_acls {
@@ -204,5 +216,6 @@ async fn remove(client: &Client, pattern: &Pattern, entries: &BTreeSet<Entry>, o
             out.json(&pattern.json(&entry));
         }
     }
+
     Ok(())
 }

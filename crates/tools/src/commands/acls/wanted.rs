@@ -1,4 +1,4 @@
-//! The entries that a command line of `kafka-acls` stands for. Pure.
+//! Converts the options of `kafka-acls` into ACL bindings, without I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ const DESCRIBE: i8 = 8;
 const IDEMPOTENT_WRITE: i8 = 12;
 const NOT_WITH_ROLES: [&str; 4] = ["list", "operation", "deny_principal", "deny_host"];
 
-/// Entries by their resources.
+/// Access control entries by resource pattern.
 pub type Bindings = BTreeMap<Pattern, BTreeSet<Entry>>;
 
 /// Resources, principals and operations. Each option with a value may be repeated.
@@ -72,13 +72,13 @@ pub struct Wanted {
     consumer: bool,
 }
 
-/// Reads `TYPE:NAME`.
+/// Parses `TYPE:NAME`.
 pub fn principal(text: &str) -> Result<String, &'static str> {
     text.contains(':').then(|| text.trim().to_owned()).ok_or("expected TYPE:NAME, such as User:ada")
 }
 
 impl Wanted {
-    /// The resources.
+    /// The resource patterns that the options select.
     pub fn patterns(&self) -> BTreeSet<Pattern> {
         let pattern_type = self.resource_pattern_type;
         let named = [
@@ -88,6 +88,7 @@ impl Wanted {
             (DELEGATION_TOKEN, &self.delegation_token),
             (USER, &self.user_principal),
         ];
+
         let mut all = BTreeSet::new();
         for (resource_type, names) in named {
             all.extend(names.iter().map(|name| Pattern {
@@ -96,6 +97,7 @@ impl Wanted {
                 pattern_type,
             }));
         }
+
         if self.idempotent || (self.cluster.is_some() && pattern_type == LITERAL) {
             all.insert(Pattern {
                 resource_type: CLUSTER,
@@ -103,16 +105,18 @@ impl Wanted {
                 pattern_type: LITERAL,
             });
         }
+
         all
     }
 
-    /// The resources with their entries. Without a principal a resource has none.
+    /// The resource patterns with their entries. The entry sets are empty if no principal is specified.
     pub fn bindings(&self) -> Result<Bindings, Usage> {
         let is_beyond_consumer = self.cluster.is_some() || !self.transactional_id.is_empty();
         demand!(
             !self.consumer || self.producer || !is_beyond_consumer,
             "--consumer applies only to topics and groups"
         );
+
         let mut all = Bindings::new();
         for pattern in self.patterns() {
             let operations = self.operations(pattern.resource_type);
@@ -121,6 +125,7 @@ impl Wanted {
                 all.insert(pattern, self.entries(&operations));
             }
         }
+
         demand!(!all.is_empty(), "specify a resource, such as --topic NAME, --group NAME or --cluster");
         Ok(all)
     }
@@ -129,6 +134,7 @@ impl Wanted {
         if !self.producer && !self.consumer {
             return self.operation.clone();
         }
+
         let roles: [(bool, i8, &[i8]); 5] = [
             (self.producer, TOPIC, &[WRITE, DESCRIBE, CREATE]),
             (self.producer, TRANSACTIONAL_ID, &[WRITE, DESCRIBE]),
@@ -157,6 +163,7 @@ impl Wanted {
                 all.extend(operations.iter().map(entry));
             }
         }
+
         all
     }
 }
@@ -175,6 +182,7 @@ mod tests {
             let (matches, _) = crate::arguments::read(command, &words).ok()?;
             Some(Wanted::from_arg_matches(&matches).unwrap().cluster.is_some())
         };
+
         for line in
             ["--cluster", "--cluster=kafka-cluster", "--cluster prod", "--cluster --cluster --topic a"]
         {

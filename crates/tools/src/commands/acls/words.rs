@@ -1,4 +1,4 @@
-//! The parts of an access control entry, as numbers on the wire and as Kafka prints them.
+//! Resource patterns and access control entries, with their protocol codes and the names that Kafka prints.
 
 use std::fmt;
 
@@ -16,7 +16,7 @@ pub const LITERAL: i8 = 3;
 pub const DENY: i8 = 2;
 pub const ALLOW: i8 = 3;
 
-/// Each list begins with the word for 1.
+/// Each list has the names in the order of their codes, starting at 1.
 const RESOURCES: &str = "ANY TOPIC GROUP CLUSTER TRANSACTIONAL_ID DELEGATION_TOKEN USER";
 const PATTERNS: &str = "ANY MATCH LITERAL PREFIXED";
 const PERMISSIONS: &str = "ANY DENY ALLOW";
@@ -27,24 +27,24 @@ fn word(words: &'static str, code: i8) -> &'static str {
     (1..=i8::MAX).zip(words.split(' ')).find(|(known, _)| *known == code).map_or("UNKNOWN", |(_, word)| word)
 }
 
-/// `DescribeConfigs` and `DESCRIBE_CONFIGS` are the same word.
+/// Ignores case and underscores, so `DescribeConfigs` matches `DESCRIBE_CONFIGS`.
 fn code(words: &str, text: &str) -> Result<i8, String> {
     let bare = |word: &str| word.trim().replace('_', "").to_uppercase();
     let found = (1..=i8::MAX).zip(words.split(' ')).find(|(_, word)| bare(word) == bare(text));
     found.map(|(code, _)| code).ok_or_else(|| format!("expected one of {words}"))
 }
 
-/// Reads an operation.
+/// Parses an ACL operation.
 pub fn operation(text: &str) -> Result<i8, String> {
     code(OPERATIONS, text)
 }
 
-/// Reads a type of patterns.
+/// Parses a resource pattern type.
 pub fn pattern_type(text: &str) -> Result<i8, String> {
     code(PATTERNS, text)
 }
 
-/// Resources of one type, by a name or a prefix.
+/// A resource pattern: selects resources of one type by name or prefix.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pattern {
     pub resource_type: i8,
@@ -53,7 +53,7 @@ pub struct Pattern {
 }
 
 impl Pattern {
-    /// Says why an operation means nothing for such resources.
+    /// Fails if the resource type does not support the operation.
     pub fn check(&self, operation: i8) -> Result<(), String> {
         let known = match self.resource_type {
             TOPIC => "ALL READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
@@ -65,6 +65,7 @@ impl Pattern {
             DELEGATION_TOKEN => "ALL DESCRIBE",
             _ => "ALL CREATE_TOKENS DESCRIBE_TOKENS",
         };
+
         let operation = word(OPERATIONS, operation);
         let resource = word(RESOURCES, self.resource_type);
         code(known, operation).map(drop).map_err(|advice| {
@@ -72,7 +73,7 @@ impl Pattern {
         })
     }
 
-    /// With one of its entries.
+    /// Formats the binding of this pattern and `entry` as JSON.
     pub fn json(&self, entry: &Entry) -> Value {
         json!({
             "resourceType": word(RESOURCES, self.resource_type), "name": &*self.name,
@@ -90,7 +91,7 @@ impl fmt::Display for Pattern {
     }
 }
 
-/// What somebody may do from somewhere, or may not.
+/// An access control entry: allows or denies an operation for a principal and host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     pub principal: Str,

@@ -12,13 +12,14 @@ use crate::client::{Client, ClientError, Refusal, check};
 use crate::output::{Output, joined, or, row, width};
 use crate::partition::{TopicPartition, numbers_by_topic};
 
-/// Groups that were to be deleted, each with the reason if it is still there.
+/// The result of deleting groups: each group ID, with the error if its deletion failed.
 pub struct Deletion(Kind, Vec<(Str, Option<String>)>);
 
-/// Deletes each group that can be deleted.
+/// Deletes the groups, and continues after failures.
 pub async fn groups(client: &Client, kind: Kind, groups: &[Str]) -> anyhow::Result<Deletion> {
-    // A coordinator deletes a group of any type. Kafka's tool for consumer groups lets it.
+    // A coordinator deletes groups of any type, and Kafka's consumer group tool does not check the type.
     let known = if kind == Kind::Consumer { None } else { Some(kind.groups(client).await?) };
+
     let mut outcomes = Vec::new();
     for group in groups {
         let error = match &known {
@@ -29,6 +30,7 @@ pub async fn groups(client: &Client, kind: Kind, groups: &[Str]) -> anyhow::Resu
         };
         outcomes.push((group.clone(), error));
     }
+
     Ok(Deletion(kind, outcomes))
 }
 
@@ -41,12 +43,12 @@ async fn delete(client: &Client, group: &Str) -> Result<(), ClientError> {
 }
 
 impl Deletion {
-    /// The groups that are gone.
+    /// The groups that were deleted.
     pub fn deleted(&self) -> impl Iterator<Item = &Str> {
         self.1.iter().filter(|(_, error)| error.is_none()).map(|(group, _)| group)
     }
 
-    /// Says which are gone, and why the others are not.
+    /// Prints the deleted groups and the errors.
     pub fn tell(&self, out: Output) -> anyhow::Result<()> {
         let kind = self.0.name();
         let mut failed = Vec::new();
@@ -56,12 +58,14 @@ impl Deletion {
                 error.iter().map(|it| format!("* Group '{group}' could not be deleted due to: {it}")),
             );
         }
+
         let deleted = joined(self.deleted().map(|group| format!("'{group}'")), ", ");
         if failed.is_empty() {
             let deleted = if deleted.is_empty() && self.0 == Kind::Streams { "''" } else { &deleted };
             out.text(format!("Deletion of requested {kind} groups ({deleted}) was successful."));
             return Ok(());
         }
+
         complain(out, format!("Deletion of some {kind} groups failed:\n{}", joined(failed, "\n")))?;
         if !deleted.is_empty() {
             let end = if self.0 == Kind::Streams { "." } else { "" };
@@ -71,8 +75,8 @@ impl Deletion {
     }
 }
 
-/// Deletes what a group has committed in these partitions and these topics. A topic that does not exist has
-/// the partition -1 in the table.
+/// Deletes a group's committed offsets for these partitions and topics. A topic that does not exist is
+/// reported with partition -1.
 pub async fn offsets(
     client: &Client,
     group: &Str,
@@ -89,6 +93,7 @@ pub async fn offsets(
             found => partitions.extend(found?),
         }
     }
+
     let (whole, outcomes) = ask(client, group, &partitions).await?;
     let verdict = match (&whole, outcomes.values().any(Result::is_err)) {
         (Err(refusal), _) => complain(out, refusal.to_string()),
@@ -100,6 +105,7 @@ pub async fn offsets(
             Ok(())
         }
     };
+
     errors.extend(partitions.into_iter().map(|it| {
         let error = outcomes.get(&it).unwrap_or(&whole).as_ref().err().map(Refusal::to_string);
         (it, error)
@@ -122,6 +128,7 @@ async fn ask(
     });
     let request = OffsetDeleteRequest { group_id: group.clone(), topics };
     let answer = client.ask_coordinator(group, &request, |it| it.error_code).await?;
+
     let outcomes = answer.topics.iter().flat_map(|topic| {
         topic
             .partitions
@@ -134,6 +141,7 @@ async fn ask(
 fn show(errors: &BTreeMap<TopicPartition, Option<String>>, out: Output) {
     let widths = [width(errors.keys().map(|it| &*it.topic), 15), 10, 15];
     out.text(format!("\n{}", row(["TOPIC", "PARTITION", "STATUS"], &widths)));
+
     for (it, error) in errors {
         let status = error.as_ref().map_or("Successful".to_owned(), |error| format!("Error: {error}"));
         let cells = [it.topic.to_string(), or(Some(it.partition).filter(|it| *it >= 0), "-"), status];

@@ -1,4 +1,4 @@
-//! What the tools for consumer groups, share groups and streams groups have in common.
+//! Code shared by the tools for consumer groups, share groups and streams groups.
 
 pub mod delete;
 mod plan;
@@ -20,10 +20,10 @@ use crate::partition::TopicPartition;
 pub use plan::Offsets;
 pub use reset::is_active;
 
-/// The groups that a tool is for.
+/// The group type that a tool manages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Of the classic protocol, too.
+    /// Includes groups that use the classic protocol.
     Consumer,
     Share,
     Streams,
@@ -108,7 +108,7 @@ pub struct Verbs {
 }
 
 impl Verbs {
-    /// Refuses options that make no sense together.
+    /// Rejects invalid combinations of options.
     pub fn check(&self, kind: Kind) -> anyhow::Result<()> {
         demand!(
             self.describe || !(self.offsets || self.members || self.verbose),
@@ -118,16 +118,17 @@ impl Verbs {
             self.list || self.state.as_ref().is_none_or(String::is_empty),
             "--state takes a value only with --list"
         );
+
         if self.reset_offsets { self.check_reset(kind) } else { Ok(()) }
     }
 
-    /// The client, with the patience of `--timeout`.
+    /// Applies `--timeout` to the client.
     pub fn patient(&self, mut client: Client) -> Client {
         client.patience = Duration::from_millis(self.timeout.into());
         client
     }
 
-    /// The groups that are meant, in the order of their names.
+    /// The groups that `--group` or `--all-groups` selects, sorted by ID.
     pub async fn chosen(&self, client: &Client, kind: Kind) -> anyhow::Result<Vec<Str>> {
         let mut groups: Vec<Str> = match self.all_groups {
             true => kind.groups(client).await?.into_iter().map(|group| group.group_id).collect(),
@@ -138,7 +139,7 @@ impl Verbs {
         Ok(groups)
     }
 
-    /// The group of a verb that takes a single one.
+    /// The group ID, for actions that require exactly one.
     pub fn only_group(&self) -> Result<Str, Usage> {
         match &self.group[..] {
             [group] => Ok(group.as_str().into()),
@@ -146,7 +147,7 @@ impl Verbs {
         }
     }
 
-    /// The groups in the states of `--state`.
+    /// Lists the groups, filtered by `--state`.
     pub async fn listed(&self, client: &Client, kind: Kind) -> anyhow::Result<Vec<ListedGroup>> {
         let states = chosen_words("--state", self.state.as_deref(), kind.states())?;
         let mut groups = kind.groups(client).await?;
@@ -157,10 +158,12 @@ impl Verbs {
     /// Lists share groups or streams groups.
     pub async fn show_list(&self, client: &Client, kind: Kind, out: Output) -> anyhow::Result<()> {
         let groups = self.listed(client, kind).await?;
+
         let widths = [width(groups.iter().map(|it| &*it.group_id), 15)];
         if self.state.is_some() {
             out.text(row(["GROUP", "STATE"], &widths));
         }
+
         for group in &groups {
             let id = &*group.group_id;
             let state = &*group.group_state;
@@ -171,12 +174,12 @@ impl Verbs {
     }
 }
 
-/// `None` for a group that does not exist.
+/// Maps `GroupIdNotFound` to `None`.
 pub fn found<T>(group: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     group.map(Some).or_else(|error| if error.is(ErrorCode::GroupIdNotFound) { Ok(None) } else { Err(error) })
 }
 
-/// Where a consumer group or a streams group is.
+/// Fetches the committed offsets of a consumer group or streams group.
 pub async fn committed(client: &Client, group: &Str) -> Result<Offsets, ClientError> {
     Ok(client.committed(group).await?.into_iter().map(|(it, at)| (it, at.offset)).collect())
 }
@@ -187,12 +190,12 @@ pub fn group_type(group: &ListedGroup) -> String {
     letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
 }
 
-/// Whether a group reads topics, or only keeps offsets.
+/// Whether this is a consumer group. Includes groups without a protocol type, which only store offsets.
 pub fn has_consumers(group: &ListedGroup) -> bool {
     matches!(&*group.protocol_type, "" | "consumer")
 }
 
-/// Those of the `known` words that the value of an option lists.
+/// Parses a comma-separated option value. Each item must be in the space-separated list `known`.
 pub fn chosen_words(
     option: &str,
     text: Option<&str>,
@@ -203,17 +206,18 @@ pub fn chosen_words(
     found.ok_or_else(|| Usage(format!("{option} accepts one or more of {known}")))
 }
 
-/// The partitions of `orders` or `orders:0,1`.
+/// Resolves `orders` or `orders:0,1` to partitions.
 async fn named_partitions(client: &Client, text: &str) -> anyhow::Result<Vec<TopicPartition>> {
     let Some((topic, numbers)) = text.split_once(':') else {
         return Ok(client.topics(&[text.into()]).await?.iter().flat_map(|topic| topic.names()).collect());
     };
+
     let read: Result<_, _> =
         numbers.split(',').map(|it| it.parse().map(|it| TopicPartition::new(&topic.into(), it))).collect();
     read.ok().with_context(|| Usage(format!("{text}: expected TOPIC or TOPIC:0,1")))
 }
 
-/// Tells of a failure after which the tool goes on. With JSON it ends instead.
+/// Prints an error and lets the tool continue. With JSON output, returns the error instead.
 pub fn complain(out: Output, message: String) -> anyhow::Result<()> {
     out.text(format!("\nError: {message}"));
     if out == Output::Json { Err(anyhow::Error::msg(message)) } else { Ok(()) }

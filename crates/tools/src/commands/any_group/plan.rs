@@ -1,4 +1,4 @@
-//! Offsets for groups as lines of CSV: `[GROUP,]TOPIC,PARTITION,OFFSET`.
+//! Offset reset plans in CSV format: `[GROUP,]TOPIC,PARTITION,OFFSET`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::partition::TopicPartition;
 /// The offsets of one group.
 pub type Offsets = BTreeMap<TopicPartition, i64>;
 
-/// One line. A plan for a single group leaves its name out.
+/// Formats one line. A plan for a single group omits the group ID.
 pub fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> String {
     let quoted = |name: &str| {
         if name.contains([',', '"', ' ']) {
@@ -22,11 +22,11 @@ pub fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> Str
     format!("{}{},{},{offset}", group.map(quoted).unwrap_or_default(), partition.topic, partition.partition)
 }
 
-/// The offsets that a plan has for a group. Lines without a group count if there `is_one` alone.
+/// Parses a group's offsets from a plan. Lines without a group ID are valid only if `is_single_group`.
 pub fn read(text: &str, group: &Str, is_one: bool) -> anyhow::Result<Offsets> {
     let mut offsets = Offsets::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        // A row with a field too many would pass for that of another group.
+        // A row with an extra field would be mistaken for another group's row.
         let is_whole = |named: &String| {
             !named.contains(',')
                 || line.trim_start().starts_with('"') && !named.contains("\",")
@@ -35,21 +35,24 @@ pub fn read(text: &str, group: &Str, is_one: bool) -> anyhow::Result<Offsets> {
         let fields = fields(line).filter(|(named, ..)| named.as_ref().map_or(is_one, is_whole));
         let (named, partition, offset) = fields
             .with_context(|| format!("line {number} of --from-file is not GROUP,TOPIC,PARTITION,OFFSET"))?;
+
         if named.is_none_or(|named| named == **group) {
             offsets.insert(partition, offset);
         } else if is_one {
             eprintln!("line {number} of --from-file is skipped: its first field is not the group {group}");
         }
     }
+
     Ok(offsets)
 }
 
-/// Read from the right, since only a group's name can hold a comma.
+/// Parses from the right, because only the group ID can contain a comma.
 fn fields(line: &str) -> Option<(Option<String>, TopicPartition, i64)> {
     let unquoted = |field: &str| {
         let inner = field.trim().strip_prefix('"').and_then(|it| it.strip_suffix('"'));
         inner.map_or_else(|| field.trim().to_owned(), |inner| inner.replace("\"\"", "\""))
     };
+
     let mut fields = line.rsplitn(4, ',').map(unquoted);
     let offset = fields.next()?.parse().ok()?;
     let partition = fields.next()?.parse().ok()?;

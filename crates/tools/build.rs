@@ -7,7 +7,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed=../wire/schemas");
 
     let mut files = ["Subscription", "Assignment"]
-        .map(|it| schemas.join(format!("client/ConsumerProtocol{it}.json")))
+        .map(|message| schemas.join(format!("client/ConsumerProtocol{message}.json")))
         .to_vec();
     for family in ["group", "metadata", "raft", "share", "transaction"] {
         for entry in std::fs::read_dir(schemas.join(family))? {

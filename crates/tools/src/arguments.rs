@@ -39,7 +39,7 @@ macro_rules! demand {
 pub(crate) use demand;
 
 /// Parses a tool's arguments. Adds `--output` and `--version` to every tool.
-pub fn read(command: Command, words: &[OsString]) -> Result<(ArgMatches, Output), clap::Error> {
+pub fn read(command: Command, args: &[OsString]) -> Result<(ArgMatches, Output), clap::Error> {
     let output = Arg::new("output").short('o').long("output").value_parser(["text", "json"]).global(true);
     let mut command = takes_stray_words(takes_any_value(command))
         .arg(output.help("json: one object a line, and failures on standard error"))
@@ -48,11 +48,10 @@ pub fn read(command: Command, words: &[OsString]) -> Result<(ArgMatches, Output)
 
     let mut known = Vec::new();
     long_names(&command, &mut known);
-    let words: Vec<_> = words.iter().map(|word| with_two_dashes(word, &known)).collect();
+    let args: Vec<_> = args.iter().map(|word| with_two_dashes(word, &known)).collect();
 
-    let matches =
-        command.try_get_matches_from_mut([OsString::new()].into_iter().chain(words.iter().cloned()));
-    let matches = matches.map_err(|error| match removed(&words, &known) {
+    let matches = command.try_get_matches_from_mut([OsString::new()].into_iter().chain(args.iter().cloned()));
+    let matches = matches.map_err(|error| match removed(&args, &known) {
         Some(advice) => command.error(ErrorKind::UnknownArgument, advice),
         None => error,
     })?;
@@ -69,7 +68,8 @@ pub fn read(command: Command, words: &[OsString]) -> Result<(ArgMatches, Output)
 /// Kafka's older parser ignores arguments that belong to no option, as in `--cluster kafka-cluster`.
 fn takes_stray_words(command: Command) -> Command {
     let newer = ["kafka-groups", "kafka-producer-perf-test", "kafka-verifiable-"];
-    let is_newer = command.has_subcommands() || newer.iter().any(|it| command.get_name().starts_with(it));
+    let is_newer =
+        command.has_subcommands() || newer.iter().any(|prefix| command.get_name().starts_with(prefix));
     if is_newer || command.get_positionals().next().is_some() {
         return command;
     }
@@ -80,7 +80,9 @@ fn takes_stray_words(command: Command) -> Command {
 /// Accepts values as in `--time -1` and `--property key.separator=-`, and repeated flags.
 fn takes_any_value(command: Command) -> Command {
     let adjust = |argument: Arg| match argument.get_action() {
-        ArgAction::Set | ArgAction::Append if argument.get_num_args().is_none_or(|it| it.takes_values()) => {
+        ArgAction::Set | ArgAction::Append
+            if argument.get_num_args().is_none_or(|range| range.takes_values()) =>
+        {
             argument.allow_negative_numbers(true)
         }
         ArgAction::SetTrue => {
@@ -98,23 +100,22 @@ fn long_names(command: &Command, names: &mut Vec<String>) {
 }
 
 /// Kafka accepts `-topic` for `--topic`.
-fn with_two_dashes(word: &OsString, known: &[String]) -> OsString {
-    let longer = word.to_str().map(|word| format!("-{word}"));
+fn with_two_dashes(arg: &OsString, known: &[String]) -> OsString {
+    let longer = arg.to_str().map(|arg| format!("-{arg}"));
     longer
-        .filter(|longer| known.iter().any(|it| it == name_of(longer)))
-        .map_or_else(|| word.clone(), Into::into)
+        .filter(|longer| known.iter().any(|option| option == name_of(longer)))
+        .map_or_else(|| arg.clone(), Into::into)
 }
 
 fn name_of(word: &str) -> &str {
     word.split_once('=').map_or(word, |(name, _)| name)
 }
 
-fn removed(words: &[OsString], known: &[String]) -> Option<String> {
-    let is_used =
-        |name: &str| words.iter().filter_map(|word| word.to_str()).any(|word| name_of(word) == name);
-    let (name, instead) =
-        REMOVED.iter().find(|(name, _)| is_used(name) && !known.iter().any(|it| it == name))?;
-    Some(format!("{name} was removed: use {instead}"))
+fn removed(args: &[OsString], known: &[String]) -> Option<String> {
+    let is_used = |name: &str| args.iter().filter_map(|word| word.to_str()).any(|word| name_of(word) == name);
+    let (name, replacement) =
+        REMOVED.iter().find(|(name, _)| is_used(name) && !known.iter().any(|option| option == name))?;
+    Some(format!("{name} was removed: use {replacement}"))
 }
 
 /// The way to a cluster's brokers.
@@ -179,26 +180,26 @@ mod tests {
 
     fn read_words(line: &str) -> Result<ArgMatches, String> {
         let command = Brokers::augment_args(Command::new("tool")).arg(Arg::new("time").long("time"));
-        let words: Vec<_> = line.split(' ').map(OsString::from).collect();
-        read(command, &words).map(|(matches, _)| matches).map_err(|error| error.to_string())
+        let args: Vec<_> = line.split(' ').map(OsString::from).collect();
+        read(command, &args).map(|(matches, _)| matches).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn one_dash_and_negative_values_are_read_as_kafka_reads_them() {
+    fn accepts_a_single_dash_and_negative_values() {
         let matches = read_words("-bootstrap-server=a:1 -time -2").unwrap();
         assert_eq!(matches.get_one::<String>("time").unwrap(), "-2");
     }
 
     #[test]
-    fn stray_words_are_ignored_and_unknown_options_are_not() {
+    fn ignores_stray_arguments_but_rejects_unknown_options() {
         let matches = read_words("one --bootstrap-server a:1 two --time 5 three").unwrap();
         assert_eq!(matches.get_one::<String>("time").unwrap(), "5");
         assert!(read_words("--bootstrap-server a:1 --tiem 5").is_err());
     }
 
     #[test]
-    fn an_option_of_old_tutorials_says_what_to_write() {
-        let said = read_words("--zookeeper localhost:2181").unwrap_err();
-        assert!(said.contains("--zookeeper was removed: use --bootstrap-server"), "{said}");
+    fn suggests_the_replacement_for_a_removed_option() {
+        let error = read_words("--zookeeper localhost:2181").unwrap_err();
+        assert!(error.contains("--zookeeper was removed: use --bootstrap-server"), "{error}");
     }
 }

@@ -46,21 +46,21 @@ impl Client {
     /// Returns the configs of each resource, sorted by name.
     pub async fn configs(&self, resources: &[Resource]) -> Result<Vec<Vec<DescribeConfigsResourceResult>>> {
         let mut all = Vec::new();
-        for together in resources.chunk_by(|one, other| one.node() == other.node()) {
-            let entry = |it: &Resource| DescribeConfigsResource {
-                resource_type: it.0 as i8,
-                resource_name: it.1.clone(),
+        for batch in resources.chunk_by(|one, other| one.node() == other.node()) {
+            let entry = |resource: &Resource| DescribeConfigsResource {
+                resource_type: resource.0 as i8,
+                resource_name: resource.1.clone(),
                 configuration_keys: None,
                 ..Default::default()
             };
-            let resources = together.iter().map(entry).collect();
+            let resources = batch.iter().map(entry).collect();
             let request = DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
-            let answer = self.ask_for(together.first().and_then(Resource::node), &request).await?;
+            let response = self.ask_for(batch.first().and_then(Resource::node), &request).await?;
 
-            let mut found: BTreeMap<_, _> =
-                answer.results.into_iter().map(|it| (it.resource_name.clone(), it)).collect();
-            for Resource(_, name) in together {
-                let mut result = found.remove(name).unwrap_or_default();
+            let mut results: BTreeMap<_, _> =
+                response.results.into_iter().map(|result| (result.resource_name.clone(), result)).collect();
+            for Resource(_, name) in batch {
+                let mut result = results.remove(name).unwrap_or_default();
                 check(result.error_code, result.error_message.as_ref())?;
                 result.configs.sort_by(|one, other| one.name.cmp(&other.name));
                 all.push(result.configs);
@@ -73,9 +73,9 @@ impl Client {
     /// Lists the names of the config resources of one type.
     pub async fn configured(&self, kind: ResourceKind) -> Result<BTreeSet<Str>> {
         let request = ListConfigResourcesRequest { resource_types: vec![kind as i8], ..Default::default() };
-        let answer = self.ask(&request).await?;
-        check(answer.error_code, None)?;
-        Ok(answer.config_resources.into_iter().map(|it| it.resource_name).collect())
+        let response = self.ask(&request).await?;
+        check(response.error_code, None)?;
+        Ok(response.config_resources.into_iter().map(|resource| resource.resource_name).collect())
     }
 
     /// Sets and deletes configs.
@@ -95,9 +95,12 @@ impl Client {
 
         // Of the controllers, only the active one can alter a broker's configs.
         let node = resource.node().filter(|_| !self.to_controllers || resource.0 == ResourceKind::Loggers);
-        let answer =
+        let response =
             self.ask_for(node, &IncrementalAlterConfigsRequest { resources, ..Default::default() }).await?;
-        Ok(answer.responses.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
+        Ok(response
+            .responses
+            .iter()
+            .try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?)
     }
 
     /// Sends a request to `node`, or to any node if it is `None`.

@@ -73,9 +73,9 @@ impl From<CallError> for ClientError {
 
 /// A listener closes a connection that lacks TLS or SASL without an error message, so suggest that cause.
 fn hint(error: &CallError) -> &'static str {
-    let ended = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
+    let disconnects = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
     match error {
-        CallError::Io { source, .. } if ended.contains(&source.kind()) => {
+        CallError::Io { source, .. } if disconnects.contains(&source.kind()) => {
             " (does security.protocol in --command-config match this listener?)"
         }
         _ => "",
@@ -88,14 +88,14 @@ impl ClientError {
         match self {
             Self::Call(CallError::Io { source, .. }) => source.kind() != ErrorKind::InvalidData,
             Self::Call(CallError::Deadline(_)) => true,
-            Self::Refused(refusal) => refusal.code.is_retriable(),
+            Self::Refused(error) => error.code.is_retriable(),
             _ => false,
         }
     }
 
     /// Whether the node responded with this error code.
     pub fn is(&self, code: ErrorCode) -> bool {
-        matches!(self, Self::Refused(refusal) if refusal.code == code)
+        matches!(self, Self::Refused(error) if error.code == code)
     }
 
     /// Whether the node does not support the request.

@@ -72,39 +72,47 @@ pub fn versioned<M: Message>(bytes: Bytes) -> Option<M> {
 /// The partitions in a classic member's assignment, sorted.
 pub fn assigned(bytes: Bytes) -> Vec<TopicPartition> {
     let topics = versioned::<ConsumerProtocolAssignment>(bytes).unwrap_or_default().assigned_partitions;
-    sorted(topics.iter().map(|it| (&it.topic, &it.partitions)))
+    sorted(topics.iter().map(|topic| (&topic.topic, &topic.partitions)))
 }
 
 /// Flattens per-topic partition indexes into a sorted list.
 pub(super) fn sorted<'a>(topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>) -> Vec<TopicPartition> {
     let mut all: Vec<_> = topics
-        .flat_map(|(topic, numbers)| numbers.iter().map(|it| TopicPartition::new(topic, *it)))
+        .flat_map(|(topic, numbers)| numbers.iter().map(|index| TopicPartition::new(topic, *index)))
         .collect();
     all.sort();
     all
 }
 
 impl From<classic::DescribedGroupMember> for Member {
-    fn from(it: classic::DescribedGroupMember) -> Self {
-        let id = it.member_id;
-        let instance_id = it.group_instance_id;
-        let client_id = it.client_id;
-        let host = it.client_host;
-        Self { id, instance_id, client_id, host, assigned: assigned(it.member_assignment), ..Self::default() }
+    fn from(member: classic::DescribedGroupMember) -> Self {
+        let id = member.member_id;
+        let instance_id = member.group_instance_id;
+        let client_id = member.client_id;
+        let host = member.client_host;
+        Self {
+            id,
+            instance_id,
+            client_id,
+            host,
+            assigned: assigned(member.member_assignment),
+            ..Self::default()
+        }
     }
 }
 
 impl From<modern::Member> for Member {
-    fn from(it: modern::Member) -> Self {
-        let listed =
-            |it: &Assignment| sorted(it.topic_partitions.iter().map(|it| (&it.topic_name, &it.partitions)));
-        let assigned = listed(&it.assignment);
-        let target = listed(&it.target_assignment);
-        let epoch = Some(it.member_epoch);
-        let id = it.member_id;
-        let instance_id = it.instance_id;
-        let client_id = it.client_id;
-        let host = it.client_host;
+    fn from(member: modern::Member) -> Self {
+        let partitions_of = |assignment: &Assignment| {
+            sorted(assignment.topic_partitions.iter().map(|topic| (&topic.topic_name, &topic.partitions)))
+        };
+        let assigned = partitions_of(&member.assignment);
+        let target = partitions_of(&member.target_assignment);
+        let epoch = Some(member.member_epoch);
+        let id = member.member_id;
+        let instance_id = member.instance_id;
+        let client_id = member.client_id;
+        let host = member.client_host;
         Self { id, instance_id, client_id, host, epoch, assigned, target }
     }
 }
@@ -115,9 +123,9 @@ impl Client {
         let mut all = BTreeMap::new();
         for node in self.cluster(false).await?.1 {
             let listed = self.retry(async || {
-                let answer =
+                let response =
                     self.call(&node.address(), &ListGroupsRequest::default(), Duration::ZERO).await?;
-                Ok(check(answer.error_code, None).map(|()| answer.groups)?)
+                Ok(check(response.error_code, None).map(|()| response.groups)?)
             });
             all.extend(listed.await?.into_iter().map(|group| (group.group_id.clone(), group)));
         }
@@ -132,11 +140,17 @@ impl Client {
 
     pub(super) async fn find_coordinator(&self, key: &Str, key_type: i8) -> Result<Node> {
         self.retry(async || {
-            let found = self
+            let response = self
                 .ask_once(&FindCoordinatorRequest { key: key.clone(), key_type, ..Default::default() })
                 .await?;
-            check(found.error_code, found.error_message.as_ref())?;
-            Ok(Node { id: found.node_id, host: found.host, port: found.port, rack: None, is_fenced: false })
+            check(response.error_code, response.error_message.as_ref())?;
+            Ok(Node {
+                id: response.node_id,
+                host: response.host,
+                port: response.port,
+                rack: None,
+                is_fenced: false,
+            })
         })
         .await
     }
@@ -149,18 +163,18 @@ impl Client {
         request: &R,
         code: fn(&R::Response) -> i16,
     ) -> Result<R::Response> {
-        let passing = [
+        let retriable = [
             ErrorCode::NotCoordinator,
             ErrorCode::CoordinatorNotAvailable,
             ErrorCode::CoordinatorLoadInProgress,
         ];
 
         self.retry(async || {
-            let answer =
+            let response =
                 self.call(&self.coordinator(group).await?.address(), request, Duration::ZERO).await?;
-            match check(code(&answer), None) {
-                Err(refusal) if passing.contains(&refusal.code) => Err(refusal.into()),
-                _ => Ok(answer),
+            match check(code(&response), None) {
+                Err(error) if retriable.contains(&error.code) => Err(error.into()),
+                _ => Ok(response),
             }
         })
         .await
@@ -180,56 +194,62 @@ impl Client {
 
     async fn modern_group(&self, id: &Str) -> Result<Group> {
         let request = ConsumerGroupDescribeRequest { group_ids: vec![id.clone()], ..Default::default() };
-        let mut answer =
-            self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
-        let found = answer.groups.pop().unwrap_or_default();
-        check(found.error_code, found.error_message.as_ref())?;
+        let mut reply = self
+            .ask_coordinator(id, &request, |response| {
+                response.groups.first().map_or(0, |group| group.error_code)
+            })
+            .await?;
+        let description = reply.groups.pop().unwrap_or_default();
+        check(description.error_code, description.error_message.as_ref())?;
 
         Ok(Group {
             id: id.clone(),
             coordinator: self.coordinator(id).await?,
-            state: found.group_state,
-            assignor: found.assignor_name,
-            epochs: Some((found.group_epoch, found.assignment_epoch)),
-            members: found.members.into_iter().map(Member::from).collect(),
+            state: description.group_state,
+            assignor: description.assignor_name,
+            epochs: Some((description.group_epoch, description.assignment_epoch)),
+            members: description.members.into_iter().map(Member::from).collect(),
         })
     }
 
     async fn classic_group(&self, id: &Str) -> Result<Group> {
         let request = DescribeGroupsRequest { groups: vec![id.clone()], ..Default::default() };
-        let mut answer =
-            self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
-        let found = answer.groups.pop().unwrap_or_default();
-        check(found.error_code, found.error_message.as_ref())?;
+        let mut reply = self
+            .ask_coordinator(id, &request, |response| {
+                response.groups.first().map_or(0, |group| group.error_code)
+            })
+            .await?;
+        let description = reply.groups.pop().unwrap_or_default();
+        check(description.error_code, description.error_message.as_ref())?;
 
-        if found.group_state == "Dead" {
+        if description.group_state == "Dead" {
             return Err(Refusal::saying(ErrorCode::GroupIdNotFound, format!("Group {id} not found.")).into());
         }
-        if !matches!(&*found.protocol_type, "" | "consumer") {
+        if !matches!(&*description.protocol_type, "" | "consumer") {
             let message =
-                format!("group {id} is not a consumer group: its protocol is {}", found.protocol_type);
+                format!("group {id} is not a consumer group: its protocol is {}", description.protocol_type);
             return Err(Refusal::saying(ErrorCode::InconsistentGroupProtocol, message).into());
         }
 
         Ok(Group {
             id: id.clone(),
             coordinator: self.coordinator(id).await?,
-            state: found.group_state,
-            assignor: found.protocol_data,
+            state: description.group_state,
+            assignor: description.protocol_data,
             epochs: None,
-            members: found.members.into_iter().map(Member::from).collect(),
+            members: description.members.into_iter().map(Member::from).collect(),
         })
     }
 
     /// Fetches all committed offsets of a group.
     pub async fn committed(&self, group: &Str) -> Result<BTreeMap<TopicPartition, Committed>> {
         let request = OffsetFetchRequest { group_id: group.clone(), topics: None, ..Default::default() };
-        let answer = self.ask_coordinator(group, &request, |it| it.error_code).await?;
-        check(answer.error_code, None)?;
+        let response = self.ask_coordinator(group, &request, |it| it.error_code).await?;
+        check(response.error_code, None)?;
 
         let mut all = BTreeMap::new();
-        for topic in answer.topics {
-            for it in topic.partitions.iter().filter(|it| it.committed_offset >= 0) {
+        for topic in response.topics {
+            for it in topic.partitions.iter().filter(|partition| partition.committed_offset >= 0) {
                 let leader_epoch = Some(it.committed_leader_epoch).filter(|epoch| *epoch >= 0);
                 let committed = Committed { offset: it.committed_offset, leader_epoch };
                 all.insert(TopicPartition::new(&topic.name, it.partition_index), committed);
@@ -242,20 +262,25 @@ impl Client {
     /// Commits offsets. `template` identifies the group and, unless the group is empty, the member.
     pub async fn commit(
         &self,
-        who: OffsetCommitRequest,
+        template: OffsetCommitRequest,
         offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<()> {
-        let entry = |it: &TopicPartition, committed_offset| OffsetCommitRequestPartition {
-            partition_index: it.partition,
+        let entry = |partition: &TopicPartition, committed_offset| OffsetCommitRequestPartition {
+            partition_index: partition.partition,
             committed_offset,
             ..Default::default()
         };
         let topic = |name, partitions| OffsetCommitRequestTopic { name, partitions, ..Default::default() };
-        let topics = by_topic(offsets.iter().map(|(it, offset)| (it, entry(it, *offset))), topic);
-        let request = OffsetCommitRequest { topics, ..who };
+        let topics =
+            by_topic(offsets.iter().map(|(partition, offset)| (partition, entry(partition, *offset))), topic);
+        let request = OffsetCommitRequest { topics, ..template };
 
-        let code: fn(&<OffsetCommitRequest as Request>::Response) -> i16 = |answer| {
-            let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+        let code: fn(&<OffsetCommitRequest as Request>::Response) -> i16 = |response| {
+            let mut codes = response
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .map(|partition| partition.error_code);
             codes.find(|code| *code != 0).unwrap_or_default()
         };
         Ok(check(code(&self.ask_coordinator(&request.group_id, &request, code).await?), None)?)

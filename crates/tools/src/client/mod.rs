@@ -86,8 +86,8 @@ pub struct Client {
 fn forwarded(properties: &Properties) -> Result<BTreeMap<String, String>, PropertyError> {
     const KEY: &str = "ottla.forwarded.addresses";
     let pair = |text: &str| {
-        let (advertised, reached) = text.split_once('=')?;
-        Some((host_and_port(advertised)?, host_and_port(reached)?))
+        let (advertised, target) = text.split_once('=')?;
+        Some((host_and_port(advertised)?, host_and_port(target)?))
     };
     let pairs: Option<_> = properties.list(KEY).map(pair).collect();
     pairs.ok_or_else(|| PropertyError::value(KEY, "must be a comma-separated list of HOST:PORT=HOST:PORT"))
@@ -130,13 +130,13 @@ impl Client {
 
     /// Returns a connection for exclusive use, from the pool if possible.
     pub async fn connect(&self, address: &str) -> Result<Connection> {
-        let at = self.idle.borrow().iter().position(|(known, _)| known == address);
-        if let Some(at) = at {
-            return Ok(self.idle.borrow_mut().swap_remove(at).1);
+        let index = self.idle.borrow().iter().position(|(known, _)| known == address);
+        if let Some(index) = index {
+            return Ok(self.idle.borrow_mut().swap_remove(index).1);
         }
 
-        let reached = self.forwarded.get(address).map_or(address, String::as_str);
-        let mut connection = Connection::open(reached, self.options.clone()).await?;
+        let target = self.forwarded.get(address).map_or(address, String::as_str);
+        let mut connection = Connection::open(target, self.options.clone()).await?;
         NEWEST.iter().for_each(|(api, version)| connection.limit_version(*api, *version));
         Ok(connection)
     }
@@ -146,20 +146,20 @@ impl Client {
         let mut connection = self.connect(address).await?;
         connection.set_deadline(self.options.deadline + wait);
 
-        let answer = connection.send(request).await;
-        if answer.as_ref().err().is_none_or(CallError::is_harmless) {
+        let response = connection.send(request).await;
+        if response.as_ref().err().is_none_or(CallError::is_harmless) {
             self.idle.borrow_mut().push((address.to_owned(), connection));
         }
-        Ok(answer?)
+        Ok(response?)
     }
 
     /// Repeats `attempt` until it succeeds, fails with a non-retriable error, or times out.
     pub async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
         let end = Instant::now() + self.patience;
-        let mut last = None;
+        let mut last_error = None;
         while let Ok(outcome) = timeout_at(end, attempt()).await {
             match outcome {
-                Err(error) if error.may_pass() => self.warn(last.insert(error)),
+                Err(error) if error.may_pass() => self.warn(last_error.insert(error)),
                 outcome => return outcome,
             }
             if timeout_at(end, sleep(self.backoff)).await.is_err() {
@@ -169,7 +169,7 @@ impl Client {
 
         Err(ClientError::Late(
             self.patience,
-            last.map_or("no response".to_owned(), |error| error.to_string()),
+            last_error.map_or("no response".to_owned(), |error| error.to_string()),
         ))
     }
 
@@ -209,8 +209,8 @@ impl Client {
 
     /// Returns the cluster ID and the nodes.
     pub async fn cluster(&self, with_fenced: bool) -> Result<(Str, Vec<Node>)> {
-        let answer = self.retry(async || self.learn_nodes(with_fenced).await).await?;
-        Ok((answer.cluster_id, self.nodes.borrow().values().cloned().collect()))
+        let response = self.retry(async || self.learn_nodes(with_fenced).await).await?;
+        Ok((response.cluster_id, self.nodes.borrow().values().cloned().collect()))
     }
 
     /// Returns a node's address from the cached metadata.
@@ -222,17 +222,17 @@ impl Client {
     async fn learn_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
         let endpoint_type = if self.to_controllers { 2 } else { 1 };
         let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
-        let mut answer = self.call_any(&request).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
+        let mut response = self.call_any(&request).await?;
+        check(response.error_code, response.error_message.as_ref())?;
 
-        self.note_nodes(answer.brokers.drain(..).map(|it| Node {
-            id: it.broker_id,
-            host: it.host,
-            port: it.port,
-            rack: it.rack,
-            is_fenced: it.is_fenced,
+        self.note_nodes(response.brokers.drain(..).map(|broker| Node {
+            id: broker.broker_id,
+            host: broker.host,
+            port: broker.port,
+            rack: broker.rack,
+            is_fenced: broker.is_fenced,
         }));
-        Ok(answer)
+        Ok(response)
     }
 
     fn note_nodes(&self, nodes: impl Iterator<Item = Node>) {
@@ -245,11 +245,11 @@ impl Client {
         let known: Vec<_> = self.nodes.borrow().values().map(Node::address).collect();
         let address = self.bootstrap.iter().chain(&known).cycle().nth(self.turn.get());
 
-        let answer = self.call(address.map_or("", String::as_str), request, Duration::ZERO).await;
-        if answer.as_ref().is_err_and(ClientError::may_pass) {
+        let response = self.call(address.map_or("", String::as_str), request, Duration::ZERO).await;
+        if response.as_ref().is_err_and(ClientError::may_pass) {
             self.turn.set((self.turn.get() + 1) % (self.bootstrap.len() + known.len()));
         }
-        answer
+        response
     }
 }
 
@@ -265,9 +265,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_read_as_people_write_them() {
-        let read = ["a:1", "SSL://a:1", ":1", "[::1]:1", "a", "a:70000"].map(host_and_port);
+    fn parses_common_address_formats() {
+        let parsed = ["a:1", "SSL://a:1", ":1", "[::1]:1", "a", "a:70000"].map(host_and_port);
         let expected = [Some("a:1"), Some("a:1"), Some("localhost:1"), Some("[::1]:1"), None, None];
-        assert_eq!(read.each_ref().map(Option::as_deref), expected);
+        assert_eq!(parsed.each_ref().map(Option::as_deref), expected);
     }
 }

@@ -38,16 +38,15 @@ impl Client {
             topics: None,
             ..Default::default()
         };
-        let answer = self.ask(&request).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
+        let response = self.ask(&request).await?;
+        check(response.error_code, response.error_message.as_ref())?;
 
         let mut all = BTreeMap::new();
-        for topic in answer.topics {
+        for topic in response.topics {
             all.extend(
-                topic
-                    .partitions
-                    .into_iter()
-                    .map(|it| (TopicPartition::new(&topic.name, it.partition_index), it)),
+                topic.partitions.into_iter().map(|partition| {
+                    (TopicPartition::new(&topic.name, partition.partition_index), partition)
+                }),
             );
         }
 
@@ -56,12 +55,12 @@ impl Client {
 
     /// Describes a broker's log directories, sorted by path.
     pub async fn log_dirs(&self, broker: i32) -> Result<Vec<DescribeLogDirsResult>> {
-        let mut answer =
+        let mut response =
             self.ask_node(broker, &DescribeLogDirsRequest { topics: None, ..Default::default() }).await?;
-        check(answer.error_code, None)?;
+        check(response.error_code, None)?;
 
-        answer.results.sort_by(|one, other| one.log_dir.cmp(&other.log_dir));
-        Ok(answer.results)
+        response.results.sort_by(|one, other| one.log_dir.cmp(&other.log_dir));
+        Ok(response.results)
     }
 
     /// Returns the log directories of the replicas on `brokers`. Skips brokers that are down.
@@ -69,16 +68,16 @@ impl Client {
         let mut all = BTreeMap::<_, Places>::new();
         for node in self.cluster(false).await?.1.iter().filter(|node| brokers.contains(&node.id)) {
             for directory in self.log_dirs(node.id).await? {
-                for (topic, it) in directory
+                for (topic, partition) in directory
                     .topics
                     .iter()
-                    .flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
+                    .flat_map(|topic| topic.partitions.iter().map(move |partition| (topic, partition)))
                 {
-                    let places = all
-                        .entry(Replica(node.id, TopicPartition::new(&topic.name, it.partition_index)))
+                    let dirs = all
+                        .entry(Replica(node.id, TopicPartition::new(&topic.name, partition.partition_index)))
                         .or_default();
-                    let place = if it.is_future_key { &mut places.future } else { &mut places.current };
-                    *place = Some(directory.log_dir.clone());
+                    let slot = if partition.is_future_key { &mut dirs.future } else { &mut dirs.current };
+                    *slot = Some(directory.log_dir.clone());
                 }
             }
         }

@@ -30,10 +30,10 @@ impl Client {
         timestamp: i64,
         read_committed: bool,
     ) -> Result<Offsets> {
-        let asked = partitions.into_iter().map(|it| (it.clone(), timestamp)).collect();
-        self.ask_leaders(&asked, async |address, asked| {
-            let entry = |it: &TopicPartition| ListOffsetsPartition {
-                partition_index: it.partition,
+        let requested = partitions.into_iter().map(|partition| (partition.clone(), timestamp)).collect();
+        self.ask_leaders(&requested, async |address, requested| {
+            let entry = |partition: &TopicPartition| ListOffsetsPartition {
+                partition_index: partition.partition,
                 timestamp,
                 ..Default::default()
             };
@@ -41,19 +41,19 @@ impl Client {
             let request = ListOffsetsRequest {
                 replica_id: -1,
                 isolation_level: read_committed.into(),
-                topics: by_topic(asked.keys().map(|it| (it, entry(it))), topic),
+                topics: by_topic(requested.keys().map(|partition| (partition, entry(partition))), topic),
                 timeout_ms: self.timeout_ms(),
                 ..Default::default()
             };
 
-            let mut found = Offsets::new();
+            let mut results = Offsets::new();
             for topic in self.call(address, &request, Duration::ZERO).await?.topics {
-                for it in topic.partitions {
-                    let offset = check(it.error_code, None).map(|()| it.offset);
-                    found.insert(TopicPartition::new(&topic.name, it.partition_index), offset);
+                for partition in topic.partitions {
+                    let offset = check(partition.error_code, None).map(|()| partition.offset);
+                    results.insert(TopicPartition::new(&topic.name, partition.partition_index), offset);
                 }
             }
-            Ok(found)
+            Ok(results)
         })
         .await
     }
@@ -67,31 +67,34 @@ impl Client {
         self.offsets_at(partitions, timestamp, false)
             .await?
             .into_iter()
-            .map(|(it, offset)| Ok((it, offset?)))
+            .map(|(partition, offset)| Ok((partition, offset?)))
             .collect()
     }
 
     /// Deletes the records before these offsets. Returns the new log start offsets.
     pub async fn delete_records(&self, before: &Asked) -> Result<Offsets> {
-        self.ask_leaders(before, async |address, asked| {
-            let entry = |it: &TopicPartition, offset| DeleteRecordsPartition {
-                partition_index: it.partition,
+        self.ask_leaders(before, async |address, requested| {
+            let entry = |partition: &TopicPartition, offset| DeleteRecordsPartition {
+                partition_index: partition.partition,
                 offset,
                 ..Default::default()
             };
             let topic = |name, partitions| DeleteRecordsTopic { name, partitions, ..Default::default() };
-            let topics = by_topic(asked.iter().map(|(it, offset)| (it, entry(it, *offset))), topic);
+            let topics = by_topic(
+                requested.iter().map(|(partition, offset)| (partition, entry(partition, *offset))),
+                topic,
+            );
             let request =
                 DeleteRecordsRequest { topics, timeout_ms: self.timeout_ms(), ..Default::default() };
 
-            let mut found = Offsets::new();
+            let mut results = Offsets::new();
             for topic in self.call(address, &request, Duration::ZERO).await?.topics {
-                for it in topic.partitions {
-                    let start = check(it.error_code, None).map(|()| it.low_watermark);
-                    found.insert(TopicPartition::new(&topic.name, it.partition_index), start);
+                for result in topic.partitions {
+                    let start = check(result.error_code, None).map(|()| result.low_watermark);
+                    results.insert(TopicPartition::new(&topic.name, result.partition_index), start);
                 }
             }
-            Ok(found)
+            Ok(results)
         })
         .await
     }
@@ -100,57 +103,63 @@ impl Client {
     /// timeout, these partitions keep their last error.
     async fn ask_leaders(
         &self,
-        asked: &Asked,
-        ask: impl AsyncFn(&str, &Asked) -> Result<Offsets>,
+        requested: &Asked,
+        send: impl AsyncFn(&str, &Asked) -> Result<Offsets>,
     ) -> Result<Offsets> {
-        let found = RefCell::new(Offsets::new());
-        let open = || -> Asked {
-            let is_open = |it: &TopicPartition| {
-                found.borrow().get(it).is_none_or(|it| it.as_ref().is_err_and(may_change))
+        let results = RefCell::new(Offsets::new());
+        let pending = || -> Asked {
+            let is_pending = |partition: &TopicPartition| {
+                results.borrow().get(partition).is_none_or(|result| result.as_ref().is_err_and(may_change))
             };
-            asked.iter().filter(|(it, _)| is_open(it)).map(|(it, number)| (it.clone(), *number)).collect()
+            requested
+                .iter()
+                .filter(|(partition, _)| is_pending(partition))
+                .map(|(partition, number)| (partition.clone(), *number))
+                .collect()
         };
 
         let round = async || {
-            let (led, refused) = self.by_leader(open()).await?;
-            found.borrow_mut().extend(refused);
+            let (by_leader, errors) = self.by_leader(pending()).await?;
+            results.borrow_mut().extend(errors);
 
-            let answers =
-                futures::future::join_all(led.iter().map(|(address, asked)| ask(address, asked))).await;
-            let (answers, failures): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
-            found.borrow_mut().extend(answers.into_iter().flatten().flatten());
+            let responses = futures::future::join_all(
+                by_leader.iter().map(|(address, requested)| send(address, requested)),
+            )
+            .await;
+            let (responses, failures): (Vec<_>, Vec<_>) = responses.into_iter().partition(Result::is_ok);
+            results.borrow_mut().extend(responses.into_iter().flatten().flatten());
             failures.into_iter().try_for_each(|failure| failure.map(drop))?;
 
-            if open().is_empty() { Ok(()) } else { Err(Refusal::of(ErrorCode::LeaderNotAvailable).into()) }
+            if pending().is_empty() { Ok(()) } else { Err(Refusal::of(ErrorCode::LeaderNotAvailable).into()) }
         };
 
         match self.retry(round).await {
-            Err(ClientError::Late(..)) if found.borrow().len() == asked.len() => Ok(found.take()),
-            outcome => outcome.map(|()| found.take()),
+            Err(ClientError::Late(..)) if results.borrow().len() == requested.len() => Ok(results.take()),
+            outcome => outcome.map(|()| results.take()),
         }
     }
 
     /// Groups partitions by leader address. Also returns an error for each partition without a leader.
-    async fn by_leader(&self, asked: Asked) -> Result<(BTreeMap<String, Asked>, Offsets)> {
-        let mut led = BTreeMap::<_, Asked>::new();
-        let mut refused = Offsets::new();
+    async fn by_leader(&self, requested: Asked) -> Result<(BTreeMap<String, Asked>, Offsets)> {
+        let mut by_leader = BTreeMap::<_, Asked>::new();
+        let mut errors = Offsets::new();
         for ((name, partition), number) in
-            self.partitions(asked.keys()).await?.into_iter().zip(asked.values())
+            self.partitions(requested.keys()).await?.into_iter().zip(requested.values())
         {
-            let address = partition.map(|it| it.leader.and_then(|leader| self.address_of(leader).ok()));
-            match address.and_then(|it| it.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))) {
-                Ok(address) => drop(led.entry(address).or_default().insert(name, *number)),
-                Err(refusal) => drop(refused.insert(name, Err(refusal))),
+            let address =
+                partition.map(|partition| partition.leader.and_then(|leader| self.address_of(leader).ok()));
+            match address.and_then(|address| address.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))) {
+                Ok(address) => drop(by_leader.entry(address).or_default().insert(name, *number)),
+                Err(error) => drop(errors.insert(name, Err(error))),
             }
         }
 
-        Ok((led, refused))
+        Ok((by_leader, errors))
     }
 }
 
 /// A partition that is missing from the metadata is not retried. The same error code from a leader only means
 /// that the leader lags behind, and comes without a message.
-fn may_change(refusal: &Refusal) -> bool {
-    refusal.code.is_retriable()
-        && (refusal.code != ErrorCode::UnknownTopicOrPartition || refusal.message.is_none())
+fn may_change(error: &Refusal) -> bool {
+    error.code.is_retriable() && (error.code != ErrorCode::UnknownTopicOrPartition || error.message.is_none())
 }

@@ -32,10 +32,10 @@ pub(super) fn of(properties: &Properties) -> Result<Security> {
 }
 
 fn login(properties: &Properties) -> Result<Login> {
-    let mechanisms =
-        [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512].map(|it| (it.name(), it));
-    let named = properties.text("sasl.mechanism");
-    named.ok_or_else(|| {
+    let mechanisms = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512]
+        .map(|mechanism| (mechanism.name(), mechanism));
+    let configured = properties.text("sasl.mechanism");
+    configured.ok_or_else(|| {
         PropertyError::value(
             "sasl.mechanism",
             "is not set, and the default, GSSAPI, is not supported: set it to PLAIN, SCRAM-SHA-256 or \
@@ -44,11 +44,11 @@ fn login(properties: &Properties) -> Result<Login> {
     })?;
     let mechanism = properties.choice("sasl.mechanism", &mechanisms)?;
 
-    let wrong = |reason: String| PropertyError::value("sasl.jaas.config", reason);
-    let mut options = login_module(properties).map_err(wrong)?.options;
-    let is_token = options.get("tokenauth").is_some_and(|it| it.eq_ignore_ascii_case("true"));
+    let invalid = |reason: String| PropertyError::value("sasl.jaas.config", reason);
+    let mut options = login_module(properties).map_err(invalid)?.options;
+    let is_token = options.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let mut option =
-        |name: &str| options.remove(name).ok_or_else(|| wrong(format!("is missing {name}=\"...\"")));
+        |name: &str| options.remove(name).ok_or_else(|| invalid(format!("is missing {name}=\"...\"")));
     Ok(Login { mechanism, user: option("username")?, password: option("password")?, is_token })
 }
 
@@ -84,12 +84,12 @@ fn tls(properties: &Properties) -> Result<ClientConfig> {
         return Ok(config.with_no_client_auth());
     }
 
-    let own = OwnKeys::new(keystore, PeerRole::Client, &provider, UnixTime::now())
+    let keys = OwnKeys::new(keystore, PeerRole::Client, &provider, UnixTime::now())
         .map_err(|error| PropertyError::value("ssl.keystore.location", format!("cannot be used: {error}")))?;
-    if let Some(warning) = own.ambiguity() {
+    if let Some(warning) = keys.ambiguity() {
         eprintln!("ssl.keystore.location {warning}");
     }
-    Ok(config.with_client_cert_resolver(Arc::new(own)))
+    Ok(config.with_client_cert_resolver(Arc::new(keys)))
 }
 
 /// Loads a keystore or truststore from the file in `PREFIX.location`, or from the PEM text in the `inline`

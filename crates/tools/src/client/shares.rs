@@ -30,13 +30,14 @@ pub struct ShareStart {
 }
 
 impl From<share_group_describe_response::Member> for Member {
-    fn from(it: share_group_describe_response::Member) -> Self {
-        let assigned =
-            sorted(it.assignment.topic_partitions.iter().map(|it| (&it.topic_name, &it.partitions)));
-        let id = it.member_id;
-        let client_id = it.client_id;
-        let host = it.client_host;
-        let epoch = Some(it.member_epoch);
+    fn from(member: share_group_describe_response::Member) -> Self {
+        let assigned = sorted(
+            member.assignment.topic_partitions.iter().map(|topic| (&topic.topic_name, &topic.partitions)),
+        );
+        let id = member.member_id;
+        let client_id = member.client_id;
+        let host = member.client_host;
+        let epoch = Some(member.member_epoch);
         Self { id, client_id, host, epoch, assigned, ..Self::default() }
     }
 }
@@ -45,19 +46,22 @@ impl Client {
     /// Describes a share group. Fails with `GroupIdNotFound` if it does not exist.
     pub async fn share_group(&self, id: &Str) -> Result<Group> {
         let request = ShareGroupDescribeRequest { group_ids: vec![id.clone()], ..Default::default() };
-        let mut answer =
-            self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
-        let found = answer.groups.pop().unwrap_or_default();
-        check(found.error_code, found.error_message.as_ref())?;
+        let mut response = self
+            .ask_coordinator(id, &request, |response| {
+                response.groups.first().map_or(0, |group| group.error_code)
+            })
+            .await?;
+        let group = response.groups.pop().unwrap_or_default();
+        check(group.error_code, group.error_message.as_ref())?;
 
-        let mut members: Vec<_> = found.members.into_iter().map(Member::from).collect();
+        let mut members: Vec<_> = group.members.into_iter().map(Member::from).collect();
         members.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(Group {
             id: id.clone(),
             coordinator: self.coordinator(id).await?,
-            state: found.group_state,
-            assignor: found.assignor_name,
-            epochs: Some((found.group_epoch, found.assignment_epoch)),
+            state: group.group_state,
+            assignor: group.assignor_name,
+            epochs: Some((group.group_epoch, group.assignment_epoch)),
             members,
         })
     }
@@ -66,26 +70,29 @@ impl Client {
     pub async fn share_starts(&self, id: &Str) -> Result<BTreeMap<TopicPartition, ShareStart>> {
         let groups = vec![AskedGroup { group_id: id.clone(), topics: None, ..Default::default() }];
         let request = DescribeShareGroupOffsetsRequest { groups, ..Default::default() };
-        let mut answer =
-            self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
-        let found = answer.groups.pop().unwrap_or_default();
-        check(found.error_code, found.error_message.as_ref())?;
+        let mut response = self
+            .ask_coordinator(id, &request, |response| {
+                response.groups.first().map_or(0, |group| group.error_code)
+            })
+            .await?;
+        let group = response.groups.pop().unwrap_or_default();
+        check(group.error_code, group.error_message.as_ref())?;
 
         let mut all = BTreeMap::new();
-        for topic in found.topics {
-            for it in topic.partitions {
-                let partition = TopicPartition::new(&topic.topic_name, it.partition_index);
+        for topic in group.topics {
+            for result in topic.partitions {
+                let partition = TopicPartition::new(&topic.topic_name, result.partition_index);
                 let start = ShareStart {
-                    offset: Some(it.start_offset),
-                    leader_epoch: Some(it.leader_epoch).filter(|epoch| *epoch >= 0),
-                    lag: Some(it.lag).filter(|lag| *lag >= 0),
+                    offset: Some(result.start_offset),
+                    leader_epoch: Some(result.leader_epoch).filter(|epoch| *epoch >= 0),
+                    lag: Some(result.lag).filter(|lag| *lag >= 0),
                 };
-                let start = if it.start_offset < 0 { ShareStart::default() } else { start };
-                match check(it.error_code, it.error_message.as_ref()) {
+                let start = if result.start_offset < 0 { ShareStart::default() } else { start };
+                match check(result.error_code, result.error_message.as_ref()) {
                     Ok(()) => drop(all.insert(partition, start)),
-                    Err(refusal) => eprintln!(
+                    Err(error) => eprintln!(
                         "WARN skipping {partition} of group {id}, because its start offset cannot be \
-                         read: {refusal}"
+                         read: {error}"
                     ),
                 }
             }
@@ -96,19 +103,21 @@ impl Client {
 
     /// Sets the start offsets of an empty share group, which resets its delivery state.
     pub async fn move_share_starts(&self, id: &Str, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
-        let entry = |it: &TopicPartition, start_offset| AlteredPartition {
-            partition_index: it.partition,
+        let entry = |partition: &TopicPartition, start_offset| AlteredPartition {
+            partition_index: partition.partition,
             start_offset,
             ..Default::default()
         };
         let topic = |topic_name, partitions| AlteredTopic { topic_name, partitions, ..Default::default() };
-        let topics = by_topic(offsets.iter().map(|(it, offset)| (it, entry(it, *offset))), topic);
+        let topics =
+            by_topic(offsets.iter().map(|(partition, offset)| (partition, entry(partition, *offset))), topic);
         let request = AlterShareGroupOffsetsRequest { group_id: id.clone(), topics, ..Default::default() };
 
-        let answer = self.ask_coordinator(id, &request, |it| it.error_code).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        Ok(partitions.try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
+        let response = self.ask_coordinator(id, &request, |response| response.error_code).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        Ok(partitions
+            .try_for_each(|partition| check(partition.error_code, partition.error_message.as_ref()))?)
     }
 
     /// Deletes an empty share group's offsets for these topics. Returns the result for each topic.
@@ -117,16 +126,19 @@ impl Client {
         id: &Str,
         topics: &[Str],
     ) -> Result<Vec<(Str, Result<(), Refusal>)>> {
-        let topics = topics.iter().map(|it| DeletedTopic { topic_name: it.clone(), ..Default::default() });
+        let topics =
+            topics.iter().map(|topic| DeletedTopic { topic_name: topic.clone(), ..Default::default() });
         let request = DeleteShareGroupOffsetsRequest {
             group_id: id.clone(),
             topics: topics.collect(),
             ..Default::default()
         };
 
-        let answer = self.ask_coordinator(id, &request, |it| it.error_code).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
-        let results = answer.responses.into_iter();
-        Ok(results.map(|it| (it.topic_name, check(it.error_code, it.error_message.as_ref()))).collect())
+        let response = self.ask_coordinator(id, &request, |response| response.error_code).await?;
+        check(response.error_code, response.error_message.as_ref())?;
+        let results = response.responses.into_iter();
+        Ok(results
+            .map(|topic| (topic.topic_name, check(topic.error_code, topic.error_message.as_ref())))
+            .collect())
     }
 }

@@ -48,11 +48,11 @@ impl Topic {
 
     fn of(topic: MetadataResponseTopic) -> (Str, Result<Self, Refusal>) {
         let name = topic.name.unwrap_or_default();
-        let partition = |it: MetadataResponsePartition| {
-            let leader = leader(it.leader_id);
-            let replicas = it.replica_nodes;
-            let isr = it.isr_nodes;
-            (it.partition_index, Partition { leader, replicas, isr, elr: None, last_known_elr: None })
+        let partition = |metadata: MetadataResponsePartition| {
+            let leader = leader(metadata.leader_id);
+            let replicas = metadata.replica_nodes;
+            let isr = metadata.isr_nodes;
+            (metadata.partition_index, Partition { leader, replicas, isr, elr: None, last_known_elr: None })
         };
         let partitions = topic.partitions.into_iter().map(partition).collect();
 
@@ -68,16 +68,16 @@ fn leader(id: i32) -> Option<i32> {
 }
 
 fn check_topic(name: &str, code: i16) -> Result<(), Refusal> {
-    check(code, None).map_err(|refusal| Refusal::saying(refusal.code, format!("topic {name}: {refusal}")))
+    check(code, None).map_err(|error| Refusal::saying(error.code, format!("topic {name}: {error}")))
 }
 
-fn described(it: DescribeTopicPartitionsResponsePartition) -> (i32, Partition) {
-    let leader = leader(it.leader_id);
-    let replicas = it.replica_nodes;
-    let isr = it.isr_nodes;
-    let elr = it.eligible_leader_replicas;
-    let last_known_elr = it.last_known_elr;
-    (it.partition_index, Partition { leader, replicas, isr, elr, last_known_elr })
+fn described(partition: DescribeTopicPartitionsResponsePartition) -> (i32, Partition) {
+    let leader = leader(partition.leader_id);
+    let replicas = partition.replica_nodes;
+    let isr = partition.isr_nodes;
+    let elr = partition.eligible_leader_replicas;
+    let last_known_elr = partition.last_known_elr;
+    (partition.partition_index, Partition { leader, replicas, isr, elr, last_known_elr })
 }
 
 impl Client {
@@ -89,18 +89,18 @@ impl Client {
     ) -> Result<BTreeMap<Str, Result<Topic, Refusal>>> {
         let topic = |name: &Str| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
         let topics = names.map(|names| names.iter().map(topic).collect());
-        let answer = self
+        let response = self
             .ask(&MetadataRequest { topics, allow_auto_topic_creation: create, ..Default::default() })
             .await?;
 
-        self.note_nodes(answer.brokers.into_iter().map(|it| Node {
-            id: it.node_id,
-            host: it.host,
-            port: it.port,
-            rack: it.rack,
+        self.note_nodes(response.brokers.into_iter().map(|broker| Node {
+            id: broker.node_id,
+            host: broker.host,
+            port: broker.port,
+            rack: broker.rack,
             is_fenced: false,
         }));
-        Ok(answer.topics.into_iter().map(Topic::of).collect())
+        Ok(response.topics.into_iter().map(Topic::of).collect())
     }
 
     /// Returns all topics that the client is authorized to describe, sorted by name.
@@ -119,34 +119,41 @@ impl Client {
             DeleteTopicsRequest { topic_names, timeout_ms: self.timeout_ms(), ..Default::default() };
         let results = self.ask(&request).await?.responses.into_iter();
         Ok(results
-            .map(|it| (it.name.unwrap_or_default(), check(it.error_code, it.error_message.as_ref())))
+            .map(|result| {
+                (result.name.unwrap_or_default(), check(result.error_code, result.error_message.as_ref()))
+            })
             .collect())
     }
 
     /// Returns the metadata or an error for each partition.
     pub async fn partitions<'a>(
         &self,
-        wanted: impl IntoIterator<Item = &'a TopicPartition> + Clone,
+        requested: impl IntoIterator<Item = &'a TopicPartition> + Clone,
     ) -> Result<BTreeMap<TopicPartition, Result<Partition, Refusal>>> {
-        let mut names: Vec<_> = wanted.clone().into_iter().map(|it| it.topic.clone()).collect();
+        let mut names: Vec<_> =
+            requested.clone().into_iter().map(|partition| partition.topic.clone()).collect();
         names.sort();
         names.dedup();
         let topics = self.metadata(Some(&names), false).await?;
 
-        let find = |it: &TopicPartition| {
-            let topic = topics.get(&it.topic).map(Result::as_ref).transpose().map_err(Clone::clone)?;
+        let find = |partition: &TopicPartition| {
+            let topic = topics.get(&partition.topic).map(Result::as_ref).transpose().map_err(Clone::clone)?;
             let absent = || {
-                Refusal::saying(ErrorCode::UnknownTopicOrPartition, format!("partition {it} does not exist"))
+                Refusal::saying(
+                    ErrorCode::UnknownTopicOrPartition,
+                    format!("partition {partition} does not exist"),
+                )
             };
-            topic.and_then(|topic| topic.partitions.get(&it.partition)).cloned().ok_or_else(absent)
+            topic.and_then(|topic| topic.partitions.get(&partition.partition)).cloned().ok_or_else(absent)
         };
-        Ok(wanted.into_iter().map(|it| (it.clone(), find(it))).collect())
+        Ok(requested.into_iter().map(|partition| (partition.clone(), find(partition))).collect())
     }
 
     /// Fills in the eligible leader replicas, with up to `limit` partitions per response. They stay unknown
     /// if the broker does not support DescribeTopicPartitions.
     pub async fn describe_fully(&self, topics: &mut [Topic], limit: i32) -> Result<()> {
-        let names = topics.iter().map(|it| TopicRequest { name: it.name.clone(), ..Default::default() });
+        let names =
+            topics.iter().map(|topic| TopicRequest { name: topic.name.clone(), ..Default::default() });
         let mut request = DescribeTopicPartitionsRequest {
             topics: names.collect(),
             response_partition_limit: limit,
@@ -155,23 +162,25 @@ impl Client {
 
         // An empty topic list would request all topics.
         while !request.topics.is_empty() {
-            let answer = match self.ask(&request).await {
+            let response = match self.ask(&request).await {
                 Err(error) if error.is_unsupported() => break,
-                answer => answer?,
+                response => response?,
             };
 
-            for found in answer.topics {
-                let name = found.name.unwrap_or_default();
-                check_topic(&name, found.error_code)?;
-                let topic =
-                    topics.binary_search_by_key(&&name, |it| &it.name).ok().and_then(|at| topics.get_mut(at));
+            for result in response.topics {
+                let name = result.name.unwrap_or_default();
+                check_topic(&name, result.error_code)?;
+                let topic = topics
+                    .binary_search_by_key(&&name, |topic| &topic.name)
+                    .ok()
+                    .and_then(|index| topics.get_mut(index));
                 if let Some(topic) = topic {
-                    topic.partitions.extend(found.partitions.into_iter().map(described));
+                    topic.partitions.extend(result.partitions.into_iter().map(described));
                 }
             }
 
-            let Some(next) = answer.next_cursor else { break };
-            request.topics.retain(|it| it.name >= next.topic_name);
+            let Some(next) = response.next_cursor else { break };
+            request.topics.retain(|topic| topic.name >= next.topic_name);
             let topic_name = next.topic_name;
             let partition_index = next.partition_index;
             request.cursor = Some(Cursor { topic_name, partition_index, ..Default::default() });

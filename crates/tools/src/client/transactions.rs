@@ -40,13 +40,13 @@ impl Client {
         let mut all = Vec::new();
         for node in self.cluster(false).await?.1 {
             let listed = self.retry(async || {
-                let answer = self.call(&node.address(), request, Duration::ZERO).await?;
-                Ok(check(answer.error_code, None).map(|()| answer.transaction_states)?)
+                let response = self.call(&node.address(), request, Duration::ZERO).await?;
+                Ok(check(response.error_code, None).map(|()| response.transaction_states)?)
             });
-            all.extend(listed.await?.into_iter().map(|it| (node.id, it)));
+            all.extend(listed.await?.into_iter().map(|transaction| (node.id, transaction)));
         }
 
-        all.sort_by_key(|(node, it)| (*node, it.transactional_id.clone()));
+        all.sort_by_key(|(node, transaction)| (*node, transaction.transactional_id.clone()));
         Ok(all)
     }
 
@@ -56,10 +56,11 @@ impl Client {
             DescribeTransactionsRequest { transactional_ids: vec![id.clone()], ..Default::default() };
 
         self.retry(async || {
-            let (coordinator, mut answer) = self.call_coordinator(id, &request).await?;
-            let found = answer.transaction_states.pop().ok_or(Refusal::of(ErrorCode::UnknownServerError))?;
-            check(found.error_code, None)?;
-            Ok((coordinator, found))
+            let (coordinator, mut response) = self.call_coordinator(id, &request).await?;
+            let transaction =
+                response.transaction_states.pop().ok_or(Refusal::of(ErrorCode::UnknownServerError))?;
+            check(transaction.error_code, None)?;
+            Ok((coordinator, transaction))
         })
         .await
     }
@@ -74,8 +75,8 @@ impl Client {
         };
 
         self.retry(async || {
-            let (_, answer) = self.call_coordinator(id, &request).await?;
-            Ok(check(answer.error_code, None).map(|()| (answer.producer_id, answer.producer_epoch))?)
+            let (_, response) = self.call_coordinator(id, &request).await?;
+            Ok(check(response.error_code, None).map(|()| (response.producer_id, response.producer_epoch))?)
         })
         .await
     }
@@ -95,8 +96,8 @@ impl Client {
         };
 
         self.retry(async || {
-            let (_, answer) = self.call_coordinator(id, &request).await?;
-            Ok(check(answer.error_code, None).map(|()| (answer.producer_id, answer.producer_epoch))?)
+            let (_, response) = self.call_coordinator(id, &request).await?;
+            Ok(check(response.error_code, None).map(|()| (response.producer_id, response.producer_epoch))?)
         })
         .await
     }
@@ -109,11 +110,11 @@ impl Client {
         broker: Option<i32>,
     ) -> Result<BTreeMap<TopicPartition, Vec<ProducerState>>> {
         let mut all = BTreeMap::new();
-        for some in partitions.chunks(AT_ONCE) {
-            all.extend(self.retry(async || self.producers_once(some, broker).await).await??);
+        for chunk in partitions.chunks(AT_ONCE) {
+            all.extend(self.retry(async || self.producers_once(chunk, broker).await).await??);
         }
 
-        all.values_mut().for_each(|producers| producers.sort_by_key(|it| it.producer_id));
+        all.values_mut().for_each(|producers| producers.sort_by_key(|producer| producer.producer_id));
         Ok(all)
     }
 
@@ -139,13 +140,19 @@ impl Client {
         let attempt = async || {
             let leaders = match self.asked_brokers(std::slice::from_ref(partition), None).await? {
                 Ok(leaders) => leaders,
-                Err(refusal) => return Ok(Err(refusal)),
+                Err(error) => return Ok(Err(error)),
             };
 
             for leader in leaders.keys() {
-                let topics =
-                    self.ask_node(*leader, &request).await?.markers.into_iter().flat_map(|it| it.topics);
-                topics.flat_map(|it| it.partitions).try_for_each(|it| check(it.error_code, None))?;
+                let topics = self
+                    .ask_node(*leader, &request)
+                    .await?
+                    .markers
+                    .into_iter()
+                    .flat_map(|marker| marker.topics);
+                topics
+                    .flat_map(|topic| topic.partitions)
+                    .try_for_each(|partition| check(partition.error_code, None))?;
             }
             Ok(Ok(()))
         };
@@ -163,13 +170,13 @@ impl Client {
         partitions: &[TopicPartition],
         broker: Option<i32>,
     ) -> Result<Result<Vec<(TopicPartition, Vec<ProducerState>)>, Refusal>> {
-        let asked = match self.asked_brokers(partitions, broker).await? {
-            Ok(asked) => asked,
-            Err(refusal) => return Ok(Err(refusal)),
+        let by_broker = match self.asked_brokers(partitions, broker).await? {
+            Ok(by_broker) => by_broker,
+            Err(error) => return Ok(Err(error)),
         };
 
-        let mut found = Vec::new();
-        for (node, partitions) in asked {
+        let mut producers = Vec::new();
+        for (node, partitions) in by_broker {
             let topic =
                 |name, partition_indexes| TopicRequest { name, partition_indexes, ..Default::default() };
             let request = DescribeProducersRequest {
@@ -178,17 +185,20 @@ impl Client {
             };
 
             for topic in self.ask_node(node, &request).await?.topics {
-                for it in topic.partitions {
-                    match check(it.error_code, it.error_message.as_ref()) {
-                        Err(refusal) if broker.is_some() => return Ok(Err(refusal)),
+                for result in topic.partitions {
+                    match check(result.error_code, result.error_message.as_ref()) {
+                        Err(error) if broker.is_some() => return Ok(Err(error)),
                         checked => checked?,
                     }
-                    found.push((TopicPartition::new(&topic.name, it.partition_index), it.active_producers));
+                    producers.push((
+                        TopicPartition::new(&topic.name, result.partition_index),
+                        result.active_producers,
+                    ));
                 }
             }
         }
 
-        Ok(Ok(found))
+        Ok(Ok(producers))
     }
 
     /// Groups the partitions by the broker to query: `broker`, or else their leader. The inner error means
@@ -198,17 +208,17 @@ impl Client {
         partitions: &[TopicPartition],
         broker: Option<i32>,
     ) -> Result<Result<BTreeMap<i32, Vec<TopicPartition>>, Refusal>> {
-        let mut asked = BTreeMap::<_, Vec<_>>::new();
+        let mut by_broker = BTreeMap::<_, Vec<_>>::new();
         for (name, partition) in self.partitions(partitions).await? {
             let node = match partition {
                 Ok(partition) => {
                     broker.or(partition.leader).filter(|id| broker.is_some() || self.address_of(*id).is_ok())
                 }
-                Err(refusal) => return Ok(Err(refusal)),
+                Err(error) => return Ok(Err(error)),
             };
-            asked.entry(node.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))?).or_default().push(name);
+            by_broker.entry(node.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))?).or_default().push(name);
         }
 
-        Ok(Ok(asked))
+        Ok(Ok(by_broker))
     }
 }

@@ -59,7 +59,7 @@ impl Tool for Acls {
                 "--resource-pattern-type must be literal or prefixed when adding ACLs"
             );
             demand!(
-                bindings.values().all(|it| !it.is_empty()),
+                bindings.values().all(|entries| !entries.is_empty()),
                 "specify --allow-principal or --deny-principal"
             );
         }
@@ -79,17 +79,17 @@ impl Tool for Acls {
 impl Acls {
     async fn list(&self, client: &Client, out: Output) -> Result<()> {
         let patterns = self.wanted.patterns();
-        let mut found = if patterns.is_empty() { existing(client, None).await? } else { Bindings::new() };
+        let mut bindings = if patterns.is_empty() { existing(client, None).await? } else { Bindings::new() };
         for pattern in &patterns {
-            found.extend(existing(client, Some(pattern)).await?);
+            bindings.extend(existing(client, Some(pattern)).await?);
         }
 
         if self.principal.is_empty() {
-            show(&found, None, out);
+            show(&bindings, None, out);
         }
         for principal in &self.principal {
             out.text(format!("ACLs for principal `{principal}`"));
-            show(&found, Some(principal), out);
+            show(&bindings, Some(principal), out);
         }
         Ok(())
     }
@@ -98,7 +98,7 @@ impl Acls {
 fn show(bindings: &Bindings, principal: Option<&str>, out: Output) {
     for (pattern, entries) in bindings {
         let shown: Vec<_> =
-            entries.iter().filter(|entry| principal.is_none_or(|it| entry.principal == it)).collect();
+            entries.iter().filter(|entry| principal.is_none_or(|name| entry.principal == name)).collect();
         shown.iter().for_each(|entry| out.json(&pattern.json(entry)));
         if !shown.is_empty() {
             out.text(format!("Current ACLs for resource `{pattern}`:\n\t{}\n", joined(shown, "\n\t")));
@@ -108,9 +108,9 @@ fn show(bindings: &Bindings, principal: Option<&str>, out: Output) {
 
 async fn existing(client: &Client, pattern: Option<&Pattern>) -> Result<Bindings> {
     let request = DescribeAclsRequest {
-        resource_type_filter: pattern.map_or(ANY, |it| it.resource_type),
-        resource_name_filter: pattern.map(|it| it.name.clone()),
-        pattern_type_filter: pattern.map_or(ANY, |it| it.pattern_type),
+        resource_type_filter: pattern.map_or(ANY, |pattern| pattern.resource_type),
+        resource_name_filter: pattern.map(|pattern| pattern.name.clone()),
+        pattern_type_filter: pattern.map_or(ANY, |pattern| pattern.pattern_type),
         principal_filter: None,
         host_filter: None,
         operation: ANY,
@@ -118,20 +118,20 @@ async fn existing(client: &Client, pattern: Option<&Pattern>) -> Result<Bindings
         ..Default::default()
     };
 
-    let answer = client.ask(&request).await?;
-    check(answer.error_code, answer.error_message.as_ref())?;
+    let response = client.ask(&request).await?;
+    check(response.error_code, response.error_message.as_ref())?;
 
-    let bindings = answer.resources.into_iter().map(|it| {
+    let bindings = response.resources.into_iter().map(|resource| {
         let pattern = Pattern {
-            resource_type: it.resource_type,
-            name: it.resource_name,
-            pattern_type: it.pattern_type,
+            resource_type: resource.resource_type,
+            name: resource.resource_name,
+            pattern_type: resource.pattern_type,
         };
-        let entries = it.acls.into_iter().map(|it| Entry {
-            principal: it.principal,
-            host: it.host,
-            operation: it.operation,
-            permission: it.permission_type,
+        let entries = resource.acls.into_iter().map(|acl| Entry {
+            principal: acl.principal,
+            host: acl.host,
+            operation: acl.operation,
+            permission: acl.permission_type,
         });
         (pattern, entries.collect())
     });
@@ -139,12 +139,12 @@ async fn existing(client: &Client, pattern: Option<&Pattern>) -> Result<Bindings
 }
 
 async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: Output) -> Result<()> {
-    let there = existing(client, Some(pattern)).await?.remove(pattern).unwrap_or_default();
-    for entry in entries.intersection(&there) {
+    let current = existing(client, Some(pattern)).await?.remove(pattern).unwrap_or_default();
+    for entry in entries.intersection(&current) {
         out.text(format!("Acl (pattern={pattern}, entry={entry}) already exists."));
     }
 
-    let new: Vec<_> = entries.difference(&there).collect();
+    let new: Vec<_> = entries.difference(&current).collect();
     if new.is_empty() {
         return Ok(());
     }
@@ -161,10 +161,10 @@ async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: 
         ..Default::default()
     };
 
-    let answer = client
+    let response = client
         .ask(&CreateAclsRequest { creations: new.iter().map(creation).collect(), ..Default::default() })
         .await?;
-    answer.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?;
+    response.results.iter().try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?;
 
     new.iter().for_each(|entry| out.json(&pattern.json(entry)));
     Ok(())
@@ -189,10 +189,10 @@ async fn remove(client: &Client, pattern: &Pattern, entries: &BTreeSet<Entry>, o
         resource_type_filter: pattern.resource_type,
         resource_name_filter: Some(pattern.name.clone()),
         pattern_type_filter: pattern.pattern_type,
-        principal_filter: entry.map(|it| it.principal.clone()),
-        host_filter: entry.map(|it| it.host.clone()),
-        operation: entry.map_or(ANY, |it| it.operation),
-        permission_type: entry.map_or(ANY, |it| it.permission),
+        principal_filter: entry.map(|entry| entry.principal.clone()),
+        host_filter: entry.map(|entry| entry.host.clone()),
+        operation: entry.map_or(ANY, |entry| entry.operation),
+        permission_type: entry.map_or(ANY, |entry| entry.permission),
         ..Default::default()
     };
     let filters =
@@ -200,18 +200,18 @@ async fn remove(client: &Client, pattern: &Pattern, entries: &BTreeSet<Entry>, o
 
     for result in client.ask(&DeleteAclsRequest { filters, ..Default::default() }).await?.filter_results {
         check(result.error_code, result.error_message.as_ref())?;
-        for it in result.matching_acls {
-            check(it.error_code, it.error_message.as_ref())?;
+        for acl in result.matching_acls {
+            check(acl.error_code, acl.error_message.as_ref())?;
             let pattern = Pattern {
-                resource_type: it.resource_type,
-                name: it.resource_name,
-                pattern_type: it.pattern_type,
+                resource_type: acl.resource_type,
+                name: acl.resource_name,
+                pattern_type: acl.pattern_type,
             };
             let entry = Entry {
-                principal: it.principal,
-                host: it.host,
-                operation: it.operation,
-                permission: it.permission_type,
+                principal: acl.principal,
+                host: acl.host,
+                operation: acl.operation,
+                permission: acl.permission_type,
             };
             out.json(&pattern.json(&entry));
         }

@@ -81,7 +81,7 @@ impl Wanted {
     /// The resource patterns that the options select.
     pub fn patterns(&self) -> BTreeSet<Pattern> {
         let pattern_type = self.resource_pattern_type;
-        let named = [
+        let names_by_type = [
             (TOPIC, &self.topic),
             (GROUP, &self.group),
             (TRANSACTIONAL_ID, &self.transactional_id),
@@ -90,7 +90,7 @@ impl Wanted {
         ];
 
         let mut all = BTreeSet::new();
-        for (resource_type, names) in named {
+        for (resource_type, names) in names_by_type {
             all.extend(names.iter().map(|name| Pattern {
                 resource_type,
                 name: name.trim().into(),
@@ -111,9 +111,9 @@ impl Wanted {
 
     /// The resource patterns with their entries. The entry sets are empty if no principal is specified.
     pub fn bindings(&self) -> Result<Bindings, Usage> {
-        let is_beyond_consumer = self.cluster.is_some() || !self.transactional_id.is_empty();
+        let has_other_resources = self.cluster.is_some() || !self.transactional_id.is_empty();
         demand!(
-            !self.consumer || self.producer || !is_beyond_consumer,
+            !self.consumer || self.producer || !has_other_resources,
             "--consumer applies only to topics and groups"
         );
 
@@ -142,17 +142,19 @@ impl Wanted {
             (self.consumer, TOPIC, &[READ, DESCRIBE]),
             (self.consumer, GROUP, &[READ]),
         ];
-        let fitting = roles.into_iter().filter(|(is_wanted, on, _)| *is_wanted && *on == resource_type);
-        fitting.flat_map(|(.., operations)| operations).copied().collect()
+        let matching = roles
+            .into_iter()
+            .filter(|(is_selected, applies_to, _)| *is_selected && *applies_to == resource_type);
+        matching.flat_map(|(.., operations)| operations).copied().collect()
     }
 
     fn entries(&self, operations: &[i8]) -> BTreeSet<Entry> {
         let mut all = BTreeSet::new();
-        let sides =
+        let permissions =
             [(ALLOW, &self.allow_principal, &self.allow_host), (DENY, &self.deny_principal, &self.deny_host)];
-        for (permission, principals, hosts) in sides {
+        for (permission, principals, hosts) in permissions {
             for (principal, host) in
-                principals.iter().flat_map(|it| hosts.iter().map(move |host| (it, host.trim())))
+                principals.iter().flat_map(|principal| hosts.iter().map(move |host| (principal, host.trim())))
             {
                 let entry = |operation: &i8| Entry {
                     principal: principal.as_str().into(),
@@ -175,19 +177,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cluster_may_be_given_with_its_name() {
-        let names_cluster = |line: &str| {
+    fn cluster_option_accepts_an_optional_name() {
+        let selects_cluster = |line: &str| {
             let command = Wanted::augment_args(Command::new("kafka-acls")).arg(Arg::new("list").long("list"));
-            let words: Vec<_> = line.split(' ').map(Into::into).collect();
-            let (matches, _) = crate::arguments::read(command, &words).ok()?;
+            let args: Vec<_> = line.split(' ').map(Into::into).collect();
+            let (matches, _) = crate::arguments::read(command, &args).ok()?;
             Some(Wanted::from_arg_matches(&matches).unwrap().cluster.is_some())
         };
 
         for line in
             ["--cluster", "--cluster=kafka-cluster", "--cluster prod", "--cluster --cluster --topic a"]
         {
-            assert_eq!(names_cluster(line), Some(true), "{line}");
+            assert_eq!(selects_cluster(line), Some(true), "{line}");
         }
-        assert_eq!((names_cluster("--topic a"), names_cluster("--cluster=false")), (Some(false), None));
+        assert_eq!((selects_cluster("--topic a"), selects_cluster("--cluster=false")), (Some(false), None));
     }
 }

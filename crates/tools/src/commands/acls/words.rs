@@ -23,15 +23,15 @@ const PERMISSIONS: &str = "ANY DENY ALLOW";
 const OPERATIONS: &str = "ANY ALL READ WRITE CREATE DELETE ALTER DESCRIBE CLUSTER_ACTION DESCRIBE_CONFIGS \
                           ALTER_CONFIGS IDEMPOTENT_WRITE CREATE_TOKENS DESCRIBE_TOKENS TWO_PHASE_COMMIT";
 
-fn word(words: &'static str, code: i8) -> &'static str {
-    (1..=i8::MAX).zip(words.split(' ')).find(|(known, _)| *known == code).map_or("UNKNOWN", |(_, word)| word)
+fn word(names: &'static str, code: i8) -> &'static str {
+    (1..=i8::MAX).zip(names.split(' ')).find(|(known, _)| *known == code).map_or("UNKNOWN", |(_, name)| name)
 }
 
 /// Ignores case and underscores, so `DescribeConfigs` matches `DESCRIBE_CONFIGS`.
-fn code(words: &str, text: &str) -> Result<i8, String> {
-    let bare = |word: &str| word.trim().replace('_', "").to_uppercase();
-    let found = (1..=i8::MAX).zip(words.split(' ')).find(|(_, word)| bare(word) == bare(text));
-    found.map(|(code, _)| code).ok_or_else(|| format!("expected one of {words}"))
+fn code(names: &str, text: &str) -> Result<i8, String> {
+    let normalize = |name: &str| name.trim().replace('_', "").to_uppercase();
+    let found = (1..=i8::MAX).zip(names.split(' ')).find(|(_, name)| normalize(name) == normalize(text));
+    found.map(|(code, _)| code).ok_or_else(|| format!("expected one of {names}"))
 }
 
 /// Parses an ACL operation.
@@ -55,7 +55,7 @@ pub struct Pattern {
 impl Pattern {
     /// Fails if the resource type does not support the operation.
     pub fn check(&self, operation: i8) -> Result<(), String> {
-        let known = match self.resource_type {
+        let supported = match self.resource_type {
             TOPIC => "ALL READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
             GROUP => "ALL READ DELETE DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS",
             CLUSTER => {
@@ -68,7 +68,7 @@ impl Pattern {
 
         let operation = word(OPERATIONS, operation);
         let resource = word(RESOURCES, self.resource_type);
-        code(known, operation).map(drop).map_err(|advice| {
+        code(supported, operation).map(drop).map_err(|advice| {
             format!("resource type {resource} does not support operation {operation}: {advice}")
         })
     }

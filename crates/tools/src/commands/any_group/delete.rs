@@ -23,7 +23,7 @@ pub async fn groups(client: &Client, kind: Kind, groups: &[Str]) -> anyhow::Resu
     let mut outcomes = Vec::new();
     for group in groups {
         let error = match &known {
-            Some(known) if known.iter().all(|it| it.group_id != *group) => {
+            Some(known) if known.iter().all(|listing| listing.group_id != *group) => {
                 Some(format!("no {} group with this name exists", kind.name()))
             }
             _ => delete(client, group).await.err().map(|error| error.to_string()),
@@ -36,10 +36,15 @@ pub async fn groups(client: &Client, kind: Kind, groups: &[Str]) -> anyhow::Resu
 
 async fn delete(client: &Client, group: &Str) -> Result<(), ClientError> {
     let request = DeleteGroupsRequest { groups_names: vec![group.clone()], ..Default::default() };
-    let answer = client
-        .ask_coordinator(group, &request, |it| it.results.first().map_or(0, |it| it.error_code))
+    let response = client
+        .ask_coordinator(group, &request, |response| {
+            response.results.first().map_or(0, |result| result.error_code)
+        })
         .await?;
-    Ok(answer.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
+    Ok(response
+        .results
+        .iter()
+        .try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?)
 }
 
 impl Deletion {
@@ -55,7 +60,7 @@ impl Deletion {
         for (group, error) in &self.1 {
             out.json(&json!({"group": &**group, "error": error}));
             failed.extend(
-                error.iter().map(|it| format!("* Group '{group}' could not be deleted due to: {it}")),
+                error.iter().map(|error| format!("* Group '{group}' could not be deleted due to: {error}")),
             );
         }
 
@@ -94,9 +99,9 @@ pub async fn offsets(
         }
     }
 
-    let (whole, outcomes) = ask(client, group, &partitions).await?;
-    let verdict = match (&whole, outcomes.values().any(Result::is_err)) {
-        (Err(refusal), _) => complain(out, refusal.to_string()),
+    let (group_outcome, outcomes) = ask(client, group, &partitions).await?;
+    let result = match (&group_outcome, outcomes.values().any(Result::is_err)) {
+        (Err(group_error), _) => complain(out, group_error.to_string()),
         (Ok(()), true) => {
             complain(out, "Encountered some partition-level error, see the follow-up details.".to_owned())
         }
@@ -106,12 +111,12 @@ pub async fn offsets(
         }
     };
 
-    errors.extend(partitions.into_iter().map(|it| {
-        let error = outcomes.get(&it).unwrap_or(&whole).as_ref().err().map(Refusal::to_string);
-        (it, error)
+    errors.extend(partitions.into_iter().map(|partition| {
+        let error = outcomes.get(&partition).unwrap_or(&group_outcome).as_ref().err().map(Refusal::to_string);
+        (partition, error)
     }));
     show(&errors, out);
-    verdict
+    result
 }
 
 type Outcome = Result<(), Refusal>;
@@ -127,24 +132,27 @@ async fn ask(
         partitions: numbers.into_iter().map(entry).collect(),
     });
     let request = OffsetDeleteRequest { group_id: group.clone(), topics };
-    let answer = client.ask_coordinator(group, &request, |it| it.error_code).await?;
+    let response = client.ask_coordinator(group, &request, |response| response.error_code).await?;
 
-    let outcomes = answer.topics.iter().flat_map(|topic| {
-        topic
-            .partitions
-            .iter()
-            .map(|it| (TopicPartition::new(&topic.name, it.partition_index), check(it.error_code, None)))
+    let outcomes = response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| {
+            (TopicPartition::new(&topic.name, partition.partition_index), check(partition.error_code, None))
+        })
     });
-    Ok((check(answer.error_code, None), outcomes.collect()))
+    Ok((check(response.error_code, None), outcomes.collect()))
 }
 
 fn show(errors: &BTreeMap<TopicPartition, Option<String>>, out: Output) {
-    let widths = [width(errors.keys().map(|it| &*it.topic), 15), 10, 15];
+    let widths = [width(errors.keys().map(|partition| &*partition.topic), 15), 10, 15];
     out.text(format!("\n{}", row(["TOPIC", "PARTITION", "STATUS"], &widths)));
 
-    for (it, error) in errors {
+    for (partition, error) in errors {
         let status = error.as_ref().map_or("Successful".to_owned(), |error| format!("Error: {error}"));
-        let cells = [it.topic.to_string(), or(Some(it.partition).filter(|it| *it >= 0), "-"), status];
-        out.result(&it.with(json!({"error": error})), row(cells, &widths));
+        let cells = [
+            partition.topic.to_string(),
+            or(Some(partition.partition).filter(|index| *index >= 0), "-"),
+            status,
+        ];
+        out.result(&partition.with(json!({"error": error})), row(cells, &widths));
     }
 }

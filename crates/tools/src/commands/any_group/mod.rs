@@ -51,9 +51,9 @@ impl Kind {
     /// All groups of this kind.
     pub async fn groups(self, client: &Client) -> Result<Vec<ListedGroup>, ClientError> {
         let mut groups = client.groups().await?;
-        groups.retain(|it| match self {
-            Self::Consumer => has_consumers(it),
-            _ => it.group_type.eq_ignore_ascii_case(self.name()),
+        groups.retain(|group| match self {
+            Self::Consumer => has_consumers(group),
+            _ => group.group_type.eq_ignore_ascii_case(self.name()),
         });
         Ok(groups)
     }
@@ -151,7 +151,7 @@ impl Verbs {
     pub async fn listed(&self, client: &Client, kind: Kind) -> anyhow::Result<Vec<ListedGroup>> {
         let states = chosen_words("--state", self.state.as_deref(), kind.states())?;
         let mut groups = kind.groups(client).await?;
-        groups.retain(|it| states.is_empty() || states.contains(&&*it.group_state));
+        groups.retain(|group| states.is_empty() || states.contains(&&*group.group_state));
         Ok(groups)
     }
 
@@ -159,7 +159,7 @@ impl Verbs {
     pub async fn show_list(&self, client: &Client, kind: Kind, out: Output) -> anyhow::Result<()> {
         let groups = self.listed(client, kind).await?;
 
-        let widths = [width(groups.iter().map(|it| &*it.group_id), 15)];
+        let widths = [width(groups.iter().map(|group| &*group.group_id), 15)];
         if self.state.is_some() {
             out.text(row(["GROUP", "STATE"], &widths));
         }
@@ -181,7 +181,12 @@ pub fn found<T>(group: Result<T, ClientError>) -> Result<Option<T>, ClientError>
 
 /// Fetches the committed offsets of a consumer group or streams group.
 pub async fn committed(client: &Client, group: &Str) -> Result<Offsets, ClientError> {
-    Ok(client.committed(group).await?.into_iter().map(|(it, at)| (it, at.offset)).collect())
+    Ok(client
+        .committed(group)
+        .await?
+        .into_iter()
+        .map(|(partition, committed)| (partition, committed.offset))
+        .collect())
 }
 
 /// The type of a group as Kafka prints it: brokers send it in lower case.
@@ -201,7 +206,7 @@ pub fn chosen_words(
     text: Option<&str>,
     known: &'static str,
 ) -> Result<Vec<&'static str>, Usage> {
-    let find = |word: &str| known.split(' ').find(|it| it.eq_ignore_ascii_case(word.trim()));
+    let find = |word: &str| known.split(' ').find(|choice| choice.eq_ignore_ascii_case(word.trim()));
     let found: Option<_> = text.unwrap_or_default().split_terminator(',').map(find).collect();
     found.ok_or_else(|| Usage(format!("{option} accepts one or more of {known}")))
 }
@@ -212,9 +217,11 @@ async fn named_partitions(client: &Client, text: &str) -> anyhow::Result<Vec<Top
         return Ok(client.topics(&[text.into()]).await?.iter().flat_map(|topic| topic.names()).collect());
     };
 
-    let read: Result<_, _> =
-        numbers.split(',').map(|it| it.parse().map(|it| TopicPartition::new(&topic.into(), it))).collect();
-    read.ok().with_context(|| Usage(format!("{text}: expected TOPIC or TOPIC:0,1")))
+    let parsed: Result<_, _> = numbers
+        .split(',')
+        .map(|number| number.parse().map(|index| TopicPartition::new(&topic.into(), index)))
+        .collect();
+    parsed.ok().with_context(|| Usage(format!("{text}: expected TOPIC or TOPIC:0,1")))
 }
 
 /// Prints an error and lets the tool continue. With JSON output, returns the error instead.

@@ -23,22 +23,23 @@ pub fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> Str
 }
 
 /// Parses a group's offsets from a plan. Lines without a group ID are valid only if `is_single_group`.
-pub fn read(text: &str, group: &Str, is_one: bool) -> anyhow::Result<Offsets> {
+pub fn read(text: &str, group: &Str, is_single_group: bool) -> anyhow::Result<Offsets> {
     let mut offsets = Offsets::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
         // A row with an extra field would be mistaken for another group's row.
-        let is_whole = |named: &String| {
-            !named.contains(',')
-                || line.trim_start().starts_with('"') && !named.contains("\",")
-                || *named == **group
+        let is_one_field = |row_group: &String| {
+            !row_group.contains(',')
+                || line.trim_start().starts_with('"') && !row_group.contains("\",")
+                || *row_group == **group
         };
-        let fields = fields(line).filter(|(named, ..)| named.as_ref().map_or(is_one, is_whole));
-        let (named, partition, offset) = fields
+        let fields =
+            fields(line).filter(|(row_group, ..)| row_group.as_ref().map_or(is_single_group, is_one_field));
+        let (row_group, partition, offset) = fields
             .with_context(|| format!("line {number} of --from-file is not GROUP,TOPIC,PARTITION,OFFSET"))?;
 
-        if named.is_none_or(|named| named == **group) {
+        if row_group.is_none_or(|row_group| row_group == **group) {
             offsets.insert(partition, offset);
-        } else if is_one {
+        } else if is_single_group {
             eprintln!("line {number} of --from-file is skipped: its first field is not the group {group}");
         }
     }
@@ -49,7 +50,7 @@ pub fn read(text: &str, group: &Str, is_one: bool) -> anyhow::Result<Offsets> {
 /// Parses from the right, because only the group ID can contain a comma.
 fn fields(line: &str) -> Option<(Option<String>, TopicPartition, i64)> {
     let unquoted = |field: &str| {
-        let inner = field.trim().strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+        let inner = field.trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         inner.map_or_else(|| field.trim().to_owned(), |inner| inner.replace("\"\"", "\""))
     };
 
@@ -68,7 +69,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_exported_is_read_again(group in "[a-z ,\"]{1,8}", offset in 0_i64..) {
+        fn exported_offsets_round_trip(group in "[a-z ,\"]{1,8}", offset in 0_i64..) {
             let partition = TopicPartition::new(&"orders".into(), 3);
             let text = format!("{}\r\n\r\nother-1,orders,4,1\r\n", line(Some(&group), &partition, offset));
             prop_assert_eq!(read(&text, &group.into(), false).unwrap(), Offsets::from([(partition, offset)]));
@@ -76,14 +77,14 @@ mod tests {
     }
 
     #[test]
-    fn a_field_too_many_is_an_error() {
+    fn rejects_an_extra_field() {
         for line in ["g,orders,0,7,9", "\"g\",orders,0,7,9", "g,orders,0,7,"] {
             assert!(read(line, &"g".into(), false).is_err(), "{line}");
         }
     }
 
     #[test]
-    fn a_line_without_a_group_is_for_one_group_alone() {
+    fn accepts_a_line_without_a_group_only_for_a_single_group() {
         assert_eq!(read("orders,0,7", &"g".into(), true).unwrap().len(), 1);
         assert!(read("\norders,0,7", &"g".into(), false).unwrap_err().to_string().starts_with("line 2 "));
     }

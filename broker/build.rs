@@ -1,19 +1,21 @@
-//! Packs the program's relocations where the C library can load that, and folds equal functions where the
-//! toolchain brings its own linker. Each saves 1 MB of image.
+//! Packs the binary's relative relocations if glibc supports that, and folds identical functions if the
+//! toolchain bundles `lld`. Each saves 1 MB of image size.
 
 use std::env::var;
 use std::path::Path;
 use std::process::Command;
 
-/// The first glibc that can.
+/// The first glibc version that supports packed relocations.
 const PACKED_FROM: (u32, u32) = (2, 36);
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+
     let is_native = |name| var(name).is_ok_and(|it| it == "x86_64-unknown-linux-gnu");
     if !is_native("HOST") || !is_native("TARGET") {
         return;
     }
+
     if glibc() >= Some(PACKED_FROM) {
         println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
     }
@@ -22,7 +24,7 @@ fn main() {
     }
 }
 
-/// The toolchains of distributions link with GNU's `ld`, which refuses the option.
+/// Toolchains from Linux distributions link with GNU `ld`, which rejects `--icf`.
 fn has_lld() -> Option<bool> {
     let said = Command::new(var("RUSTC").ok()?).args(["--print", "target-libdir"]).output().ok()?.stdout;
     Some(Path::new(String::from_utf8(said).ok()?.trim()).with_file_name("bin").join("gcc-ld").is_dir())

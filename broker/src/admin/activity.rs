@@ -1,5 +1,5 @@
-//! What the admin port tells about the work of clients. The answers look at every partition, so they need a
-//! thread that may block.
+//! The admin port's reports on client activity. They scan every partition, so they must run on a blocking
+//! thread.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +13,8 @@ use serde::Serialize;
 use super::metrics::{group_progress, late_transactions};
 use crate::broker::Broker;
 
-/// The most bytes of JSON for the ends of partitions, and as many for groups. The client reads 1 MiB.
+/// The size limit for the JSON of end offsets, and separately for that of groups. The client reads at most 1
+/// MiB.
 const ROOM: usize = 480 << 10;
 
 pub(super) fn activity(broker: &Broker) -> Activity {
@@ -21,16 +22,18 @@ pub(super) fn activity(broker: &Broker) -> Activity {
     Activity { records_in, bytes_in, bytes_out, late_transactions: late_transactions(broker) }
 }
 
-/// Reads the groups first, so that none seems to be ahead of a partition here.
+/// Reads the groups first, so that no committed offset appears to be ahead of a local high watermark.
 pub(super) fn progress(broker: &Broker) -> Progress {
     let (groups, are_all) = group_progress(broker);
     let (groups, groups_fit) = fitting(groups.into_iter().map(committed), ROOM);
+
     let mut ends = Offsets::new();
     for partition in broker.partitions.all().iter().filter(|it| it.leadership().here) {
         let name = partition.name();
         ends.entry(name.topic.to_string()).or_default().push((name.partition, partition.high_watermark().0));
     }
     let (ends, ends_fit) = fitting(ends, ROOM);
+
     Progress { ends: ends.into_iter().collect(), groups, is_partial: !(are_all && groups_fit && ends_fit) }
 }
 
@@ -43,6 +46,7 @@ pub(super) fn load(broker: &Broker) -> LoadReport {
         replicas.entry(name.topic.to_string()).or_default().insert(name.partition, load);
     }
     let (replicas, all_fit) = fitting(replicas, 2 * ROOM);
+
     let directories = broker.partitions.directories();
     let working: Vec<_> = directories.iter().filter(|it| !it.is_offline() && !it.is_paused()).collect();
     let by_device: BTreeMap<_, _> = working.iter().map(|it| (it.file_system().device(), it.path())).collect();
@@ -52,6 +56,7 @@ pub(super) fn load(broker: &Broker) -> LoadReport {
     };
     let file_systems: Vec<_> = by_device.values().filter_map(space).collect();
     let has_all_space = working.len() == directories.len() && file_systems.len() == by_device.len();
+
     LoadReport {
         replicas: replicas.into_iter().collect(),
         file_systems,
@@ -67,7 +72,7 @@ fn committed(group: GroupProgress) -> CommittedOffsets {
     CommittedOffsets { group: group.id.to_string(), members: group.members, offsets }
 }
 
-/// The items that fit into `room` bytes of JSON, and whether all do.
+/// Returns the items that fit into `remaining` bytes of JSON, and whether all of them fit.
 fn fitting<T: Serialize>(all: impl IntoIterator<Item = T>, mut room: usize) -> (Vec<T>, bool) {
     let mut kept = Vec::new();
     let mut all_fit = true;

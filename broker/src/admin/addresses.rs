@@ -1,5 +1,5 @@
-//! Checks the addresses that a client of the admin port wants the broker to advertise.
-//! [`crate::broker::Lifecycle::advertise`] puts them into effect.
+//! Validates the addresses that an admin port client requests the broker to advertise.
+//! [`crate::broker::Lifecycle::advertise`] applies them.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -9,10 +9,10 @@ use ottla_wire::Str;
 
 use crate::config::{Config, Listener, ListenerName};
 
-/// The longest name in DNS.
+/// The maximum length of a DNS name.
 const LONGEST_HOST: usize = 253;
 
-/// Why a broker cannot advertise these addresses.
+/// The reason why addresses cannot be advertised.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AddressError {
     #[error("unknown listener {listener}: this broker's listeners are {has}")]
@@ -27,7 +27,7 @@ pub(super) enum AddressError {
     InterBroker(ListenerName),
 }
 
-/// The registered address of each listener that is not the controller's.
+/// The registered address of each broker listener.
 pub(super) fn registered(config: &Config, endpoints: &[Endpoint]) -> Addresses {
     let address = |listener: &Listener| {
         let endpoint = endpoints.iter().find(|it| *it.name == *listener.name.as_str());
@@ -40,7 +40,7 @@ pub(super) fn registered(config: &Config, endpoints: &[Endpoint]) -> Addresses {
 /// The endpoints to register, in the order of the broker's listeners.
 ///
 /// # Errors
-/// What is wrong with the first bad address.
+/// Reports the first invalid address.
 pub(super) fn endpoints(config: &Config, asked: &Addresses) -> Result<Vec<Endpoint>, AddressError> {
     for name in asked.0.keys().map(|name| ListenerName::new(name)) {
         if !bound(config).any(|it| it.name == name) {
@@ -49,6 +49,7 @@ pub(super) fn endpoints(config: &Config, asked: &Addresses) -> Result<Vec<Endpoi
             return Err(AddressError::Unknown { listener, has: has.join(", ") });
         }
     }
+
     let mut endpoints = Vec::new();
     for listener in bound(config) {
         let mut given = asked.0.iter().filter(|(name, _)| ListenerName::new(name) == listener.name);
@@ -64,7 +65,7 @@ pub(super) fn endpoints(config: &Config, asked: &Addresses) -> Result<Vec<Endpoi
     Ok(endpoints)
 }
 
-/// The listeners that are not the controller's.
+/// All listeners except the controller listeners.
 fn bound(config: &Config) -> impl Iterator<Item = &Listener> {
     config.listeners.iter().filter(|it| !config.controller_listener_names.contains(&it.name))
 }
@@ -73,13 +74,14 @@ fn endpoint(listener: &Listener, address: &Address) -> Result<Endpoint, AddressE
     let name = &listener.name;
     let host = &address.host;
     if let Some(what) = fault(host) {
-        // A long host must not make a long error.
+        // Truncate the host to bound the length of the error message.
         let host = host.chars().take(LONGEST_HOST).collect();
         return Err(AddressError::Host { listener: name.clone(), host, what });
     }
     if address.port == 0 {
         return Err(AddressError::Port(name.clone()));
     }
+
     Ok(Endpoint {
         name: Str::from(name.as_str()),
         host: Str::from(host.as_str()),
@@ -88,11 +90,12 @@ fn endpoint(listener: &Listener, address: &Address) -> Result<Endpoint, AddressE
     })
 }
 
-/// Why nobody can connect to a host, if its text already shows that.
+/// The reason why clients cannot connect to `host`, judging by its syntax alone.
 fn fault(host: &str) -> Option<&'static str> {
     if host.is_empty() || host.len() > LONGEST_HOST {
         return Some("not between 1 and 253 characters long");
     }
+
     if host.contains(':') {
         let address = host.split_once('%').map_or(host, |(address, _)| address);
         return match address.parse::<Ipv6Addr>() {
@@ -103,6 +106,7 @@ fn fault(host: &str) -> Option<&'static str> {
             Err(_) => Some("not a valid host name or IPv6 address (omit brackets and port)"),
         };
     }
+
     match host.parse::<IpAddr>() {
         Ok(address) if address.is_unspecified() => {
             Some("a wildcard address, which clients cannot connect to")
@@ -119,7 +123,7 @@ fn fault(host: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    /// Checks the addresses for a node that is controller and broker, with two listeners for clients.
+    /// Validates addresses for a combined broker and controller with two client listeners.
     fn judge(asked: &[(&str, &str, u16)]) -> Result<Vec<(String, String, u16)>, String> {
         let config = Config::from_overrides(&[
             ("process.roles", "broker,controller"),
@@ -132,12 +136,14 @@ mod tests {
             ("inter.broker.listener.name", "INSIDE"),
         ])
         .expect("valid");
+
         let address = |&(name, host, port): &(&str, &str, u16)| {
             (name.to_owned(), Some(Address { host: host.to_owned(), port }))
         };
         let asked = Addresses(asked.iter().map(address).collect());
         let plain = |it: Endpoint| (it.name.to_string(), it.host.to_string(), it.port);
         let found = endpoints(&config, &asked).map_err(|error| error.to_string())?;
+
         let told = registered(&config, &found);
         assert_eq!(told.0.len(), 2, "each of its listeners");
         assert_eq!(endpoints(&config, &told), Ok(found.clone()), "what is told can be asked for");
@@ -177,6 +183,7 @@ mod tests {
             let told = judge(&[("INSIDE", "one", 9092), asked]).unwrap_err();
             assert!(told.contains(why), "{told}");
         }
+
         let told = judge(&[("outside", "one", 1)]).unwrap_err();
         assert_eq!(told, "inter-broker listener INSIDE is missing from the advertised addresses");
     }

@@ -29,10 +29,9 @@ use crate::broker::Broker;
 use crate::broker::NodeContext;
 use crate::partition::LogDirectory;
 
-/// The longest request body, in bytes.
 const LONGEST_QUESTION: usize = 4096;
 
-/// Answers requests on the admin port. Cheap to clone.
+/// The admin port's HTTP service. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Questions(Arc<AdminContext>);
 
@@ -45,18 +44,18 @@ struct AdminContext {
 }
 
 impl Questions {
-    /// Answers for `node`. `directories` hold the logs of its broker, and are empty if it has none.
+    /// Creates the service for `node`. `directories` is empty if the node is not a broker.
     pub fn new(node: Arc<NodeContext>, directories: Vec<Arc<LogDirectory>>) -> Self {
         Self(Arc::new(AdminContext { node, directories, broker: OnceLock::new() }))
     }
 
     /// Sets the node's broker, once its logs are open.
     pub fn tell_of(&self, broker: &Arc<Broker>) {
-        // The start calls this only once.
+        // Startup calls this only once.
         drop(self.0.broker.set(Arc::clone(broker)));
     }
 
-    /// Serves until `stopping`, to clients with a valid certificate.
+    /// Serves clients that present a valid certificate, until `stopping` is canceled.
     pub async fn serve(self, listener: TcpListener, stopping: CancellationToken) {
         let certificate = self.0.node.access.links.certificate().cloned().unwrap_or_default();
         let app = Router::new()
@@ -75,15 +74,17 @@ impl Questions {
             .route(TIERING, get(async |State(it): State<Self>| it.read_broker(tiering).await))
             .layer(DefaultBodyLimit::max(LONGEST_QUESTION))
             .with_state(self);
+
         port::serve(listener, certificate, app, stopping).await;
     }
 
-    /// Answers with what `read` finds, on a thread that may block.
+    /// Runs `read` on a blocking thread and responds with its result.
     async fn read_broker<T: Serialize + 'static>(&self, read: fn(&Broker) -> T) -> Response {
         if !self.0.node.config.roles.broker {
             return no_broker();
         }
         let Some(broker) = self.0.broker.get().cloned() else { return not_started() };
+
         let answer = tokio::task::spawn_blocking(move || json(StatusCode::OK, &read(&broker))).await;
         answer.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
     }
@@ -99,6 +100,7 @@ impl Questions {
             fenced: broker.fenced,
             in_controlled_shutdown: broker.in_controlled_shutdown,
         });
+
         NodeState {
             node: node.node_id,
             cluster_id: node.cluster_id.to_string(),
@@ -127,17 +129,20 @@ impl Questions {
             answer.coordinators_loaded = true;
             return answer;
         }
+
         let opening: Vec<_> = self.0.directories.iter().map(|directory| directory.opening()).collect();
         let logs = Logs {
             found: opening.iter().map(|it| it.found).sum(),
             opened: opening.iter().map(|it| it.opened).sum(),
         };
         answer.logs = Some(logs);
-        // While no log is found, there may be none, or the search has not begun. Only a broker that has its
-        // logs can tell.
+
+        // Zero logs found can also mean that the scan has not started. It is conclusive only once the broker
+        // is set.
         let is_open = logs.found == logs.opened && (logs.found > 0 || self.0.broker.get().is_some());
         let last = opening.iter().map(|it| it.last).max().filter(|_| is_open);
         answer.open_for_ms = last.and_then(|last| u64::try_from(clock::monotonic().since(last)).ok());
+
         if let Some(broker) = self.0.broker.get() {
             let image = broker.image();
             let id = broker.node_id;
@@ -150,8 +155,8 @@ impl Questions {
     }
 }
 
-/// The partitions that have a leader, and of which the broker's replica is not in sync: some of their names,
-/// and their number.
+/// Finds the partitions that have a leader and whose replica on broker `id` is out of the ISR. Returns a
+/// sample of their names and the total count.
 fn lagging(image: &MetadataImage, id: i32) -> (Vec<String>, usize) {
     let lags = |it: &PartitionImage| it.leader >= 0 && it.replicas.contains(&id) && !it.isr.contains(&id);
     let mut names = Vec::new();
@@ -176,6 +181,7 @@ async fn ask_permit(State(it): State<Questions>, body: Bytes) -> Response {
         Ok(request) => request,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
+
     match it.0.node.controller.ask_restart_permit(node, at_a_time).await {
         Ok(verdict) => {
             info!(node, ?verdict, "handled a request for a restart permit");
@@ -199,6 +205,7 @@ async fn registered_addresses(State(it): State<Questions>) -> Response {
     if !it.0.node.config.roles.broker {
         return no_broker();
     }
+
     match it.0.node.controller.image().broker(it.0.node.node_id) {
         Some(broker) => json(StatusCode::OK, &addresses::registered(&it.0.node.config, &broker.endpoints)),
         None => {
@@ -211,6 +218,7 @@ async fn set_addresses(State(it): State<Questions>, body: Bytes) -> Response {
     if !it.0.node.config.roles.broker {
         return no_broker();
     }
+
     let asked = match serde_json::from_slice::<Addresses>(&body) {
         Ok(asked) => asked,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
@@ -219,6 +227,7 @@ async fn set_addresses(State(it): State<Questions>, body: Bytes) -> Response {
         Ok(endpoints) => endpoints,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
+
     let Some(broker) = it.0.broker.get() else { return not_started() };
     info!(addresses = ?asked.0, "updating advertised listeners");
     broker.lifecycle.advertise(endpoints);
@@ -245,7 +254,8 @@ impl Questions {
     }
 }
 
-/// The verdict as the client gets it. `now` is on the controller's clock, in milliseconds.
+/// Converts the controller's verdict to the response type. `now` is on the controller's clock, in
+/// milliseconds.
 fn permit(verdict: Verdict, now: i64) -> Permit {
     let left = |until_ms: i64| u64::try_from(until_ms.saturating_sub(now)).unwrap_or(0);
     match verdict {

@@ -1,5 +1,5 @@
-//! HTTP for probes and metrics, open to everybody: `/livez`, `/readyz`, `/metrics`, on `ottla.http.listener`.
-//! The admin port, `ottla.admin.listener`, answers only clients with a certificate: see [`Questions`].
+//! Unauthenticated HTTP endpoints for probes and metrics on `ottla.http.listener`: `/livez`, `/readyz` and
+//! `/metrics`. The admin port, `ottla.admin.listener`, requires a client certificate: see [`AdminService`].
 
 mod activity;
 mod addresses;
@@ -36,7 +36,7 @@ pub use handlers::Questions;
 /// The media type of the metrics.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// What a node reports about itself.
+/// A node's readiness check and metrics registry.
 pub struct Admin {
     is_ready: Box<dyn Fn() -> bool + Send + Sync>,
     registry: Registry,
@@ -45,7 +45,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// The report of a broker.
+    /// Sets up readiness and metrics for a broker.
     pub fn of_broker(broker: &Arc<Broker>) -> Self {
         let mut registry = broker.metrics.registry();
         registry.register_collector(Box::new(BrokerState(Arc::downgrade(broker))));
@@ -60,16 +60,18 @@ impl Admin {
         if broker.config.roles.controller {
             registry.register_collector(Box::new(ControllerState(Arc::clone(&broker.node))));
         }
+
         let broker = Arc::clone(broker);
         Self { is_ready: Box::new(move || broker.is_ready()), registry, workers: Handle::current() }
     }
 
-    /// The report of a controller without a broker. It is ready when it knows the quorum's leader.
+    /// Sets up readiness and metrics for a controller-only node. It is ready when it knows the quorum leader.
     pub fn of_controller(node: &Arc<NodeContext>) -> Self {
         let leader = node.controller.leader();
         let mut registry = node.metrics.registry();
         registry.register_collector(Box::new(AccessState(Arc::clone(node))));
         registry.register_collector(Box::new(ControllerState(Arc::clone(node))));
+
         Self {
             is_ready: Box::new(move || leader.borrow().id.is_some()),
             registry,
@@ -78,7 +80,7 @@ impl Admin {
     }
 }
 
-/// Set once the node has started. Until then the process lives and is not ready.
+/// Set once the node has started. Until then the process is live but not ready.
 type Begun = Arc<OnceLock<Admin>>;
 
 /// Binds host and port. An empty host means every address.
@@ -90,6 +92,7 @@ pub async fn bind(listener: Option<&(String, u16)>) -> io::Result<Option<TcpList
     if !host.is_empty() {
         return TcpListener::bind((host.as_str(), *port)).await.map(Some);
     }
+
     match TcpListener::bind((Ipv6Addr::UNSPECIFIED, *port)).await {
         // The kernel has no IPv6.
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
@@ -99,24 +102,26 @@ pub async fn bind(listener: Option<&(String, u16)>) -> io::Result<Option<TcpList
     }
 }
 
-/// Serves until `stopping`.
+/// Serves probes and metrics until `stopping` is canceled.
 pub async fn serve(listener: TcpListener, begun: Begun, stopping: CancellationToken) {
     let app = Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
         .with_state(begun);
+
     let server = axum::serve(listener, app).with_graceful_shutdown(stopping.cancelled_owned());
     if let Err(error) = server.await {
         warn!(%error, "http server failed, so the health and metrics endpoints are down; restart this node");
     }
 }
 
-/// Answers probes for a process that cannot start its node yet: it lives and is not ready. Returns after
-/// `time`, even if it could not listen.
+/// Serves probes, live but not ready, for a process that cannot start its node yet. Returns after `time`,
+/// even if binding failed.
 pub async fn wait(listener: Option<&(String, u16)>, time: Duration) {
     let unready = get(async || (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"));
     let app = Router::new().route("/livez", get(livez)).route("/readyz", unready);
+
     let until = tokio::time::Instant::now() + time;
     if let Ok(Some(listener)) = bind(listener).await {
         // The timeout ends the server.
@@ -125,12 +130,11 @@ pub async fn wait(listener: Option<&(String, u16)>, time: Duration) {
     tokio::time::sleep_until(until).await;
 }
 
-/// The process lives.
 async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// The node serves: its broker is unfenced, its logs are recovered, and it is not stopping.
+/// A broker is ready when it is unfenced, has recovered its logs, and is not shutting down.
 async fn readyz(State(begun): State<Begun>) -> Response {
     match begun.get().is_some_and(|admin| (admin.is_ready)()) {
         true => "ok\n".into_response(),
@@ -138,7 +142,7 @@ async fn readyz(State(begun): State<Begun>) -> Response {
     }
 }
 
-/// Encoding looks at every partition and waits for the groups, so it runs on the blocking pool.
+/// Encoding scans every partition and waits for the group coordinator, so it runs on the blocking pool.
 async fn metrics(State(begun): State<Begun>) -> Response {
     let runtime = begun.get().map_or_else(Handle::current, |admin| admin.workers.clone());
     let written = runtime.spawn_blocking(move || written(&begun)).await;
@@ -150,6 +154,7 @@ fn written(begun: &Begun) -> Response {
     let Some(admin) = begun.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the broker has not started yet\n").into_response();
     };
+
     match prometheus_client::encoding::text::encode(&mut text, &admin.registry) {
         Ok(()) => ([(header::CONTENT_TYPE, OPEN_METRICS)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),

@@ -1,4 +1,4 @@
-//! The admin port's listener. It passes on a connection once each side has accepted the other's certificate.
+//! The admin port's listener. It hands a connection to the HTTP server after the mutual TLS handshake.
 
 use std::future::pending;
 use std::io;
@@ -18,16 +18,15 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-/// The most handshakes at a time. It limits the work that strangers can cause.
+/// Limits the work that unauthenticated clients can cause.
 const HANDSHAKES: usize = 64;
-/// How long a handshake may take.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Pause between two warnings of refused connections. Those in between are logged at debug level.
+/// The minimum time between warnings about rejected connections. Others are logged at debug level.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
 type Stream = (TlsStream<TcpStream>, SocketAddr);
 
-/// Serves until `stopping`. Requests in hand are still answered.
+/// Serves until `stopping` is canceled. In-flight requests still complete.
 pub(super) async fn serve(
     listener: TcpListener,
     in_force: InForce<NodeTls>,
@@ -37,6 +36,7 @@ pub(super) async fn serve(
     let (greeted, streams) = mpsc::channel(1);
     let authenticated = Authenticated { streams, address: listener.local_addr() };
     let server = axum::serve(authenticated, app).with_graceful_shutdown(stopping.cancelled_owned());
+
     tokio::select! {
         result = server => if let Err(error) = result {
             warn!(%error, "the admin port failed, so the operator cannot query this node; restart this node");
@@ -45,14 +45,16 @@ pub(super) async fn serve(
     }
 }
 
-/// Accepts connections and shakes hands with their clients, up to [`HANDSHAKES`] at a time.
+/// Accepts connections and runs their TLS handshakes, up to [`MAX_CONCURRENT_HANDSHAKES`] at a time.
 async fn greet(mut listener: TcpListener, in_force: InForce<NodeTls>, greeted: mpsc::Sender<Stream>) {
     let places = Arc::new(Semaphore::new(HANDSHAKES));
     let refusals = Arc::new(Refusals::default());
     let mut handshakes = JoinSet::new();
+
     while let Ok(place) = Arc::clone(&places).acquire_owned().await {
         let (stream, peer) = Listener::accept(&mut listener).await;
         while handshakes.try_join_next().is_some() {}
+
         let Some(config) = in_force.load().as_ref().map(|tls| Arc::clone(&tls.admin)) else {
             refusals.note(
                 peer,
@@ -61,12 +63,13 @@ async fn greet(mut listener: TcpListener, in_force: InForce<NodeTls>, greeted: m
             );
             continue;
         };
+
         let greeted = greeted.clone();
         let refusals = Arc::clone(&refusals);
         handshakes.spawn(async move {
             let accepting = TlsAcceptor::from(config).accept(stream);
             match tokio::time::timeout(DEADLINE, accepting).await {
-                // Fails only when nobody serves any more.
+                // Sending fails only if the server has stopped.
                 Ok(Ok(stream)) => drop(greeted.send((stream, peer)).await),
                 Ok(Err(error)) => refusals.note(peer, &error.to_string()),
                 Err(_) => refusals.note(peer, "TLS handshake timed out waiting for the client"),
@@ -76,7 +79,7 @@ async fn greet(mut listener: TcpListener, in_force: InForce<NodeTls>, greeted: m
     }
 }
 
-/// Logs refused connections, but does not let strangers flood the log.
+/// Logs rejected connections, rate-limited so that unauthenticated clients cannot flood the log.
 #[derive(Default)]
 struct Refusals(Mutex<Option<Instant>>);
 

@@ -1,6 +1,5 @@
-//! Runs work that waits for a disk, or keeps a core busy for long, on the blocking pool. The threads that
-//! serve connections stay free. Each kind of work has a limit of its own, so that no kind keeps out the
-//! others.
+//! Runs disk I/O and CPU-heavy work on the blocking pool, which keeps the connection threads free. Each kind
+//! of work has its own concurrency limit, so that it cannot starve the others.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -22,7 +21,8 @@ mod write_slots;
 static DISK_READS: DevicePermits = DevicePermits::new(8);
 /// Reads for followers. Producers wait for followers, so these do not queue behind consumers' reads.
 static FOLLOWERS_READS: DevicePermits = DevicePermits::new(8);
-/// Reads from a file system that cannot tell what is cached. Most are cached, and include those of followers.
+/// Reads from a file system that cannot report whether a range is cached. Most are cache hits. Includes
+/// follower reads.
 static UNPROBED_READS: DevicePermits = DevicePermits::new(64);
 /// The worker threads that are in [`short_write`].
 static WRITING_WORKERS: WriteSlots = WriteSlots::new(Duration::from_millis(50));
@@ -32,7 +32,7 @@ static LARGE_REQUESTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cor
 static REPLAYS: Semaphore = Semaphore::const_new(8);
 /// Assignors and regular expressions of groups. They get half of the cores.
 static GROUP_WORK: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores().div_ceil(2)));
-/// Reads of the metrics that clients push.
+/// Decoding of the metrics that clients push.
 static PUSHED_METRICS: Semaphore = Semaphore::const_new(1);
 /// Reads and writes of the temporary files of slow requests.
 static SPOOL_IO: Semaphore = Semaphore::const_new(2);
@@ -91,7 +91,7 @@ pub fn short_write<R>(write: impl FnOnce() -> R) -> R {
 /// Runs a read that may have to wait for the disk `device`.
 ///
 /// # Errors
-/// The read's own, or the node is stopping.
+/// The read failed, or the node is stopping.
 pub async fn disk_read<R: Send + 'static>(
     device: u64,
     read: impl FnOnce() -> io::Result<R> + Send + 'static,
@@ -145,7 +145,7 @@ pub async fn group_work<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'st
     run(&GROUP_WORK, work).await
 }
 
-/// Decompresses and reads what a client has pushed.
+/// Runs the decompression and decoding of a client's metrics push.
 ///
 /// # Errors
 /// The node is stopping, or it panicked.
@@ -197,7 +197,7 @@ pub async fn holding<R: Send + 'static>(
 /// Reads the bytes `from..to`, which brings them into the page cache.
 ///
 /// # Errors
-/// The file cannot be read. Reaching its end is no error.
+/// The file cannot be read. Reaching its end is not an error.
 pub fn touch(file: &File, from: u64, to: u64) -> io::Result<()> {
     let mut buffer = vec![0; 64 * 1024];
     let mut at = from;

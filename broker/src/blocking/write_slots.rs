@@ -40,6 +40,7 @@ impl WriteSlots {
         if slot.is_some() || limit == 0 || self.is_stalled.load(SeqCst) {
             return slot;
         }
+
         let mut lock = self.lock.lock();
         self.waiting.fetch_add(1, SeqCst);
         let is_full = |(): &mut ()| {
@@ -48,6 +49,7 @@ impl WriteSlots {
         };
         self.freed.wait_while_for(&mut lock, is_full, self.max_wait);
         self.waiting.fetch_sub(1, SeqCst);
+
         self.is_stalled.store(slot.is_none(), SeqCst);
         slot
     }
@@ -75,6 +77,7 @@ mod tests {
     fn a_writer_waits_for_a_busy_slot() {
         let slots = WriteSlots::new(Duration::from_secs(60));
         let first = slots.enter(1).unwrap();
+
         std::thread::scope(|threads| {
             let second = threads.spawn(|| slots.enter(1).is_some());
             while slots.waiting.load(SeqCst) == 0 && !second.is_finished() {
@@ -90,9 +93,11 @@ mod tests {
         let slots = WriteSlots::new(Duration::from_millis(1));
         let stalled = slots.enter(1).unwrap();
         assert!(slots.enter(1).is_none());
+
         // A writer that tried to wait would block on this lock.
         let lock = slots.lock.lock();
         assert!(slots.enter(1).is_none());
+
         drop((lock, stalled));
         assert!(!slots.is_stalled.load(SeqCst));
         assert!(slots.enter(1).is_some());

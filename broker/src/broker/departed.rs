@@ -1,4 +1,4 @@
-//! Brokers that were fenced a moment ago. Metadata responses still name them, unless they are silent: see
+//! Recently fenced brokers. Metadata responses still list them, unless they are unresponsive: see
 //! `docs/decisions/0008`.
 
 use std::collections::BTreeMap;
@@ -14,16 +14,16 @@ use tracing::info;
 
 use super::Broker;
 
-/// How long Metadata responses still name a fenced broker.
+/// How long Metadata responses still list a fenced broker.
 const NAMED: Duration = Duration::from_secs(30);
 /// A broker that neither accepts nor refuses a connection within this time is considered unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long after a broker was fenced Metadata requests wait for its probe.
+/// Metadata requests wait for a broker's probe for at most this long after it was fenced.
 const LONGEST_WAIT: Duration = Duration::from_millis(300);
-/// The longest ApiVersions response that is accepted, in bytes.
+/// The size limit for the probe's ApiVersions response.
 const LONGEST_ANSWER: usize = 64 << 10;
 
-/// The brokers that were fenced a moment ago, by id.
+/// The recently fenced brokers, by ID.
 #[derive(Debug)]
 pub struct Departed(Mutex<BTreeMap<i32, Departure>>);
 
@@ -38,27 +38,28 @@ struct Departure {
 enum Probe {
     Due,
     Running,
-    /// The broker has answered, or refused the connection.
+    /// The broker responded, or refused the connection.
     Responsive,
     Silent,
 }
 
 impl Departed {
-    /// The brokers that are fenced when this one starts. They may have left a moment ago, or may be starting
-    /// too; this broker cannot tell, so it treats all of them as just fenced.
+    /// Treats all brokers that are fenced at startup as just fenced: there is no way to know whether they
+    /// stopped a moment ago or are starting too.
     pub(crate) fn at_start(image: &MetadataImage, now: Instant) -> Self {
         let fenced = image.cluster.brokers.values().filter(|broker| !broker.is_active());
         Self(Mutex::new(fenced.map(|broker| (broker.id, Departure::new(now))).collect()))
     }
 
-    /// Adds the brokers that `new` has fenced. Forgets those that are active again, or were fenced long ago.
+    /// Adds the brokers that are newly fenced in `new`. Removes those that are active again or were fenced
+    /// long ago.
     pub(super) fn apply(&self, old: &MetadataImage, new: &MetadataImage, now: Instant) {
         self.0.lock().retain(|id, left| new.active_broker(*id).is_none() && left.is_recent(now));
         self.add_fenced(old, new, now);
     }
 
-    /// Also called before the partitions change, so that [`Self::until_probed`] holds the requests they
-    /// release.
+    /// Also called before partition changes are applied, so that [`Self::until_probed`] delays the requests
+    /// that those changes unblock.
     pub(super) fn add_fenced(&self, old: &MetadataImage, new: &MetadataImage, now: Instant) {
         let mut departed = self.0.lock();
         for broker in old.cluster.brokers.values().filter(|broker| broker.is_active()) {
@@ -68,16 +69,17 @@ impl Departed {
         }
     }
 
-    /// Whether Metadata responses still name the broker: it was fenced a moment ago, and is not known to be
-    /// silent. If the broker is gone, it refuses connections and clients look elsewhere. If it is frozen,
-    /// clients wait until they time out, so it must not be named.
+    /// Whether Metadata responses still list the broker: it was fenced recently and is not known to be
+    /// unresponsive. A stopped broker refuses connections, so clients try another one. A frozen broker makes
+    /// clients wait until they time out, so it must not be listed.
     pub fn is_named(&self, id: i32, now: Instant) -> bool {
         self.0.lock().get(&id).is_some_and(|left| left.is_recent(now) && left.probe != Probe::Silent)
     }
 
-    /// Waits briefly for the probes of brokers that were just fenced. Fencing releases the produce requests
-    /// that a frozen broker held up, and the Metadata requests queued behind them. If those responses named
-    /// it, a client could send its next Metadata request there and stop writing until the broker resumes.
+    /// Waits briefly for the probes of brokers that were just fenced. Fencing unblocks the produce requests
+    /// that waited for a frozen broker, and the Metadata requests queued behind them. If those responses
+    /// listed the frozen broker, a client could send its next Metadata request there and stop producing until
+    /// the broker resumes.
     pub async fn until_probed(&self) {
         while self.awaits_probe(Instant::now()) {
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -100,7 +102,7 @@ impl Departed {
         unknown
     }
 
-    /// Notes the result for the broker that was fenced at `left_at`.
+    /// Records a probe result, unless the broker has been fenced again since `fenced_at`.
     fn note(&self, id: i32, left_at: Instant, result: Probe) {
         if let Some(left) = self.0.lock().get_mut(&id).filter(|left| left.at == left_at) {
             left.probe = result;
@@ -136,12 +138,13 @@ pub(crate) fn ask(broker: &Arc<Broker>) {
     }
 }
 
-/// Whether the broker neither answers nor refuses. The system accepts connections even for a stopped process,
-/// so an open connection proves nothing.
+/// Whether the broker neither responds nor refuses the connection. The kernel accepts connections even for a
+/// frozen process, so an open connection proves nothing.
 async fn keeps_silent(broker: &Broker, left: &BrokerImage) -> bool {
     let Some(endpoint) = left.endpoint(broker.config.inter_broker_listener_name.as_str()) else {
         return false;
     };
+
     let options = Options {
         client_id: Str::from(format!("broker-{}-looking", broker.node_id)),
         deadline: PROBE_TIMEOUT,
@@ -173,9 +176,11 @@ mod tests {
         let began = Instant::now();
         let departed = Departed::at_start(&image(false), began);
         assert!(!departed.is_named(1, began), "it is there");
+
         departed.apply(&image(false), &image(true), began);
         departed.apply(&image(true), &image(true), began + NAMED / 2);
         assert!(departed.is_named(1, began + NAMED / 2) && !departed.is_named(1, began + NAMED));
+
         departed.apply(&image(true), &image(false), began + NAMED / 2);
         assert!(!departed.is_named(1, began + NAMED / 2));
     }
@@ -193,10 +198,12 @@ mod tests {
         let began = Instant::now();
         let departed = Departed::at_start(&image(false), began);
         assert!(!departed.awaits_probe(began));
+
         departed.apply(&image(false), &image(true), began);
         assert!(departed.awaits_probe(began));
         departed.take_unknown();
         assert!(departed.awaits_probe(began + PROBE_TIMEOUT) && !departed.awaits_probe(began + LONGEST_WAIT));
+
         departed.note(1, began, Probe::Responsive);
         assert!(!departed.awaits_probe(began) && departed.is_named(1, began));
     }
@@ -209,8 +216,10 @@ mod tests {
         assert_eq!(departed.take_unknown(), [(1, began)]);
         assert!(departed.take_unknown().is_empty(), "it is asked once");
         assert!(departed.is_named(1, began), "until it is known");
+
         departed.note(1, began, Probe::Silent);
         assert!(!departed.is_named(1, began));
+
         let later = began + NAMED / 3;
         departed.apply(&image(true), &image(false), later);
         departed.apply(&image(false), &image(true), later);

@@ -1,6 +1,6 @@
-//! Tells the active controller about this broker: that it is there (BrokerRegistration), that it lives, that
-//! it wants to serve or to stop, and which log directories it has lost (BrokerHeartbeat, KIP-631). All this
-//! has a runtime of its own, so that no load elsewhere makes a healthy broker silent.
+//! Registers this broker with the active controller and sends its heartbeats (KIP-631). Heartbeats request
+//! unfencing or controlled shutdown, and report failed log directories. The task has a dedicated runtime, so
+//! that load elsewhere cannot make a healthy broker miss heartbeats.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,15 +25,12 @@ use super::stall_report::StallAnswer;
 use crate::config::Config;
 use crate::partition::LogDirectory;
 
-/// Interval between heartbeats if none is configured. Apache's brokers send them less often. Our controller
-/// learns from the interval how soon silence is suspicious.
+/// Shorter than Apache Kafka's default. Our controller derives its failure detection threshold from the
+/// observed interval.
 const HEARTBEAT: Duration = Duration::from_millis(500);
-/// Pause between two attempts to register.
 const REGISTER_AGAIN: Duration = Duration::from_millis(100);
-/// The longest that a controlled shutdown may take.
 const SHUTDOWN: Duration = Duration::from_secs(60);
-/// The longest that it may take after `patience` has run out: the one who stops the broker has waited
-/// already.
+/// The shorter timeout that applies after `ottla.stop.patience.ms` has already delayed the shutdown.
 const SHUTDOWN_AT_LAST: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
@@ -51,7 +48,7 @@ struct Shared {
 pub struct Lifecycle(Arc<Shared>);
 
 impl Lifecycle {
-    /// Starts that task on `runtime`. It registers the broker, then sends a heartbeat every `interval`. It
+    /// Starts the task on `runtime`. It registers the broker, then sends a heartbeat every `interval`. It
     /// ends when the broker may stop, or when all handles are dropped.
     pub fn start(
         runtime: &Handle,
@@ -67,6 +64,7 @@ impl Lifecycle {
             stall_answer: Mutex::default(),
             soon: Notify::new(),
         });
+
         let member = Member::new(registration);
         runtime.spawn(Task { shared: Arc::clone(&shared), channel, member, interval }.run());
         Self(shared)
@@ -75,7 +73,7 @@ impl Lifecycle {
     /// Returns the broker's epoch once it is registered.
     ///
     /// # Errors
-    /// The controller refuses the broker for good.
+    /// The controller rejected the registration with a non-retriable error.
     pub async fn registered(&self) -> Result<i64, ErrorCode> {
         match self.until(|standing| *standing != BrokerState::Unregistered).await {
             BrokerState::Refused(error) => Err(error),
@@ -83,14 +81,13 @@ impl Lifecycle {
         }
     }
 
-    /// The epoch under which the broker is registered; -1 before. It changes when the broker has to register
-    /// again.
+    /// The broker epoch, or -1 before registration. It changes if the broker registers again.
     pub fn epoch(&self) -> Arc<AtomicI64> {
         Arc::clone(&self.0.epoch)
     }
 
-    /// Sets the offset of the metadata that is in effect here. With `waits`, the controller waits for it and
-    /// is told at once.
+    /// Sets the offset of the last applied metadata. If `is_awaited`, the controller is waiting for it, so a
+    /// heartbeat is sent immediately.
     pub fn set_metadata_offset(&self, offset: i64, waits: bool) {
         self.0.metadata_offset.store(offset, Ordering::Release);
         if waits {
@@ -98,7 +95,7 @@ impl Lifecycle {
         }
     }
 
-    /// Tells the controller that the broker is ready. Returns when the broker is unfenced.
+    /// Requests unfencing and waits until the controller grants it.
     pub async fn serve(&self) {
         self.0.wanted.send_modify(|wanted| wanted.serve = true);
         self.until(|standing| *standing == BrokerState::Serving).await;
@@ -109,18 +106,18 @@ impl Lifecycle {
         self.0.wanted.send_modify(|wanted| wanted.offline.extend(lost));
     }
 
-    /// Reports those of `directories` that are stalled, and no others. Returns the version of that report.
+    /// Replaces the stall report with the `directories` that are stalled now. Returns the report's version.
     pub fn report_stalls(&self, directories: &[Arc<LogDirectory>]) -> u64 {
         self.0.wanted.send_if_modified(|wanted| wanted.stall_report.update(directories));
         self.0.wanted.borrow().stall_report.version
     }
 
-    /// The controller's latest answer to a stall report.
+    /// The controller's latest response to a stall report.
     pub(crate) fn stall_answer(&self) -> StallAnswer {
         *self.0.stall_answer.lock()
     }
 
-    /// Cordons these log directories and no others: they get no new partitions.
+    /// Replaces the set of cordoned log directories, which receive no new partitions.
     pub fn cordon(&self, directories: BTreeSet<Uuid>) {
         self.0.wanted.send_if_modified(|wanted| {
             let changed = wanted.cordoned.as_ref() != Some(&directories);
@@ -129,7 +126,7 @@ impl Lifecycle {
         });
     }
 
-    /// Advertises these endpoints instead of the former ones. The controller is told at once.
+    /// Replaces the advertised endpoints and notifies the controller immediately.
     pub fn advertise(&self, endpoints: Vec<Endpoint>) {
         let endpoints = Some(endpoints);
         self.0.wanted.send_if_modified(|wanted| {
@@ -139,13 +136,14 @@ impl Lifecycle {
         });
     }
 
-    /// Asks the controller to let the broker stop. Returns when other brokers lead its partitions and it is
-    /// fenced, or when no controller can be reached. For as long as `patience`, and until the node has
-    /// `failed`, the broker serves on if the controller says that others cannot do without it.
+    /// Requests a controlled shutdown. Returns when leadership has moved and the broker is fenced, or when no
+    /// controller is reachable. If the controller reports that partitions depend on this broker, it keeps
+    /// serving for up to `max_delay`, or until `failed` is canceled.
     pub async fn leave(&self, patience: Duration, failed: &CancellationToken) {
         self.0.wanted.send_modify(|wanted| wanted.stop = true);
         let left =
             || self.until(|standing| matches!(standing, BrokerState::MayStop | BrokerState::Refused(_)));
+
         if !patience.is_zero() {
             tokio::select! {
                 _ = left() => return,
@@ -155,6 +153,7 @@ impl Lifecycle {
                 }
             }
         }
+
         self.0.wanted.send_modify(|wanted| wanted.insists = true);
         let longest = if patience.is_zero() { SHUTDOWN } else { SHUTDOWN_AT_LAST };
         if tokio::time::timeout(longest, left()).await.is_err() {
@@ -182,6 +181,7 @@ impl Task {
         if !self.register().await {
             return;
         }
+
         let mut wanted = self.shared.wanted.subscribe();
         while Arc::strong_count(&self.shared) > 1 {
             let now = wanted.borrow_and_update().clone();
@@ -191,6 +191,7 @@ impl Task {
             if !level.is_some_and(MetadataVersion::has_cordoned_log_dirs) {
                 request.cordoned_log_dirs = None;
             }
+
             let others = self.member.others_serve(&self.channel.image());
             let beat = Beat { wanted: &now, sent: clock::monotonic(), others };
             let stopping = wanted.clone();
@@ -199,6 +200,7 @@ impl Task {
                 () = given_up(&self.member, beat, stopping) => Err(PeerError(
                     "request timed out waiting for the active controller".to_owned())),
             };
+
             if let Some(answer) = answer.as_ref().ok().and_then(|it| now.stall_report.answered(it)) {
                 *self.shared.stall_answer.lock() = answer;
             }
@@ -207,6 +209,7 @@ impl Task {
             if standing == BrokerState::MayStop {
                 return;
             }
+
             if let Some(request) = self.member.amendment(&now) {
                 self.amend(request).await;
             }
@@ -215,6 +218,7 @@ impl Task {
             if self.member.registers_again(registered) && !self.register().await {
                 return;
             }
+
             let pause = self.member.pause(&now, self.interval);
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -224,7 +228,7 @@ impl Task {
         }
     }
 
-    /// Registers the broker's new endpoints. If that fails, it is tried again after the next heartbeat.
+    /// Registers the broker's new endpoints. A failure is retried after the next heartbeat.
     async fn amend(&mut self, request: BrokerRegistrationRequest) {
         let told = request.clone();
         let answer = self.channel.call(move |version| fit(request, version)).await;
@@ -252,22 +256,23 @@ impl Task {
     }
 }
 
-/// Returns when a heartbeat has waited long enough for its answer. That is never, unless the broker is to
-/// stop. A broker that is told so in the meantime still waits for a while: if it ended the connection at
-/// once, the controller might take it for gone.
+/// Completes when a heartbeat times out, which only happens during shutdown. If the shutdown starts while the
+/// heartbeat is in flight, the timeout still has to elapse: closing the connection immediately could make the
+/// controller consider the broker dead.
 async fn given_up(member: &Member, beat: Beat<'_>, mut wanted: watch::Receiver<Wanted>) {
     if beat.wanted.stop {
         return tokio::time::sleep(member.patience(beat)).await;
     }
+
     let Ok(stopping) = wanted.wait_for(|wanted| wanted.stop).await.map(|wanted| wanted.clone()) else {
-        // Nobody is left who could want anything.
+        // The sender is gone, so no shutdown can be requested.
         return std::future::pending().await;
     };
     let since = Beat { wanted: &stopping, sent: clock::monotonic(), others: beat.others };
     tokio::time::sleep(member.patience(since)).await;
 }
 
-/// The interval between heartbeats while the broker waits for nothing.
+/// The heartbeat interval in the steady state.
 pub(crate) fn interval(config: &Config) -> Duration {
     let configured = config.settings.is_set("broker.heartbeat.interval.ms");
     if configured { config.quorum.heartbeat_interval } else { HEARTBEAT }

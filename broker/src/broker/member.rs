@@ -1,5 +1,5 @@
-//! A broker as a member of the cluster: its requests to the active controller, and what it concludes from the
-//! answers (KIP-631). Pure: no connection, no clock. [`super::lifecycle`] is the task around it.
+//! The broker's membership state machine (KIP-631): builds requests to the active controller and handles the
+//! responses. It does no I/O and reads no clock. [`super::lifecycle`] drives it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,29 +16,29 @@ use tracing::{info, warn};
 
 use super::stall_report::StallReport;
 
-/// Interval between heartbeats while the broker waits for the controller to unfence it or to let it stop.
+/// The heartbeat interval while the broker waits for unfencing or for shutdown approval.
 pub(super) const WHILE_WAITING: Duration = Duration::from_millis(20);
-/// The same interval for a broker that the controller does not let stop.
+/// The heartbeat interval while the controller is delaying the shutdown.
 const WHILE_HELD_BACK: Duration = Duration::from_millis(200);
-/// After so many answers the controller is holding the broker back: a normal controlled shutdown needs fewer.
+/// After this many responses the shutdown counts as delayed. A normal controlled shutdown needs fewer.
 const HELD_BACK_AFTER: u32 = 50;
-/// A broker that wants to stop does so after so many ms without any controller.
+/// A shutdown proceeds without approval once no controller has been reachable for this long.
 const WITHOUT_CONTROLLER_MS: i64 = 5_000;
-/// The same where no other broker serves: probably the whole cluster is stopping.
+/// The same timeout if no other broker is active, which suggests that the whole cluster is stopping.
 const AS_THE_LAST_MS: i64 = 1_000;
 
-/// What the broker wants from the controller.
+/// The state that the broker requests from the controller or reports to it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) serve: bool,
     pub(crate) stop: bool,
-    /// It stops even if others cannot do without it.
+    /// Shut down even if partitions still depend on this broker.
     pub(crate) insists: bool,
     pub(crate) offline: BTreeSet<Uuid>,
     pub(crate) stall_report: StallReport,
     /// The cordoned log directories; `None` until they are known.
     pub(crate) cordoned: Option<BTreeSet<Uuid>>,
-    /// The endpoints to advertise; `None` for those of the configuration.
+    /// The endpoints to advertise, or `None` to use the configured ones.
     pub(crate) endpoints: Option<Vec<Endpoint>>,
 }
 
@@ -52,32 +52,30 @@ pub(crate) enum BrokerState {
     Serving,
     /// The controller does not know this registration.
     Removed,
-    /// The broker may stop: nobody depends on it, or no controller can be reached.
+    /// The broker may stop: no partition depends on it, or no controller is reachable.
     MayStop,
 }
 
-/// A heartbeat that was answered or given up.
+/// The circumstances in which a heartbeat was sent.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Beat<'a> {
-    /// What the broker wanted when it was sent.
     pub(crate) wanted: &'a Wanted,
-    /// When it was sent.
     pub(crate) sent: Millis,
-    /// Whether another broker served then, as far as this one knows.
+    /// Whether the local metadata showed another active broker.
     pub(crate) others: bool,
 }
 
-/// One run of a broker, and what the controller says about it.
+/// The registration and lifecycle state of one broker incarnation.
 #[derive(Debug)]
 pub(crate) struct Member {
     registration: BrokerRegistrationRequest,
     epoch: i64,
     standing: BrokerState,
-    /// Since when no controller answers, and the last reason.
+    /// The time when requests to the controller started failing, and the latest error.
     failing: Option<(Millis, String)>,
-    /// Why the controller does not take the new endpoints. Each reason is logged once.
+    /// The last error from registering new endpoints, kept to avoid logging it repeatedly.
     unamended: Option<String>,
-    /// How many heartbeats were answered since the broker wants to stop.
+    /// The number of heartbeat responses since the shutdown was requested.
     asked_to_stop: u32,
 }
 
@@ -90,13 +88,12 @@ impl Member {
         Self { registration, epoch: -1, standing, failing, unamended, asked_to_stop: 0 }
     }
 
-    /// What the broker is, by the controller's last answer.
     #[cfg(test)]
     pub(crate) fn standing(&self) -> BrokerState {
         self.standing
     }
 
-    /// The epoch under which it is registered; -1 before.
+    /// The broker epoch, or -1 before registration.
     pub(crate) fn epoch(&self) -> i64 {
         self.epoch
     }
@@ -111,10 +108,11 @@ impl Member {
         self.registration.clone()
     }
 
-    /// A heartbeat: the offset of the metadata in effect here, and what the broker wants.
+    /// Builds a heartbeat request. `metadata_offset` is the offset of the last applied metadata.
     pub(crate) fn heartbeat(&self, wanted: &Wanted, metadata_offset: i64) -> BrokerHeartbeatRequest {
-        // If both are set, Apache's controllers fence the broker before others have taken over. They hold no
-        // broker back, so the first heartbeats ask for the shutdown alone.
+        // If both `want_fence` and `want_shut_down` are set, Apache Kafka's controller fences the broker
+        // before leadership has moved. That controller never delays a shutdown, so the first heartbeats set
+        // only `want_shut_down`.
         let insists = wanted.insists && self.asked_to_stop > 0;
         BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
@@ -128,7 +126,7 @@ impl Member {
         }
     }
 
-    /// Takes the answer to a registration. The broker has to try again if it stays
+    /// Handles a registration response. The caller must retry if the state is still
     /// [`BrokerState::Unregistered`].
     pub(crate) fn registered(
         &mut self,
@@ -152,6 +150,7 @@ impl Member {
             },
             Err(error) => error,
         };
+
         self.failed(
             &error,
             "cannot register with the controller yet; retrying. If this persists, check the controller \
@@ -164,23 +163,23 @@ impl Member {
         self.standing
     }
 
-    /// Whether another broker serves, which could take over.
+    /// Whether another broker is active and could take over leadership.
     pub(crate) fn others_serve(&self, image: &MetadataImage) -> bool {
         image.cluster.brokers.values().any(|broker| broker.id != self.id() && broker.is_active())
     }
 
-    /// How long to wait for the answer to a heartbeat. The controller's machine may be gone, and a broker
-    /// that wants to stop must do so in time all the same.
+    /// The timeout for a heartbeat response. A shutdown must finish in time even if the controller's host is
+    /// down.
     pub(crate) fn patience(&self, beat: Beat<'_>) -> Duration {
         if !beat.wanted.stop {
             return Duration::MAX;
         }
+
         let since = self.failing.as_ref().map_or(beat.sent, |(since, _)| *since);
         let left = beat.alone_after_ms() - beat.sent.since(since);
         Duration::from_millis(u64::try_from(left).unwrap_or(0))
     }
 
-    /// Takes the answer to a heartbeat.
     pub(crate) fn beaten(
         &mut self,
         answer: Result<BrokerHeartbeatResponse, PeerError>,
@@ -192,14 +191,15 @@ impl Member {
             let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
             (error != ErrorCode::None).then_some(error)
         };
+
         self.standing = match answer.map(|response| (refused(&response), response)) {
             Ok((None, response)) => {
                 self.answered(now);
                 self.asked_to_stop = self.asked_to_stop.saturating_add(u32::from(wanted.stop));
                 standing(&response)
             }
-            // Another run of the broker is registered, or the broker was unregistered. Nobody depends on this
-            // run, and it cannot serve under this epoch.
+            // Another incarnation is registered, or the broker was unregistered. No partition depends on this
+            // incarnation, and it cannot serve under this epoch.
             Ok((Some(error @ (ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered)), _)) => {
                 let error = PeerError(error.to_string());
                 self.failed(
@@ -232,10 +232,10 @@ impl Member {
         self.standing
     }
 
-    /// Whether the broker must register again, because an earlier run of it is `registered` instead. This
-    /// happens when a frozen controller wakes up and reads an old request. The log directories tell an
-    /// earlier run from another broker with the same id: this process has locked them, so no other can run on
-    /// them.
+    /// Resets the state and returns true if an earlier incarnation is `registered` in place of this one, so
+    /// that the broker must register again. This happens when a frozen controller resumes and processes an
+    /// old request. The log directories distinguish an earlier incarnation from another broker with the same
+    /// ID: this process has locked them, so no other can be using them.
     pub(crate) fn registers_again(&mut self, registered: Option<&BrokerImage>) -> bool {
         let own = &self.registration;
         let is_earlier = |broker: &BrokerImage| {
@@ -243,18 +243,19 @@ impl Member {
                 && broker.incarnation_id != own.incarnation_id
                 && broker.log_dirs.iter().any(|directory| own.log_dirs.contains(directory))
         };
+
         let again = self.standing == BrokerState::Removed && registered.is_some_and(is_earlier);
         if again {
-            // Another run was registered in between, so the broker cannot claim a clean shutdown.
+            // Another incarnation was registered in between, so the broker cannot claim a clean shutdown.
             self.registration.previous_broker_epoch = -1;
             (self.epoch, self.standing) = (-1, BrokerState::Unregistered);
         }
         again
     }
 
-    /// The request that registers changed endpoints. `None` if they are registered already, or if no
-    /// controller answers. The incarnation id stays the same, so the controller, ours or Apache's, keeps the
-    /// epoch.
+    /// The request that registers changed endpoints. `None` if they are already registered, or if no
+    /// controller is reachable. The incarnation ID is unchanged, so both our controller and Apache Kafka's
+    /// keep the epoch.
     pub(crate) fn amendment(&self, wanted: &Wanted) -> Option<BrokerRegistrationRequest> {
         let listeners = BrokerRegistration::listeners(wanted.endpoints.as_ref()?);
         let is_heard =
@@ -262,13 +263,13 @@ impl Member {
         if !is_heard || listeners == self.registration.listeners {
             return None;
         }
-        // Log directories that have failed since must not come back.
+
+        // Log directories that have failed in the meantime must not be registered again.
         let log_dirs = self.registration.log_dirs.iter().filter(|id| !wanted.offline.contains(id));
         let log_dirs = log_dirs.copied().collect();
         Some(BrokerRegistrationRequest { listeners, log_dirs, ..self.registration.clone() })
     }
 
-    /// Takes the answer to an amendment.
     pub(crate) fn amended(
         &mut self,
         answer: Result<BrokerRegistrationResponse, PeerError>,
@@ -279,12 +280,13 @@ impl Member {
             Ok(error) => Err(PeerError(error.to_string())),
             Err(_) => Err(PeerError(ErrorCode::UnknownServerError.to_string())),
         });
+
         match answer {
             Ok(epoch) => {
                 info!(epoch, "registered the broker's new advertised listeners");
                 (self.registration.listeners, self.unamended) = (told.listeners, None);
                 if epoch != self.epoch {
-                    // The controller took it for another run, and has fenced it.
+                    // The controller treated the request as a new incarnation and fenced the broker.
                     (self.epoch, self.standing) = (epoch, BrokerState::Fenced);
                 }
             }
@@ -319,7 +321,7 @@ impl Member {
         }
     }
 
-    /// Logs each reason once. Returns since when no request has reached the controller.
+    /// Logs the error unless it repeats the previous one. Returns the time when requests started failing.
     fn failed(&mut self, error: &PeerError, what: &'static str, now: Millis) -> Millis {
         let since = self.failing.as_ref().map_or(now, |(since, _)| *since);
         let reason = error.to_string();
@@ -345,7 +347,7 @@ fn standing(response: &BrokerHeartbeatResponse) -> BrokerState {
     }
 }
 
-/// Errors that a repeated registration would get again.
+/// Whether retrying the registration would fail with the same error.
 fn is_final(error: ErrorCode) -> bool {
     matches!(
         error,
@@ -366,9 +368,11 @@ mod tests {
         let interval = Duration::from_secs(2);
         let wanted = Wanted::default();
         assert_eq!(member(BrokerState::Fenced).pause(&wanted, interval), interval);
+
         let serve = Wanted { serve: true, ..wanted };
         assert_eq!(member(BrokerState::Fenced).pause(&serve, interval), WHILE_WAITING);
         assert_eq!(member(BrokerState::Serving).pause(&serve, interval), interval);
+
         let stop = Wanted { stop: true, ..serve };
         assert_eq!(member(BrokerState::Serving).pause(&stop, interval), WHILE_WAITING);
     }
@@ -408,14 +412,17 @@ mod tests {
             log_dirs: directories,
             cordoned_log_dirs: None,
         };
+
         let earlier = registered(1, 9, directory(7));
         assert!(!member.registers_again(Some(&earlier)), "it has not heard of that");
+
         let stale = ErrorCode::StaleBrokerEpoch.code();
         let answer = BrokerHeartbeatResponse { error_code: stale, ..Default::default() };
         assert_eq!(member.beaten(Ok(answer), beat(&Wanted::default(), 0), Millis(0)), BrokerState::Removed);
         assert!(!member.registers_again(None), "it was unregistered");
         assert!(!member.registers_again(Some(&registered(2, 5, directory(7)))), "older metadata");
         assert!(!member.registers_again(Some(&registered(3, 9, directory(8)))), "another broker has its id");
+
         assert!(member.registers_again(Some(&earlier)));
         assert_eq!((member.epoch(), member.standing()), (-1, BrokerState::Unregistered));
         assert_eq!(member.registration().previous_broker_epoch, -1);
@@ -437,6 +444,7 @@ mod tests {
         let registration = BrokerRegistrationRequest { broker_id: 4, log_dirs, ..Default::default() };
         let mut member = Member { epoch: 5, standing: BrokerState::Serving, ..Member::new(registration) };
         assert_eq!(member.amendment(&Wanted::default()), None, "nobody says otherwise");
+
         let wanted = Wanted { offline: BTreeSet::from([directories[0]]), ..found_at("new") };
         let told = member.amendment(&wanted).expect("to be told");
         assert_eq!((told.broker_id, &*told.listeners[0].host), (4, "new"));
@@ -446,6 +454,7 @@ mod tests {
             assert_eq!(member.amended(refusal, told.clone()), BrokerState::Serving);
             assert_eq!(member.amendment(&wanted).as_ref(), Some(&told), "told again");
         }
+
         assert_eq!(member.amended(Ok(answer(ErrorCode::None, 5)), told), BrokerState::Serving);
         assert_eq!((member.amendment(&wanted), member.epoch()), (None, 5));
         assert_eq!(member.registration().log_dirs, directories, "by which it knows its earlier runs");
@@ -458,6 +467,7 @@ mod tests {
         for standing in [BrokerState::Unregistered, BrokerState::Removed, BrokerState::MayStop] {
             assert_eq!(member(standing).amendment(&wanted), None, "{standing:?}");
         }
+
         let mut member = member(BrokerState::Serving);
         member.beaten(Err(PeerError("gone".into())), beat(&wanted, 0), Millis(0));
         assert_eq!(member.amendment(&wanted), None, "its heartbeats get no answer");
@@ -481,6 +491,7 @@ mod tests {
                 let patience = member.patience(beat).as_millis();
                 (patience, member.beaten(Err(PeerError("gone".into())), beat, Millis(until)))
             };
+
             let all = u128::try_from(after).expect("positive");
             assert_eq!(ask(1_000, 1_500), (all, BrokerState::Serving));
             assert_eq!(
@@ -490,6 +501,7 @@ mod tests {
             );
             assert_eq!(ask(999 + after, 1_000 + after), (1, BrokerState::MayStop));
         }
+
         let serves = Wanted { serve: true, ..Wanted::default() };
         assert_eq!(member(BrokerState::Serving).patience(beat(&serves, 0)), Duration::MAX);
     }

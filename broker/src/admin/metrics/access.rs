@@ -1,4 +1,4 @@
-//! What a node reports about its security.
+//! A node's security metrics.
 
 use std::fmt::Error;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use super::broker::number;
 use crate::broker::NodeContext;
 
-/// Reads what is in force.
+/// Collects metrics from the current security state.
 #[derive(Debug)]
 pub struct AccessState(pub Arc<NodeContext>);
 
@@ -22,9 +22,11 @@ impl Collector for AccessState {
         let help = "Operations allowed in permissive mode that the ACLs would have denied";
         let family = encoder.encode_descriptor("ottla_authorizer_trial_denied", help, None, Counter)?;
         ConstCounter::new(access.trial.denied()).encode(family)?;
+
         let help = "Certificate, key and security files that failed to load; old versions stay in effect";
         let family = encoder.encode_descriptor("ottla_security_files_refused", help, None, Gauge)?;
         ConstGauge::new(number(access.report().problems.len())).encode(family)?;
+
         let help = "Expiry time of the listener's certificate, in seconds since the Unix epoch";
         let mut family = encoder.encode_descriptor("ottla_certificate_expiry_seconds", help, None, Gauge)?;
         for listener in &self.0.config.listeners {

@@ -24,6 +24,7 @@ impl Collector for BackupState {
         if !service.is_enabled() && status.downloading.is_empty() && status.details.lost.is_empty() {
             return Ok(());
         }
+
         let seconds = |time: Option<TimestampMs>| time.unwrap_or_default().0.unsigned_abs() / 1000;
         let gauges = [
             (
@@ -47,6 +48,7 @@ impl Collector for BackupState {
                 status.remaining_bytes,
             ),
         ];
+
         for (name, help, value) in gauges.into_iter().chain(health_gauges(&status.details)) {
             ConstGauge::new(value).encode(encoder.encode_descriptor(
                 name,

@@ -1,4 +1,4 @@
-//! What a scrape reads from a broker: partitions, logs, memory, disks.
+//! Broker metrics that are computed at scrape time: partitions, logs, memory and disks.
 
 use std::fmt::Error;
 use std::sync::Weak;
@@ -15,10 +15,10 @@ use crate::partition::LogDirectory;
 use crate::partition::MoveMetrics;
 use crate::storage::FileSystem;
 
-/// Kafka's number for a broker that serves.
+/// The value of Kafka's `BrokerState.RUNNING`.
 const RUNNING: i64 = 3;
 
-/// Reads the state of a broker, until the broker is dropped.
+/// Collects a broker's metrics, or nothing once the broker is dropped.
 #[derive(Debug)]
 pub struct BrokerState(pub Weak<Broker>);
 
@@ -31,10 +31,12 @@ struct PartitionLabel {
 impl Collector for BrokerState {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(broker) = self.0.upgrade() else { return Ok(()) };
+
         for (name, help, value) in numbers(&broker) {
             let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             ConstGauge::new(value).encode(family)?;
         }
+
         isr_changes(&broker, &mut encoder)?;
         moves(&broker.partitions.move_metrics(), &mut encoder)?;
         uncleanable(&broker, &mut encoder)?;
@@ -53,6 +55,7 @@ fn numbers(broker: &Broker) -> Vec<Number> {
     numbers.push(super::late_transactions::late(broker));
     numbers.extend(broker.cleaner.metrics());
     numbers.extend(memory(broker));
+
     let offline = broker.partitions.directories().iter().filter(|directory| directory.is_offline()).count();
     numbers.push((
         "kafka_log_logmanager_offlinelogdirectorycount",
@@ -69,6 +72,7 @@ fn numbers(broker: &Broker) -> Vec<Number> {
         "Open fetch sessions",
         number(broker.fetch_sessions.len()),
     ));
+
     let state = if broker.is_ready() { RUNNING } else { 1 };
     numbers.push((
         "kafka_server_kafkaserver_brokerstate",
@@ -102,6 +106,7 @@ fn replicas(broker: &Broker) -> Vec<Number> {
         number(all.iter().filter(|partition| which(&partition.leadership())).count())
     };
     let offline = all.iter().filter(|partition| partition.directory().is_offline()).count();
+
     vec![
         (
             "kafka_server_replicamanager_partitioncount",
@@ -157,7 +162,7 @@ fn isr_changes(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(
     Ok(())
 }
 
-/// Kafka labels these metrics with the client id of the threads that copy.
+/// Kafka labels these metrics with the client ID of its `ReplicaAlterLogDirsThread`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct MovesLabel;
 
@@ -181,6 +186,7 @@ fn moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(
         let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
         ConstGauge::new(value).encode(family.encode_family(&MovesLabel)?)?;
     }
+
     let left = i64::try_from(metrics.left_bytes).unwrap_or(i64::MAX);
     for (name, help, value) in [
         (
@@ -198,6 +204,7 @@ fn moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(
         let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         ConstGauge::new(value).encode(family)?;
     }
+
     for (name, help, count) in [
         ("ottla_moves_copied_bytes", "Bytes copied between log directories", metrics.copied_bytes),
         ("ottla_moves_completed", "Completed log directory moves", metrics.completed),
@@ -315,7 +322,8 @@ const LOG_METRICS: [LogMetric; 5] = [
         "kafka_cluster_partition_laststableoffsetlag",
         "Records between the last stable offset and the high watermark",
         |partition| {
-            // The high watermark first: the other may pass it meanwhile, which is no lag.
+            // Read the high watermark first. If the last stable offset passes it in the meantime, the lag is
+            // 0.
             let high_watermark = partition.high_watermark();
             partition.reader().map_or(0, |log| (high_watermark.0 - log.last_stable_offset().0).max(0))
         },
@@ -337,6 +345,7 @@ const LEADER_METRICS: [LogMetric; 2] = [
 fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let all = broker.partitions.all();
     let led: Vec<_> = all.iter().filter(|partition| partition.leadership().here).cloned().collect();
+
     let metrics = LOG_METRICS.iter().map(|metric| (metric, &all));
     for ((name, help, read), partitions) in metrics.chain(LEADER_METRICS.iter().map(|metric| (metric, &led)))
     {
@@ -350,7 +359,7 @@ fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Erro
     Ok(())
 }
 
-/// Only partitions that have any.
+/// Omits partitions without failed reads.
 fn failed_reads(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let name = "ottla_log_failed_reads";
     let help = "Log reads that failed because of corrupt or missing records or an I/O error";

@@ -14,11 +14,11 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use crate::broker::Broker;
 use crate::client_metrics::Report;
 
-/// Reads the last push of each client.
+/// Collects the latest push of each client.
 #[derive(Debug)]
 pub struct ClientState(pub Weak<Broker>);
 
-/// Instance id, client id, and the labels that the client has given.
+/// Instance ID, client ID, and the labels that the client supplied.
 type Series<'a> = (String, &'a str, &'a [(String, String)]);
 
 impl Collector for ClientState {
@@ -28,6 +28,7 @@ impl Collector for ClientState {
             let mut instances = broker.client_metrics.instances.lock();
             (instances.reports(clock::monotonic()), instances.left_out)
         };
+
         for (name, all) in by_name(&reports) {
             let mut family = encoder.encode_descriptor(
                 name,
@@ -41,6 +42,7 @@ impl Collector for ClientState {
                 ConstGauge::new(*value).encode(family.encode_family(&labels)?)?;
             }
         }
+
         let name = "ottla_client_pushes_left_out";
         let help = "Client metric pushes dropped because the memory limit for them was reached";
         ConstCounter::new(left_out).encode(encoder.encode_descriptor(
@@ -52,7 +54,7 @@ impl Collector for ClientState {
     }
 }
 
-/// A scrape must have each family in one piece, and each series once.
+/// Groups samples by name, because a scrape must list each family contiguously and each series once.
 fn by_name(reports: &[Arc<Report>]) -> BTreeMap<&str, BTreeMap<Series<'_>, f64>> {
     let mut families = BTreeMap::<_, BTreeMap<_, _>>::new();
     for report in reports {

@@ -1,5 +1,5 @@
-//! What a controller reports about the cluster and the quorum, whether it is active or not
-//! (`ControllerMetadataMetrics`, KIP-595).
+//! Cluster and quorum metrics, reported by active and standby controllers (`ControllerMetadataMetrics`,
+//! KIP-595).
 
 use std::fmt::Error;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use super::broker::{Number, number};
 use crate::broker::NodeContext;
 
-/// Reads the newest committed metadata of a node with the controller's role.
+/// Collects metrics from a controller's latest committed metadata.
 #[derive(Debug)]
 pub struct ControllerState(pub Arc<NodeContext>);
 
@@ -33,6 +33,7 @@ fn metadata(node: &NodeContext) -> Vec<Number> {
     };
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
     let has_other_leader = |leader: i32, replicas: &[i32]| replicas.first() != Some(&leader);
+
     vec![
         (
             "kafka_controller_kafkacontroller_activecontrollercount",

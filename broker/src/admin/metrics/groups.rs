@@ -1,6 +1,6 @@
-//! Committed offsets of consumer groups, named as in kafka_exporter. Their lag follows from a scrape of all
-//! brokers: the group's coordinator reports the committed offset, and the partition's leader reports how far
-//! consumers can read ([`super::broker`]).
+//! Committed offsets of consumer groups, named as in kafka_exporter. Computing lag requires scraping all
+//! brokers: the group coordinator reports the committed offset, and the partition leader reports the high
+//! watermark ([`super::broker`]).
 
 use std::fmt::Error;
 use std::sync::Weak;
@@ -20,11 +20,11 @@ use crate::broker::Broker;
 
 /// How long a scrape waits for the groups of one partition of `__consumer_offsets`.
 pub(super) const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most offsets that a scrape reports. Clients choose the names of groups, so there may be any number. A
-/// group that would exceed the limit is left out as a whole.
+/// The maximum number of offsets per scrape, since clients can create any number of groups. A group that
+/// would exceed the limit is omitted entirely.
 pub(super) const MOST_OFFSETS: usize = 20_000;
 
-/// Reads the groups that a broker coordinates. Encoding blocks, so it needs a thread that may block.
+/// Collects metrics for the groups that a broker coordinates. Encoding must run on a blocking thread.
 #[derive(Debug)]
 pub struct GroupState(pub Weak<Broker>);
 
@@ -47,10 +47,11 @@ impl Collector for GroupState {
     }
 }
 
-/// The groups that are coordinated here, and whether these are all. Partitions that load or do not answer
-/// are left out. It blocks.
+/// Returns the groups that this broker coordinates, and whether the list is complete. Shards that are loading
+/// or time out are omitted. Blocks the calling thread.
 pub fn group_progress(broker: &Broker) -> (Vec<GroupProgress>, bool) {
     let Ok(runtime) = Handle::try_current() else { return (Vec::new(), false) };
+
     let answers = broker.groups.read_all(|shard, _| shard.progress()).into_iter();
     let answers =
         runtime.block_on(join_all(answers.map(async |answer| timeout(SCRAPE_TIMEOUT, answer).await)));
@@ -66,6 +67,7 @@ fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> 
         left = rest.unwrap_or(left);
         rest.is_some()
     });
+
     let name = "kafka_consumergroup_members";
     let help = "Members of a consumer group";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -73,6 +75,7 @@ fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> 
         let label = GroupLabel { consumergroup: group.id.to_string() };
         ConstGauge::new(number(group.members)).encode(family.encode_family(&label)?)?;
     }
+
     let name = "kafka_consumergroup_current_offset";
     let help = "Offset that a consumer group has committed";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -84,6 +87,7 @@ fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> 
             ConstGauge::new(*offset).encode(family.encode_family(&label)?)?;
         }
     }
+
     let name = "ottla_consumergroups_left_out";
     let help = "Consumer groups omitted from the metrics because of the series limit";
     let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

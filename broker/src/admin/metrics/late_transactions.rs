@@ -1,4 +1,4 @@
-//! Transactions that hang, as partitions see them (KIP-664).
+//! Detects hanging transactions from the partitions' producer state (KIP-664).
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::broker::Broker;
 /// The time that a coordinator has to end a transaction after its timeout.
 const GRACE: Duration = Duration::from_secs(300);
 
-/// Counts the partitions hosted here, led or not, whose oldest transaction no coordinator is going to end.
+/// Counts the local replicas, leaders or followers, whose oldest open transaction is hanging.
 pub(super) fn late(broker: &Broker) -> Number {
     let now = clock::now();
     let longest = longest(broker);
@@ -25,12 +25,13 @@ pub(super) fn late(broker: &Broker) -> Number {
     )
 }
 
-/// Names the late transactions of the partitions that are led here, up to [`AT_MOST`].
+/// Lists up to [`AT_MOST`] late transactions in the partitions that this broker leads.
 pub fn late_transactions(broker: &Broker) -> Vec<LateTransaction> {
     let now = clock::now();
     let longest = longest(broker);
     let all = broker.partitions.all();
     let is_late = |written| is_late(written, now, longest);
+
     let held =
         all.iter().filter(|it| it.leadership().here && it.oldest_transaction_time().is_some_and(is_late));
     let late = held.filter(|it| !it.is_write_blocked()).flat_map(|partition| {
@@ -51,7 +52,7 @@ fn longest(broker: &Broker) -> Duration {
     Duration::from_millis(u64::try_from(broker.config.transaction_coordinator.max_timeout_ms).unwrap_or(0))
 }
 
-/// Records without a timestamp tell nothing about their age.
+/// A record without a timestamp has an unknown age, so it never counts as late.
 fn is_late(written: TimestampMs, now: TimestampMs, longest: Duration) -> bool {
     let silent = u64::try_from(now.0.saturating_sub(written.0)).map(Duration::from_millis);
     written.0 > 0 && silent.is_ok_and(|silent| silent > longest + GRACE)

@@ -1,4 +1,4 @@
-//! What a scrape reads from a node. Counters are in [`crate::telemetry`].
+//! Metrics that are computed at scrape time. Counters are in [`crate::telemetry`].
 
 mod access;
 mod backup;

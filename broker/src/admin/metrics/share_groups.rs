@@ -44,6 +44,7 @@ impl Collector for ShareGroupLag {
 async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
     let answers = broker.share_states().read_all(|states, _| states.progress(MOST_OFFSETS));
     let answers = join_all(answers.into_iter().map(|answer| timeout(SCRAPE_TIMEOUT, answer))).await;
+
     let image = broker.image();
     let progress = answers.into_iter().flatten().flatten().flatten();
     let rows: Vec<_> = progress
@@ -52,11 +53,13 @@ async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
             Some((key.group, (&image.topics.by_id(&key.topic_id)?.name, key.partition), done))
         })
         .collect();
+
     let partitions: BTreeSet<_> = rows.iter().map(|(_, partition, _)| *partition).collect();
     let ends = partitions.into_iter().map(async |(topic, index)| {
         Some(((topic, index), timeout(SCRAPE_TIMEOUT, broker.sharing.end_of(topic, index)).await.ok()?.ok()?))
     });
     let ends: HashMap<_, _> = join_all(ends).await.into_iter().flatten().collect();
+
     let lags = rows.into_iter().filter_map(|(group, (topic, partition), done)| {
         let label =
             SharePartitionLabel { sharegroup: group.to_string(), topic: topic.to_string(), partition };

@@ -62,6 +62,7 @@ impl Collector for TieringState {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(storage) = self.0.upgrade() else { return Ok(()) };
         let topics = storage.topic_stats();
+
         for (name, help, counter) in COUNTERS {
             let name = topic_metric(name);
             let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Counter)?;
@@ -70,6 +71,7 @@ impl Collector for TieringState {
                     .encode(family.encode_family(&[("topic", &**topic)])?)?;
             }
         }
+
         for (name, help, value) in GAUGES {
             let name = topic_metric(name);
             let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
@@ -78,6 +80,7 @@ impl Collector for TieringState {
                 ConstGauge::new(sum).encode(family.encode_family(&[("topic", &**topic)])?)?;
             }
         }
+
         encode_blocked_bytes(&mut encoder, &topics)?;
         for (name, help, value) in PARTITION_GAUGES {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -88,6 +91,7 @@ impl Collector for TieringState {
                 }
             }
         }
+
         for (name, help, value) in broker_gauges(&storage) {
             ConstGauge::new(value as u64).encode(encoder.encode_descriptor(
                 name,

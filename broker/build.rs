@@ -11,7 +11,7 @@ const PACKED_FROM: (u32, u32) = (2, 36);
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
 
-    let is_native = |name| var(name).is_ok_and(|it| it == "x86_64-unknown-linux-gnu");
+    let is_native = |name| var(name).is_ok_and(|triple| triple == "x86_64-unknown-linux-gnu");
     if !is_native("HOST") || !is_native("TARGET") {
         return;
     }
@@ -26,13 +26,13 @@ fn main() {
 
 /// Toolchains from Linux distributions link with GNU `ld`, which rejects `--icf`.
 fn has_lld() -> Option<bool> {
-    let said = Command::new(var("RUSTC").ok()?).args(["--print", "target-libdir"]).output().ok()?.stdout;
-    Some(Path::new(String::from_utf8(said).ok()?.trim()).with_file_name("bin").join("gcc-ld").is_dir())
+    let output = Command::new(var("RUSTC").ok()?).args(["--print", "target-libdir"]).output().ok()?.stdout;
+    Some(Path::new(String::from_utf8(output).ok()?.trim()).with_file_name("bin").join("gcc-ld").is_dir())
 }
 
 fn glibc() -> Option<(u32, u32)> {
-    let said = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?.stdout;
-    let said = String::from_utf8(said).ok()?;
-    let mut numbers = said.trim().strip_prefix("glibc ")?.split('.').map(|number| number.parse().ok());
+    let output = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?.stdout;
+    let output = String::from_utf8(output).ok()?;
+    let mut numbers = output.trim().strip_prefix("glibc ")?.split('.').map(|number| number.parse().ok());
     numbers.next()?.zip(numbers.next()?)
 }

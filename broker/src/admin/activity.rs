@@ -24,17 +24,21 @@ pub(super) fn activity(broker: &Broker) -> Activity {
 
 /// Reads the groups first, so that no committed offset appears to be ahead of a local high watermark.
 pub(super) fn progress(broker: &Broker) -> Progress {
-    let (groups, are_all) = group_progress(broker);
+    let (groups, has_all_groups) = group_progress(broker);
     let (groups, groups_fit) = fitting(groups.into_iter().map(committed), ROOM);
 
     let mut ends = Offsets::new();
-    for partition in broker.partitions.all().iter().filter(|it| it.leadership().here) {
+    for partition in broker.partitions.all().iter().filter(|partition| partition.leadership().here) {
         let name = partition.name();
         ends.entry(name.topic.to_string()).or_default().push((name.partition, partition.high_watermark().0));
     }
     let (ends, ends_fit) = fitting(ends, ROOM);
 
-    Progress { ends: ends.into_iter().collect(), groups, is_partial: !(are_all && groups_fit && ends_fit) }
+    Progress {
+        ends: ends.into_iter().collect(),
+        groups,
+        is_partial: !(has_all_groups && groups_fit && ends_fit),
+    }
 }
 
 pub(super) fn load(broker: &Broker) -> LoadReport {
@@ -48,14 +52,15 @@ pub(super) fn load(broker: &Broker) -> LoadReport {
     let (replicas, all_fit) = fitting(replicas, 2 * ROOM);
 
     let directories = broker.partitions.directories();
-    let working: Vec<_> = directories.iter().filter(|it| !it.is_offline() && !it.is_paused()).collect();
-    let by_device: BTreeMap<_, _> = working.iter().map(|it| (it.file_system().device(), it.path())).collect();
+    let healthy: Vec<_> = directories.iter().filter(|dir| !dir.is_offline() && !dir.is_paused()).collect();
+    let by_device: BTreeMap<_, _> =
+        healthy.iter().map(|dir| (dir.file_system().device(), dir.path())).collect();
     let space = |path: &&Path| {
         let (total, usable) = crate::api::describe_log_dirs::space(path)?;
         Some(FileSystemSpace { total: total.unsigned_abs(), usable: usable.unsigned_abs() })
     };
     let file_systems: Vec<_> = by_device.values().filter_map(space).collect();
-    let has_all_space = working.len() == directories.len() && file_systems.len() == by_device.len();
+    let has_all_space = healthy.len() == directories.len() && file_systems.len() == by_device.len();
 
     LoadReport {
         replicas: replicas.into_iter().collect(),
@@ -73,13 +78,13 @@ fn committed(group: GroupProgress) -> CommittedOffsets {
 }
 
 /// Returns the items that fit into `remaining` bytes of JSON, and whether all of them fit.
-fn fitting<T: Serialize>(all: impl IntoIterator<Item = T>, mut room: usize) -> (Vec<T>, bool) {
+fn fitting<T: Serialize>(items: impl IntoIterator<Item = T>, mut remaining: usize) -> (Vec<T>, bool) {
     let mut kept = Vec::new();
     let mut all_fit = true;
-    for item in all {
-        match serde_json::to_vec(&item).ok().and_then(|text| room.checked_sub(text.len() + 1)) {
+    for item in items {
+        match serde_json::to_vec(&item).ok().and_then(|text| remaining.checked_sub(text.len() + 1)) {
             Some(rest) => {
-                room = rest;
+                remaining = rest;
                 kept.push(item);
             }
             None => all_fit = false,
@@ -93,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_too_long_is_left_out_and_keeps_nothing_else_out() {
+    fn skips_an_oversized_item_and_keeps_later_ones() {
         assert_eq!(fitting(["a", "far too long", "b"], 8), (vec!["a", "b"], false));
         assert_eq!(fitting(["a", "b"], 8), (vec!["a", "b"], true));
     }

@@ -30,8 +30,9 @@ pub(super) enum AddressError {
 /// The registered address of each broker listener.
 pub(super) fn registered(config: &Config, endpoints: &[Endpoint]) -> Addresses {
     let address = |listener: &Listener| {
-        let endpoint = endpoints.iter().find(|it| *it.name == *listener.name.as_str());
-        let address = endpoint.map(|it| Address { host: it.host.to_string(), port: it.port });
+        let endpoint = endpoints.iter().find(|endpoint| *endpoint.name == *listener.name.as_str());
+        let address =
+            endpoint.map(|endpoint| Address { host: endpoint.host.to_string(), port: endpoint.port });
         (listener.name.to_string(), address)
     };
     Addresses(bound(config).map(address).collect())
@@ -41,19 +42,19 @@ pub(super) fn registered(config: &Config, endpoints: &[Endpoint]) -> Addresses {
 ///
 /// # Errors
 /// Reports the first invalid address.
-pub(super) fn endpoints(config: &Config, asked: &Addresses) -> Result<Vec<Endpoint>, AddressError> {
-    for name in asked.0.keys().map(|name| ListenerName::new(name)) {
-        if !bound(config).any(|it| it.name == name) {
+pub(super) fn endpoints(config: &Config, requested: &Addresses) -> Result<Vec<Endpoint>, AddressError> {
+    for name in requested.0.keys().map(|name| ListenerName::new(name)) {
+        if !bound(config).any(|known| known.name == name) {
             let listener = name.as_str().chars().take(LONGEST_HOST).collect();
-            let has: Vec<_> = bound(config).map(|it| it.name.as_str()).collect();
+            let has: Vec<_> = bound(config).map(|known| known.name.as_str()).collect();
             return Err(AddressError::Unknown { listener, has: has.join(", ") });
         }
     }
 
     let mut endpoints = Vec::new();
     for listener in bound(config) {
-        let mut given = asked.0.iter().filter(|(name, _)| ListenerName::new(name) == listener.name);
-        match (given.next().and_then(|(_, address)| address.as_ref()), given.next()) {
+        let mut matching = requested.0.iter().filter(|(name, _)| ListenerName::new(name) == listener.name);
+        match (matching.next().and_then(|(_, address)| address.as_ref()), matching.next()) {
             (_, Some(_)) => return Err(AddressError::Twice(listener.name.clone())),
             (Some(address), None) => endpoints.push(endpoint(listener, address)?),
             (None, None) if listener.name == config.inter_broker_listener_name => {
@@ -67,7 +68,7 @@ pub(super) fn endpoints(config: &Config, asked: &Addresses) -> Result<Vec<Endpoi
 
 /// All listeners except the controller listeners.
 fn bound(config: &Config) -> impl Iterator<Item = &Listener> {
-    config.listeners.iter().filter(|it| !config.controller_listener_names.contains(&it.name))
+    config.listeners.iter().filter(|listener| !config.controller_listener_names.contains(&listener.name))
 }
 
 fn endpoint(listener: &Listener, address: &Address) -> Result<Endpoint, AddressError> {
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     /// Validates addresses for a combined broker and controller with two client listeners.
-    fn judge(asked: &[(&str, &str, u16)]) -> Result<Vec<(String, String, u16)>, String> {
+    fn judge(requested: &[(&str, &str, u16)]) -> Result<Vec<(String, String, u16)>, String> {
         let config = Config::from_overrides(&[
             ("process.roles", "broker,controller"),
             ("node.id", "1"),
@@ -140,31 +141,32 @@ mod tests {
         let address = |&(name, host, port): &(&str, &str, u16)| {
             (name.to_owned(), Some(Address { host: host.to_owned(), port }))
         };
-        let asked = Addresses(asked.iter().map(address).collect());
-        let plain = |it: Endpoint| (it.name.to_string(), it.host.to_string(), it.port);
-        let found = endpoints(&config, &asked).map_err(|error| error.to_string())?;
+        let requested = Addresses(requested.iter().map(address).collect());
+        let to_tuple =
+            |endpoint: Endpoint| (endpoint.name.to_string(), endpoint.host.to_string(), endpoint.port);
+        let validated = endpoints(&config, &requested).map_err(|error| error.to_string())?;
 
-        let told = registered(&config, &found);
-        assert_eq!(told.0.len(), 2, "each of its listeners");
-        assert_eq!(endpoints(&config, &told), Ok(found.clone()), "what is told can be asked for");
-        Ok(found.into_iter().map(plain).collect())
+        let reported = registered(&config, &validated);
+        assert_eq!(reported.0.len(), 2, "one entry per broker listener");
+        assert_eq!(endpoints(&config, &reported), Ok(validated.clone()), "reported addresses round-trip");
+        Ok(validated.into_iter().map(to_tuple).collect())
     }
 
     #[test]
-    fn the_listeners_that_are_named_are_registered_and_no_others() {
+    fn registers_only_the_requested_listeners() {
         let inside = ("INSIDE".to_owned(), "one".to_owned(), 9092);
         assert_eq!(judge(&[("inside", "one", 9092)]), Ok(vec![inside.clone()]));
         for host in ["kafka-1.example.org", "192.0.2.7", "2001:db8::1", "fe80::1%eth0", "with_underscore"] {
             let outside = ("OUTSIDE".to_owned(), host.to_owned(), 31_005);
-            let asked = [("Outside", host, 31_005), ("INSIDE", "one", 9092)];
-            assert_eq!(judge(&asked), Ok(vec![inside.clone(), outside]));
+            let requested = [("Outside", host, 31_005), ("INSIDE", "one", 9092)];
+            assert_eq!(judge(&requested), Ok(vec![inside.clone(), outside]));
         }
     }
 
     #[test]
-    fn what_nobody_can_connect_to_is_refused_by_name() {
+    fn rejects_unusable_addresses_and_names_the_listener() {
         let long = "a".repeat(254);
-        for (asked, why) in [
+        for (address, expected) in [
             (
                 ("CONTROLLER", "one", 9090),
                 "unknown listener CONTROLLER: this broker's listeners are INSIDE, OUTSIDE",
@@ -180,11 +182,11 @@ mod tests {
             (("outside", "[::1]", 1), "not a valid host name or IPv6 address (omit brackets and port)"),
             (("outside", "a b", 1), "listener OUTSIDE: \"a b\" is not a valid host name or IP address"),
         ] {
-            let told = judge(&[("INSIDE", "one", 9092), asked]).unwrap_err();
-            assert!(told.contains(why), "{told}");
+            let error = judge(&[("INSIDE", "one", 9092), address]).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
 
-        let told = judge(&[("outside", "one", 1)]).unwrap_err();
-        assert_eq!(told, "inter-broker listener INSIDE is missing from the advertised addresses");
+        let error = judge(&[("outside", "one", 1)]).unwrap_err();
+        assert_eq!(error, "inter-broker listener INSIDE is missing from the advertised addresses");
     }
 }

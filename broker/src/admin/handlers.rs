@@ -61,17 +61,23 @@ impl Questions {
         let app = Router::new()
             .route(PERMIT, post(ask_permit))
             .route(&format!("{PERMIT}/{{node}}"), delete(return_permit))
-            .route(CAUGHT_UP, get(async |State(it): State<Self>| json(StatusCode::OK, &it.caught_up())))
+            .route(CAUGHT_UP, get(async |State(admin): State<Self>| json(StatusCode::OK, &admin.caught_up())))
             .route(ADDRESSES, get(registered_addresses).put(set_addresses))
-            .route(STATE, get(async |State(it): State<Self>| json(StatusCode::OK, &it.state())))
+            .route(STATE, get(async |State(admin): State<Self>| json(StatusCode::OK, &admin.state())))
             .route(
                 ACCESS,
-                get(async |State(it): State<Self>| json(StatusCode::OK, &it.0.node.access.report())),
+                get(async |State(admin): State<Self>| json(StatusCode::OK, &admin.0.node.access.report())),
             )
-            .route(ACTIVITY, get(async |State(it): State<Self>| it.read_broker(activity::activity).await))
-            .route(LOAD, get(async |State(it): State<Self>| it.read_broker(activity::load).await))
-            .route(PROGRESS, get(async |State(it): State<Self>| it.read_broker(activity::progress).await))
-            .route(TIERING, get(async |State(it): State<Self>| it.read_broker(tiering).await))
+            .route(
+                ACTIVITY,
+                get(async |State(admin): State<Self>| admin.read_broker(activity::activity).await),
+            )
+            .route(LOAD, get(async |State(admin): State<Self>| admin.read_broker(activity::load).await))
+            .route(
+                PROGRESS,
+                get(async |State(admin): State<Self>| admin.read_broker(activity::progress).await),
+            )
+            .route(TIERING, get(async |State(admin): State<Self>| admin.read_broker(tiering).await))
             .layer(DefaultBodyLimit::max(LONGEST_QUESTION))
             .with_state(self);
 
@@ -85,8 +91,9 @@ impl Questions {
         }
         let Some(broker) = self.0.broker.get().cloned() else { return not_started() };
 
-        let answer = tokio::task::spawn_blocking(move || json(StatusCode::OK, &read(&broker))).await;
-        answer.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
+        let response = tokio::task::spawn_blocking(move || json(StatusCode::OK, &read(&broker))).await;
+        response
+            .unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
     }
 
     fn state(&self) -> NodeState {
@@ -124,41 +131,43 @@ impl Questions {
     }
 
     fn caught_up(&self) -> CaughtUp {
-        let mut answer = CaughtUp { caught_up: self.is_ready(), ..CaughtUp::default() };
+        let mut report = CaughtUp { caught_up: self.is_ready(), ..CaughtUp::default() };
         if !self.0.node.config.roles.broker {
-            answer.coordinators_loaded = true;
-            return answer;
+            report.coordinators_loaded = true;
+            return report;
         }
 
         let opening: Vec<_> = self.0.directories.iter().map(|directory| directory.opening()).collect();
         let logs = Logs {
-            found: opening.iter().map(|it| it.found).sum(),
-            opened: opening.iter().map(|it| it.opened).sum(),
+            found: opening.iter().map(|progress| progress.found).sum(),
+            opened: opening.iter().map(|progress| progress.opened).sum(),
         };
-        answer.logs = Some(logs);
+        report.logs = Some(logs);
 
         // Zero logs found can also mean that the scan has not started. It is conclusive only once the broker
         // is set.
         let is_open = logs.found == logs.opened && (logs.found > 0 || self.0.broker.get().is_some());
-        let last = opening.iter().map(|it| it.last).max().filter(|_| is_open);
-        answer.open_for_ms = last.and_then(|last| u64::try_from(clock::monotonic().since(last)).ok());
+        let last = opening.iter().map(|progress| progress.last).max().filter(|_| is_open);
+        report.open_for_ms = last.and_then(|last| u64::try_from(clock::monotonic().since(last)).ok());
 
         if let Some(broker) = self.0.broker.get() {
             let image = broker.image();
             let id = broker.node_id;
-            (answer.lagging, answer.lagging_count) = lagging(&image, id);
-            answer.coordinators_loaded = broker.groups.is_loaded() && broker.transactions.is_loaded();
-            let serves = image.active_broker(id).is_some();
-            answer.caught_up &= serves && answer.lagging_count == 0;
+            (report.lagging, report.lagging_count) = lagging(&image, id);
+            report.coordinators_loaded = broker.groups.is_loaded() && broker.transactions.is_loaded();
+            let is_active = image.active_broker(id).is_some();
+            report.caught_up &= is_active && report.lagging_count == 0;
         }
-        answer
+        report
     }
 }
 
 /// Finds the partitions that have a leader and whose replica on broker `id` is out of the ISR. Returns a
 /// sample of their names and the total count.
 fn lagging(image: &MetadataImage, id: i32) -> (Vec<String>, usize) {
-    let lags = |it: &PartitionImage| it.leader >= 0 && it.replicas.contains(&id) && !it.isr.contains(&id);
+    let lags = |partition: &PartitionImage| {
+        partition.leader >= 0 && partition.replicas.contains(&id) && !partition.isr.contains(&id)
+    };
     let mut names = Vec::new();
     let mut count = 0;
     for topic in image.topics.iter() {
@@ -173,63 +182,63 @@ fn lagging(image: &MetadataImage, id: i32) -> (Vec<String>, usize) {
 }
 
 fn tiering(broker: &Broker) -> TieringReport {
-    broker.tiering.as_ref().map(|it| it.report(&broker.image())).unwrap_or_default()
+    broker.tiering.as_ref().map(|storage| storage.report(&broker.image())).unwrap_or_default()
 }
 
-async fn ask_permit(State(it): State<Questions>, body: Bytes) -> Response {
+async fn ask_permit(State(admin): State<Questions>, body: Bytes) -> Response {
     let PermitRequest { node, at_a_time } = match serde_json::from_slice(&body) {
         Ok(request) => request,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
 
-    match it.0.node.controller.ask_restart_permit(node, at_a_time).await {
+    match admin.0.node.controller.ask_restart_permit(node, at_a_time).await {
         Ok(verdict) => {
             info!(node, ?verdict, "handled a request for a restart permit");
             json(StatusCode::OK, &permit(verdict, clock::monotonic_ms()))
         }
-        Err(error) => it.refuse(&error),
+        Err(error) => admin.refuse(&error),
     }
 }
 
-async fn return_permit(State(it): State<Questions>, Path(node): Path<i32>) -> Response {
-    match it.0.node.controller.return_restart_permit(node).await {
+async fn return_permit(State(admin): State<Questions>, Path(node): Path<i32>) -> Response {
+    match admin.0.node.controller.return_restart_permit(node).await {
         Ok(()) => {
             info!(node, "released a restart permit");
             StatusCode::NO_CONTENT.into_response()
         }
-        Err(error) => it.refuse(&error),
+        Err(error) => admin.refuse(&error),
     }
 }
 
-async fn registered_addresses(State(it): State<Questions>) -> Response {
-    if !it.0.node.config.roles.broker {
+async fn registered_addresses(State(admin): State<Questions>) -> Response {
+    if !admin.0.node.config.roles.broker {
         return no_broker();
     }
 
-    match it.0.node.controller.image().broker(it.0.node.node_id) {
-        Some(broker) => json(StatusCode::OK, &addresses::registered(&it.0.node.config, &broker.endpoints)),
+    match admin.0.node.controller.image().broker(admin.0.node.node_id) {
+        Some(broker) => json(StatusCode::OK, &addresses::registered(&admin.0.node.config, &broker.endpoints)),
         None => {
             (StatusCode::SERVICE_UNAVAILABLE, "the broker is not registered yet; retry later").into_response()
         }
     }
 }
 
-async fn set_addresses(State(it): State<Questions>, body: Bytes) -> Response {
-    if !it.0.node.config.roles.broker {
+async fn set_addresses(State(admin): State<Questions>, body: Bytes) -> Response {
+    if !admin.0.node.config.roles.broker {
         return no_broker();
     }
 
-    let asked = match serde_json::from_slice::<Addresses>(&body) {
-        Ok(asked) => asked,
+    let requested = match serde_json::from_slice::<Addresses>(&body) {
+        Ok(requested) => requested,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
-    let endpoints = match addresses::endpoints(&it.0.node.access.config(), &asked) {
+    let endpoints = match addresses::endpoints(&admin.0.node.access.config(), &requested) {
         Ok(endpoints) => endpoints,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
 
-    let Some(broker) = it.0.broker.get() else { return not_started() };
-    info!(addresses = ?asked.0, "updating advertised listeners");
+    let Some(broker) = admin.0.broker.get() else { return not_started() };
+    info!(addresses = ?requested.0, "updating advertised listeners");
     broker.lifecycle.advertise(endpoints);
     StatusCode::ACCEPTED.into_response()
 }
@@ -257,15 +266,19 @@ impl Questions {
 /// Converts the controller's verdict to the response type. `now` is on the controller's clock, in
 /// milliseconds.
 fn permit(verdict: Verdict, now: i64) -> Permit {
-    let left = |until_ms: i64| u64::try_from(until_ms.saturating_sub(now)).unwrap_or(0);
+    let remaining_ms = |until_ms: i64| u64::try_from(until_ms.saturating_sub(now)).unwrap_or(0);
     match verdict {
         Verdict::Granted { until_ms, cost } => {
-            Permit::Granted { for_ms: left(until_ms), cost: self::cost(&cost) }
+            Permit::Granted { for_ms: remaining_ms(until_ms), cost: self::cost(&cost) }
         }
         Verdict::NotNeeded => Permit::NotNeeded,
         Verdict::Refused(blockers) => Permit::Refused {
             count: blockers.len(),
-            blockers: blockers.into_iter().take(AT_MOST).map(|it| blocker(it, left)).collect(),
+            blockers: blockers
+                .into_iter()
+                .take(AT_MOST)
+                .map(|reason| blocker(reason, remaining_ms))
+                .collect(),
         },
     }
 }
@@ -276,19 +289,21 @@ fn cost(cost: &permits::Cost) -> Cost {
     Cost { partitions, majority: cost.majority }
 }
 
-fn blocker(blocker: permits::Blocker, left: impl Fn(i64) -> u64) -> Blocker {
+fn blocker(blocker: permits::Blocker, remaining_ms: impl Fn(i64) -> u64) -> Blocker {
     match blocker {
         permits::Blocker::BelowMinIsr { topic, partition, in_sync, min_isr } => {
             Blocker::BelowMinIsr { partition: format!("{topic}-{partition}"), in_sync, min_isr }
         }
         permits::Blocker::Majority { voters } => Blocker::Majority { voters },
         permits::Blocker::Away { node } => Blocker::Away { node },
-        permits::Blocker::NewController { until_ms } => Blocker::NewController { for_ms: left(until_ms) },
+        permits::Blocker::NewController { until_ms } => {
+            Blocker::NewController { for_ms: remaining_ms(until_ms) }
+        }
     }
 }
 
-fn json(code: StatusCode, answer: &impl Serialize) -> Response {
-    match serde_json::to_vec(answer) {
+fn json(code: StatusCode, body: &impl Serialize) -> Response {
+    match serde_json::to_vec(body) {
         Ok(text) => (code, [(header::CONTENT_TYPE, "application/json")], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

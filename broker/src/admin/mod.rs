@@ -103,12 +103,12 @@ pub async fn bind(listener: Option<&(String, u16)>) -> io::Result<Option<TcpList
 }
 
 /// Serves probes and metrics until `stopping` is canceled.
-pub async fn serve(listener: TcpListener, begun: Begun, stopping: CancellationToken) {
+pub async fn serve(listener: TcpListener, shared: Begun, stopping: CancellationToken) {
     let app = Router::new()
         .route("/livez", get(livez))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
-        .with_state(begun);
+        .with_state(shared);
 
     let server = axum::serve(listener, app).with_graceful_shutdown(stopping.cancelled_owned());
     if let Err(error) = server.await {
@@ -122,12 +122,12 @@ pub async fn wait(listener: Option<&(String, u16)>, time: Duration) {
     let unready = get(async || (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"));
     let app = Router::new().route("/livez", get(livez)).route("/readyz", unready);
 
-    let until = tokio::time::Instant::now() + time;
+    let deadline = tokio::time::Instant::now() + time;
     if let Ok(Some(listener)) = bind(listener).await {
         // The timeout ends the server.
-        drop(tokio::time::timeout_at(until, axum::serve(listener, app).into_future()).await);
+        drop(tokio::time::timeout_at(deadline, axum::serve(listener, app).into_future()).await);
     }
-    tokio::time::sleep_until(until).await;
+    tokio::time::sleep_until(deadline).await;
 }
 
 async fn livez() -> &'static str {
@@ -135,23 +135,23 @@ async fn livez() -> &'static str {
 }
 
 /// A broker is ready when it is unfenced, has recovered its logs, and is not shutting down.
-async fn readyz(State(begun): State<Begun>) -> Response {
-    match begun.get().is_some_and(|admin| (admin.is_ready)()) {
+async fn readyz(State(shared): State<Begun>) -> Response {
+    match shared.get().is_some_and(|admin| (admin.is_ready)()) {
         true => "ok\n".into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response(),
     }
 }
 
 /// Encoding scans every partition and waits for the group coordinator, so it runs on the blocking pool.
-async fn metrics(State(begun): State<Begun>) -> Response {
-    let runtime = begun.get().map_or_else(Handle::current, |admin| admin.workers.clone());
-    let written = runtime.spawn_blocking(move || written(&begun)).await;
-    written.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
+async fn metrics(State(shared): State<Begun>) -> Response {
+    let runtime = shared.get().map_or_else(Handle::current, |admin| admin.workers.clone());
+    let response = runtime.spawn_blocking(move || written(&shared)).await;
+    response.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
 }
 
-fn written(begun: &Begun) -> Response {
+fn written(shared: &Begun) -> Response {
     let mut text = String::new();
-    let Some(admin) = begun.get() else {
+    let Some(admin) = shared.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the broker has not started yet\n").into_response();
     };
 

@@ -29,11 +29,11 @@ type Stream = (TlsStream<TcpStream>, SocketAddr);
 /// Serves until `stopping` is canceled. In-flight requests still complete.
 pub(super) async fn serve(
     listener: TcpListener,
-    in_force: InForce<NodeTls>,
+    current_tls: InForce<NodeTls>,
     app: Router,
     stopping: CancellationToken,
 ) {
-    let (greeted, streams) = mpsc::channel(1);
+    let (sender, streams) = mpsc::channel(1);
     let authenticated = Authenticated { streams, address: listener.local_addr() };
     let server = axum::serve(authenticated, app).with_graceful_shutdown(stopping.cancelled_owned());
 
@@ -41,22 +41,22 @@ pub(super) async fn serve(
         result = server => if let Err(error) = result {
             warn!(%error, "the admin port failed, so the operator cannot query this node; restart this node");
         },
-        () = greet(listener, in_force, greeted) => {}
+        () = greet(listener, current_tls, sender) => {}
     }
 }
 
 /// Accepts connections and runs their TLS handshakes, up to [`MAX_CONCURRENT_HANDSHAKES`] at a time.
-async fn greet(mut listener: TcpListener, in_force: InForce<NodeTls>, greeted: mpsc::Sender<Stream>) {
-    let places = Arc::new(Semaphore::new(HANDSHAKES));
-    let refusals = Arc::new(Refusals::default());
+async fn greet(mut listener: TcpListener, current_tls: InForce<NodeTls>, sender: mpsc::Sender<Stream>) {
+    let permits = Arc::new(Semaphore::new(HANDSHAKES));
+    let rejections = Arc::new(Refusals::default());
     let mut handshakes = JoinSet::new();
 
-    while let Ok(place) = Arc::clone(&places).acquire_owned().await {
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         let (stream, peer) = Listener::accept(&mut listener).await;
         while handshakes.try_join_next().is_some() {}
 
-        let Some(config) = in_force.load().as_ref().map(|tls| Arc::clone(&tls.admin)) else {
-            refusals.note(
+        let Some(config) = current_tls.load().as_ref().map(|tls| Arc::clone(&tls.admin)) else {
+            rejections.note(
                 peer,
                 "this node has no valid certificate for the admin port; check the files in \
                  ottla.admin.tls.*.path",
@@ -64,17 +64,17 @@ async fn greet(mut listener: TcpListener, in_force: InForce<NodeTls>, greeted: m
             continue;
         };
 
-        let greeted = greeted.clone();
-        let refusals = Arc::clone(&refusals);
+        let sender = sender.clone();
+        let rejections = Arc::clone(&rejections);
         handshakes.spawn(async move {
             let accepting = TlsAcceptor::from(config).accept(stream);
             match tokio::time::timeout(DEADLINE, accepting).await {
                 // Sending fails only if the server has stopped.
-                Ok(Ok(stream)) => drop(greeted.send((stream, peer)).await),
-                Ok(Err(error)) => refusals.note(peer, &error.to_string()),
-                Err(_) => refusals.note(peer, "TLS handshake timed out waiting for the client"),
+                Ok(Ok(stream)) => drop(sender.send((stream, peer)).await),
+                Ok(Err(error)) => rejections.note(peer, &error.to_string()),
+                Err(_) => rejections.note(peer, "TLS handshake timed out waiting for the client"),
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
@@ -85,11 +85,11 @@ struct Refusals(Mutex<Option<Instant>>);
 
 impl Refusals {
     fn note(&self, peer: SocketAddr, why: &str) {
-        let mut told = self.0.lock();
-        if told.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
+        let mut last_warning = self.0.lock();
+        if last_warning.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
             debug!(%peer, why, "rejected a connection to the admin port");
         } else {
-            *told = Some(Instant::now());
+            *last_warning = Some(Instant::now());
             warn!(%peer, why, "rejected a connection to the admin port");
         }
     }

@@ -164,10 +164,10 @@ pub async fn spool_io<R: Send + 'static>(
 }
 
 async fn run<R: Send + 'static>(
-    turns: &Semaphore,
+    permits: &Semaphore,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<R> {
-    let _turn = turns.acquire().await.map_err(io::Error::other)?;
+    let _permit = permits.acquire().await.map_err(io::Error::other)?;
     permitted(work).await
 }
 
@@ -200,11 +200,11 @@ pub async fn holding<R: Send + 'static>(
 /// The file cannot be read. Reaching its end is not an error.
 pub fn touch(file: &File, from: u64, to: u64) -> io::Result<()> {
     let mut buffer = vec![0; 64 * 1024];
-    let mut at = from;
-    while at < to {
-        match file.read_at(&mut buffer, at)? {
+    let mut position = from;
+    while position < to {
+        match file.read_at(&mut buffer, position)? {
             0 => break,
-            read => at += read as u64,
+            read => position += read as u64,
         }
     }
     Ok(())

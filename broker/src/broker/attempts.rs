@@ -16,12 +16,12 @@ pub struct Attempts(Mutex<HashMap<Str, (i64, Option<Str>)>>);
 impl Attempts {
     /// Retains the `topics` that are due for an attempt, and blocks other attempts on them before `until`.
     pub fn begin<T>(&self, topics: &mut Vec<T>, name: impl Fn(&T) -> &Str, now: i64, until: i64) {
-        let mut all = self.0.lock();
-        all.retain(|_, (due, _)| now < *due);
+        let mut attempts = self.0.lock();
+        attempts.retain(|_, (due, _)| now < *due);
         topics.retain(|topic| {
-            all.len() < MOST
-                && !all.contains_key(name(topic))
-                && all.insert(name(topic).clone(), (until, None)).is_none()
+            attempts.len() < MOST
+                && !attempts.contains_key(name(topic))
+                && attempts.insert(name(topic).clone(), (until, None)).is_none()
         });
     }
 

@@ -54,7 +54,7 @@ impl Departed {
     /// Adds the brokers that are newly fenced in `new`. Removes those that are active again or were fenced
     /// long ago.
     pub(super) fn apply(&self, old: &MetadataImage, new: &MetadataImage, now: Instant) {
-        self.0.lock().retain(|id, left| new.active_broker(*id).is_none() && left.is_recent(now));
+        self.0.lock().retain(|id, departure| new.active_broker(*id).is_none() && departure.is_recent(now));
         self.add_fenced(old, new, now);
     }
 
@@ -73,7 +73,10 @@ impl Departed {
     /// unresponsive. A stopped broker refuses connections, so clients try another one. A frozen broker makes
     /// clients wait until they time out, so it must not be listed.
     pub fn is_named(&self, id: i32, now: Instant) -> bool {
-        self.0.lock().get(&id).is_some_and(|left| left.is_recent(now) && left.probe != Probe::Silent)
+        self.0
+            .lock()
+            .get(&id)
+            .is_some_and(|departure| departure.is_recent(now) && departure.probe != Probe::Silent)
     }
 
     /// Waits briefly for the probes of brokers that were just fenced. Fencing unblocks the produce requests
@@ -87,24 +90,28 @@ impl Departed {
     }
 
     fn awaits_probe(&self, now: Instant) -> bool {
-        let is_open = |left: &&Departure| matches!(left.probe, Probe::Due | Probe::Running);
-        self.0.lock().values().filter(is_open).any(|left| now.duration_since(left.at) < LONGEST_WAIT)
+        let is_pending = |departure: &&Departure| matches!(departure.probe, Probe::Due | Probe::Running);
+        self.0
+            .lock()
+            .values()
+            .filter(is_pending)
+            .any(|departure| now.duration_since(departure.at) < LONGEST_WAIT)
     }
 
     /// The brokers that have not been probed. Each is returned once.
     fn take_unknown(&self) -> Vec<(i32, Instant)> {
         let mut departed = self.0.lock();
-        let mut unknown = Vec::new();
+        let mut unprobed = Vec::new();
         for (id, left) in departed.iter_mut().filter(|(_, left)| left.probe == Probe::Due) {
             left.probe = Probe::Running;
-            unknown.push((*id, left.at));
+            unprobed.push((*id, left.at));
         }
-        unknown
+        unprobed
     }
 
     /// Records a probe result, unless the broker has been fenced again since `fenced_at`.
-    fn note(&self, id: i32, left_at: Instant, result: Probe) {
-        if let Some(left) = self.0.lock().get_mut(&id).filter(|left| left.at == left_at) {
+    fn note(&self, id: i32, fenced_at: Instant, result: Probe) {
+        if let Some(left) = self.0.lock().get_mut(&id).filter(|left| left.at == fenced_at) {
             left.probe = result;
         }
     }
@@ -122,7 +129,7 @@ impl Departure {
 
 /// Probes the brokers that were just fenced.
 pub(crate) fn ask(broker: &Arc<Broker>) {
-    for (id, left_at) in broker.departed.take_unknown() {
+    for (id, fenced_at) in broker.departed.take_unknown() {
         let broker = Arc::clone(broker);
         tokio::spawn(async move {
             let image = broker.image();
@@ -130,9 +137,9 @@ pub(crate) fn ask(broker: &Arc<Broker>) {
                 && keeps_silent(&broker, left).await
             {
                 info!(broker = id, "broker is unreachable; no longer advertising it to clients");
-                broker.departed.note(id, left_at, Probe::Silent);
+                broker.departed.note(id, fenced_at, Probe::Silent);
             } else {
-                broker.departed.note(id, left_at, Probe::Responsive);
+                broker.departed.note(id, fenced_at, Probe::Responsive);
             }
         });
     }
@@ -140,8 +147,8 @@ pub(crate) fn ask(broker: &Arc<Broker>) {
 
 /// Whether the broker neither responds nor refuses the connection. The kernel accepts connections even for a
 /// frozen process, so an open connection proves nothing.
-async fn keeps_silent(broker: &Broker, left: &BrokerImage) -> bool {
-    let Some(endpoint) = left.endpoint(broker.config.inter_broker_listener_name.as_str()) else {
+async fn keeps_silent(broker: &Broker, fenced: &BrokerImage) -> bool {
+    let Some(endpoint) = fenced.endpoint(broker.config.inter_broker_listener_name.as_str()) else {
         return false;
     };
 
@@ -167,63 +174,63 @@ mod tests {
     fn image(fenced: bool) -> MetadataImage {
         let mut image = MetadataImage::empty("c".into());
         let broker = RegisterBrokerRecord { broker_id: 1, fenced, ..Default::default() };
-        image.apply(&MetadataRecord::RegisterBroker(broker)).expect("it fits");
+        image.apply(&MetadataRecord::RegisterBroker(broker)).expect("a valid record");
         image
     }
 
     #[test]
-    fn who_left_is_named_for_a_while_or_until_it_is_back() {
-        let began = Instant::now();
-        let departed = Departed::at_start(&image(false), began);
-        assert!(!departed.is_named(1, began), "it is there");
+    fn a_fenced_broker_is_listed_until_the_period_ends_or_it_is_unfenced() {
+        let start = Instant::now();
+        let departed = Departed::at_start(&image(false), start);
+        assert!(!departed.is_named(1, start), "the broker is active");
 
-        departed.apply(&image(false), &image(true), began);
-        departed.apply(&image(true), &image(true), began + NAMED / 2);
-        assert!(departed.is_named(1, began + NAMED / 2) && !departed.is_named(1, began + NAMED));
+        departed.apply(&image(false), &image(true), start);
+        departed.apply(&image(true), &image(true), start + NAMED / 2);
+        assert!(departed.is_named(1, start + NAMED / 2) && !departed.is_named(1, start + NAMED));
 
-        departed.apply(&image(true), &image(false), began + NAMED / 2);
-        assert!(!departed.is_named(1, began + NAMED / 2));
+        departed.apply(&image(true), &image(false), start + NAMED / 2);
+        assert!(!departed.is_named(1, start + NAMED / 2));
     }
 
     #[test]
-    fn where_all_start_at_once_the_others_are_named_for_as_long() {
-        let began = Instant::now();
-        let departed = Departed::at_start(&image(true), began);
-        departed.apply(&image(true), &image(true), began);
-        assert!(departed.is_named(1, began) && !departed.is_named(1, began + NAMED));
+    fn brokers_fenced_at_startup_are_listed_for_the_same_period() {
+        let start = Instant::now();
+        let departed = Departed::at_start(&image(true), start);
+        departed.apply(&image(true), &image(true), start);
+        assert!(departed.is_named(1, start) && !departed.is_named(1, start + NAMED));
     }
 
     #[test]
     fn metadata_waits_for_a_probe_but_not_for_long() {
-        let began = Instant::now();
-        let departed = Departed::at_start(&image(false), began);
-        assert!(!departed.awaits_probe(began));
+        let start = Instant::now();
+        let departed = Departed::at_start(&image(false), start);
+        assert!(!departed.awaits_probe(start));
 
-        departed.apply(&image(false), &image(true), began);
-        assert!(departed.awaits_probe(began));
+        departed.apply(&image(false), &image(true), start);
+        assert!(departed.awaits_probe(start));
         departed.take_unknown();
-        assert!(departed.awaits_probe(began + PROBE_TIMEOUT) && !departed.awaits_probe(began + LONGEST_WAIT));
+        assert!(departed.awaits_probe(start + PROBE_TIMEOUT) && !departed.awaits_probe(start + LONGEST_WAIT));
 
-        departed.note(1, began, Probe::Responsive);
-        assert!(!departed.awaits_probe(began) && departed.is_named(1, began));
+        departed.note(1, start, Probe::Responsive);
+        assert!(!departed.awaits_probe(start) && departed.is_named(1, start));
     }
 
     #[test]
-    fn who_is_silent_is_not_named_until_it_is_back_and_leaves_again() {
-        let began = Instant::now();
-        let departed = Departed::at_start(&image(false), began);
-        departed.apply(&image(false), &image(true), began);
-        assert_eq!(departed.take_unknown(), [(1, began)]);
-        assert!(departed.take_unknown().is_empty(), "it is asked once");
-        assert!(departed.is_named(1, began), "until it is known");
+    fn an_unresponsive_broker_is_unlisted_until_it_is_fenced_again() {
+        let start = Instant::now();
+        let departed = Departed::at_start(&image(false), start);
+        departed.apply(&image(false), &image(true), start);
+        assert_eq!(departed.take_unknown(), [(1, start)]);
+        assert!(departed.take_unknown().is_empty(), "probed only once");
+        assert!(departed.is_named(1, start), "listed until the probe completes");
 
-        departed.note(1, began, Probe::Silent);
-        assert!(!departed.is_named(1, began));
+        departed.note(1, start, Probe::Silent);
+        assert!(!departed.is_named(1, start));
 
-        let later = began + NAMED / 3;
+        let later = start + NAMED / 3;
         departed.apply(&image(true), &image(false), later);
         departed.apply(&image(false), &image(true), later);
-        departed.note(1, began, Probe::Silent);
-        assert!(departed.is_named(1, later), "what was found out before says nothing");
+        departed.note(1, start, Probe::Silent);
+        assert!(departed.is_named(1, later), "a stale probe result is ignored");
     }
 }

@@ -75,7 +75,7 @@ impl Lifecycle {
     /// # Errors
     /// The controller rejected the registration with a non-retriable error.
     pub async fn registered(&self) -> Result<i64, ErrorCode> {
-        match self.until(|standing| *standing != BrokerState::Unregistered).await {
+        match self.until(|state| *state != BrokerState::Unregistered).await {
             BrokerState::Refused(error) => Err(error),
             _ => Ok(self.0.epoch.load(Ordering::Acquire)),
         }
@@ -88,27 +88,27 @@ impl Lifecycle {
 
     /// Sets the offset of the last applied metadata. If `is_awaited`, the controller is waiting for it, so a
     /// heartbeat is sent immediately.
-    pub fn set_metadata_offset(&self, offset: i64, waits: bool) {
+    pub fn set_metadata_offset(&self, offset: i64, is_awaited: bool) {
         self.0.metadata_offset.store(offset, Ordering::Release);
-        if waits {
+        if is_awaited {
             self.0.soon.notify_one();
         }
     }
 
     /// Requests unfencing and waits until the controller grants it.
     pub async fn serve(&self) {
-        self.0.wanted.send_modify(|wanted| wanted.serve = true);
-        self.until(|standing| *standing == BrokerState::Serving).await;
+        self.0.wanted.send_modify(|desired| desired.serve = true);
+        self.until(|state| *state == BrokerState::Serving).await;
     }
 
     /// Reports log directories that have failed.
-    pub fn lose_directories(&self, lost: impl IntoIterator<Item = Uuid>) {
-        self.0.wanted.send_modify(|wanted| wanted.offline.extend(lost));
+    pub fn lose_directories(&self, failed: impl IntoIterator<Item = Uuid>) {
+        self.0.wanted.send_modify(|desired| desired.offline.extend(failed));
     }
 
     /// Replaces the stall report with the `directories` that are stalled now. Returns the report's version.
     pub fn report_stalls(&self, directories: &[Arc<LogDirectory>]) -> u64 {
-        self.0.wanted.send_if_modified(|wanted| wanted.stall_report.update(directories));
+        self.0.wanted.send_if_modified(|desired| desired.stall_report.update(directories));
         self.0.wanted.borrow().stall_report.version
     }
 
@@ -119,9 +119,9 @@ impl Lifecycle {
 
     /// Replaces the set of cordoned log directories, which receive no new partitions.
     pub fn cordon(&self, directories: BTreeSet<Uuid>) {
-        self.0.wanted.send_if_modified(|wanted| {
-            let changed = wanted.cordoned.as_ref() != Some(&directories);
-            wanted.cordoned = Some(directories);
+        self.0.wanted.send_if_modified(|desired| {
+            let changed = desired.cordoned.as_ref() != Some(&directories);
+            desired.cordoned = Some(directories);
             changed
         });
     }
@@ -129,9 +129,9 @@ impl Lifecycle {
     /// Replaces the advertised endpoints and notifies the controller immediately.
     pub fn advertise(&self, endpoints: Vec<Endpoint>) {
         let endpoints = Some(endpoints);
-        self.0.wanted.send_if_modified(|wanted| {
-            let changed = wanted.endpoints != endpoints;
-            wanted.endpoints = endpoints;
+        self.0.wanted.send_if_modified(|desired| {
+            let changed = desired.endpoints != endpoints;
+            desired.endpoints = endpoints;
             changed
         });
     }
@@ -139,32 +139,31 @@ impl Lifecycle {
     /// Requests a controlled shutdown. Returns when leadership has moved and the broker is fenced, or when no
     /// controller is reachable. If the controller reports that partitions depend on this broker, it keeps
     /// serving for up to `max_delay`, or until `failed` is canceled.
-    pub async fn leave(&self, patience: Duration, failed: &CancellationToken) {
-        self.0.wanted.send_modify(|wanted| wanted.stop = true);
-        let left =
-            || self.until(|standing| matches!(standing, BrokerState::MayStop | BrokerState::Refused(_)));
+    pub async fn leave(&self, max_delay: Duration, failed: &CancellationToken) {
+        self.0.wanted.send_modify(|desired| desired.stop = true);
+        let approved = || self.until(|state| matches!(state, BrokerState::MayStop | BrokerState::Refused(_)));
 
-        if !patience.is_zero() {
+        if !max_delay.is_zero() {
             tokio::select! {
-                _ = left() => return,
+                _ = approved() => return,
                 () = failed.cancelled() => {}
-                () = tokio::time::sleep(patience) => {
-                    warn!(?patience, "partitions still depend on this broker after ottla.stop.patience.ms; shutting down anyway");
+                () = tokio::time::sleep(max_delay) => {
+                    warn!(patience = ?max_delay, "partitions still depend on this broker after ottla.stop.patience.ms; shutting down anyway");
                 }
             }
         }
 
-        self.0.wanted.send_modify(|wanted| wanted.insists = true);
-        let longest = if patience.is_zero() { SHUTDOWN } else { SHUTDOWN_AT_LAST };
-        if tokio::time::timeout(longest, left()).await.is_err() {
+        self.0.wanted.send_modify(|desired| desired.insists = true);
+        let limit = if max_delay.is_zero() { SHUTDOWN } else { SHUTDOWN_AT_LAST };
+        if tokio::time::timeout(limit, approved()).await.is_err() {
             warn!("timed out waiting for the controller to approve the shutdown; shutting down anyway");
         }
     }
 
     async fn until(&self, reached: impl FnMut(&BrokerState) -> bool) -> BrokerState {
-        let mut standing = self.0.standing.subscribe();
+        let mut state = self.0.standing.subscribe();
         // Cannot fail: `self` holds the sender.
-        standing.wait_for(reached).await.map_or(BrokerState::MayStop, |standing| *standing)
+        state.wait_for(reached).await.map_or(BrokerState::MayStop, |state| *state)
     }
 }
 
@@ -182,35 +181,37 @@ impl Task {
             return;
         }
 
-        let mut wanted = self.shared.wanted.subscribe();
+        let mut changes = self.shared.wanted.subscribe();
         while Arc::strong_count(&self.shared) > 1 {
-            let now = wanted.borrow_and_update().clone();
+            let desired = changes.borrow_and_update().clone();
             let mut request =
-                self.member.heartbeat(&now, self.shared.metadata_offset.load(Ordering::Acquire));
+                self.member.heartbeat(&desired, self.shared.metadata_offset.load(Ordering::Acquire));
             let level = self.channel.image().metadata_version();
             if !level.is_some_and(MetadataVersion::has_cordoned_log_dirs) {
                 request.cordoned_log_dirs = None;
             }
 
-            let others = self.member.others_serve(&self.channel.image());
-            let beat = Beat { wanted: &now, sent: clock::monotonic(), others };
-            let stopping = wanted.clone();
-            let answer = tokio::select! {
-                answer = self.channel.call(move |version| fit_heartbeat(request, version)) => answer,
-                () = given_up(&self.member, beat, stopping) => Err(PeerError(
+            let has_active_peers = self.member.others_serve(&self.channel.image());
+            let attempt = Beat { wanted: &desired, sent: clock::monotonic(), others: has_active_peers };
+            let stopping = changes.clone();
+            let response = tokio::select! {
+                response = self.channel.call(move |version| fit_heartbeat(request, version)) => response,
+                () = given_up(&self.member, attempt, stopping) => Err(PeerError(
                     "request timed out waiting for the active controller".to_owned())),
             };
 
-            if let Some(answer) = answer.as_ref().ok().and_then(|it| now.stall_report.answered(it)) {
-                *self.shared.stall_answer.lock() = answer;
+            if let Some(response) =
+                response.as_ref().ok().and_then(|response| desired.stall_report.answered(response))
+            {
+                *self.shared.stall_answer.lock() = response;
             }
-            let standing = self.member.beaten(answer, beat, clock::monotonic());
-            self.shared.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing);
-            if standing == BrokerState::MayStop {
+            let state = self.member.beaten(response, attempt, clock::monotonic());
+            self.shared.standing.send_if_modified(|known| std::mem::replace(known, state) != state);
+            if state == BrokerState::MayStop {
                 return;
             }
 
-            if let Some(request) = self.member.amendment(&now) {
+            if let Some(request) = self.member.amendment(&desired) {
                 self.amend(request).await;
             }
             let image = self.channel.image();
@@ -219,36 +220,36 @@ impl Task {
                 return;
             }
 
-            let pause = self.member.pause(&now, self.interval);
+            let pause = self.member.pause(&desired, self.interval);
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
                 () = self.shared.soon.notified() => {}
-                _ = wanted.changed() => {}
+                _ = changes.changed() => {}
             }
         }
     }
 
     /// Registers the broker's new endpoints. A failure is retried after the next heartbeat.
     async fn amend(&mut self, request: BrokerRegistrationRequest) {
-        let told = request.clone();
-        let answer = self.channel.call(move |version| fit(request, version)).await;
-        let standing = self.member.amended(answer, told);
+        let sent = request.clone();
+        let response = self.channel.call(move |version| fit(request, version)).await;
+        let state = self.member.amended(response, sent);
         self.shared.epoch.store(self.member.epoch(), Ordering::Release);
-        self.shared.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing);
+        self.shared.standing.send_if_modified(|known| std::mem::replace(known, state) != state);
     }
 
     /// Registers the broker. Returns false if it cannot or need not be registered.
     async fn register(&mut self) -> bool {
         while Arc::strong_count(&self.shared) > 1 {
             let request = self.member.registration();
-            let answer = self.channel.call(move |version| fit(request, version)).await;
-            let wanted = self.shared.wanted.borrow().clone();
-            match self.member.registered(answer, &wanted, clock::monotonic()) {
+            let response = self.channel.call(move |version| fit(request, version)).await;
+            let desired = self.shared.wanted.borrow().clone();
+            match self.member.registered(response, &desired, clock::monotonic()) {
                 BrokerState::Unregistered => self.channel.pause(REGISTER_AGAIN).await,
-                standing => {
+                state => {
                     self.shared.epoch.store(self.member.epoch(), Ordering::Release);
-                    self.shared.standing.send_replace(standing);
-                    return standing == BrokerState::Fenced;
+                    self.shared.standing.send_replace(state);
+                    return state == BrokerState::Fenced;
                 }
             }
         }
@@ -259,17 +260,17 @@ impl Task {
 /// Completes when a heartbeat times out, which only happens during shutdown. If the shutdown starts while the
 /// heartbeat is in flight, the timeout still has to elapse: closing the connection immediately could make the
 /// controller consider the broker dead.
-async fn given_up(member: &Member, beat: Beat<'_>, mut wanted: watch::Receiver<Wanted>) {
-    if beat.wanted.stop {
-        return tokio::time::sleep(member.patience(beat)).await;
+async fn given_up(member: &Member, attempt: Beat<'_>, mut desired: watch::Receiver<Wanted>) {
+    if attempt.wanted.stop {
+        return tokio::time::sleep(member.patience(attempt)).await;
     }
 
-    let Ok(stopping) = wanted.wait_for(|wanted| wanted.stop).await.map(|wanted| wanted.clone()) else {
+    let Ok(stopping) = desired.wait_for(|desired| desired.stop).await.map(|desired| desired.clone()) else {
         // The sender is gone, so no shutdown can be requested.
         return std::future::pending().await;
     };
-    let since = Beat { wanted: &stopping, sent: clock::monotonic(), others: beat.others };
-    tokio::time::sleep(member.patience(since)).await;
+    let restarted = Beat { wanted: &stopping, sent: clock::monotonic(), others: attempt.others };
+    tokio::time::sleep(member.patience(restarted)).await;
 }
 
 /// The heartbeat interval in the steady state.
@@ -301,10 +302,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_that_wants_nothing_beats_as_often_as_configured() {
+    fn uses_the_configured_heartbeat_interval_or_the_default() {
         let config = |overrides| Config::from_overrides(overrides).expect("valid");
-        let every = |config| interval(&config);
-        assert_eq!(every(config(&[])), HEARTBEAT);
-        assert_eq!(every(config(&[("broker.heartbeat.interval.ms", "3000")])), Duration::from_secs(3));
+        let interval_of = |config| interval(&config);
+        assert_eq!(interval_of(config(&[])), HEARTBEAT);
+        assert_eq!(interval_of(config(&[("broker.heartbeat.interval.ms", "3000")])), Duration::from_secs(3));
     }
 }

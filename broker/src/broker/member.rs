@@ -82,10 +82,17 @@ pub(crate) struct Member {
 impl Member {
     /// A broker that is not registered yet.
     pub(crate) fn new(registration: BrokerRegistrationRequest) -> Self {
-        let standing = BrokerState::Unregistered;
+        let state = BrokerState::Unregistered;
         let failing = None;
-        let unamended = None;
-        Self { registration, epoch: -1, standing, failing, unamended, asked_to_stop: 0 }
+        let amendment_error = None;
+        Self {
+            registration,
+            epoch: -1,
+            standing: state,
+            failing,
+            unamended: amendment_error,
+            asked_to_stop: 0,
+        }
     }
 
     #[cfg(test)]
@@ -109,20 +116,20 @@ impl Member {
     }
 
     /// Builds a heartbeat request. `metadata_offset` is the offset of the last applied metadata.
-    pub(crate) fn heartbeat(&self, wanted: &Wanted, metadata_offset: i64) -> BrokerHeartbeatRequest {
+    pub(crate) fn heartbeat(&self, desired: &Wanted, metadata_offset: i64) -> BrokerHeartbeatRequest {
         // If both `want_fence` and `want_shut_down` are set, Apache Kafka's controller fences the broker
         // before leadership has moved. That controller never delays a shutdown, so the first heartbeats set
         // only `want_shut_down`.
-        let insists = wanted.insists && self.asked_to_stop > 0;
+        let force_stop = desired.insists && self.asked_to_stop > 0;
         BrokerHeartbeatRequest {
             broker_id: self.registration.broker_id,
             broker_epoch: self.epoch,
             current_metadata_offset: metadata_offset,
-            want_fence: !wanted.serve || insists,
-            want_shut_down: wanted.stop,
-            offline_log_dirs: wanted.offline.iter().copied().collect(),
-            cordoned_log_dirs: wanted.cordoned.as_ref().map(|ids| ids.iter().copied().collect()),
-            unknown_tagged_fields: wanted.stall_report.encode(),
+            want_fence: !desired.serve || force_stop,
+            want_shut_down: desired.stop,
+            offline_log_dirs: desired.offline.iter().copied().collect(),
+            cordoned_log_dirs: desired.cordoned.as_ref().map(|ids| ids.iter().copied().collect()),
+            unknown_tagged_fields: desired.stall_report.encode(),
         }
     }
 
@@ -130,11 +137,11 @@ impl Member {
     /// [`BrokerState::Unregistered`].
     pub(crate) fn registered(
         &mut self,
-        answer: Result<BrokerRegistrationResponse, PeerError>,
-        wanted: &Wanted,
+        result: Result<BrokerRegistrationResponse, PeerError>,
+        desired: &Wanted,
         now: Millis,
     ) -> BrokerState {
-        let error = match answer {
+        let error = match result {
             Ok(response) => match ErrorCode::try_from(response.error_code) {
                 Ok(ErrorCode::None) => {
                     self.answered(now);
@@ -157,7 +164,7 @@ impl Member {
              quorum, the network, and that node.id is unique",
             now,
         );
-        if wanted.stop {
+        if desired.stop {
             self.standing = BrokerState::MayStop;
         }
         self.standing
@@ -170,32 +177,32 @@ impl Member {
 
     /// The timeout for a heartbeat response. A shutdown must finish in time even if the controller's host is
     /// down.
-    pub(crate) fn patience(&self, beat: Beat<'_>) -> Duration {
-        if !beat.wanted.stop {
+    pub(crate) fn patience(&self, attempt: Beat<'_>) -> Duration {
+        if !attempt.wanted.stop {
             return Duration::MAX;
         }
 
-        let since = self.failing.as_ref().map_or(beat.sent, |(since, _)| *since);
-        let left = beat.alone_after_ms() - beat.sent.since(since);
-        Duration::from_millis(u64::try_from(left).unwrap_or(0))
+        let since = self.failing.as_ref().map_or(attempt.sent, |(since, _)| *since);
+        let remaining_ms = attempt.alone_after_ms() - attempt.sent.since(since);
+        Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0))
     }
 
     pub(crate) fn beaten(
         &mut self,
-        answer: Result<BrokerHeartbeatResponse, PeerError>,
-        beat: Beat<'_>,
+        result: Result<BrokerHeartbeatResponse, PeerError>,
+        attempt: Beat<'_>,
         now: Millis,
     ) -> BrokerState {
-        let wanted = beat.wanted;
-        let refused = |response: &BrokerHeartbeatResponse| {
+        let desired = attempt.wanted;
+        let error_of = |response: &BrokerHeartbeatResponse| {
             let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
             (error != ErrorCode::None).then_some(error)
         };
 
-        self.standing = match answer.map(|response| (refused(&response), response)) {
+        self.standing = match result.map(|response| (error_of(&response), response)) {
             Ok((None, response)) => {
                 self.answered(now);
-                self.asked_to_stop = self.asked_to_stop.saturating_add(u32::from(wanted.stop));
+                self.asked_to_stop = self.asked_to_stop.saturating_add(u32::from(desired.stop));
                 standing(&response)
             }
             // Another incarnation is registered, or the broker was unregistered. No partition depends on this
@@ -207,9 +214,9 @@ impl Member {
                     "this broker's registration with the controller is no longer valid: it was unregistered, \
                      or another process registered with its node.id. Check that node.id is unique, and \
                      restart this broker if it does not register again",
-                    beat.sent,
+                    attempt.sent,
                 );
-                if wanted.stop { BrokerState::MayStop } else { BrokerState::Removed }
+                if desired.stop { BrokerState::MayStop } else { BrokerState::Removed }
             }
             Ok((Some(error), _)) => {
                 let error = PeerError(error.to_string());
@@ -217,7 +224,7 @@ impl Member {
                     &error,
                     "the controller rejected this broker's heartbeat; retrying. If this persists, check the \
                      active controller's log",
-                    beat,
+                    attempt,
                     now,
                 )
             }
@@ -225,7 +232,7 @@ impl Member {
                 &error,
                 "failed to send a heartbeat to the controller; retrying. If this persists, check the \
                  controller quorum and the network",
-                beat,
+                attempt,
                 now,
             ),
         };
@@ -244,47 +251,47 @@ impl Member {
                 && broker.log_dirs.iter().any(|directory| own.log_dirs.contains(directory))
         };
 
-        let again = self.standing == BrokerState::Removed && registered.is_some_and(is_earlier);
-        if again {
+        let is_displaced = self.standing == BrokerState::Removed && registered.is_some_and(is_earlier);
+        if is_displaced {
             // Another incarnation was registered in between, so the broker cannot claim a clean shutdown.
             self.registration.previous_broker_epoch = -1;
             (self.epoch, self.standing) = (-1, BrokerState::Unregistered);
         }
-        again
+        is_displaced
     }
 
     /// The request that registers changed endpoints. `None` if they are already registered, or if no
     /// controller is reachable. The incarnation ID is unchanged, so both our controller and Apache Kafka's
     /// keep the epoch.
-    pub(crate) fn amendment(&self, wanted: &Wanted) -> Option<BrokerRegistrationRequest> {
-        let listeners = BrokerRegistration::listeners(wanted.endpoints.as_ref()?);
-        let is_heard =
+    pub(crate) fn amendment(&self, desired: &Wanted) -> Option<BrokerRegistrationRequest> {
+        let listeners = BrokerRegistration::listeners(desired.endpoints.as_ref()?);
+        let is_connected =
             matches!(self.standing, BrokerState::Fenced | BrokerState::Serving) && self.failing.is_none();
-        if !is_heard || listeners == self.registration.listeners {
+        if !is_connected || listeners == self.registration.listeners {
             return None;
         }
 
         // Log directories that have failed in the meantime must not be registered again.
-        let log_dirs = self.registration.log_dirs.iter().filter(|id| !wanted.offline.contains(id));
+        let log_dirs = self.registration.log_dirs.iter().filter(|id| !desired.offline.contains(id));
         let log_dirs = log_dirs.copied().collect();
         Some(BrokerRegistrationRequest { listeners, log_dirs, ..self.registration.clone() })
     }
 
     pub(crate) fn amended(
         &mut self,
-        answer: Result<BrokerRegistrationResponse, PeerError>,
-        told: BrokerRegistrationRequest,
+        result: Result<BrokerRegistrationResponse, PeerError>,
+        request: BrokerRegistrationRequest,
     ) -> BrokerState {
-        let answer = answer.and_then(|response| match ErrorCode::try_from(response.error_code) {
+        let result = result.and_then(|response| match ErrorCode::try_from(response.error_code) {
             Ok(ErrorCode::None) => Ok(response.broker_epoch),
             Ok(error) => Err(PeerError(error.to_string())),
             Err(_) => Err(PeerError(ErrorCode::UnknownServerError.to_string())),
         });
 
-        match answer {
+        match result {
             Ok(epoch) => {
                 info!(epoch, "registered the broker's new advertised listeners");
-                (self.registration.listeners, self.unamended) = (told.listeners, None);
+                (self.registration.listeners, self.unamended) = (request.listeners, None);
                 if epoch != self.epoch {
                     // The controller treated the request as a new incarnation and fenced the broker.
                     (self.epoch, self.standing) = (epoch, BrokerState::Fenced);
@@ -300,19 +307,25 @@ impl Member {
     }
 
     /// The time until the next heartbeat: `interval`, or less while the broker waits for the controller.
-    pub(crate) fn pause(&self, wanted: &Wanted, interval: Duration) -> Duration {
-        let waits = wanted.stop || (wanted.serve && self.standing == BrokerState::Fenced);
-        match waits {
+    pub(crate) fn pause(&self, desired: &Wanted, interval: Duration) -> Duration {
+        let is_waiting = desired.stop || (desired.serve && self.standing == BrokerState::Fenced);
+        match is_waiting {
             true if self.asked_to_stop >= HELD_BACK_AFTER => WHILE_HELD_BACK.min(interval),
             true => WHILE_WAITING.min(interval),
             false => interval,
         }
     }
 
-    fn unheard(&mut self, error: &PeerError, what: &'static str, beat: Beat<'_>, now: Millis) -> BrokerState {
-        let since = self.failed(error, what, beat.sent);
-        let alone = beat.wanted.stop && now.since(since) >= beat.alone_after_ms();
-        if alone { BrokerState::MayStop } else { self.standing }
+    fn unheard(
+        &mut self,
+        error: &PeerError,
+        message: &'static str,
+        attempt: Beat<'_>,
+        now: Millis,
+    ) -> BrokerState {
+        let since = self.failed(error, message, attempt.sent);
+        let timed_out = attempt.wanted.stop && now.since(since) >= attempt.alone_after_ms();
+        if timed_out { BrokerState::MayStop } else { self.standing }
     }
 
     fn answered(&mut self, now: Millis) {
@@ -322,11 +335,11 @@ impl Member {
     }
 
     /// Logs the error unless it repeats the previous one. Returns the time when requests started failing.
-    fn failed(&mut self, error: &PeerError, what: &'static str, now: Millis) -> Millis {
+    fn failed(&mut self, error: &PeerError, message: &'static str, now: Millis) -> Millis {
         let since = self.failing.as_ref().map_or(now, |(since, _)| *since);
         let reason = error.to_string();
         if self.failing.as_ref().is_none_or(|(_, known)| *known != reason) {
-            warn!(%error, "{what}");
+            warn!(%error, "{message}");
             self.failing = Some((since, reason));
         }
         since
@@ -359,17 +372,17 @@ fn is_final(error: ErrorCode) -> bool {
 mod tests {
     use super::*;
 
-    fn member(standing: BrokerState) -> Member {
-        Member { standing, ..Member::new(BrokerRegistrationRequest::default()) }
+    fn member(state: BrokerState) -> Member {
+        Member { standing: state, ..Member::new(BrokerRegistrationRequest::default()) }
     }
 
     #[test]
-    fn what_is_not_granted_yet_is_asked_for_again_soon() {
+    fn heartbeats_faster_while_waiting_for_the_controller() {
         let interval = Duration::from_secs(2);
-        let wanted = Wanted::default();
-        assert_eq!(member(BrokerState::Fenced).pause(&wanted, interval), interval);
+        let desired = Wanted::default();
+        assert_eq!(member(BrokerState::Fenced).pause(&desired, interval), interval);
 
-        let serve = Wanted { serve: true, ..wanted };
+        let serve = Wanted { serve: true, ..desired };
         assert_eq!(member(BrokerState::Fenced).pause(&serve, interval), WHILE_WAITING);
         assert_eq!(member(BrokerState::Serving).pause(&serve, interval), interval);
 
@@ -378,19 +391,19 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_is_what_the_controller_says() {
-        let answer = |is_fenced, should_shut_down| BrokerHeartbeatResponse {
+    fn the_state_follows_the_heartbeat_response() {
+        let response = |is_fenced, should_shut_down| BrokerHeartbeatResponse {
             is_fenced,
             should_shut_down,
             ..Default::default()
         };
-        assert_eq!(standing(&answer(false, false)), BrokerState::Serving);
-        assert_eq!(standing(&answer(true, false)), BrokerState::Fenced);
-        assert_eq!(standing(&answer(true, true)), BrokerState::MayStop);
+        assert_eq!(standing(&response(false, false)), BrokerState::Serving);
+        assert_eq!(standing(&response(true, false)), BrokerState::Fenced);
+        assert_eq!(standing(&response(true, true)), BrokerState::MayStop);
     }
 
     #[test]
-    fn a_broker_whose_place_an_earlier_run_took_registers_again() {
+    fn registers_again_when_displaced_by_an_earlier_incarnation() {
         let directory = |number| vec![Uuid::from_bytes([number; 16])];
         let registration = BrokerRegistrationRequest {
             incarnation_id: Uuid::from_bytes([2; 16]),
@@ -399,10 +412,10 @@ mod tests {
             ..Default::default()
         };
         let mut member = Member { epoch: 5, standing: BrokerState::Serving, ..Member::new(registration) };
-        let registered = |run, epoch, directories| BrokerImage {
+        let registered = |incarnation, epoch, directories| BrokerImage {
             id: 0,
             epoch,
-            incarnation_id: Uuid::from_bytes([run; 16]),
+            incarnation_id: Uuid::from_bytes([incarnation; 16]),
             endpoints: Vec::new(),
             features: Vec::new(),
             rack: None,
@@ -414,11 +427,11 @@ mod tests {
         };
 
         let earlier = registered(1, 9, directory(7));
-        assert!(!member.registers_again(Some(&earlier)), "it has not heard of that");
+        assert!(!member.registers_again(Some(&earlier)), "no heartbeat has been rejected yet");
 
         let stale = ErrorCode::StaleBrokerEpoch.code();
-        let answer = BrokerHeartbeatResponse { error_code: stale, ..Default::default() };
-        assert_eq!(member.beaten(Ok(answer), beat(&Wanted::default(), 0), Millis(0)), BrokerState::Removed);
+        let response = BrokerHeartbeatResponse { error_code: stale, ..Default::default() };
+        assert_eq!(member.beaten(Ok(response), beat(&Wanted::default(), 0), Millis(0)), BrokerState::Removed);
         assert!(!member.registers_again(None), "it was unregistered");
         assert!(!member.registers_again(Some(&registered(2, 5, directory(7)))), "older metadata");
         assert!(!member.registers_again(Some(&registered(3, 9, directory(8)))), "another broker has its id");
@@ -438,75 +451,75 @@ mod tests {
     }
 
     #[test]
-    fn new_addresses_are_told_until_they_are_taken_and_change_nothing_else() {
+    fn new_endpoints_are_retried_until_accepted_and_change_nothing_else() {
         let directories: Vec<_> = [7, 8].map(|number| Uuid::from_bytes([number; 16])).into();
         let log_dirs = directories.clone();
         let registration = BrokerRegistrationRequest { broker_id: 4, log_dirs, ..Default::default() };
         let mut member = Member { epoch: 5, standing: BrokerState::Serving, ..Member::new(registration) };
-        assert_eq!(member.amendment(&Wanted::default()), None, "nobody says otherwise");
+        assert_eq!(member.amendment(&Wanted::default()), None, "the endpoints are unchanged");
 
-        let wanted = Wanted { offline: BTreeSet::from([directories[0]]), ..found_at("new") };
-        let told = member.amendment(&wanted).expect("to be told");
-        assert_eq!((told.broker_id, &*told.listeners[0].host), (4, "new"));
-        assert_eq!(told.log_dirs, directories[1..], "a lost directory does not come back by it");
+        let desired = Wanted { offline: BTreeSet::from([directories[0]]), ..found_at("new") };
+        let request = member.amendment(&desired).expect("an amendment");
+        assert_eq!((request.broker_id, &*request.listeners[0].host), (4, "new"));
+        assert_eq!(request.log_dirs, directories[1..], "the failed directory is omitted");
 
-        for refusal in [Err(PeerError("gone".into())), Ok(answer(ErrorCode::InvalidRegistration, -1))] {
-            assert_eq!(member.amended(refusal, told.clone()), BrokerState::Serving);
-            assert_eq!(member.amendment(&wanted).as_ref(), Some(&told), "told again");
+        for failure in [Err(PeerError("gone".into())), Ok(answer(ErrorCode::InvalidRegistration, -1))] {
+            assert_eq!(member.amended(failure, request.clone()), BrokerState::Serving);
+            assert_eq!(member.amendment(&desired).as_ref(), Some(&request), "retried");
         }
 
-        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 5)), told), BrokerState::Serving);
-        assert_eq!((member.amendment(&wanted), member.epoch()), (None, 5));
-        assert_eq!(member.registration().log_dirs, directories, "by which it knows its earlier runs");
+        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 5)), request), BrokerState::Serving);
+        assert_eq!((member.amendment(&desired), member.epoch()), (None, 5));
+        assert_eq!(member.registration().log_dirs, directories, "needed to detect earlier incarnations");
         assert!(member.amendment(&found_at("newer")).is_some());
     }
 
     #[test]
-    fn a_broker_that_is_not_heard_does_not_say_where_it_is() {
-        let wanted = found_at("new");
-        for standing in [BrokerState::Unregistered, BrokerState::Removed, BrokerState::MayStop] {
-            assert_eq!(member(standing).amendment(&wanted), None, "{standing:?}");
+    fn sends_no_amendment_without_a_working_registration() {
+        let desired = found_at("new");
+        for state in [BrokerState::Unregistered, BrokerState::Removed, BrokerState::MayStop] {
+            assert_eq!(member(state).amendment(&desired), None, "{state:?}");
         }
 
         let mut member = member(BrokerState::Serving);
-        member.beaten(Err(PeerError("gone".into())), beat(&wanted, 0), Millis(0));
-        assert_eq!(member.amendment(&wanted), None, "its heartbeats get no answer");
+        member.beaten(Err(PeerError("gone".into())), beat(&desired, 0), Millis(0));
+        assert_eq!(member.amendment(&desired), None, "heartbeats are failing");
     }
 
     #[test]
-    fn a_controller_that_takes_an_amendment_for_another_run_has_fenced_the_broker() {
+    fn an_amendment_that_returns_a_new_epoch_fences_the_broker() {
         let mut member = Member { epoch: 5, ..member(BrokerState::Serving) };
-        let told = member.amendment(&found_at("new")).expect("to be told");
-        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 9)), told), BrokerState::Fenced);
+        let request = member.amendment(&found_at("new")).expect("an amendment");
+        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 9)), request), BrokerState::Fenced);
         assert_eq!(member.epoch(), 9);
     }
 
     #[test]
-    fn who_wants_to_stop_and_finds_no_controller_stops_after_a_while() {
-        let wanted = Wanted { serve: true, stop: true, ..Wanted::default() };
-        for (others, after) in [(true, 5_000), (false, 1_000)] {
+    fn shutdown_proceeds_after_a_timeout_without_a_controller() {
+        let desired = Wanted { serve: true, stop: true, ..Wanted::default() };
+        for (has_active_peers, timeout_ms) in [(true, 5_000), (false, 1_000)] {
             let mut member = member(BrokerState::Serving);
-            let mut ask = |sent, until| {
-                let beat = Beat { others, ..beat(&wanted, sent) };
-                let patience = member.patience(beat).as_millis();
-                (patience, member.beaten(Err(PeerError("gone".into())), beat, Millis(until)))
+            let mut fail_heartbeat = |sent, until| {
+                let beat = Beat { others: has_active_peers, ..beat(&desired, sent) };
+                let timeout = member.patience(beat).as_millis();
+                (timeout, member.beaten(Err(PeerError("gone".into())), beat, Millis(until)))
             };
 
-            let all = u128::try_from(after).expect("positive");
-            assert_eq!(ask(1_000, 1_500), (all, BrokerState::Serving));
+            let full = u128::try_from(timeout_ms).expect("positive");
+            assert_eq!(fail_heartbeat(1_000, 1_500), (full, BrokerState::Serving));
             assert_eq!(
-                ask(1_700, 999 + after),
-                (all - 700, BrokerState::Serving),
-                "since it was first asked"
+                fail_heartbeat(1_700, 999 + timeout_ms),
+                (full - 700, BrokerState::Serving),
+                "counted from the first failed heartbeat"
             );
-            assert_eq!(ask(999 + after, 1_000 + after), (1, BrokerState::MayStop));
+            assert_eq!(fail_heartbeat(999 + timeout_ms, 1_000 + timeout_ms), (1, BrokerState::MayStop));
         }
 
-        let serves = Wanted { serve: true, ..Wanted::default() };
-        assert_eq!(member(BrokerState::Serving).patience(beat(&serves, 0)), Duration::MAX);
+        let serving = Wanted { serve: true, ..Wanted::default() };
+        assert_eq!(member(BrokerState::Serving).patience(beat(&serving, 0)), Duration::MAX);
     }
 
-    fn beat(wanted: &Wanted, sent: i64) -> Beat<'_> {
-        Beat { wanted, sent: Millis(sent), others: true }
+    fn beat(desired: &Wanted, sent: i64) -> Beat<'_> {
+        Beat { wanted: desired, sent: Millis(sent), others: true }
     }
 }

@@ -30,10 +30,10 @@ impl Collector for AccessState {
         let help = "Expiry time of the listener's certificate, in seconds since the Unix epoch";
         let mut family = encoder.encode_descriptor("ottla_certificate_expiry_seconds", help, None, Gauge)?;
         for listener in &self.0.config.listeners {
-            if let Some(end) =
-                access.policy(&listener.name).load().as_ref().and_then(|it| it.certificate_end())
+            if let Some(expiry) =
+                access.policy(&listener.name).load().as_ref().and_then(|policy| policy.certificate_end())
             {
-                ConstGauge::new(end)
+                ConstGauge::new(expiry)
                     .encode(family.encode_family(&[("listener", listener.name.as_str())])?)?;
             }
         }

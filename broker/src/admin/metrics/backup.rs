@@ -111,7 +111,7 @@ fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64);
             details
                 .lost
                 .iter()
-                .map(|it| it.offsets.end.0.abs_diff(it.offsets.start.0))
+                .map(|loss| loss.offsets.end.0.abs_diff(loss.offsets.start.0))
                 .fold(0, u64::saturating_add),
         ),
     ]
@@ -126,7 +126,7 @@ mod tests {
         let problems = [(ProblemKind::AuditFailing, String::new())].into();
         let gauges = health_gauges(&StatusDetails { problems, ..StatusDetails::default() });
 
-        let raised: Vec<_> = gauges.iter().filter(|it| it.2 == 1).map(|it| it.0).collect();
+        let raised: Vec<_> = gauges.iter().filter(|gauge| gauge.2 == 1).map(|gauge| gauge.0).collect();
         assert_eq!(raised, ["ottla_backup_audit_failing"]);
     }
 }

@@ -51,35 +51,35 @@ impl Collector for BrokerState {
 pub(super) type Number = (&'static str, &'static str, i64);
 
 fn numbers(broker: &Broker) -> Vec<Number> {
-    let mut numbers = replicas(broker);
-    numbers.push(super::late_transactions::late(broker));
-    numbers.extend(broker.cleaner.metrics());
-    numbers.extend(memory(broker));
+    let mut gauges = replicas(broker);
+    gauges.push(super::late_transactions::late(broker));
+    gauges.extend(broker.cleaner.metrics());
+    gauges.extend(memory(broker));
 
     let offline = broker.partitions.directories().iter().filter(|directory| directory.is_offline()).count();
-    numbers.push((
+    gauges.push((
         "kafka_log_logmanager_offlinelogdirectorycount",
         "Offline log directories",
         number(offline),
     ));
-    numbers.push((
+    gauges.push((
         "kafka_log_logmanager_cordonedlogdirectorycount",
         "Cordoned log directories, which receive no new partitions",
         number(broker.partitions.directories().iter().filter(|directory| directory.is_cordoned()).count()),
     ));
-    numbers.push((
+    gauges.push((
         "kafka_server_fetchsessioncache_numincrementalfetchsessions",
         "Open fetch sessions",
         number(broker.fetch_sessions.len()),
     ));
 
     let state = if broker.is_ready() { RUNNING } else { 1 };
-    numbers.push((
+    gauges.push((
         "kafka_server_kafkaserver_brokerstate",
         "Broker state: 3 when running, 1 when not ready",
         state,
     ));
-    numbers
+    gauges
 }
 
 fn memory(broker: &Broker) -> Vec<Number> {
@@ -102,8 +102,8 @@ fn memory(broker: &Broker) -> Vec<Number> {
 
 fn replicas(broker: &Broker) -> Vec<Number> {
     let all = broker.partitions.all();
-    let count = |which: &dyn Fn(&crate::partition::Leadership) -> bool| {
-        number(all.iter().filter(|partition| which(&partition.leadership())).count())
+    let count = |predicate: &dyn Fn(&crate::partition::Leadership) -> bool| {
+        number(all.iter().filter(|partition| predicate(&partition.leadership())).count())
     };
     let offline = all.iter().filter(|partition| partition.directory().is_offline()).count();
 
@@ -173,21 +173,21 @@ impl EncodeLabelSet for MovesLabel {
 }
 
 fn moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
-    let standing = number(metrics.standing);
+    let stalled = number(metrics.standing);
     for (name, help, value) in [
         (
             "maxlag",
             "Maximum lag of a replica being moved to another log directory, in records",
             metrics.max_lag,
         ),
-        ("failedpartitionscount", "Log directory moves that have stalled", standing),
+        ("failedpartitionscount", "Log directory moves that have stalled", stalled),
     ] {
         let name = format!("kafka_server_replicaalterlogdirsmanager_{name}");
         let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
         ConstGauge::new(value).encode(family.encode_family(&MovesLabel)?)?;
     }
 
-    let left = i64::try_from(metrics.left_bytes).unwrap_or(i64::MAX);
+    let remaining = i64::try_from(metrics.left_bytes).unwrap_or(i64::MAX);
     for (name, help, value) in [
         (
             "ottla_moves_partitions",
@@ -199,7 +199,7 @@ fn moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(
             "Log directory moves waiting because the target disk is full",
             number(metrics.waiting),
         ),
-        ("ottla_moves_left_bytes", "Bytes remaining to copy between log directories", left),
+        ("ottla_moves_left_bytes", "Bytes remaining to copy between log directories", remaining),
     ] {
         let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         ConstGauge::new(value).encode(family)?;

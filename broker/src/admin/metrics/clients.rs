@@ -24,33 +24,28 @@ type Series<'a> = (String, &'a str, &'a [(String, String)]);
 impl Collector for ClientState {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(broker) = self.0.upgrade() else { return Ok(()) };
-        let (reports, left_out) = {
+        let (reports, dropped) = {
             let mut instances = broker.client_metrics.instances.lock();
             (instances.reports(clock::monotonic()), instances.left_out)
         };
 
-        for (name, all) in by_name(&reports) {
+        for (name, series) in by_name(&reports) {
             let mut family = encoder.encode_descriptor(
                 name,
                 "Metric pushed by clients (KIP-714)",
                 None,
                 MetricType::Unknown,
             )?;
-            for ((instance, client_id, own), value) in &all {
+            for ((instance, client_id, client_labels), value) in &series {
                 let mut labels = vec![("client_id", *client_id), ("client_instance_id", instance.as_str())];
-                labels.extend(own.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+                labels.extend(client_labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
                 ConstGauge::new(*value).encode(family.encode_family(&labels)?)?;
             }
         }
 
         let name = "ottla_client_pushes_left_out";
         let help = "Client metric pushes dropped because the memory limit for them was reached";
-        ConstCounter::new(left_out).encode(encoder.encode_descriptor(
-            name,
-            help,
-            None,
-            MetricType::Counter,
-        )?)
+        ConstCounter::new(dropped).encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)
     }
 }
 

@@ -52,7 +52,11 @@ fn metadata(node: &NodeContext) -> Vec<Number> {
         (
             "kafka_controller_kafkacontroller_preferredreplicaimbalancecount",
             "Partitions that are not led by their preferred replica",
-            number(partitions().filter(|it| has_other_leader(it.leader, &it.replicas)).count()),
+            number(
+                partitions()
+                    .filter(|partition| has_other_leader(partition.leader, &partition.replicas))
+                    .count(),
+            ),
         ),
         (
             "kafka_controller_kafkacontroller_lastappliedrecordoffset",

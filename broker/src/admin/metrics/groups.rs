@@ -52,19 +52,19 @@ impl Collector for GroupState {
 pub fn group_progress(broker: &Broker) -> (Vec<GroupProgress>, bool) {
     let Ok(runtime) = Handle::try_current() else { return (Vec::new(), false) };
 
-    let answers = broker.groups.read_all(|shard, _| shard.progress()).into_iter();
-    let answers =
-        runtime.block_on(join_all(answers.map(async |answer| timeout(SCRAPE_TIMEOUT, answer).await)));
-    let are_all = answers.iter().all(|answer| matches!(answer, Ok(Ok(_))));
-    (answers.into_iter().flatten().flatten().flatten().collect(), are_all)
+    let results = broker.groups.read_all(|shard, _| shard.progress()).into_iter();
+    let results =
+        runtime.block_on(join_all(results.map(async |result| timeout(SCRAPE_TIMEOUT, result).await)));
+    let is_complete = results.iter().all(|result| matches!(result, Ok(Ok(_))));
+    (results.into_iter().flatten().flatten().flatten().collect(), is_complete)
 }
 
 fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-    let all = groups.len();
-    let mut left = MOST_OFFSETS;
+    let total = groups.len();
+    let mut remaining = MOST_OFFSETS;
     groups.retain(|group| {
-        let rest = left.checked_sub(group.offsets.len().max(1));
-        left = rest.unwrap_or(left);
+        let rest = remaining.checked_sub(group.offsets.len().max(1));
+        remaining = rest.unwrap_or(remaining);
         rest.is_some()
     });
 
@@ -91,5 +91,5 @@ fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> 
     let name = "ottla_consumergroups_left_out";
     let help = "Consumer groups omitted from the metrics because of the series limit";
     let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    ConstGauge::new(number(all - groups.len())).encode(family)
+    ConstGauge::new(number(total - groups.len())).encode(family)
 }

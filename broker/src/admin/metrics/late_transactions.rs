@@ -15,27 +15,28 @@ const GRACE: Duration = Duration::from_secs(300);
 /// Counts the local replicas, leaders or followers, whose oldest open transaction is hanging.
 pub(super) fn late(broker: &Broker) -> Number {
     let now = clock::now();
-    let longest = longest(broker);
+    let max_timeout = longest(broker);
     let all = broker.partitions.all();
     let oldest = all.iter().filter_map(|partition| partition.oldest_transaction_time());
     (
         "kafka_server_replicamanager_partitionswithlatetransactionscount",
         "Partitions with a transaction that has been open for longer than the maximum timeout",
-        number(oldest.filter(|written| is_late(*written, now, longest)).count()),
+        number(oldest.filter(|written| is_late(*written, now, max_timeout)).count()),
     )
 }
 
 /// Lists up to [`AT_MOST`] late transactions in the partitions that this broker leads.
 pub fn late_transactions(broker: &Broker) -> Vec<LateTransaction> {
     let now = clock::now();
-    let longest = longest(broker);
+    let max_timeout = longest(broker);
     let all = broker.partitions.all();
-    let is_late = |written| is_late(written, now, longest);
+    let is_late = |written| is_late(written, now, max_timeout);
 
-    let held =
-        all.iter().filter(|it| it.leadership().here && it.oldest_transaction_time().is_some_and(is_late));
-    let late = held.filter(|it| !it.is_write_blocked()).flat_map(|partition| {
-        let named = move |producer: ActiveProducer| {
+    let affected = all.iter().filter(|partition| {
+        partition.leadership().here && partition.oldest_transaction_time().is_some_and(is_late)
+    });
+    let late = affected.filter(|partition| !partition.is_write_blocked()).flat_map(|partition| {
+        let to_late_transaction = move |producer: ActiveProducer| {
             Some(LateTransaction {
                 start_offset: producer.txn_start.filter(|_| is_late(producer.last_timestamp))?.0,
                 topic: partition.name().topic.to_string(),
@@ -43,7 +44,7 @@ pub fn late_transactions(broker: &Broker) -> Vec<LateTransaction> {
                 producer_id: producer.producer_id,
             })
         };
-        partition.active_producers().unwrap_or_default().into_iter().filter_map(named)
+        partition.active_producers().unwrap_or_default().into_iter().filter_map(to_late_transaction)
     });
     late.take(AT_MOST).collect()
 }
@@ -53,9 +54,9 @@ fn longest(broker: &Broker) -> Duration {
 }
 
 /// A record without a timestamp has an unknown age, so it never counts as late.
-fn is_late(written: TimestampMs, now: TimestampMs, longest: Duration) -> bool {
-    let silent = u64::try_from(now.0.saturating_sub(written.0)).map(Duration::from_millis);
-    written.0 > 0 && silent.is_ok_and(|silent| silent > longest + GRACE)
+fn is_late(written: TimestampMs, now: TimestampMs, max_timeout: Duration) -> bool {
+    let age = u64::try_from(now.0.saturating_sub(written.0)).map(Duration::from_millis);
+    written.0 > 0 && age.is_ok_and(|age| age > max_timeout + GRACE)
 }
 
 #[cfg(test)]
@@ -63,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_transaction_is_late_five_minutes_after_the_longest_timeout() {
+    fn a_transaction_is_late_five_minutes_after_the_maximum_timeout() {
         let late = |written| is_late(TimestampMs(written), TimestampMs(1_000_000), Duration::from_secs(100));
         assert_eq!([599_999, 600_000, 2_000_000, -1].map(late), [true, false, false, false]);
     }

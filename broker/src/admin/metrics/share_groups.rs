@@ -42,11 +42,11 @@ impl Collector for ShareGroupLag {
 
 /// Leaves out partitions whose coordinator or leader does not answer in time.
 async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
-    let answers = broker.share_states().read_all(|states, _| states.progress(MOST_OFFSETS));
-    let answers = join_all(answers.into_iter().map(|answer| timeout(SCRAPE_TIMEOUT, answer))).await;
+    let results = broker.share_states().read_all(|states, _| states.progress(MOST_OFFSETS));
+    let results = join_all(results.into_iter().map(|result| timeout(SCRAPE_TIMEOUT, result))).await;
 
     let image = broker.image();
-    let progress = answers.into_iter().flatten().flatten().flatten();
+    let progress = results.into_iter().flatten().flatten().flatten();
     let rows: Vec<_> = progress
         .take(MOST_OFFSETS)
         .filter_map(|(key, done)| {

@@ -33,24 +33,30 @@ const COUNTERS: [(&str, &str, TieringCounter); 10] = [
 type LeaderGauge = (&'static str, &'static str, fn(&LeaderStats) -> u64);
 
 const GAUGES: [LeaderGauge; 6] = [
-    ("remotecopylagsegments", "Closed segments that this leader has not uploaded", |it| it.copy_lag.0),
-    ("remotecopylagbytes", "Bytes of closed segments that this leader has not uploaded", |it| it.copy_lag.1),
-    ("remotedeletelagsegments", "Remote segments that this leader has yet to delete", |it| it.delete_lag.0),
-    ("remotedeletelagbytes", "Remote bytes that this leader has yet to delete", |it| it.delete_lag.1),
-    ("remotelogmetadatacount", "Remote segments of the partitions that this broker leads", |it| it.remote.0),
-    ("remotelogsizebytes", "Remote bytes of the partitions that this broker leads", |it| it.remote.1),
+    ("remotecopylagsegments", "Closed segments that this leader has not uploaded", |stats| stats.copy_lag.0),
+    ("remotecopylagbytes", "Bytes of closed segments that this leader has not uploaded", |stats| {
+        stats.copy_lag.1
+    }),
+    ("remotedeletelagsegments", "Remote segments that this leader has yet to delete", |stats| {
+        stats.delete_lag.0
+    }),
+    ("remotedeletelagbytes", "Remote bytes that this leader has yet to delete", |stats| stats.delete_lag.1),
+    ("remotelogmetadatacount", "Remote segments of the partitions that this broker leads", |stats| {
+        stats.remote.0
+    }),
+    ("remotelogsizebytes", "Remote bytes of the partitions that this broker leads", |stats| stats.remote.1),
 ];
 
 const PARTITION_GAUGES: [LeaderGauge; 2] = [
     (
         "kafka_log_remote_remotelogmanager_retentionsizeinpercent",
         "Total size of a tiered partition in percent of retention.bytes, or 0 without that limit",
-        |it| it.retention_percent,
+        |stats| stats.retention_percent,
     ),
     (
         "kafka_log_remote_remotelogmanager_localretentionsizeinpercent",
         "Local size of a tiered partition in percent of local.retention.bytes, or 0 without that limit",
-        |it| it.local_retention_percent,
+        |stats| stats.local_retention_percent,
     ),
 ];
 

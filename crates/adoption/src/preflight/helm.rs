@@ -72,7 +72,7 @@ fn records(
             }
         }
     }
-    records.sort_by_key(|version| version.label("version").and_then(|it| it.parse::<u64>().ok()));
+    records.sort_by_key(|record| record.label("version").and_then(|text| text.parse::<u64>().ok()));
     Ok(records)
 }
 

@@ -58,10 +58,12 @@ impl BackupLocation {
     ) -> Result<(Self, Vec<String>), BackupError> {
         let renamed = |message: &String| message.replace("rsm.config.", property_prefix);
         let refused = |error: StoreConfigError| BackupError::Refused(renamed(&error.to_string()));
+
         let mut config = StoreConfig::parse(properties).map_err(refused)?;
         if !config.prefix.is_empty() && !config.prefix.ends_with('/') {
             config.prefix.push('/');
         }
+
         let store = ottla_store::open(&config).map_err(refused)?;
         let name = config.location();
         Ok((

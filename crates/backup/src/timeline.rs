@@ -85,6 +85,7 @@ pub(crate) fn retention_start(
         sequences: 0..newest.sequence + 1,
         time: TimestampMs(newest.time.0.saturating_sub(retention_ms)),
     };
+
     for jump in jumps.iter().rev() {
         if jump.to.time <= start.time {
             start.sequences.start = jump.to.sequence;
@@ -93,6 +94,7 @@ pub(crate) fn retention_start(
         start.sequences.end = jump.to.sequence;
         start.time.0 = start.time.0.saturating_sub(jump.duration_ms()).saturating_add(interval_ms);
     }
+
     start
 }
 

@@ -276,6 +276,7 @@ impl PackWriter<'_> {
             if extent.offsets.end == next {
                 (extent.offsets.end, extent.is_compacted) = (range.end, true);
             }
+
             outcome.needs_base = match task.work {
                 UploadWork::Base(..) => *outcome.cleanings.get_or_insert(cleanings) != cleanings,
                 _ => extent.is_compacted && is_enforced(Invariant::BackUpUncleaned),
@@ -305,6 +306,7 @@ impl PackWriter<'_> {
                 ))
             };
             let batch = batch.ok().filter(|it| it.verify_crc().is_ok()).ok_or_else(corrupt)?;
+
             let base = Offset(batch.header.base_offset);
             let end = Offset(batch.header.next_offset());
             if base >= range.end {
@@ -316,6 +318,7 @@ impl PackWriter<'_> {
             if base < extent.offsets.end || end <= next || end > range.end {
                 return Err(corrupt());
             }
+
             extent.push(&batch);
             self.buffer.extend_from_slice(&batch.bytes);
         }
@@ -368,6 +371,7 @@ impl PackWriter<'_> {
         if size == 0 || size.saturating_add(bytes) <= self.pack_bytes {
             return;
         }
+
         self.wait_for_puts(self.max_puts - 1).await;
         self.buffer.shrink_to_fit();
         let repository = self.repository.clone();
@@ -375,6 +379,7 @@ impl PackWriter<'_> {
         let key = repository.pack_key(self.pack);
         let put = async move { Ok(repository.store().put(&key, content).await?) };
         self.puts.push(self.repository.detach(put.boxed()));
+
         self.sizes.push((self.pack, size));
         self.pack.nonce = self.pack.nonce.wrapping_add(1);
     }

@@ -93,6 +93,7 @@ impl Listener {
             put(&mut fields, "node", *id);
             fields
         });
+
         put(&mut value, "name", self.name.as_str());
         put(&mut value, "port", self.port);
         put(&mut value, "advertised", overrides.collect::<Value>());
@@ -143,6 +144,7 @@ impl Cluster {
         if self.pools.iter().any(|it| it.name == pool.name) {
             source.invalid("the pool is defined more than once: convert each environment separately");
         }
+
         let first = self.node_count();
         if pool.source_ids.iter().zip(first..).any(|(old, new)| *old != new) {
             source
@@ -157,6 +159,7 @@ impl Cluster {
         if self.listeners.iter().any(|it| it.name == name) {
             source.invalid(&format!("another listener is also named {name}: rename one"));
         }
+
         let is_free = |port: &i64| {
             *port >= 1024
                 && !RESERVED_PORTS.map(i64::from).contains(port)
@@ -166,6 +169,7 @@ impl Cluster {
         if free != port {
             source.changed(&format!("port {port} is reserved or taken, so the listener uses {free}"));
         }
+
         source.changed(&format!(
             "clients bootstrap from the Service {}, port {free}",
             bootstrap(&self.name, &name)
@@ -196,10 +200,12 @@ impl Cluster {
                  either, and rely on a NetworkPolicy. See docs/operations/enable-security.md",
             );
         }
+
         self.listeners.iter_mut().for_each(|it| it.keep_internal(source));
         self.separate_ephemeral_storage(source);
         self.keep_replication_defaults(config);
         check_together(config, &self.config);
+
         let mut spec = self.spec.clone();
         put(&mut spec, "nodePools", self.pools.iter().map(Pool::to_value).collect::<Value>());
         put(&mut spec, "listeners", self.listeners.iter().map(Listener::to_value).collect::<Value>());
@@ -215,6 +221,7 @@ impl Cluster {
         if self.pools.iter().all(Pool::is_ephemeral) || self.pools.iter().all(fits_mix) {
             return;
         }
+
         for pool in self.pools.iter_mut().filter(|it| it.is_ephemeral()) {
             let Some(storage) = pool.spec.get_mut("storage") else { continue };
             let size = storage.get("size").and_then(Value::as_str).unwrap_or("8Gi");
@@ -237,6 +244,7 @@ impl Cluster {
                 ));
             }
         }
+
         for key in ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"] {
             if brokers < 3 && !self.config.contains_key(key) {
                 source.changed(&format!("{key} defaults to {brokers}, the number of brokers, instead of 3"));

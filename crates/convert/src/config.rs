@@ -149,6 +149,7 @@ fn listener_override(property: &Property<'_>, rest: &str, cluster: &Cluster) -> 
     let Some(listener) = listener.filter(|_| LISTENER_OVERRIDES.contains(&key)) else {
         return property.lose("cannot be set for this listener: use the fields of spec.listeners");
     };
+
     let value = checked(property, keys::broker(key), keys::Scope::Broker)?;
     let renamed = format!("listener.name.{}.{key}", listener.name);
     if renamed != property.key {
@@ -171,6 +172,7 @@ pub fn topic(field: &Field<'_>, cluster: Option<&Cluster>) -> Properties {
         }
         Some((property.key, value))
     };
+
     properties(field).into_iter().filter_map(entry).collect()
 }
 

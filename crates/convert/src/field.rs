@@ -153,6 +153,7 @@ impl<'a> Field<'a> {
         if !self.is_set() {
             return None;
         }
+
         let parsed = scalar(self.value).and_then(|text| parse(&text));
         if parsed.is_none() {
             self.invalid(problem);

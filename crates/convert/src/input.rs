@@ -60,6 +60,7 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
     if bytes.len() > MAX_INPUT_BYTES {
         return Err("larger than 32 MiB: split it into several files");
     }
+
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes.as_chunks();
         let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>();
@@ -71,12 +72,14 @@ fn decode(bytes: &[u8]) -> Result<String, &'static str> {
         _ => String::from_utf8(bytes.to_vec()).ok(),
     };
     let text = text.ok_or("not UTF-8 or UTF-16 text: save it as UTF-8")?;
+
     let depth = text.bytes().try_fold(0_usize, |depth, byte| match byte {
         b'[' | b'{' => (depth < MAX_OPEN_BRACKETS).then_some(depth + 1),
         b']' | b'}' => Some(depth.saturating_sub(1)),
         _ => Some(depth),
     });
     depth.ok_or("nested too deeply to be a manifest")?;
+
     // Concatenated files have a byte order mark at the start of each part.
     Ok(text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n"))
 }
@@ -89,6 +92,7 @@ fn flatten(input: &Input, mut value: Value, notes: BTreeSet<Note>, documents: &m
     {
         (value, list_path) = (items.take(), "items");
     }
+
     match value {
         Value::Null => {}
         Value::Array(items) => {
@@ -213,6 +217,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
                 }
             }
         }
+
         for source in merged {
             let Value::Object(source) = source else { return Err(de::Error::custom("<< needs a mapping")) };
             for (key, value) in source {

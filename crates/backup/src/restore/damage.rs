@@ -97,6 +97,7 @@ impl RestorePlan {
                 }));
             }
         }
+
         LostRange::merged(ranges)
     }
 }

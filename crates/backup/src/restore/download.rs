@@ -71,17 +71,20 @@ pub async fn download(
         let added = wanted.get(index).map(|(plan, _)| Bytes::copy_from_slice(&plan.added_batches));
         target.append(index, added.unwrap_or_default()).and_then(|()| target.finish(index))
     };
+
     let mut remaining = Vec::new();
     for (index, (plan, range)) in wanted.iter().enumerate() {
         let count = plan.extents_in(range).len();
         remaining.push(if count == 0 { finish(target, index).map(|()| 0) } else { Ok(count) });
     }
+
     let start = |window| repository.detach(read_window(repository.clone(), window));
     let mut windows = stream::iter(windows(requests(wanted))).map(start).buffered(CONCURRENT_WINDOWS).boxed();
     while let Some(window) = windows.next().await {
         for (index, offset, content) in window? {
             let Some(state) = remaining.get_mut(index) else { continue };
             let Ok(count) = *state else { continue };
+
             let content = match (content, wanted.get(index)) {
                 (Err(damage), Some((plan, range))) => {
                     let mut lost = plan.lost_with(offset);
@@ -91,15 +94,18 @@ pub async fn download(
                 }
                 (content, _) => content,
             };
+
             let appended = content.and_then(|it| target.append(index, it));
             *state = appended
                 .and_then(|()| if count == 1 { finish(target, index) } else { Ok(()) })
                 .map(|()| count - 1);
         }
+
         if remaining.iter().all(|it| !matches!(it, Ok(1..))) {
             break;
         }
     }
+
     Ok(remaining.into_iter().map(|it| it.map(drop)).collect())
 }
 
@@ -114,6 +120,7 @@ fn requests(wanted: &[(&PartitionPlan, Range<Offset>)]) -> Vec<PackRead> {
         }
     }
     ordered.sort_unstable_by_key(|(rank, index, extent)| (*rank, *index, extent.offsets.start));
+
     let mut requests: Vec<PackRead> = Vec::new();
     for (_, index, extent) in ordered {
         let is_near = |last: &PackRead| {
@@ -131,6 +138,7 @@ fn requests(wanted: &[(&PartitionPlan, Range<Offset>)]) -> Vec<PackRead> {
             }),
         }
     }
+
     requests
 }
 
@@ -148,6 +156,7 @@ fn windows(requests: Vec<PackRead>) -> Vec<Vec<PackRead>> {
             }
         }
     }
+
     windows
 }
 
@@ -159,12 +168,14 @@ fn read_window(
         let reads: Vec<_> =
             window.iter().map(|it| repository.read_range(it.pack, it.range.clone())).collect();
         let contents = join_all(reads).await;
+
         let mut downloaded = Vec::new();
         for (request, content) in window.iter().zip(contents) {
             let content = match content {
                 Err(error) if !matches!(error, BackupError::Damaged(_)) => return Err(error),
                 content => content,
             };
+
             for (index, extent) in &request.extents {
                 let own = content.clone().and_then(|all| {
                     let at = |position: u64| {
@@ -176,6 +187,7 @@ fn read_window(
                 downloaded.push((*index, extent.offsets.start, own));
             }
         }
+
         Ok(downloaded)
     }
     .boxed()

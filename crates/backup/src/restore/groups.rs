@@ -115,6 +115,7 @@ impl GroupReplay {
                 .for_each(|commits| self.end_transaction(header.producer_id, commits));
             return Some(());
         }
+
         let body =
             decompress_bounded(header.compression().ok()?, &batch.body(), MAX_DECOMPRESSED_BYTES).ok()?;
         for record in RecordIter::new(header, body) {
@@ -127,6 +128,7 @@ impl GroupReplay {
             };
             values.insert(key, value);
         }
+
         Some(())
     }
 
@@ -177,6 +179,7 @@ fn restored_offset(
     let end = catalog.partitions.get(&partition).map_or(0, |it| it.offsets().end.0);
     let is_ahead = catalog.problem().is_some() && value.offset > end;
     let (offset, leader_epoch) = if is_ahead { (end, -1) } else { (value.offset, value.leader_epoch) };
+
     let group = key.group.to_string();
     let metadata = value.metadata.to_string();
     let is_same_topic = [Uuid::ZERO, partition.topic_id()].contains(&value.topic_id);
@@ -209,6 +212,7 @@ impl GroupState {
                     .ok_or_else(undecodable)?,
             );
         }
+
         let mut plan = PartitionPlan::default();
         let mut records = records.into_iter();
         while records.len() > 0 {
@@ -225,6 +229,7 @@ impl GroupState {
             }
             plan.add_batch(batch.build().into())?;
         }
+
         Ok(plan)
     }
 }

@@ -29,6 +29,7 @@ impl PartitionPlan {
         let added = stored.extents.last().map_or_else(|| Extent::at(stored.start), Extent::successor);
         let mut plan =
             Self { offsets: stored.offsets(), extents: stored.extents, added, added_batches: Vec::new() };
+
         for open in plan.added.open.clone() {
             let commit = catalog.header.committing.contains(&(key, open.producer_id));
             plan.add_marker(open, commit, catalog.id().time)?;
@@ -81,10 +82,12 @@ impl PartitionPlan {
                 last_offset: it.marker,
                 last_stable_offset: it.first,
             }));
+
             if extent.offsets.end >= range.end && extent.open.iter().all(|it| it.first >= range.end) {
                 break;
             }
         }
+
         found
     }
 }

@@ -139,6 +139,7 @@ impl RestorePlan {
     ) {
         let by_time = i32::try_from(terms.now.0 / 1000 - EPOCH_ORIGIN).unwrap_or(0);
         let in_data = partitions.iter().map(|it| it.added.last_epoch.0).max().unwrap_or(0);
+
         self.topics.push(RestoredTopic {
             name: name.to_owned(),
             id: entry.id,
@@ -163,6 +164,7 @@ impl Repository {
         terms: RestoreTerms,
     ) -> Result<RestorePlan, BackupError> {
         check_size(catalog)?;
+
         let mut plan = RestorePlan {
             point: catalog.id(),
             records: catalog.records.iter().cloned().collect(),
@@ -172,6 +174,7 @@ impl Repository {
                 .max(terms.now.0.saturating_mul(PRODUCER_IDS_PER_MS)),
             ..RestorePlan::default()
         };
+
         for (name, entry) in &catalog.topics {
             let partitions = match name.as_str() {
                 OFFSETS_TOPIC => {
@@ -183,6 +186,7 @@ impl Repository {
             };
             plan.add_topic(name, entry, partitions?, terms);
         }
+
         self.spot_check(&mut plan, terms.allows_damaged).await?;
         Ok(plan)
     }
@@ -255,6 +259,7 @@ impl Repository {
     /// The store failed, or the point has expired meanwhile.
     pub async fn store_plan(&self, nonce: u64, plan: &RestorePlan) -> Result<(), BackupError> {
         self.write(&self.plan_key(nonce), encode(plan)).await?;
+
         if self.oldest_catalog().await?.is_some_and(|oldest| oldest > plan.point) {
             self.delete_plan(nonce).await?;
             let time = time::format(plan.point.time);

@@ -51,6 +51,7 @@ impl PartitionPlan {
         let Some(extent) = self.extents_in(&(offset..Offset::MAX)).first() else {
             return Ok(self.slice(&self.added, 0, &Bytes::copy_from_slice(&self.added_batches), offset));
         };
+
         let known = if offset == extent.offsets.start {
             Some(0)
         } else {
@@ -64,6 +65,7 @@ impl PartitionPlan {
                 return Ok(self.slice(extent, position, &content, offset));
             }
         }
+
         Ok(self.slice(extent, 0, &repository.read_extent(extent).await?, offset))
     }
 
@@ -112,6 +114,7 @@ impl PartitionPlan {
             }
             position += batch.bytes.len() as u64;
         }
+
         BackupSlice {
             batches: taken.into(),
             aborted: self.aborted(&(offset..next)),
@@ -138,6 +141,7 @@ impl PartitionPlan {
             if extent.max_timestamp < at {
                 continue;
             }
+
             let content = repository.read_extent(extent).await?;
             for batch in batches(&content).map_while(Result::ok).filter(|it| it.header.max_timestamp >= at.0)
             {
@@ -147,6 +151,7 @@ impl PartitionPlan {
                 }
             }
         }
+
         Ok(None)
     }
 }

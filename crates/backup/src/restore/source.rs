@@ -60,6 +60,7 @@ impl ClusterRestore {
         if !self.allows_outdated {
             repository.check_no_descendant().await?;
         }
+
         let chosen = repository.choose(self.point).await?;
         Ok((repository, chosen))
     }

@@ -140,6 +140,7 @@ impl DownloadTarget for Scan<'_> {
             );
         }
         scanned.aborted.clear();
+
         self.read += content.len() as u64;
         (self.progress)(self.read.min(self.total), self.total);
         Ok(())
@@ -177,6 +178,7 @@ pub async fn restore_log(
     let opening = Opening { restored: Some((plan.offsets.start, plan.offsets.end)), ..Opening::default() };
     let mut log = Log::open(directory.to_owned(), LogConfig::default(), disk, opening, now)
         .map_err(BackupError::unavailable)?;
+
     if let Some(mut prefix) = log.begin_restore(now).map_err(BackupError::unavailable)? {
         download(repository, &[(plan, prefix.remaining())], &mut prefix)
             .await?

@@ -186,11 +186,14 @@ impl FakeCluster {
         let mut state = ClusterState { now: START, ..ClusterState::default() };
         let broker = RegisterBrokerRecord { broker_id: BROKER, fenced: false, ..Default::default() };
         state.apply(&MetadataRecord::RegisterBroker(broker));
+
         let transactions = Uuid::from_bytes([2; 16]);
         state.add_topic(TRANSACTIONS_TOPIC, transactions);
         state.set_partition(PartitionKey::new(transactions, 0), BROKER, 0);
+
         state.add_topic("t", TOPIC_ID);
         (0..partitions).for_each(|index| state.elect(index, BROKER));
+
         Self { state: Mutex::new(state), repository }
     }
 }

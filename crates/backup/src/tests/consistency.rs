@@ -34,9 +34,11 @@ fn a_cleaning_between_the_sample_and_the_upload_loses_no_key() {
                 log.clean(0..1);
             },
         });
+
         assert!((0..5).any(|_| backup.try_point().unwrap().problem.is_none()));
         backup.restored(NEWEST)
     };
+
     assert_eq!(first_complete_point(), "1:k=v2");
     assert_eq!(breaking(Invariant::BackUpUncleaned, first_complete_point), "");
 }
@@ -48,13 +50,16 @@ fn an_unclean_election_replaces_the_records_at_reused_offsets() {
         backup.point_with("a");
         backup.log().append("b");
         let before = backup.point_with("lost");
+
         backup.log().truncate(2);
         backup.state().elect(0, BROKER);
         backup.log().append("x");
         backup.point_with("y");
+
         assert_eq!(backup.restored(at(before)), "0:a 1:b 2:lost");
         backup.restored(NEWEST)
     };
+
     assert_eq!(after_election(), "0:a 1:b 2:x 3:y");
     assert_eq!(breaking(Invariant::CompareBackupEpochs, after_election), "0:a 1:b 2:lost 3:y");
 }
@@ -67,8 +72,10 @@ fn a_purge_after_the_offsets_are_sampled_belongs_to_the_next_point() {
         before: |it| matches!(it, BackupRequest::Sample(SampleScope::Data)),
         run: |log| log.start = Offset(1),
     });
+
     backup.point_with("b");
     assert_eq!(backup.restored(NEWEST), "0:a 1:b");
+
     backup.point();
     assert_eq!(backup.restored(NEWEST), "1:b");
 }

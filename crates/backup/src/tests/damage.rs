@@ -19,11 +19,13 @@ fn a_missing_or_corrupt_point_is_not_taken_for_the_end() {
     for is_missing in [true, false] {
         let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
         let [_, intact, damaged, _] = ["a", "b", "c", "d"].map(|it| backup.point_with(it));
+
         let key = backup.repository.point_key(damaged.sequence);
         match is_missing {
             true => backup.store.remove(&key),
             false => backup.store.flip(&key, BODY),
         }
+
         assert_fails(backup.plan(NEWEST), &["is damaged", &key, &time::format(intact.time)]);
         assert_eq!(backup.restored(at(intact)), "0:a 1:b");
     }
@@ -44,11 +46,14 @@ fn a_newer_format_is_neither_restored_nor_extended() {
     let mut backup = Backup::new(1, settings());
     let [_, last] = ["a", "b"].map(|it| backup.point_with(it));
     let key = backup.repository.point_key(last.sequence);
+
     backup.store.flip(&key, VERSION);
     assert_fails(backup.plan(NEWEST), &["fails its checksum"]);
+
     let newer = [&b"OTBK"[..], &ottla_wire::batch::crc32c(&[3]).to_be_bytes(), &[3]].concat();
     block_on(backup.repository.store().put(&key, newer.into())).unwrap();
     assert_fails(backup.plan(NEWEST), &["format version 3", "upgrade Ottla"]);
+
     backup.coordinator = BackupCoordinator::new(backup.repository.clone(), settings());
     assert_fails(backup.try_point(), &["format version 3"]);
 }
@@ -61,12 +66,14 @@ fn a_read_of_a_part_of_an_extent_detects_damage() {
     let plan = backup.plan(NEWEST).unwrap();
     let pack = first_pack(&backup);
     let read = || block_on(plan.partitions[&key(0)].read(&backup.repository, Offset::ZERO, None));
+
     // The base offset, the length, the leader epoch, the magic byte, and a value in the third batch.
     for position in [7, 8, 15, 16, 250_000] {
         backup.store.flip(&pack, position);
         assert_fails(read(), &[&pack, "fails its checksum"]);
         backup.store.flip(&pack, position);
     }
+
     read().unwrap();
 }
 
@@ -101,8 +108,10 @@ fn damage_that_a_merge_finds_is_reported_and_repaired() {
     let mut backup = Backup::new(1, BackupSettings { merge_count: 2, ..settings() });
     backup.point_with("k=old");
     backup.point_with("k=new");
+
     backup.store.flip(&first_pack(&backup), 0);
     backup.log().clean(0..1);
+
     assert!(backup.try_point().unwrap().problem.unwrap().contains("fails its checksum"));
     backup.try_point().unwrap();
     backup.point();

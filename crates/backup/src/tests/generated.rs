@@ -73,6 +73,7 @@ impl GeneratedStore {
                 cost.elapsed_ms += if answered.is_empty() { 0 } else { LATENCY_MS };
             }
         });
+
         Cost { peak_bytes: memory.bytes_max, ..cost }
     }
 
@@ -85,6 +86,7 @@ impl GeneratedStore {
         };
         let id = *key(0).topic_id().as_bytes();
         let topic = TopicEntry { id, partitions: PARTITIONS.into(), replicas: 1, configs: BTreeMap::new() };
+
         Catalog {
             header: header(sequence),
             first_complete: Some(point_id(1)),

@@ -58,6 +58,7 @@ impl Backup {
             name: "memory".into(),
             spawner: None,
         };
+
         let repository = location.repository("source");
         let cluster = FakeCluster::new(repository.clone(), partitions);
         Self { store, cluster, coordinator: BackupCoordinator::new(repository.clone(), settings), repository }
@@ -126,6 +127,7 @@ impl Backup {
             block_on(restore_log(&self.repository, plan, (disk, Path::new("/logs/t-0")), TERMS.now)).unwrap();
         assert_eq!(log.start_offset()..log.end_offset(), plan.offsets);
         assert_eq!(log.first_open_offset(), None);
+
         let mut remote = Vec::new();
         let mut local = Vec::new();
         for offset in (plan.offsets.start.0..plan.offsets.end.0).map(Offset) {
@@ -138,6 +140,7 @@ impl Backup {
                 &log.aborted_transactions(offset, offset.plus(1)).unwrap(),
             ));
         }
+
         assert_eq!(remote, local);
         local.join(" ")
     }

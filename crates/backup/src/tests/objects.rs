@@ -46,6 +46,7 @@ fn the_number_of_puts_does_not_grow_with_the_partitions() {
         }
         (*backup.store.puts.lock(), backup.newest().bytes())
     });
+
     assert_eq!(few_bytes, many_bytes);
     assert!(10 * many <= 11 * few, "{many} PUTs for 10,000 partitions, and {few} for 100");
 }
@@ -57,6 +58,7 @@ fn merges_bound_the_number_of_extents() {
         backup.point_with(&offset.to_string());
         let extents = backup.newest().extents().count();
         assert!(extents <= 16, "{extents} extents at offset {offset}");
+
         if offset == 50 {
             assert_eq!(
                 *backup.store.range_bytes.lock(),
@@ -66,6 +68,7 @@ fn merges_bound_the_number_of_extents() {
             backup.log().clean(0..50);
         }
     }
+
     assert!(*backup.store.range_bytes.lock() > 0);
     assert_eq!(
         backup.restored(NEWEST),
@@ -117,10 +120,12 @@ fn a_compacted_record_leaves_the_store() {
     backup.point_with("k=secret");
     backup.point_with("k=new");
     backup.log().clean(0..1);
+
     let is_stored = |backup: &Backup| {
         backup.store.memory.objects.lock().values().any(|it| it.windows(6).any(|it| it == b"secret"))
     };
     assert!(is_stored(&backup));
+
     backup.idle(30);
     assert!(!is_stored(&backup));
     assert_eq!(backup.restored(NEWEST), "1:k=new");

@@ -30,6 +30,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
     let logins = if users.exists() { users.texts() } else { vec![default.to_owned()] };
     let existing = existing_secret(&own_secret, logins.len());
     let mut inline = inline_passwords(&passwords, own_secret.is_set()).into_iter();
+
     let secret_name = format!("{}-client-passwords", cluster.name);
     let mut data = Map::new();
     let mut resources = Vec::new();
@@ -40,6 +41,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
             data.insert(name.clone(), password.into());
             json!({"name": secret_name, "key": name})
         });
+
         let mut spec = json!({"cluster": cluster.name, "authentication": {"type": kind}});
         match reference.or_else(|| existing.clone()) {
             Some(reference) => put(&mut spec, "authentication.password.valueFrom.secretKeyRef", reference),
@@ -48,6 +50,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
         put(&mut spec, "userName", Some(login).filter(|it| *it != name));
         resources.push(resource("KafkaUser", &name, &cluster.namespace, spec));
     }
+
     if !data.is_empty() {
         passwords.changed(&format!("the output has them in clear text, in the Secret {secret_name}"));
         resources.insert(0, secret(&secret_name, &cluster.namespace, data));
@@ -171,6 +174,7 @@ fn report_duplicates(topics: &[Field<'_>]) {
 
 fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<Value> {
     let topic = source.at("name").required().text().filter(|it| names::check_topic(source, it))?;
+
     let partitions = source.at("partitions").or(defaults.at("numPartitions"));
     let replicas = source.at("replicationFactor").or(defaults.at("replicationFactor"));
     let mut spec = json!({
@@ -181,6 +185,7 @@ fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<
         "deletionPolicy": "Retain",
     });
     put(&mut spec, "config", config::topic(&source.at("config"), Some(cluster)));
+
     let name = names::resource(&topic);
     put(&mut spec, "topicName", Some(topic).filter(|it| *it != name));
     Some(resource("KafkaTopic", &name, &cluster.namespace, spec))

@@ -14,11 +14,13 @@ pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
     let main = services.reduce(Field::or).unwrap_or_else(|| service_of("controller"));
     let kind = service_type(&main);
     let mut listener = cluster.new_listener(&chart.at("externalAccess"), name, kind, service_port(&main));
+
     for pool in brokers.chunk_by(|a, b| a.pool.name == b.pool.name) {
         let Some(service) = pool.first().map(|it| service_of(&it.pool.name)) else { continue };
         if service_type(&service) != kind || service_port(&service) != service_port(&main) {
             service.changed(&format!("all brokers share one type and port: {kind}, {}", listener.port));
         }
+
         put(&mut listener.spec, "metadata", pods::metadata(&service));
         match kind {
             "loadbalancer" => load_balancers(&service, pool, &mut listener),
@@ -26,9 +28,11 @@ pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
             _ => cluster_ips(&service, pool, &mut listener),
         }
     }
+
     if kind == "nodeport" && chart.at("service.type").value == "NodePort" {
         put(&mut listener.spec, "nodePort", chart.at("service.nodePorts.external").port());
     }
+
     for role in
         ["controller", "broker"].into_iter().filter(|role| brokers.iter().all(|it| it.pool.name != *role))
     {
@@ -59,6 +63,7 @@ fn load_balancers(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Li
     service
         .at("loadBalancerIPs")
         .dropped("request fixed addresses with your provider's annotation in advertised[].annotations");
+
     for (broker, name) in brokers.iter().zip(service.at("loadBalancerNames").items()) {
         listener.advertise(broker, "host", host(&name));
     }
@@ -71,6 +76,7 @@ fn node_ports(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Listen
     for (broker, port) in brokers.iter().zip(service.at("nodePorts").items()) {
         listener.advertise(broker, "nodePort", port.port());
     }
+
     let addresses = service.at("externalIPs");
     if let Some(domain) = host(&service.at("domain")) {
         for broker in brokers {
@@ -97,6 +103,7 @@ fn cluster_ips(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Liste
         listener.advertise(broker, "host", host(name));
         listener.advertise(broker, "port", first_port);
     }
+
     if names.is_empty()
         && let Some(domain) = host(&service.at("domain"))
     {

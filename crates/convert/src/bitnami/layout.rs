@@ -63,9 +63,11 @@ impl<'a> Chart<'a> {
             }
             values = values.key(key);
         }
+
         if values.at("enabled").flag() == Some(false) {
             values.at("enabled").changed("converted although it is false");
         }
+
         let looks_legacy = !has_any(values.value, &CURRENT_KEYS)
             && (has_any(values.value, &LEGACY_KEYS) || has_legacy_property(values.value));
         let is_legacy = version.map_or(looks_legacy, |it| it < FIRST_WITH_ROLES);
@@ -85,6 +87,7 @@ impl<'a> Chart<'a> {
                 "read as values of chart {layout}. If that is wrong, pass --chart-version"
             ));
         }
+
         let chart = Self { values, version, is_legacy };
         chart.report_other_layout();
         chart
@@ -139,6 +142,7 @@ impl<'a> Chart<'a> {
                 &keys,
                 "charts from version 24 ignore it here. It belongs under controller or broker",
             );
+
             let auth = self.at("auth");
             if crate::sensitive::is_off(auth.value) {
                 auth.dropped("charts from version 24 ignore it, and use listeners.client.protocol");
@@ -167,6 +171,7 @@ pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError>
         let files: Vec<_> = documents.iter().map(|it| it.file.as_str()).collect();
         return Err(ConvertError::SeveralValues(files.join(", ")));
     }
+
     Ok(documents.into_iter().reduce(|mut merged, next| {
         merged.root().changed(&format!("{} overrides the values before it", next.file));
         merged.notes.get_mut().extend(next.notes.take());
@@ -187,6 +192,7 @@ pub fn location(value: &Value, depth: usize) -> Option<Vec<&str>> {
     if value.get("kafka").is_some_and(has_chart_keys) {
         return Some(vec!["kafka"]);
     }
+
     let depth = depth.checked_sub(1)?;
     let mut children = value
         .as_object()?

@@ -33,11 +33,13 @@ pub fn convert(release: &Release, options: &Options) -> Vec<Value> {
             .unwrap_or_default(),
         ..Cluster::default()
     };
+
     let sources = pools::convert(&chart, &mut cluster);
     listeners::convert(&chart, &mut cluster);
     properties::convert(&chart, &sources, &mut cluster);
     rack(&chart, &mut cluster);
     report_components(&chart);
+
     let mut resources = vec![cluster.finish(&chart.values, &chart.values)];
     resources.extend(entities::users(&chart, &cluster));
     resources.extend(entities::topics(&chart.at("provisioning"), &cluster));
@@ -54,11 +56,13 @@ fn cluster_name(chart: &Chart<'_>, release: &Release, options: &Options) -> Stri
         field.dropped("--kafka sets the name");
         return names::cluster(&chart.values, name);
     }
+
     if let Some(release) = release.name.as_ref().filter(|_| !chart.at("fullnameOverride").is_set()) {
         let suffix = field.text().unwrap_or_else(|| "kafka".to_owned());
         let name = if release.contains(&suffix) { release.clone() } else { format!("{release}-{suffix}") };
         return names::cluster(&field, &name);
     }
+
     let name = field.text().unwrap_or_else(|| {
         field.changed("not set, so the cluster is named kafka. Pass --kafka NAME for another name");
         "kafka".to_owned()
@@ -83,13 +87,16 @@ fn report_components(chart: &Chart<'_>) {
     chart.global("security").dropped(RELEASE);
     chart.global("compatibility").dropped("see docs/operations/platforms.md");
     values.at("metrics").dropped(METRICS);
+
     let identity = ["clusterId", "existingKraftSecret", "kraft.clusterId", "kraft.existingClusterIdSecret"];
     values.drop_all(
         &identity,
         "a new cluster gets a new ID. To keep the ID and the data, see docs/operations/adopt.md",
     );
+
     let logging = ["log4j", "log4j2", "existingLog4jConfigMap", "existingLog4j2ConfigMap"];
     values.drop_all(&logging, "Ottla has other logger names and no Log4j: set spec.loggers");
+
     let helpers = [
         "volumePermissions",
         "defaultInitContainers",
@@ -100,6 +107,7 @@ fn report_components(chart: &Chart<'_>) {
         "allowPlaintextListener",
     ];
     values.drop_all(&helpers, "only the chart's own scripts need it");
+
     values.at("extraDeploy").dropped("apply these objects yourself, and check their selectors");
     report_container(values);
 }
@@ -116,6 +124,7 @@ fn report_container(source: &Field<'_>) {
         "customStartupProbe",
     ];
     source.drop_all(&probes, pods::PROBES);
+
     source.drop_all(
         &["extraVolumes", "extraVolumeMounts", "sidecars", "initContainers", "automountServiceAccountToken"],
         pods::EXTRAS,

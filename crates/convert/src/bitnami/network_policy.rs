@@ -23,11 +23,13 @@ pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
              spec.networkPolicies",
         );
     }
+
     if chart.version.is_none() && source.is_set() {
         source.changed(
             "its default and its rules changed in chart 28: pass --chart-version, or check allowFrom",
         );
     }
+
     if has_shared_rule {
         for key in ["externalAccess.from", "explicitNamespacesSelector"] {
             source
@@ -44,6 +46,7 @@ fn rule_per_port(source: &Field<'_>, cluster: &mut Cluster) {
     let namespaces = source.at("explicitNamespacesSelector");
     let external = source.at("externalAccess.from");
     let nodes = select(json!({CLUSTER: cluster.name}));
+
     let mut clients = Vec::new();
     if source.at("allowExternal").flag() == Some(false) {
         let mut labeled = labeled_clients(source, cluster);
@@ -52,10 +55,12 @@ fn rule_per_port(source: &Field<'_>, cluster: &mut Cluster) {
     } else {
         namespaces.dropped("has no effect while allowExternal is true");
     }
+
     if external.value.to_string().contains("{{") {
         external.invalid("contains a template: replace it with its result");
     }
     let peers: Vec<_> = external.items().iter().map(Field::copy).collect();
+
     let Some((client, others)) = cluster.listeners.split_first_mut() else { return };
     put(&mut client.spec, "allowFrom", clients);
     for listener in others {
@@ -79,11 +84,13 @@ fn shared_rule(source: &Field<'_>, cluster: &mut Cluster) {
         );
     }
     source.drop_all(&["extraIngress", "extraEgress"], "put these rules into a NetworkPolicy of your own");
+
     let selectors = ["ingressPodMatchLabels", "ingressNSMatchLabels", "ingressNSPodMatchLabels"];
     if source.at("allowExternal").flag() != Some(false) {
         let unused = [&selectors[..], &["addExternalClientAccess"]].concat();
         return source.drop_all(&unused, "has no effect while allowExternal is true");
     }
+
     let mut peers = vec![select(json!({CLUSTER: cluster.name}))];
     if source.at("addExternalClientAccess").flag() != Some(false) {
         peers.push(labeled_clients(source, cluster));
@@ -97,6 +104,7 @@ fn shared_rule(source: &Field<'_>, cluster: &mut Cluster) {
             json!({"namespaceSelector": {"matchLabels": namespaces}, "podSelector": {"matchLabels": remote}}),
         );
     }
+
     for listener in &mut cluster.listeners {
         put(&mut listener.spec, "allowFrom", peers.clone());
     }

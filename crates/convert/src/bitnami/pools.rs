@@ -32,6 +32,7 @@ struct NodeGroup<'a> {
 /// Returns the values of each pool of Kafka nodes, in the order of the pools.
 pub fn convert<'a>(chart: &Chart<'a>, cluster: &mut Cluster) -> Vec<Field<'a>> {
     let sources = groups(chart).into_iter().filter_map(|it| add(chart, it, cluster)).collect();
+
     let zookeeper = chart.at("zookeeper");
     if chart.uses_zookeeper() {
         zookeeper.changed(ZOOKEEPER);
@@ -54,6 +55,7 @@ pub fn convert<'a>(chart: &Chart<'a>, cluster: &mut Cluster) -> Vec<Field<'a>> {
         &["externalZookeeper", "zookeeperChrootPath", "tls.zookeeper", "sasl.zookeeper", "auth.zookeeper"],
         "Ottla does not use ZooKeeper",
     );
+
     for role in ["broker", "controller"] {
         if !cluster.has_role(role) {
             chart
@@ -76,6 +78,7 @@ fn groups<'a>(chart: &Chart<'a>) -> Vec<NodeGroup<'a>> {
             first_id: 0,
         }];
     }
+
     let roles = if chart.at("controller.controllerOnly").is_true() { vec!["controller"] } else { combined };
     vec![
         NodeGroup { source: chart.at("controller"), name: "controller", roles, replicas: 3, first_id: 0 },
@@ -96,8 +99,10 @@ fn add<'a>(chart: &Chart<'a>, group: NodeGroup<'a>, cluster: &mut Cluster) -> Op
         source.dropped("has no nodes");
         return None;
     }
+
     let first_id =
         source.at("minId").or(source.at("minBrokerId")).number(0..=i32::MAX.into()).unwrap_or(first_id);
+
     let mut spec = json!({"storage": storage(chart, &source)});
     put(&mut spec, "resources", resources(chart, &source));
     put(&mut spec, "pods.metadata.labels", pods::labels(&chart.at("commonLabels")));
@@ -110,6 +115,7 @@ fn add<'a>(chart: &Chart<'a>, group: NodeGroup<'a>, cluster: &mut Cluster) -> Op
     } else {
         chart.at("serviceAccount").dropped("pods use the default ServiceAccount, without its token");
     }
+
     pods::pod_spec(&source, &mut spec);
     pods::security_contexts(
         &source.at("podSecurityContext"),
@@ -117,6 +123,7 @@ fn add<'a>(chart: &Chart<'a>, group: NodeGroup<'a>, cluster: &mut Cluster) -> Op
         &mut spec,
     );
     super::report_container(&source);
+
     let source_ids = (first_id..first_id + replicas).collect();
     cluster.add_pool(
         &source.at("minId"),
@@ -132,9 +139,11 @@ fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
         policy.dropped("the pool has no PVCs");
         return json!({"type": "ephemeral"});
     }
+
     persistence.at("existingClaim").unsupported(
         "the cluster would start on new, empty PVCs. To keep the data, see docs/operations/adopt.md",
     );
+
     let mut volume = json!({"id": 0, "size": persistence.at("size").quantity().as_deref().unwrap_or("8Gi")});
     let class = chart
         .global("storageClass")
@@ -146,12 +155,14 @@ fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
         }
         name => put(&mut volume, "class", name),
     }
+
     let is_enabled = policy.at("enabled").is_true();
     let [scaled, deleted] = ["whenScaled", "whenDeleted"]
         .map(|it| policy.at(it).one_of(&["Retain", "Delete"]) == Some("Delete") && is_enabled);
     if scaled != deleted {
         policy.changed("one policy covers both scaling and deletion, so PVCs are always retained");
     }
+
     let mut storage =
         json!({"deletionPolicy": if scaled && deleted { "Delete" } else { "Retain" }, "volumes": [volume]});
     put(&mut storage, "metadata", pods::metadata(&persistence));
@@ -164,6 +175,7 @@ fn resources(chart: &Chart<'_>, source: &Field<'_>) -> Value {
     if !explicit.is_null() || chart.is_legacy {
         return explicit;
     }
+
     let names: Vec<_> = PRESETS.iter().map(|[name, ..]| *name).chain(["none"]).collect();
     let chosen = field.one_of(&names);
     let Some([_, cpu, memory, cpu_limit, memory_limit]) =
@@ -175,6 +187,7 @@ fn resources(chart: &Chart<'_>, source: &Field<'_>) -> Value {
         );
         return Value::Null;
     };
+
     field.changed("became requests and limits for CPU and memory");
     json!({"requests": {"cpu": cpu, "memory": memory}, "limits": {"cpu": cpu_limit, "memory": memory_limit}})
 }
@@ -201,6 +214,7 @@ fn affinity_presets(source: &Field<'_>, cluster: &str, pool: &str) -> Value {
             "hard" => Some(json!({"requiredDuringSchedulingIgnoredDuringExecution": required})),
             _ => Some(json!({"preferredDuringSchedulingIgnoredDuringExecution": [preferred]})),
         };
+
     let mut affinity = Value::Null;
     for kind in ["podAffinity", "podAntiAffinity"] {
         let preset = source.at(&format!("{kind}Preset"));
@@ -216,6 +230,7 @@ fn affinity_presets(source: &Field<'_>, cluster: &str, pool: &str) -> Value {
             );
         }
     }
+
     let preset = source.at("nodeAffinityPreset");
     if preset.at("type").is_set() {
         let key = preset.at("key").required().text();
@@ -231,5 +246,6 @@ fn affinity_presets(source: &Field<'_>, cluster: &str, pool: &str) -> Value {
             ),
         );
     }
+
     affinity
 }

@@ -73,15 +73,18 @@ pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Clust
              the version that helm list shows",
         );
     }
+
     let mut pools: Vec<_> = sources.iter().map(|it| effective(chart, it)).collect();
     authorization::convert(&mut pools, cluster);
     let convert =
         |pool: &EffectiveProperties<'_>| pool.values().filter_map(|it| config::broker(it, cluster)).collect();
     let configs: Vec<Properties> = pools.iter().map(convert).collect();
+
     let is_broker: Vec<_> = cluster.pools.iter().map(|it| it.roles.contains(&"broker")).collect();
     let of_brokers = || configs.iter().zip(&is_broker).filter(|(_, is_broker)| **is_broker).map(|it| it.0);
     cluster.config = of_brokers().next().cloned().unwrap_or_default();
     cluster.config.retain(|key, value| of_brokers().all(|it| it.get(key) == Some(&*value)));
+
     for ((pool, mut own), properties) in cluster.pools.iter_mut().zip(configs).zip(&pools) {
         check_together(&chart.values, &own);
         own.retain(|key, value| cluster.config.get(key) != Some(&*value));
@@ -234,6 +237,7 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
             value: value.trim_start_matches('_').to_owned(),
             source: source.clone(),
         };
+
         let given = source.text();
         if !chart.is_legacy || has_file {
             return property(&given?).lose(&format!(
@@ -242,10 +246,12 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
                 place_for_properties(chart, has_file)
             ));
         }
+
         // An empty value also replaces the chart's default.
         if source.exists() {
             return given.as_deref().map(property);
         }
+
         let (_, default) = LEGACY_DEFAULTS
             .iter()
             .find(|(it, _)| *it == name)
@@ -254,5 +260,6 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
         source.changed(&format!("the chart's default, {key}={default}, {fate}"));
         chart.version.map(|_| property(default))
     };
+
     LEGACY.into_iter().filter_map(property).collect()
 }

@@ -37,6 +37,7 @@ pub fn releases(document: &Document) -> Vec<Release> {
         }
         _ => Vec::new(),
     };
+
     if !found.is_empty() {
         root.report(
             crate::Outcome::Changed,
@@ -51,9 +52,11 @@ fn flux(root: &Field<'_>) -> Option<Release> {
     let chart = template.at("chart").or(spec.at("chartRef.name"));
     let is_packaged = !["GitRepository", "Bucket"].contains(&text_at(template.value, "/sourceRef/kind"));
     let mut release = read(&chart, is_packaged, &template.at("version"), &spec.at("values"))?;
+
     for path in ["valuesFrom", "postRenderers", "chart.spec.valuesFiles", "chart.spec.valuesFile"] {
         spec.at(path).unsupported(ELSEWHERE);
     }
+
     let target = spec.at("targetNamespace").text();
     let prefix = target.as_ref().map(|it| format!("{it}-")).unwrap_or_default();
     release.name = spec.at("releaseName").text().or_else(|| Some(prefix + &root.at("metadata.name").text()?));
@@ -68,15 +71,18 @@ fn argo(root: &Field<'_>, source: &Field<'_>) -> Option<Release> {
     if !is_packaged && !helm.is_set() {
         return None;
     }
+
     let chart = source.at("chart").or(source.at(if is_oci { "repoURL" } else { "path" }));
     let values = helm.at("valuesObject").or(helm.at("values"));
     let mut release = read(&chart, is_packaged, &source.at("targetRevision"), &values)?;
+
     if helm.at("valuesObject").is_set() {
         helm.at("values").dropped("Argo CD ignores it when valuesObject is set");
     }
     for key in ["valueFiles", "parameters", "fileParameters"] {
         helm.at(key).unsupported(ELSEWHERE);
     }
+
     release.name = helm.at("releaseName").or(root.at("metadata.name")).text();
     release.namespace = root.at("spec.destination.namespace").text();
     Some(release)
@@ -90,10 +96,12 @@ fn read(chart: &Field<'_>, is_packaged: bool, version: &Field<'_>, inline: &Fiel
     if !is_named && is_nested.is_none() {
         return None;
     }
+
     let is_direct = is_named && is_packaged && is_nested != Some(true);
     if !is_direct {
         chart.unsupported(&format!("the values.yaml of this chart {ELSEWHERE}"));
     }
+
     let version = scalar(version.value).and_then(|it| major(&it)).filter(|_| is_direct);
     Some(Release { values, name: None, namespace: None, version })
 }
@@ -111,6 +119,7 @@ fn document(inline: &Field<'_>) -> Document {
     } else {
         input::parse(&input)
     };
+
     let empty = new(json!({}));
     match parsed {
         Ok(mut all) if all.len() <= 1 && all.iter().all(|it| it.value.is_object()) => {

@@ -414,7 +414,7 @@ fn with_details<T: Serialize>(
 ) -> DescribeClusterResponse {
     response
         .unknown_tagged_fields
-        .extend(details.map(|it| RawTaggedField { tag: BACKUP_DETAILS, data: encode(it) }));
+        .extend(details.map(|details| RawTaggedField { tag: BACKUP_DETAILS, data: encode(details) }));
     response
 }
 
@@ -423,7 +423,7 @@ fn details_of<T: DeserializeOwned + Default>(response: &DescribeClusterResponse)
 }
 
 fn field(fields: &[RawTaggedField], tag: u32) -> Option<&[u8]> {
-    fields.iter().find(|it| it.tag == tag).map(|it| &*it.data)
+    fields.iter().find(|field| field.tag == tag).map(|field| &*field.data)
 }
 
 fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BackupError> {

@@ -57,14 +57,14 @@ impl BackupLocation {
         properties: &BTreeMap<String, String>,
     ) -> Result<(Self, Vec<String>), BackupError> {
         let renamed = |message: &String| message.replace("rsm.config.", property_prefix);
-        let refused = |error: StoreConfigError| BackupError::Refused(renamed(&error.to_string()));
+        let to_error = |error: StoreConfigError| BackupError::Refused(renamed(&error.to_string()));
 
-        let mut config = StoreConfig::parse(properties).map_err(refused)?;
+        let mut config = StoreConfig::parse(properties).map_err(to_error)?;
         if !config.prefix.is_empty() && !config.prefix.ends_with('/') {
             config.prefix.push('/');
         }
 
-        let store = ottla_store::open(&config).map_err(refused)?;
+        let store = ottla_store::open(&config).map_err(to_error)?;
         let name = config.location();
         Ok((
             Self { store, prefix: config.prefix, name, spawner: None },
@@ -84,7 +84,7 @@ impl BackupLocation {
     pub async fn clusters(&self) -> Result<Vec<String>, BackupError> {
         let mut names = self.names(&self.cluster_key("")).await?;
         // File managers leave files such as .DS_Store in a copy.
-        names.retain(|it| !it.is_empty() && !it.starts_with('.'));
+        names.retain(|name| !name.is_empty() && !name.starts_with('.'));
         Ok(names)
     }
 
@@ -99,7 +99,7 @@ impl BackupLocation {
         Err(BackupError::Refused(match (cluster_id, clusters.as_slice()) {
             (_, []) => format!("there is no backup in {name}: check the bucket and the prefix"),
             (None, [only]) => return Ok(self.repository(only)),
-            (Some(id), _) if clusters.iter().any(|it| it == id) => return Ok(self.repository(id)),
+            (Some(id), _) if clusters.iter().any(|cluster| cluster == id) => return Ok(self.repository(id)),
             (Some(id), _) => format!("{name} has no backup of cluster {id:?}: choose one of {all}"),
             (None, _) => {
                 format!(
@@ -179,7 +179,12 @@ impl Repository {
     /// # Errors
     /// The store failed.
     pub async fn plans(&self) -> Result<Vec<u64>, BackupError> {
-        Ok(self.names("restores/").await?.iter().filter_map(|it| u64::from_str_radix(it, 16).ok()).collect())
+        Ok(self
+            .names("restores/")
+            .await?
+            .iter()
+            .filter_map(|name| u64::from_str_radix(name, 16).ok())
+            .collect())
     }
 
     pub(crate) async fn names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
@@ -208,7 +213,7 @@ impl Repository {
     }
 
     async fn read_in_parts(&self, key: &str) -> Result<Vec<u8>, BackupError> {
-        let size = self.store().stat(key).await?.map_or(0, |it| it.size);
+        let size = self.store().stat(key).await?.map_or(0, |object| object.size);
         if size > MAX_OBJECT_BYTES as u64 {
             return Err(BackupError::Damaged(format!("{key} is larger than {MAX_OBJECT_BYTES} bytes")));
         }
@@ -276,8 +281,10 @@ impl Repository {
     ) -> BoxFuture<'static, Result<T, BackupError>> {
         let Some(spawn) = &self.location.spawner else { return transfer };
         let (sender, result) = futures::channel::oneshot::channel();
-        spawn(transfer.map(|it| drop(sender.send(it))).boxed());
-        result.map(|it| it.map_err(|_| BackupError::unavailable("the process is stopping"))?).boxed()
+        spawn(transfer.map(|output| drop(sender.send(output))).boxed());
+        result
+            .map(|received| received.map_err(|_| BackupError::unavailable("the process is stopping"))?)
+            .boxed()
     }
 }
 
@@ -291,6 +298,6 @@ impl UploadSource for EncodedObject {
     fn read(&self, range: Range<u64>) -> std::io::Result<Bytes> {
         let index = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
         let part = self.0.get(index(range.start)..index(range.end));
-        part.map(|it| self.0.slice_ref(it)).ok_or_else(|| std::io::ErrorKind::UnexpectedEof.into())
+        part.map(|part| self.0.slice_ref(part)).ok_or_else(|| std::io::ErrorKind::UnexpectedEof.into())
     }
 }

@@ -76,7 +76,7 @@ impl LostRange {
     /// The entry that adds it to the metadata, unless it is there. It extends an adjacent range.
     pub fn entry(&self, image: &MetadataImage, topic_id: Uuid) -> Option<StateEntry> {
         let mut start = self.offsets.start;
-        for known in lost_in(image, &self.topic, topic_id).into_iter().filter(|it| it.reaches(self)) {
+        for known in lost_in(image, &self.topic, topic_id).into_iter().filter(|range| range.reaches(self)) {
             if known.offsets.end >= self.offsets.end {
                 return None;
             }
@@ -91,7 +91,7 @@ impl LostRange {
 
     /// Sorts ranges, and joins those that touch.
     pub fn merged(mut ranges: Vec<Self>) -> Vec<Self> {
-        ranges.sort_by_cached_key(|it| (it.topic.clone(), it.partition, it.offsets.start));
+        ranges.sort_by_cached_key(|range| (range.topic.clone(), range.partition, range.offsets.start));
         ranges.dedup_by(|next, kept| {
             let joins = kept.reaches(next);
             if joins {
@@ -168,7 +168,7 @@ pub fn notes(topic_id: Uuid) -> String {
 
 fn topics_with_notes(image: &MetadataImage) -> Vec<Uuid> {
     let all = image.configs.of_type(resource_type::BACKUP);
-    all.filter_map(|(it, _)| it.name.strip_prefix(NOTES)?.parse().ok()).collect()
+    all.filter_map(|(resource, _)| resource.name.strip_prefix(NOTES)?.parse().ok()).collect()
 }
 
 /// The entries that remove the notes of deleted topics and of ended holds.
@@ -183,7 +183,7 @@ pub fn outdated_notes(image: &MetadataImage) -> Vec<StateEntry> {
         let resource = notes(id);
         let topic = image.topics.by_id(&id);
         for (key, _) in with_prefix(image, &resource, "") {
-            if topic.is_none_or(|it| key == HOLD_EPOCH && held_below_epoch(image, &it.name).is_none()) {
+            if topic.is_none_or(|topic| key == HOLD_EPOCH && held_below_epoch(image, &topic.name).is_none()) {
                 entries.push(StateEntry::remove(&resource, key));
             }
         }
@@ -193,7 +193,7 @@ pub fn outdated_notes(image: &MetadataImage) -> Vec<StateEntry> {
 
 /// All values of a resource.
 pub fn values<'a>(image: &'a MetadataImage, resource: &str) -> Option<&'a BTreeMap<Str, Str>> {
-    image.configs.get(&ConfigResource::backup(resource.into())).map(|it| &**it)
+    image.configs.get(&ConfigResource::backup(resource.into())).map(|values| &**values)
 }
 
 /// One value.
@@ -213,24 +213,28 @@ pub(crate) fn with_prefix<'a>(
 
 /// The topics that have a value for `key`.
 pub fn topics_with<T: FromStr>(image: &MetadataImage, key: &str) -> Vec<(Str, T)> {
-    let all = image.configs.of_type(resource_type::BACKUP).filter(|(it, _)| *it.name != *CLUSTER);
-    all.filter_map(|(it, values)| Some((it.name.clone(), values.get(key)?.parse().ok()?))).collect()
+    let all = image.configs.of_type(resource_type::BACKUP).filter(|(resource, _)| *resource.name != *CLUSTER);
+    all.filter_map(|(resource, values)| Some((resource.name.clone(), values.get(key)?.parse().ok()?)))
+        .collect()
 }
 
 /// The plans that this cluster has stored and not yet deleted.
 pub fn stored_plans(image: &MetadataImage) -> BTreeSet<PlanId> {
-    with_prefix(image, CLUSTER, STORED_PLAN).into_iter().filter_map(|(it, _)| it.parse().ok()).collect()
+    with_prefix(image, CLUSTER, STORED_PLAN)
+        .into_iter()
+        .filter_map(|(suffix, _)| suffix.parse().ok())
+        .collect()
 }
 
 /// Whether a replica of the topic may still lack records from a backup.
 pub fn is_downloading(image: &MetadataImage, topic: &str) -> bool {
-    values(image, topic).is_some_and(|it| it.contains_key(PLAN))
+    values(image, topic).is_some_and(|entries| entries.contains_key(PLAN))
 }
 
 /// The leader epoch below which a topic's records are held. Earlier releases stored none, and held all.
 pub fn held_below_epoch(image: &MetadataImage, topic: &str) -> Option<LeaderEpoch> {
     let is_held = values(image, topic)?.contains_key(HOLD_UNTIL) || is_downloading(image, topic);
-    let epoch = image.topics.by_name(topic).and_then(|it| get(image, &notes(it.id), HOLD_EPOCH));
+    let epoch = image.topics.by_name(topic).and_then(|topic| get(image, &notes(topic.id), HOLD_EPOCH));
     is_held.then_some(LeaderEpoch(epoch.unwrap_or(i32::MAX)))
 }
 
@@ -249,7 +253,7 @@ pub fn restored_offsets(image: &MetadataImage, topic: &str, index: i32) -> Optio
 /// The records that restores have left out of the existing topics.
 pub fn lost_ranges(image: &MetadataImage) -> Vec<LostRange> {
     let topics = topics_with_notes(image).into_iter().filter_map(|id| image.topics.by_id(&id));
-    LostRange::merged(topics.flat_map(|it| lost_in(image, &it.name, it.id)).collect())
+    LostRange::merged(topics.flat_map(|topic| lost_in(image, &topic.name, topic.id)).collect())
 }
 
 fn lost_in(image: &MetadataImage, topic: &str, topic_id: Uuid) -> Vec<LostRange> {
@@ -273,5 +277,5 @@ pub fn coordinator(image: &MetadataImage) -> Option<i32> {
 
 /// The brokers that are neither fenced nor shutting down.
 pub fn active_brokers(image: &MetadataImage) -> Vec<i32> {
-    image.cluster.brokers.values().filter(|it| it.is_active()).map(|it| it.id).collect()
+    image.cluster.brokers.values().filter(|broker| broker.is_active()).map(|broker| broker.id).collect()
 }

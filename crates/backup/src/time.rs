@@ -10,7 +10,8 @@ pub(crate) const CLOCK_TOLERANCE_MS: u64 = 60_000;
 
 /// RFC 3339 in UTC. It keeps the milliseconds, so that the text selects the same point again.
 pub fn format(time: TimestampMs) -> String {
-    Timestamp::from_millisecond(time.0).map_or_else(|_| time.to_string(), |it| format!("{it:.3}"))
+    Timestamp::from_millisecond(time.0)
+        .map_or_else(|_| time.to_string(), |timestamp| format!("{timestamp:.3}"))
 }
 
 /// Parses RFC 3339.
@@ -18,7 +19,7 @@ pub fn format(time: TimestampMs) -> String {
 /// # Errors
 /// The text is no time, or lacks the UTC offset. Guessing the zone could restore the wrong hour.
 pub fn parse(text: &str) -> Result<TimestampMs, BackupError> {
-    text.trim().parse().map(|it: Timestamp| TimestampMs(it.as_millisecond())).map_err(|_| {
+    text.trim().parse().map(|timestamp: Timestamp| TimestampMs(timestamp.as_millisecond())).map_err(|_| {
         BackupError::Refused(format!(
             "{text:?} is not a time with a UTC offset: write it as 2026-12-01T09:30:00Z or \
              2026-12-01T10:30:00+01:00"

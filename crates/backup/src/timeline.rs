@@ -113,7 +113,7 @@ impl Repository {
     /// The store failed.
     pub async fn clock_resets(&self) -> Result<Vec<TimeStep>, BackupError> {
         let mut jumps = self.steps(StepKind::Jump).await?;
-        jumps.retain(|it| it.duration_ms() < 0);
+        jumps.retain(|jump| jump.duration_ms() < 0);
         Ok(jumps)
     }
 
@@ -121,7 +121,7 @@ impl Repository {
     pub(crate) async fn steps(&self, kind: StepKind) -> Result<Vec<TimeStep>, BackupError> {
         let mut steps = Vec::<TimeStep>::new();
         loop {
-            let from = steps.last().map_or(0, |it| it.to.sequence + 1);
+            let from = steps.last().map_or(0, |step| step.to.sequence + 1);
             let page = self.steps_from(kind, from).await?;
             steps.extend(page.items);
             if !page.has_more {

@@ -164,7 +164,7 @@ fn limit_cleaners(logs: &dyn LeaderLogs, tasks: &[UploadTask]) {
         })
         .collect();
     for (key, (limit, range)) in limits {
-        logs.limit_cleaner(key, limit, Some(range.from.offsets.end).filter(|it| *it < range.end));
+        logs.limit_cleaner(key, limit, Some(range.from.offsets.end).filter(|offset| *offset < range.end));
     }
 }
 
@@ -202,7 +202,7 @@ impl PackWriter<'_> {
                 self.copy(task, range, &mut outcome).await
             }
             UploadWork::Rewrite(parts) => {
-                self.rewrite(task, parts).await.map(|it| outcome.extents.extend(it))
+                self.rewrite(task, parts).await.map(|extent| outcome.extents.extend(extent))
             }
         };
         TaskOutcome { error: result.err(), ..outcome }
@@ -227,7 +227,7 @@ impl PackWriter<'_> {
     }
 
     fn is_over(&self, turn: UploadTurn) -> bool {
-        self.deadlines.get(&turn).is_some_and(|it| self.logs.elapsed_ms() >= *it)
+        self.deadlines.get(&turn).is_some_and(|deadline| self.logs.elapsed_ms() >= *deadline)
     }
 
     async fn copy(
@@ -305,7 +305,7 @@ impl PackWriter<'_> {
                     "its log is corrupt at offset {next}: move the leadership to another replica"
                 ))
             };
-            let batch = batch.ok().filter(|it| it.verify_crc().is_ok()).ok_or_else(corrupt)?;
+            let batch = batch.ok().filter(|batch| batch.verify_crc().is_ok()).ok_or_else(corrupt)?;
 
             let base = Offset(batch.header.base_offset);
             let end = Offset(batch.header.next_offset());
@@ -395,8 +395,9 @@ impl PackWriter<'_> {
     async fn finish(mut self, mut outcomes: Vec<TaskOutcome>) -> Result<Vec<TaskOutcome>, BackupError> {
         self.make_room(self.pack_bytes).await;
         self.wait_for_puts(0).await;
-        for extent in outcomes.iter_mut().flat_map(|it| &mut it.extents) {
-            extent.pack_bytes = self.sizes.iter().find(|(pack, _)| *pack == extent.pack).map_or(0, |it| it.1);
+        for extent in outcomes.iter_mut().flat_map(|outcome| &mut outcome.extents) {
+            extent.pack_bytes =
+                self.sizes.iter().find(|(pack, _)| *pack == extent.pack).map_or(0, |entry| entry.1);
         }
         self.failure.map_or(Ok(outcomes), Err)
     }

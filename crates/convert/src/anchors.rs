@@ -6,12 +6,15 @@ use crate::sensitive::is_sensitive;
 
 /// The top-level keys in block style whose values all have an anchor, of which at least one is used.
 pub fn holder_keys(text: &str) -> BTreeSet<&str> {
-    let lines = Vec::from_iter(text.lines().map(without_comment).filter(|it| !it.is_empty()));
-    let aliases: BTreeSet<_> = lines.iter().flat_map(|it| it.split('*').skip(1)).map(leading_name).collect();
+    let lines = Vec::from_iter(text.lines().map(without_comment).filter(|line| !line.is_empty()));
+    let aliases: BTreeSet<_> =
+        lines.iter().flat_map(|line| line.split('*').skip(1)).map(leading_name).collect();
 
     lines
         .chunk_by(|_, next| next.starts_with(' ') || next.starts_with("- "))
-        .filter(|block| covering_anchors(block).is_some_and(|all| all.iter().any(|it| aliases.contains(it))))
+        .filter(|block| {
+            covering_anchors(block).is_some_and(|all| all.iter().any(|anchor| aliases.contains(anchor)))
+        })
         .filter_map(|block| block.first().copied()?.split(':').next())
         .map(|key| key.trim_matches(['"', '\'']))
         .filter(|key| !may_be_protection(key))
@@ -36,7 +39,7 @@ fn covering_anchors<'a>(block: &[&'a str]) -> Option<Vec<&'a str>> {
         }
 
         let value = content.strip_prefix("- ").or_else(|| Some(content.split_once(": ")?.1));
-        if let Some(anchor) = value.and_then(|it| it.trim_start().strip_prefix('&')) {
+        if let Some(anchor) = value.and_then(|text| text.trim_start().strip_prefix('&')) {
             anchors.push(leading_name(anchor));
             anchor_depth = depth;
         } else if content.ends_with(':') {

@@ -73,12 +73,14 @@ impl Listener {
     /// The operator always creates a bootstrap load balancer, which must not be public if those of the
     /// brokers are internal.
     fn keep_internal(&mut self, source: &Field<'_>) {
-        let annotations = self.advertised.values().filter_map(|it| it.get("annotations")?.as_object());
+        let annotations =
+            self.advertised.values().filter_map(|fields| fields.get("annotations")?.as_object());
         for (key, value) in annotations.flatten() {
             let scheme = value.as_str().unwrap_or_default().to_ascii_lowercase();
             let is_internal = matches!(scheme.as_str(), "internal" | "intranet" | "private")
                 || key.contains("internal") && !key.contains("hostname");
-            if is_internal && self.spec.pointer("/metadata/annotations").and_then(|it| it.get(key)).is_none()
+            if is_internal
+                && self.spec.pointer("/metadata/annotations").and_then(|shared| shared.get(key)).is_none()
             {
                 source.changed(&format!("{key} applies to all Services of the listener {}", self.name));
                 put(&mut self.spec, "metadata.annotations", json!({key: value}));
@@ -88,7 +90,7 @@ impl Listener {
 
     fn to_value(&self) -> Value {
         let mut value = self.spec.clone();
-        let overrides = self.advertised.iter().filter(|(_, it)| !it.is_null()).map(|(id, fields)| {
+        let overrides = self.advertised.iter().filter(|(_, fields)| !fields.is_null()).map(|(id, fields)| {
             let mut fields = fields.clone();
             put(&mut fields, "node", *id);
             fields
@@ -124,24 +126,24 @@ impl Cluster {
     }
 
     pub fn has_role(&self, role: &str) -> bool {
-        self.pools.iter().any(|it| it.roles.contains(&role) && !it.source_ids.is_empty())
+        self.pools.iter().any(|pool| pool.roles.contains(&role) && !pool.source_ids.is_empty())
     }
 
     /// Whether the operator requires mTLS on the ports between nodes.
     pub fn is_secured(&self) -> bool {
         self.spec.get("authorization").is_some()
-            || self.listeners.iter().any(|it| it.spec.get("authentication").is_some())
+            || self.listeners.iter().any(|listener| listener.spec.get("authentication").is_some())
     }
 
     pub fn node_count(&self) -> i64 {
-        self.pools.iter().flat_map(|it| &it.source_ids).map(|_| 1).sum()
+        self.pools.iter().flat_map(|pool| &pool.source_ids).map(|_| 1).sum()
     }
 
     pub fn add_pool(&mut self, source: &Field<'_>, pool: Pool) {
         if self.pools.len() == MAX_POOLS {
             return source.invalid("a cluster can have at most 16 pools: merge some of them");
         }
-        if self.pools.iter().any(|it| it.name == pool.name) {
+        if self.pools.iter().any(|other| other.name == pool.name) {
             source.invalid("the pool is defined more than once: convert each environment separately");
         }
 
@@ -156,14 +158,14 @@ impl Cluster {
     /// A listener with a name and a port that this cluster can use.
     pub fn new_listener(&self, source: &Field<'_>, source_name: &str, kind: &str, port: i64) -> Listener {
         let name = names::listener(source, source_name);
-        if self.listeners.iter().any(|it| it.name == name) {
+        if self.listeners.iter().any(|other| other.name == name) {
             source.invalid(&format!("another listener is also named {name}: rename one"));
         }
 
         let is_free = |port: &i64| {
             *port >= 1024
                 && !RESERVED_PORTS.map(i64::from).contains(port)
-                && self.listeners.iter().all(|it| it.port != *port)
+                && self.listeners.iter().all(|other| other.port != *port)
         };
         let free = std::iter::once(port).chain(19092..).find(is_free).unwrap_or(port);
         if free != port {
@@ -201,7 +203,7 @@ impl Cluster {
             );
         }
 
-        self.listeners.iter_mut().for_each(|it| it.keep_internal(source));
+        self.listeners.iter_mut().for_each(|listener| listener.keep_internal(source));
         self.separate_ephemeral_storage(source);
         self.keep_replication_defaults(config);
         check_together(config, &self.config);
@@ -222,7 +224,7 @@ impl Cluster {
             return;
         }
 
-        for pool in self.pools.iter_mut().filter(|it| it.is_ephemeral()) {
+        for pool in self.pools.iter_mut().filter(|pool| pool.is_ephemeral()) {
             let Some(storage) = pool.spec.get_mut("storage") else { continue };
             let size = storage.get("size").and_then(Value::as_str).unwrap_or("8Gi");
             source.changed(&format!(
@@ -255,7 +257,7 @@ impl Cluster {
 
 /// Reports the `loadBalancerSourceRanges` of a Service.
 pub fn source_ranges(field: &Field<'_>) {
-    if field.texts().iter().any(|it| it == "0.0.0.0/0") {
+    if field.texts().iter().any(|range| range == "0.0.0.0/0") {
         field.dropped("all addresses are allowed by default");
     } else {
         field.unsupported(

@@ -91,7 +91,7 @@ pub fn broker(property: &Property<'_>, cluster: &Cluster) -> Option<(String, Val
     if cluster.is_secured() && tls::excludes_tls13(name, &property.value) {
         return property.reject(Outcome::Unsupported, "the operator connects with TLS 1.3: allow that too");
     }
-    if [".replication.factor", ".min.isr", "min.insync.replicas"].iter().any(|it| name.ends_with(it))
+    if [".replication.factor", ".min.isr", "min.insync.replicas"].iter().any(|suffix| name.ends_with(suffix))
         && let Some(replicas) = value.as_i64()
     {
         value = cluster.limit_replicas(&property.source, replicas).into();
@@ -114,7 +114,7 @@ fn allows_everyone(property: &Property<'_>, cluster: &Cluster) -> Option<bool> {
 
 /// Why a broker property cannot be kept, apart from the reasons that [`checked`] finds.
 fn objection(name: &str, value: &str) -> Option<(Outcome, &'static str)> {
-    let starts_with = |prefixes: &[&str]| prefixes.iter().any(|it| name.starts_with(it));
+    let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
     Some(match classify(name, value) {
         PropertyClass::Default => (Outcome::Dropped, "this is the default"),
         PropertyClass::TieredStorage => (Outcome::Unsupported, TIERED_STORAGE),
@@ -145,7 +145,7 @@ fn objection(name: &str, value: &str) -> Option<(Outcome, &'static str)> {
 
 fn listener_override(property: &Property<'_>, rest: &str, cluster: &Cluster) -> Option<(String, Value)> {
     let (name, key) = rest.split_once('.').unwrap_or_default();
-    let listener = cluster.listeners.iter().find(|it| it.source_name.eq_ignore_ascii_case(name));
+    let listener = cluster.listeners.iter().find(|listener| listener.source_name.eq_ignore_ascii_case(name));
     let Some(listener) = listener.filter(|_| LISTENER_OVERRIDES.contains(&key)) else {
         return property.lose("cannot be set for this listener: use the fields of spec.listeners");
     };
@@ -182,7 +182,8 @@ fn checked(property: &Property<'_>, key: Option<&Key>, scope: keys::Scope) -> Op
         return property.reject(Outcome::Unsupported, TEMPLATE);
     }
 
-    let flag = boolean(&property.value).filter(|_| key.value_type == Type::Boolean).map(|it| it.to_string());
+    let flag =
+        boolean(&property.value).filter(|_| key.value_type == Type::Boolean).map(|flag| flag.to_string());
     let text = match key.understood(flag.as_ref().unwrap_or(&property.value)) {
         Ok(text) => text,
         Err(reason) => return property.reject(Outcome::Unsupported, &format!("correct the value: {reason}")),

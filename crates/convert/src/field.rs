@@ -109,7 +109,7 @@ impl<'a> Field<'a> {
         if self.value.is_array() {
             return self.items().iter().filter_map(Self::text).collect();
         }
-        self.text().iter().flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()).collect()
+        self.text().iter().flat_map(|text| text.split(',')).map(|item| item.trim().to_owned()).collect()
     }
 
     pub fn flag(&self) -> Option<bool> {
@@ -122,7 +122,7 @@ impl<'a> Field<'a> {
 
     pub fn number(&self, range: RangeInclusive<i64>) -> Option<i64> {
         let problem = format!("must be an integer from {} to {}", range.start(), range.end());
-        self.parsed(&problem, |text| text.parse().ok().filter(|it| range.contains(it)))
+        self.parsed(&problem, |text| text.parse().ok().filter(|number| range.contains(number)))
     }
 
     pub fn port(&self) -> Option<i64> {
@@ -132,13 +132,14 @@ impl<'a> Field<'a> {
     /// The matching choice, ignoring case.
     pub fn one_of(&self, choices: &[&'static str]) -> Option<&'static str> {
         let problem = format!("must be one of {}", choices.join(", "));
-        self.parsed(&problem, |text| choices.iter().copied().find(|it| it.eq_ignore_ascii_case(text)))
+        self.parsed(&problem, |text| choices.iter().copied().find(|choice| choice.eq_ignore_ascii_case(text)))
     }
 
     pub fn quantity(&self) -> Option<String> {
         const UNITS: [&str; 14] = ["", "m", "k", "M", "G", "T", "P", "E", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
         self.parsed("must be a quantity, such as 10Gi", |text| {
-            let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
+            let unit =
+                text.trim_start_matches(|character: char| character.is_ascii_digit() || character == '.');
             text.strip_suffix(unit)?
                 .parse::<f64>()
                 .ok()

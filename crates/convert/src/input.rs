@@ -49,10 +49,10 @@ pub(crate) fn parse(input: &Input) -> Result<Vec<Document>, ConvertError> {
 /// Only in chart values: Helm ignores unknown keys, but Kubernetes does not.
 fn mark_anchor_holders(text: &str, documents: &mut [Document]) {
     let holders = anchors::holder_keys(text);
-    for document in documents.iter_mut().filter(|it| it.kind().is_empty()) {
+    for document in documents.iter_mut().filter(|document| document.kind().is_empty()) {
         let keys = document.value.as_object().into_iter().flat_map(Map::keys);
         document.anchor_holders =
-            keys.filter(|it| holders.contains(it.as_str())).map(|it| child_path("", it)).collect();
+            keys.filter(|key| holders.contains(key.as_str())).map(|key| child_path("", key)).collect();
     }
 }
 
@@ -210,7 +210,7 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
                     return Err(de::Error::custom("a document has two kinds: separate resources with ---"));
                 }
                 value => {
-                    if let Some(earlier) = map.get(&key).filter(|it| **it != value) {
+                    if let Some(earlier) = map.get(&key).filter(|earlier| **earlier != value) {
                         self.state.duplicate(path, earlier);
                     }
                     map.insert(key, value);

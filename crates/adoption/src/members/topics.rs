@@ -73,16 +73,16 @@ fn without_successor(
     old.sort_by_cached_key(|topic| {
         (!topic.is("Ready"), topic.text("/metadata/creationTimestamp").to_owned())
     });
-    old.retain(|it| {
-        let topic = topic_name(it);
-        match by_name.get(it.name()) {
+    old.retain(|resource| {
+        let topic = topic_name(resource);
+        match by_name.get(resource.name()) {
             None if covered.insert(topic.to_owned()) => return true,
             None => {
-                let name = it.name();
+                let name = resource.name();
                 findings.notes.insert(format!("KafkaTopic/{name} is dropped: another one manages {topic}"));
             }
             Some(false) => {
-                findings.refusals.insert(name_taken(TOPICS, it.name()));
+                findings.refusals.insert(name_taken(TOPICS, resource.name()));
             }
             Some(true) => {}
         }

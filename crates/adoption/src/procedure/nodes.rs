@@ -147,9 +147,9 @@ impl Procedure<'_> {
     }
 
     /// The bootstrap Services select the side with more brokers, so one of them always runs.
-    fn route_bootstrap(&self, taken: usize) -> Result<()> {
+    fn route_bootstrap(&self, adopted_count: usize) -> Result<()> {
         let brokers = |count| self.plan.nodes.iter().take(count).filter(|node| node.is_broker).count();
-        match 2 * brokers(taken) > brokers(usize::MAX) {
+        match 2 * brokers(adopted_count) > brokers(usize::MAX) {
             true => self.apply(&self.plan.bootstrap_services),
             false => self.undo(&self.plan.bootstrap_services),
         }

@@ -21,8 +21,8 @@ impl PartitionPlan {
     /// The newest part of `missing`. It exceeds `max_bytes` only to get a batch, so a chunk without batches
     /// covers all of `missing`.
     pub fn newest_chunk(&self, missing: &Range<Offset>, max_bytes: u64) -> HistoryChunk {
-        let oldest = self.extents.partition_point(|it| it.offsets.end <= missing.start);
-        let mut first = self.extents.partition_point(|it| it.offsets.start < missing.end);
+        let oldest = self.extents.partition_point(|extent| extent.offsets.end <= missing.start);
+        let mut first = self.extents.partition_point(|extent| extent.offsets.start < missing.end);
         let mut bytes = 0_u64;
         let mut has_batches = false;
         for extent in self.extents_in(missing).iter().rev() {
@@ -37,11 +37,11 @@ impl PartitionPlan {
         let start = self.extents.get(first).unwrap_or(&self.added).offsets.start;
         let start = if first <= oldest { start.min(missing.start) } else { start };
         let previous = first.checked_sub(1).and_then(|index| self.extents.get(index));
-        let open = previous.into_iter().flat_map(|it| &it.open);
+        let open = previous.into_iter().flat_map(|extent| &extent.open);
         HistoryChunk {
             offsets: start..missing.end,
             bytes,
-            open_transactions: open.map(|it| (it.producer_id, it.first)).collect(),
+            open_transactions: open.map(|transaction| (transaction.producer_id, transaction.first)).collect(),
         }
     }
 }

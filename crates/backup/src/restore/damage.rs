@@ -37,20 +37,23 @@ impl PartitionPlan {
     /// The offsets that are lost with the extent that contains `offset`.
     pub fn lost_with(&self, offset: Offset) -> Range<Offset> {
         let extent = self.extents_in(&(offset..Offset::MAX)).first();
-        extent.map_or(offset..offset, |it| it.offsets.start.max(self.offsets.start)..it.offsets.end)
+        extent
+            .map_or(offset..offset, |extent| extent.offsets.start.max(self.offsets.start)..extent.offsets.end)
     }
 
     /// The batches that replace the extent that contains `offset`. None spans `limit`, because tiered storage
     /// can already have the rest of the extent.
     pub(super) fn replacement(&self, offset: Offset, limit: Offset) -> Result<Bytes, BackupError> {
         let (earlier, rest) =
-            self.extents.split_at(self.extents.partition_point(|it| it.offsets.end <= offset));
+            self.extents.split_at(self.extents.partition_point(|extent| extent.offsets.end <= offset));
         let Some(lost) = rest.first() else { return Ok(Bytes::new()) };
         let start = lost.offsets.start;
         let added = Extent { last_epoch: lost.last_epoch, ..Extent::at(start) };
         let mut filler = Self { offsets: start..start, added, ..Self::default() };
 
-        for (open, commit) in earlier.last().map(|it| ended_in(lost, &it.open)).unwrap_or_default() {
+        for (open, commit) in
+            earlier.last().map(|previous| ended_in(lost, &previous.open)).unwrap_or_default()
+        {
             filler.add_marker(open, commit, lost.max_timestamp)?;
         }
 
@@ -74,7 +77,7 @@ impl RestorePlan {
     /// The known losses in the restored topics.
     pub fn losses_with_topic_ids(&self) -> Vec<(Uuid, LostRange)> {
         let with_id = |lost: &LostRange| {
-            let topic = self.topics.iter().find(|it| it.name == lost.topic)?;
+            let topic = self.topics.iter().find(|topic| topic.name == lost.topic)?;
             Some((Uuid::from_bytes(topic.id), lost.clone()))
         };
         self.lost.iter().filter_map(with_id).collect()
@@ -89,11 +92,11 @@ impl RestorePlan {
                 let lost = partition
                     .extents
                     .iter()
-                    .filter(|it| it.bytes > 0 && packs.binary_search(&it.pack).is_ok());
-                ranges.extend(lost.map(|it| LostRange {
+                    .filter(|extent| extent.bytes > 0 && packs.binary_search(&extent.pack).is_ok());
+                ranges.extend(lost.map(|extent| LostRange {
                     topic: topic.name.clone(),
                     partition: key.index,
-                    offsets: partition.lost_with(it.offsets.start),
+                    offsets: partition.lost_with(extent.offsets.start),
                 }));
             }
         }
@@ -131,7 +134,7 @@ impl Repository {
     }
 
     fn refuse_missing(&self, plan: &RestorePlan, missing: &[PackId]) -> Result<(), BackupError> {
-        let Some(first) = missing.first().map(|it| self.pack_key(*it)) else { return Ok(()) };
+        let Some(first) = missing.first().map(|pack| self.pack_key(*pack)) else { return Ok(()) };
         Err(report_losses(&format!("{first} is missing"), &plan.ranges_in(missing)))
     }
 }
@@ -153,9 +156,9 @@ fn ended_in(extent: &Extent, transactions: &[OpenTransaction]) -> Vec<(OpenTrans
     for open in transactions {
         let is_same =
             |producer_id: i64, first: Offset| producer_id == open.producer_id && first < extent.offsets.start;
-        if !extent.open.iter().any(|it| is_same(it.producer_id, it.first)) {
-            let abort = extent.aborted.iter().find(|it| is_same(it.producer_id, it.first));
-            ended.push((*open, abort.map(|it| it.marker)));
+        if !extent.open.iter().any(|other| is_same(other.producer_id, other.first)) {
+            let abort = extent.aborted.iter().find(|range| is_same(range.producer_id, range.first));
+            ended.push((*open, abort.map(|range| range.marker)));
         }
     }
 

@@ -95,18 +95,18 @@ pub async fn download(
                 (content, _) => content,
             };
 
-            let appended = content.and_then(|it| target.append(index, it));
+            let appended = content.and_then(|batches| target.append(index, batches));
             *state = appended
                 .and_then(|()| if count == 1 { finish(target, index) } else { Ok(()) })
                 .map(|()| count - 1);
         }
 
-        if remaining.iter().all(|it| !matches!(it, Ok(1..))) {
+        if remaining.iter().all(|state| !matches!(state, Ok(1..))) {
             break;
         }
     }
 
-    Ok(remaining.into_iter().map(|it| it.map(drop)).collect())
+    Ok(remaining.into_iter().map(|state| state.map(drop)).collect())
 }
 
 /// Orders the extents as they were uploaded, except where a partition needs one earlier.
@@ -148,7 +148,7 @@ fn windows(requests: Vec<PackRead>) -> Vec<Vec<PackRead>> {
     for request in requests {
         let size = request.range.end - request.range.start;
         bytes = bytes.saturating_add(size);
-        match windows.last_mut().filter(|it| it.len() < WINDOW_REQUESTS && bytes <= WINDOW_BYTES) {
+        match windows.last_mut().filter(|window| window.len() < WINDOW_REQUESTS && bytes <= WINDOW_BYTES) {
             Some(window) => window.push(request),
             None => {
                 windows.push(vec![request]);
@@ -166,7 +166,7 @@ fn read_window(
 ) -> BoxFuture<'static, Result<Downloaded, BackupError>> {
     async move {
         let reads: Vec<_> =
-            window.iter().map(|it| repository.read_range(it.pack, it.range.clone())).collect();
+            window.iter().map(|read| repository.read_range(read.pack, read.range.clone())).collect();
         let contents = join_all(reads).await;
 
         let mut downloaded = Vec::new();
@@ -177,14 +177,14 @@ fn read_window(
             };
 
             for (index, extent) in &request.extents {
-                let own = content.clone().and_then(|all| {
+                let batches = content.clone().and_then(|all| {
                     let at = |position: u64| {
                         usize::try_from(position - request.range.start).unwrap_or(usize::MAX).min(all.len())
                     };
                     repository.checked(extent, all.slice(at(extent.position)..at(extent.range().end)))
                 });
-                let own = if extent.bytes == 0 { Ok(Bytes::new()) } else { own };
-                downloaded.push((*index, extent.offsets.start, own));
+                let batches = if extent.bytes == 0 { Ok(Bytes::new()) } else { batches };
+                downloaded.push((*index, extent.offsets.start, batches));
             }
         }
 

@@ -77,11 +77,15 @@ pub(super) async fn load(
     let Some(topic) = catalog.topics.get(OFFSETS_TOPIC) else { return Ok(Vec::new()) };
     let plans = (0..topic.partitions).map(|index| PartitionPlan::of(catalog, topic.key(index)));
     let plans: Vec<_> = plans.collect::<Result<_, _>>()?;
-    let wanted: Vec<_> = plans.iter().map(|it| (it, it.offsets.clone())).collect();
+    let wanted: Vec<_> = plans.iter().map(|plan| (plan, plan.offsets.clone())).collect();
     let mut replays: Vec<_> =
         plans.iter().map(|_| GroupReplay { allows_damaged, ..GroupReplay::default() }).collect();
     let results = download(repository, &wanted, &mut replays).await?;
-    replays.into_iter().zip(results).map(|(it, result)| result.and_then(|()| it.finish(catalog))).collect()
+    replays
+        .into_iter()
+        .zip(results)
+        .map(|(replay, result)| result.and_then(|()| replay.finish(catalog)))
+        .collect()
 }
 
 impl DownloadTarget for Vec<GroupReplay> {
@@ -96,7 +100,7 @@ impl DownloadTarget for Vec<GroupReplay> {
         offsets: Range<Offset>,
         damage: BackupError,
     ) -> BoxFuture<'_, Result<(), BackupError>> {
-        let Some(replay) = self.get_mut(index).filter(|it| it.allows_damaged) else {
+        let Some(replay) = self.get_mut(index).filter(|replay| replay.allows_damaged) else {
             return Box::pin(ready(Err(without_consent(damage))));
         };
 
@@ -176,7 +180,7 @@ fn restored_offset(
     value: &OffsetCommitValue,
 ) -> Option<(String, GroupOffset)> {
     let partition = catalog.topics.get(&*key.topic)?.key(key.partition);
-    let end = catalog.partitions.get(&partition).map_or(0, |it| it.offsets().end.0);
+    let end = catalog.partitions.get(&partition).map_or(0, |stored| stored.offsets().end.0);
     let is_ahead = catalog.problem().is_some() && value.offset > end;
     let (offset, leader_epoch) = if is_ahead { (end, -1) } else { (value.offset, value.leader_epoch) };
 
@@ -191,18 +195,18 @@ impl GroupState {
     /// A new log with this state. The offsets count as committed `now`, so that they do not expire at once.
     pub(super) fn into_log(self, now: TimestampMs) -> Result<PartitionPlan, BackupError> {
         let mut records = self.share_records;
-        for (topic, it) in self.offsets {
+        for (topic, committed) in self.offsets {
             let key = OffsetCommitKey {
-                group: it.group.into(),
+                group: committed.group.into(),
                 topic: topic.into(),
-                partition: it.partition.index,
+                partition: committed.partition.index,
             };
             let value = OffsetCommitValue {
-                offset: it.offset,
-                leader_epoch: it.leader_epoch,
-                metadata: it.metadata.into(),
+                offset: committed.offset,
+                leader_epoch: committed.leader_epoch,
+                metadata: committed.metadata.into(),
                 commit_timestamp: now.0,
-                topic_id: it.partition.topic_id(),
+                topic_id: committed.partition.topic_id(),
                 ..Default::default()
             };
             records.push(

@@ -60,8 +60,8 @@ impl PartitionPlan {
 
     /// The extents with offsets in this range.
     pub(crate) fn extents_in(&self, range: &Range<Offset>) -> &[Extent] {
-        let first = self.extents.partition_point(|it| it.offsets.end <= range.start);
-        let last = self.extents.partition_point(|it| it.offsets.start < range.end);
+        let first = self.extents.partition_point(|extent| extent.offsets.end <= range.start);
+        let last = self.extents.partition_point(|extent| extent.offsets.start < range.end);
         self.extents.get(first..last).filter(|_| !range.is_empty()).unwrap_or_default()
     }
 
@@ -74,16 +74,18 @@ impl PartitionPlan {
     pub(super) fn aborted(&self, range: &Range<Offset>) -> Vec<AbortedTxn> {
         let mut found = Vec::new();
         for extent in self.extents_in(&(range.start..Offset::MAX)).iter().chain([&self.added]) {
-            let overlapping =
-                extent.aborted.iter().filter(|it| it.marker >= range.start && it.first < range.end);
-            found.extend(overlapping.map(|it| AbortedTxn {
-                producer_id: it.producer_id,
-                first_offset: it.first,
-                last_offset: it.marker,
-                last_stable_offset: it.first,
+            let overlapping = extent
+                .aborted
+                .iter()
+                .filter(|aborted| aborted.marker >= range.start && aborted.first < range.end);
+            found.extend(overlapping.map(|aborted| AbortedTxn {
+                producer_id: aborted.producer_id,
+                first_offset: aborted.first,
+                last_offset: aborted.marker,
+                last_stable_offset: aborted.first,
             }));
 
-            if extent.offsets.end >= range.end && extent.open.iter().all(|it| it.first >= range.end) {
+            if extent.offsets.end >= range.end && extent.open.iter().all(|open| open.first >= range.end) {
                 break;
             }
         }

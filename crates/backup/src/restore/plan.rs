@@ -96,31 +96,33 @@ pub struct RestoreTerms {
 impl RestorePlan {
     /// The size of all records.
     pub fn bytes(&self) -> u64 {
-        self.partitions.values().fold(0, |sum, it| sum.saturating_add(it.bytes_in(&it.offsets)))
+        self.partitions
+            .values()
+            .fold(0, |sum, partition| sum.saturating_add(partition.bytes_in(&partition.offsets)))
     }
 
     pub(crate) fn packs(&self) -> BTreeSet<PackId> {
         self.partitions
             .values()
-            .flat_map(|it| &it.extents)
-            .filter(|it| it.bytes > 0)
-            .map(|it| it.pack)
+            .flat_map(|partition| &partition.extents)
+            .filter(|extent| extent.bytes > 0)
+            .map(|extent| extent.pack)
             .collect()
     }
 
     /// The names of the first few, for a message.
     pub(super) fn name_partitions<'a>(&self, mut keys: impl Iterator<Item = &'a PartitionKey>) -> String {
         let name = |key: &PartitionKey| {
-            let topic = self.topics.iter().find(|it| it.id == *key.topic_id().as_bytes());
-            format!("{}-{}", topic.map_or("", |it| &it.name), key.index)
+            let topic = self.topics.iter().find(|topic| topic.id == *key.topic_id().as_bytes());
+            format!("{}-{}", topic.map_or("", |topic| &topic.name), key.index)
         };
         let mut names: Vec<_> = keys.by_ref().take(20).map(name).collect();
-        names.extend(Some(keys.count()).filter(|it| *it > 0).map(|it| format!("and {it} more")));
+        names.extend(Some(keys.count()).filter(|count| *count > 0).map(|count| format!("and {count} more")));
         names.join(", ")
     }
 
     fn aborted_transactions_warning(&self) -> Option<String> {
-        let affected = self.partitions.iter().filter(|(_, it)| !it.added.aborted.is_empty());
+        let affected = self.partitions.iter().filter(|(_, partition)| !partition.added.aborted.is_empty());
         let names = self.name_partitions(affected.map(|(key, _)| key));
         (!names.is_empty()).then(|| {
             format!(
@@ -138,14 +140,14 @@ impl RestorePlan {
         terms: RestoreTerms,
     ) {
         let by_time = i32::try_from(terms.now.0 / 1000 - EPOCH_ORIGIN).unwrap_or(0);
-        let in_data = partitions.iter().map(|it| it.added.last_epoch.0).max().unwrap_or(0);
+        let in_data = partitions.iter().map(|partition| partition.added.last_epoch.0).max().unwrap_or(0);
 
         self.topics.push(RestoredTopic {
             name: name.to_owned(),
             id: entry.id,
             replicas: entry.replicas,
             configs: entry.configs.clone(),
-            partitions: partitions.iter().map(|it| it.offsets.clone()).collect(),
+            partitions: partitions.iter().map(|partition| partition.offsets.clone()).collect(),
             leader_epoch: LeaderEpoch(by_time.max(in_data.saturating_add(1))),
             hold_until: TimestampMs(terms.now.0.saturating_add(terms.hold_ms)),
         });
@@ -179,8 +181,8 @@ impl Repository {
             let partitions = match name.as_str() {
                 OFFSETS_TOPIC => {
                     let groups = groups::load(self, catalog, terms.allows_damaged).await?;
-                    plan.lost.extend(groups.iter().flat_map(|it| &it.lost).cloned());
-                    groups.into_iter().map(|it| it.into_log(terms.now)).collect()
+                    plan.lost.extend(groups.iter().flat_map(|loaded| &loaded.lost).cloned());
+                    groups.into_iter().map(|loaded| loaded.into_log(terms.now)).collect()
                 }
                 _ => partitions_of(catalog, entry),
             };
@@ -211,7 +213,8 @@ impl Repository {
             .filter(|_| ![OFFSETS_TOPIC, SHARE_STATE_TOPIC].contains(&name.as_str()))
             .ok_or_else(|| {
                 let time = time::format(catalog.id().time);
-                let notes: String = warnings.iter().flat_map(|it| [". Note: ", it.as_str()]).collect();
+                let notes: String =
+                    warnings.iter().flat_map(|warning| [". Note: ", warning.as_str()]).collect();
                 BackupError::Refused(format!(
                     "the restore point of {time} has no topic {name:?}: check the name and the time{notes}"
                 ))
@@ -226,7 +229,7 @@ impl Repository {
         let mut share_offsets = Vec::new();
         if request.group_offsets {
             for groups in groups::load(self, &catalog, terms.allows_damaged).await? {
-                offsets.extend(groups.offsets.into_iter().map(|(_, it)| it));
+                offsets.extend(groups.offsets.into_iter().map(|(_, offset)| offset));
                 plan.lost.extend(groups.lost);
             }
 
@@ -235,8 +238,8 @@ impl Repository {
             share_offsets = shares.offsets(id, &plan.partitions);
             plan.lost.extend(shares.lost);
         }
-        offsets.retain(|it| it.partition == entry.key(it.partition.index));
-        offsets.iter_mut().for_each(|it| it.partition = renewed.key(it.partition.index));
+        offsets.retain(|offset| offset.partition == entry.key(offset.partition.index));
+        offsets.iter_mut().for_each(|offset| offset.partition = renewed.key(offset.partition.index));
         Ok(TopicPlan { plan, offsets, share_offsets, warnings })
     }
 
@@ -248,8 +251,8 @@ impl Repository {
         Ok(groups::load(self, catalog, false)
             .await?
             .into_iter()
-            .flat_map(|it| it.offsets)
-            .map(|(_, it)| it)
+            .flat_map(|groups| groups.offsets)
+            .map(|(_, offset)| offset)
             .collect())
     }
 
@@ -297,7 +300,7 @@ fn partitions_of(catalog: &Catalog, topic: &TopicEntry) -> Result<Vec<PartitionP
 }
 
 fn check_size(catalog: &Catalog) -> Result<(), BackupError> {
-    let count: i64 = catalog.topics.values().map(|it| i64::from(it.partitions.max(0))).sum();
+    let count: i64 = catalog.topics.values().map(|topic| i64::from(topic.partitions.max(0))).sum();
     if count <= MAX_PARTITIONS {
         Ok(())
     } else {

@@ -55,7 +55,7 @@ impl PartitionPlan {
         let known = if offset == extent.offsets.start {
             Some(0)
         } else {
-            hint.filter(|it| it.offset == offset).map(|it| it.position)
+            hint.filter(|hint| hint.offset == offset).map(|hint| hint.position)
         };
         if let Some(position) = known.filter(|_| !extent.is_compacted && extent.bytes > SLICE_BYTES) {
             let start = extent.position.saturating_add(position);
@@ -102,21 +102,21 @@ impl PartitionPlan {
 
     /// `content` starts at `position` in the extent.
     fn slice(&self, extent: &Extent, mut position: u64, content: &Bytes, offset: Offset) -> BackupSlice {
-        let mut taken = Vec::new();
+        let mut selected = Vec::new();
         let mut next = extent.offsets.end;
         for batch in batches(content).map_while(Result::ok) {
             if batch.header.next_offset() > offset.0 {
-                if !taken.is_empty() && (taken.len() + batch.bytes.len()) as u64 > SLICE_BYTES {
+                if !selected.is_empty() && (selected.len() + batch.bytes.len()) as u64 > SLICE_BYTES {
                     break;
                 }
-                taken.extend_from_slice(&batch.bytes);
+                selected.extend_from_slice(&batch.bytes);
                 next = Offset(batch.header.next_offset());
             }
             position += batch.bytes.len() as u64;
         }
 
         BackupSlice {
-            batches: taken.into(),
+            batches: selected.into(),
             aborted: self.aborted(&(offset..next)),
             next: ReadPosition { offset: next, position },
         }
@@ -124,7 +124,7 @@ impl PartitionPlan {
 
     /// The largest timestamp in the extents from `start` on.
     pub fn max_timestamp(&self, start: Offset) -> Option<TimestampMs> {
-        self.extents_in(&(start..Offset::MAX)).iter().map(|it| it.max_timestamp).max()
+        self.extents_in(&(start..Offset::MAX)).iter().map(|extent| extent.max_timestamp).max()
     }
 
     /// The first record from `start` on with this timestamp or a later one.
@@ -143,9 +143,10 @@ impl PartitionPlan {
             }
 
             let content = repository.read_extent(extent).await?;
-            for batch in batches(&content).map_while(Result::ok).filter(|it| it.header.max_timestamp >= at.0)
+            for batch in
+                batches(&content).map_while(Result::ok).filter(|batch| batch.header.max_timestamp >= at.0)
             {
-                let found = find_record(&batch, start, MAX_DECOMPRESSED_BYTES, |it| it >= at);
+                let found = find_record(&batch, start, MAX_DECOMPRESSED_BYTES, |timestamp| timestamp >= at);
                 if let Some(found) = found.map_err(BackupError::Damaged)? {
                     return Ok(Some(found));
                 }

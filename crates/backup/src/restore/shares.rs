@@ -53,7 +53,7 @@ impl ShareReplay {
 
         let plans = (0..topic.partitions).map(|index| PartitionPlan::of(catalog, topic.key(index)));
         let plans: Vec<_> = plans.collect::<Result<_, _>>()?;
-        let wanted: Vec<_> = plans.iter().map(|it| (it, it.offsets.clone())).collect();
+        let wanted: Vec<_> = plans.iter().map(|plan| (plan, plan.offsets.clone())).collect();
         for result in download(repository, &wanted, &mut replay).await? {
             result?;
         }

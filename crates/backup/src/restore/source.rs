@@ -90,14 +90,14 @@ impl Repository {
             let other = self.location.repository(&id);
             if id != self.cluster_id
                 && other.parent().await?.as_ref() == Some(&self.cluster_id)
-                && other.newest().await.map_or(true, |it| it.last_complete.is_some())
+                && other.newest().await.map_or(true, |catalog| catalog.last_complete.is_some())
             {
                 return Err(self.outdated_by(&id, &self.location.name));
             }
         }
 
         let elsewhere = self.names(DESCENDANTS).await?;
-        let Some(id) = elsewhere.iter().find(|it| !it.is_empty() && !it.starts_with('.')) else {
+        let Some(id) = elsewhere.iter().find(|name| !name.is_empty() && !name.starts_with('.')) else {
             return Ok(());
         };
         let location: String = self.read(&self.key(&format!("{DESCENDANTS}{id}"))).await?;

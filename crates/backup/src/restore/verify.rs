@@ -39,7 +39,7 @@ pub async fn verify(
     plan: &RestorePlan,
     options: VerifyOptions<'_>,
 ) -> Result<u64, BackupError> {
-    plan.records.iter().try_for_each(|it| decode_record(it).map(drop))?;
+    plan.records.iter().try_for_each(|record| decode_record(record).map(drop))?;
     let losses = Losses::of_missing_packs(repository, plan).await?;
 
     let total = plan.bytes().max(1);
@@ -55,16 +55,18 @@ pub async fn verify(
         wanted.push((partition, first.offsets.start..partition.offsets.end));
         scanned.push(Extent::at(first.offsets.start));
     }
-    let total = wanted.iter().fold(0_u64, |sum, (it, range)| sum.saturating_add(it.bytes_in(range)));
+    let total =
+        wanted.iter().fold(0_u64, |sum, (partition, range)| sum.saturating_add(partition.bytes_in(range)));
     let mut scan = Scan { scanned, losses, read: 0, total, progress: options.progress };
     let results = download(repository, &wanted, &mut scan).await?;
     scan.losses.into_result()?;
 
-    let mut failures = plan.partitions.keys().zip(results).filter_map(|(key, it)| Some((key, it.err()?)));
+    let mut failures =
+        plan.partitions.keys().zip(results).filter_map(|(key, result)| Some((key, result.err()?)));
     match failures.next() {
         None => Ok(total),
         Some((key, BackupError::Damaged(cause))) => {
-            let affected = plan.name_partitions([key].into_iter().chain(failures.map(|(it, _)| it)));
+            let affected = plan.name_partitions([key].into_iter().chain(failures.map(|(key, _)| key)));
             Err(BackupError::Damaged(format!("{cause}. Damaged partitions: {affected}")))
         }
         Some((_, error)) => Err(error),
@@ -87,7 +89,7 @@ impl<'a> Losses<'a> {
         Ok(Self {
             plan,
             partitions: plan.partitions.iter().collect(),
-            first_missing: missing.first().map(|it| format!("{} is missing", repository.pack_key(*it))),
+            first_missing: missing.first().map(|pack| format!("{} is missing", repository.pack_key(*pack))),
             first_corrupt: None,
             ranges: [plan.ranges_in(&missing), plan.lost.clone()].concat(),
             missing,
@@ -99,13 +101,13 @@ impl<'a> Losses<'a> {
         if partition
             .extents_in(&offsets)
             .first()
-            .is_some_and(|it| self.missing.binary_search(&it.pack).is_ok())
+            .is_some_and(|extent| self.missing.binary_search(&extent.pack).is_ok())
         {
             return;
         }
 
-        let topic = self.plan.topics.iter().find(|it| it.id == *key.topic_id().as_bytes());
-        let topic = topic.map(|it| it.name.clone()).unwrap_or_default();
+        let topic = self.plan.topics.iter().find(|topic| topic.id == *key.topic_id().as_bytes());
+        let topic = topic.map(|topic| topic.name.clone()).unwrap_or_default();
         self.ranges.push(LostRange { topic, partition: key.index, offsets });
         self.first_corrupt.get_or_insert(cause);
     }
@@ -133,7 +135,8 @@ impl DownloadTarget for Scan<'_> {
         let Some(scanned) = self.scanned.get_mut(index) else { return Ok(()) };
         for batch in batches(&content) {
             let next = scanned.offsets.end;
-            let batch = batch.ok().filter(|it| it.header.base_offset >= next.0 && it.verify_crc().is_ok());
+            let batch =
+                batch.ok().filter(|batch| batch.header.base_offset >= next.0 && batch.verify_crc().is_ok());
             scanned.push(
                 &batch
                     .ok_or_else(|| BackupError::Damaged(format!("the batch at offset {next} is corrupt")))?,
@@ -158,9 +161,12 @@ impl DownloadTarget for Scan<'_> {
     }
 
     fn finish(&mut self, index: usize) -> Result<(), BackupError> {
-        let open = self.scanned.get(index).and_then(|it| it.open.first());
-        open.map_or(Ok(()), |it| {
-            Err(BackupError::Damaged(format!("the transaction at offset {} has no marker", it.first)))
+        let open = self.scanned.get(index).and_then(|extent| extent.open.first());
+        open.map_or(Ok(()), |transaction| {
+            Err(BackupError::Damaged(format!(
+                "the transaction at offset {} has no marker",
+                transaction.first
+            )))
         })
     }
 }

@@ -38,7 +38,7 @@ fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
 #[test]
 fn the_next_coordinator_records_a_jump_that_a_crash_has_lost() {
     let mut backup = Backup::new(1, settings());
-    let [first, _, _] = ["a", "b", "c"].map(|it| backup.point_with(it));
+    let [first, _, _] = ["a", "b", "c"].map(|value| backup.point_with(value));
     backup.state().now.0 += MONTH_MS;
     *backup.store.denied.lock() = Some("jumps/");
     assert_fails(backup.try_point(), &["denied"]);

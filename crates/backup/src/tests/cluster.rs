@@ -100,7 +100,7 @@ impl FakeLog {
     }
 
     fn epoch(&self) -> LeaderEpoch {
-        self.epochs.last().map_or(LeaderEpoch::NONE, |it| it.0)
+        self.epochs.last().map_or(LeaderEpoch::NONE, |entry| entry.0)
     }
 
     fn push_record(&mut self, mut batch: BatchBuilder, value: &str) {
@@ -117,7 +117,7 @@ impl FakeLog {
 
     fn sample(&self, key: PartitionKey) -> PartitionSample {
         let compacted_bytes =
-            self.is_compacted.then(|| self.batches.values().map(|it| it.len() as u64).sum());
+            self.is_compacted.then(|| self.batches.values().map(|batch| batch.len() as u64).sum());
         PartitionSample { key, epoch: self.epoch(), start: self.start, end: self.end, compacted_bytes }
     }
 }
@@ -216,7 +216,7 @@ impl BackupCluster for FakeCluster {
 
     fn call(&self, _: i32, request: BackupRequest) -> BackupFuture<'_, DescribeClusterResponse> {
         let mut state = self.state.lock();
-        if let Some(hook) = state.hook.take_if(|it| (it.before)(&request)) {
+        if let Some(hook) = state.hook.take_if(|hook| (hook.before)(&request)) {
             (hook.run)(state.log(0));
         }
         match BackupRequest::carried_by(&request.wrap()).unwrap() {
@@ -232,7 +232,7 @@ impl BackupCluster for FakeCluster {
 
     fn change(&self, change: MetadataChange) -> BackupFuture<'_, ()> {
         let MetadataChange::State(entries) = &change else { panic!("unexpected change: {change:?}") };
-        entries.iter().for_each(|it| self.state.lock().apply(&it.record()));
+        entries.iter().for_each(|entry| self.state.lock().apply(&entry.record()));
         Box::pin(ready(Ok(())))
     }
 }
@@ -245,7 +245,7 @@ impl LeaderLogs for FakeCluster {
         offsets: Range<Offset>,
     ) -> BackupFuture<'_, (Bytes, u64)> {
         let mut state = self.state.lock();
-        state.reads_left = state.reads_left.map(|it| it.saturating_sub(1));
+        state.reads_left = state.reads_left.map(|count| count.saturating_sub(1));
         let read_ms = state.log(key.index).read_ms;
         state.upload_ms += read_ms;
 
@@ -254,7 +254,7 @@ impl LeaderLogs for FakeCluster {
         if log.fails_reads {
             return Box::pin(ready(Err(BackupError::unavailable("the disk failed"))));
         }
-        let batches: Vec<_> = log.batches.range(offsets).take(8).map(|(_, it)| it.as_slice()).collect();
+        let batches: Vec<_> = log.batches.range(offsets).take(8).map(|(_, batch)| batch.as_slice()).collect();
         Box::pin(ready(Ok((Bytes::from(batches.concat()), log.cleanings))))
     }
 

@@ -28,7 +28,7 @@ fn a_cleaning_between_the_sample_and_the_upload_loses_no_key() {
         backup.log().append("k=v1");
         backup.log().append_transactional(1, "k=v2");
         backup.state().hook = Some(Hook {
-            before: |it| matches!(it, BackupRequest::Upload(_)),
+            before: |request| matches!(request, BackupRequest::Upload(_)),
             run: |log| {
                 log.end_transaction(1, true);
                 log.clean(0..1);
@@ -69,7 +69,7 @@ fn a_purge_after_the_offsets_are_sampled_belongs_to_the_next_point() {
     let mut backup = Backup::new(1, settings());
     backup.point_with("a");
     backup.state().hook = Some(Hook {
-        before: |it| matches!(it, BackupRequest::Sample(SampleScope::Data)),
+        before: |request| matches!(request, BackupRequest::Sample(SampleScope::Data)),
         run: |log| log.start = Offset(1),
     });
 
@@ -83,7 +83,7 @@ fn a_purge_after_the_offsets_are_sampled_belongs_to_the_next_point() {
 #[test]
 fn an_offline_partition_leaves_a_gap_and_the_newest_complete_point_stays() {
     let mut backup = Backup::new(2, settings());
-    let [expired, _, _, complete] = ["a", "b", "c", "d"].map(|it| backup.point_with(it));
+    let [expired, _, _, complete] = ["a", "b", "c", "d"].map(|value| backup.point_with(value));
     backup.state().elect(1, NO_LEADER);
     backup.log().append("e");
     backup.log().start = Offset(4);

@@ -18,7 +18,7 @@ fn first_pack(backup: &Backup) -> String {
 fn a_missing_or_corrupt_point_is_not_taken_for_the_end() {
     for is_missing in [true, false] {
         let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
-        let [_, intact, damaged, _] = ["a", "b", "c", "d"].map(|it| backup.point_with(it));
+        let [_, intact, damaged, _] = ["a", "b", "c", "d"].map(|value| backup.point_with(value));
 
         let key = backup.repository.point_key(damaged.sequence);
         match is_missing {
@@ -34,7 +34,7 @@ fn a_missing_or_corrupt_point_is_not_taken_for_the_end() {
 #[test]
 fn a_corrupt_catalog_is_replaced_by_an_earlier_one_and_the_points() {
     let mut backup = Backup::new(1, settings());
-    let [first, _, third, _] = ["a", "b", "c", "d"].map(|it| backup.point_with(it));
+    let [first, _, third, _] = ["a", "b", "c", "d"].map(|value| backup.point_with(value));
     backup.store.flip(&backup.repository.catalog_key(third), BODY);
     assert_eq!(backup.restored(NEWEST), "0:a 1:b 2:c 3:d");
     backup.store.flip(&backup.repository.catalog_key(first), BODY);
@@ -44,7 +44,7 @@ fn a_corrupt_catalog_is_replaced_by_an_earlier_one_and_the_points() {
 #[test]
 fn a_newer_format_is_neither_restored_nor_extended() {
     let mut backup = Backup::new(1, settings());
-    let [_, last] = ["a", "b"].map(|it| backup.point_with(it));
+    let [_, last] = ["a", "b"].map(|value| backup.point_with(value));
     let key = backup.repository.point_key(last.sequence);
 
     backup.store.flip(&key, VERSION);

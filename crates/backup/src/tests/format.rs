@@ -61,7 +61,7 @@ fn write_fixture(root: &Path) {
 }
 
 fn load(store: &TestStore, root: &Path, directory: &Path) {
-    for path in fs::read_dir(directory).unwrap().map(|it| it.unwrap().path()) {
+    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
             load(store, root, &path);
         } else {
@@ -74,7 +74,7 @@ fn load(store: &TestStore, root: &Path, directory: &Path) {
 #[test]
 fn a_backup_in_format_version_1_is_restored() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/v1");
-    if std::env::var("OTTLA_UPDATE_FIXTURES").is_ok_and(|it| it == "1") && !root.exists() {
+    if std::env::var("OTTLA_UPDATE_FIXTURES").is_ok_and(|value| value == "1") && !root.exists() {
         write_fixture(&root);
     }
     let backup = Backup::new(0, settings());
@@ -82,7 +82,8 @@ fn a_backup_in_format_version_1_is_restored() {
     let repository = block_on(backup.repository.location.find(None)).unwrap();
     assert_eq!(block_on(repository.parent()), Ok(None));
 
-    let points = [1, 2, 3].map(|it| block_on(repository.read::<Point>(&repository.point_key(it))).unwrap());
+    let points = [1, 2, 3]
+        .map(|sequence| block_on(repository.read::<Point>(&repository.point_key(sequence))).unwrap());
     let kinds = points[2].partitions.iter().map(|(_, change)| match change {
         PartitionChange::Leader { .. } => "leader",
         PartitionChange::Start(_) => "start",
@@ -90,7 +91,7 @@ fn a_backup_in_format_version_1_is_restored() {
     });
     assert_eq!(kinds.collect::<Vec<_>>(), ["leader", "start", "extents"]);
     let mut replayed = Catalog::default();
-    points.iter().for_each(|it| replayed.apply(it).unwrap());
+    points.iter().for_each(|point| replayed.apply(point).unwrap());
     assert_eq!(
         replayed,
         block_on(repository.read::<Catalog>(&repository.catalog_key(replayed.id()))).unwrap()

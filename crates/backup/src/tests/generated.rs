@@ -68,9 +68,9 @@ impl GeneratedStore {
         let mut task = pin!(task);
         let memory = allocation_counter::measure(|| {
             while task.as_mut().now_or_never().is_none() {
-                let answered = std::mem::take(&mut *self.in_flight.lock());
-                cost.requests += answered.len() as u64;
-                cost.elapsed_ms += if answered.is_empty() { 0 } else { LATENCY_MS };
+                let completed = std::mem::take(&mut *self.in_flight.lock());
+                cost.requests += completed.len() as u64;
+                cost.elapsed_ms += if completed.is_empty() { 0 } else { LATENCY_MS };
             }
         });
 
@@ -82,7 +82,7 @@ impl GeneratedStore {
         let partition = |index: u8| PartitionBackup {
             leader_epoch: None,
             start: Offset(expired.cast_signed()),
-            extents: (expired + 1..=sequence).map(|it| extent(it, index)).collect(),
+            extents: (expired + 1..=sequence).map(|sequence| extent(sequence, index)).collect(),
         };
         let id = *key(0).topic_id().as_bytes();
         let topic = TopicEntry { id, partitions: PARTITIONS.into(), replicas: 1, configs: BTreeMap::new() };
@@ -92,7 +92,7 @@ impl GeneratedStore {
             first_complete: Some(point_id(1)),
             last_complete: Some(point_id(sequence)),
             topics: [("t".to_owned(), topic)].into(),
-            partitions: (0..PARTITIONS).map(|it| (key(it.into()), partition(it))).collect(),
+            partitions: (0..PARTITIONS).map(|index| (key(index.into()), partition(index))).collect(),
             ..Catalog::default()
         }
     }
@@ -101,7 +101,7 @@ impl GeneratedStore {
         let start = Offset(sequence.saturating_sub(self.live_points).cast_signed());
         let changes = |index: u8| {
             let added = PartitionChange::Extents(vec![extent(sequence, index)]);
-            [PartitionChange::Start(start), added].map(|it| (key(index.into()), it))
+            [PartitionChange::Start(start), added].map(|change| (key(index.into()), change))
         };
         Point {
             header: header(sequence),
@@ -143,17 +143,17 @@ impl GeneratedStore {
         let mut first = 0..self.points * u64::from(PARTITIONS);
         while !first.is_empty() {
             let middle = first.start.midpoint(first.end);
-            if self.listed_key(directory, middle).is_some_and(|it| it.as_str() <= after) {
+            if self.listed_key(directory, middle).is_some_and(|key| key.as_str() <= after) {
                 first.start = middle + 1;
             } else {
                 first.end = middle;
             }
         }
 
-        let mut keys = (first.start..).map_while(|it| self.listed_key(directory, it));
+        let mut keys = (first.start..).map_while(|index| self.listed_key(directory, index));
         let objects: Vec<_> =
             keys.by_ref().take(limit.min(1000)).map(|key| ListedObject { key, modified_ms: None }).collect();
-        let next = keys.next().and(objects.last()).map(|it| it.key.clone());
+        let next = keys.next().and(objects.last()).map(|object| object.key.clone());
         ObjectPage { objects, next }
     }
 
@@ -193,7 +193,7 @@ impl Store for GeneratedStore {
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {
         assert!(keys.len() <= 1000);
-        *self.deleted_packs.lock() += keys.iter().filter(|it| it.contains("/packs/")).count() as u64;
+        *self.deleted_packs.lock() += keys.iter().filter(|key| key.contains("/packs/")).count() as u64;
         self.delayed(self.written.delete(keys))
     }
 

@@ -123,10 +123,11 @@ fn a_replaced_abort_marker_stays_before_the_producers_next_transaction() {
 
     let partition = &plan.partitions[&key(0)];
     let (slice, _) = block_on(partition.read_past_damage(&backup.repository, Offset(3))).unwrap();
-    let markers = batches(&slice.batches).map(|it| it.unwrap().header).filter(|it| it.is_control());
-    let markers: Vec<_> = markers.map(|it| (it.base_offset, it.producer_id)).collect();
+    let markers =
+        batches(&slice.batches).map(|batch| batch.unwrap().header).filter(|header| header.is_control());
+    let markers: Vec<_> = markers.map(|header| (header.base_offset, header.producer_id)).collect();
     assert_eq!(markers, [(3, 3), (4, 2), (5, 1), (8, 3)]);
-    assert_eq!(Vec::from_iter(slice.aborted.iter().map(|it| it.first_offset)), [Offset(4)]);
+    assert_eq!(Vec::from_iter(slice.aborted.iter().map(|aborted| aborted.first_offset)), [Offset(4)]);
 }
 
 #[test]
@@ -142,7 +143,10 @@ fn one_read_passes_a_run_of_lost_packs() {
     for (start, lost_end, records, next) in [(0, 20, 1, 21), (21, 22, 0, 22)] {
         let (slice, lost) = block_on(partition.read_past_damage(&backup.repository, Offset(start))).unwrap();
         assert_eq!(lost, Offset(start)..Offset(lost_end));
-        assert_eq!(batches(&slice.batches).map(|it| it.unwrap().header.record_count).sum::<i32>(), records);
+        assert_eq!(
+            batches(&slice.batches).map(|batch| batch.unwrap().header.record_count).sum::<i32>(),
+            records
+        );
         assert_eq!(slice.next.offset, Offset(next));
     }
 }
@@ -162,7 +166,7 @@ fn a_repair_that_runs_out_of_time_does_not_upload_the_whole_partition() {
 
     backup.state().reads_left = None;
     let repaired = backup.point().sequence;
-    assert_eq!(Vec::from_iter(backup.newest().packs().map(|it| it.sequence)), [repaired, intact]);
+    assert_eq!(Vec::from_iter(backup.newest().packs().map(|pack| pack.sequence)), [repaired, intact]);
     assert_eq!(backup.restored(NEWEST).matches('x').count(), 21);
 }
 
@@ -200,7 +204,7 @@ fn the_audit_finds_a_pack_on_any_page_and_only_that_is_uploaded_again() {
     assert!(backup.coordinator.problems().contains_key(&ProblemKind::MissingPacks));
     let repaired = backup.point().sequence;
 
-    assert_eq!(backup.newest().packs().filter(|it| it.sequence == repaired).count(), 1);
+    assert_eq!(backup.newest().packs().filter(|pack| pack.sequence == repaired).count(), 1);
     assert!(backup.coordinator.problems().is_empty());
     check(&backup).unwrap();
 }
@@ -221,7 +225,7 @@ fn a_missing_pack_of_a_compacted_log_is_replaced_by_a_new_copy() {
 #[test]
 fn a_missing_point_is_bridged_by_a_new_catalog() {
     let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
-    let [_, missing, _] = ["a", "b", "c"].map(|it| backup.point_with(it));
+    let [_, missing, _] = ["a", "b", "c"].map(|value| backup.point_with(value));
     backup.store.remove(&backup.repository.point_key(missing.sequence));
 
     audit_pass(&mut backup);
@@ -234,7 +238,7 @@ fn a_new_coordinator_continues_after_a_damaged_point() {
     let settings = || BackupSettings { retention_ms: 3_600_000, ..settings() };
     for (index, is_missing) in [(2, true), (2, false), (3, false)] {
         let mut backup = Backup::new(1, settings());
-        let points = ["a", "b", "c", "d"].map(|it| backup.point_with(it));
+        let points = ["a", "b", "c", "d"].map(|value| backup.point_with(value));
         let damaged = backup.repository.point_key(points[index].sequence);
         match is_missing {
             true => backup.store.remove(&damaged),
@@ -255,7 +259,7 @@ fn a_new_coordinator_continues_after_a_damaged_point() {
 #[test]
 fn a_damaged_point_does_not_let_a_clone_take_over() {
     let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
-    let [_, missing] = ["a", "b"].map(|it| backup.point_with(it));
+    let [_, missing] = ["a", "b"].map(|value| backup.point_with(value));
     let cloned = backup.state().image.clone();
     backup.idle(30);
     backup.store.remove(&backup.repository.point_key(missing.sequence));
@@ -283,9 +287,9 @@ fn a_run_of_corrupt_points_does_not_let_a_clone_take_over() {
 #[test]
 fn a_repaired_catalog_does_not_expire_the_packs_of_a_salvaged_state() {
     let mut backup = Backup::new(1, settings());
-    let [_, missing] = ["a", "b"].map(|it| backup.point_with(it));
+    let [_, missing] = ["a", "b"].map(|value| backup.point_with(value));
     backup.log().start = Offset(1);
-    let [skipped, head] = ["c", "d"].map(|it| backup.point_with(it));
+    let [skipped, head] = ["c", "d"].map(|value| backup.point_with(value));
     let catalog_key = backup.repository.catalog_key(skipped);
     backup.store.remove(&backup.repository.point_key(missing.sequence));
     backup.store.flip(&catalog_key, 12);
@@ -323,7 +327,7 @@ fn the_losses_of_a_deleted_topic_are_forgotten() {
     cluster.add_topic("t", Uuid::from_bytes([9; 16]));
     assert!(lost_ranges(&cluster.image).is_empty());
 
-    state::outdated_notes(&cluster.image).iter().for_each(|it| cluster.apply(&it.record()));
+    state::outdated_notes(&cluster.image).iter().for_each(|entry| cluster.apply(&entry.record()));
     assert_eq!(state::values(&cluster.image, &state::notes(topic_id)), None);
 }
 
@@ -362,7 +366,7 @@ fn neither_a_failed_read_nor_the_log_start_makes_a_repair_upload_the_whole_parti
     backup.log().start = Offset(1);
     backup.log().batches.remove(&Offset(0));
     let repaired = backup.point().sequence;
-    assert_eq!(Vec::from_iter(backup.newest().packs().map(|it| it.sequence)), [repaired, intact]);
+    assert_eq!(Vec::from_iter(backup.newest().packs().map(|pack| pack.sequence)), [repaired, intact]);
     assert_eq!(backup.restored(NEWEST), "1:b 2:c");
 }
 

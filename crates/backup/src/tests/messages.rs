@@ -36,7 +36,7 @@ fn extent() -> Extent {
 /// The tagged field with this body. `ID` stands for the topic's ID, and `EXTENT` for [`extent`].
 fn field(hex: &str) -> RawTaggedField {
     let hex = format!("01 {hex}").replace("ID", TOPIC_ID).replace("EXTENT", EXTENT);
-    let body: Vec<_> = hex.split_whitespace().map(|it| u8::from_str_radix(it, 16).unwrap()).collect();
+    let body: Vec<_> = hex.split_whitespace().map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
     RawTaggedField { tag: 20_311, data: [&b"OTBK"[..], &crc32c(&body).to_be_bytes(), &body].concat().into() }
 }
 

@@ -77,7 +77,7 @@ impl Backup {
     fn try_point(&mut self) -> Result<PointTaken, BackupError> {
         self.state().now.0 += INTERVAL_MS;
         let mut taken = block_on(self.coordinator.take_point(&self.cluster))?;
-        taken.collection.take().map_or(Ok(()), |it| block_on(collect(it)))?;
+        taken.collection.take().map_or(Ok(()), |collection| block_on(collect(collection)))?;
         Ok(taken)
     }
 
@@ -156,8 +156,9 @@ async fn collect(mut collection: Collection) -> Result<(), BackupError> {
 /// The record at this offset, if a `read_committed` consumer gets it.
 fn committed(offset: Offset, records: &Bytes, aborted: &[AbortedTxn]) -> Option<String> {
     let batch = batches(records).next()?.unwrap();
-    let is_aborted =
-        aborted.iter().any(|it| it.producer_id == batch.header.producer_id && it.first_offset <= offset);
+    let is_aborted = aborted.iter().any(|transaction| {
+        transaction.producer_id == batch.header.producer_id && transaction.first_offset <= offset
+    });
     let value = batch.records().unwrap().next()?.unwrap().value?;
     (batch.header.base_offset == offset.0 && !batch.header.is_control() && !is_aborted)
         .then(|| format!("{offset}:{}", String::from_utf8_lossy(&value)))
@@ -172,5 +173,5 @@ fn at(point: PointId) -> PointChoice {
 #[track_caller]
 fn assert_fails<T>(result: Result<T, BackupError>, parts: &[&str]) {
     let message = result.map(drop).unwrap_err().to_string();
-    assert!(parts.iter().all(|it| message.contains(it)), "{message:?} lacks one of {parts:?}");
+    assert!(parts.iter().all(|part| message.contains(part)), "{message:?} lacks one of {parts:?}");
 }

@@ -10,7 +10,7 @@ fn an_empty_cluster_finds_the_backups_with_its_name_or_without_one() {
         let repository = unnamed.repository.location.repository(id);
         block_on(repository.register(parent.map(str::to_owned))).unwrap();
         let found = block_on(repository.record_name(name)).unwrap();
-        Vec::from_iter(found.iter().map(|it| format!("{} {}", it.cluster_id, it.is_named)))
+        Vec::from_iter(found.iter().map(|backup| format!("{} {}", backup.cluster_id, backup.is_named)))
     };
 
     assert_eq!(start("first", "shop.demo", None), ["source false"]);

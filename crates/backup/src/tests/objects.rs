@@ -41,7 +41,7 @@ fn the_number_of_puts_does_not_grow_with_the_partitions() {
     let [(few, few_bytes), (many, many_bytes)] = [100, 10_000].map(|partitions| {
         let mut backup = Backup::new(partitions, BackupSettings { pack_bytes: 256 << 10, ..settings() });
         for _ in 0..3 {
-            (0..10_000).for_each(|it| backup.state().log(it % partitions).append("x"));
+            (0..10_000).for_each(|index| backup.state().log(index % partitions).append("x"));
             backup.point();
         }
         (*backup.store.puts.lock(), backup.newest().bytes())
@@ -72,7 +72,7 @@ fn merges_bound_the_number_of_extents() {
     assert!(*backup.store.range_bytes.lock() > 0);
     assert_eq!(
         backup.restored(NEWEST),
-        (0..100).map(|it| format!("{it}:{it}")).collect::<Vec<_>>().join(" ")
+        (0..100).map(|offset| format!("{offset}:{offset}")).collect::<Vec<_>>().join(" ")
     );
 }
 
@@ -122,7 +122,13 @@ fn a_compacted_record_leaves_the_store() {
     backup.log().clean(0..1);
 
     let is_stored = |backup: &Backup| {
-        backup.store.memory.objects.lock().values().any(|it| it.windows(6).any(|it| it == b"secret"))
+        backup
+            .store
+            .memory
+            .objects
+            .lock()
+            .values()
+            .any(|object| object.windows(6).any(|window| window == b"secret"))
     };
     assert!(is_stored(&backup));
 
@@ -174,8 +180,9 @@ fn the_points_to_replay_stay_smaller_than_the_index() {
         let newest = backup.point().sequence;
 
         let catalog = block_on(backup.repository.catalogs_from(0)).unwrap().items.pop().unwrap().sequence;
-        let size =
-            |it: u64| backup.store.memory.objects.lock()[&backup.repository.point_key(it)].len() as u64;
+        let size = |sequence: u64| {
+            backup.store.memory.objects.lock()[&backup.repository.point_key(sequence)].len() as u64
+        };
         let replayed: u64 = (catalog + 1..=newest).map(size).sum();
         assert!(replayed <= backup.coordinator.index_bytes(), "{replayed} bytes at point {newest}");
     }

@@ -38,7 +38,7 @@ impl TestStore {
     }
 
     fn check_allowed(&self, key: &str) -> Result<(), StoreError> {
-        if self.denied.lock().is_some_and(|it| key.contains(it)) {
+        if self.denied.lock().is_some_and(|pattern| key.contains(pattern)) {
             return Err(StoreError { kind: StoreErrorKind::AccessDenied, message: format!("{key}: denied") });
         }
         Ok(())
@@ -102,7 +102,7 @@ impl Store for TestStore {
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {
         Box::pin(async move {
-            keys.iter().try_for_each(|it| self.check_allowed(it))?;
+            keys.iter().try_for_each(|key| self.check_allowed(key))?;
             self.memory.delete(keys).await
         })
     }
@@ -110,7 +110,7 @@ impl Store for TestStore {
     fn list<'a>(&'a self, directory: &'a str) -> StoreFuture<'a, Vec<String>> {
         Box::pin(async move {
             let mut keys = self.memory.list(directory).await?;
-            keys.extend(self.stale_listing.lock().clone().filter(|it| it.starts_with(directory)));
+            keys.extend(self.stale_listing.lock().clone().filter(|key| key.starts_with(directory)));
             Ok(keys)
         })
     }

@@ -26,7 +26,7 @@ impl<'a> PropertyByRole<'a> {
         for (properties, pool) in pools.iter().zip(&cluster.pools) {
             let role =
                 if pool.roles.contains(&"broker") { &mut found.brokers } else { &mut found.controllers };
-            role.push(properties.get(key).filter(|it| !it.value.is_empty()));
+            role.push(properties.get(key).filter(|property| !property.value.is_empty()));
         }
         found
     }
@@ -70,7 +70,8 @@ fn report_open_controllers(allow_everyone: &PropertyByRole<'_>) {
     if allow_everyone.controllers.iter().all(Option::is_some) {
         return;
     }
-    for property in allow_everyone.brokers.iter().flatten().filter(|it| it.value.eq_ignore_ascii_case("true"))
+    for property in
+        allow_everyone.brokers.iter().flatten().filter(|property| property.value.eq_ignore_ascii_case("true"))
     {
         property.source.changed(
             "now also applies to the dedicated controllers, so every client can create and delete topics \
@@ -113,5 +114,5 @@ fn super_user_names(lists: &PropertyByRole<'_>) -> Vec<String> {
 }
 
 fn values<'a>(properties: &[Option<&'a Property<'a>>]) -> Vec<&'a str> {
-    properties.iter().map(|it| it.map_or("", |it| it.value.as_str())).collect()
+    properties.iter().map(|entry| entry.map_or("", |property| property.value.as_str())).collect()
 }

@@ -47,7 +47,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
             Some(reference) => put(&mut spec, "authentication.password.valueFrom.secretKeyRef", reference),
             None => passwords.changed(&format!("{login} gets a new password, in the Secret {name}")),
         }
-        put(&mut spec, "userName", Some(login).filter(|it| *it != name));
+        put(&mut spec, "userName", Some(login).filter(|login| *login != name));
         resources.push(resource("KafkaUser", &name, &cluster.namespace, spec));
     }
 
@@ -59,7 +59,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
 }
 
 fn sasl_field<'a>(chart: &Chart<'a>, current: &str, legacy: &str) -> Field<'a> {
-    let [newer, older] = LEGACY_LOGINS.map(|it| format!("{it}.{legacy}"));
+    let [newer, older] = LEGACY_LOGINS.map(|prefix| format!("{prefix}.{legacy}"));
     let field = chart.renamed(&format!("sasl.{current}"), &[newer.as_str(), older.as_str()]);
     // An empty list of users is not the same as the default list.
     if chart.is_legacy && !field.exists() && chart.at(&older).exists() { chart.at(&older) } else { field }
@@ -86,11 +86,12 @@ fn credential_type(cluster: &Cluster) -> Option<&'static str> {
     let authentication = cluster
         .listeners
         .iter()
-        .filter_map(|it| it.spec.get("authentication"))
-        .find(|it| text_at(it, "/type") != "tls")?;
+        .filter_map(|listener| listener.spec.get("authentication"))
+        .find(|auth| text_at(auth, "/type") != "tls")?;
     let mechanisms = authentication.get("mechanisms").and_then(Value::as_array);
     let accepts = |name: &str| {
-        text_at(authentication, "/type") == name || mechanisms.is_some_and(|it| it.contains(&name.into()))
+        text_at(authentication, "/type") == name
+            || mechanisms.is_some_and(|names| names.contains(&name.into()))
     };
     Some(if accepts("scram-sha-256") && !accepts("scram-sha-512") {
         "scram-sha-256"
@@ -119,13 +120,13 @@ fn inline_passwords(field: &Field<'_>, has_secret: bool) -> Vec<String> {
     }
 
     let written: Vec<String> = if field.value.is_array() {
-        field.items().iter().map(|it| it.text().unwrap_or_default()).collect()
+        field.items().iter().map(|item| item.text().unwrap_or_default()).collect()
     } else {
-        field.text().iter().flat_map(|it| it.split(',')).map(str::to_owned).collect()
+        field.text().iter().flat_map(|text| text.split(',')).map(str::to_owned).collect()
     };
     let joined = written.join(",");
     let words = joined.lines().next().unwrap_or_default().split([',', ';', ' ', '\t']);
-    let passwords: Vec<_> = words.filter(|it| !it.is_empty()).map(str::to_owned).collect();
+    let passwords: Vec<_> = words.filter(|word| !word.is_empty()).map(str::to_owned).collect();
 
     if passwords != written {
         field.changed("split at commas, semicolons and spaces, and without empty entries, as in the chart");
@@ -145,7 +146,7 @@ pub fn topics(source: &Field<'_>, cluster: &Cluster) -> Vec<Value> {
             "extraProvisioningCommands" | "preScript" | "postScript" | "command" | "args"
                 if ["kafka-acls", "kafka-configs", "retention", "cleanup.policy"]
                     .iter()
-                    .any(|it| script().contains(it)) =>
+                    .any(|keyword| script().contains(keyword)) =>
             {
                 field.report(
                     Outcome::Unsupported,
@@ -158,7 +159,7 @@ pub fn topics(source: &Field<'_>, cluster: &Cluster) -> Vec<Value> {
 
     let topics = source.at("topics").items();
     report_duplicates(&topics);
-    topics.iter().filter_map(|it| topic(it, source, cluster)).collect()
+    topics.iter().filter_map(|field| topic(field, source, cluster)).collect()
 }
 
 fn report_duplicates(topics: &[Field<'_>]) {
@@ -173,7 +174,7 @@ fn report_duplicates(topics: &[Field<'_>]) {
 }
 
 fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<Value> {
-    let topic = source.at("name").required().text().filter(|it| names::check_topic(source, it))?;
+    let topic = source.at("name").required().text().filter(|name| names::check_topic(source, name))?;
 
     let partitions = source.at("partitions").or(defaults.at("numPartitions"));
     let replicas = source.at("replicationFactor").or(defaults.at("replicationFactor"));
@@ -187,6 +188,6 @@ fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<
     put(&mut spec, "config", config::topic(&source.at("config"), Some(cluster)));
 
     let name = names::resource(&topic);
-    put(&mut spec, "topicName", Some(topic).filter(|it| *it != name));
+    put(&mut spec, "topicName", Some(topic).filter(|topic| *topic != name));
     Some(resource("KafkaTopic", &name, &cluster.namespace, spec))
 }

@@ -10,13 +10,13 @@ pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
     let brokers = cluster.brokers();
     let service_of =
         |pool: &str| chart.versioned(&format!("externalAccess.{pool}.service"), &["externalAccess.service"]);
-    let services = brokers.iter().map(|it| service_of(&it.pool.name));
+    let services = brokers.iter().map(|broker| service_of(&broker.pool.name));
     let main = services.reduce(Field::or).unwrap_or_else(|| service_of("controller"));
     let kind = service_type(&main);
     let mut listener = cluster.new_listener(&chart.at("externalAccess"), name, kind, service_port(&main));
 
     for pool in brokers.chunk_by(|a, b| a.pool.name == b.pool.name) {
-        let Some(service) = pool.first().map(|it| service_of(&it.pool.name)) else { continue };
+        let Some(service) = pool.first().map(|broker| service_of(&broker.pool.name)) else { continue };
         if service_type(&service) != kind || service_port(&service) != service_port(&main) {
             service.changed(&format!("all brokers share one type and port: {kind}, {}", listener.port));
         }
@@ -33,8 +33,9 @@ pub fn listener(chart: &Chart<'_>, name: &str, cluster: &Cluster) -> Listener {
         put(&mut listener.spec, "nodePort", chart.at("service.nodePorts.external").port());
     }
 
-    for role in
-        ["controller", "broker"].into_iter().filter(|role| brokers.iter().all(|it| it.pool.name != *role))
+    for role in ["controller", "broker"]
+        .into_iter()
+        .filter(|role| brokers.iter().all(|broker| broker.pool.name != *role))
     {
         chart.at("externalAccess").at(role).dropped("no broker has these settings");
     }
@@ -54,7 +55,7 @@ fn service_port(service: &Field<'_>) -> i64 {
 }
 
 fn host(field: &Field<'_>) -> Option<String> {
-    field.text().map(|it| names::host(field, &it))
+    field.text().map(|text| names::host(field, &text))
 }
 
 fn load_balancers(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Listener) {

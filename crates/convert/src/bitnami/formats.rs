@@ -18,11 +18,11 @@ pub fn text_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
         Vec::new()
     });
 
-    let property = |it: ottla_log::properties::Property| {
+    let property = |parsed: ottla_log::properties::Property| {
         // Kafka keeps the quotes. It starts with them in these two values, which then grant nothing.
-        let keeps_quotes = [ALLOW_EVERYONE, SUPER_USERS].contains(&it.key.as_str());
-        let value = if keeps_quotes { it.value.trim() } else { it.value.trim().trim_matches('"') };
-        embedded(field, &it.key, value)
+        let keeps_quotes = [ALLOW_EVERYONE, SUPER_USERS].contains(&parsed.key.as_str());
+        let value = if keeps_quotes { parsed.value.trim() } else { parsed.value.trim().trim_matches('"') };
+        embedded(field, &parsed.key, value)
     };
     parsed.into_iter().map(property).collect()
 }
@@ -36,8 +36,10 @@ pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
         Input { name: String::new(), bytes: mask_templates(text).into_bytes(), from_directory: false };
     let documents = input::parse(&input).unwrap_or_default();
     // The parser turns the items of a list into documents, but the chart rejects a list.
-    let is_list = text.trim_start().starts_with('[') || text.lines().any(|it| it.starts_with("- "));
-    let Some(entries) = documents.first().and_then(|it| it.value.as_object()).filter(|_| !is_list) else {
+    let is_list = text.trim_start().starts_with('[') || text.lines().any(|line| line.starts_with("- "));
+    let Some(entries) =
+        documents.first().and_then(|document| document.value.as_object()).filter(|_| !is_list)
+    else {
         if text.contains("{{") {
             field.invalid(TEMPLATE);
             return Vec::new();
@@ -64,7 +66,7 @@ pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
 fn mask_templates(text: &str) -> String {
     let mut parts = text.split("{{");
     let first = parts.next();
-    let rest = parts.map(|it| it.split_once("}}").map_or(it, |(_, after)| after));
+    let rest = parts.map(|part| part.split_once("}}").map_or(part, |(_, after)| after));
     first.into_iter().chain(rest).collect::<Vec<_>>().join("${{}}")
 }
 
@@ -86,6 +88,7 @@ pub fn variable(source: Field<'_>) -> Option<Property<'_>> {
     };
 
     source.at("name").consume();
-    let value = source.at("value").parsed("must be a string", |it| Some(it.to_owned())).unwrap_or_default();
+    let value =
+        source.at("value").parsed("must be a string", |text| Some(text.to_owned())).unwrap_or_default();
     Some(Property { key: key.to_ascii_lowercase().replace('_', "."), value, source })
 }

@@ -58,7 +58,7 @@ impl<'a> Chart<'a> {
         for key in location(&document.value, MAX_NESTING).unwrap_or_default() {
             // Kafka settings at the wrong level are left to the check for unconsumed fields.
             let own = [key, "global", "sasl", "listeners", "extraConfig", "overrideConfiguration"];
-            for (_, sibling) in values.entries().iter().filter(|(it, _)| !own.contains(it)) {
+            for (_, sibling) in values.entries().iter().filter(|(name, _)| !own.contains(name)) {
                 sibling.dropped("outside the values of the Kafka chart");
             }
             values = values.key(key);
@@ -70,7 +70,7 @@ impl<'a> Chart<'a> {
 
         let looks_legacy = !has_any(values.value, &CURRENT_KEYS)
             && (has_any(values.value, &LEGACY_KEYS) || has_legacy_property(values.value));
-        let is_legacy = version.map_or(looks_legacy, |it| it < FIRST_WITH_ROLES);
+        let is_legacy = version.map_or(looks_legacy, |major| major < FIRST_WITH_ROLES);
         // Values for newer charts often have old keys too, so a guess must not remove authentication.
         if version.is_none() && is_legacy && text_at(values.value, "/auth/clientProtocol").is_empty() {
             values.invalid(
@@ -99,14 +99,14 @@ impl<'a> Chart<'a> {
 
     /// The field at `current`, or in older charts the first of `legacy` that is set.
     pub fn versioned(&self, current: &str, legacy: &[&str]) -> Field<'a> {
-        let older = legacy.iter().filter(|_| self.is_legacy).map(|it| self.at(it)).reduce(Field::or);
+        let older = legacy.iter().filter(|_| self.is_legacy).map(|path| self.at(path)).reduce(Field::or);
         older.unwrap_or_else(|| self.at(current))
     }
 
     /// Like [`Self::versioned`], for a value that some older charts accept under several names.
     pub fn renamed(&self, current: &str, legacy: &[&str]) -> Field<'a> {
         let used = self.versioned(current, legacy);
-        for other in legacy.iter().filter(|_| self.is_legacy).map(|it| self.at(it)) {
+        for other in legacy.iter().filter(|_| self.is_legacy).map(|path| self.at(path)) {
             if other.path != used.path {
                 other.dropped(&format!("{} overrides it", used.path));
             }
@@ -122,7 +122,7 @@ impl<'a> Chart<'a> {
     pub fn uses_zookeeper(&self) -> bool {
         let has_zookeeper =
             self.at("zookeeper.enabled").is_true() || self.at("externalZookeeper.servers").is_set();
-        let by_default = self.version.is_some_and(|it| it < FIRST_WITH_KRAFT);
+        let by_default = self.version.is_some_and(|major| major < FIRST_WITH_KRAFT);
         self.at("kraft.enabled").flag().map_or(has_zookeeper || by_default, |kraft| !kraft)
     }
 
@@ -167,8 +167,8 @@ pub fn recognizes(document: &Document, options: &Options) -> bool {
 
 /// Merges values files as Helm does: later files override earlier ones.
 pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError> {
-    if documents.len() > 1 && documents.iter().any(|it| it.from_directory) {
-        let files: Vec<_> = documents.iter().map(|it| it.file.as_str()).collect();
+    if documents.len() > 1 && documents.iter().any(|document| document.from_directory) {
+        let files: Vec<_> = documents.iter().map(|document| document.file.as_str()).collect();
         return Err(ConvertError::SeveralValues(files.join(", ")));
     }
 
@@ -205,7 +205,7 @@ fn has_chart_keys(value: &Value) -> bool {
     has_legacy_property(value)
         || [&CURRENT_KEYS[..], &LEGACY_KEYS, &DISTINCTIVE_KEYS, &COMMON_KEYS]
             .iter()
-            .any(|it| has_any(value, it))
+            .any(|keys| has_any(value, keys))
 }
 
 fn has_legacy_property(value: &Value) -> bool {
@@ -213,5 +213,5 @@ fn has_legacy_property(value: &Value) -> bool {
 }
 
 fn has_any(value: &Value, pointers: &[&str]) -> bool {
-    pointers.iter().any(|it| value.pointer(it).is_some())
+    pointers.iter().any(|pointer| value.pointer(pointer).is_some())
 }

@@ -14,7 +14,7 @@ const FIRST_WITH_SHARED_RULE: u32 = 28;
 
 pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
     let source = chart.at("networkPolicy");
-    let has_shared_rule = chart.version.map_or(!chart.is_legacy, |it| it >= FIRST_WITH_SHARED_RULE);
+    let has_shared_rule = chart.version.map_or(!chart.is_legacy, |major| major >= FIRST_WITH_SHARED_RULE);
     let is_default = has_shared_rule || chart.version.is_none() && source.is_set();
     if !source.at("enabled").flag().unwrap_or(is_default) {
         return source.report(
@@ -95,7 +95,7 @@ fn shared_rule(source: &Field<'_>, cluster: &mut Cluster) {
     if source.at("addExternalClientAccess").flag() != Some(false) {
         peers.push(labeled_clients(source, cluster));
     }
-    let [local, namespaces, remote] = selectors.map(|it| pods::strings(&source.at(it)));
+    let [local, namespaces, remote] = selectors.map(|key| pods::strings(&source.at(key)));
     if !local.is_empty() {
         peers.push(select(local.into()));
     }

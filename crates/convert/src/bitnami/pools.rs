@@ -31,7 +31,7 @@ struct NodeGroup<'a> {
 
 /// Returns the values of each pool of Kafka nodes, in the order of the pools.
 pub fn convert<'a>(chart: &Chart<'a>, cluster: &mut Cluster) -> Vec<Field<'a>> {
-    let sources = groups(chart).into_iter().filter_map(|it| add(chart, it, cluster)).collect();
+    let sources = groups(chart).into_iter().filter_map(|group| add(chart, group, cluster)).collect();
 
     let zookeeper = chart.at("zookeeper");
     if chart.uses_zookeeper() {
@@ -158,7 +158,7 @@ fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
 
     let is_enabled = policy.at("enabled").is_true();
     let [scaled, deleted] = ["whenScaled", "whenDeleted"]
-        .map(|it| policy.at(it).one_of(&["Retain", "Delete"]) == Some("Delete") && is_enabled);
+        .map(|key| policy.at(key).one_of(&["Retain", "Delete"]) == Some("Delete") && is_enabled);
     if scaled != deleted {
         policy.changed("one policy covers both scaling and deletion, so PVCs are always retained");
     }

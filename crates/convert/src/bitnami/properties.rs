@@ -63,7 +63,7 @@ const LEGACY_DEFAULTS: [(&str, &str); 10] = [
 
 /// `sources` has the values of each pool.
 pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Cluster) {
-    let uses = |key: &str| sources.iter().chain([&chart.values]).any(|it| it.at(key).is_set());
+    let uses = |key: &str| sources.iter().chain([&chart.values]).any(|source| source.at(key).is_set());
     if chart.version.is_none()
         && uses("overrideConfiguration")
         && (uses("extraConfig") || uses("extraConfigYaml"))
@@ -74,16 +74,18 @@ pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Clust
         );
     }
 
-    let mut pools: Vec<_> = sources.iter().map(|it| effective(chart, it)).collect();
+    let mut pools: Vec<_> = sources.iter().map(|source| effective(chart, source)).collect();
     authorization::convert(&mut pools, cluster);
-    let convert =
-        |pool: &EffectiveProperties<'_>| pool.values().filter_map(|it| config::broker(it, cluster)).collect();
+    let convert = |pool: &EffectiveProperties<'_>| {
+        pool.values().filter_map(|property| config::broker(property, cluster)).collect()
+    };
     let configs: Vec<Properties> = pools.iter().map(convert).collect();
 
-    let is_broker: Vec<_> = cluster.pools.iter().map(|it| it.roles.contains(&"broker")).collect();
-    let of_brokers = || configs.iter().zip(&is_broker).filter(|(_, is_broker)| **is_broker).map(|it| it.0);
+    let is_broker: Vec<_> = cluster.pools.iter().map(|pool| pool.roles.contains(&"broker")).collect();
+    let of_brokers =
+        || configs.iter().zip(&is_broker).filter(|(_, is_broker)| **is_broker).map(|pair| pair.0);
     cluster.config = of_brokers().next().cloned().unwrap_or_default();
-    cluster.config.retain(|key, value| of_brokers().all(|it| it.get(key) == Some(&*value)));
+    cluster.config.retain(|key, value| of_brokers().all(|config| config.get(key) == Some(&*value)));
 
     for ((pool, mut own), properties) in cluster.pools.iter_mut().zip(configs).zip(&pools) {
         check_together(&chart.values, &own);
@@ -109,13 +111,14 @@ fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> EffectiveProperties<'a>
     all.extend(additions(chart, &levels, file.is_set()));
     for level in &levels {
         let variables = level.at("extraEnvVars").items().into_iter().filter_map(formats::variable);
-        all.extend(variables.filter_map(|it| applied_variable(chart, it, file.is_set())));
+        all.extend(variables.filter_map(|variable| applied_variable(chart, variable, file.is_set())));
         report_references(chart, level, file.is_set());
     }
 
     let mut effective = EffectiveProperties::new();
     for property in all {
-        if let Some(earlier) = effective.get(&property.key).filter(|it| it.value != property.value) {
+        if let Some(earlier) = effective.get(&property.key).filter(|earlier| earlier.value != property.value)
+        {
             earlier.source.changed(&format!("overridden by {}", property.source.path));
         }
         effective.insert(property.key.clone(), property);
@@ -238,9 +241,9 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
             source: source.clone(),
         };
 
-        let given = source.text();
+        let configured = source.text();
         if !chart.is_legacy || has_file {
-            return property(&given?).lose(&format!(
+            return property(&configured?).lose(&format!(
                 "ignored by charts from version 24, and when config is set. To apply it, set \
                  {key} in {}",
                 place_for_properties(chart, has_file)
@@ -249,15 +252,15 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
 
         // An empty value also replaces the chart's default.
         if source.exists() {
-            return given.as_deref().map(property);
+            return configured.as_deref().map(property);
         }
 
         let (_, default) = LEGACY_DEFAULTS
             .iter()
-            .find(|(it, _)| *it == name)
+            .find(|(legacy_name, _)| *legacy_name == name)
             .filter(|_| has_authorizer || ![ALLOW_EVERYONE, SUPER_USERS].contains(&key))?;
-        let fate = if chart.version.is_some() { "is kept" } else { "is kept only with --chart-version" };
-        source.changed(&format!("the chart's default, {key}={default}, {fate}"));
+        let outcome = if chart.version.is_some() { "is kept" } else { "is kept only with --chart-version" };
+        source.changed(&format!("the chart's default, {key}={default}, {outcome}"));
         chart.version.map(|_| property(default))
     };
 

@@ -33,7 +33,7 @@ pub fn releases(document: &Document) -> Vec<Release> {
         (Some("argoproj.io"), "Application") => {
             let several = root.at("spec.sources");
             let sources = if several.is_set() { several.items() } else { vec![root.at("spec.source")] };
-            sources.iter().filter_map(|it| argo(&root, it)).collect()
+            sources.iter().filter_map(|source| argo(&root, source)).collect()
         }
         _ => Vec::new(),
     };
@@ -48,7 +48,8 @@ pub fn releases(document: &Document) -> Vec<Release> {
 }
 
 fn flux(root: &Field<'_>) -> Option<Release> {
-    let (spec, template) = (root.at("spec"), root.at("spec.chart.spec"));
+    let spec = root.at("spec");
+    let template = root.at("spec.chart.spec");
     let chart = template.at("chart").or(spec.at("chartRef.name"));
     let is_packaged = !["GitRepository", "Bucket"].contains(&text_at(template.value, "/sourceRef/kind"));
     let mut release = read(&chart, is_packaged, &template.at("version"), &spec.at("values"))?;
@@ -58,7 +59,7 @@ fn flux(root: &Field<'_>) -> Option<Release> {
     }
 
     let target = spec.at("targetNamespace").text();
-    let prefix = target.as_ref().map(|it| format!("{it}-")).unwrap_or_default();
+    let prefix = target.as_ref().map(|namespace| format!("{namespace}-")).unwrap_or_default();
     release.name = spec.at("releaseName").text().or_else(|| Some(prefix + &root.at("metadata.name").text()?));
     release.namespace = target.or_else(|| root.at("metadata.namespace").text());
     Some(release)
@@ -92,7 +93,7 @@ fn argo(root: &Field<'_>, source: &Field<'_>) -> Option<Release> {
 fn read(chart: &Field<'_>, is_packaged: bool, version: &Field<'_>, inline: &Field<'_>) -> Option<Release> {
     let values = document(inline);
     let is_named = text_at(chart.value, "").rsplit('/').next() == Some("kafka");
-    let is_nested = location(&values.value, MAX_NESTING).map(|it| !it.is_empty());
+    let is_nested = location(&values.value, MAX_NESTING).map(|path| !path.is_empty());
     if !is_named && is_nested.is_none() {
         return None;
     }
@@ -102,7 +103,7 @@ fn read(chart: &Field<'_>, is_packaged: bool, version: &Field<'_>, inline: &Fiel
         chart.unsupported(&format!("the values.yaml of this chart {ELSEWHERE}"));
     }
 
-    let version = scalar(version.value).and_then(|it| major(&it)).filter(|_| is_direct);
+    let version = scalar(version.value).and_then(|text| major(&text)).filter(|_| is_direct);
     Some(Release { values, name: None, namespace: None, version })
 }
 
@@ -122,7 +123,7 @@ fn document(inline: &Field<'_>) -> Document {
 
     let empty = new(json!({}));
     match parsed {
-        Ok(mut all) if all.len() <= 1 && all.iter().all(|it| it.value.is_object()) => {
+        Ok(mut all) if all.len() <= 1 && all.iter().all(|document| document.value.is_object()) => {
             return all.pop().unwrap_or(empty);
         }
         Ok(_) => empty.root().invalid("must be one mapping of values"),

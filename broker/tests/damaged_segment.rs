@@ -24,6 +24,7 @@ async fn damage_is_refused_and_counted_and_the_rest_is_served() {
             assert_eq!(client.fetch(topic, 0, 0).await.error_code, 0);
             assert_eq!(client.fetch(topic, 0, 1).await.error_code, 0);
         }
+
         let segment = node.node.broker().config.log_dirs[0].join(format!("{topic}-0/{:020}.log", 0));
         std::fs::File::options()
             .write(true)
@@ -31,6 +32,7 @@ async fn damage_is_refused_and_counted_and_the_rest_is_served() {
             .unwrap()
             .write_all_at(&[0; 4096], position)
             .unwrap();
+
         assert_eq!(client.fetch(topic, 0, 0).await.error_code, ErrorCode::CorruptMessage.code(), "{topic}");
         assert!(
             scrape(&node).await
@@ -58,10 +60,12 @@ async fn a_lost_segment_is_counted_at_the_start_and_by_reads_and_the_rest_is_ser
     for _ in 0..3 {
         client.produce("t", 0, batch(&[&value], None)).await;
     }
+
     let segment = node.node.broker().config.log_dirs[0].join(format!("t-0/{:020}.log", 1));
     let dir = node.stop().await;
     std::fs::remove_file(segment).unwrap();
     let node = TestNode::start_in(dir, &[]).await;
+
     let at_start = failed_reads(&node, "t").await;
     assert!(at_start > 0.0);
     assert_eq!(values(&node.client().await.fetch("t", 0, 1).await)[0].0, 2);
@@ -92,10 +96,12 @@ async fn damage_that_stops_a_coordinator_is_counted() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
+
         let segment = node.node.broker().config.log_dirs[0].join(format!("{TOPIC}-0/{:020}.log", 0));
         let dir = node.stop().await;
         std::fs::File::options().write(true).open(segment).unwrap().write_all_at(b"oops", position).unwrap();
         let node = TestNode::start_in(dir, &settings).await;
+
         let began = Instant::now();
         while failed_reads(&node, TOPIC).await < 1.0 {
             assert!(began.elapsed() < TEST_TIMEOUT, "damage at position {position} is not counted");

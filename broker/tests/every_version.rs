@@ -1,4 +1,4 @@
-//! Every API that is advertised answers in every version that is advertised.
+//! Every advertised API responds in every advertised version.
 
 use crate::common::pair::Pair;
 use crate::common::{Client, TestNode, batch, fetch_request, produce_request};
@@ -21,7 +21,7 @@ fn topic() -> Str {
     Str::from("t")
 }
 
-/// Requests about data and metadata; those of groups have a test of their own.
+/// The group APIs are tested separately.
 #[tokio::test(flavor = "multi_thread")]
 async fn data_and_metadata() {
     let node = TestNode::start_with(&[("auto.create.topics.enable", "false")]).await;
@@ -42,6 +42,7 @@ async fn data_and_metadata() {
             assert_eq!(response.topics[0].error_code == 0, name == "t");
         }
     }
+
     for timestamp in [-1, -2, 0, i64::MAX] {
         let build = |_| {
             let partitions = vec![
@@ -64,10 +65,12 @@ async fn data_and_metadata() {
             assert_eq!(codes, [0, 3]);
         }
     }
+
     for version in ApiKey::Produce.versions() {
         let response = client.call(&produce_request("nowhere", 0, batch(&["x"], None), 1), version).await;
         assert_ne!(crate::common::only_partition(response).error_code, 0);
     }
+
     for version in ApiKey::Fetch.versions() {
         let response = client.call(&fetch_request("nowhere", 0, 0), version).await;
         assert_ne!(response.responses[0].partitions[0].error_code, 0);
@@ -75,13 +78,14 @@ async fn data_and_metadata() {
     node.stop().await;
 }
 
-/// The answer names the leader where the version has room for that.
+/// Older response versions have no field for the current leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_a_partition_that_another_broker_leads() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
     client.create_on("t", &[1, 2]).await;
     pair.broker.broker().until(|image| image.topics.by_name("t").is_some()).await;
+
     for version in ApiKey::Produce.versions().filter(|version| *version < 13) {
         let response = client.call(&produce_request("t", 0, batch(&["x"], None), -1), version).await;
         let refused = crate::common::only_partition(response);
@@ -100,6 +104,7 @@ async fn administration() {
     all_versions(&mut client, |_| DescribeClusterRequest { endpoint_type: 1, ..Default::default() }).await;
     all_versions(&mut client, |_| DescribeTopicPartitionsRequest::default()).await;
     all_versions(&mut client, |_| DescribeQuorumRequest::default()).await;
+
     let resource = DescribeConfigsResource {
         resource_type: 2,
         resource_name: topic(),
@@ -114,6 +119,7 @@ async fn administration() {
     {
         assert_eq!(response.results[0].error_code, 0);
     }
+
     all_versions(&mut client, |version| {
         let name = Str::from(format!("new-{version}"));
         let topic = create_topics_request::CreatableTopic {
@@ -125,6 +131,7 @@ async fn administration() {
         CreateTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() }
     })
     .await;
+
     all_versions(&mut client, |version| {
         let name = Str::from(format!("new-{}", version + 1));
         let by_state =
@@ -138,6 +145,7 @@ async fn administration() {
         request
     })
     .await;
+
     all_versions(&mut client, |version| {
         let topic = create_partitions_request::CreatePartitionsTopic {
             name: topic(),
@@ -148,6 +156,7 @@ async fn administration() {
         CreatePartitionsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() }
     })
     .await;
+
     all_versions(&mut client, |_| IncrementalAlterConfigsRequest::default()).await;
     all_versions(&mut client, |version| {
         let mut request = FindCoordinatorRequest::default();

@@ -1,4 +1,4 @@
-//! Disks that fail under a node with several log directories.
+//! Disk failures on a node with several log directories.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use ottla_wire::messages::DescribeLogDirsRequest;
 
 const STORAGE_ERROR: i16 = 56;
 
-/// A node on `d0` (with the metadata log) and `d1`.
+/// Starts nodes with the log directories `d0`, which also has the metadata log, and `d1`.
 struct Scene {
     dir: tempfile::TempDir,
     disk: FaultyDisk,
@@ -49,7 +49,7 @@ impl Scene {
     }
 }
 
-/// Waits for a state of the metadata.
+/// Waits until the metadata image satisfies `condition`.
 async fn until(node: &Node, what: &str, holds: impl Fn(&MetadataImage) -> bool) {
     let mut changes = node.broker().controller.image_changes();
     let seen = changes.wait_for(|image| holds(image));
@@ -84,6 +84,7 @@ async fn a_directory_that_fails_is_out_and_the_others_go_on() {
         places[0] != places[1] && places.iter().all(|place| registered.contains(place))
     })
     .await;
+
     scene.break_disk("d1");
     assert_eq!(client.produce("t", bad, batch(&["lost"], None)).await.error_code, STORAGE_ERROR);
     until(&node, "nobody leads what lies there", |image| {
@@ -94,10 +95,12 @@ async fn a_directory_that_fails_is_out_and_the_others_go_on() {
     assert_eq!(error_of(&mut client, bad).await, (STORAGE_ERROR, STORAGE_ERROR));
     assert_eq!(error_of(&mut client, good).await, (0, 0));
     assert_eq!(directory_errors(&mut client).await, [("d0".into(), 0), ("d1".into(), STORAGE_ERROR)]);
+
     client.create_topic("new", 2, &[]).await;
     for partition in 0..2 {
         assert_eq!(client.produce("new", partition, batch(&["x"], None)).await.error_code, 0);
     }
+
     scene.disk.set_broken(None);
     assert_eq!(error_of(&mut client, bad).await.0, STORAGE_ERROR, "until the next start");
     node.stop().await;
@@ -118,12 +121,14 @@ async fn a_directory_that_cannot_be_read_at_the_start_is_out_and_what_lay_there_
         assert_eq!(client.produce("t", partition, batch(&["first"], None)).await.error_code, 0);
     }
     node.stop().await;
+
     scene.break_disk("d1");
     let (node, mut client) = scene.start().await.unwrap();
     assert_eq!(error_of(&mut client, bad).await, (STORAGE_ERROR, STORAGE_ERROR));
     assert_eq!(error_of(&mut client, good).await, (0, 0));
     assert_eq!(directory_errors(&mut client).await, [("d0".into(), 0), ("d1".into(), STORAGE_ERROR)]);
-    // Changes of the topic do not bring it about either.
+
+    // A topic config change does not recreate the partition either.
     alter_topic(&mut client, "t", "retention.ms", Some("-1")).await.unwrap();
     client.create_topic("new", 2, &[]).await;
     assert_eq!(client.produce("new", 1, batch(&["x"], None)).await.error_code, 0);
@@ -142,11 +147,13 @@ async fn without_the_directory_of_the_metadata_a_node_ends() {
     let scene = Scene::new();
     let (node, mut client) = scene.start().await.unwrap();
     client.create_topic("t", 2, &[]).await;
+
     scene.break_disk("d0");
     let (first, _) = scene.partitions();
     assert_eq!(client.produce("t", first, batch(&["x"], None)).await.error_code, STORAGE_ERROR);
     tokio::time::timeout(Duration::from_secs(10), node.failed()).await.expect("it says that it cannot go on");
     node.stop().await;
+
     let refused = scene.start().await.err().expect("it does not start");
     assert!(refused.contains("d0"), "{refused}");
 }

@@ -6,7 +6,7 @@ use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_request::{FetchPartition, ForgottenTopic};
 use ottla_wire::{ErrorCode, Str};
 
-/// A request of the session that changes nothing.
+/// An incremental fetch request that leaves the session's partitions unchanged.
 fn next(session_id: i32, session_epoch: i32) -> FetchRequest {
     let mut request = fetch_request("t", 0, 0);
     request.topics.clear();
@@ -19,6 +19,7 @@ async fn a_session_tells_only_news() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
+
     let mut full = fetch_request("t", 0, 0);
     let other = FetchPartition { partition: 1, ..full.topics[0].partitions[0].clone() };
     full.topics[0].partitions.push(other);
@@ -52,6 +53,7 @@ async fn wrong_sessions_are_told_so() {
     let mut full = fetch_request("t", 0, 0);
     (full.session_epoch, full.max_wait_ms) = (0, 1);
     let id = client.call(&full, 12).await.session_id;
+
     let wrong_epoch = client.call(&next(id, 5), 12).await;
     assert_eq!(wrong_epoch.error_code, ErrorCode::InvalidFetchSessionEpoch.code());
     let wrong_id = client.call(&next(id + 1, 1), 12).await;
@@ -68,6 +70,7 @@ async fn a_session_reads_only_changed_partitions_and_wakes_for_their_sum() {
     let mut consumer = node.client().await;
     let mut producer = node.client().await;
     producer.create_topic("t", 100, &[]).await;
+
     let at = |partition, offset| fetch_request("t", partition, offset).topics.remove(0);
     let full = FetchRequest { topics: (0..100).map(|it| at(it, 0)).collect(), ..next(0, 0) };
     let id = consumer.call(&full, 12).await.session_id;
@@ -84,11 +87,13 @@ async fn a_session_reads_only_changed_partitions_and_wakes_for_their_sum() {
         for partition in [round, round + 50] {
             producer.produce("t", partition, records.clone()).await;
         }
+
         let (_, response) = consumer.receive::<FetchRequest>(12).await;
         let found = response.responses[0].partitions.iter().map(|it| (it.partition_index, values(it).len()));
         assert_eq!(found.collect::<Vec<_>>(), [(round, 1), (round + 50, 1)]);
         topics = vec![at(round, 1), at(round + 50, 1)];
     }
+
     // Four per request, and 100 every five seconds. Reading all partitions would make it 5,000.
     let reads = scrape(&node).await[READS] - before;
     assert!(reads < 1_000.0, "{reads}");

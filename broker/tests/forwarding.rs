@@ -1,4 +1,4 @@
-//! A broker that is not the active controller, and what its clients ask of the controller.
+//! Brokers forward admin requests to the active controller.
 
 use ottla_broker::node::Node;
 use ottla_wire::messages::create_partitions_request::CreatePartitionsTopic;
@@ -28,6 +28,7 @@ fn topic(name: &str, partitions: i32) -> CreateTopicsRequest {
 async fn what_the_controller_decides_may_be_asked_of_any_broker() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
+
     for version in 2..=7 {
         let made = client.call(&topic(&format!("t{version}"), 2), version).await;
         assert_eq!(made.topics[0].error_code, 0, "{:?}", made.topics[0].error_message);
@@ -51,6 +52,7 @@ async fn what_the_controller_decides_may_be_asked_of_any_broker() {
     let unknown = UnregisterBrokerRequest { broker_id: 99, ..Default::default() };
     let unregistered = client.call(&unknown, 0).await.error_code;
     assert_eq!(unregistered, ErrorCode::BrokerIdNotRegistered.code());
+
     let asked = describe_quorum_request::TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![describe_quorum_request::PartitionData::default()],
@@ -70,6 +72,7 @@ async fn a_broker_knows_what_the_controller_serves() {
     let has = |api: ApiKey| served.contains_key(&api.code());
     assert!(has(ApiKey::CreateTopics) && has(ApiKey::BrokerHeartbeat) && !has(ApiKey::Produce));
     assert_eq!(pair.controller.broker().channel.served(), None, "it decides itself");
+
     let mut offered = Vec::new();
     for node in [&pair.controller, &pair.broker] {
         let mut client = Client::connect(node.address("PLAINTEXT").unwrap()).await;
@@ -89,6 +92,7 @@ async fn what_is_the_brokers_own_stays_with_it() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
     assert_eq!(client.call(&topic("t", 1), 7).await.topics[0].error_code, 0);
+
     let change = |kind: i8, name: &str, key: &str, value: &str| AlterConfigsResource {
         resource_type: kind,
         resource_name: name.into(),
@@ -108,6 +112,7 @@ async fn what_is_the_brokers_own_stays_with_it() {
         ],
         ..Default::default()
     };
+
     let response = client.call(&request, 1).await;
     let rows: Vec<_> = response
         .responses
@@ -117,6 +122,7 @@ async fn what_is_the_brokers_own_stays_with_it() {
     let invalid = ErrorCode::InvalidRequest.code();
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     assert_eq!(rows, [(8, "2", 0), (2, "t", 0), (8, "1", invalid), (2, "t2", unknown)]);
+
     let levels =
         |node: &Node| node.broker().loggers.described().into_iter().find(|(name, _)| *name == "root");
     assert_eq!(levels(&pair.broker).unwrap().1, "DEBUG");
@@ -130,6 +136,7 @@ async fn what_is_the_brokers_own_stays_with_it() {
 async fn topics_are_made_on_use_by_any_broker() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
+
     let asked = MetadataRequestTopic { name: Some("new".into()), ..Default::default() };
     let request =
         MetadataRequest { topics: Some(vec![asked]), allow_auto_topic_creation: true, ..Default::default() };
@@ -144,9 +151,11 @@ async fn without_a_controller_the_client_learns_when_its_time_is_over() {
     let Pair { controller, broker, dir: _dir, .. } = Pair::start().await;
     let mut client = Client::connect(broker.address("PLAINTEXT").unwrap()).await;
     controller.stop().await;
+
     let request = CreateTopicsRequest { timeout_ms: 500, ..topic("t", 1) };
     let answer = tokio::time::timeout(TEST_TIMEOUT, client.call(&request, 7)).await.expect("an answer");
     assert_eq!(answer.topics[0].error_code, ErrorCode::RequestTimedOut.code());
-    // Nobody lets it go in order.
+
+    // A controlled shutdown cannot complete without a controller.
     drop(tokio::time::timeout(TEST_TIMEOUT, broker.stop()).await);
 }

@@ -1,4 +1,4 @@
-//! Groups over the wire: every version of every request, members that share, offsets that survive a restart.
+//! Classic groups over the wire: every request version, rebalances, and offsets that survive a restart.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ use ottla_wire::messages::offset_fetch_request::{
 use ottla_wire::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use ottla_wire::{ApiKey, ErrorCode, Str, Uuid};
 
-/// Asks for the coordinator until there is one that has loaded its groups.
+/// Waits until the group's coordinator exists and has loaded its state.
 pub async fn ready(client: &mut Client, group: &str) {
     let began = Instant::now();
     while began.elapsed() < TEST_TIMEOUT {
@@ -36,6 +36,7 @@ pub async fn ready(client: &mut Client, group: &str) {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
     panic!("no coordinator for {group}");
 }
 
@@ -63,7 +64,7 @@ fn join(group: &str, member_id: &str, instance_id: Option<&str>) -> JoinGroupReq
     }
 }
 
-/// Joins in one step or two, as the version wants.
+/// Joins the group, and rejoins with the assigned member ID if the version requires that.
 async fn join_fully(client: &mut Client, group: &str, version: i16) -> JoinGroupResponse {
     let first = client.call(&join(group, "", None), version).await;
     if first.error_code == ErrorCode::MemberIdRequired.code() {
@@ -135,6 +136,7 @@ pub async fn commit(
         topics: vec![entry],
         ..Default::default()
     };
+
     client.call(&request, version).await.topics[0].partitions[0].error_code
 }
 
@@ -153,12 +155,14 @@ async fn fetch(
         };
         let request =
             OffsetFetchRequest { group_id: group.into(), topics: Some(vec![wanted]), ..Default::default() };
+
         let response = client.call(&request, version).await;
         assert_eq!(response.error_code, 0);
         let partition = &response.topics[0].partitions[0];
         let found = (partition.committed_offset, partition.metadata.clone().unwrap_or_default().to_string());
         return if partition.error_code == 0 { Ok(found) } else { Err(partition.error_code) };
     }
+
     let wanted = OffsetFetchRequestTopics {
         name: if version < 10 { topic.0.into() } else { Str::default() },
         topic_id: if version < 10 { Uuid::ZERO } else { topic.1 },
@@ -168,6 +172,7 @@ async fn fetch(
     let wanted =
         OffsetFetchRequestGroup { group_id: group.into(), topics: Some(vec![wanted]), ..Default::default() };
     let request = OffsetFetchRequest { groups: vec![wanted], require_stable: true, ..Default::default() };
+
     let response = client.call(&request, version).await;
     assert_eq!(response.groups[0].error_code, 0);
     let partition = &response.groups[0].topics[0].partitions[0];
@@ -175,7 +180,7 @@ async fn fetch(
     if partition.error_code == 0 { Ok(found) } else { Err(partition.error_code) }
 }
 
-/// Error, and everything that the group has committed.
+/// Returns the error code and all committed offsets of the group.
 async fn fetch_all(client: &mut Client, group: &str, version: i16) -> (i16, Vec<(String, i32, i64)>) {
     let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
     let response = client.call(&request, version).await;
@@ -185,7 +190,7 @@ async fn fetch_all(client: &mut Client, group: &str, version: i16) -> (i16, Vec<
     (response.error_code, offsets.collect())
 }
 
-/// No delay for the first members, and sessions as short as tests.
+/// No initial rebalance delay, and short session timeouts are allowed.
 const SETTINGS: &[(&str, &str)] =
     &[("group.initial.rebalance.delay.ms", "0"), ("group.min.session.timeout.ms", "200")];
 
@@ -202,6 +207,7 @@ async fn a_member_goes_through_its_life_in_every_version() {
         ready(&mut client, &group).await;
         let sync_version = version.min(5);
         let other_version = version.min(4);
+
         let joined = join_fully(&mut client, &group, version).await;
         assert_eq!((joined.error_code, joined.generation_id), (0, 1), "version {version}");
         assert_eq!(joined.leader, joined.member_id);
@@ -213,9 +219,11 @@ async fn a_member_goes_through_its_life_in_every_version() {
         assert_eq!((synced.error_code, &*synced.assignment), (0, &b"all"[..]), "version {version}");
         let beat = client.call(&heartbeat(&group, &joined), other_version).await;
         assert_eq!(beat.error_code, 0);
+
         let leave_version = version.min(5);
         let left = client.call(&leave(&group, &joined.member_id, leave_version), leave_version).await;
         assert_eq!(left.error_code, 0);
+
         let beat = client.call(&heartbeat(&group, &joined), other_version).await;
         assert_eq!(beat.error_code, ErrorCode::UnknownMemberId.code());
         let left = client.call(&leave(&group, &joined.member_id, leave_version), leave_version).await;
@@ -231,6 +239,7 @@ async fn offsets_are_stored_and_told_in_every_version_and_survive_a_restart() {
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
     let topic = ("t", topic_id(&mut client, "t").await);
+
     for version in 2..=10_i16 {
         let group = format!("offsets-{version}");
         ready(&mut client, &group).await;
@@ -245,6 +254,7 @@ async fn offsets_are_stored_and_told_in_every_version_and_survive_a_restart() {
             );
         }
     }
+
     let node = node.restart(SETTINGS).await;
     let mut client = node.client().await;
     for version in 2..=10_i16 {
@@ -262,12 +272,14 @@ async fn offset_fetch_lists_topics_with_an_error_last() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     ready(&mut client, "g").await;
+
     let known = topic_id(&mut client, "t").await;
     let unknown = Uuid::from_bytes([7; 16]);
     let topic =
         |topic_id| OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() };
     let topics = Some(vec![topic(unknown), topic(known)]);
     let groups = vec![OffsetFetchRequestGroup { group_id: "g".into(), topics, ..Default::default() }];
+
     let response = client.call(&OffsetFetchRequest { groups, ..Default::default() }, 10).await;
     let rows = response.groups[0].topics.iter().map(|it| (it.topic_id, it.partitions[0].error_code));
     assert_eq!(Vec::from_iter(rows), [(known, 0), (unknown, ErrorCode::UnknownTopicId.code())]);
@@ -284,6 +296,7 @@ async fn a_stable_group_survives_a_restart() {
     let joined = join_fully(&mut client, "g", 9).await;
     client.call(&sync("g", &joined, 5, &[(&joined.member_id, b"mine")]), 5).await;
     assert_eq!(commit(&mut client, "g", Some(&joined), topic, 5, 9).await, 0);
+
     let node = node.restart(SETTINGS).await;
     let mut client = node.client().await;
     ready(&mut client, "g").await;
@@ -301,6 +314,7 @@ async fn two_members_share_and_one_takes_over() {
     let mut one = node.client().await;
     let mut two = node.client().await;
     ready(&mut one, "g").await;
+
     let (first, second) = tokio::join!(join_fully(&mut one, "g", 9), join_fully(&mut two, "g", 9));
     assert_eq!((first.error_code, second.error_code), (0, 0));
     assert_eq!((first.generation_id, second.generation_id), (1, 1));
@@ -328,12 +342,14 @@ async fn a_member_that_stops_its_heartbeats_is_removed() {
     let node = start(&[]).await;
     let mut client = node.client().await;
     ready(&mut client, "g").await;
+
     let mut short = join("g", "", None);
     short.session_timeout_ms = 200;
     let first = client.call(&short, 9).await;
     short.member_id = first.member_id.clone();
     let joined = client.call(&short, 9).await;
     client.call(&sync("g", &joined, 5, &[]), 5).await;
+
     for _ in 0..100 {
         tokio::time::sleep(Duration::from_millis(300)).await;
         if client.call(&heartbeat("g", &joined), 4).await.error_code == ErrorCode::UnknownMemberId.code() {
@@ -352,11 +368,13 @@ async fn a_static_member_comes_back_to_its_place() {
     let joined = client.call(&join("g", "", Some("i")), 9).await;
     assert_eq!(joined.error_code, 0);
     client.call(&sync("g", &joined, 5, &[(&joined.member_id, b"kept")]), 5).await;
+
     let back = client.call(&join("g", "", Some("i")), 9).await;
     assert_eq!((back.error_code, back.generation_id, back.skip_assignment), (0, 1, true));
     assert_ne!(back.member_id, joined.member_id);
     let synced = client.call(&sync("g", &back, 5, &[]), 5).await;
     assert_eq!((synced.error_code, &*synced.assignment), (0, &b"kept"[..]));
+
     let mut fenced = heartbeat("g", &joined);
     fenced.group_instance_id = Some("i".into());
     assert_eq!(client.call(&fenced, 4).await.error_code, ErrorCode::FencedInstanceId.code());
@@ -368,6 +386,7 @@ async fn coordinators_are_found_in_every_version_and_nonsense_is_refused() {
     let node = start(&[]).await;
     let mut client = node.client().await;
     ready(&mut client, "g").await;
+
     let port = i32::from(node.address.port());
     for version in 0..=6_i16 {
         let mut find = FindCoordinatorRequest::default();
@@ -384,6 +403,7 @@ async fn coordinators_are_found_in_every_version_and_nonsense_is_refused() {
             assert_eq!(keys, [("g", 0, port), ("other", 0, port)]);
         }
     }
+
     let share =
         FindCoordinatorRequest { key_type: 2, coordinator_keys: vec!["g:x:0".into()], ..Default::default() };
     assert_eq!(client.call(&share, 6).await.coordinators[0].error_code, ErrorCode::InvalidRequest.code());
@@ -394,6 +414,7 @@ async fn coordinators_are_found_in_every_version_and_nonsense_is_refused() {
     assert_eq!(client.call(&short, 9).await.error_code, ErrorCode::InvalidSessionTimeout.code());
     let unnamed = SyncGroupRequest { group_id: "g".into(), ..Default::default() };
     assert_eq!(client.call(&unnamed, 5).await.error_code, ErrorCode::InconsistentGroupProtocol.code());
+
     let nowhere = ("nowhere", Uuid::from_bytes([9; 16]));
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
     assert_eq!(commit(&mut client, "g", None, nowhere, 1, 9).await, unknown);
@@ -414,9 +435,11 @@ async fn offsets_of_a_deleted_topic_are_forgotten() {
     let topic = ("t", topic_id(&mut client, "t").await);
     ready(&mut client, "g").await;
     assert_eq!(commit(&mut client, "g", None, topic, 7, 9).await, 0);
+
     let delete =
         DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 10_000, ..Default::default() };
     assert_eq!(client.call(&delete, 5).await.responses[0].error_code, 0);
+
     let began = Instant::now();
     while began.elapsed() < TEST_TIMEOUT {
         if fetch_all(&mut client, "g", 7).await == (0, Vec::new()) {
@@ -452,6 +475,7 @@ async fn administrators_see_and_remove_groups_in_every_version() {
         assert_eq!((listed.error_code, ids), (0, vec!["live"]), "version {version}");
         assert_eq!(&*listed.groups[0].group_state, if version >= 4 { "Stable" } else { "" });
     }
+
     for version in ApiKey::DescribeGroups.versions() {
         let request = DescribeGroupsRequest {
             groups: vec!["live".into(), "nobody".into()],
@@ -469,6 +493,7 @@ async fn administrators_see_and_remove_groups_in_every_version() {
         let unknown = if version >= 6 { ErrorCode::GroupIdNotFound } else { ErrorCode::None };
         assert_eq!((&*nobody.group_state, nobody.error_code), ("Dead", unknown.code()), "version {version}");
     }
+
     for version in ApiKey::DeleteGroups.versions() {
         assert_eq!(commit(&mut client, "simple", None, ("t", id), 5, 9).await, 0);
         let names = vec!["live".into(), "simple".into(), "nobody".into(), "simple".into()];
@@ -477,6 +502,7 @@ async fn administrators_see_and_remove_groups_in_every_version() {
         let fates: Vec<i16> = deleted.results.iter().map(|result| result.error_code).collect();
         assert_eq!(fates, [ErrorCode::NonEmptyGroup.code(), 0, ErrorCode::GroupIdNotFound.code()]);
     }
+
     assert_eq!(commit(&mut client, "simple", None, ("t", id), 5, 9).await, 0);
     let partition = |partition_index| OffsetDeleteRequestPartition { partition_index };
     let topic = |name: &str, partitions: &[i32]| OffsetDeleteRequestTopic {
@@ -485,6 +511,7 @@ async fn administrators_see_and_remove_groups_in_every_version() {
     };
     let topics = vec![topic("t", &[0, 7]), topic("nowhere", &[0]), topic("t", &[])];
     let request = OffsetDeleteRequest { group_id: "simple".into(), topics };
+
     let forgotten = client.call(&request, 0).await;
     let fates: Vec<i16> = forgotten
         .topics

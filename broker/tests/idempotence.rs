@@ -1,4 +1,4 @@
-//! Idempotent producers: repetitions, gaps.
+//! Idempotent producers: duplicate batches and sequence gaps.
 
 use crate::common::{TestNode, batch};
 use ottla_wire::ErrorCode;
@@ -15,8 +15,10 @@ async fn a_repetition_is_acknowledged_and_not_appended() {
     for sequence in 0..3 {
         client.produce("t", 0, batch(&["x"], Some((id, 0, sequence)))).await;
     }
+
     let again = client.produce("t", 0, batch(&["x"], Some((id, 0, 1)))).await;
     assert_eq!((again.error_code, again.base_offset), (0, 1), "with its first offset");
+
     let gap = client.produce("t", 0, batch(&["x"], Some((id, 0, 9)))).await;
     assert_eq!(gap.error_code, ErrorCode::OutOfOrderSequenceNumber.code());
     assert_eq!(client.list_offset("t", 0, -1).await, 3);
@@ -27,6 +29,7 @@ async fn a_repetition_is_acknowledged_and_not_appended() {
 async fn every_producer_has_its_own_id() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
+
     let mut ids = std::collections::BTreeSet::new();
     for _ in 0..1500 {
         ids.insert(client.call(&InitProducerIdRequest::default_idempotent(), 4).await.producer_id);

@@ -1,4 +1,4 @@
-//! What clients may do where access is decided by entries.
+//! ACL authorization.
 
 use ottla_wire::messages::create_acls_request::AclCreation;
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
@@ -68,6 +68,7 @@ async fn clients_may_do_what_entries_allow() {
     let described = admin.call(&any, 3).await.resources;
     assert_eq!((described.len(), described[0].acls.len()), (1, 1));
     assert_eq!(ada.call(&any, 3).await.error_code, 31);
+
     let node = node.restart(&[&LISTENERS[..], &SETTINGS].concat()).await;
     let mut admin = node.client().await;
     let mut ada = authenticated(&node, "ada", "lovelace").await;
@@ -76,6 +77,7 @@ async fn clients_may_do_what_entries_allow() {
         0,
         "entries outlast a restart"
     );
+
     let removed = admin.call(&DeleteAclsRequest { filters: vec![ALL], ..Default::default() }, 3).await;
     assert_eq!(removed.filter_results[0].matching_acls.len(), 1);
     assert_eq!(ada.produce("orders", 0, batch(&["d"], None)).await.error_code, 29);

@@ -1,4 +1,4 @@
-//! What the log cleaner does, and when.
+//! Log cleaner properties.
 
 use std::time::Duration;
 
@@ -9,14 +9,13 @@ use ottla_wire::batch::{BatchBuilder, Record};
 use crate::common::now_ms;
 use crate::keys::topic::{HOUR, Pairs, Topic, alter, alter_topic, places, until};
 
-/// Each batch gets a segment of its own, so that all but the last can be cleaned; the cleaner looks often.
 const OFTEN: (&str, &str) = ("log.cleaner.backoff.ms", "20");
 const CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
-/// Whatever is dirty is cleaned, so that a cleaning in the middle of the test's writes is not the last.
+/// Any dirty log is cleaned, so a cleaner run in the middle of the test's writes is followed by another.
 const ALL: (&str, &str) = ("log.cleaner.min.cleanable.ratio", "0");
 
-/// Long enough for many looks.
+/// Long enough for many cleaner runs.
 const WHILE: Duration = Duration::from_millis(400);
 
 fn keyed(key: &str, value: Option<&str>, timestamp: i64) -> Bytes {
@@ -31,17 +30,19 @@ fn keyed(key: &str, value: Option<&str>, timestamp: i64) -> Bytes {
 }
 
 async fn compacted(broker: &[(&str, &str)], topic: &[(&str, &str)]) -> Topic {
+    // Each batch gets its own segment, so that all but the last can be cleaned.
     let mut configs = vec![("cleanup.policy", "compact"), ("internal.segment.bytes", "150")];
     configs.extend_from_slice(topic);
     let mut broker = broker.to_vec();
     if !broker.iter().any(|(key, _)| *key == OFTEN.0) {
         broker.push(OFTEN);
     }
+
     Topic::new(&broker, &configs).await
 }
 
 impl Topic {
-    /// So many records of one key, and one of another.
+    /// Produces `count` records with the same key, then one with a different key.
     async fn overwrite(&mut self, count: usize, timestamp: i64) {
         self.produce_all((0..count).map(|i| keyed("k", Some(&format!("{i:0>50}")), timestamp))).await;
         self.produce_all([keyed("last", Some(&"x".repeat(50)), timestamp)]).await;
@@ -65,8 +66,8 @@ impl Topic {
     }
 }
 
-/// With the key set somewhere ten records of a key are cleaned; where it is not they stay; or the other way
-/// round.
+/// Writes ten records with the same key for each case. A case consists of the broker config, the topic
+/// config, and whether the records should be compacted.
 async fn cleaned_if(
     cases: impl IntoIterator<Item = (Pairs<'_>, Pairs<'_>, bool)>,
     more: &[(&str, &str)],
@@ -76,6 +77,7 @@ async fn cleaned_if(
         broker.extend_from_slice(more);
         let mut topic = compacted(&broker, &topic).await;
         topic.overwrite(10, timestamp).await;
+
         if cleaned {
             topic.until_cleaned(10).await;
             assert!(topic.contains(&format!("{:0>50}", 9)) && !topic.contains(&format!("{:0>50}", 8)));
@@ -105,6 +107,7 @@ async fn a_cleaner_rests_as_long_as_configured() {
     tokio::time::sleep(WHILE).await;
     topic.overwrite(10, now_ms()).await;
     topic.stays_uncleaned().await;
+
     alter(&mut topic.client, "", OFTEN.0, Some(OFTEN.1)).await.unwrap();
     topic.until_cleaned(10).await;
     topic.node.stop().await;
@@ -115,6 +118,7 @@ async fn logs_are_cleaned_when_they_are_as_dirty_as_configured() {
     for (broker, topic, set) in places("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio", "1") {
         let mut topic = compacted(&broker, &topic).await;
         topic.overwrite(10, now_ms()).await;
+
         if set {
             topic.stays_uncleaned().await;
         } else {
@@ -147,10 +151,12 @@ async fn tombstones_stay_as_long_as_configured() {
         topic
             .produce_all([keyed("gone-key", Some("value"), now_ms()), keyed("gone-key", None, now_ms())])
             .await;
+
         for round in 1..4 {
             topic.overwrite(3, now_ms()).await;
             topic.until_cleaned(1 + round * 4).await;
         }
+
         if set {
             until("the tombstone goes", || !topic.contains("gone-key")).await;
         } else {
@@ -162,12 +168,14 @@ async fn tombstones_stay_as_long_as_configured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_map_is_as_large_as_configured() {
-    // Ten slots, of which nine are used: the log is cleaned in rounds of nine keys while most of it is dirty.
+    // The map has ten slots and fills nine, so each run cleans nine keys, as long as most of the log is
+    // dirty.
     for (broker, whole) in [(vec![("log.cleaner.dedupe.buffer.size", "240")], false), (vec![], true)] {
         let mut topic = compacted(&broker, &[]).await;
         let written: Vec<_> =
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
         topic.produce_all(written).await;
+
         let ends = |topic: &Topic| (18..=39).filter(|end| topic.checkpointed(CHECKPOINT, *end)).max();
         until("half is clean", || ends(&topic).is_some()).await;
         tokio::time::sleep(WHILE).await;
@@ -184,6 +192,7 @@ async fn a_map_is_as_full_as_configured() {
         let written: Vec<_> =
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
         topic.produce_all(written).await;
+
         let fill = |topic: &Topic| {
             let metrics = topic.node.node.broker().cleaner.metrics();
             metrics.iter().find(|(name, ..)| name.contains("max_buffer_utilization")).unwrap().2
@@ -197,12 +206,13 @@ async fn a_map_is_as_full_as_configured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cleaning_is_as_fast_as_configured() {
-    // Some KB are read and written, of which there is a second's worth to begin with.
+    // Cleaning reads and writes a few KB, and the throttle allows an initial burst of one second's quota.
     let broker = [("log.cleaner.io.max.bytes.per.second", "100"), ALL];
     let mut topic = compacted(&broker, &[]).await;
     topic.overwrite(10, now_ms()).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert!(!topic.checkpointed(CHECKPOINT, 10), "cleaned");
+
     alter(&mut topic.client, "", "log.cleaner.io.max.bytes.per.second", Some("1000000")).await.unwrap();
     topic.until_cleaned(10).await;
     topic.node.stop().await;
@@ -213,10 +223,12 @@ async fn there_are_as_many_cleaners_as_configured() {
     let mut topic = compacted(&[("log.cleaner.threads", "2"), ALL], &[]).await;
     let threads = |topic: &Topic| topic.node.node.broker().cleaner.thread_count();
     assert_eq!(threads(&topic), 2);
+
     for wanted in [3, 1] {
         alter(&mut topic.client, "", "log.cleaner.threads", Some(&wanted.to_string())).await.unwrap();
         until(&format!("{wanted} threads"), || threads(&topic) == wanted).await;
     }
+
     topic.overwrite(10, now_ms()).await;
     topic.until_cleaned(10).await;
     topic.node.stop().await;
@@ -236,17 +248,20 @@ async fn a_damaged_log_is_left_alone_and_the_others_are_cleaned() {
         let code = topic.client.produce("bad", 0, batch).await.error_code;
         assert_eq!(ErrorCode::try_from(code).unwrap(), ErrorCode::None);
     }
+
     let path = topic.data().join("bad-0").join("00000000000000000001.log");
     let mut raw = std::fs::read(&path).unwrap();
     let last = raw.len() - 3;
     raw[last] ^= 1;
     std::fs::write(&path, raw).unwrap();
+
     alter_topic(&mut topic.client, "bad", "min.cleanable.dirty.ratio", Some("0")).await.unwrap();
     let cleaner = topic.node.node.broker().cleaner.clone();
     until("one is uncleanable", || {
         cleaner.uncleanable().iter().any(|bad| bad.partitions == 1 && bad.bytes > 0)
     })
     .await;
+
     topic.overwrite(10, now_ms()).await;
     topic.until_cleaned(10).await;
     assert!(!topic.node.node.broker().partitions.directories()[0].is_offline());

@@ -1,4 +1,4 @@
-//! A node that is closed and opened while it runs, by its security file.
+//! Enabling and disabling TLS, authentication and ACLs at runtime through the security config file.
 
 use ottla_client::admin::{AccessReport, Lack, fingerprint};
 use ottla_wire::messages::{ApiVersionsRequest, CreateAclsRequest, MetadataRequest};
@@ -17,7 +17,7 @@ fn file(text: &str) -> NamedTempFile {
     file
 }
 
-/// Changes the file, and has the node read it now.
+/// Rewrites the file and makes the node reload it immediately.
 fn set(node: &TestNode, file: &NamedTempFile, text: &str) -> AccessReport {
     std::fs::write(file, text).unwrap();
     node.node.broker().access.reload();
@@ -45,6 +45,7 @@ async fn a_listener_closes_and_opens_while_the_node_runs() {
             is_served(&keys, &node, ada).await,
         ]
     };
+
     let mut old = plain().await;
     assert_eq!(served().await, [true, false, false]);
 
@@ -86,6 +87,7 @@ async fn clients_may_go_without_sasl_as_long_as_the_file_says() {
     let longer_than_a_login = batch(&[&"x".repeat(600_000)], None);
     assert_eq!(anonymous.produce("orders", 0, longer_than_a_login).await.error_code, 0);
     assert_eq!(node.node.broker().access.report().open_clients.len(), 1);
+
     sasl::choose(&mut begun, "PLAIN").await;
     assert!(!is_answered(&mut begun).await, "who begins is held to the outcome");
 
@@ -105,6 +107,7 @@ async fn a_trial_allows_and_notes_what_it_would_refuse() {
     let node = sasl::node(&[PLAIN, (PATH, file.path().to_str().unwrap())]).await;
     let creations = vec![may("User:ada", 5, "orders")];
     node.client().await.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await;
+
     let mut ada = authenticated(&node, "ada", "lovelace").await;
     ada.create_topic("orders", 1, &[]).await;
     let mut produced = async || ada.produce("orders", 0, batch(&["a"], None)).await.error_code;
@@ -115,6 +118,7 @@ async fn a_trial_allows_and_notes_what_it_would_refuse() {
         denials.iter().map(|it| [&it.what.principal, &it.what.operation, &it.what.resource]).collect();
     assert_eq!(denials, [["User:ada", "Write", "orders"]], "no right on the cluster is missed");
     assert_eq!(produced().await, 29);
+
     set(&node, &file, &format!("{enforced};User:ada"));
     assert_eq!(produced().await, 0);
     node.stop().await;

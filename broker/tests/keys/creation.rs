@@ -1,4 +1,4 @@
-//! Topics that are made and deleted.
+//! Properties for topic creation and deletion.
 
 use std::time::Duration;
 
@@ -18,13 +18,14 @@ async fn partitions(client: &mut Client, name: &str) -> Result<usize, ErrorCode>
     let topic = MetadataRequestTopic { name: Some(Str::from(name)), ..Default::default() };
     let request =
         MetadataRequest { topics: Some(vec![topic]), allow_auto_topic_creation: true, ..Default::default() };
+
     let began = std::time::Instant::now();
     loop {
         let found = client.call(&request, 8).await.topics.remove(0);
         match ErrorCode::try_from(found.error_code).unwrap() {
             ErrorCode::None => return Ok(found.partitions.len()),
             ErrorCode::LeaderNotAvailable => {}
-            // A topic that is being made may not be there at once.
+            // A topic that is being created may not be visible immediately.
             ErrorCode::UnknownTopicOrPartition if began.elapsed() < Duration::from_secs(1) => {}
             error => return Err(error),
         }
@@ -82,6 +83,7 @@ async fn create_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCod
         ..Default::default()
     };
     let topics = topics.iter().map(topic).collect();
+
     let created =
         client.call(&CreateTopicsRequest { topics, timeout_ms: 5000, ..Default::default() }, 7).await;
     created.topics.iter().map(|it| it.error_code.try_into().unwrap()).collect()
@@ -95,6 +97,7 @@ async fn grow_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCode>
         ..Default::default()
     };
     let topics = topics.iter().map(topic).collect();
+
     let grown =
         client.call(&CreatePartitionsRequest { topics, timeout_ms: 5000, ..Default::default() }, 3).await;
     grown.results.iter().map(|it| it.error_code.try_into().unwrap()).collect()
@@ -106,6 +109,7 @@ async fn topics_with_a_prefix_stay_within_its_partition_limit() {
     const KEY: &str = "ottla.partition.limits";
     let node = TestNode::start_with(&[(KEY, "shop.:5")]).await;
     let client = &mut node.client().await;
+
     let topics = [("shop.a", 3), ("shop.b", 3), ("shop.c", 1), ("shop", 9), ("shops", 9)];
     assert_eq!(create_all(client, &topics).await, [Accepted, Rejected, Accepted, Accepted, Accepted]);
     assert_eq!(grow_all(client, &[("shop.a", 4), ("shop.c", 2)]).await, [Accepted, Rejected]);
@@ -114,8 +118,10 @@ async fn topics_with_a_prefix_stay_within_its_partition_limit() {
     for invalid in ["shop.", "shop.:-1", ":5", "shop.*:5"] {
         assert!(alter(client, "", KEY, Some(invalid)).await.unwrap_err().contains("prefix:partitions"));
     }
+
     alter(client, "", KEY, Some("shop.:7, shop.c:1")).await.unwrap();
     assert_eq!(grow_all(client, &[("shop.c", 2), ("shop.a", 6)]).await, [Rejected, Accepted]);
+
     alter(client, "", KEY, Some("shop.:0")).await.unwrap();
     assert_eq!(partitions(client, "shop.a").await, Ok(6), "a lower limit removes nothing");
     node.stop().await;

@@ -1,5 +1,5 @@
-//! Keys of brokers that change while the node runs. Those that are the defaults of topics are changed by
-//! [`crate::keys::topic::places`], too.
+//! Dynamic broker properties. Those that are topic defaults are also covered by the test cases of the `topic`
+//! module.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::keys::topic::{Topic, alter, record, until};
 async fn served(node: &TestNode) -> Option<Client> {
     let mut client = node.client().await;
     let tried = tokio::spawn(async move { is_served(&mut client, SHORT).await.then_some(client) });
-    // A connection that is closed at once is an error of the client.
+    // The client panics if the broker closes the connection immediately.
     tried.await.unwrap_or(None)
 }
 
@@ -24,6 +24,7 @@ async fn limits_of_connections_change_at_once() {
     let node = TestNode::start().await;
     let mut first = node.client().await;
     assert!(is_served(&mut first, TEST_TIMEOUT).await);
+
     for (broker, key, value) in [
         ("", "max.connections", "1"),
         ("1", PER_IP, "1"),
@@ -32,8 +33,10 @@ async fn limits_of_connections_change_at_once() {
     ] {
         assert!(is_served(&mut node.client().await, TEST_TIMEOUT).await, "without a limit");
         budgets::until(&node, budgets::OPEN, |open| open == 1).await;
+
         alter(&mut first, broker, key, Some(value)).await.unwrap();
         assert!(served(&node).await.is_none(), "{key}");
+
         alter(&mut first, broker, key, None).await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -47,9 +50,11 @@ async fn a_lower_limit_closes_connections_and_outlives_a_restart() {
     assert!(is_served(&mut first, TEST_TIMEOUT).await);
     let mut second = node.client().await;
     assert!(is_served(&mut second, TEST_TIMEOUT).await);
+
     alter(&mut second, "1", "max.connections", Some("1")).await.unwrap();
     assert!(first.is_closed().await, "the least recently used");
     assert!(is_served(&mut second, TEST_TIMEOUT).await);
+
     drop(second);
     let node = node.restart(&[]).await;
     let mut first = node.client().await;
@@ -58,7 +63,7 @@ async fn a_lower_limit_closes_connections_and_outlives_a_restart() {
     node.stop().await;
 }
 
-/// One broker's own key is stronger than that of all brokers, and both than what it was started with.
+/// A per-broker value overrides the cluster-wide default, and both override the static config.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_nearest_default_of_a_topic_counts() {
     const KEY: &str = "message.max.bytes";
@@ -78,6 +83,7 @@ async fn the_nearest_default_of_a_topic_counts() {
         );
         assert_eq!(topic.produce(record(now_ms(), largest + 1)).await, ErrorCode::MessageTooLarge);
     }
+
     let node = topic.node.restart(&[]).await;
     node.stop().await;
 }
@@ -90,6 +96,7 @@ async fn producers_are_forgotten_as_was_changed() {
     ];
     let mut topic = Topic::new(&broker, &[]).await;
     alter(&mut topic.client, "", "producer.id.expiration.ms", Some("50")).await.unwrap();
+
     topic.produce_all([batch(&["x"], Some((1, 0, 0)))]).await;
     until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
     let gap = topic.produce(batch(&["x"], Some((1, 0, 7)))).await;
@@ -142,7 +149,8 @@ async fn what_cannot_change_while_the_node_runs_is_refused_by_name() {
         let error = alter(&mut client, broker, key, Some(value)).await.unwrap_err();
         assert!(error.contains(expected), "{key}: {error}");
     }
-    // Known and without effect: taken, as from a file, and warned about.
+
+    // A known property that has no effect is accepted with a warning, as in the config file.
     alter(&mut client, "", "background.threads", Some("3")).await.unwrap();
     node.stop().await;
 }

@@ -1,4 +1,4 @@
-//! Fetches and descriptions.
+//! Limits of Fetch and DescribeTopicPartitions.
 
 use ottla_wire::Str;
 use ottla_wire::messages::describe_topic_partitions_request::TopicRequest;
@@ -15,6 +15,7 @@ async fn a_fetch_gets_at_most_the_configured_bytes() {
         for _ in 0..3 {
             client.produce("t", 0, batch(&["x".repeat(900).as_str()], None)).await;
         }
+
         assert_eq!(values(&client.fetch("t", 0, 0).await).len(), batches);
         node.stop().await;
     }
@@ -28,6 +29,7 @@ async fn there_are_as_many_fetch_sessions_as_configured() {
         let node = TestNode::start_with(settings).await;
         let mut client = node.client().await;
         client.create_topic("t", 1, &[]).await;
+
         let mut request = fetch_request("t", 0, 0);
         (request.session_epoch, request.max_wait_ms) = (0, 0);
         let answer = client.call::<FetchRequest>(&request, 12).await;
@@ -42,6 +44,7 @@ async fn topics_are_described_in_pages_of_the_configured_size() {
         let node = TestNode::start_with(settings).await;
         let mut client = node.client().await;
         client.create_topic("t", 3, &[]).await;
+
         let request = DescribeTopicPartitionsRequest {
             topics: vec![TopicRequest { name: Str::from("t"), ..Default::default() }],
             response_partition_limit: 2000,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::common::now_ms;
 use crate::keys::topic::{HOUR, Pairs, SOON, Topic, first_tasks, places, record, until};
 
-/// The recovery point is the end of what was flushed.
+/// Observes flushes through the recovery point, which is the end of the flushed data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_is_flushed_as_often_as_configured() {
     let checkpoints = [
@@ -15,17 +15,19 @@ async fn a_log_is_flushed_as_often_as_configured() {
     ];
     let mut cases = places("log.flush.interval.messages", "flush.messages", "1").to_vec();
     let scheduler = ("log.flush.scheduler.interval.ms", "20");
-    // Where it is not set, it is the scheduler's.
+    // If unset, the flush interval defaults to the scheduler interval.
     for (mut broker, topic, set) in places("log.flush.interval.ms", "flush.ms", "3600000") {
         broker.push(scheduler);
         cases.push((broker, topic, !set));
     }
     cases.push((vec![scheduler], vec![], true));
     cases.push((vec![("ottla.log.flush.bytes", "1")], vec![], true));
+
     for (mut broker, topic, set) in cases {
         broker.extend(checkpoints);
         let mut topic = Topic::new(&broker, &topic).await;
         topic.produce_all([record(now_ms(), 1)]).await;
+
         let flushed = || topic.checkpointed("recovery-point-offset-checkpoint", 1);
         if set {
             until("flushed", flushed).await;
@@ -56,10 +58,12 @@ async fn checkpoints_are_written_as_often_as_configured() {
             if !often {
                 broker.push((key, "3600000"));
             }
+
             let mut topic = Topic::new(&broker, &[]).await;
             first_tasks().await;
             topic.produce_all([record(now_ms() - HOUR, 1)]).await;
             topic.until_earliest(1).await;
+
             let other = match file {
                 "replication-offset-checkpoint" => "recovery-point-offset-checkpoint",
                 _ => "replication-offset-checkpoint",

@@ -1,4 +1,4 @@
-//! Groups and their offsets.
+//! Group coordinator properties.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::common::{Client, TEST_TIMEOUT, TestNode};
 
-/// Joins in two steps; tries again while the coordinator is not there.
+/// Joins the group, and retries until the coordinator is available.
 async fn join(client: &mut Client, group: &str, session_timeout_ms: i32) -> JoinGroupResponse {
     let protocol = JoinGroupRequestProtocol { name: "range".into(), ..Default::default() };
     let mut request = JoinGroupRequest {
@@ -24,6 +24,7 @@ async fn join(client: &mut Client, group: &str, session_timeout_ms: i32) -> Join
         protocols: vec![protocol],
         ..Default::default()
     };
+
     let began = Instant::now();
     while began.elapsed() < TEST_TIMEOUT {
         let answer = client.call(&request, 7).await;
@@ -37,6 +38,7 @@ async fn join(client: &mut Client, group: &str, session_timeout_ms: i32) -> Join
             _ => return answer,
         }
     }
+
     panic!("no coordinator");
 }
 
@@ -63,8 +65,9 @@ async fn an_empty_group_waits_for_members_as_long_as_configured() {
     for (delay, at_least, at_most) in [("0", 0, 1_400), ("1500", 1_400, 20_000)] {
         let node = TestNode::start_with(&[("group.initial.rebalance.delay.ms", delay)]).await;
         let mut client = node.client().await;
-        // A refused join: now the coordinator is there.
+        // This join is rejected. It only waits for the coordinator.
         join(&mut client, "g", 1).await;
+
         let began = Instant::now();
         assert_eq!(join(&mut client, "g", 10_000).await.error_code, 0);
         let took = began.elapsed().as_millis();
@@ -79,6 +82,7 @@ async fn a_group_has_at_most_the_configured_members() {
         let node = TestNode::start_with(&[settings, &[AT_ONCE]].concat()).await;
         let mut first = node.client().await;
         let joined = join(&mut first, "g", 10_000).await;
+
         let mut second = node.client().await;
         let keep = node;
         let second = tokio::spawn(async move { join(&mut second, "g", 10_000).await.error_code });
@@ -92,7 +96,7 @@ async fn a_group_has_at_most_the_configured_members() {
     }
 }
 
-/// Returns when the group has begun to take in another member.
+/// Waits until a heartbeat reports a rebalance.
 async fn until_rebalance(client: &mut Client, joined: &JoinGroupResponse) {
     let request = HeartbeatRequest {
         group_id: "g".into(),
@@ -100,6 +104,7 @@ async fn until_rebalance(client: &mut Client, joined: &JoinGroupResponse) {
         member_id: joined.member_id.clone(),
         ..Default::default()
     };
+
     let began = Instant::now();
     while client.call(&request, 4).await.error_code != ErrorCode::RebalanceInProgress.code() {
         assert!(began.elapsed() < TEST_TIMEOUT, "no rebalance");
@@ -118,6 +123,7 @@ async fn the_metadata_of_an_offset_is_at_most_as_long_as_configured() {
         client.create_topic("t", 1, &[]).await;
         let joined = join(&mut client, "g", 1).await;
         assert_eq!(joined.error_code, ErrorCode::InvalidSessionTimeout.code(), "the coordinator is there");
+
         let partition =
             OffsetCommitRequestPartition { committed_metadata: Some("note".into()), ..Default::default() };
         let topic =
@@ -128,13 +134,14 @@ async fn the_metadata_of_an_offset_is_at_most_as_long_as_configured() {
             topics: vec![topic],
             ..Default::default()
         };
+
         let answer = client.call(&request, 8).await;
         assert_eq!(answer.topics[0].partitions[0].error_code, expected.code(), "{settings:?}");
         node.stop().await;
     }
 }
 
-/// Partitions of the offsets topic, replicas of its first one, and whether it could be made at all.
+/// The partition count and replication factor of the offsets topic, or `None` if it could not be created.
 async fn offsets_topic(settings: &[(&str, &str)]) -> Option<(usize, usize)> {
     let node = TestNode::start_with(settings).await;
     let mut client = node.client().await;
@@ -144,6 +151,7 @@ async fn offsets_topic(settings: &[(&str, &str)]) -> Option<(usize, usize)> {
         ..Default::default()
     };
     let metadata = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
+
     let mut made = None;
     for _ in 0..20 {
         client.call(&find, 0).await;
@@ -154,6 +162,7 @@ async fn offsets_topic(settings: &[(&str, &str)]) -> Option<(usize, usize)> {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     node.stop().await;
     made
 }
@@ -183,6 +192,7 @@ async fn a_group_above_the_batch_limit_fits_if_it_is_compressed() {
         let node = TestNode::start_with(&[AT_ONCE, ("offsets.topic.compression.codec", codec)]).await;
         let mut client = node.client().await;
         let JoinGroupResponse { member_id, generation_id, .. } = join(&mut client, "g", 10_000).await;
+
         let assignment = vec![7; 1_300_000].into();
         let assignments = vec![SyncGroupRequestAssignment {
             member_id: member_id.clone(),

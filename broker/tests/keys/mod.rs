@@ -1,5 +1,5 @@
-//! Configuration keys over the wire: each changes what a node does. `in_use.tsv` of `crates/config` names the
-//! test of each key.
+//! Checks over the wire that each config property takes effect. `in_use.tsv` in `crates/config` lists the
+//! test for each property.
 
 mod access;
 mod cleaning;

@@ -1,4 +1,4 @@
-//! Connections and requests.
+//! Connection, socket and request size properties.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub async fn is_served(client: &mut Client, patience: Duration) -> bool {
     tokio::time::timeout(patience, asked).await.is_ok()
 }
 
-/// Long enough to tell a connection that is not served from one that is.
+/// After this long without a response, a connection counts as not served.
 pub const SHORT: Duration = Duration::from_millis(300);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -40,6 +40,7 @@ async fn an_idle_connection_is_closed_when_configured() {
     let node = TestNode::start_with(&[("connections.max.idle.ms", "100")]).await;
     assert!(node.client().await.is_closed().await);
     node.stop().await;
+
     let node = TestNode::start().await;
     let mut client = node.client().await;
     assert!(tokio::time::timeout(SHORT, client.is_closed()).await.is_err());
@@ -59,6 +60,7 @@ async fn there_are_at_most_as_many_connections_as_configured() {
         let node = TestNode::start_with(settings).await;
         let mut first = node.client().await;
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
+
         let mut second = node.client().await;
         let tried = tokio::spawn(async move { is_served(&mut second, SHORT).await });
         assert_eq!(tried.await.unwrap_or(false), second_is_served, "{settings:?}");
@@ -66,7 +68,7 @@ async fn there_are_at_most_as_many_connections_as_configured() {
     }
 }
 
-/// A request that is half there holds its share of the memory, so that the next one waits.
+/// A partially received request keeps its memory reservation, so the next request has to wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_share_the_configured_memory() {
     const SIZE: &str = "1000000";
@@ -75,10 +77,12 @@ async fn requests_share_the_configured_memory() {
         let node = TestNode::start_with(settings).await;
         let mut second = node.client().await;
         second.create_topic("t", 1, &[]).await;
+
         let mut first = node.client().await;
         first.socket.write_all(&1_000_000_i32.to_be_bytes()).await.unwrap();
         first.socket.write_all(&[0; 50_000]).await.unwrap();
         budgets::until(&node, budgets::USED, |used| used > 0).await;
+
         let request = produce_request("t", 0, batch(&["x".repeat(100_000).as_str()], None), -1);
         second.send(&request, 9).await;
         let answer = tokio::time::timeout(
@@ -87,6 +91,7 @@ async fn requests_share_the_configured_memory() {
         )
         .await;
         assert_eq!(answer.is_ok(), served, "{settings:?}");
+
         drop(first);
         if !served {
             let answer = tokio::time::timeout(TEST_TIMEOUT, second.receive::<ProduceRequest>(9)).await;
@@ -116,6 +121,7 @@ async fn connections_among_brokers_are_served_beyond_the_configured_number() {
         let node = TestNode::start_with(&[&listeners, settings].concat()).await;
         let mut first = node.client().await;
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
+
         let mut second = Client::connect(node.node.address("SSL").unwrap()).await;
         let patience = if served { TEST_TIMEOUT } else { SHORT };
         assert_eq!(is_served(&mut second, patience).await, served, "{settings:?}");
@@ -134,6 +140,7 @@ async fn limits_of_connections_are_for_hosts_that_exist() {
     assert!(is_served(&mut first, TEST_TIMEOUT).await);
     assert!(node.client().await.is_closed().await);
     node.stop().await;
+
     let dir = tempfile::tempdir().unwrap();
     let dirs = dir.path().join("data").display().to_string();
     let config = Config::from_overrides(&[("log.dirs", &dirs), (KEY, "nowhere.invalid:3")]).unwrap();
@@ -141,13 +148,15 @@ async fn limits_of_connections_are_for_hosts_that_exist() {
     assert!(error.starts_with("max.connections.per.ip.overrides: nowhere.invalid:3: "), "{error}");
 }
 
-/// With one connection served, others stay in the backlog; above it the system lets nobody in.
+/// With `max.connections=1`, further connections stay in the listen backlog. Once that is full, the kernel
+/// accepts no more.
 #[tokio::test(flavor = "multi_thread")]
 async fn as_many_connections_wait_to_be_accepted_as_configured() {
     for (settings, all_are_in) in [(&[][..], true), (&[("socket.listen.backlog.size", "1")], false)] {
         let node = TestNode::start_with(&[settings, &[("max.connections", "1")]].concat()).await;
         let mut first = node.client().await;
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
+
         let mut waiting = Vec::new();
         for _ in 0..8 {
             waiting.extend(tokio::time::timeout(SHORT, TcpStream::connect(node.address)).await);
@@ -158,7 +167,7 @@ async fn as_many_connections_wait_to_be_accepted_as_configured() {
     }
 }
 
-/// A client whose own buffers are as small as can be.
+/// A client socket with the smallest possible buffers.
 fn small_socket(node: &TestNode) -> std::net::TcpStream {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_recv_buffer_size(1).unwrap();
@@ -168,7 +177,7 @@ fn small_socket(node: &TestNode) -> std::net::TcpStream {
     socket.into()
 }
 
-/// What the system takes for a connection that the broker does not read.
+/// Measures how many bytes the kernel buffers for a connection that the broker does not read.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_receive_buffer_is_as_large_as_configured() {
     let taken = async |size: &str| {
@@ -176,6 +185,7 @@ async fn the_receive_buffer_is_as_large_as_configured() {
             TestNode::start_with(&[("socket.receive.buffer.bytes", size), ("max.connections", "1")]).await;
         let mut first = node.client().await;
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
+
         let mut second = TcpStream::from_std(small_socket(&node)).unwrap();
         let mut taken = 0;
         while let Ok(written) = tokio::time::timeout(SHORT, second.write(&[0; 1024])).await {
@@ -184,12 +194,13 @@ async fn the_receive_buffer_is_as_large_as_configured() {
         node.stop().await;
         taken
     };
+
     let small = taken("4096").await;
     let large = taken("200000").await;
     assert!(small < 50_000 && large > 100_000, "{small} {large}");
 }
 
-/// A write that stands still ends the connection; what fits the send buffer does not stand still.
+/// The broker closes a connection whose write stalls. A response that fits in the send buffer does not stall.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_send_buffer_is_as_large_as_configured() {
     let sent = async |size: &str| {
@@ -199,16 +210,19 @@ async fn the_send_buffer_is_as_large_as_configured() {
         let mut client = node.client().await;
         client.create_topic("t", 1, &[]).await;
         client.produce("t", 0, batch(&["x".repeat(100_000).as_str()], None)).await;
+
         let mut slow = node.client().await;
         slow.socket = TcpStream::from_std(small_socket(&node)).unwrap();
         slow.send(&fetch_request("t", 0, 0), 12).await;
         tokio::time::sleep(Duration::from_millis(1500)).await;
+
         let mut all = Vec::new();
-        // A reset is an end, too.
+        // The connection may also end with a reset.
         let _ = tokio::time::timeout(TEST_TIMEOUT, slow.socket.read_to_end(&mut all)).await.unwrap();
         node.stop().await;
         all.len()
     };
+
     let small = sent("4096").await;
     let large = sent("200000").await;
     assert!(small < 100_000 && large > 100_000, "{small} {large}");

@@ -23,16 +23,16 @@ fn topic() -> Str {
 
 /// The group APIs are tested separately.
 #[tokio::test(flavor = "multi_thread")]
-async fn data_and_metadata() {
+async fn data_and_metadata_apis_respond_in_every_version() {
     let node = TestNode::start_with(&[("auto.create.topics.enable", "false")]).await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
     client.produce("t", 0, batch(&["x"], None)).await;
 
     for name in ["t", "nowhere"] {
-        let one = MetadataRequestTopic { name: Some(Str::from(name)), ..Default::default() };
+        let requested = MetadataRequestTopic { name: Some(Str::from(name)), ..Default::default() };
         let build = |version: i16| MetadataRequest {
-            topics: Some(vec![one.clone()]),
+            topics: Some(vec![requested.clone()]),
             include_topic_authorized_operations: version >= 8,
             include_cluster_authorized_operations: (8..=10).contains(&version),
             allow_auto_topic_creation: true,
@@ -80,7 +80,7 @@ async fn data_and_metadata() {
 
 /// Older response versions have no field for the current leader.
 #[tokio::test(flavor = "multi_thread")]
-async fn of_a_partition_that_another_broker_leads() {
+async fn producing_to_a_follower_returns_the_current_leader() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
     client.create_on("t", &[1, 2]).await;
@@ -88,15 +88,15 @@ async fn of_a_partition_that_another_broker_leads() {
 
     for version in ApiKey::Produce.versions().filter(|version| *version < 13) {
         let response = client.call(&produce_request("t", 0, batch(&["x"], None), -1), version).await;
-        let refused = crate::common::only_partition(response);
+        let partition = crate::common::only_partition(response);
         let leader = if version < 10 { -1 } else { 1 };
-        assert_eq!((refused.error_code, refused.current_leader.leader_id), (6, leader), "{version}");
+        assert_eq!((partition.error_code, partition.current_leader.leader_id), (6, leader), "{version}");
     }
     pair.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn administration() {
+async fn admin_apis_respond_in_every_version() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;

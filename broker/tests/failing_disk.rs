@@ -44,16 +44,16 @@ impl Scene {
     /// The two partitions of `t`: one in `d0`, one in `d1`.
     fn partitions(&self) -> (i32, i32) {
         let in_d1 = |index: &i32| self.dir.path().join(format!("d1/t-{index}")).exists();
-        let second = (0..2).find(in_d1).expect("the emptiest directory takes the next");
+        let second = (0..2).find(in_d1).expect("a new partition goes to the emptiest directory");
         (1 - second, second)
     }
 }
 
 /// Waits until the metadata image satisfies `condition`.
-async fn until(node: &Node, what: &str, holds: impl Fn(&MetadataImage) -> bool) {
+async fn until(node: &Node, description: &str, condition: impl Fn(&MetadataImage) -> bool) {
     let mut changes = node.broker().controller.image_changes();
-    let seen = changes.wait_for(|image| holds(image));
-    tokio::time::timeout(TEST_TIMEOUT, seen).await.expect(what).unwrap();
+    let seen = changes.wait_for(|image| condition(image));
+    tokio::time::timeout(TEST_TIMEOUT, seen).await.expect(description).unwrap();
 }
 
 async fn error_of(client: &mut Client, partition: i32) -> (i16, i16) {
@@ -62,32 +62,33 @@ async fn error_of(client: &mut Client, partition: i32) -> (i16, i16) {
 }
 
 async fn directory_errors(client: &mut Client) -> Vec<(String, i16)> {
-    let answer = client.call(&DescribeLogDirsRequest::default(), 4).await;
+    let response = client.call(&DescribeLogDirsRequest::default(), 4).await;
     let name = |path: &str| path.rsplit('/').next().unwrap().to_owned();
-    let mut errors: Vec<_> = answer.results.iter().map(|it| (name(&it.log_dir), it.error_code)).collect();
+    let mut errors: Vec<_> =
+        response.results.iter().map(|result| (name(&result.log_dir), result.error_code)).collect();
     errors.sort();
     errors
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_fails_is_out_and_the_others_go_on() {
-    let scene = Scene::new();
-    let (node, mut client) = scene.start().await.unwrap();
+async fn a_failed_directory_goes_offline_and_the_others_keep_working() {
+    let fixture = Scene::new();
+    let (node, mut client) = fixture.start().await.unwrap();
     client.create_topic("t", 2, &[]).await;
-    let (good, bad) = scene.partitions();
+    let (good, bad) = fixture.partitions();
     for partition in [good, bad] {
         assert_eq!(client.produce("t", partition, batch(&["first"], None)).await.error_code, 0);
     }
-    until(&node, "the controller knows where both are", |image| {
-        let places = [good, bad].map(|index| image.partition("t", index).unwrap().directory_of(1).unwrap());
+    until(&node, "both replicas are assigned to directories", |image| {
+        let dir_ids = [good, bad].map(|index| image.partition("t", index).unwrap().directory_of(1).unwrap());
         let registered = &image.broker(1).unwrap().log_dirs;
-        places[0] != places[1] && places.iter().all(|place| registered.contains(place))
+        dir_ids[0] != dir_ids[1] && dir_ids.iter().all(|id| registered.contains(id))
     })
     .await;
 
-    scene.break_disk("d1");
+    fixture.break_disk("d1");
     assert_eq!(client.produce("t", bad, batch(&["lost"], None)).await.error_code, STORAGE_ERROR);
-    until(&node, "nobody leads what lies there", |image| {
+    until(&node, "the offline partition has no leader", |image| {
         let leader = |index| image.partition("t", index).unwrap().leader;
         (leader(good), leader(bad), image.broker(1).unwrap().log_dirs.len()) == (1, -1, 1)
     })
@@ -101,29 +102,29 @@ async fn a_directory_that_fails_is_out_and_the_others_go_on() {
         assert_eq!(client.produce("new", partition, batch(&["x"], None)).await.error_code, 0);
     }
 
-    scene.disk.set_broken(None);
-    assert_eq!(error_of(&mut client, bad).await.0, STORAGE_ERROR, "until the next start");
+    fixture.disk.set_broken(None);
+    assert_eq!(error_of(&mut client, bad).await.0, STORAGE_ERROR, "offline until a restart");
     node.stop().await;
 
-    let (node, mut client) = scene.start().await.unwrap();
+    let (node, mut client) = fixture.start().await.unwrap();
     assert_eq!(client.read_all("t", bad).await, [(0, "first".to_owned())]);
     assert_eq!(client.produce("t", bad, batch(&["again"], None)).await.error_code, 0);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_that_cannot_be_read_at_the_start_is_out_and_what_lay_there_is_not_made_anew() {
-    let scene = Scene::new();
-    let (node, mut client) = scene.start().await.unwrap();
+async fn a_directory_unreadable_at_startup_is_offline_and_its_partitions_are_not_recreated() {
+    let fixture = Scene::new();
+    let (node, mut client) = fixture.start().await.unwrap();
     client.create_topic("t", 2, &[]).await;
-    let (good, bad) = scene.partitions();
+    let (good, bad) = fixture.partitions();
     for partition in [good, bad] {
         assert_eq!(client.produce("t", partition, batch(&["first"], None)).await.error_code, 0);
     }
     node.stop().await;
 
-    scene.break_disk("d1");
-    let (node, mut client) = scene.start().await.unwrap();
+    fixture.break_disk("d1");
+    let (node, mut client) = fixture.start().await.unwrap();
     assert_eq!(error_of(&mut client, bad).await, (STORAGE_ERROR, STORAGE_ERROR));
     assert_eq!(error_of(&mut client, good).await, (0, 0));
     assert_eq!(directory_errors(&mut client).await, [("d0".into(), 0), ("d1".into(), STORAGE_ERROR)]);
@@ -133,27 +134,29 @@ async fn a_directory_that_cannot_be_read_at_the_start_is_out_and_what_lay_there_
     client.create_topic("new", 2, &[]).await;
     assert_eq!(client.produce("new", 1, batch(&["x"], None)).await.error_code, 0);
     node.stop().await;
-    assert!(!scene.dir.path().join(format!("d0/t-{bad}")).exists());
+    assert!(!fixture.dir.path().join(format!("d0/t-{bad}")).exists());
 
-    scene.disk.set_broken(None);
-    let (node, mut client) = scene.start().await.unwrap();
+    fixture.disk.set_broken(None);
+    let (node, mut client) = fixture.start().await.unwrap();
     assert_eq!(client.read_all("t", bad).await, [(0, "first".to_owned())]);
     assert_eq!(client.produce("t", bad, batch(&["again"], None)).await.error_code, 0);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_the_directory_of_the_metadata_a_node_ends() {
-    let scene = Scene::new();
-    let (node, mut client) = scene.start().await.unwrap();
+async fn a_node_stops_if_its_metadata_directory_fails() {
+    let fixture = Scene::new();
+    let (node, mut client) = fixture.start().await.unwrap();
     client.create_topic("t", 2, &[]).await;
 
-    scene.break_disk("d0");
-    let (first, _) = scene.partitions();
+    fixture.break_disk("d0");
+    let (first, _) = fixture.partitions();
     assert_eq!(client.produce("t", first, batch(&["x"], None)).await.error_code, STORAGE_ERROR);
-    tokio::time::timeout(Duration::from_secs(10), node.failed()).await.expect("it says that it cannot go on");
+    tokio::time::timeout(Duration::from_secs(10), node.failed())
+        .await
+        .expect("the node reports a fatal error");
     node.stop().await;
 
-    let refused = scene.start().await.err().expect("it does not start");
-    assert!(refused.contains("d0"), "{refused}");
+    let error = fixture.start().await.err().expect("startup fails");
+    assert!(error.contains("d0"), "{error}");
 }

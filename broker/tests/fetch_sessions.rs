@@ -15,7 +15,7 @@ fn next(session_id: i32, session_epoch: i32) -> FetchRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_tells_only_news() {
+async fn incremental_fetches_return_only_changed_partitions() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
@@ -29,24 +29,24 @@ async fn a_session_tells_only_news() {
     assert!(id > 0, "a session was opened");
     assert_eq!(response.responses[0].partitions.len(), 2);
 
-    let quiet = client.call(&next(id, 1), 12).await;
-    assert_eq!((quiet.session_id, quiet.responses.len()), (id, 0), "nothing new");
+    let unchanged = client.call(&next(id, 1), 12).await;
+    assert_eq!((unchanged.session_id, unchanged.responses.len()), (id, 0), "nothing new");
 
     client.produce("t", 1, batch(&["news"], None)).await;
-    let news = client.call(&next(id, 2), 12).await;
-    let partitions = &news.responses[0].partitions;
+    let changed = client.call(&next(id, 2), 12).await;
+    let partitions = &changed.responses[0].partitions;
     assert_eq!((partitions.len(), partitions[0].partition_index), (1, 1));
     assert_eq!(values(&partitions[0]), [(0, "news".into())]);
 
     let mut forget = next(id, 3);
     let forgotten = ForgottenTopic { topic: Str::from("t"), partitions: vec![1], ..Default::default() };
     forget.forgotten_topics_data = vec![forgotten];
-    assert_eq!(client.call(&forget, 12).await.responses.len(), 0, "it is not asked for any more");
+    assert_eq!(client.call(&forget, 12).await.responses.len(), 0, "removed from the session");
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_sessions_are_told_so() {
+async fn invalid_session_requests_return_errors() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -58,13 +58,13 @@ async fn wrong_sessions_are_told_so() {
     assert_eq!(wrong_epoch.error_code, ErrorCode::InvalidFetchSessionEpoch.code());
     let wrong_id = client.call(&next(id + 1, 1), 12).await;
     assert_eq!(wrong_id.error_code, ErrorCode::FetchSessionIdNotFound.code());
-    let other_kind = client.call(&next(id, 1), 13).await;
-    assert_eq!(other_kind.error_code, ErrorCode::FetchSessionTopicIdError.code());
+    let with_topic_ids = client.call(&next(id, 1), 13).await;
+    assert_eq!(with_topic_ids.error_code, ErrorCode::FetchSessionTopicIdError.code());
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_reads_only_changed_partitions_and_wakes_for_their_sum() {
+async fn a_session_reads_only_changed_partitions_and_counts_min_bytes_across_them() {
     const READS: &str = "kafka_server_brokertopicmetrics_totalfetchrequests_total";
     let node = TestNode::start().await;
     let mut consumer = node.client().await;
@@ -72,7 +72,7 @@ async fn a_session_reads_only_changed_partitions_and_wakes_for_their_sum() {
     producer.create_topic("t", 100, &[]).await;
 
     let at = |partition, offset| fetch_request("t", partition, offset).topics.remove(0);
-    let full = FetchRequest { topics: (0..100).map(|it| at(it, 0)).collect(), ..next(0, 0) };
+    let full = FetchRequest { topics: (0..100).map(|index| at(index, 0)).collect(), ..next(0, 0) };
     let id = consumer.call(&full, 12).await.session_id;
     consumer.call(&next(id, 1), 12).await;
 
@@ -89,7 +89,8 @@ async fn a_session_reads_only_changed_partitions_and_wakes_for_their_sum() {
         }
 
         let (_, response) = consumer.receive::<FetchRequest>(12).await;
-        let found = response.responses[0].partitions.iter().map(|it| (it.partition_index, values(it).len()));
+        let found =
+            response.responses[0].partitions.iter().map(|data| (data.partition_index, values(data).len()));
         assert_eq!(found.collect::<Vec<_>>(), [(round, 1), (round + 50, 1)]);
         topics = vec![at(round, 1), at(round + 50, 1)];
     }

@@ -25,21 +25,22 @@ fn topic(name: &str, partitions: i32) -> CreateTopicsRequest {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_controller_decides_may_be_asked_of_any_broker() {
+async fn any_broker_forwards_controller_requests() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
 
     for version in 2..=7 {
-        let made = client.call(&topic(&format!("t{version}"), 2), version).await;
-        assert_eq!(made.topics[0].error_code, 0, "{:?}", made.topics[0].error_message);
+        let created = client.call(&topic(&format!("t{version}"), 2), version).await;
+        assert_eq!(created.topics[0].error_code, 0, "{:?}", created.topics[0].error_message);
     }
     let again = client.call(&topic("t7", 2), 7).await;
     assert_eq!(again.topics[0].error_code, ErrorCode::TopicAlreadyExists.code());
 
-    let grown =
+    let expanded =
         CreatePartitionsTopic { name: "t7".into(), count: 3, assignments: None, ..Default::default() };
-    let grow = CreatePartitionsRequest { topics: vec![grown], timeout_ms: 10_000, ..Default::default() };
-    assert_eq!(client.call(&grow, 3).await.results[0].error_code, 0);
+    let add_partitions =
+        CreatePartitionsRequest { topics: vec![expanded], timeout_ms: 10_000, ..Default::default() };
+    assert_eq!(client.call(&add_partitions, 3).await.results[0].error_code, 0);
     let image = pair.controller.broker().controller.image();
     let partitions = &image.topics.by_name("t7").unwrap().partitions;
     assert_eq!(partitions.len(), 3);
@@ -53,12 +54,13 @@ async fn what_the_controller_decides_may_be_asked_of_any_broker() {
     let unregistered = client.call(&unknown, 0).await.error_code;
     assert_eq!(unregistered, ErrorCode::BrokerIdNotRegistered.code());
 
-    let asked = describe_quorum_request::TopicData {
+    let metadata_topic = describe_quorum_request::TopicData {
         topic_name: "__cluster_metadata".into(),
         partitions: vec![describe_quorum_request::PartitionData::default()],
         ..Default::default()
     };
-    let quorum = client.call(&DescribeQuorumRequest { topics: vec![asked], ..Default::default() }, 2).await;
+    let quorum =
+        client.call(&DescribeQuorumRequest { topics: vec![metadata_topic], ..Default::default() }, 2).await;
     let partition = &quorum.topics[0].partitions[0];
     let observers: Vec<i32> = partition.observers.iter().map(|replica| replica.replica_id).collect();
     assert_eq!((partition.error_code, partition.leader_id, observers), (0, 1, vec![2]));
@@ -66,14 +68,14 @@ async fn what_the_controller_decides_may_be_asked_of_any_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_knows_what_the_controller_serves() {
+async fn a_broker_knows_the_api_versions_of_the_controller() {
     let pair = Pair::start().await;
-    let served = pair.broker.broker().channel.served().expect("it was registered there");
-    let has = |api: ApiKey| served.contains_key(&api.code());
+    let supported = pair.broker.broker().channel.served().expect("known since registration");
+    let has = |api: ApiKey| supported.contains_key(&api.code());
     assert!(has(ApiKey::CreateTopics) && has(ApiKey::BrokerHeartbeat) && !has(ApiKey::Produce));
-    assert_eq!(pair.controller.broker().channel.served(), None, "it decides itself");
+    assert_eq!(pair.controller.broker().channel.served(), None, "the controller does not forward");
 
-    let mut offered = Vec::new();
+    let mut advertised = Vec::new();
     for node in [&pair.controller, &pair.broker] {
         let mut client = Client::connect(node.address("PLAINTEXT").unwrap()).await;
         let request = ApiVersionsRequest {
@@ -81,14 +83,14 @@ async fn a_broker_knows_what_the_controller_serves() {
             client_software_version: "1".into(),
             ..Default::default()
         };
-        offered.push(client.call(&request, 4).await.api_keys);
+        advertised.push(client.call(&request, 4).await.api_keys);
     }
-    assert_eq!(offered[0], offered[1], "the controller is of the same release");
+    assert_eq!(advertised[0], advertised[1], "the controller runs the same release");
     pair.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_the_brokers_own_stays_with_it() {
+async fn logger_changes_are_applied_locally_and_not_forwarded() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
     assert_eq!(client.call(&topic("t", 1), 7).await.topics[0].error_code, 0);
@@ -128,18 +130,21 @@ async fn what_is_the_brokers_own_stays_with_it() {
     assert_eq!(levels(&pair.broker).unwrap().1, "DEBUG");
     assert_ne!(levels(&pair.controller).unwrap().1, "DEBUG");
     let image = pair.controller.broker().controller.image();
-    assert!(image.configs.iter().all(|(resource, _)| resource.resource_type != 8), "they are no metadata");
+    assert!(image.configs.iter().all(|(resource, _)| resource.resource_type != 8), "not stored as metadata");
     pair.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_are_made_on_use_by_any_broker() {
+async fn any_broker_auto_creates_topics() {
     let pair = Pair::start().await;
     let mut client = pair.client().await;
 
-    let asked = MetadataRequestTopic { name: Some("new".into()), ..Default::default() };
-    let request =
-        MetadataRequest { topics: Some(vec![asked]), allow_auto_topic_creation: true, ..Default::default() };
+    let requested = MetadataRequestTopic { name: Some("new".into()), ..Default::default() };
+    let request = MetadataRequest {
+        topics: Some(vec![requested]),
+        allow_auto_topic_creation: true,
+        ..Default::default()
+    };
     let metadata = client.call(&request, 12).await;
     assert_eq!(metadata.topics[0].error_code, 0);
     assert_eq!(metadata.topics[0].partitions.len(), 1);
@@ -147,14 +152,14 @@ async fn topics_are_made_on_use_by_any_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_controller_the_client_learns_when_its_time_is_over() {
+async fn a_forwarded_request_times_out_without_a_controller() {
     let Pair { controller, broker, dir: _dir, .. } = Pair::start().await;
     let mut client = Client::connect(broker.address("PLAINTEXT").unwrap()).await;
     controller.stop().await;
 
     let request = CreateTopicsRequest { timeout_ms: 500, ..topic("t", 1) };
-    let answer = tokio::time::timeout(TEST_TIMEOUT, client.call(&request, 7)).await.expect("an answer");
-    assert_eq!(answer.topics[0].error_code, ErrorCode::RequestTimedOut.code());
+    let response = tokio::time::timeout(TEST_TIMEOUT, client.call(&request, 7)).await.expect("a response");
+    assert_eq!(response.topics[0].error_code, ErrorCode::RequestTimedOut.code());
 
     // A controlled shutdown cannot complete without a controller.
     drop(tokio::time::timeout(TEST_TIMEOUT, broker.stop()).await);

@@ -199,7 +199,7 @@ async fn start(overrides: &[(&str, &str)]) -> TestNode {
 }
 
 #[tokio::test]
-async fn a_member_goes_through_its_life_in_every_version() {
+async fn a_member_joins_syncs_heartbeats_and_leaves_in_every_version() {
     let node = start(&[]).await;
     let mut client = node.client().await;
     for version in 0..=9_i16 {
@@ -234,7 +234,7 @@ async fn a_member_goes_through_its_life_in_every_version() {
 }
 
 #[tokio::test]
-async fn offsets_are_stored_and_told_in_every_version_and_survive_a_restart() {
+async fn offsets_are_committed_and_fetched_in_every_version_and_survive_a_restart() {
     let node = start(&[]).await;
     let mut client = node.client().await;
     client.create_topic("t", 2, &[]).await;
@@ -245,12 +245,12 @@ async fn offsets_are_stored_and_told_in_every_version_and_survive_a_restart() {
         ready(&mut client, &group).await;
         assert_eq!(fetch(&mut client, &group, topic, version).await, Ok((-1, String::new())));
         assert_eq!(commit(&mut client, &group, None, topic, 100 + i64::from(version), version).await, 0);
-        for reading in 1..=10 {
-            let found = fetch(&mut client, &group, topic, reading).await;
+        for read_version in 1..=10 {
+            let found = fetch(&mut client, &group, topic, read_version).await;
             assert_eq!(
                 found,
                 Ok((100 + i64::from(version), "note".to_owned())),
-                "written {version}, read {reading}"
+                "written {version}, read {read_version}"
             );
         }
     }
@@ -281,7 +281,7 @@ async fn offset_fetch_lists_topics_with_an_error_last() {
     let groups = vec![OffsetFetchRequestGroup { group_id: "g".into(), topics, ..Default::default() }];
 
     let response = client.call(&OffsetFetchRequest { groups, ..Default::default() }, 10).await;
-    let rows = response.groups[0].topics.iter().map(|it| (it.topic_id, it.partitions[0].error_code));
+    let rows = response.groups[0].topics.iter().map(|row| (row.topic_id, row.partitions[0].error_code));
     assert_eq!(Vec::from_iter(rows), [(known, 0), (unknown, ErrorCode::UnknownTopicId.code())]);
     node.stop().await;
 }
@@ -309,7 +309,7 @@ async fn a_stable_group_survives_a_restart() {
 }
 
 #[tokio::test]
-async fn two_members_share_and_one_takes_over() {
+async fn two_members_get_assignments_and_rebalance_when_the_leader_leaves() {
     let node = start(&[("group.initial.rebalance.delay.ms", "300")]).await;
     let mut one = node.client().await;
     let mut two = node.client().await;
@@ -320,19 +320,19 @@ async fn two_members_share_and_one_takes_over() {
     assert_eq!((first.generation_id, second.generation_id), (1, 1));
     let leads = first.leader == first.member_id;
     let (leader, follower) = if leads { (&first, &second) } else { (&second, &first) };
-    let (leading, following) = if leads { (&mut one, &mut two) } else { (&mut two, &mut one) };
+    let (leader_client, follower_client) = if leads { (&mut one, &mut two) } else { (&mut two, &mut one) };
     assert_eq!((leader.members.len(), follower.members.len()), (2, 0));
 
-    following.send(&sync("g", follower, 5, &[]), 5).await;
+    follower_client.send(&sync("g", follower, 5, &[]), 5).await;
     let assign = [(&*leader.member_id, &b"L"[..]), (&*follower.member_id, &b"F"[..])];
-    let synced = leading.call(&sync("g", leader, 5, &assign), 5).await;
-    let (_, other) = following.receive::<SyncGroupRequest>(5).await;
+    let synced = leader_client.call(&sync("g", leader, 5, &assign), 5).await;
+    let (_, other) = follower_client.receive::<SyncGroupRequest>(5).await;
     assert_eq!((&*synced.assignment, &*other.assignment), (&b"L"[..], &b"F"[..]));
 
-    leading.call(&leave("g", &leader.member_id, 5), 5).await;
-    let beat = following.call(&heartbeat("g", follower), 4).await;
+    leader_client.call(&leave("g", &leader.member_id, 5), 5).await;
+    let beat = follower_client.call(&heartbeat("g", follower), 4).await;
     assert_eq!(beat.error_code, ErrorCode::RebalanceInProgress.code());
-    let alone = following.call(&join("g", &follower.member_id, None), 9).await;
+    let alone = follower_client.call(&join("g", &follower.member_id, None), 9).await;
     assert_eq!((alone.error_code, alone.generation_id, &alone.leader), (0, 2, &follower.member_id));
     node.stop().await;
 }
@@ -357,11 +357,11 @@ async fn a_member_that_stops_its_heartbeats_is_removed() {
             return;
         }
     }
-    panic!("still there");
+    panic!("the member was not removed");
 }
 
 #[tokio::test]
-async fn a_static_member_comes_back_to_its_place() {
+async fn a_static_member_rejoins_with_its_assignment() {
     let node = start(&[]).await;
     let mut client = node.client().await;
     ready(&mut client, "g").await;
@@ -369,10 +369,10 @@ async fn a_static_member_comes_back_to_its_place() {
     assert_eq!(joined.error_code, 0);
     client.call(&sync("g", &joined, 5, &[(&joined.member_id, b"kept")]), 5).await;
 
-    let back = client.call(&join("g", "", Some("i")), 9).await;
-    assert_eq!((back.error_code, back.generation_id, back.skip_assignment), (0, 1, true));
-    assert_ne!(back.member_id, joined.member_id);
-    let synced = client.call(&sync("g", &back, 5, &[]), 5).await;
+    let rejoined = client.call(&join("g", "", Some("i")), 9).await;
+    assert_eq!((rejoined.error_code, rejoined.generation_id, rejoined.skip_assignment), (0, 1, true));
+    assert_ne!(rejoined.member_id, joined.member_id);
+    let synced = client.call(&sync("g", &rejoined, 5, &[]), 5).await;
     assert_eq!((synced.error_code, &*synced.assignment), (0, &b"kept"[..]));
 
     let mut fenced = heartbeat("g", &joined);
@@ -382,7 +382,7 @@ async fn a_static_member_comes_back_to_its_place() {
 }
 
 #[tokio::test]
-async fn coordinators_are_found_in_every_version_and_nonsense_is_refused() {
+async fn coordinators_are_found_in_every_version_and_invalid_requests_are_rejected() {
     let node = start(&[]).await;
     let mut client = node.client().await;
     ready(&mut client, "g").await;
@@ -415,18 +415,18 @@ async fn coordinators_are_found_in_every_version_and_nonsense_is_refused() {
     let unnamed = SyncGroupRequest { group_id: "g".into(), ..Default::default() };
     assert_eq!(client.call(&unnamed, 5).await.error_code, ErrorCode::InconsistentGroupProtocol.code());
 
-    let nowhere = ("nowhere", Uuid::from_bytes([9; 16]));
+    let missing_topic = ("nowhere", Uuid::from_bytes([9; 16]));
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
-    assert_eq!(commit(&mut client, "g", None, nowhere, 1, 9).await, unknown);
-    assert_eq!(commit(&mut client, "g", None, nowhere, 1, 10).await, ErrorCode::UnknownTopicId.code());
-    assert_eq!(fetch(&mut client, "g", nowhere, 10).await, Err(ErrorCode::UnknownTopicId.code()));
-    assert_eq!(fetch(&mut client, "g", nowhere, 9).await, Ok((-1, String::new())));
+    assert_eq!(commit(&mut client, "g", None, missing_topic, 1, 9).await, unknown);
+    assert_eq!(commit(&mut client, "g", None, missing_topic, 1, 10).await, ErrorCode::UnknownTopicId.code());
+    assert_eq!(fetch(&mut client, "g", missing_topic, 10).await, Err(ErrorCode::UnknownTopicId.code()));
+    assert_eq!(fetch(&mut client, "g", missing_topic, 9).await, Ok((-1, String::new())));
     assert!(ApiKey::JoinGroup.latest_version() >= 9);
     node.stop().await;
 }
 
 #[tokio::test]
-async fn offsets_of_a_deleted_topic_are_forgotten() {
+async fn offsets_of_a_deleted_topic_are_removed() {
     use ottla_wire::messages::delete_topics_request::DeleteTopicsRequest;
 
     let node = start(&[]).await;
@@ -448,11 +448,11 @@ async fn offsets_of_a_deleted_topic_are_forgotten() {
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    panic!("still there");
+    panic!("the offsets were not removed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn administrators_see_and_remove_groups_in_every_version() {
+async fn groups_are_listed_described_and_deleted_in_every_version() {
     let node = TestNode::start_with(&[("group.initial.rebalance.delay.ms", "0")]).await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -483,7 +483,7 @@ async fn administrators_see_and_remove_groups_in_every_version() {
             ..Default::default()
         };
         let described = client.call(&request, version).await.groups;
-        let [live, nobody] = &described[..] else { panic!("{described:?}") };
+        let [live, missing] = &described[..] else { panic!("{described:?}") };
         assert_eq!((&*live.group_state, &*live.protocol_data), ("Stable", "range"), "version {version}");
         assert_eq!(
             (&live.members[0].member_metadata[..], &live.members[0].member_assignment[..]),
@@ -491,7 +491,11 @@ async fn administrators_see_and_remove_groups_in_every_version() {
         );
         assert_eq!(live.authorized_operations != i32::MIN, version >= 3);
         let unknown = if version >= 6 { ErrorCode::GroupIdNotFound } else { ErrorCode::None };
-        assert_eq!((&*nobody.group_state, nobody.error_code), ("Dead", unknown.code()), "version {version}");
+        assert_eq!(
+            (&*missing.group_state, missing.error_code),
+            ("Dead", unknown.code()),
+            "version {version}"
+        );
     }
 
     for version in ApiKey::DeleteGroups.versions() {
@@ -499,8 +503,8 @@ async fn administrators_see_and_remove_groups_in_every_version() {
         let names = vec!["live".into(), "simple".into(), "nobody".into(), "simple".into()];
         let request = DeleteGroupsRequest { groups_names: names, ..Default::default() };
         let deleted = client.call(&request, version).await;
-        let fates: Vec<i16> = deleted.results.iter().map(|result| result.error_code).collect();
-        assert_eq!(fates, [ErrorCode::NonEmptyGroup.code(), 0, ErrorCode::GroupIdNotFound.code()]);
+        let codes: Vec<i16> = deleted.results.iter().map(|result| result.error_code).collect();
+        assert_eq!(codes, [ErrorCode::NonEmptyGroup.code(), 0, ErrorCode::GroupIdNotFound.code()]);
     }
 
     assert_eq!(commit(&mut client, "simple", None, ("t", id), 5, 9).await, 0);
@@ -512,15 +516,15 @@ async fn administrators_see_and_remove_groups_in_every_version() {
     let topics = vec![topic("t", &[0, 7]), topic("nowhere", &[0]), topic("t", &[])];
     let request = OffsetDeleteRequest { group_id: "simple".into(), topics };
 
-    let forgotten = client.call(&request, 0).await;
-    let fates: Vec<i16> = forgotten
+    let response = client.call(&request, 0).await;
+    let codes: Vec<i16> = response
         .topics
         .iter()
         .flat_map(|topic| &topic.partitions)
         .map(|partition| partition.error_code)
         .collect();
     let unknown = ErrorCode::UnknownTopicOrPartition.code();
-    assert_eq!((forgotten.error_code, fates), (0, vec![0, unknown, unknown]));
-    assert_eq!(forgotten.topics.len(), 2, "nothing is said of what nothing is asked about");
+    assert_eq!((response.error_code, codes), (0, vec![0, unknown, unknown]));
+    assert_eq!(response.topics.len(), 2, "an entry without partitions is omitted");
     node.stop().await;
 }

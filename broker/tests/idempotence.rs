@@ -5,7 +5,7 @@ use ottla_wire::ErrorCode;
 use ottla_wire::messages::InitProducerIdRequest;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repetition_is_acknowledged_and_not_appended() {
+async fn a_duplicate_batch_is_acknowledged_but_not_appended() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -17,7 +17,7 @@ async fn a_repetition_is_acknowledged_and_not_appended() {
     }
 
     let again = client.produce("t", 0, batch(&["x"], Some((id, 0, 1)))).await;
-    assert_eq!((again.error_code, again.base_offset), (0, 1), "with its first offset");
+    assert_eq!((again.error_code, again.base_offset), (0, 1), "the original offset");
 
     let gap = client.produce("t", 0, batch(&["x"], Some((id, 0, 9)))).await;
     assert_eq!(gap.error_code, ErrorCode::OutOfOrderSequenceNumber.code());
@@ -34,7 +34,7 @@ async fn every_producer_has_its_own_id() {
     for _ in 0..1500 {
         ids.insert(client.call(&InitProducerIdRequest::default_idempotent(), 4).await.producer_id);
     }
-    assert_eq!(ids.len(), 1500, "also beyond a block of a thousand");
+    assert_eq!(ids.len(), 1500, "unique across blocks of 1,000 IDs");
     node.stop().await;
 }
 

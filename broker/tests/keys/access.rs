@@ -38,7 +38,7 @@ const ALL: DeleteAclsFilter = DeleteAclsFilter {
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_may_do_what_entries_allow() {
+async fn acls_are_enforced() {
     let node = TestNode::start_with(&[&LISTENERS[..], &SETTINGS].concat()).await;
     let mut admin = node.client().await;
     admin.create_topic("orders", 1, &[]).await;
@@ -51,7 +51,7 @@ async fn clients_may_do_what_entries_allow() {
     let codes: Vec<_> = response.results.iter().map(|result| result.error_code).collect();
     assert_eq!(codes, [0, 0, 42]);
     assert_eq!(ada.produce("orders", 0, batch(&["a"], None)).await.error_code, 0);
-    assert_eq!(ada.fetch("orders", 0, 0).await.error_code, 29, "who may write may not read");
+    assert_eq!(ada.fetch("orders", 0, 0).await.error_code, 29, "Write does not imply Read");
     let mut bob = authenticated(&node, "bob", "x").await;
     assert_eq!(bob.produce("orders", 0, batch(&["b"], None)).await.error_code, 29);
 
@@ -72,11 +72,7 @@ async fn clients_may_do_what_entries_allow() {
     let node = node.restart(&[&LISTENERS[..], &SETTINGS].concat()).await;
     let mut admin = node.client().await;
     let mut ada = authenticated(&node, "ada", "lovelace").await;
-    assert_eq!(
-        ada.produce("orders", 0, batch(&["c"], None)).await.error_code,
-        0,
-        "entries outlast a restart"
-    );
+    assert_eq!(ada.produce("orders", 0, batch(&["c"], None)).await.error_code, 0, "ACLs survive a restart");
 
     let removed = admin.call(&DeleteAclsRequest { filters: vec![ALL], ..Default::default() }, 3).await;
     assert_eq!(removed.filter_results[0].matching_acls.len(), 1);
@@ -85,7 +81,7 @@ async fn clients_may_do_what_entries_allow() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_an_authorizer_there_are_no_entries() {
+async fn acls_cannot_be_created_without_an_authorizer() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     let creations = vec![may("User:ada", 4, "orders")];

@@ -70,11 +70,11 @@ impl Topic {
 /// config, and whether the records should be compacted.
 async fn cleaned_if(
     cases: impl IntoIterator<Item = (Pairs<'_>, Pairs<'_>, bool)>,
-    more: &[(&str, &str)],
+    extra_config: &[(&str, &str)],
     timestamp: i64,
 ) {
     for (mut broker, topic, cleaned) in cases {
-        broker.extend_from_slice(more);
+        broker.extend_from_slice(extra_config);
         let mut topic = compacted(&broker, &topic).await;
         topic.overwrite(10, timestamp).await;
 
@@ -93,7 +93,7 @@ fn not<'a>(cases: [(Pairs<'a>, Pairs<'a>, bool); 4]) -> impl Iterator<Item = (Pa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logs_are_cleaned_where_configured() {
+async fn logs_are_cleaned_only_if_the_cleaner_is_enabled() {
     let cases = [
         (vec![("log.cleaner.enable", "false")], vec![], false),
         (vec![("log.cleaner.enable", "true")], vec![], true),
@@ -102,7 +102,7 @@ async fn logs_are_cleaned_where_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cleaner_rests_as_long_as_configured() {
+async fn the_cleaner_waits_for_the_configured_backoff() {
     let mut topic = compacted(&[("log.cleaner.backoff.ms", "3600000"), ALL], &[]).await;
     tokio::time::sleep(WHILE).await;
     topic.overwrite(10, now_ms()).await;
@@ -114,7 +114,7 @@ async fn a_cleaner_rests_as_long_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn logs_are_cleaned_when_they_are_as_dirty_as_configured() {
+async fn logs_are_cleaned_only_above_the_min_dirty_ratio() {
     for (broker, topic, set) in places("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio", "1") {
         let mut topic = compacted(&broker, &topic).await;
         topic.overwrite(10, now_ms()).await;
@@ -129,7 +129,7 @@ async fn logs_are_cleaned_when_they_are_as_dirty_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn young_records_are_not_cleaned_as_configured() {
+async fn records_within_the_min_compaction_lag_are_not_cleaned() {
     let lag = HOUR.to_string();
     let cases = || not(places("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms", &lag));
     cleaned_if(cases(), &[ALL], now_ms()).await;
@@ -137,14 +137,14 @@ async fn young_records_are_not_cleaned_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_records_are_cleaned_when_configured() {
+async fn the_max_compaction_lag_forces_cleaning() {
     let lag = HOUR.to_string();
     let cases = places("log.cleaner.max.compaction.lag.ms", "max.compaction.lag.ms", &lag);
     cleaned_if(cases, &[("log.cleaner.min.cleanable.ratio", "1")], now_ms() - 2 * HOUR).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tombstones_stay_as_long_as_configured() {
+async fn tombstones_are_removed_after_the_delete_retention() {
     for (mut broker, topic, set) in places("log.cleaner.delete.retention.ms", "delete.retention.ms", "0") {
         broker.push(ALL);
         let mut topic = compacted(&broker, &topic).await;
@@ -158,7 +158,7 @@ async fn tombstones_stay_as_long_as_configured() {
         }
 
         if set {
-            until("the tombstone goes", || !topic.contains("gone-key")).await;
+            until("the tombstone is removed", || !topic.contains("gone-key")).await;
         } else {
             assert!(topic.contains("gone-key") && !topic.contains("value"));
         }
@@ -167,10 +167,10 @@ async fn tombstones_stay_as_long_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_map_is_as_large_as_configured() {
+async fn the_dedupe_buffer_size_limits_the_offset_map() {
     // The map has ten slots and fills nine, so each run cleans nine keys, as long as most of the log is
     // dirty.
-    for (broker, whole) in [(vec![("log.cleaner.dedupe.buffer.size", "240")], false), (vec![], true)] {
+    for (broker, all_keys_fit) in [(vec![("log.cleaner.dedupe.buffer.size", "240")], false), (vec![], true)] {
         let mut topic = compacted(&broker, &[]).await;
         let written: Vec<_> =
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
@@ -180,32 +180,35 @@ async fn a_map_is_as_large_as_configured() {
         until("half is clean", || ends(&topic).is_some()).await;
         tokio::time::sleep(WHILE).await;
         let end = ends(&topic).unwrap();
-        assert!(whole || end < 30, "{end}");
+        assert!(all_keys_fit || end < 30, "{end}");
         topic.node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_map_is_as_full_as_configured() {
-    for (broker, fullest) in [(vec![("log.cleaner.io.buffer.load.factor", "0.3")], 30), (vec![], 90)] {
+async fn the_load_factor_limits_offset_map_utilization() {
+    for (broker, max_percent) in [(vec![("log.cleaner.io.buffer.load.factor", "0.3")], 30), (vec![], 90)] {
         let mut topic = compacted(&broker, &[("min.cleanable.dirty.ratio", "0.9")]).await;
         let written: Vec<_> =
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
         topic.produce_all(written).await;
 
-        let fill = |topic: &Topic| {
+        let utilization = |topic: &Topic| {
             let metrics = topic.node.node.broker().cleaner.metrics();
             metrics.iter().find(|(name, ..)| name.contains("max_buffer_utilization")).unwrap().2
         };
-        until("a cleaning", || fill(&topic) > 0).await;
-        let fill = fill(&topic);
-        assert!(fill <= fullest && fill > fullest - 30, "{fill} of {fullest}");
+        until("a cleaning", || utilization(&topic) > 0).await;
+        let utilization = utilization(&topic);
+        assert!(
+            utilization <= max_percent && utilization > max_percent - 30,
+            "{utilization} of {max_percent}"
+        );
         topic.node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cleaning_is_as_fast_as_configured() {
+async fn cleaner_io_is_throttled() {
     // Cleaning reads and writes a few KB, and the throttle allows an initial burst of one second's quota.
     let broker = [("log.cleaner.io.max.bytes.per.second", "100"), ALL];
     let mut topic = compacted(&broker, &[]).await;
@@ -219,7 +222,7 @@ async fn cleaning_is_as_fast_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn there_are_as_many_cleaners_as_configured() {
+async fn the_cleaner_thread_count_is_configurable() {
     let mut topic = compacted(&[("log.cleaner.threads", "2"), ALL], &[]).await;
     let threads = |topic: &Topic| topic.node.node.broker().cleaner.thread_count();
     assert_eq!(threads(&topic), 2);
@@ -235,7 +238,7 @@ async fn there_are_as_many_cleaners_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_log_is_left_alone_and_the_others_are_cleaned() {
+async fn a_corrupt_log_is_skipped_and_the_others_are_cleaned() {
     let mut topic = compacted(&[ALL], &[]).await;
     let configs = [
         ("cleanup.policy", "compact"),
@@ -257,7 +260,7 @@ async fn a_damaged_log_is_left_alone_and_the_others_are_cleaned() {
 
     alter_topic(&mut topic.client, "bad", "min.cleanable.dirty.ratio", Some("0")).await.unwrap();
     let cleaner = topic.node.node.broker().cleaner.clone();
-    until("one is uncleanable", || {
+    until("a partition is uncleanable", || {
         cleaner.uncleanable().iter().any(|bad| bad.partitions == 1 && bad.bytes > 0)
     })
     .await;

@@ -30,14 +30,14 @@ async fn is_answered(client: &mut Client) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listener_closes_and_opens_while_the_node_runs() {
-    let open = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:PLAINTEXT";
-    let closed = "ssl.client.auth=required\nlistener.name.ssl.ottla.plaintext.enable=true";
+async fn tls_is_enabled_and_disabled_without_a_restart() {
+    let unsecured = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:PLAINTEXT";
+    let secured = "ssl.client.auth=required\nlistener.name.ssl.ottla.plaintext.enable=true";
     let keys = Keys::new();
-    let file = file(open);
+    let file = file(unsecured);
     let node = keys.node(&[(PATH, file.path().to_str().unwrap())]).await;
     let plain = async || Client::connect(node.node.address("SSL").unwrap()).await;
-    let served = async || {
+    let accepted = async || {
         let ada = Some(keys.authority.sign("ada"));
         [
             is_answered(&mut plain().await).await,
@@ -47,33 +47,36 @@ async fn a_listener_closes_and_opens_while_the_node_runs() {
     };
 
     let mut old = plain().await;
-    assert_eq!(served().await, [true, false, false]);
+    assert_eq!(accepted().await, [true, false, false]);
 
-    set(&node, &file, &format!("{closed}\nlistener.name.ssl.ottla.anonymous.enable=true"));
+    set(&node, &file, &format!("{secured}\nlistener.name.ssl.ottla.anonymous.enable=true"));
     assert!(is_answered(&mut old).await);
     let seen = node.node.broker().access.report().open_clients;
-    assert_eq!(seen.iter().map(|it| it.what.lacks).collect::<Vec<_>>(), [Lack::Tls, Lack::Authentication]);
-    assert_eq!(served().await, [true; 3]);
+    assert_eq!(
+        seen.iter().map(|client| client.what.lacks).collect::<Vec<_>>(),
+        [Lack::Tls, Lack::Authentication]
+    );
+    assert_eq!(accepted().await, [true; 3]);
 
     for (text, problems) in
-        [(closed, 0), ("", 1), ("ssl.client.auth=maybe", 1), ("ssl.keystore.location=/nowhere", 1)]
+        [(secured, 0), ("", 1), ("ssl.client.auth=maybe", 1), ("ssl.keystore.location=/nowhere", 1)]
     {
         let report = set(&node, &file, text);
         assert_eq!(
             (report.in_force, report.problems.len()),
-            (Some(fingerprint(closed.as_bytes())), problems)
+            (Some(fingerprint(secured.as_bytes())), problems)
         );
-        assert_eq!(served().await, [false, false, true], "{text}");
+        assert_eq!(accepted().await, [false, false, true], "{text}");
     }
-    assert!(!is_answered(&mut old).await, "a connection from before is no way around it");
+    assert!(!is_answered(&mut old).await, "existing connections are rejected too");
 
-    set(&node, &file, open);
-    assert_eq!(served().await, [true, false, false]);
+    set(&node, &file, unsecured);
+    assert_eq!(accepted().await, [true, false, false]);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_may_go_without_sasl_as_long_as_the_file_says() {
+async fn sasl_is_optional_while_anonymous_clients_are_enabled() {
     let file = file("listener.name.sasl_plaintext.ottla.anonymous.enable=true");
     let node = sasl::node(&[PLAIN, (PATH, file.path().to_str().unwrap())]).await;
     let mut ada = authenticated(&node, "ada", "lovelace").await;
@@ -82,14 +85,14 @@ async fn clients_may_go_without_sasl_as_long_as_the_file_says() {
 
     let mut anonymous = sasl::connect(&node).await;
     let mut undecided = sasl::connect(&node).await;
-    let mut begun = sasl::connect(&node).await;
+    let mut authenticating = sasl::connect(&node).await;
     undecided.call(&ApiVersionsRequest::default(), 0).await;
     let longer_than_a_login = batch(&[&"x".repeat(600_000)], None);
     assert_eq!(anonymous.produce("orders", 0, longer_than_a_login).await.error_code, 0);
     assert_eq!(node.node.broker().access.report().open_clients.len(), 1);
 
-    sasl::choose(&mut begun, "PLAIN").await;
-    assert!(!is_answered(&mut begun).await, "who begins is held to the outcome");
+    sasl::choose(&mut authenticating, "PLAIN").await;
+    assert!(!is_answered(&mut authenticating).await, "a client that starts SASL must complete it");
 
     set(&node, &file, "# closed");
     assert!(
@@ -101,7 +104,7 @@ async fn clients_may_go_without_sasl_as_long_as_the_file_says() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trial_allows_and_notes_what_it_would_refuse() {
+async fn permissive_mode_allows_and_records_denied_operations() {
     let enforced = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:ANONYMOUS";
     let file = file(&format!("{enforced}\nottla.authorizer.trial.enable=true"));
     let node = sasl::node(&[PLAIN, (PATH, file.path().to_str().unwrap())]).await;
@@ -110,16 +113,18 @@ async fn a_trial_allows_and_notes_what_it_would_refuse() {
 
     let mut ada = authenticated(&node, "ada", "lovelace").await;
     ada.create_topic("orders", 1, &[]).await;
-    let mut produced = async || ada.produce("orders", 0, batch(&["a"], None)).await.error_code;
-    assert_eq!(produced().await, 0);
+    let mut produce = async || ada.produce("orders", 0, batch(&["a"], None)).await.error_code;
+    assert_eq!(produce().await, 0);
 
     let denials = set(&node, &file, enforced).denials;
-    let denials: Vec<_> =
-        denials.iter().map(|it| [&it.what.principal, &it.what.operation, &it.what.resource]).collect();
-    assert_eq!(denials, [["User:ada", "Write", "orders"]], "no right on the cluster is missed");
-    assert_eq!(produced().await, 29);
+    let denials: Vec<_> = denials
+        .iter()
+        .map(|denial| [&denial.what.principal, &denial.what.operation, &denial.what.resource])
+        .collect();
+    assert_eq!(denials, [["User:ada", "Write", "orders"]], "no cluster-level denial is recorded");
+    assert_eq!(produce().await, 29);
 
     set(&node, &file, &format!("{enforced};User:ada"));
-    assert_eq!(produced().await, 0);
+    assert_eq!(produce().await, 0);
     node.stop().await;
 }

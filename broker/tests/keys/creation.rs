@@ -34,7 +34,7 @@ async fn partitions(client: &mut Client, name: &str) -> Result<usize, ErrorCode>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_are_made_by_themselves_where_configured() {
+async fn topics_are_auto_created_only_if_enabled() {
     for (value, expected) in [("true", Ok(1)), ("false", Err(ErrorCode::UnknownTopicOrPartition))] {
         let node = TestNode::start_with(&[("auto.create.topics.enable", value)]).await;
         assert_eq!(partitions(&mut node.client().await, "new").await, expected);
@@ -64,7 +64,7 @@ async fn a_topic_gets_the_configured_partitions_and_replicas() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn topics_can_be_deleted_only_where_configured() {
+async fn topics_can_be_deleted_only_if_enabled() {
     for (value, expected) in [("true", ErrorCode::None), ("false", ErrorCode::TopicDeletionDisabled)] {
         let mut topic = Topic::new(&[("delete.topic.enable", value)], &[]).await;
         let state = DeleteTopicState { name: Some("t".into()), ..Default::default() };
@@ -86,7 +86,7 @@ async fn create_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCod
 
     let created =
         client.call(&CreateTopicsRequest { topics, timeout_ms: 5000, ..Default::default() }, 7).await;
-    created.topics.iter().map(|it| it.error_code.try_into().unwrap()).collect()
+    created.topics.iter().map(|result| result.error_code.try_into().unwrap()).collect()
 }
 
 async fn grow_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCode> {
@@ -98,9 +98,9 @@ async fn grow_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCode>
     };
     let topics = topics.iter().map(topic).collect();
 
-    let grown =
+    let response =
         client.call(&CreatePartitionsRequest { topics, timeout_ms: 5000, ..Default::default() }, 3).await;
-    grown.results.iter().map(|it| it.error_code.try_into().unwrap()).collect()
+    response.results.iter().map(|result| result.error_code.try_into().unwrap()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,13 +12,13 @@ use crate::keys::topic::{Topic, alter, record, until};
 
 async fn served(node: &TestNode) -> Option<Client> {
     let mut client = node.client().await;
-    let tried = tokio::spawn(async move { is_served(&mut client, SHORT).await.then_some(client) });
+    let attempt = tokio::spawn(async move { is_served(&mut client, SHORT).await.then_some(client) });
     // The client panics if the broker closes the connection immediately.
-    tried.await.unwrap_or(None)
+    attempt.await.unwrap_or(None)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn limits_of_connections_change_at_once() {
+async fn connection_limits_apply_immediately() {
     const PER_IP: &str = "max.connections.per.ip";
     const OVERRIDES: &str = "max.connections.per.ip.overrides";
     let node = TestNode::start().await;
@@ -44,7 +44,7 @@ async fn limits_of_connections_change_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lower_limit_closes_connections_and_outlives_a_restart() {
+async fn a_lower_limit_closes_connections_and_survives_a_restart() {
     let node = TestNode::start().await;
     let mut first = node.client().await;
     assert!(is_served(&mut first, TEST_TIMEOUT).await);
@@ -65,7 +65,7 @@ async fn a_lower_limit_closes_connections_and_outlives_a_restart() {
 
 /// A per-broker value overrides the cluster-wide default, and both override the static config.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_nearest_default_of_a_topic_counts() {
+async fn the_most_specific_topic_default_applies() {
     const KEY: &str = "message.max.bytes";
     let mut topic = Topic::new(&[(KEY, "2000")], &[]).await;
     for (broker, value, largest) in [
@@ -89,7 +89,7 @@ async fn the_nearest_default_of_a_topic_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn producers_are_forgotten_as_was_changed() {
+async fn producer_id_expiration_is_dynamic() {
     let broker = [
         ("producer.id.expiration.check.interval.ms", "20"),
         ("replica.high.watermark.checkpoint.interval.ms", "200"),
@@ -100,12 +100,12 @@ async fn producers_are_forgotten_as_was_changed() {
     topic.produce_all([batch(&["x"], Some((1, 0, 0)))]).await;
     until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
     let gap = topic.produce(batch(&["x"], Some((1, 0, 7)))).await;
-    assert_eq!(gap, ErrorCode::None, "a gap in the sequence of a producer that is not known any more");
+    assert_eq!(gap, ErrorCode::None, "an expired producer may have a sequence gap");
     topic.node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_change_while_the_node_runs_is_refused_by_name() {
+async fn invalid_dynamic_changes_are_rejected_with_the_reason() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     for (broker, key, value, expected) in [

@@ -22,8 +22,8 @@ async fn a_fetch_gets_at_most_the_configured_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn there_are_as_many_fetch_sessions_as_configured() {
-    for (settings, session) in
+async fn the_cache_size_limits_fetch_sessions() {
+    for (settings, has_session) in
         [(&[][..], true), (&[("max.incremental.fetch.session.cache.slots", "0")], false)]
     {
         let node = TestNode::start_with(settings).await;
@@ -32,8 +32,8 @@ async fn there_are_as_many_fetch_sessions_as_configured() {
 
         let mut request = fetch_request("t", 0, 0);
         (request.session_epoch, request.max_wait_ms) = (0, 0);
-        let answer = client.call::<FetchRequest>(&request, 12).await;
-        assert_eq!(answer.session_id != 0, session);
+        let response = client.call::<FetchRequest>(&request, 12).await;
+        assert_eq!(response.session_id != 0, has_session);
         node.stop().await;
     }
 }
@@ -50,9 +50,9 @@ async fn topics_are_described_in_pages_of_the_configured_size() {
             response_partition_limit: 2000,
             ..Default::default()
         };
-        let answer = client.call(&request, 0).await;
-        assert_eq!(answer.topics[0].partitions.len(), partitions);
-        assert_eq!(answer.next_cursor.is_some(), partitions == 2);
+        let response = client.call(&request, 0).await;
+        assert_eq!(response.topics[0].partitions.len(), partitions);
+        assert_eq!(response.next_cursor.is_some(), partitions == 2);
         node.stop().await;
     }
 }

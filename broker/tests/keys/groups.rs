@@ -27,15 +27,15 @@ async fn join(client: &mut Client, group: &str, session_timeout_ms: i32) -> Join
 
     let began = Instant::now();
     while began.elapsed() < TEST_TIMEOUT {
-        let answer = client.call(&request, 7).await;
-        match ErrorCode::try_from(answer.error_code).unwrap() {
-            ErrorCode::MemberIdRequired => request.member_id = answer.member_id,
+        let response = client.call(&request, 7).await;
+        match ErrorCode::try_from(response.error_code).unwrap() {
+            ErrorCode::MemberIdRequired => request.member_id = response.member_id,
             ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress => {
                 let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
                 client.call(&find, 0).await;
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
-            _ => return answer,
+            _ => return response,
         }
     }
 
@@ -61,7 +61,7 @@ async fn a_session_timeout_is_within_the_configured_bounds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_group_waits_for_members_as_long_as_configured() {
+async fn the_first_rebalance_waits_for_the_initial_delay() {
     for (delay, at_least, at_most) in [("0", 0, 1_400), ("1500", 1_400, 20_000)] {
         let node = TestNode::start_with(&[("group.initial.rebalance.delay.ms", delay)]).await;
         let mut client = node.client().await;
@@ -70,29 +70,29 @@ async fn an_empty_group_waits_for_members_as_long_as_configured() {
 
         let began = Instant::now();
         assert_eq!(join(&mut client, "g", 10_000).await.error_code, 0);
-        let took = began.elapsed().as_millis();
-        assert!((at_least..at_most).contains(&took), "{delay}: {took} ms");
+        let elapsed = began.elapsed().as_millis();
+        assert!((at_least..at_most).contains(&elapsed), "{delay}: {elapsed} ms");
         node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_has_at_most_the_configured_members() {
-    for (settings, refused) in [(&[][..], false), (&[("group.max.size", "1")], true)] {
+async fn the_group_size_is_limited() {
+    for (settings, rejected) in [(&[][..], false), (&[("group.max.size", "1")], true)] {
         let node = TestNode::start_with(&[settings, &[AT_ONCE]].concat()).await;
         let mut first = node.client().await;
         let joined = join(&mut first, "g", 10_000).await;
 
         let mut second = node.client().await;
-        let keep = node;
+        let running_node = node;
         let second = tokio::spawn(async move { join(&mut second, "g", 10_000).await.error_code });
-        if refused {
+        if rejected {
             assert_eq!(second.await.unwrap(), ErrorCode::GroupMaxSizeReached.code());
         } else {
             until_rebalance(&mut first, &joined).await;
             second.abort();
         }
-        keep.stop().await;
+        running_node.stop().await;
     }
 }
 
@@ -113,7 +113,7 @@ async fn until_rebalance(client: &mut Client, joined: &JoinGroupResponse) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_metadata_of_an_offset_is_at_most_as_long_as_configured() {
+async fn the_offset_metadata_size_is_limited() {
     for (settings, expected) in [
         (&[][..], ErrorCode::None),
         (&[("offset.metadata.max.bytes", "3")], ErrorCode::OffsetMetadataTooLarge),
@@ -122,7 +122,7 @@ async fn the_metadata_of_an_offset_is_at_most_as_long_as_configured() {
         let mut client = node.client().await;
         client.create_topic("t", 1, &[]).await;
         let joined = join(&mut client, "g", 1).await;
-        assert_eq!(joined.error_code, ErrorCode::InvalidSessionTimeout.code(), "the coordinator is there");
+        assert_eq!(joined.error_code, ErrorCode::InvalidSessionTimeout.code(), "the coordinator is ready");
 
         let partition =
             OffsetCommitRequestPartition { committed_metadata: Some("note".into()), ..Default::default() };
@@ -135,8 +135,8 @@ async fn the_metadata_of_an_offset_is_at_most_as_long_as_configured() {
             ..Default::default()
         };
 
-        let answer = client.call(&request, 8).await;
-        assert_eq!(answer.topics[0].partitions[0].error_code, expected.code(), "{settings:?}");
+        let response = client.call(&request, 8).await;
+        assert_eq!(response.topics[0].partitions[0].error_code, expected.code(), "{settings:?}");
         node.stop().await;
     }
 }
@@ -152,30 +152,30 @@ async fn offsets_topic(settings: &[(&str, &str)]) -> Option<(usize, usize)> {
     };
     let metadata = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
 
-    let mut made = None;
+    let mut created = None;
     for _ in 0..20 {
         client.call(&find, 0).await;
         let topic = client.call(&metadata, 8).await.topics.remove(0);
         if topic.error_code == 0 {
-            made = Some((topic.partitions.len(), topic.partitions[0].replica_nodes.len()));
+            created = Some((topic.partitions.len(), topic.partitions[0].replica_nodes.len()));
             break;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 
     node.stop().await;
-    made
+    created
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_offsets_topic_is_made_as_configured() {
+async fn the_offsets_topic_is_created_as_configured() {
     assert_eq!(offsets_topic(&[]).await, Some((3, 1)));
     assert_eq!(offsets_topic(&[("offsets.topic.num.partitions", "5")]).await, Some((5, 1)));
     assert_eq!(offsets_topic(&[("offsets.topic.replication.factor", "2")]).await, None, "there is one node");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consumer_groups_are_served_where_their_protocol_is_named() {
+async fn the_consumer_protocol_is_supported_only_if_enabled() {
     for (protocols, expected) in
         [("classic,consumer", ErrorCode::InvalidGroupId), ("classic", ErrorCode::UnsupportedVersion)]
     {

@@ -12,19 +12,19 @@ use tokio::net::TcpStream;
 use crate::budgets;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, fetch_request, produce_request};
 
-pub async fn is_served(client: &mut Client, patience: Duration) -> bool {
-    let asked = async {
+pub async fn is_served(client: &mut Client, timeout: Duration) -> bool {
+    let round_trip = async {
         client.send(&ApiVersionsRequest::default(), 0).await;
         client.receive::<ApiVersionsRequest>(0).await
     };
-    tokio::time::timeout(patience, asked).await.is_ok()
+    tokio::time::timeout(timeout, round_trip).await.is_ok()
 }
 
 /// After this long without a response, a connection counts as not served.
 pub const SHORT: Duration = Duration::from_millis(300);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_is_at_most_as_large_as_configured() {
+async fn the_request_size_is_limited() {
     for (settings, closed) in [(&[][..], false), (&[("socket.request.max.bytes", "100")], true)] {
         let node = TestNode::start_with(settings).await;
         let mut client = node.client().await;
@@ -36,7 +36,7 @@ async fn a_request_is_at_most_as_large_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_connection_is_closed_when_configured() {
+async fn idle_connections_are_closed_after_the_configured_time() {
     let node = TestNode::start_with(&[("connections.max.idle.ms", "100")]).await;
     assert!(node.client().await.is_closed().await);
     node.stop().await;
@@ -48,7 +48,7 @@ async fn an_idle_connection_is_closed_when_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn there_are_at_most_as_many_connections_as_configured() {
+async fn connection_limits_are_enforced() {
     const PER_IP: &str = "max.connections.per.ip";
     for (settings, second_is_served) in [
         (&[][..], true),
@@ -62,8 +62,8 @@ async fn there_are_at_most_as_many_connections_as_configured() {
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
 
         let mut second = node.client().await;
-        let tried = tokio::spawn(async move { is_served(&mut second, SHORT).await });
-        assert_eq!(tried.await.unwrap_or(false), second_is_served, "{settings:?}");
+        let attempt = tokio::spawn(async move { is_served(&mut second, SHORT).await });
+        assert_eq!(attempt.await.unwrap_or(false), second_is_served, "{settings:?}");
         node.stop().await;
     }
 }
@@ -85,24 +85,24 @@ async fn requests_share_the_configured_memory() {
 
         let request = produce_request("t", 0, batch(&["x".repeat(100_000).as_str()], None), -1);
         second.send(&request, 9).await;
-        let answer = tokio::time::timeout(
+        let response = tokio::time::timeout(
             if served { TEST_TIMEOUT } else { SHORT },
             second.receive::<ProduceRequest>(9),
         )
         .await;
-        assert_eq!(answer.is_ok(), served, "{settings:?}");
+        assert_eq!(response.is_ok(), served, "{settings:?}");
 
         drop(first);
         if !served {
-            let answer = tokio::time::timeout(TEST_TIMEOUT, second.receive::<ProduceRequest>(9)).await;
-            assert!(answer.is_ok(), "it is served when the first has gone");
+            let response = tokio::time::timeout(TEST_TIMEOUT, second.receive::<ProduceRequest>(9)).await;
+            assert!(response.is_ok(), "served once the first connection is closed");
         }
         node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn connections_among_brokers_are_served_beyond_the_configured_number() {
+async fn inter_broker_connections_are_exempt_from_max_connections() {
     const NAME: &str = "inter.broker.listener.name";
     const PROTOCOL: &str = "security.inter.broker.protocol";
     let listeners = [
@@ -123,17 +123,17 @@ async fn connections_among_brokers_are_served_beyond_the_configured_number() {
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
 
         let mut second = Client::connect(node.node.address("SSL").unwrap()).await;
-        let patience = if served { TEST_TIMEOUT } else { SHORT };
-        assert_eq!(is_served(&mut second, patience).await, served, "{settings:?}");
+        let timeout = if served { TEST_TIMEOUT } else { SHORT };
+        assert_eq!(is_served(&mut second, timeout).await, served, "{settings:?}");
         if served {
-            assert!(first.is_closed().await, "it was the least recently used of the others");
+            assert!(first.is_closed().await, "the least recently used client is closed");
         }
         node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn limits_of_connections_are_for_hosts_that_exist() {
+async fn connection_limit_overrides_resolve_host_names() {
     const KEY: &str = "max.connections.per.ip.overrides";
     let node = TestNode::start_with(&[(KEY, "localhost:1")]).await;
     let mut first = node.client().await;
@@ -151,8 +151,8 @@ async fn limits_of_connections_are_for_hosts_that_exist() {
 /// With `max.connections=1`, further connections stay in the listen backlog. Once that is full, the kernel
 /// accepts no more.
 #[tokio::test(flavor = "multi_thread")]
-async fn as_many_connections_wait_to_be_accepted_as_configured() {
-    for (settings, all_are_in) in [(&[][..], true), (&[("socket.listen.backlog.size", "1")], false)] {
+async fn the_listen_backlog_is_configurable() {
+    for (settings, all_connect) in [(&[][..], true), (&[("socket.listen.backlog.size", "1")], false)] {
         let node = TestNode::start_with(&[settings, &[("max.connections", "1")]].concat()).await;
         let mut first = node.client().await;
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
@@ -161,7 +161,7 @@ async fn as_many_connections_wait_to_be_accepted_as_configured() {
         for _ in 0..8 {
             waiting.extend(tokio::time::timeout(SHORT, TcpStream::connect(node.address)).await);
         }
-        assert_eq!(waiting.len() == 8, all_are_in, "{settings:?}: {}", waiting.len());
+        assert_eq!(waiting.len() == 8, all_connect, "{settings:?}: {}", waiting.len());
         drop(waiting);
         node.stop().await;
     }
@@ -180,23 +180,23 @@ fn small_socket(node: &TestNode) -> std::net::TcpStream {
 /// Measures how many bytes the kernel buffers for a connection that the broker does not read.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_receive_buffer_is_as_large_as_configured() {
-    let taken = async |size: &str| {
+    let buffered = async |size: &str| {
         let node =
             TestNode::start_with(&[("socket.receive.buffer.bytes", size), ("max.connections", "1")]).await;
         let mut first = node.client().await;
         assert!(is_served(&mut first, TEST_TIMEOUT).await);
 
         let mut second = TcpStream::from_std(small_socket(&node)).unwrap();
-        let mut taken = 0;
+        let mut buffered = 0;
         while let Ok(written) = tokio::time::timeout(SHORT, second.write(&[0; 1024])).await {
-            taken += written.unwrap();
+            buffered += written.unwrap();
         }
         node.stop().await;
-        taken
+        buffered
     };
 
-    let small = taken("4096").await;
-    let large = taken("200000").await;
+    let small = buffered("4096").await;
+    let large = buffered("200000").await;
     assert!(small < 50_000 && large > 100_000, "{small} {large}");
 }
 
@@ -216,11 +216,11 @@ async fn the_send_buffer_is_as_large_as_configured() {
         slow.send(&fetch_request("t", 0, 0), 12).await;
         tokio::time::sleep(Duration::from_millis(1500)).await;
 
-        let mut all = Vec::new();
+        let mut received = Vec::new();
         // The connection may also end with a reset.
-        let _ = tokio::time::timeout(TEST_TIMEOUT, slow.socket.read_to_end(&mut all)).await.unwrap();
+        let _ = tokio::time::timeout(TEST_TIMEOUT, slow.socket.read_to_end(&mut received)).await.unwrap();
         node.stop().await;
-        all.len()
+        received.len()
     };
 
     let small = sent("4096").await;

@@ -48,17 +48,17 @@ pub struct Rollout {
 }
 
 impl Rollout {
-    /// How many nodes may be away at once.
+    /// The maximum number of nodes that restart at the same time.
     pub fn at_a_time(&self) -> usize {
         self.max_unavailable.and_then(|it| usize::try_from(it).ok()).unwrap_or(1)
     }
 
-    /// How long a newer format can still be left again; none is for good.
+    /// The rollback window before new feature levels are finalized. `None` means never.
     pub fn finalize_after(&self) -> Option<Duration> {
         super::duration(self.finalize_after.as_deref().unwrap_or("1d"))
     }
 
-    /// As when it is absent.
+    /// Whether every field has its default value.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -118,7 +118,7 @@ pub enum Day {
 }
 
 impl Day {
-    /// From Monday on.
+    /// All days, starting with Monday.
     pub const ALL: [Self; 7] = [
         Self::Monday,
         Self::Tuesday,

@@ -100,10 +100,12 @@ impl TlsRoute {
             identity(&it.parent_ref) == identity(parent)
                 && it.parent_ref.port.is_none_or(|port| parent.port.is_none_or(|it| it == port))
         };
+
         let reports = self.status.iter().flat_map(|it| &it.parents).filter(is_it);
         let is_current =
             |it: &&Condition| it.observed_generation.is_none_or(|it| Some(it) == self.metadata.generation);
         let found = reports.flat_map(|it| &it.conditions).filter(is_current).find(|it| it.type_ == type_);
+
         let (kind, namespace, name, _) = identity(parent);
         let parent = format!("{kind} {}/{name}", namespace.unwrap_or_default());
         match found.map(|it| (it.status.as_str(), it)) {

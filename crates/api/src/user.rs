@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// bring back access that was withdrawn before the restored point.
 pub const EXPORTED_AT: &str = "ottla.dev/exported-at";
 
-/// Kafka's one name of the resource type `cluster`.
+/// The only valid resource name for ACLs of type `cluster`.
 const CLUSTER: &str = "kafka-cluster";
 
 /// Desired credentials, ACLs and quotas of the user.
@@ -229,7 +229,7 @@ pub struct AclResource {
 }
 
 impl AclResource {
-    /// As Kafka has it.
+    /// The resource name in Kafka's ACL.
     pub fn name(&self) -> &str {
         self.name.as_deref().unwrap_or(CLUSTER)
     }
@@ -297,7 +297,7 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    /// There is none.
+    /// Whether no quota is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -312,7 +312,7 @@ pub struct Template {
 }
 
 impl Template {
-    /// Nothing is asked for.
+    /// Whether no field is set.
     pub fn is_empty(&self) -> bool {
         self.secret.is_empty()
     }
@@ -327,7 +327,7 @@ pub struct SecretTemplate {
 }
 
 impl SecretTemplate {
-    /// Nothing is asked for.
+    /// Whether no field is set.
     pub fn is_empty(&self) -> bool {
         self.metadata.is_empty()
     }
@@ -389,7 +389,7 @@ pub struct Made {
 }
 
 impl Made {
-    /// Nothing is set.
+    /// Whether the operator has created nothing.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -401,18 +401,18 @@ impl KafkaUser {
         self.spec.cluster_namespace.is_some() && self.spec.cluster_namespace != self.metadata.namespace
     }
 
-    /// Unique among a cluster's users: `NAMESPACE/NAME` for a tenant's, and otherwise the name.
+    /// A name that is unique within the cluster: `NAMESPACE/NAME` for a tenant's user, otherwise `NAME`.
     pub fn qualified_name(&self) -> String {
         let namespace = self.metadata.namespace.as_deref().filter(|_| self.is_of_tenant());
         names::qualify(namespace, &self.name_any())
     }
 
-    /// The user's name, as a certificate has it.
+    /// The common name (CN) of the user's certificate.
     pub fn common_name(&self) -> String {
         self.spec.user_name.clone().unwrap_or_else(|| self.name_any())
     }
 
-    /// The user's name in Kafka, without the `User:` before it.
+    /// The Kafka principal without the `User:` prefix.
     pub fn username(&self) -> String {
         use AuthenticationType as A;
         let name = self.common_name();

@@ -58,6 +58,7 @@ impl TenantController {
         let api = api::<GuardedTenant>(self.context.writer.client(), scope);
         let events = watcher(api, watcher::Config::default().page_size(100)).default_backoff();
         let mut events = events.modify(|it| it.managed_fields_mut().clear()).reflect(writer).boxed();
+
         let mut last_error = None;
         while let Some(event) = events.next().await {
             match event {
@@ -130,20 +131,24 @@ impl TenantController {
         if context.writer.is_leading().is_err() {
             return;
         }
+
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         let cluster = cluster.and_then(|it| context.clusters.parsed_or_substitute(&it));
+
         let start = Instant::now();
         let name = format!("KafkaTenant/{}/{}", key.namespace, key.name);
         let result =
             tokio::time::timeout(RECONCILE_DEADLINE, reconcile(&key, cluster, &self.watched, context));
         let error =
             result.await.map_or_else(|late| Some(late.to_string()), |it| it.err().map(|e| e.to_string()));
+
         context.metrics.reconciled(
             "KafkaTenant",
             if error.is_some() { "failed" } else { "ok" },
             start.elapsed(),
         );
+
         match error {
             None => context.backoff.succeeded(&name),
             Some(error) => {

@@ -105,6 +105,7 @@ impl Grants {
         let granted = self.tenants().filter(|it| it.includes(namespace));
         let prefixes = Vec::from_iter(granted.map(|it| it.spec.prefix.as_str())).join(" or ");
         let ClusterKey { namespace: home, name: cluster } = &self.cluster;
+
         let message = match prefixes.is_empty() {
             _ if self.is_undecided_for(namespace, name) => format!(
                 "{field}: several KafkaTenants in namespace {home} claim the prefix of {name}, so nothing \
@@ -147,6 +148,7 @@ fn suspension(cluster: &KafkaCluster) -> Option<String> {
     let security = cluster.status.as_ref().and_then(|it| it.security.as_ref());
     let stage = security.and_then(|it| it.protections.get(protections::AUTHORIZATION));
     let weakening = security.and_then(|it| it.overrides.iter().find(|it| enforcement::weakens_acls(it)));
+
     let problem = match (&cluster.spec.authorization, stage) {
         (None, _) => "it has no spec.authorization",
         (_, Some(Stage::Enforced)) => weakening?,
@@ -189,11 +191,13 @@ mod tests {
     fn tenants_are_suspended_unless_acls_are_enforced_for_everything() {
         assert_eq!(suspension(&secured_cluster()), None);
         assert!(suspension(&crate::fixtures::cluster(|_| {})).unwrap().contains("spec.authorization"));
+
         let with = |security| {
             let status = serde_json::from_value(json!({"security": security})).unwrap();
             suspension(&KafkaCluster { status, ..secured_cluster() })
         };
         assert!(with(json!({"protections": {"authorization": "Trial"}})).unwrap().contains("not Enforced"));
+
         let config = [("allow.everyone.if.no.acl.found".to_owned(), "true".to_owned())].into();
         let overrides = enforcement::check(&secured_cluster().spec, &config, &[]).unwrap();
         let weakened = with(json!({"protections": {"authorization": "Enforced"}, "overrides": overrides}));

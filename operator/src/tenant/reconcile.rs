@@ -107,6 +107,7 @@ async fn report_waiting(
             write(tenant, &outcome, status, context).await?;
         }
     }
+
     Ok(())
 }
 
@@ -123,6 +124,7 @@ async fn set_limits(
     if current == wanted.as_deref() {
         return Ok(None);
     }
+
     let admin = context.kafka.any_broker(key);
     let change = [(PARTITION_LIMITS.to_owned(), wanted)];
     match admin.alter_configs(&ConfigResource::default_broker(), &change).await {
@@ -142,10 +144,12 @@ async fn write(
     let generation = tenant.metadata.generation;
     let conditions = outcome.conditions(&before.conditions, generation, clock::now());
     let status = KafkaTenantStatus { observed_generation: generation, conditions, ..observed };
+
     if status != before {
         let namespace = tenant.namespace().unwrap_or_default();
         context.writer.status::<KafkaTenant>(&namespace, &tenant.name_any(), &status).await?;
         context.tell(&tenant.object_ref(&()), &before.conditions, outcome).await;
     }
+
     Ok(())
 }

@@ -41,6 +41,7 @@ pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, facts: &ClusterFacts<'_
     if let Some(why) = &facts.grants.suspension {
         return Outcome::degraded(NOT_ENFORCED, why, false);
     }
+
     let unenforced = facts.limits_error.as_ref().filter(|_| tenant.limits().partitions.is_some());
     let unenforced = unenforced.map(|error| {
         let message = format!(
@@ -49,6 +50,7 @@ pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, facts: &ClusterFacts<'_
         );
         ("LimitNotEnforced", message)
     });
+
     let problem = unenforced.or_else(|| wrong_namespace(tenant, facts)).or_else(|| excess(tenant, usage));
     match problem {
         Some((reason, message)) => Outcome::degraded(reason, message, true),
@@ -76,6 +78,7 @@ fn excess(tenant: &KafkaTenant, usage: TenantUsage) -> Option<(&'static str, Str
         ("partitions", usage.partitions, limits.partitions),
         ("users", usage.users, limits.users),
     ];
+
     all.into_iter().find_map(|(name, used, limit)| {
         let limit = limit.filter(|limit| used > *limit)?;
         let message = format!(
@@ -127,6 +130,7 @@ mod tests {
             let outcome = outcome(&red, TenantUsage { partitions, ..TenantUsage::default() }, &facts);
             (outcome.reason, outcome.state)
         };
+
         assert_eq!(found(4, &[], None), ("Ready", State::Ready));
         assert_eq!(found(5, &[], None), (LIMIT_EXCEEDED, State::ReadyDegraded));
         assert_eq!(found(4, &["shop".into()], None).0, "InvalidNamespace");

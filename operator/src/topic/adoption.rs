@@ -40,17 +40,20 @@ pub fn is_managed(topic: &Topic, id: Uuid) -> bool {
 /// brokers rejected would reset the override.
 pub fn adopted_config(topic: &Topic, present: Option<&Present>) -> Overrides {
     let Some(present) = present else { return topic.status_digest.adopted_config().clone() };
+
     let mut adopted: Vec<_> = if is_managed(topic, present.id) {
         topic.status_digest.adopted_config().to_vec()
     } else {
         let protective = present.config.iter().filter(|(key, _)| protects_data(key));
         protective.map(|(key, value)| (Box::from(&**key), Box::from(&**value))).collect()
     };
+
     if let (Ok(config), false) = (&topic.config, adopted.is_empty()) {
         let pending = configs::changes(config, &*present.config, |_| false);
         let is_named = |key: &str| config.iter().any(|(named, _)| **named == *key);
         adopted.retain(|(key, _)| !is_named(key) || pending.iter().any(|(it, _)| **it == **key));
     }
+
     adopted.into()
 }
 

@@ -1,4 +1,4 @@
-//! Carries out the steps of a pass, many topics in one request.
+//! Applies the planned topic changes, batching many topics into each request.
 
 use super::{
     due::{Due, Tried, batches},
@@ -18,29 +18,30 @@ use std::{
     time::Duration,
 };
 
-/// Topics in one request, and partitions: what a controller does well within the time that a request has.
+/// Limits on the topics and partitions per request, so that the controller finishes well within the request
+/// timeout.
 const TOPICS: usize = 200;
 const PARTITIONS: usize = 2_000;
 
-/// What is left of the steps.
+/// The result of applying a set of changes.
 #[derive(Debug, Default)]
 pub struct Left<'a> {
-    /// Topics with a step that was neither taken nor refused.
+    /// Topics with a change that was neither applied nor permanently rejected.
     pub open: BTreeSet<&'a str>,
-    /// Why.
+    /// The first error that left a change unresolved.
     pub failure: Option<KafkaError>,
     /// Topics whose config change the cluster acknowledged.
     pub altered: BTreeSet<&'a str>,
 }
 
-/// A step, and what a request says of it.
+/// One topic's entry in a batched request.
 struct Request<'a, T> {
     name: &'a str,
     step: &'a Step,
     what: T,
 }
 
-/// Carries out all steps of `due`. Those that the cluster refuses are noted in `tried`.
+/// Applies all changes in `due`, and records the rejected ones in `rejections`.
 pub async fn carry_out<'a>(admin: &Admin, due: &'a [Due<'_>], tried: &mut Tried, now: Duration) -> Left<'a> {
     let mut create = Vec::new();
     let mut grow = Vec::new();
@@ -52,26 +53,30 @@ pub async fn carry_out<'a>(admin: &Admin, due: &'a [Due<'_>], tried: &mut Tried,
                 let what = NewTopic { name, partitions: *partitions, replicas: *replicas, config };
                 create.push(Request { name, step, what });
             }
-            // Like a refused step, it is looked at again until the topic exists.
+            // Recorded like a rejected change, so that it is checked again until the topic exists.
             Step::Restore(spec) => drop(tried.refused(name, step, restore::advance(admin, topic, spec), now)),
             Step::AddPartitions(count) => grow.push(Request { name, step, what: *count }),
             Step::AlterConfig(changes) => alter.push(Request { name, step, what: changes }),
         }
     }
+
     let mut left = Left::default();
     let count = |partitions: i32| usize::try_from(partitions).unwrap_or_default();
     for batch in batches(&create, TOPICS, PARTITIONS, |it| count(it.what.partitions.unwrap_or(1))) {
         let topics: Vec<_> = batch.iter().map(|it| it.what.clone()).collect();
         left.take(batch, "created topics", admin.create_topics(&topics).await, tried, now);
     }
+
     for batch in batches(&grow, TOPICS, PARTITIONS, |it| count(it.what)) {
         let topics: Vec<_> = batch.iter().map(|it| (it.name, it.what)).collect();
         left.take(batch, "added partitions", admin.grow_topics(&topics).await, tried, now);
     }
+
     for batch in batches(&alter, TOPICS, TOPICS, |_| 1) {
         let changes = batch.iter().map(|it| change(it.name, it.what)).collect();
         left.take(batch, "updated topic configs", admin.alter_all(&changes).await, tried, now);
     }
+
     left
 }
 
@@ -80,7 +85,7 @@ fn change(name: &str, changes: &[ConfigChange]) -> (ConfigResource, Vec<ConfigCh
 }
 
 impl<'a> Left<'a> {
-    /// Takes the answer to a request about `batch`.
+    /// Records the per-topic results of the request for `batch`.
     fn take<T>(
         &mut self,
         batch: &[Request<'a, T>],
@@ -97,6 +102,7 @@ impl<'a> Left<'a> {
                 return;
             }
         };
+
         let mut taken = 0;
         for Request { name, step, .. } in batch {
             match results.remove(*name) {
@@ -104,7 +110,8 @@ impl<'a> Left<'a> {
                     taken += 1;
                     self.altered.extend(matches!(step, Step::AlterConfig(_)).then_some(*name));
                 }
-                // Somebody was faster, or an answer was lost. The metadata shows it.
+                // Another client created it first, or an earlier response was lost. The metadata will show
+                // the topic.
                 Some(Err(error)) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
                 Some(Err(error)) => match judge(step, &error) {
                     Some(refusal) => refused(name, step, refusal, tried, now),
@@ -116,6 +123,7 @@ impl<'a> Left<'a> {
                 None => drop(self.open.insert(name)),
             }
         }
+
         if taken > 0 {
             tracing::info!(topics = taken, first_topic = batch.first().map(|it| it.name), "{done}");
         }
@@ -133,12 +141,13 @@ fn refused(name: &str, step: &Step, refusal: Outcome, tried: &mut Tried, now: Du
     }
 }
 
-/// A refusal that the same request would meet again, as a condition; none where it is worth trying on.
+/// Converts a permanent rejection into a `Degraded` outcome. Returns `None` for a retriable error.
 fn judge(step: &Step, error: &KafkaError) -> Option<Outcome> {
     let KafkaError::Broker { code, message } = error else { return None };
     if !error.is_final() {
         return None;
     }
+
     // The brokers name a property that the operator sets itself.
     if *code == ErrorCode::InvalidConfig
         && message.contains(REMOTE_STORAGE)

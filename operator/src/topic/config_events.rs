@@ -29,6 +29,7 @@ pub async fn publish(
                 Some(new) => changes.iter().any(|(key, _)| value(&new, key) != value(&old, key)),
                 None => acknowledged.contains(it.name),
             };
+
             if has_changed {
                 let note = message(it.name, changes, &old, before.offset());
                 tracing::info!(cluster = pass.input.key.name, "{note}");

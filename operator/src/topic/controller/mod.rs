@@ -1,6 +1,7 @@
 //! Watches `KafkaTopic`s, and connects their reconciliation to the batch loop.
 //!
-//! Topics give way to clusters: while the process is short of memory they are neither watched nor kept.
+//! Clusters have priority over topics: while the process is low on memory, topics are neither watched nor
+//! cached.
 
 use super::{
     deletion::final_policies::FinalPolicies,
@@ -43,17 +44,19 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Changes within this time are one pass.
+/// Changes within this interval are combined into one reconciliation.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// Topics that cannot be read are told so many at a time. Others are not looked at until then.
+/// Limit on concurrent status updates for invalid `KafkaTopic`s. Watch events are not consumed while it is
+/// reached.
 const REPORTS: usize = 4;
-/// Between two looks at the memory, and as many events of the watches.
+/// Memory usage is checked at this interval, and also after every `MEMORY_CHECK_EVENTS` watch events.
 const LOOK: Duration = Duration::from_secs(1);
 const LOOK_EVENTS: usize = 100;
-/// Topics that were given up are watched again after this time.
+/// How long topic reconciliation stays suspended after memory ran low.
 const GIVEN_UP_FOR: Duration = Duration::from_secs(300);
 
-/// Makes passes until `stop`, and lets those that are under way end. Sets `is_warm` once everything is known.
+/// Reconciles until `stop` is canceled, then waits for running reconciliations. Sets `is_warm` once the
+/// caches have synced.
 pub async fn run(
     context: Arc<Context>,
     clusters: Vec<Store<Guarded>>,
@@ -66,7 +69,7 @@ pub async fn run(
     let waiting = clusters.clone();
     let synced = async move {
         for store in &waiting {
-            // Fails when the watch has ended, which is a stop.
+            // This fails only if the watch has ended, which means that the operator is shutting down.
             let _ = store.wait_until_ready().await;
         }
     };
@@ -78,17 +81,16 @@ pub async fn run(
     BatchLoop { triggers, metadata, leadership: Some(leadership), stop }.run(controller, synced).await;
 }
 
-/// What the loop knows.
 struct Controller {
     context: Arc<Context>,
     clusters: Vec<Store<Guarded>>,
     clusters_are_read: bool,
     topics: Topics,
     watches: Watches,
-    /// Scopes whose list of topics has not been read to its end. One may be read again before another has
-    /// been read at all.
+    /// Scopes whose initial list is incomplete. A counter would not do, because one scope can relist before
+    /// another has finished its first list.
     unread: BTreeSet<Option<String>>,
-    /// Since when topics are given up for want of memory.
+    /// Set while topic reconciliation is suspended because of low memory.
     given_up: Option<Instant>,
     events: usize,
     memories: HashMap<ClusterKey, Memory>,
@@ -120,7 +122,6 @@ impl Controller {
         }
     }
 
-    /// Begins to watch topics.
     fn begin(&mut self) {
         self.given_up = None;
         self.context.metrics.topics.given_up(false);
@@ -168,6 +169,7 @@ impl Controller {
         if matches!(event, Event::InitDone) {
             self.unread.remove(scope);
         }
+
         match self.topics.take(scope.as_deref(), event) {
             News::Nothing => {}
             News::Topics(key) => self.context.triggers.call(key, DEBOUNCE),
@@ -178,13 +180,14 @@ impl Controller {
                 self.reports.push(report_invalid(*invalid, Arc::clone(&self.context)).boxed());
             }
         }
+
         self.events += 1;
         if self.events.is_multiple_of(LOOK_EVENTS) {
             self.look_at_memory(Usage::now());
         }
     }
 
-    /// Gives topics up where clusters may soon lack the memory, and takes them up again later.
+    /// Suspends topic reconciliation before low memory can affect clusters, and resumes it later.
     fn look_at_memory(&mut self, usage: Usage) {
         match self.given_up {
             None if usage.is_short() && !self.topics.is_empty() => self.give_up(usage),
@@ -205,10 +208,12 @@ impl Controller {
             mib(usage.limit.unwrap_or_default()),
         );
         tracing::error!("{note}");
+
         self.watches.end();
         (self.topics, self.memories) = (Topics::default(), HashMap::new());
         self.given_up = Some(Instant::now());
         self.context.metrics.topics.given_up(true);
+
         let references = keys.iter().map(|key| ObjectRef::new(&key.name).within(&key.namespace));
         let clusters: Vec<_> =
             references.filter_map(|it| self.clusters.iter().find_map(|store| store.get(&it))).collect();
@@ -254,8 +259,10 @@ impl BatchController for Controller {
         for (topic, uid, status_digest) in done.told {
             self.topics.set_status_digest(&key, &topic, &uid, status_digest);
         }
+
         let count = self.topics.count(&key);
         self.context.metrics.topics.counted(&key, count, done.pending + count.saturating_sub(seen));
+
         if let Some(delay) = again {
             self.context.triggers.call(key.clone(), delay);
         }
@@ -291,11 +298,12 @@ impl BatchController for Controller {
     }
 }
 
-/// Tells a topic that it cannot be read.
+/// Reports a deserialization error in the `KafkaTopic`'s status.
 async fn report_invalid(invalid: InvalidObject, context: Arc<Context>) {
     if context.writer.is_leading().is_err() {
         return;
     }
+
     let name = invalid.metadata.name.as_deref();
     match tokio::time::timeout(REPORT_DEADLINE, report::invalid::<KafkaTopic>(&invalid, &context)).await {
         Ok(Ok(())) => {}

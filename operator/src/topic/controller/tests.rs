@@ -1,4 +1,4 @@
-//! Events and shortage of memory, by hand.
+//! Drives the controller with simulated watch events and memory usage.
 
 use super::*;
 use crate::fixtures;
@@ -18,8 +18,10 @@ async fn where_memory_is_short_topics_are_given_up_and_clusters_are_not() {
     for event in [Event::Init, Event::InitApply(serde_json::from_value(object).unwrap())] {
         all.hear(&None, event);
     }
+
     all.look_at_memory(Usage { used: 60, limit: Some(100) });
     assert_eq!(all.topics.len(), 1);
+
     all.look_at_memory(Usage { used: 90, limit: Some(100) });
     assert!(all.topics.is_empty() && !all.is_ready());
     all.on_synced();
@@ -40,10 +42,12 @@ async fn a_list_that_is_read_twice_does_not_stand_for_another() {
         Controller::new(Arc::new(fixtures::context(client)), vec![store().0], watches, Arc::default());
     all.begin();
     all.clusters_are_read = true;
+
     for event in [Event::Init, Event::InitDone, Event::Init, Event::InitDone] {
         all.hear(&shop, event);
     }
     assert!(!all.is_ready(), "what billing has is not known");
+
     all.hear(&billing, Event::InitDone);
     assert!(all.is_ready());
 }

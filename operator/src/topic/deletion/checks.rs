@@ -29,6 +29,7 @@ pub async fn surroundings(
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
     let clusters: Api<PartialObjectMeta<KafkaCluster>> =
         Api::namespaced(client.clone(), &input.key.namespace);
+
     // The outer `None` means forbidden, as in an installation without a ClusterRole.
     let definition = permitted(definitions.get_opt("kafkatopics.ottla.dev").await)?.map(active_uid);
     let namespace = permitted(namespaces.get_opt(&input.key.namespace).await)?.map(active_uid);
@@ -43,9 +44,11 @@ pub async fn surroundings(
         }
         None => None,
     };
+
     // The watch of clusters may lag behind the watch of topics.
     let current = active_uid(clusters.get_opt(&input.key.name).await?);
     let limit = cluster.spec.topic_deletion.as_ref().and_then(|it| it.max_unconfirmed);
+
     Ok(Surroundings {
         leaving: current != cluster.uid() || namespace == Some(None) || definition == Some(None),
         is_forbidden: definition.is_none()
@@ -76,6 +79,7 @@ pub async fn are_gone(
 ) -> Result<bool, kube::Error> {
     let cluster = &pass.input.key;
     let client = pass.context.writer.client();
+
     let tenants = pass.input.grants.iter().flat_map(|it| it.tenants());
     let tenants = tenants.filter(|it| topics.iter().any(|name| name.starts_with(&it.spec.prefix)));
     let tenants: BTreeMap<_, _> = tenants.map(|it| (it.name_any(), it)).collect();
@@ -85,6 +89,7 @@ pub async fn are_gone(
             return Ok(false);
         }
     }
+
     let claimed = record.topics.keys().map(String::as_str).filter(|name| pass.claims.contains_key(name));
     let mut unseen: BTreeSet<_> = claimed.filter(|name| !record.held.contains(*name)).collect();
     let granted = tenants.values().flat_map(|it| &it.spec.namespaces);
@@ -97,6 +102,7 @@ pub async fn are_gone(
             unseen.remove(name.as_str());
         }
     }
+
     Ok(unseen.is_empty())
 }
 
@@ -111,6 +117,7 @@ async fn claimed_in(
     let grants = pass.input.grants.as_ref();
     let api: Api<Sighted> = Api::namespaced(pass.context.writer.client().clone(), namespace);
     let mut page = ListParams::default().fields(&format!("spec.cluster={}", cluster.name)).limit(PAGE);
+
     let mut names = Vec::new();
     loop {
         let list = match api.list(&page).await {
@@ -120,12 +127,14 @@ async fn claimed_in(
             }
             list => list?,
         };
+
         for item in list.items {
             let Ok((key, topic)) = item.into_topic() else { return Ok(None) };
             if key == *cluster && (grants.is_none() || tenancy::is_granted(&topic, grants)) {
                 names.push(topic.topic_name().to_owned());
             }
         }
+
         match list.metadata.continue_.filter(|token| !token.is_empty()) {
             Some(token) => page = page.continue_token(&token),
             None => return Ok(Some(names)),

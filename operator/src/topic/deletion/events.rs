@@ -47,12 +47,14 @@ pub async fn tell_held(
         }
         _ => "many KafkaTopics were deleted at once".to_owned(),
     };
+
     let note = format!(
         "the KafkaTopics of {count} topic(s) are gone ({named}), and the topics are kept because {why}. Apply the KafkaTopics again to manage them. To delete the topics and their records permanently: kubectl annotate kafkaclusters.ottla.dev {} -n {} --overwrite {}={value}",
         cluster.name_any(),
         cluster.namespace().unwrap_or_default(),
         plan::CONFIRM
     );
+
     tracing::warn!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicDeletionHeld", note).await;
 }
@@ -60,12 +62,14 @@ pub async fn tell_held(
 /// As many names as leave room for the command in an event.
 fn abbreviate(topics: &BTreeSet<String>) -> String {
     const MAX_LENGTH: usize = 300;
+
     let mut length = 0;
     let fits = |name: &&str| {
         length += name.len() + 2;
         length <= MAX_LENGTH
     };
     let named: Vec<_> = topics.iter().map(String::as_str).take_while(fits).collect();
+
     match topics.len() - named.len() {
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),
@@ -81,6 +85,7 @@ pub async fn tell_deleted(cluster: &KafkaCluster, topics: &[&str], context: &Con
             format!("deleted {} topics, because their KafkaTopics were deleted: {named}{more}", topics.len())
         }
     };
+
     tracing::info!(target: LOG_TARGET, cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicDeleted", note).await;
 }

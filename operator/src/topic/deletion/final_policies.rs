@@ -52,6 +52,7 @@ mod tests {
     fn the_latest_deletion_counts_until_it_expires() {
         let key = ClusterKey { namespace: "shop".into(), name: "demo".into() };
         let mut all = ObservedDeletions::default();
+
         all.insert(&key, "expired", DeletionPolicy::Delete);
         all.expire();
         for topic in ["a", "b", "back"] {
@@ -60,6 +61,7 @@ mod tests {
         all.expire();
         all.insert(&key, "b", DeletionPolicy::Retain);
         all.remove(&key, "back");
+
         let expected = [("a".into(), DeletionPolicy::Delete), ("b".into(), DeletionPolicy::Retain)];
         assert_eq!(all.take(&key), expected.into());
         assert!(all.take(&key).is_empty());

@@ -30,13 +30,12 @@ use std::{
     time::Duration,
 };
 
-/// Topics that are deleted in one pass, and in one request.
 const AT_ONCE: usize = 1_000;
 const IN_REQUEST: usize = 200;
-/// What the cluster did not delete it is not asked to before this time.
+/// Delay before retrying a deletion that the brokers rejected.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 
-/// What one reconciliation leaves to the next about the resources of one namespace.
+/// Deletion state of one namespace's resources, kept between reconciliations.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DeletionMemory {
     /// The last policy of the topics whose resource's deletion was observed.
@@ -45,17 +44,17 @@ pub struct DeletionMemory {
     gone: GoneSince,
     /// The remainder of a confirmed deletion.
     confirmed: Confirmed,
-    /// Topics that the cluster did not delete, and when it was asked to.
+    /// Topics whose deletion the brokers rejected, with the time of the attempt.
     undeleted: BTreeMap<String, Duration>,
-    /// As it was last written.
+    /// The record as last written.
     record: Option<Record>,
 }
 
-/// Brings the records up to date and deletes the topics whose resources were deleted. Returns when to
-/// reconcile again, if that is not settled yet.
+/// Updates the records, and deletes the topics whose resources were deleted. Returns the requeue delay if
+/// work remains.
 ///
 /// # Errors
-/// When the API server or the cluster does not answer.
+/// Fails if a request to the API server or to Kafka fails.
 pub async fn keep_records(
     pass: &Pass<'_>,
     image: &MetadataImage,
@@ -64,11 +63,13 @@ pub async fn keep_records(
     let Pass { input, claims, .. } = *pass;
     let situation =
         Situation { claims, image, grants: input.grants.as_ref(), tried: &memory.tried, now: input.now };
+
     let granted = input.grants.iter().flat_map(|it| it.tenants()).flat_map(|it| &it.spec.namespaces);
     let mut owners: BTreeMap<_, Vec<_>> = granted.map(|it| (Some(it.as_str()), Vec::new())).collect();
     owners.insert(None, Vec::new());
     claims.values().for_each(|it| owners.entry(it.owner.tenant_namespace()).or_default().push(it.owner));
     owners.keys().for_each(|it| _ = memory.deletions.entry(it.map(str::to_owned)).or_default());
+
     let mut again = None;
     for (namespace, memory) in
         memory.deletions.iter_mut().filter(|it| it.0.is_none() || input.grants.is_some())
@@ -79,34 +80,36 @@ pub async fn keep_records(
         let source = Source { pass, situation, maps, owners };
         again = source.keep_record(memory).await?.into_iter().chain(again).min();
     }
+
     let is_done = |it: &DeletionMemory| it.record.as_ref().is_some_and(|it| it.topics.is_empty());
     memory.deletions.retain(|namespace, it| owners.contains_key(&namespace.as_deref()) || !is_done(it));
     Ok(again)
 }
 
-/// The resources of one namespace.
+/// Maintains the record of one namespace.
 struct Source<'a> {
     pass: &'a Pass<'a>,
     situation: Situation<'a, 'a>,
     maps: RecordMaps<'a>,
-    /// Those that own their topic.
+    /// The namespace's resources that own their topic.
     owners: &'a [&'a Topic],
 }
 
-/// What changes in the record because of the resources that there are.
+/// Updates to the record that follow from the current resources.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Changes {
-    /// Topics that are there and go with their resources.
+    /// Existing topics whose resources have `deletionPolicy: Delete`.
     add: Vec<(String, Uuid)>,
-    /// Those that are to stay.
+    /// Topics that must no longer be deleted through this record.
     remove: Vec<String>,
     /// Whether topics in the record have no resource in effect.
     is_missing: bool,
 }
 
 impl Source<'_> {
-    /// The resource that decides about the deletion of a recorded topic. One that has not taken effect does
-    /// not: the topic counts as deleted unobserved, so it is held until a resource is applied.
+    /// The resource that controls the deletion of a recorded topic. A resource that has not taken effect does
+    /// not qualify. The topic is then treated as an unobserved deletion, and held until a resource is
+    /// applied.
     fn manager(&self, name: &str, record: &Record) -> Option<&Topic> {
         let Situation { claims, image, .. } = self.situation;
         let claim = claims.get(name)?;
@@ -124,6 +127,7 @@ impl Source<'_> {
         let image = self.situation.image;
         let namespace = self.maps.tenant_namespace;
         let mut changes = Changes::default();
+
         for name in record.topics.keys() {
             let owner = self.manager(name, record);
             let policy = owner.map(|it| it.deletion_policy).or_else(|| deleted.get(name).copied());
@@ -135,6 +139,7 @@ impl Source<'_> {
             }
             changes.is_missing |= owner.is_none();
         }
+
         for owner in self.owners.iter().filter(|it| it.deletion_policy == DeletionPolicy::Delete) {
             let name = owner.topic_name();
             let new = image.topics.by_name(name).filter(|it| record.topics.get(name) != Some(&it.id));
@@ -143,6 +148,7 @@ impl Source<'_> {
                 changes.add.push((name.to_owned(), topic.id));
             }
         }
+
         changes
     }
 
@@ -154,11 +160,13 @@ impl Source<'_> {
             Some(record) => record,
             None => self.maps.read().await?,
         };
-        // A resource that came back starts over if it is deleted again.
+
+        // Reset the timer of a recreated resource, in case it is deleted again.
         memory
             .gone
             .retain(|name, _| before.topics.contains_key(name) && self.manager(name, &before).is_none());
         memory.final_policies.retain(|name, _| before.topics.contains_key(name));
+
         let changes = self.changes(&before, &memory.final_policies);
         // A restored record gets the current UIDs right away, so that later deletions count.
         let is_restored =
@@ -167,6 +175,7 @@ impl Source<'_> {
             memory.record = Some(before);
             return Ok(None);
         }
+
         let mut record = before.clone();
         changes.remove.iter().for_each(|name| _ = record.topics.remove(name));
         let surroundings = self.surroundings(&record, memory).await?;
@@ -176,17 +185,20 @@ impl Source<'_> {
         decision.spare(|name| claims.contains_key(name));
         memory.confirmed =
             Confirmed { value: surroundings.confirmed.clone(), topics: decision.confirmed.clone() };
+
         match surroundings.is_terminating() {
             true => record.clone_from(&before),
             false => update(&mut record, changes.add, &surroundings, &decision),
         }
         self.maps.save(&before, &record).await?;
+
         if !decision.forget.is_empty() {
             report_retained(cluster, &decision.forget, context).await;
         }
         if let Some(value) = &decision.confirmation {
             tell_held(cluster, &decision.hold, value, &surroundings, context).await;
         }
+
         let again = self.delete(&mut record, &decision, memory).await?;
         memory.record = Some(record);
         Ok(again.or_else(|| decision.look_again.then_some(SETTLE)))
@@ -201,6 +213,7 @@ impl Source<'_> {
         if memory.confirmed.value == found.confirmed {
             found.already_confirmed.clone_from(&memory.confirmed.topics);
         }
+
         let missing = record.topics.keys().filter(|name| self.manager(name, record).is_none());
         let missing = missing.filter(|_| !Bug::RestoreDeletesTopic.is_injected());
         found.unobserved =
@@ -208,7 +221,7 @@ impl Source<'_> {
         Ok(found)
     }
 
-    /// Deletes what is decided, and what of it is gone in the record, too.
+    /// Deletes the selected topics from Kafka, and removes the deleted ones from the record.
     async fn delete(
         &self,
         record: &mut Record,
@@ -217,6 +230,7 @@ impl Source<'_> {
     ) -> Result<Option<Duration>, PassError> {
         let pass = self.pass;
         let input = self.pass.input;
+
         memory.undeleted.retain(|name, at| {
             decision.delete.contains_key(name) && input.now.saturating_sub(*at) < REFUSED_FOR
         });
@@ -225,8 +239,10 @@ impl Source<'_> {
         if due.is_empty() {
             return Ok((!decision.delete.is_empty()).then_some(REFUSED_FOR));
         }
+
         let names: BTreeSet<_> = due.iter().map(|(name, _)| name.as_str()).collect();
-        // One that cannot be read may be about any topic, and one whose grant is unknown may take over.
+        // A resource that cannot be parsed might name any topic, and a resource whose grant is not known yet
+        // might become the owner.
         let is_awaited = || input.topics.iter().any(|it| names.contains(it.topic_name()));
         if input.has_unreadable || (input.grants.is_none() && is_awaited()) {
             return Ok(None);
@@ -234,6 +250,7 @@ impl Source<'_> {
         if !checks::are_gone(pass, self.maps.tenant_namespace, record, &names).await? {
             return Ok(Some(SETTLE));
         }
+
         let before = record.clone();
         let mut result = Ok(());
         for batch in due.chunks(IN_REQUEST) {
@@ -242,6 +259,7 @@ impl Source<'_> {
                 break;
             }
         }
+
         self.maps.save(&before, record).await?;
         result?;
         Ok((decision.delete.len() > due.len()).then_some(Duration::ZERO))
@@ -258,7 +276,7 @@ fn update(record: &mut Record, new: Vec<(String, Uuid)>, surroundings: &Surround
     record.held = decision.hold.iter().filter(|name| record.topics.contains_key(*name)).cloned().collect();
 }
 
-/// Sends one request, and records and reports what became of each topic.
+/// Sends one DeleteTopics request, then records and reports each topic's result.
 async fn delete_batch(
     pass: &Pass<'_>,
     batch: &[(&String, &Uuid)],
@@ -267,6 +285,7 @@ async fn delete_batch(
 ) -> Result<(), KafkaError> {
     let ids: Vec<_> = batch.iter().map(|(_, id)| **id).collect();
     let mut results = pass.admin.delete_topics(&ids).await?;
+
     let mut deleted = Vec::new();
     let mut failed = Ok(());
     for (name, id) in batch {
@@ -285,6 +304,7 @@ async fn delete_batch(
             None => {}
         }
     }
+
     if !deleted.is_empty() {
         tell_deleted(pass.cluster, &deleted, pass.context).await;
     }

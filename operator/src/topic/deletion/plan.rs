@@ -16,21 +16,21 @@ use std::{
     time::Duration,
 };
 
-/// Resources that vanish within this time of each other vanish at once.
+/// Resources that disappear within this time of each other are treated as one deletion.
 pub const SETTLE: Duration = Duration::from_secs(3);
-/// A topic whose resource has been gone for so long is deleted though others go on vanishing. Taking all of
-/// thousands away is over by then.
+/// A topic whose resource has been gone this long is deleted even if other resources keep disappearing. A
+/// mass deletion of thousands of resources finishes sooner.
 const LONGEST: Duration = Duration::from_secs(900);
 
 /// Annotation of a `KafkaCluster` that confirms the deletion of the topics that an event names.
 pub const CONFIRM: &str = "ottla.dev/delete-topics";
 
-/// The surroundings of a decision.
+/// The Kubernetes state that a deletion decision depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Surroundings {
     /// UID of the `KafkaCluster`.
     pub cluster: Option<String>,
-    /// Uid of the definition of `KafkaTopic`; none while it is missing or on its way out.
+    /// UID of the `KafkaTopic` CRD. `None` if it is missing, terminating or cannot be read.
     pub definition: Option<String>,
     /// UID of the tenant's namespace that has the resources, if it can be read.
     pub namespace: Option<String>,
@@ -65,20 +65,21 @@ impl Surroundings {
     }
 }
 
-/// What to do.
+/// The action to take for each recorded topic that has no resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
-    /// Delete in Kafka, then forget.
+    /// Topics to delete from Kafka, and then from the record.
     pub delete: BTreeMap<String, Uuid>,
     /// The topics in [`Self::delete`] whose deletion was confirmed.
     pub confirmed: BTreeSet<String>,
-    /// Recorded under another cluster, CRD or namespace, and without a resource: forget, the topics stay.
+    /// Topics to remove from the record but retain in Kafka, because they were recorded under another
+    /// cluster, CRD or namespace.
     pub forget: BTreeSet<String>,
-    /// All gone at once, now or earlier: they stay until [`Self::confirmation`].
+    /// Topics whose deletion is blocked until a user confirms it with [`Self::confirmation`].
     pub hold: BTreeSet<String>,
-    /// The value of [`CONFIRM`] that lets go of what is held.
+    /// The value of [`CONFIRM`] that confirms the deletion of the held topics.
     pub confirmation: Option<String>,
-    /// Not settled yet.
+    /// Whether resources may still be disappearing, so that the decision must be repeated.
     pub look_again: bool,
 }
 
@@ -110,7 +111,8 @@ pub struct Confirmed {
 
 type Topics = BTreeMap<String, Uuid>;
 
-/// Decides. `live` are the topics with a resource in effect, `gone` is kept from decision to decision.
+/// Decides which topics to delete. `live` has the topics with a resource in effect. The caller keeps `gone`
+/// between calls.
 pub fn decide(
     record: &Record,
     live: &BTreeSet<String>,
@@ -124,12 +126,14 @@ pub fn decide(
     for name in missing.keys() {
         gone.entry(name.clone()).or_insert(now);
     }
+
     if surroundings.is_terminating() {
         return Decision { hold: record.held.clone(), ..Decision::default() };
     }
     if !surroundings.is_origin_of(record) {
         return Decision { forget: missing.into_keys().collect(), ..Decision::default() };
     }
+
     let (confirmed, missing): (Topics, Topics) =
         missing.into_iter().partition(|(name, _)| surroundings.already_confirmed.contains(name));
     let is_all = missing.len() + confirmed.len() == record.topics.len();
@@ -137,8 +141,9 @@ pub fn decide(
         missing.into_iter().partition(|(name, _)| record.held.contains(name));
     // Held topics count toward the limit, or the last few of a mass deletion would pass it.
     let is_over_limit = surroundings.max_unconfirmed.is_some_and(|max| held.len() + fresh.len() > max);
-    // Held at once: until the resources have settled, some may be back and make the rest look like less than
-    // all.
+
+    // Hold them immediately. Some resources could return during the settle period, and the rest would then no
+    // longer look like a mass deletion.
     let mut decision = if (is_all && fresh.len() > 1) || is_over_limit || surroundings.is_forbidden {
         release(held.into_iter().chain(fresh).collect(), Topics::new(), surroundings)
     } else {
@@ -146,11 +151,13 @@ pub fn decide(
             fresh.into_iter().partition(|(name, _)| surroundings.unobserved.contains(name));
         settle(held.into_iter().chain(unobserved).collect(), fresh, surroundings, gone, now)
     };
+
     // The confirmation changes with every resource that disappears, so it is offered once they have stopped.
     let is_recent = |name| gone.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE);
     if !is_all && (is_over_limit || surroundings.is_forbidden) && decision.hold.iter().any(is_recent) {
         (decision.confirmation, decision.look_again) = (None, true);
     }
+
     decision.confirmed.extend(confirmed.keys().cloned());
     decision.delete.extend(confirmed);
     decision
@@ -169,12 +176,13 @@ fn settle(
     if !is_over(since().max(), SETTLE) && !is_over(since().min(), LONGEST) {
         return Decision { hold: held.into_keys().collect(), look_again: true, ..Decision::default() };
     }
+
     let is_settled = |name: &str| is_over(gone.get(name).copied(), SETTLE);
     let (settled, others): (Topics, Topics) = fresh.into_iter().partition(|(name, _)| is_settled(name));
     Decision { look_again: !others.is_empty(), ..release(held, settled, surroundings) }
 }
 
-/// Deletes what is `fresh`, and what is `held` if just that is confirmed.
+/// Deletes the `fresh` topics, and also the `held` ones if exactly that set is confirmed.
 fn release(held: Topics, mut fresh: Topics, surroundings: &Surroundings) -> Decision {
     let confirmation = (!held.is_empty()).then(|| confirmation(&held));
     if confirmation.is_some() && surroundings.confirmed == confirmation {
@@ -182,10 +190,12 @@ fn release(held: Topics, mut fresh: Topics, surroundings: &Surroundings) -> Deci
         fresh.extend(held);
         return Decision { delete: fresh, confirmed, ..Decision::default() };
     }
+
     Decision { delete: fresh, hold: held.into_keys().collect(), confirmation, ..Decision::default() }
 }
 
-/// The value that confirms the deletion of just these topics; it confirms nothing else later on.
+/// The confirmation value for exactly these topics, so that a leftover annotation cannot confirm a later
+/// deletion.
 fn confirmation(topics: &BTreeMap<String, Uuid>) -> String {
     let ids: Vec<_> = topics.iter().map(|(name, id)| format!("{name}={id}")).collect();
     digest(&serde_json::json!(ids))
@@ -226,8 +236,10 @@ mod tests {
         let record = record(&["a", "b"]);
         let live = live(&["b"]);
         let mut gone = GoneSince::new();
+
         let first = decide(&record, &live, &calm(), &mut gone, Duration::from_secs(100));
         assert!(first.look_again && first.delete.is_empty());
+
         let second = decide(&record, &live, &calm(), &mut gone, Duration::from_secs(103));
         assert_eq!(second.delete.keys().collect::<Vec<_>>(), ["a"]);
     }
@@ -256,8 +268,10 @@ mod tests {
         let record = record(&["a", "b", "c"]);
         let held = settled(&record, &live(&[]), &calm());
         assert!(held.delete.is_empty());
+
         let confirmed = Surroundings { confirmed: held.confirmation, ..calm() };
         assert_eq!(settled(&record, &live(&[]), &confirmed).delete.len(), 3);
+
         let fewer = Record { topics: record.topics.clone().into_iter().take(2).collect(), ..record };
         assert!(settled(&fewer, &live(&[]), &confirmed).confirmation.is_some());
     }
@@ -294,6 +308,7 @@ mod tests {
     fn one_after_the_other_within_the_time_is_at_once() {
         let record = record(&["a", "b"]);
         let mut gone = GoneSince::new();
+
         assert!(decide(&record, &live(&["b"]), &calm(), &mut gone, Duration::ZERO).look_again);
         let both = decide(&record, &live(&[]), &calm(), &mut gone, Duration::from_secs(2));
         assert_eq!(both.hold, live(&["a", "b"]));
@@ -314,6 +329,7 @@ mod tests {
                 Duration::from_secs(2 * u64::try_from(vanished).unwrap()),
             )
         };
+
         let first = (1..).map(&mut at).find(|it| !it.delete.is_empty()).unwrap();
         assert!(first.look_again && first.delete.contains_key("0"), "{first:?}");
         assert_eq!(gone.len() - first.delete.len(), 2, "those of the last seconds may come back");
@@ -324,6 +340,7 @@ mod tests {
         let record = record(&["a", "b"]);
         let missing = Surroundings { definition: None, ..calm() };
         let leaving = Surroundings { leaving: true, ..calm() };
+
         for surroundings in [missing, leaving] {
             assert_eq!(settled(&record, &live(&["b"]), &surroundings), Decision::default());
         }
@@ -333,6 +350,7 @@ mod tests {
     fn deletions_up_to_the_limit_need_no_confirmation() {
         let record = record(&["a", "b", "c", "d"]);
         let limit = |max| Surroundings { max_unconfirmed: Some(max), ..calm() };
+
         assert_eq!(settled(&record, &live(&["d"]), &calm()).delete.len(), 3, "no limit by default");
         assert_eq!(settled(&record, &live(&["d"]), &limit(3)).delete.len(), 3);
         assert_eq!(settled(&record, &live(&["d"]), &limit(2)).hold, live(&["a", "b", "c"]));
@@ -345,6 +363,7 @@ mod tests {
         let record = record(&["a", "b", "c"]);
         let live = live(&["c"]);
         let surroundings = Surroundings { max_unconfirmed: Some(1), ..calm() };
+
         let first = decide(&record, &live, &surroundings, &mut GoneSince::new(), Duration::ZERO);
         assert_eq!((first.hold.len(), first.confirmation, first.look_again), (2, None, true));
         assert!(settled(&record, &live, &surroundings).confirmation.is_some());
@@ -355,6 +374,7 @@ mod tests {
         let record = Record { namespace: Some("first".into()), ..record(&["a", "b"]) };
         let at = |uid: &str| Surroundings { namespace: Some(uid.into()), ..calm() };
         assert_eq!(settled(&record, &live(&["b"]), &at("first")).delete.len(), 1);
+
         for surroundings in [at("second"), Surroundings { is_namespace_gone: true, ..calm() }] {
             let forgotten = Decision { forget: live(&["a"]), ..Decision::default() };
             assert_eq!(settled(&record, &live(&["b"]), &surroundings), forgotten);

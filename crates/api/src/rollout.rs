@@ -50,7 +50,7 @@ pub struct Rollout {
 impl Rollout {
     /// The maximum number of nodes that restart at the same time.
     pub fn at_a_time(&self) -> usize {
-        self.max_unavailable.and_then(|it| usize::try_from(it).ok()).unwrap_or(1)
+        self.max_unavailable.and_then(|max| usize::try_from(max).ok()).unwrap_or(1)
     }
 
     /// The rollback window before new feature levels are finalized. `None` means never.

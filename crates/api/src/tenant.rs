@@ -169,6 +169,7 @@ impl KafkaTenant {
 
     /// Whether it grants this namespace access.
     pub fn includes(&self, namespace: &str) -> bool {
-        self.metadata.deletion_timestamp.is_none() && self.spec.namespaces.iter().any(|it| it == namespace)
+        self.metadata.deletion_timestamp.is_none()
+            && self.spec.namespaces.iter().any(|granted| granted == namespace)
     }
 }

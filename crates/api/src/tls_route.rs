@@ -68,12 +68,12 @@ impl TlsRoute {
     /// Its parents, with their defaults.
     pub fn parents(&self) -> impl Iterator<Item = ParentRef> {
         let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
-        self.spec.parent_refs.iter().map(move |it| it.with_defaults(namespace))
+        self.spec.parent_refs.iter().map(move |parent| parent.with_defaults(namespace))
     }
 
     /// Whether `parent`, given with its defaults, has accepted the current generation.
     pub fn is_accepted_by(&self, parent: &ParentRef) -> bool {
-        self.parents().any(|it| it == *parent) && self.unmet(parent, "Accepted").is_none()
+        self.parents().any(|candidate| candidate == *parent) && self.unmet(parent, "Accepted").is_none()
     }
 
     /// `None` if every parent reports `Accepted` and `ResolvedRefs` for the current generation.
@@ -87,32 +87,39 @@ impl TlsRoute {
 
     fn unmet(&self, parent: &ParentRef, type_: &str) -> Option<(&'static str, String)> {
         // Controllers may fill in defaults when they repeat the reference.
-        let identity = |it: &ParentRef| {
-            let kind = it.kind.clone().unwrap_or_else(|| "Gateway".to_owned());
+        let identity = |reference: &ParentRef| {
+            let kind = reference.kind.clone().unwrap_or_else(|| "Gateway".to_owned());
             (
                 kind,
-                it.namespace.clone().or_else(|| self.namespace()),
-                it.name.clone(),
-                it.section_name.clone(),
+                reference.namespace.clone().or_else(|| self.namespace()),
+                reference.name.clone(),
+                reference.section_name.clone(),
             )
         };
-        let is_it = |it: &&ParentStatus| {
-            identity(&it.parent_ref) == identity(parent)
-                && it.parent_ref.port.is_none_or(|port| parent.port.is_none_or(|it| it == port))
+        let is_for_parent = |report: &&ParentStatus| {
+            identity(&report.parent_ref) == identity(parent)
+                && report
+                    .parent_ref
+                    .port
+                    .is_none_or(|port| parent.port.is_none_or(|expected| expected == port))
         };
 
-        let reports = self.status.iter().flat_map(|it| &it.parents).filter(is_it);
-        let is_current =
-            |it: &&Condition| it.observed_generation.is_none_or(|it| Some(it) == self.metadata.generation);
-        let found = reports.flat_map(|it| &it.conditions).filter(is_current).find(|it| it.type_ == type_);
+        let reports = self.status.iter().flat_map(|status| &status.parents).filter(is_for_parent);
+        let is_current = |condition: &&Condition| {
+            condition.observed_generation.is_none_or(|observed| Some(observed) == self.metadata.generation)
+        };
+        let found = reports
+            .flat_map(|report| &report.conditions)
+            .filter(is_current)
+            .find(|condition| condition.type_ == type_);
 
         let (kind, namespace, name, _) = identity(parent);
         let parent = format!("{kind} {}/{name}", namespace.unwrap_or_default());
-        match found.map(|it| (it.status.as_str(), it)) {
+        match found.map(|condition| (condition.status.as_str(), condition)) {
             Some(("True", _)) => None,
-            Some(("False", it)) if it.reason != "Pending" => Some((
+            Some(("False", condition)) if condition.reason != "Pending" => Some((
                 "RouteRejected",
-                format!("{parent} reports {type_}=False ({}: {})", it.reason, it.message),
+                format!("{parent} reports {type_}=False ({}: {})", condition.reason, condition.message),
             )),
             _ => Some(("RoutePending", format!("waiting for {parent} to report {type_}"))),
         }
@@ -134,7 +141,10 @@ mod tests {
             "metadata": {"name": "r", "namespace": "shop", "generation": 2},
             "spec": {"parentRefs": [{"name": "edge"}]},
             "status": {"parents": [{"parentRef": parent, "conditions": conditions}]}});
-        serde_json::from_value::<TlsRoute>(route).unwrap().problem().map(|it| (it.reason, it.is_accepted))
+        serde_json::from_value::<TlsRoute>(route)
+            .unwrap()
+            .problem()
+            .map(|problem| (problem.reason, problem.is_accepted))
     }
 
     #[test]

@@ -416,7 +416,7 @@ impl KafkaUser {
     pub fn username(&self) -> String {
         use AuthenticationType as A;
         let name = self.common_name();
-        match self.spec.authentication.as_ref().map(|it| it.type_) {
+        match self.spec.authentication.as_ref().map(|auth| auth.type_) {
             Some(A::Tls | A::TlsExternal) => format!("CN={name}"),
             Some(A::ScramSha512 | A::ScramSha256) | None => name,
         }

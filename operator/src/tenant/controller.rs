@@ -57,7 +57,7 @@ impl TenantController {
         let (store, writer) = reflector::store();
         let api = api::<GuardedTenant>(self.context.writer.client(), scope);
         let events = watcher(api, watcher::Config::default().page_size(100)).default_backoff();
-        let mut events = events.modify(|it| it.managed_fields_mut().clear()).reflect(writer).boxed();
+        let mut events = events.modify(|tenant| tenant.managed_fields_mut().clear()).reflect(writer).boxed();
 
         let mut last_error = None;
         while let Some(event) = events.next().await {
@@ -134,14 +134,15 @@ impl TenantController {
 
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
-        let cluster = cluster.and_then(|it| context.clusters.parsed_or_substitute(&it));
+        let cluster = cluster.and_then(|guarded| context.clusters.parsed_or_substitute(&guarded));
 
         let start = Instant::now();
         let name = format!("KafkaTenant/{}/{}", key.namespace, key.name);
         let result =
             tokio::time::timeout(RECONCILE_DEADLINE, reconcile(&key, cluster, &self.watched, context));
-        let error =
-            result.await.map_or_else(|late| Some(late.to_string()), |it| it.err().map(|e| e.to_string()));
+        let error = result
+            .await
+            .map_or_else(|late| Some(late.to_string()), |reconciled| reconciled.err().map(|e| e.to_string()));
 
         context.metrics.reconciled(
             "KafkaTenant",
@@ -172,7 +173,7 @@ impl BatchController for TenantController {
     const METADATA_DEBOUNCE: Duration = METADATA_DEBOUNCE;
 
     fn all_keys(&self) -> BTreeSet<ClusterKey> {
-        let clusters = self.clusters.iter().flat_map(Store::state).map(|it| ClusterKey::of(&*it));
+        let clusters = self.clusters.iter().flat_map(Store::state).map(|cluster| ClusterKey::of(&*cluster));
         clusters.chain(self.context.tenants.clusters()).collect()
     }
 
@@ -187,11 +188,11 @@ impl BatchController for TenantController {
 }
 
 fn is_reconciled(tenant: &KafkaTenant) -> bool {
-    let observed = tenant.status.as_ref().and_then(|it| it.observed_generation);
+    let observed = tenant.status.as_ref().and_then(|status| status.observed_generation);
     // An annotation ends these states, and changes no generation.
-    let mut conditions = tenant.status.iter().flat_map(|it| &it.conditions);
-    let awaits_annotation =
-        conditions.any(|it| it.reason == PREFIX_OVERLAPS || it.reason == ACCESS_WITHDRAWN);
+    let mut conditions = tenant.status.iter().flat_map(|status| &status.conditions);
+    let awaits_annotation = conditions
+        .any(|condition| condition.reason == PREFIX_OVERLAPS || condition.reason == ACCESS_WITHDRAWN);
     !awaits_annotation
         && observed == tenant.metadata.generation
         && tenant.metadata.deletion_timestamp.is_none()

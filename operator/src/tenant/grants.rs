@@ -49,10 +49,16 @@ impl Grants {
             undecided: Vec::new(),
             owners: OwnerRecords::read(OwnedKind::Prefix, image),
             suspension: suspension(cluster),
-            super_users: cluster.spec.authorization.iter().flat_map(|it| &it.super_users).cloned().collect(),
+            super_users: cluster
+                .spec
+                .authorization
+                .iter()
+                .flat_map(|authorization| &authorization.super_users)
+                .cloned()
+                .collect(),
         };
 
-        tenants.retain(|it| it.metadata.deletion_timestamp.is_none());
+        tenants.retain(|tenant| tenant.metadata.deletion_timestamp.is_none());
         let verdicts = prefixes::assign(&mut tenants, &mut grants.owners, image);
         for (tenant, verdict) in tenants.into_iter().zip(verdicts) {
             let prefix = tenant.spec.prefix.clone();
@@ -75,7 +81,7 @@ impl Grants {
 
     /// The tenant that lets `namespace` use `name`.
     pub fn find(&self, namespace: &str, name: &str) -> Option<&KafkaTenant> {
-        self.tenant_of_name(name).filter(|it| it.includes(namespace))
+        self.tenant_of_name(name).filter(|tenant| tenant.includes(namespace))
     }
 
     /// The tenant whose prefix `name` has.
@@ -88,7 +94,7 @@ impl Grants {
     /// Whether several tenants claim the prefix of `name`, and none is known to own it. Nothing under such a
     /// prefix may be changed or revoked.
     pub fn is_undecided(&self, name: &str) -> bool {
-        self.undecided.iter().any(|it| name.starts_with(it)) && self.tenant_of_name(name).is_none()
+        self.undecided.iter().any(|prefix| name.starts_with(prefix)) && self.tenant_of_name(name).is_none()
     }
 
     /// Whether the prefix of `name` is undecided, and one of its claimants would let `namespace` use it.
@@ -97,13 +103,13 @@ impl Grants {
             && self
                 .overlapping
                 .iter()
-                .any(|(it, _)| it.includes(namespace) && name.starts_with(&it.spec.prefix))
+                .any(|(tenant, _)| tenant.includes(namespace) && name.starts_with(&tenant.spec.prefix))
     }
 
     /// The condition of a resource for which [`Self::find`] has no tenant. `field` sets its name in Kafka.
     pub fn rejection(&self, namespace: &str, name: &str, field: &str) -> Outcome {
-        let granted = self.tenants().filter(|it| it.includes(namespace));
-        let prefixes = Vec::from_iter(granted.map(|it| it.spec.prefix.as_str())).join(" or ");
+        let granted = self.tenants().filter(|tenant| tenant.includes(namespace));
+        let prefixes = Vec::from_iter(granted.map(|tenant| tenant.spec.prefix.as_str())).join(" or ");
         let ClusterKey { namespace: home, name: cluster } = &self.cluster;
 
         let message = match prefixes.is_empty() {
@@ -145,9 +151,10 @@ pub fn topic_usage(image: &MetadataImage, prefix: &str) -> TenantUsage {
 }
 
 fn suspension(cluster: &KafkaCluster) -> Option<String> {
-    let security = cluster.status.as_ref().and_then(|it| it.security.as_ref());
-    let stage = security.and_then(|it| it.protections.get(protections::AUTHORIZATION));
-    let weakening = security.and_then(|it| it.overrides.iter().find(|it| enforcement::weakens_acls(it)));
+    let security = cluster.status.as_ref().and_then(|status| status.security.as_ref());
+    let stage = security.and_then(|security| security.protections.get(protections::AUTHORIZATION));
+    let weakening = security
+        .and_then(|security| security.overrides.iter().find(|entry| enforcement::weakens_acls(entry)));
 
     let problem = match (&cluster.spec.authorization, stage) {
         (None, _) => "it has no spec.authorization",

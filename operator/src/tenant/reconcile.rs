@@ -45,7 +45,8 @@ pub async fn reconcile(
         }
         return Ok(());
     };
-    let Some(image) = context.metadata.image(key).filter(|it| !ownership::is_restoring(&cluster, it)) else {
+    let Some(image) = context.metadata.image(key).filter(|image| !ownership::is_restoring(&cluster, image))
+    else {
         return report_waiting(key, &tenants, context).await;
     };
 
@@ -76,7 +77,7 @@ async fn report_owners(
         let mut observed = tenant.status.clone().unwrap_or_default();
         let users = match &counts {
             Some(counts) => counts.get(&tenant.name_any()).copied(),
-            None => observed.usage.map(|it| it.users),
+            None => observed.usage.map(|usage| usage.users),
         };
         let usage =
             TenantUsage { users: users.unwrap_or(0), ..grants::topic_usage(image, &tenant.spec.prefix) };
@@ -119,7 +120,7 @@ async fn set_limits(
     context: &Context,
 ) -> Result<Option<String>, KafkaError> {
     let configs = image.configs.default_broker();
-    let current = configs.get(PARTITION_LIMITS).map(|it| &**it);
+    let current = configs.get(PARTITION_LIMITS).map(|value| &**value);
     let wanted = status::partition_limits(grants, current.unwrap_or_default());
     if current == wanted.as_deref() {
         return Ok(None);

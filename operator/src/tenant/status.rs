@@ -15,15 +15,18 @@ const MAX_UNMANAGED_USERS: usize = 100;
 /// The value of the broker property with the limits. `None` if no tenant has one. A prefix with an undecided
 /// owner keeps its entry of the `current` value.
 pub fn partition_limits(grants: &Grants, current: &str) -> Option<String> {
-    let limit = |it: &KafkaTenant| Some(format!("{}:{}", it.spec.prefix, it.limits().partitions?));
-    let kept = current.split(',').filter(|it| grants.is_undecided(it)).map(str::to_owned);
-    Some(Vec::from_iter(grants.tenants().filter_map(limit).chain(kept)).join(",")).filter(|it| !it.is_empty())
+    let limit =
+        |tenant: &KafkaTenant| Some(format!("{}:{}", tenant.spec.prefix, tenant.limits().partitions?));
+    let kept = current.split(',').filter(|entry| grants.is_undecided(entry)).map(str::to_owned);
+    Some(Vec::from_iter(grants.tenants().filter_map(limit).chain(kept)).join(","))
+        .filter(|limits| !limits.is_empty())
 }
 
 /// Lists the users that have no resource.
 pub fn set_unmanaged_users(status: &mut KafkaTenantStatus, users: Option<&BTreeSet<String>>) {
     status.unmanaged_users = users.into_iter().flatten().take(MAX_UNMANAGED_USERS).cloned().collect();
-    status.unmanaged_user_count = users.and_then(|it| i64::try_from(it.len()).ok()).filter(|it| *it > 0);
+    status.unmanaged_user_count =
+        users.and_then(|users| i64::try_from(users.len()).ok()).filter(|count| *count > 0);
 }
 
 /// What applies to all tenants of a cluster.
@@ -122,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_reports_what_keeps_its_spec_from_taking_effect() {
+    fn a_tenant_reports_why_its_spec_is_not_in_effect() {
         let red = tenant("red", 0, &json!({"limits": {"partitions": 4}}));
         let grants = Grants::new(&secured_cluster(), vec![red.clone()], &MetadataImage::default());
         let found = |partitions, watched: &[String], limits_error| {

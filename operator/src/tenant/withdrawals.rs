@@ -47,7 +47,7 @@ impl RestoredWithdrawals {
     pub fn read(image: &MetadataImage) -> Self {
         let mut by_prefix = BTreeMap::<_, BTreeSet<_>>::new();
         // After a removal on this very cluster, a grant is the owner's newer decision.
-        for note in notes(image).filter(|it| it.cluster_id != &*image.cluster_id) {
+        for note in notes(image).filter(|note| note.cluster_id != &*image.cluster_id) {
             by_prefix.entry(note.grant.prefix).or_default().insert(note.grant.namespace);
         }
         Self(by_prefix)
@@ -79,7 +79,7 @@ impl RestoredWithdrawals {
         let Some(withdrawn) = self.0.get(&tenant.spec.prefix).filter(|_| is_exported) else {
             return BTreeSet::new();
         };
-        withdrawn.iter().filter(|it| tenant.includes(it)).cloned().collect()
+        withdrawn.iter().filter(|namespace| tenant.includes(namespace)).cloned().collect()
     }
 }
 
@@ -88,7 +88,7 @@ pub fn withhold(tenants: &mut [KafkaTenant], image: &MetadataImage) {
     let withdrawals = RestoredWithdrawals::read(image);
     for tenant in tenants {
         let withheld = withdrawals.withheld_namespaces(tenant);
-        tenant.spec.namespaces.retain(|it| !withheld.contains(it));
+        tenant.spec.namespaces.retain(|namespace| !withheld.contains(namespace));
     }
 }
 
@@ -101,14 +101,14 @@ pub async fn note(
     image: &MetadataImage,
     admin: &Admin,
 ) -> Result<(), KafkaError> {
-    let mut groups: Vec<_> = withdrawn.iter().map(|it| group(&image.cluster_id, it)).collect();
-    groups.retain(|it| image.configs.get(it).is_none());
+    let mut groups: Vec<_> = withdrawn.iter().map(|grant| group(&image.cluster_id, grant)).collect();
+    groups.retain(|resource| image.configs.get(resource).is_none());
     write(&groups, Some(VALUE), admin).await
 }
 
 /// The notes about grants that are in effect again.
 pub fn obsolete_notes(granted: &BTreeSet<NamespaceGrant>, image: &MetadataImage) -> Vec<ConfigResource> {
-    notes(image).filter(|it| granted.contains(&it.grant)).map(|it| it.group.clone()).collect()
+    notes(image).filter(|note| granted.contains(&note.grant)).map(|note| note.group.clone()).collect()
 }
 
 /// Deletes the result of [`obsolete_notes`].
@@ -122,7 +122,8 @@ pub async fn delete_notes(groups: &[ConfigResource], admin: &Admin) -> Result<()
 async fn write(groups: &[ConfigResource], value: Option<&str>, admin: &Admin) -> Result<(), KafkaError> {
     let change = vec![(PROPERTY.to_owned(), value.map(str::to_owned))];
     for batch in groups.chunks(BATCH) {
-        let changes: BTreeMap<_, _> = batch.iter().map(|it| (it.clone(), change.clone())).collect();
+        let changes: BTreeMap<_, _> =
+            batch.iter().map(|resource| (resource.clone(), change.clone())).collect();
         for (group, result) in admin.alter_all(&changes).await? {
             match result {
                 // Brokers without group configs have no backups either.
@@ -174,8 +175,10 @@ mod tests {
 
     #[test]
     fn one_read_finds_each_tenants_own_notes() {
-        let grant =
-            |it: u32| NamespaceGrant { prefix: format!("t{}.", it % 200), namespace: format!("n{it}") };
+        let grant = |index: u32| NamespaceGrant {
+            prefix: format!("t{}.", index % 200),
+            namespace: format!("n{index}"),
+        };
         let withdrawals = RestoredWithdrawals::read(&image_with_notes((0..2000).map(grant)));
 
         for (prefix, expected) in [("t1.", "n1 n201"), ("t2.", "n2"), ("t200.", "")] {

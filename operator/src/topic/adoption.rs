@@ -51,7 +51,9 @@ pub fn adopted_config(topic: &Topic, present: Option<&Present>) -> Overrides {
     if let (Ok(config), false) = (&topic.config, adopted.is_empty()) {
         let pending = configs::changes(config, &*present.config, |_| false);
         let is_named = |key: &str| config.iter().any(|(named, _)| **named == *key);
-        adopted.retain(|(key, _)| !is_named(key) || pending.iter().any(|(it, _)| **it == **key));
+        adopted.retain(|(key, _)| {
+            !is_named(key) || pending.iter().any(|(pending_key, _)| **pending_key == **key)
+        });
     }
 
     adopted.into()

@@ -42,42 +42,50 @@ struct Request<'a, T> {
 }
 
 /// Applies all changes in `due`, and records the rejected ones in `rejections`.
-pub async fn carry_out<'a>(admin: &Admin, due: &'a [Due<'_>], tried: &mut Tried, now: Duration) -> Left<'a> {
+pub async fn carry_out<'a>(
+    admin: &Admin,
+    due: &'a [Due<'_>],
+    rejections: &mut Tried,
+    now: Duration,
+) -> Left<'a> {
     let mut create = Vec::new();
     let mut grow = Vec::new();
     let mut alter = Vec::new();
-    for (name, topic, step) in due.iter().flat_map(|it| it.steps.iter().map(|step| (it.name, it.topic, step)))
+    for (name, topic, step) in
+        due.iter().flat_map(|entry| entry.steps.iter().map(|step| (entry.name, entry.topic, step)))
     {
         match step {
             Step::Create { partitions, replicas, config } => {
-                let what = NewTopic { name, partitions: *partitions, replicas: *replicas, config };
-                create.push(Request { name, step, what });
+                let payload = NewTopic { name, partitions: *partitions, replicas: *replicas, config };
+                create.push(Request { name, step, what: payload });
             }
             // Recorded like a rejected change, so that it is checked again until the topic exists.
-            Step::Restore(spec) => drop(tried.refused(name, step, restore::advance(admin, topic, spec), now)),
+            Step::Restore(spec) => {
+                drop(rejections.refused(name, step, restore::advance(admin, topic, spec), now))
+            }
             Step::AddPartitions(count) => grow.push(Request { name, step, what: *count }),
             Step::AlterConfig(changes) => alter.push(Request { name, step, what: changes }),
         }
     }
 
-    let mut left = Left::default();
+    let mut results = Left::default();
     let count = |partitions: i32| usize::try_from(partitions).unwrap_or_default();
-    for batch in batches(&create, TOPICS, PARTITIONS, |it| count(it.what.partitions.unwrap_or(1))) {
-        let topics: Vec<_> = batch.iter().map(|it| it.what.clone()).collect();
-        left.take(batch, "created topics", admin.create_topics(&topics).await, tried, now);
+    for batch in batches(&create, TOPICS, PARTITIONS, |entry| count(entry.what.partitions.unwrap_or(1))) {
+        let topics: Vec<_> = batch.iter().map(|entry| entry.what.clone()).collect();
+        results.take(batch, "created topics", admin.create_topics(&topics).await, rejections, now);
     }
 
-    for batch in batches(&grow, TOPICS, PARTITIONS, |it| count(it.what)) {
-        let topics: Vec<_> = batch.iter().map(|it| (it.name, it.what)).collect();
-        left.take(batch, "added partitions", admin.grow_topics(&topics).await, tried, now);
+    for batch in batches(&grow, TOPICS, PARTITIONS, |entry| count(entry.what)) {
+        let topics: Vec<_> = batch.iter().map(|entry| (entry.name, entry.what)).collect();
+        results.take(batch, "added partitions", admin.grow_topics(&topics).await, rejections, now);
     }
 
     for batch in batches(&alter, TOPICS, TOPICS, |_| 1) {
-        let changes = batch.iter().map(|it| change(it.name, it.what)).collect();
-        left.take(batch, "updated topic configs", admin.alter_all(&changes).await, tried, now);
+        let changes = batch.iter().map(|entry| change(entry.name, entry.what)).collect();
+        results.take(batch, "updated topic configs", admin.alter_all(&changes).await, rejections, now);
     }
 
-    left
+    results
 }
 
 fn change(name: &str, changes: &[ConfigChange]) -> (ConfigResource, Vec<ConfigChange>) {
@@ -89,32 +97,32 @@ impl<'a> Left<'a> {
     fn take<T>(
         &mut self,
         batch: &[Request<'a, T>],
-        done: &str,
-        answer: Result<Results, KafkaError>,
-        tried: &mut Tried,
+        log_message: &str,
+        response: Result<Results, KafkaError>,
+        rejections: &mut Tried,
         now: Duration,
     ) {
-        let mut results: BTreeMap<_, _> = match answer {
+        let mut results: BTreeMap<_, _> = match response {
             Ok(results) => results.into_iter().collect(),
             Err(error) => {
-                self.open.extend(batch.iter().map(|it| it.name));
+                self.open.extend(batch.iter().map(|entry| entry.name));
                 self.failure.get_or_insert(error);
                 return;
             }
         };
 
-        let mut taken = 0;
+        let mut applied = 0;
         for Request { name, step, .. } in batch {
             match results.remove(*name) {
                 Some(Ok(())) => {
-                    taken += 1;
+                    applied += 1;
                     self.altered.extend(matches!(step, Step::AlterConfig(_)).then_some(*name));
                 }
                 // Another client created it first, or an earlier response was lost. The metadata will show
                 // the topic.
                 Some(Err(error)) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
                 Some(Err(error)) => match judge(step, &error) {
-                    Some(refusal) => refused(name, step, refusal, tried, now),
+                    Some(rejection) => refused(name, step, rejection, rejections, now),
                     None => {
                         self.open.insert(name);
                         self.failure.get_or_insert(error.about(name));
@@ -124,15 +132,19 @@ impl<'a> Left<'a> {
             }
         }
 
-        if taken > 0 {
-            tracing::info!(topics = taken, first_topic = batch.first().map(|it| it.name), "{done}");
+        if applied > 0 {
+            tracing::info!(
+                topics = applied,
+                first_topic = batch.first().map(|entry| entry.name),
+                "{log_message}"
+            );
         }
     }
 }
 
-fn refused(name: &str, step: &Step, refusal: Outcome, tried: &mut Tried, now: Duration) {
-    let reason = refusal.message.clone();
-    if tried.refused(name, step, refusal, now) {
+fn refused(name: &str, step: &Step, rejection: Outcome, rejections: &mut Tried, now: Duration) {
+    let reason = rejection.message.clone();
+    if rejections.refused(name, step, rejection, now) {
         tracing::warn!(
             topic = name,
             reason,

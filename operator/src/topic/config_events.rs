@@ -21,19 +21,19 @@ pub async fn publish(
     before: &MetadataImage,
     after: Option<&MetadataImage>,
 ) {
-    for it in due {
-        for step in &it.steps {
+    for entry in due {
+        for step in &entry.steps {
             let Step::AlterConfig(changes) = step else { continue };
-            let Some(old) = Present::of(it.name, before) else { continue };
-            let has_changed = match after.and_then(|image| Present::of(it.name, image)) {
+            let Some(old) = Present::of(entry.name, before) else { continue };
+            let has_changed = match after.and_then(|image| Present::of(entry.name, image)) {
                 Some(new) => changes.iter().any(|(key, _)| value(&new, key) != value(&old, key)),
-                None => acknowledged.contains(it.name),
+                None => acknowledged.contains(entry.name),
             };
 
             if has_changed {
-                let note = message(it.name, changes, &old, before.offset());
+                let note = message(entry.name, changes, &old, before.offset());
                 tracing::info!(cluster = pass.input.key.name, "{note}");
-                let object = it.topic.reference(&pass.input.key.namespace);
+                let object = entry.topic.reference(&pass.input.key.namespace);
                 report::event(pass.context, &object, EventType::Normal, "TopicConfigChanged", note).await;
             }
         }

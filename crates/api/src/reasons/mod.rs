@@ -49,8 +49,8 @@ pub enum NextStep {
 impl Reason {
     /// Looks up a reason of this kind of resource. That of a newer operator may be unknown.
     pub fn find(kind: &str, name: &str) -> Option<&'static Self> {
-        let (_, reasons) = BY_KIND.into_iter().find(|(it, _)| *it == kind)?;
-        reasons.iter().find(|it| it.name == name)
+        let (_, reasons) = BY_KIND.into_iter().find(|(candidate, _)| *candidate == kind)?;
+        reasons.iter().find(|reason| reason.name == name)
     }
 
     const fn new(name: &'static str, advice: &'static str) -> Self {
@@ -71,7 +71,7 @@ mod tests {
 
     /// Each reason in the kind's three-column tables, with its advice.
     fn documented<'a>(page: &'a str, kind: &str) -> BTreeSet<(&'a str, &'a str)> {
-        let section = page.split("\n## ").find(|it| it.starts_with(&format!("`{kind}`"))).unwrap();
+        let section = page.split("\n## ").find(|text| text.starts_with(&format!("`{kind}`"))).unwrap();
 
         let mut rows = BTreeSet::new();
         for line in section.lines() {
@@ -88,7 +88,7 @@ mod tests {
 
         for (kind, reasons) in BY_KIND {
             let manual = documented(&page, kind);
-            let table = BTreeSet::from_iter(reasons.iter().map(|it| (it.name, it.advice)));
+            let table = BTreeSet::from_iter(reasons.iter().map(|reason| (reason.name, reason.advice)));
             assert!(
                 manual == table,
                 "{kind}: only in conditions.md: {:#?}, only in the table: {:#?}",

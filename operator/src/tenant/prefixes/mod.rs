@@ -63,14 +63,15 @@ fn choose<'a>(
         return Ok(owner);
     }
 
-    let overlapping = tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix));
-    let mut rivals: Vec<_> = overlapping.filter(|it| owner_of(&it.spec.prefix, owners).is_none()).collect();
-    let claimants: Vec<_> = rivals.iter().copied().map(|it| claimant(it, records)).collect();
+    let overlapping = tenants.iter().filter(|tenant| overlap(&tenant.spec.prefix, prefix));
+    let mut rivals: Vec<_> =
+        overlapping.filter(|tenant| owner_of(&tenant.spec.prefix, owners).is_none()).collect();
+    let claimants: Vec<_> = rivals.iter().copied().map(|rival| claimant(rival, records)).collect();
 
     // Removing a grant revokes its users, so a prefix stays reserved even if nothing is left under it.
     let recorded = recorded_owner(prefix, records);
-    let exists =
-        recorded.is_some() || (rivals.len() > 1 && rivals.iter().any(|it| is_used(&it.spec.prefix, image)));
+    let exists = recorded.is_some()
+        || (rivals.len() > 1 && rivals.iter().any(|rival| is_used(&rival.spec.prefix, image)));
     let index = ownership::choose(&claimants, recorded, exists)?;
     Ok(rivals.swap_remove(index))
 }
@@ -81,29 +82,33 @@ fn update_records(
     owners: &[&KafkaTenant],
     image: &MetadataImage,
 ) {
-    let claims = |prefix: &str| tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix)).count();
+    let claims = |prefix: &str| tenants.iter().filter(|tenant| overlap(&tenant.spec.prefix, prefix)).count();
     let withdrawals = RestoredWithdrawals::read(image);
     for owner in owners {
         let prefix = owner.spec.prefix.as_str();
-        let is_contested =
-            claims(prefix) > 1 || records.names().any(|it| it != prefix && overlap(it, prefix));
+        let is_contested = claims(prefix) > 1
+            || records.names().any(|recorded| recorded != prefix && overlap(recorded, prefix));
         records.confirm(prefix, name(owner), is_contested);
 
         // While a namespace is withheld, reconcilers see different specs and would undo each other's work.
-        let copies = tenants.iter().filter(|it| name(it) != name(owner) && it.spec == owner.spec);
+        let copies = tenants.iter().filter(|tenant| name(tenant) != name(owner) && tenant.spec == owner.spec);
         let copies = copies.filter(|_| !withdrawals.may_withhold(prefix));
         records.confirm_successor(prefix, &Vec::from_iter(copies.map(successor)));
     }
 
-    records.forget_unused(|it| owner_of(it, owners).is_none() && (claims(it) > 0 || is_used(it, image)));
+    records.forget_unused(|prefix| {
+        owner_of(prefix, owners).is_none() && (claims(prefix) > 0 || is_used(prefix, image))
+    });
 }
 
 fn owner_of<'a>(prefix: &str, owners: &[&'a KafkaTenant]) -> Option<&'a KafkaTenant> {
-    owners.iter().copied().find(|it| overlap(&it.spec.prefix, prefix))
+    owners.iter().copied().find(|owner| overlap(&owner.spec.prefix, prefix))
 }
 
 fn recorded_owner<'a>(prefix: &str, records: &'a OwnerRecords) -> Option<&'a str> {
-    records.owner(prefix).or_else(|| records.owner(records.names().find(|it| overlap(it, prefix))?))
+    records
+        .owner(prefix)
+        .or_else(|| records.owner(records.names().find(|recorded| overlap(recorded, prefix))?))
 }
 
 fn name(tenant: &KafkaTenant) -> &str {
@@ -118,8 +123,8 @@ fn successor(tenant: &KafkaTenant) -> Successor {
 fn claimant<'a>(tenant: &'a KafkaTenant, records: &OwnerRecords) -> Claimant<'a> {
     Claimant {
         resource: name(tenant),
-        created: tenant.creation_timestamp().map_or(i64::MIN, |it| it.0.as_second()),
-        is_in_effect: tenant.status.as_ref().is_some_and(|it| it.usage.is_some()),
+        created: tenant.creation_timestamp().map_or(i64::MIN, |time| time.0.as_second()),
+        is_in_effect: tenant.status.as_ref().is_some_and(|status| status.usage.is_some()),
         is_designated: ownership::is_designated(tenant.annotations(), name(tenant)),
         is_successor: records.has_successor(&tenant.spec.prefix, &successor(tenant)),
     }
@@ -127,7 +132,7 @@ fn claimant<'a>(tenant: &'a KafkaTenant, records: &OwnerRecords) -> Claimant<'a>
 
 /// Whether Kafka has a topic or a user with the prefix.
 fn is_used(prefix: &str, image: &MetadataImage) -> bool {
-    let mut with_acls = image.security.acls.values().filter_map(|it| it.principal.strip_prefix("User:"));
+    let mut with_acls = image.security.acls.values().filter_map(|acl| acl.principal.strip_prefix("User:"));
     image.topics.with_prefix(prefix).next().is_some()
         || image.security.scram.keys().any(|(_, user)| user.starts_with(prefix))
         || with_acls.any(|user| user.strip_prefix("CN=").unwrap_or(user).starts_with(prefix))
@@ -148,7 +153,7 @@ fn same_prefix_message(
 ) -> String {
     let prefix = tenant.spec.prefix.as_str();
     let old = name(owner);
-    let claims = tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix)).count();
+    let claims = tenants.iter().filter(|other| overlap(&other.spec.prefix, prefix)).count();
 
     let next_step = if claims > 2 {
         format!("keep {old} for now, and first delete the other tenants that overlap it")

@@ -79,7 +79,7 @@ fn a_renamed_tenant_keeps_the_grant_and_leaves_no_record() {
     assert_eq!(reconcile(&[&old, &new], image), ["red"]);
 
     assert_eq!(reconcile(&[&new], image), ["team-red"]);
-    assert!(image.configs.iter().all(|(it, _)| !it.name.starts_with("__ottla_")));
+    assert!(image.configs.iter().all(|(resource, _)| !resource.name.starts_with("__ottla_")));
 }
 
 #[test]

@@ -141,11 +141,11 @@ impl Controller {
         let deleted = if is_leading { self.topics.deletions.take(key) } else { FinalPolicies::new() };
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
-        let cluster = cluster.and_then(|it| self.context.clusters.parsed_or_substitute(&it));
+        let cluster = cluster.and_then(|guarded| self.context.clusters.parsed_or_substitute(&guarded));
 
         let image = self.context.metadata.image(key);
-        let image =
-            image.filter(|image| cluster.as_ref().is_some_and(|it| !ownership::is_restoring(it, image)));
+        let image = image
+            .filter(|image| cluster.as_ref().is_some_and(|cluster| !ownership::is_restoring(cluster, image)));
         let grants = cluster.as_ref().zip(image.as_deref()).and_then(|(cluster, image)| {
             let mut tenants = self.context.tenants.of(key)?;
             withdrawals::withhold(&mut tenants, image);
@@ -215,17 +215,18 @@ impl Controller {
         self.context.metrics.topics.given_up(true);
 
         let references = keys.iter().map(|key| ObjectRef::new(&key.name).within(&key.namespace));
-        let clusters: Vec<_> =
-            references.filter_map(|it| self.clusters.iter().find_map(|store| store.get(&it))).collect();
+        let clusters: Vec<_> = references
+            .filter_map(|reference| self.clusters.iter().find_map(|store| store.get(&reference)))
+            .collect();
         let context = Arc::clone(&self.context);
-        let told = async move {
+        let publish_events = async move {
             for cluster in clusters {
                 let object = cluster.object_ref(&());
                 report::event(&context, &object, EventType::Warning, "TopicsNotLookedAfter", note.clone())
                     .await;
             }
         };
-        self.reports.push(told.boxed());
+        self.reports.push(publish_events.boxed());
     }
 }
 
@@ -239,8 +240,9 @@ impl BatchController for Controller {
 
     fn all_keys(&self) -> BTreeSet<ClusterKey> {
         let all = self.clusters.iter().flat_map(Store::state);
-        let clusters =
-            all.filter_map(|it| Some(ClusterKey { namespace: it.namespace()?, name: it.name_any() }));
+        let clusters = all.filter_map(|cluster| {
+            Some(ClusterKey { namespace: cluster.namespace()?, name: cluster.name_any() })
+        });
         self.topics.keys().cloned().chain(clusters).collect()
     }
 
@@ -249,24 +251,24 @@ impl BatchController for Controller {
     }
 
     fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, Ended> {
-        let memory = self.memories.remove(&key).unwrap_or_default();
+        let state = self.memories.remove(&key).unwrap_or_default();
         let input = self.input(&key);
-        work(input, memory, Arc::clone(&self.context)).boxed()
+        work(input, state, Arc::clone(&self.context)).boxed()
     }
 
-    fn finish(&mut self, ended: Ended) {
-        let Ended { key, memory, seen, done, again } = ended;
-        for (topic, uid, status_digest) in done.told {
+    fn finish(&mut self, finished: Ended) {
+        let Ended { key, memory, seen, done: progress, again: requeue_after } = finished;
+        for (topic, uid, status_digest) in progress.told {
             self.topics.set_status_digest(&key, &topic, &uid, status_digest);
         }
 
         let count = self.topics.count(&key);
-        self.context.metrics.topics.counted(&key, count, done.pending + count.saturating_sub(seen));
+        self.context.metrics.topics.counted(&key, count, progress.pending + count.saturating_sub(seen));
 
-        if let Some(delay) = again {
+        if let Some(delay) = requeue_after {
             self.context.triggers.call(key.clone(), delay);
         }
-        if let Some(memory) = memory.filter(|it| self.given_up.is_none() && *it != Memory::default()) {
+        if let Some(memory) = memory.filter(|state| self.given_up.is_none() && *state != Memory::default()) {
             self.memories.insert(key, memory);
         }
     }

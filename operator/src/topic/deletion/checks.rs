@@ -25,37 +25,39 @@ pub async fn surroundings(
 ) -> Result<Surroundings, kube::Error> {
     let Pass { input, cluster, context, .. } = *pass;
     let client = context.writer.client();
-    let definitions: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
+    let crds: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
     let clusters: Api<PartialObjectMeta<KafkaCluster>> =
         Api::namespaced(client.clone(), &input.key.namespace);
 
     // The outer `None` means forbidden, as in an installation without a ClusterRole.
-    let definition = permitted(definitions.get_opt("kafkatopics.ottla.dev").await)?.map(active_uid);
+    let crd = permitted(crds.get_opt("kafkatopics.ottla.dev").await)?.map(active_uid);
     let namespace = permitted(namespaces.get_opt(&input.key.namespace).await)?.map(active_uid);
     let tenant = match tenant_namespace {
         Some(name) => {
             // The watch still has resources of a namespace that was deleted and created again.
             let is_outdated = |found: &PartialObjectMeta<Namespace>| {
-                let created = found.creation_timestamp().map_or(i64::MIN, |it| it.0.as_second());
-                input.topics.iter().any(|it| it.tenant_namespace() == Some(name) && it.created < created)
+                let created = found.creation_timestamp().map_or(i64::MIN, |time| time.0.as_second());
+                input
+                    .topics
+                    .iter()
+                    .any(|topic| topic.tenant_namespace() == Some(name) && topic.created < created)
             };
-            permitted(namespaces.get_opt(name).await)?.map(|it| active_uid(it.filter(|it| !is_outdated(it))))
+            permitted(namespaces.get_opt(name).await)?
+                .map(|found| active_uid(found.filter(|object| !is_outdated(object))))
         }
         None => None,
     };
 
     // The watch of clusters may lag behind the watch of topics.
     let current = active_uid(clusters.get_opt(&input.key.name).await?);
-    let limit = cluster.spec.topic_deletion.as_ref().and_then(|it| it.max_unconfirmed);
+    let limit = cluster.spec.topic_deletion.as_ref().and_then(|deletion| deletion.max_unconfirmed);
 
     Ok(Surroundings {
-        leaving: current != cluster.uid() || namespace == Some(None) || definition == Some(None),
-        is_forbidden: definition.is_none()
-            || namespace.is_none()
-            || tenant_namespace.is_some() != tenant.is_some(),
+        leaving: current != cluster.uid() || namespace == Some(None) || crd == Some(None),
+        is_forbidden: crd.is_none() || namespace.is_none() || tenant_namespace.is_some() != tenant.is_some(),
         cluster: cluster.uid(),
-        definition: definition.flatten(),
+        definition: crd.flatten(),
         is_namespace_gone: tenant == Some(None),
         namespace: tenant.flatten(),
         confirmed: cluster.annotations().get(plan::CONFIRM).cloned(),
@@ -66,7 +68,7 @@ pub async fn surroundings(
 
 /// The UID of an object that exists and is not terminating.
 fn active_uid<K>(object: Option<PartialObjectMeta<K>>) -> Option<String> {
-    object.filter(|it| it.metadata.deletion_timestamp.is_none())?.metadata.uid
+    object.filter(|object| object.metadata.deletion_timestamp.is_none())?.metadata.uid
 }
 
 /// Whether no resource is about the `topics` that are to be deleted, and the watch has missed no deletion.
@@ -80,22 +82,22 @@ pub async fn are_gone(
     let cluster = &pass.input.key;
     let client = pass.context.writer.client();
 
-    let tenants = pass.input.grants.iter().flat_map(|it| it.tenants());
-    let tenants = tenants.filter(|it| topics.iter().any(|name| name.starts_with(&it.spec.prefix)));
-    let tenants: BTreeMap<_, _> = tenants.map(|it| (it.name_any(), it)).collect();
+    let tenants = pass.input.grants.iter().flat_map(|grants| grants.tenants());
+    let tenants = tenants.filter(|tenant| topics.iter().any(|name| name.starts_with(&tenant.spec.prefix)));
+    let tenants: BTreeMap<_, _> = tenants.map(|tenant| (tenant.name_any(), tenant)).collect();
     for (name, namespace) in tenants.keys().filter_map(|name| Some((name, tenant_namespace?))) {
         let api = Api::<KafkaTenant>::namespaced(client.clone(), &cluster.namespace);
-        if !api.get_opt(name).await?.is_some_and(|it| it.includes(namespace)) {
+        if !api.get_opt(name).await?.is_some_and(|tenant| tenant.includes(namespace)) {
             return Ok(false);
         }
     }
 
     let claimed = record.topics.keys().map(String::as_str).filter(|name| pass.claims.contains_key(name));
     let mut unseen: BTreeSet<_> = claimed.filter(|name| !record.held.contains(*name)).collect();
-    let granted = tenants.values().flat_map(|it| &it.spec.namespaces);
+    let granted = tenants.values().flat_map(|tenant| &tenant.spec.namespaces);
     for namespace in granted.chain([&cluster.namespace]).collect::<BTreeSet<_>>() {
         let Some(names) = claimed_in(pass, namespace, tenant_namespace).await? else { return Ok(false) };
-        if names.iter().any(|it| topics.contains(it.as_str())) {
+        if names.iter().any(|name| topics.contains(name.as_str())) {
             return Ok(false);
         }
         for name in &names {
@@ -122,7 +124,7 @@ async fn claimed_in(
     loop {
         let list = match api.list(&page).await {
             // A tenant can name a namespace that the operator does not watch.
-            Err(kube::Error::Api(it)) if it.code == 403 && namespace != cluster.namespace => {
+            Err(kube::Error::Api(status)) if status.code == 403 && namespace != cluster.namespace => {
                 return Ok(Some(names).filter(|_| source != Some(namespace)));
             }
             list => list?,

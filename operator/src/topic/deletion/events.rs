@@ -30,18 +30,18 @@ pub async fn tell_held(
     cluster: &KafkaCluster,
     topics: &BTreeSet<String>,
     value: &str,
-    surroundings: &Surroundings,
+    deletion_context: &Surroundings,
     context: &Context,
 ) {
     let count = topics.len();
     let named = abbreviate(topics);
-    let why = match surroundings.max_unconfirmed {
+    let why = match deletion_context.max_unconfirmed {
         Some(max) if count > max => format!("spec.topicDeletion.maxUnconfirmed is {max}"),
-        _ if surroundings.is_forbidden => {
+        _ if deletion_context.is_forbidden => {
             "the operator has no permission to check whether the namespace or the CRD is being deleted"
                 .to_owned()
         }
-        _ if !topics.is_disjoint(&surroundings.unobserved) => {
+        _ if !topics.is_disjoint(&deletion_context.unobserved) => {
             "this operator instance did not see the deletion, and deletionPolicy may have been changed to Retain before it"
                 .to_owned()
         }

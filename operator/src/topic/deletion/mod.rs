@@ -58,32 +58,39 @@ pub struct DeletionMemory {
 pub async fn keep_records(
     pass: &Pass<'_>,
     image: &MetadataImage,
-    memory: &mut Memory,
+    state: &mut Memory,
 ) -> Result<Option<Duration>, PassError> {
     let Pass { input, claims, .. } = *pass;
     let situation =
-        Situation { claims, image, grants: input.grants.as_ref(), tried: &memory.tried, now: input.now };
+        Situation { claims, image, grants: input.grants.as_ref(), tried: &state.tried, now: input.now };
 
-    let granted = input.grants.iter().flat_map(|it| it.tenants()).flat_map(|it| &it.spec.namespaces);
-    let mut owners: BTreeMap<_, Vec<_>> = granted.map(|it| (Some(it.as_str()), Vec::new())).collect();
+    let granted =
+        input.grants.iter().flat_map(|grants| grants.tenants()).flat_map(|tenant| &tenant.spec.namespaces);
+    let mut owners: BTreeMap<_, Vec<_>> =
+        granted.map(|namespace| (Some(namespace.as_str()), Vec::new())).collect();
     owners.insert(None, Vec::new());
-    claims.values().for_each(|it| owners.entry(it.owner.tenant_namespace()).or_default().push(it.owner));
-    owners.keys().for_each(|it| _ = memory.deletions.entry(it.map(str::to_owned)).or_default());
+    claims
+        .values()
+        .for_each(|claim| owners.entry(claim.owner.tenant_namespace()).or_default().push(claim.owner));
+    owners.keys().for_each(|namespace| _ = state.deletions.entry(it.map(str::to_owned)).or_default());
 
-    let mut again = None;
-    for (namespace, memory) in
-        memory.deletions.iter_mut().filter(|it| it.0.is_none() || input.grants.is_some())
+    let mut requeue_after = None;
+    for (namespace, state) in
+        state.deletions.iter_mut().filter(|entry| entry.0.is_none() || input.grants.is_some())
     {
         let tenant_namespace = namespace.as_deref();
         let maps = RecordMaps { cluster: pass.cluster, tenant_namespace, context: pass.context };
         let owners = owners.get(&tenant_namespace).map_or(&[][..], Vec::as_slice);
-        let source = Source { pass, situation, maps, owners };
-        again = source.keep_record(memory).await?.into_iter().chain(again).min();
+        let reconciler = Source { pass, situation, maps, owners };
+        requeue_after = reconciler.keep_record(state).await?.into_iter().chain(requeue_after).min();
     }
 
-    let is_done = |it: &DeletionMemory| it.record.as_ref().is_some_and(|it| it.topics.is_empty());
-    memory.deletions.retain(|namespace, it| owners.contains_key(&namespace.as_deref()) || !is_done(it));
-    Ok(again)
+    let is_done =
+        |deletion: &DeletionMemory| deletion.record.as_ref().is_some_and(|record| record.topics.is_empty());
+    state
+        .deletions
+        .retain(|namespace, deletion| owners.contains_key(&namespace.as_deref()) || !is_done(deletion));
+    Ok(requeue_after)
 }
 
 /// Maintains the record of one namespace.
@@ -130,19 +137,20 @@ impl Source<'_> {
 
         for name in record.topics.keys() {
             let owner = self.manager(name, record);
-            let policy = owner.map(|it| it.deletion_policy).or_else(|| deleted.get(name).copied());
-            let is_granted =
-                |namespace| self.pass.input.grants.iter().any(|it| it.find(namespace, name).is_some());
-            let has_moved = owner.is_some_and(|it| it.tenant_namespace() != namespace);
+            let policy = owner.map(|owner| owner.deletion_policy).or_else(|| deleted.get(name).copied());
+            let is_granted = |namespace| {
+                self.pass.input.grants.iter().any(|grants| grants.find(namespace, name).is_some())
+            };
+            let has_moved = owner.is_some_and(|owner| owner.tenant_namespace() != namespace);
             if policy == Some(DeletionPolicy::Retain) || has_moved || !namespace.is_none_or(is_granted) {
                 changes.remove.push(name.clone());
             }
             changes.is_missing |= owner.is_none();
         }
 
-        for owner in self.owners.iter().filter(|it| it.deletion_policy == DeletionPolicy::Delete) {
+        for owner in self.owners.iter().filter(|owner| owner.deletion_policy == DeletionPolicy::Delete) {
             let name = owner.topic_name();
-            let new = image.topics.by_name(name).filter(|it| record.topics.get(name) != Some(&it.id));
+            let new = image.topics.by_name(name).filter(|topic| record.topics.get(name) != Some(&topic.id));
             // Deleting a resource that never took effect must not delete the topic that it failed to adopt.
             if let Some(topic) = new.filter(|_| self.situation.is_applied(name, owner)) {
                 changes.add.push((name.to_owned(), topic.id));
@@ -152,43 +160,43 @@ impl Source<'_> {
         changes
     }
 
-    async fn keep_record(&self, memory: &mut DeletionMemory) -> Result<Option<Duration>, PassError> {
+    async fn keep_record(&self, state: &mut DeletionMemory) -> Result<Option<Duration>, PassError> {
         let Pass { input, cluster, claims, context, .. } = *self.pass;
-        memory.confirmed.topics.retain(|name| !claims.contains_key(name.as_str()));
-        let may_have_new_namespace = memory.record.is_none() && self.maps.tenant_namespace.is_some();
-        let before = match memory.record.take() {
+        state.confirmed.topics.retain(|name| !claims.contains_key(name.as_str()));
+        let may_have_new_namespace = state.record.is_none() && self.maps.tenant_namespace.is_some();
+        let before = match state.record.take() {
             Some(record) => record,
             None => self.maps.read().await?,
         };
 
         // Reset the timer of a recreated resource, in case it is deleted again.
-        memory
+        state
             .gone
             .retain(|name, _| before.topics.contains_key(name) && self.manager(name, &before).is_none());
-        memory.final_policies.retain(|name, _| before.topics.contains_key(name));
+        state.final_policies.retain(|name, _| before.topics.contains_key(name));
 
-        let changes = self.changes(&before, &memory.final_policies);
+        let changes = self.changes(&before, &state.final_policies);
         // A restored record gets the current UIDs right away, so that later deletions count.
         let is_restored =
             !before.topics.is_empty() && (before.cluster != cluster.metadata.uid || may_have_new_namespace);
         if changes == Changes::default() && before.held.is_empty() && !is_restored {
-            memory.record = Some(before);
+            state.record = Some(before);
             return Ok(None);
         }
 
         let mut record = before.clone();
         changes.remove.iter().for_each(|name| _ = record.topics.remove(name));
-        let surroundings = self.surroundings(&record, memory).await?;
+        let deletion_context = self.surroundings(&record, state).await?;
         let live =
             record.topics.keys().filter(|name| self.manager(name, &record).is_some()).cloned().collect();
-        let mut decision = plan::decide(&record, &live, &surroundings, &mut memory.gone, input.now);
+        let mut decision = plan::decide(&record, &live, &deletion_context, &mut state.gone, input.now);
         decision.spare(|name| claims.contains_key(name));
-        memory.confirmed =
-            Confirmed { value: surroundings.confirmed.clone(), topics: decision.confirmed.clone() };
+        state.confirmed =
+            Confirmed { value: deletion_context.confirmed.clone(), topics: decision.confirmed.clone() };
 
-        match surroundings.is_terminating() {
+        match deletion_context.is_terminating() {
             true => record.clone_from(&before),
-            false => update(&mut record, changes.add, &surroundings, &decision),
+            false => update(&mut record, changes.add, &deletion_context, &decision),
         }
         self.maps.save(&before, &record).await?;
 
@@ -196,29 +204,25 @@ impl Source<'_> {
             report_retained(cluster, &decision.forget, context).await;
         }
         if let Some(value) = &decision.confirmation {
-            tell_held(cluster, &decision.hold, value, &surroundings, context).await;
+            tell_held(cluster, &decision.hold, value, &deletion_context, context).await;
         }
 
-        let again = self.delete(&mut record, &decision, memory).await?;
-        memory.record = Some(record);
-        Ok(again.or_else(|| decision.look_again.then_some(SETTLE)))
+        let requeue_after = self.delete(&mut record, &decision, state).await?;
+        state.record = Some(record);
+        Ok(requeue_after.or_else(|| decision.look_again.then_some(SETTLE)))
     }
 
-    async fn surroundings(
-        &self,
-        record: &Record,
-        memory: &DeletionMemory,
-    ) -> Result<Surroundings, PassError> {
-        let mut found = checks::surroundings(self.pass, self.maps.tenant_namespace).await?;
-        if memory.confirmed.value == found.confirmed {
-            found.already_confirmed.clone_from(&memory.confirmed.topics);
+    async fn surroundings(&self, record: &Record, state: &DeletionMemory) -> Result<Surroundings, PassError> {
+        let mut deletion_context = checks::surroundings(self.pass, self.maps.tenant_namespace).await?;
+        if state.confirmed.value == deletion_context.confirmed {
+            deletion_context.already_confirmed.clone_from(&state.confirmed.topics);
         }
 
         let missing = record.topics.keys().filter(|name| self.manager(name, record).is_none());
         let missing = missing.filter(|_| !Bug::RestoreDeletesTopic.is_injected());
-        found.unobserved =
-            missing.filter(|name| !memory.final_policies.contains_key(*name)).cloned().collect();
-        Ok(found)
+        deletion_context.unobserved =
+            missing.filter(|name| !state.final_policies.contains_key(*name)).cloned().collect();
+        Ok(deletion_context)
     }
 
     /// Deletes the selected topics from Kafka, and removes the deleted ones from the record.
@@ -226,15 +230,15 @@ impl Source<'_> {
         &self,
         record: &mut Record,
         decision: &Decision,
-        memory: &mut DeletionMemory,
+        state: &mut DeletionMemory,
     ) -> Result<Option<Duration>, PassError> {
         let pass = self.pass;
         let input = self.pass.input;
 
-        memory.undeleted.retain(|name, at| {
+        state.undeleted.retain(|name, at| {
             decision.delete.contains_key(name) && input.now.saturating_sub(*at) < REFUSED_FOR
         });
-        let due = decision.delete.iter().filter(|(name, _)| !memory.undeleted.contains_key(*name));
+        let due = decision.delete.iter().filter(|(name, _)| !state.undeleted.contains_key(*name));
         let due: Vec<_> = due.take(AT_ONCE).collect();
         if due.is_empty() {
             return Ok((!decision.delete.is_empty()).then_some(REFUSED_FOR));
@@ -243,7 +247,7 @@ impl Source<'_> {
         let names: BTreeSet<_> = due.iter().map(|(name, _)| name.as_str()).collect();
         // A resource that cannot be parsed might name any topic, and a resource whose grant is not known yet
         // might become the owner.
-        let is_awaited = || input.topics.iter().any(|it| names.contains(it.topic_name()));
+        let is_awaited = || input.topics.iter().any(|topic| names.contains(topic.topic_name()));
         if input.has_unreadable || (input.grants.is_none() && is_awaited()) {
             return Ok(None);
         }
@@ -254,7 +258,7 @@ impl Source<'_> {
         let before = record.clone();
         let mut result = Ok(());
         for batch in due.chunks(IN_REQUEST) {
-            result = delete_batch(pass, batch, record, memory).await;
+            result = delete_batch(pass, batch, record, state).await;
             if result.is_err() {
                 break;
             }
@@ -267,10 +271,15 @@ impl Source<'_> {
 }
 
 /// Applies a decision to the record, and adds new topics.
-fn update(record: &mut Record, new: Vec<(String, Uuid)>, surroundings: &Surroundings, decision: &Decision) {
-    record.cluster.clone_from(&surroundings.cluster);
-    record.definition = surroundings.definition.clone().or(record.definition.take());
-    record.namespace = surroundings.namespace.clone().or(record.namespace.take());
+fn update(
+    record: &mut Record,
+    new: Vec<(String, Uuid)>,
+    deletion_context: &Surroundings,
+    decision: &Decision,
+) {
+    record.cluster.clone_from(&deletion_context.cluster);
+    record.definition = deletion_context.definition.clone().or(record.definition.take());
+    record.namespace = deletion_context.namespace.clone().or(record.namespace.take());
     record.topics.retain(|name, _| !decision.forget.contains(name));
     record.topics.extend(new);
     record.held = decision.hold.iter().filter(|name| record.topics.contains_key(*name)).cloned().collect();
@@ -281,7 +290,7 @@ async fn delete_batch(
     pass: &Pass<'_>,
     batch: &[(&String, &Uuid)],
     record: &mut Record,
-    memory: &mut DeletionMemory,
+    state: &mut DeletionMemory,
 ) -> Result<(), KafkaError> {
     let ids: Vec<_> = batch.iter().map(|(_, id)| **id).collect();
     let mut results = pass.admin.delete_topics(&ids).await?;
@@ -293,11 +302,11 @@ async fn delete_batch(
             Some(Ok(())) => {
                 record.topics.remove(*name);
                 record.held.remove(*name);
-                memory.gone.remove(*name);
+                state.gone.remove(*name);
                 deleted.push(name.as_str());
             }
             Some(Err(error)) if error.is_final() => {
-                memory.undeleted.insert((*name).clone(), pass.input.now);
+                state.undeleted.insert((*name).clone(), pass.input.now);
                 tell_kept(pass.cluster, name, &error, pass.context).await;
             }
             Some(Err(error)) => failed = Err(error),

@@ -116,7 +116,7 @@ type Topics = BTreeMap<String, Uuid>;
 pub fn decide(
     record: &Record,
     live: &BTreeSet<String>,
-    surroundings: &Surroundings,
+    context: &Surroundings,
     gone: &mut GoneSince,
     now: Duration,
 ) -> Decision {
@@ -127,34 +127,34 @@ pub fn decide(
         gone.entry(name.clone()).or_insert(now);
     }
 
-    if surroundings.is_terminating() {
+    if context.is_terminating() {
         return Decision { hold: record.held.clone(), ..Decision::default() };
     }
-    if !surroundings.is_origin_of(record) {
+    if !context.is_origin_of(record) {
         return Decision { forget: missing.into_keys().collect(), ..Decision::default() };
     }
 
     let (confirmed, missing): (Topics, Topics) =
-        missing.into_iter().partition(|(name, _)| surroundings.already_confirmed.contains(name));
+        missing.into_iter().partition(|(name, _)| context.already_confirmed.contains(name));
     let is_all = missing.len() + confirmed.len() == record.topics.len();
     let (held, fresh): (Topics, Topics) =
         missing.into_iter().partition(|(name, _)| record.held.contains(name));
     // Held topics count toward the limit, or the last few of a mass deletion would pass it.
-    let is_over_limit = surroundings.max_unconfirmed.is_some_and(|max| held.len() + fresh.len() > max);
+    let is_over_limit = context.max_unconfirmed.is_some_and(|max| held.len() + fresh.len() > max);
 
     // Hold them immediately. Some resources could return during the settle period, and the rest would then no
     // longer look like a mass deletion.
-    let mut decision = if (is_all && fresh.len() > 1) || is_over_limit || surroundings.is_forbidden {
-        release(held.into_iter().chain(fresh).collect(), Topics::new(), surroundings)
+    let mut decision = if (is_all && fresh.len() > 1) || is_over_limit || context.is_forbidden {
+        release(held.into_iter().chain(fresh).collect(), Topics::new(), context)
     } else {
         let (unobserved, fresh): (Topics, Topics) =
-            fresh.into_iter().partition(|(name, _)| surroundings.unobserved.contains(name));
-        settle(held.into_iter().chain(unobserved).collect(), fresh, surroundings, gone, now)
+            fresh.into_iter().partition(|(name, _)| context.unobserved.contains(name));
+        settle(held.into_iter().chain(unobserved).collect(), fresh, context, gone, now)
     };
 
     // The confirmation changes with every resource that disappears, so it is offered once they have stopped.
     let is_recent = |name| gone.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE);
-    if !is_all && (is_over_limit || surroundings.is_forbidden) && decision.hold.iter().any(is_recent) {
+    if !is_all && (is_over_limit || context.is_forbidden) && decision.hold.iter().any(is_recent) {
         (decision.confirmation, decision.look_again) = (None, true);
     }
 
@@ -164,28 +164,22 @@ pub fn decide(
 }
 
 /// Deletes the `fresh` topics once resources have stopped disappearing.
-fn settle(
-    held: Topics,
-    fresh: Topics,
-    surroundings: &Surroundings,
-    gone: &GoneSince,
-    now: Duration,
-) -> Decision {
+fn settle(held: Topics, fresh: Topics, context: &Surroundings, gone: &GoneSince, now: Duration) -> Decision {
     let since = || gone.iter().filter(|(name, _)| fresh.contains_key(*name)).map(|(_, since)| *since);
-    let is_over = |from: Option<Duration>, time| from.is_none_or(|from| now.saturating_sub(from) >= time);
-    if !is_over(since().max(), SETTLE) && !is_over(since().min(), LONGEST) {
+    let has_elapsed = |from: Option<Duration>, time| from.is_none_or(|from| now.saturating_sub(from) >= time);
+    if !has_elapsed(since().max(), SETTLE) && !has_elapsed(since().min(), LONGEST) {
         return Decision { hold: held.into_keys().collect(), look_again: true, ..Decision::default() };
     }
 
-    let is_settled = |name: &str| is_over(gone.get(name).copied(), SETTLE);
+    let is_settled = |name: &str| has_elapsed(gone.get(name).copied(), SETTLE);
     let (settled, others): (Topics, Topics) = fresh.into_iter().partition(|(name, _)| is_settled(name));
-    Decision { look_again: !others.is_empty(), ..release(held, settled, surroundings) }
+    Decision { look_again: !others.is_empty(), ..release(held, settled, context) }
 }
 
 /// Deletes the `fresh` topics, and also the `held` ones if exactly that set is confirmed.
-fn release(held: Topics, mut fresh: Topics, surroundings: &Surroundings) -> Decision {
+fn release(held: Topics, mut fresh: Topics, context: &Surroundings) -> Decision {
     let confirmation = (!held.is_empty()).then(|| confirmation(&held));
-    if confirmation.is_some() && surroundings.confirmed == confirmation {
+    if confirmation.is_some() && context.confirmed == confirmation {
         let confirmed = held.keys().cloned().collect();
         fresh.extend(held);
         return Decision { delete: fresh, confirmed, ..Decision::default() };
@@ -225,14 +219,14 @@ mod tests {
     }
 
     /// Decides at second 0 and again long after the resources have settled.
-    fn settled(record: &Record, live: &BTreeSet<String>, surroundings: &Surroundings) -> Decision {
+    fn settled(record: &Record, live: &BTreeSet<String>, context: &Surroundings) -> Decision {
         let mut gone = GoneSince::new();
-        decide(record, live, surroundings, &mut gone, Duration::ZERO);
-        decide(record, live, surroundings, &mut gone, SETTLE * 2)
+        decide(record, live, context, &mut gone, Duration::ZERO);
+        decide(record, live, context, &mut gone, SETTLE * 2)
     }
 
     #[test]
-    fn a_deleted_resource_takes_its_topic_along_once_settled() {
+    fn deletes_the_topic_of_a_deleted_resource_after_the_settle_period() {
         let record = record(&["a", "b"]);
         let live = live(&["b"]);
         let mut gone = GoneSince::new();
@@ -245,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resource_that_comes_back_in_time_keeps_its_topic() {
+    fn a_resource_recreated_in_time_keeps_its_topic() {
         let record = record(&["a", "b"]);
         let mut gone = GoneSince::new();
         decide(&record, &live(&["b"]), &calm(), &mut gone, Duration::ZERO);
@@ -264,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn all_at_once_is_held_until_just_that_is_confirmed() {
+    fn a_mass_deletion_is_held_until_exactly_that_set_is_confirmed() {
         let record = record(&["a", "b", "c"]);
         let held = settled(&record, &live(&[]), &calm());
         assert!(held.delete.is_empty());
@@ -277,17 +271,21 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_stays_so_whatever_comes_and_goes_beside_it() {
+    fn held_topics_stay_held_when_other_resources_change() {
         let mut record = record(&["a", "b", "c"]);
         record.held = settled(&record, &live(&[]), &calm()).hold;
         assert_eq!(record.held, live(&["a", "b", "c"]));
 
         let back = settled(&record, &live(&["a"]), &calm());
-        assert_eq!((back.delete.len(), back.hold), (0, live(&["b", "c"])), "one comes back");
+        assert_eq!((back.delete.len(), back.hold), (0, live(&["b", "c"])), "one resource is recreated");
 
         record.topics.insert("new".into(), Uuid::from_bytes([9; 16]));
-        let beside = settled(&record, &live(&["new"]), &calm());
-        assert_eq!((beside.delete.len(), beside.hold), (0, live(&["a", "b", "c"])), "one more is made");
+        let with_new = settled(&record, &live(&["new"]), &calm());
+        assert_eq!(
+            (with_new.delete.len(), with_new.hold),
+            (0, live(&["a", "b", "c"])),
+            "another resource is created"
+        );
 
         let decision = settled(&record, &live(&[]), &calm());
         assert_eq!(decision.delete.keys().collect::<Vec<_>>(), ["new"], "its own resource was deleted");
@@ -298,14 +296,14 @@ mod tests {
     }
 
     #[test]
-    fn two_more_that_vanish_together_are_held_as_well() {
+    fn a_second_mass_deletion_is_also_held() {
         let mut record = record(&["a", "b", "c", "d"]);
         record.held = live(&["a", "b"]);
         assert_eq!(settled(&record, &live(&[]), &calm()).hold, live(&["a", "b", "c", "d"]));
     }
 
     #[test]
-    fn one_after_the_other_within_the_time_is_at_once() {
+    fn deletions_within_the_settle_period_count_as_one() {
         let record = record(&["a", "b"]);
         let mut gone = GoneSince::new();
 
@@ -315,8 +313,8 @@ mod tests {
     }
 
     #[test]
-    fn topics_that_go_on_vanishing_do_not_keep_the_first_for_ever() {
-        let names: Vec<String> = (0..1_000).map(|place| place.to_string()).collect();
+    fn continuous_deletions_do_not_delay_the_first_forever() {
+        let names: Vec<String> = (0..1_000).map(|index| index.to_string()).collect();
         let record = record(&names.iter().map(String::as_str).collect::<Vec<_>>());
         let mut gone = GoneSince::new();
         let mut at = |vanished: usize| {
@@ -330,19 +328,19 @@ mod tests {
             )
         };
 
-        let first = (1..).map(&mut at).find(|it| !it.delete.is_empty()).unwrap();
+        let first = (1..).map(&mut at).find(|decision| !decision.delete.is_empty()).unwrap();
         assert!(first.look_again && first.delete.contains_key("0"), "{first:?}");
-        assert_eq!(gone.len() - first.delete.len(), 2, "those of the last seconds may come back");
+        assert_eq!(gone.len() - first.delete.len(), 2, "the latest deletions have not settled");
     }
 
     #[test]
-    fn nothing_goes_with_the_definition_the_namespace_or_the_cluster() {
+    fn deleting_the_crd_namespace_or_cluster_retains_topics() {
         let record = record(&["a", "b"]);
         let missing = Surroundings { definition: None, ..calm() };
-        let leaving = Surroundings { leaving: true, ..calm() };
+        let terminating = Surroundings { leaving: true, ..calm() };
 
-        for surroundings in [missing, leaving] {
-            assert_eq!(settled(&record, &live(&["b"]), &surroundings), Decision::default());
+        for context in [missing, terminating] {
+            assert_eq!(settled(&record, &live(&["b"]), &context), Decision::default());
         }
     }
 
@@ -362,29 +360,29 @@ mod tests {
     fn a_deletion_over_the_limit_is_held_at_once_and_reported_when_it_has_settled() {
         let record = record(&["a", "b", "c"]);
         let live = live(&["c"]);
-        let surroundings = Surroundings { max_unconfirmed: Some(1), ..calm() };
+        let context = Surroundings { max_unconfirmed: Some(1), ..calm() };
 
-        let first = decide(&record, &live, &surroundings, &mut GoneSince::new(), Duration::ZERO);
+        let first = decide(&record, &live, &context, &mut GoneSince::new(), Duration::ZERO);
         assert_eq!((first.hold.len(), first.confirmation, first.look_again), (2, None, true));
-        assert!(settled(&record, &live, &surroundings).confirmation.is_some());
+        assert!(settled(&record, &live, &context).confirmation.is_some());
     }
 
     #[test]
-    fn nothing_goes_with_a_tenants_namespace() {
+    fn deleting_a_tenants_namespace_retains_topics() {
         let record = Record { namespace: Some("first".into()), ..record(&["a", "b"]) };
         let at = |uid: &str| Surroundings { namespace: Some(uid.into()), ..calm() };
         assert_eq!(settled(&record, &live(&["b"]), &at("first")).delete.len(), 1);
 
-        for surroundings in [at("second"), Surroundings { is_namespace_gone: true, ..calm() }] {
+        for context in [at("second"), Surroundings { is_namespace_gone: true, ..calm() }] {
             let forgotten = Decision { forget: live(&["a"]), ..Decision::default() };
-            assert_eq!(settled(&record, &live(&["b"]), &surroundings), forgotten);
+            assert_eq!(settled(&record, &live(&["b"]), &context), forgotten);
         }
     }
 
     #[test]
-    fn a_definition_that_was_made_anew_has_deleted_nothing() {
-        let anew = Surroundings { definition: Some("definition-2".into()), ..calm() };
-        let decision = settled(&record(&["a", "b"]), &live(&["b"]), &anew);
+    fn recreating_the_crd_retains_topics() {
+        let recreated = Surroundings { definition: Some("definition-2".into()), ..calm() };
+        let decision = settled(&record(&["a", "b"]), &live(&["b"]), &recreated);
         assert_eq!(decision, Decision { forget: live(&["a"]), ..Decision::default() });
     }
 }

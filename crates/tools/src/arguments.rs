@@ -130,7 +130,7 @@ pub struct Brokers {
 }
 
 impl Brokers {
-    /// The client's properties. A deprecated option may name their file.
+    /// Loads the client properties from `--command-config`, or else from the file of a `deprecated` option.
     pub fn properties_or(&self, deprecated: Option<&Path>) -> anyhow::Result<Properties> {
         let mut properties = Properties::of_file(self.command_config.as_deref().or(deprecated))?;
         properties.set("bootstrap.servers", &self.bootstrap_server);

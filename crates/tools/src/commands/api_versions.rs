@@ -25,7 +25,7 @@ impl Tool for ApiVersions {
     }
 }
 
-/// What a node serves, or any node, with its features.
+/// Fetches the API versions and features of `node`, or of any node.
 pub(super) async fn ask(client: &Client, node: Option<i32>) -> Result<ApiVersionsResponse> {
     let client_software_name = "ottla-tools".into();
     let client_software_version = env!("CARGO_PKG_VERSION").into();
@@ -35,6 +35,7 @@ pub(super) async fn ask(client: &Client, node: Option<i32>) -> Result<ApiVersion
             &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() },
         )
         .await?;
+
     check(answer.error_code, None)?;
     Ok(answer)
 }
@@ -49,6 +50,7 @@ pub(super) async fn show(client: &Client, out: Output) -> anyhow::Result<()> {
             node.id,
             or(node.rack.as_ref(), "null")
         );
+
         match ask(client, Some(node.id)).await {
             Ok(answer) => {
                 let served: BTreeMap<_, _> =
@@ -74,6 +76,7 @@ fn lines(served: &BTreeMap<i16, (i16, i16)>) -> impl Iterator<Item = String> {
     let lacking =
         ApiKey::ALL.iter().filter(|api| api.is_on_broker()).map(|api| (api.code(), "UNSUPPORTED".to_owned()));
     let mut all: BTreeMap<_, _> = lacking.collect();
+
     for (key, (min, max)) in served {
         let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
         let usable = match ApiKey::try_from(*key) {
@@ -84,5 +87,6 @@ fn lines(served: &BTreeMap<i16, (i16, i16)>) -> impl Iterator<Item = String> {
         };
         all.insert(*key, range + &usable);
     }
+
     all.into_iter().map(|(key, text)| format!("{}({key}): {text}", name(key)))
 }

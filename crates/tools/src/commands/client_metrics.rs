@@ -58,12 +58,14 @@ impl Tool for ClientMetrics {
         if self.alter || self.delete {
             return self.change(&client, out).await;
         }
+
         let mut names = client.configured(ResourceKind::ClientMetrics).await?;
         if self.list {
             out.text(joined(names.iter(), "\n"));
             names.iter().for_each(|name| out.json(&json!({"name": &**name})));
             return Ok(());
         }
+
         if let Some(name) = &self.name {
             names.retain(|it| it == name.as_str());
             if names.is_empty() {
@@ -83,6 +85,7 @@ impl ClientMetrics {
             self.interval.as_deref().is_none_or(is_number),
             "--interval must be a number of milliseconds, or empty"
         );
+
         let name = self.name.unwrap_or_else(random_name);
         let list = |given: Vec<String>| (!given.is_empty()).then(|| given.join(","));
         let values = [self.interval, list(self.selectors), list(self.metrics)];
@@ -90,6 +93,7 @@ impl ClientMetrics {
         let changes: Vec<_> =
             given.map(|(key, value)| (key.into(), value.filter(|it| !it.is_empty()))).collect();
         client.alter_configs(&subscription(name.as_str().into()), &changes).await?;
+
         let verb = if self.delete { "Deleted" } else { "Altered" };
         out.result(&json!({"name": name}), format!("{verb} client metrics config for {name}."));
         Ok(())
@@ -114,7 +118,7 @@ fn subscription(name: Str) -> Resource {
     Resource(ResourceKind::ClientMetrics, name)
 }
 
-/// Its first character is a letter, so that no tool takes it for an option.
+/// The name starts with a letter, so that it cannot be mistaken for an option.
 fn random_name() -> String {
     let half = || u128::from(RandomState::new().hash_one(()));
     Uuid::from_bytes(((half() << 64 | half()) >> 1).to_be_bytes()).to_string()

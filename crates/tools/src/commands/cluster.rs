@@ -79,6 +79,7 @@ impl Tool for Cluster {
                 format!("{role} {id} is no longer registered."),
             );
         };
+
         match self.action {
             Action::ClusterId(way) => {
                 let (id, _) = way.client(out)?.cluster(false).await?;
@@ -123,6 +124,7 @@ async fn list(client: &Client, are_brokers: bool, with_fenced: bool, out: Output
     let line = |[id, host, port, rack, state, kind]: [&str; 6]| {
         row([id, host, port, rack].into_iter().chain(are_brokers.then_some(state)).chain([kind]), &widths)
     };
+
     out.text(line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]));
     for node in &nodes {
         let state = if node.is_fenced { "fenced" } else { "unfenced" };

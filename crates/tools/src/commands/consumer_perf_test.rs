@@ -84,12 +84,12 @@ pub struct Load {
 }
 
 impl Load {
-    /// How many records are to be read.
+    /// The number of records to consume.
     pub fn wanted(&self) -> u64 {
         self.num_records.or(self.messages).unwrap_or_default()
     }
 
-    /// The consumer's properties, after warnings of deprecated options.
+    /// Builds the consumer properties, and warns about deprecated options.
     pub fn properties(&self, out: Output) -> anyhow::Result<Properties> {
         let renamed = [
             (self.messages.is_some(), "messages", "num-records"),
@@ -98,13 +98,14 @@ impl Load {
         renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| {
             out.warning(format!("Warning: --{old} is deprecated. Use --{new} instead."));
         });
+
         let mut properties =
             self.brokers.properties_or(self.consumer_config.as_deref())?.with(&self.command_property);
         properties.set("check.crcs", false);
         Ok(properties)
     }
 
-    /// Warns if these are fewer records than were wanted.
+    /// Warns if fewer records were consumed than requested.
     pub fn warn_if_short(&self, records: u64, out: Output) {
         if records < self.wanted() {
             out.warning(format!(
@@ -115,7 +116,7 @@ impl Load {
     }
 }
 
-/// What was read until some time. Times are in ms.
+/// Cumulative consumption at one point in time. Times are in milliseconds.
 #[derive(Debug, Clone, Copy, Default)]
 struct Tally {
     at: i64,
@@ -125,7 +126,7 @@ struct Tally {
 }
 
 impl Tally {
-    /// Prints the rates since an earlier tally, after the `opening` columns.
+    /// Prints the `prefix` columns, followed by the rates since an earlier snapshot.
     fn show(self, since: Self, opening: &str, out: Output) {
         let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
         let time = self.at - since.at;
@@ -134,11 +135,13 @@ impl Tally {
             [mib(self.bytes - since.bytes), (self.records - since.records) as f64]
                 .map(|it| it * 1000.0 / ms.max(1) as f64)
         };
+
         let total = mib(self.bytes);
         let records = self.records;
         let fetching = time - joining;
         let [mib_rate, rate] = rates(time);
         let [fetch_mib_rate, fetch_rate] = rates(fetching);
+
         let json = json!({
             "time": self.at, "mib": total, "mibPerSecond": mib_rate, "records": records, "recordsPerSecond": rate, "rebalanceMs": joining,
             "fetchMs": fetching, "fetchMibPerSecond": fetch_mib_rate, "fetchRecordsPerSecond": fetch_rate,
@@ -158,6 +161,7 @@ impl Tool for ConsumerPerfTest {
                 if self.load.show_detailed_stats { "time, threadId" } else { "start.time, end.time" }
             ));
         }
+
         let start = Tally { at: java::now(), ..Tally::default() };
         let end = self.read(&mut consumer, start, self.load.wanted(), out).await?;
         self.load.warn_if_short(end.records, out);
@@ -168,6 +172,7 @@ impl Tool for ConsumerPerfTest {
                 out,
             );
         }
+
         consumer.close(CLOSING).await.map(drop)
     }
 }
@@ -199,16 +204,19 @@ impl ConsumerPerfTest {
             else {
                 break;
             };
+
             let before = std::mem::replace(&mut tally.at, java::now());
             if let Some(Rebalance::Assigned(_)) = polled? {
                 tally.joining += tally.at - before;
             }
+
             let counted = tally.records;
             while let Some(it) = if tally.records < wanted { consumer.next()? } else { None } {
                 tally.records += 1;
                 tally.bytes +=
                     [it.record.key, it.record.value].iter().flatten().map(Bytes::len).sum::<usize>();
             }
+
             if tally.records > counted {
                 last_record = Instant::now();
                 if self.load.show_detailed_stats && tally.at - shown.at >= self.load.reporting_interval {
@@ -220,6 +228,7 @@ impl ConsumerPerfTest {
                 }
             }
         }
+
         Ok(Tally { at: java::now(), ..tally })
     }
 }

@@ -1,4 +1,4 @@
-//! `--reset-offsets`: where offsets go.
+//! `--reset-offsets`: computes, commits and prints the new offsets.
 
 use std::path::PathBuf;
 
@@ -59,7 +59,7 @@ pub struct Reset {
 }
 
 impl Verbs {
-    /// Whether the options say which offsets move, and whether they really do.
+    /// Checks that the options select topics, and choose between `--dry-run` and `--execute`.
     pub(super) fn check_reset(&self, kind: Kind) -> anyhow::Result<()> {
         let Reset { all_topics, dry_run, execute, from_file, .. } = &self.reset;
         let topics = if kind == Kind::Streams {
@@ -68,6 +68,7 @@ impl Verbs {
             "--topic or --all-topics"
         };
         demand!(*all_topics || !self.topic.is_empty() || from_file.is_some(), "specify {topics}");
+
         if !dry_run && !execute {
             demand!(kind == Kind::Consumer, "specify either --dry-run or --execute");
             eprintln!("WARN: no offsets are changed without --execute; add --dry-run to hide this warning");
@@ -75,7 +76,7 @@ impl Verbs {
         Ok(())
     }
 
-    /// The partitions whose offsets move. `all` are those of `--all-topics`.
+    /// The partitions to reset. `all` is the result for `--all-topics`.
     pub async fn scope(
         &self,
         client: &Client,
@@ -84,6 +85,7 @@ impl Verbs {
         if self.reset.all_topics {
             return Ok(all);
         }
+
         let mut partitions = Vec::new();
         for topic in &self.topic {
             partitions.extend(named_partitions(client, topic).await?);
@@ -91,7 +93,7 @@ impl Verbs {
         Ok(partitions)
     }
 
-    /// The new offsets of a group that is at `current`.
+    /// Computes a group's new offsets from its `current` offsets.
     pub async fn plan(
         &self,
         client: &Client,
@@ -103,6 +105,7 @@ impl Verbs {
         let Some(path) = &self.reset.from_file else {
             return self.reset.offsets(client, partitions, current, out).await;
         };
+
         let planned = plan::read(&properties::read_text(path)?, group, self.group.len() == 1)?;
         if planned.is_empty() {
             complain(out, format!("No reset plan for group {group} found."))?;
@@ -110,7 +113,7 @@ impl Verbs {
         within_logs(client, planned).await
     }
 
-    /// Commits the offsets of a consumer group or a streams group, if `--execute` says so.
+    /// Commits the offsets of a consumer group or streams group, if `--execute` is set.
     pub async fn commit(&self, client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Result<()> {
         if self.reset.execute && !offsets.is_empty() {
             let who = OffsetCommitRequest { group_id: group.clone(), ..Default::default() };
@@ -129,6 +132,7 @@ impl Verbs {
             Kind::Streams => [30, 30, 10, 15],
             _ => [width(groups, 15), width(topics, 15), 10, 0],
         };
+
         if !export && !plans.is_empty() {
             out.text(format!("\n{}", row(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"], &widths)));
         }
@@ -139,13 +143,14 @@ impl Verbs {
             };
             out.result(&it.with(json!({"group": group, "newOffset": offset, "executed": execute})), text);
         }
+
         if export || plans.is_empty() {
             out.text("");
         }
     }
 }
 
-/// Whether a group in this state keeps its offsets, because it has members. If so, that is told.
+/// Whether the group has members, which prevents a reset. If so, also reports an error.
 pub fn is_active(group: &str, state: &str, out: Output) -> anyhow::Result<bool> {
     let is_active = !matches!(state, "Empty" | "Dead");
     if is_active {
@@ -169,6 +174,7 @@ impl Reset {
                 "partition {name} has no leader, so the offsets cannot be reset; retry when it has one"
             );
         }
+
         let current = |it: &TopicPartition| current.get(it).copied();
         let ends = client.all_offsets_at(partitions, LATEST).await?;
         let each = |new: &dyn Fn(&TopicPartition, i64) -> anyhow::Result<i64>| -> anyhow::Result<Offsets> {
@@ -182,6 +188,7 @@ impl Reset {
                 ))
             })
         };
+
         match (self.to_offset, self.shift_by, self.to_datetime.or(self.by_duration)) {
             (Some(offset), ..) => within_logs(client, each(&|_, _| Ok(offset))?).await,
             (_, Some(by), _) => within_logs(client, each(&|it, _| shifted(it, by))?).await,
@@ -196,10 +203,11 @@ impl Reset {
     }
 }
 
-/// Brings each offset between the start of its log and the end.
+/// Clamps each offset to the range from the log start offset to the log end offset.
 async fn within_logs(client: &Client, mut offsets: Offsets) -> anyhow::Result<Offsets> {
     let starts = client.all_offsets_at(offsets.keys(), EARLIEST).await?;
     let ends = client.all_offsets_at(offsets.keys(), LATEST).await?;
+
     for (((partition, offset), start), end) in
         offsets.iter_mut().zip(starts.into_values()).zip(ends.into_values())
     {
@@ -209,12 +217,13 @@ async fn within_logs(client: &Client, mut offsets: Offsets) -> anyhow::Result<Of
         }
         *offset = possible;
     }
+
     Ok(offsets)
 }
 
-/// A partition without a record since then stays at its end.
+/// Looks up the offsets for a timestamp. A partition without a later record gets its end offset.
 async fn at_time(client: &Client, mut ends: Offsets, time: i64, out: Output) -> anyhow::Result<Offsets> {
-    // Negative times have meanings of their own.
+    // Negative timestamps have special meanings in ListOffsets.
     for (it, offset) in client.all_offsets_at(ends.keys(), time.max(0)).await? {
         if offset >= 0 {
             ends.insert(it, offset);

@@ -63,11 +63,13 @@ impl RestoreTopic {
             TopicRestore { source, topic, new_name: name.clone(), point: point.choice(), group_offsets };
         let request =
             if allow_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
+
         let address = client.cluster(false).await?.1.first().context("the cluster has no broker")?.address();
         let response = client.call(&address, &request, RESTORE_TIMEOUT).await;
         let restored: TopicRestored = TopicRestore::result_of(
             &response.with_context(|| format!("check whether the topic {name} was created"))?,
         )?;
+
         let point = time::format(restored.point);
         let hold_until = time::format(restored.hold_until);
         out.text(format_args!("Restored the topic {name} as of {point} ({}).", size(restored.bytes)));
@@ -77,6 +79,7 @@ impl RestoreTopic {
             "Its retention.ms applies again from {hold_until}. The hold command changes that."
         ));
         out.text(format_args!("Note: {CONSUMER_NOTICE}."));
+
         let groups = |wanted: bool| {
             restored.groups.iter().filter(|it| it.1 == wanted).map(|it| &it.0).collect::<Vec<_>>()
         };
@@ -86,6 +89,7 @@ impl RestoreTopic {
                 "Skipped the offsets of the group {group}: it has members, or no coordinator."
             ));
         }
+
         out.json(&json!({
             "topic": name, "point": point, "bytes": restored.bytes, "retentionResumes": hold_until,
             "restoredGroups": groups(true), "skippedGroups": groups(false),

@@ -52,6 +52,7 @@ impl DrillReport {
                 let stored = offsets.start.0..offsets.end.0;
                 let served = self.offsets.get(&partition);
                 let served = served.with_context(|| format!("the restored broker lacks {partition}"))?;
+
                 ensure!(
                     *served == stored,
                     "the restored {partition} has the offsets {served:?}, but the backup has {stored:?}"

@@ -74,6 +74,7 @@ impl StoreOptions {
         let variable = |key: &str| format!("KAFKA_{}", key.to_uppercase().replace('.', "_"));
         let mut properties = Properties::of_file(self.config.as_deref())?.0;
         properties.retain(|key, _| is_needed(key) && std::env::var_os(variable(key)).is_none());
+
         let environment = std::env::vars_os()
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let environment = environment.filter(|(name, _)| {
@@ -82,6 +83,7 @@ impl StoreOptions {
             is_referenced || key.is_none_or(|it| is_needed(&it.to_lowercase().replace('_', ".")))
         });
         let environment = environment.collect();
+
         let host_name = "localhost".to_owned();
         let sources = Sources {
             overrides: properties.into_iter().collect(),
@@ -90,6 +92,7 @@ impl StoreOptions {
             ..Sources::default()
         };
         let config = Config::load(&sources)?.config;
+
         let backup = config.backup.store.0;
         let restore = config.restore.store.0;
         let (prefix, properties) = match self.restore_store || (backup.is_empty() && !restore.is_empty()) {
@@ -100,6 +103,7 @@ impl StoreOptions {
             !properties.is_empty(),
             "no store is configured: pass --config with a file that sets {prefix}*"
         );
+
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
         warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
         Ok(OpenedStore { location, properties })
@@ -112,6 +116,7 @@ pub(super) async fn list(options: &StoreOptions, out: Output) -> anyhow::Result<
     if clusters.is_empty() || options.cluster_id.is_some() {
         clusters = vec![location.find(options.cluster_id.as_deref()).await?.cluster_id().to_owned()];
     }
+
     let mut result = Ok(());
     for id in clusters {
         // One damaged backup must not hide the others.
@@ -131,6 +136,7 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     let gaps = repository.gaps().await?;
     let resets = repository.clock_resets().await?;
     let deleted = catalog.deleted.iter().map(|it| (&it.name, time::format(it.last_point.time)));
+
     let line = |label: &str, value: &dyn std::fmt::Display| out.text(format_args!("  {label:<20} {value}"));
     out.text(format_args!("Cluster {id}"));
     parent.iter().for_each(|it| line("Restored from:", it));
@@ -144,6 +150,7 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     line("Topics:", &format_args!("{} ({})", catalog.topics().len(), size(catalog.bytes())));
     deleted.clone().for_each(|(name, at)| line("Deleted topic:", &format_args!("{name}, last seen at {at}")));
     plans.iter().for_each(|it| line("Unfinished restore:", it));
+
     out.json(&json!({
         "clusterId": id, "restoredFrom": parent, "oldestPoint": oldest, "newestPoint": newest,
         "problem": catalog.problem(), "topics": catalog.topics().collect::<Vec<_>>(), "bytes": catalog.bytes(),

@@ -1,4 +1,4 @@
-//! Which entities a command line of `kafka-configs` means. Their options pair up by their order.
+//! The entities that a `kafka-configs` command line selects. Types and names are paired by position.
 
 use std::fmt;
 
@@ -8,25 +8,25 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use crate::arguments::{Usage, demand};
 use crate::client::ResourceKind;
 
-/// A type of entities.
+/// An entity type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kind {
-    /// As `--entity-type` has it.
+    /// The value of `--entity-type`.
     pub plural: &'static str,
-    /// The option that names one of them.
+    /// The shorthand option that selects one entity of this type.
     option: &'static str,
-    /// The option for the defaults of all of them.
+    /// The shorthand option that selects the default entity.
     defaults: Option<&'static str>,
-    /// What they have.
+    /// Whether the entities have configs or quotas.
     pub has: Has,
 }
 
-/// What an entity has.
+/// The kind of settings that an entity has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Has {
-    /// Configs.
+    /// Configs, with their resource type.
     Configs(ResourceKind),
-    /// Quotas, under this type of the protocol.
+    /// Client quotas, with the entity type's name in the protocol.
     Quotas(&'static str),
 }
 
@@ -45,32 +45,34 @@ const KINDS: [Kind; 8] = [
     kind("groups", "group", None, Has::Configs(ResourceKind::Group)),
 ];
 
-/// One of them, as messages call it.
+/// The singular form, for messages.
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.plural.trim_end_matches('s'))
     }
 }
 
-/// Types, and the names that go with the first of them. An empty name stands for the defaults.
+/// Entity types and names, paired by position. An empty name selects the default entity.
 #[derive(Debug, Default)]
 pub struct Entities {
-    /// The types.
+    /// The entity types.
     pub kinds: Vec<Kind>,
-    /// The names.
+    /// The entity names. There may be fewer names than types.
     pub names: Vec<String>,
 }
 
 impl Entities {
-    /// The first type, if all fit together.
+    /// Validates the combination of types and names, and returns the first type.
     pub fn check(&self, is_altered: bool) -> Result<Kind, Usage> {
         let plurals: Vec<_> = self.kinds.iter().map(|kind| kind.plural).collect();
         let Some(first) = self.kinds.first().copied() else {
             return Err(Usage("specify an --entity-type".to_owned()));
         };
+
         let fit = matches!(plurals[..], [_] | ["users", "clients"] | ["clients", "users"]);
         demand!(fit, "specify one --entity-type, or users together with clients");
         demand!(self.names.len() <= plurals.len(), "specify at most one name for each --entity-type");
+
         let needs_name = is_altered || first.has == Has::Configs(ResourceKind::Loggers);
         demand!(
             !needs_name || self.names.len() == plurals.len(),
@@ -81,6 +83,7 @@ impl Entities {
             "{} have no defaults: specify --entity-name instead of --entity-default",
             first.plural
         );
+
         let has_ids = matches!(first.has, Has::Configs(ResourceKind::Broker | ResourceKind::Loggers));
         let are_ids = self.names.iter().all(|name| name.is_empty() || name.parse::<i32>().is_ok());
         demand!(!has_ids || are_ids, "the entity name of a broker must be its numeric ID");
@@ -99,6 +102,7 @@ impl Args for Entities {
                 .default_missing_value("")
                 .help("Use the default entity of the type"),
         ];
+
         let short = |name| option(name).conflicts_with_all(["entity-type", "entity-name", "entity-default"]);
         let named = KINDS.map(|kind| {
             short(kind.option).value_name("NAME").help("Shorthand for --entity-type with --entity-name")
@@ -107,6 +111,7 @@ impl Args for Entities {
         let defaults = defaults.map(|name| {
             short(name).action(ArgAction::SetTrue).help("Shorthand for --entity-type with --entity-default")
         });
+
         command.args(general.map(|it| it.action(ArgAction::Append))).args(named).args(defaults)
     }
 
@@ -121,10 +126,12 @@ impl FromArgMatches for Entities {
         let placed = |id: &'static str| matches.indices_of(id).into_iter().flatten().zip(values(id).cloned());
         let mut names: Vec<_> = placed("entity-name").chain(placed("entity-default")).collect();
         names.sort();
+
         let kinds =
             values("entity-type").filter_map(|plural| KINDS.into_iter().find(|kind| kind.plural == plural));
         let named = KINDS.into_iter().filter_map(|kind| Some((kind, values(kind.option).next()?.clone())));
         let defaults = KINDS.into_iter().filter(|kind| kind.defaults.is_some_and(|id| matches.get_flag(id)));
+
         let mut both =
             (kinds.collect::<Vec<_>>(), names.into_iter().map(|(_, name)| name).collect::<Vec<_>>());
         both.extend(named.chain(defaults.map(|kind| (kind, String::new()))));

@@ -51,6 +51,7 @@ impl Tool for Configs {
         let kind = self.entities.check(self.alter)?;
         let client = self.nodes.client()?;
         let name = self.entities.names.first().map(String::as_str);
+
         match kind.has {
             _ if self.alter => self.alter(&client, kind, name.unwrap_or_default(), out).await,
             Has::Configs(of) => resources::describe(&client, (kind, of), name, self.all, out).await,
@@ -63,7 +64,7 @@ impl Tool for Configs {
 }
 
 impl Configs {
-    /// Only a user with a name has a password, whatever its client.
+    /// SCRAM credentials belong to a named user, independent of the client ID.
     fn is_about_passwords(&self) -> bool {
         self.entities.kinds.iter().all(|kind| kind.plural == "users")
             && !self.entities.names.contains(&String::new())
@@ -87,6 +88,7 @@ impl Configs {
                 scram::alter(client, name, &changes).await?;
             }
         }
+
         let text = match name {
             "" => format!("Completed updating default config for {} in the cluster.", kind.plural),
             name => format!("Completed updating config for {kind} {name}."),
@@ -95,7 +97,7 @@ impl Configs {
         Ok(())
     }
 
-    /// Deletions first.
+    /// The config changes, with deletions first.
     fn changes(&self) -> anyhow::Result<Vec<Change>> {
         let mut added = Properties::of_file(self.add_config_file.as_deref())?;
         if let Some(text) = &self.add_config {
@@ -104,6 +106,7 @@ impl Configs {
         let deleted = self.delete_config.iter().map(|key| (key.trim().to_owned(), None));
         let changes: Vec<_> =
             deleted.chain(added.0.into_iter().map(|(key, value)| (key, Some(value)))).collect();
+
         demand!(!changes.is_empty(), "--alter needs --add-config, --add-config-file or --delete-config");
         let is_key = |key: &str| key.chars().all(|it| it.is_ascii_alphanumeric() || "$._-".contains(it));
         demand!(
@@ -114,7 +117,7 @@ impl Configs {
     }
 }
 
-/// Reads `a=1,b=[x,y]`. No message repeats the text, which may hold a password.
+/// Parses `a=1,b=[x,y]`. Errors do not quote the text, because it may contain a password.
 fn pairs(text: &str) -> anyhow::Result<Vec<(String, String)>> {
     let mut depth = 0;
     let ends_pair = |letter| {
@@ -128,6 +131,7 @@ fn pairs(text: &str) -> anyhow::Result<Vec<(String, String)>> {
         }
         None => bail!("--add-config: expected KEY=VALUE, or KEY=[ONE,TWO] for a value with commas"),
     };
+
     text.split_terminator(ends_pair).map(pair).collect()
 }
 

@@ -1,4 +1,4 @@
-//! The quotas of users, clients and addresses.
+//! Client quotas for users, client IDs and IP addresses.
 
 use std::collections::BTreeMap;
 
@@ -14,10 +14,10 @@ use crate::client::{Change, Client, Result, check};
 use crate::java;
 use crate::output::{Output, joined};
 
-/// The types of the protocol in the order in which Kafka prints them, with its words for them.
+/// The protocol's entity types with their display names, in the order in which Kafka prints them.
 const TYPES: [(&str, &str); 3] = [("user", "user-principal"), ("client-id", "client-id"), ("ip", "ip")];
 
-/// Names by type; `None` stands for the default.
+/// Entity names by type. `None` is the default entity.
 type Entity = BTreeMap<String, Option<String>>;
 
 /// Shows the quotas of the entities.
@@ -38,7 +38,7 @@ pub async fn describe(client: &Client, entities: &Entities, out: Output) -> Resu
     Ok(())
 }
 
-/// Sets and removes quotas of one entity. Only those that it has can be removed.
+/// Sets and removes quotas of one entity. Removing a quota that is not set is an error.
 pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> anyhow::Result<()> {
     let former = quotas(client, entities).await?.into_values().next().unwrap_or_default();
     let change = |(key, value): &Change| {
@@ -52,6 +52,7 @@ pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> 
             .with_context(|| format!("{key} must be a number"))?;
         Ok(OpData { key: key.as_str().into(), value: number, remove: value.is_none(), ..Default::default() })
     };
+
     let part = |it: ComponentData| EntityData {
         entity_type: it.entity_type,
         entity_name: it.r#match,
@@ -63,6 +64,7 @@ pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> 
         ops: changes.iter().map(change).collect::<Result<_, _>>()?,
         ..Default::default()
     };
+
     let answer = client.ask(&AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }).await?;
     Ok(answer.entries.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
 }
@@ -72,6 +74,7 @@ async fn quotas(client: &Client, entities: &Entities) -> Result<BTreeMap<Entity,
         DescribeClientQuotasRequest { components: components(entities), strict: true, ..Default::default() };
     let answer = client.ask(&request).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
+
     let entries = answer.entries.into_iter().flatten().map(|entry| {
         let entity = entry
             .entity
@@ -86,6 +89,7 @@ fn components(entities: &Entities) -> Vec<ComponentData> {
     let exact = 0;
     let default = 1;
     let any = 2;
+
     let component = |(at, kind): (usize, &super::Kind)| {
         let Has::Quotas(entity_type) = kind.has else { return None };
         let (match_type, r#match) = match entities.names.get(at).map(String::as_str) {

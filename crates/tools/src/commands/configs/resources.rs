@@ -12,7 +12,7 @@ use super::Kind;
 use crate::client::{Client, Resource, ResourceKind, Result};
 use crate::output::{Output, joined, or};
 
-/// Where a value comes from, by its number on the wire.
+/// Config source names, indexed by protocol code.
 const SOURCES: [&str; 9] = [
     "UNKNOWN",
     "DYNAMIC_TOPIC_CONFIG",
@@ -25,7 +25,8 @@ const SOURCES: [&str; 9] = [
     "DYNAMIC_GROUP_CONFIG",
 ];
 
-/// Shows the entity with this name, or each. Without `all`, only what is set for the entity itself.
+/// Prints the configs of the named entity, or of all entities. Inherited configs are included only with
+/// `all`.
 pub async fn describe(
     client: &Client,
     (kind, of): (Kind, ResourceKind),
@@ -41,6 +42,7 @@ pub async fn describe(
             Vec::new()
         }
     };
+
     let resources: Vec<_> = names.into_iter().map(|name| Resource(of, name)).collect();
     for (resource, mut configs) in resources.iter().zip(client.configs(&resources).await?) {
         configs.retain(|config| all || config.config_source == own_source(resource));

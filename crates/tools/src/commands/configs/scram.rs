@@ -1,4 +1,4 @@
-//! Users' passwords. The broker gets a salted hash, never the password.
+//! SCRAM credentials. The broker receives a salted hash, never the password.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -18,19 +18,20 @@ use crate::output::{Output, joined};
 
 const MECHANISMS: [(&str, i8, ScramHash); 2] =
     [("SCRAM-SHA-256", 1, ScramHash::Sha256), ("SCRAM-SHA-512", 2, ScramHash::Sha512)];
-/// What brokers accept; the first is the default.
+/// The range that brokers accept. The minimum is the default.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=16384;
 
-/// Whether a key names a password.
+/// Whether a config key is the name of a SCRAM mechanism.
 pub fn is_mechanism(key: &str) -> bool {
     MECHANISMS.iter().any(|(name, ..)| *name == key)
 }
 
-/// Shows which passwords a user has, or each user.
+/// Prints the SCRAM mechanisms and iteration counts of one user, or of all users.
 pub async fn describe(client: &Client, user: Option<&str>, out: Output) -> anyhow::Result<()> {
     let users = user.map(|name| vec![UserName { name: name.into(), ..Default::default() }]);
     let mut answer = client.ask(&DescribeUserScramCredentialsRequest { users, ..Default::default() }).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
+
     answer.results.sort_by(|one, other| one.user.cmp(&other.user));
     for found in answer.results.iter().filter(|it| it.error_code != ErrorCode::ResourceNotFound.code()) {
         check(found.error_code, found.error_message.as_ref())?;
@@ -47,7 +48,7 @@ pub async fn describe(client: &Client, user: Option<&str>, out: Output) -> anyho
     Ok(())
 }
 
-/// Sets and removes passwords of a user.
+/// Sets and removes a user's SCRAM credentials.
 pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::Result<()> {
     let mut request = AlterUserScramCredentialsRequest::default();
     for (key, mechanism, hash) in MECHANISMS {
@@ -60,12 +61,14 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
                 });
                 continue;
             };
+
             let form = || {
                 format!(
                     "expected {key}=[password=SECRET], or [iterations=N,password=SECRET] with N from 4096 to 16384"
                 )
             };
             let (iterations, password) = credential(value).with_context(form)?;
+
             let mut salt = vec![0; 24];
             aws_lc_rs::rand::fill(&mut salt).map_err(|_| {
                 anyhow!(
@@ -73,6 +76,7 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
                      on the machine that runs this tool"
                 )
             })?;
+
             request.upsertions.push(ScramCredentialUpsertion {
                 name: user.into(),
                 mechanism,
@@ -83,6 +87,7 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
             });
         }
     }
+
     Ok(client
         .ask(&request)
         .await?

@@ -1,4 +1,4 @@
-//! What both console consumers take, and how they print.
+//! The options and the print loop that both console consumers share.
 
 use std::collections::BTreeSet;
 use std::io::{BufWriter, Write as _};
@@ -14,18 +14,18 @@ use crate::consumer::Consumed;
 use crate::output::Output;
 use crate::properties::Properties;
 
-/// Where records come from.
+/// A consumer that supplies records to the print loop.
 pub trait Source {
-    /// The next record that has arrived.
+    /// Returns the next buffered record.
     fn next(&mut self) -> anyhow::Result<Option<Consumed>>;
 
-    /// Waits until more may have. All that came before is on standard output by now.
+    /// Waits for more records. Standard output is flushed before each call.
     async fn wait(&mut self) -> anyhow::Result<()>;
 
-    /// A record is done with. One that has no form is left out.
+    /// Called after each record. A record that could not be formatted was skipped.
     fn done(&mut self, _record: &Consumed, _has_form: bool) {}
 
-    /// Nobody reads standard output, so what came since the last wait may not have been seen.
+    /// Called when standard output is closed. The records since the last wait may have been lost.
     fn unseen(&mut self) {}
 }
 
@@ -77,7 +77,8 @@ pub struct Console {
 }
 
 impl Console {
-    /// Warns of deprecated options. The two tools spell that of the `config` file differently.
+    /// Warns about deprecated options. `config` is the config file option, which differs between the two
+    /// tools.
     pub fn warn(&self, config: &str, out: Output) {
         let renamed = [
             (!self.consumer_property.is_empty(), "consumer-property", "command-property"),
@@ -87,11 +88,12 @@ impl Console {
         renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| out.deprecated("Option", old, "is", new));
     }
 
-    /// The consumer's properties, with the group if one is named.
+    /// The consumer properties, including `--group`.
     pub fn properties(&self) -> anyhow::Result<Properties> {
         let of_file = self.brokers.properties_or(self.consumer_config.as_deref())?;
         let mut properties =
             of_file.clone().with(self.command_property.iter().chain(&self.consumer_property));
+
         let groups = [self.group.as_deref(), of_file.raw("group.id"), properties.raw("group.id")];
         let groups = BTreeSet::from_iter(groups.into_iter().flatten());
         demand!(groups.len() <= 1, "--group and the group.id property name different groups");
@@ -99,7 +101,7 @@ impl Console {
         Ok(properties)
     }
 
-    /// How records are printed.
+    /// Builds the record formatter.
     pub fn format(&self, out: Output) -> anyhow::Result<Format> {
         let mut properties = Properties::of_file(self.formatter_config.as_deref())?;
         properties.set_given("key.deserializer", self.key_deserializer.as_ref());
@@ -108,8 +110,8 @@ impl Console {
         Ok(Format::new(&self.formatter, &properties, out == Output::Json)?)
     }
 
-    /// Prints until there are enough records, none comes in time, or nobody reads them. A record that has
-    /// no form in this format ends that, unless the tool `goes_on`.
+    /// Prints records until `--max-messages` is reached, `--timeout-ms` expires or standard output is closed.
+    /// A record that cannot be formatted is an error, unless `skip_errors` is set.
     pub async fn print(
         &self,
         source: &mut impl Source,
@@ -122,6 +124,7 @@ impl Console {
         let mut stdout = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         let mut line = Vec::new();
         let mut is_read = true;
+
         while is_read && self.max_messages.is_none_or(|most| most < 0 || *count < most) {
             let record = match source.next()? {
                 Some(record) => record,
@@ -132,6 +135,7 @@ impl Console {
                 },
             };
             *count += 1;
+
             line.clear();
             let formed = format.write(&record, &mut line);
             let has_form = formed.is_ok();
@@ -147,13 +151,14 @@ impl Console {
             }
             source.done(&record, has_form);
         }
+
         if !is_read || stdout.flush().is_err() {
             source.unseen();
         }
         Ok(())
     }
 
-    /// Says that the tool has ended after so many records.
+    /// Prints the final record count.
     pub fn end(&self, count: i64, out: Output) {
         eprintln!("Processed a total of {count} messages");
         if self.enable_systest_events {

@@ -1,4 +1,4 @@
-//! How the console consumer prints a record. Pure.
+//! Record formatters for the console consumers.
 
 use std::borrow::Cow;
 use std::io::Write;
@@ -14,7 +14,7 @@ use crate::output::or;
 use crate::properties::Properties;
 use crate::records::{CoordinatorRecord, Json, ReadRecord};
 
-/// What one of Kafka's deserializers makes of bytes.
+/// The equivalents of Kafka's built-in deserializers.
 #[derive(Debug, Clone, Copy)]
 pub enum Deserializer {
     String,
@@ -26,7 +26,7 @@ pub enum Deserializer {
 }
 
 impl Deserializer {
-    /// The one that stands for a Java class.
+    /// Looks up a deserializer by its Java class name.
     pub fn of_class(class: &str) -> Result<Self, Usage> {
         let name = class.rsplit('.').next().unwrap_or_default();
         Ok(match name.strip_suffix("Deserializer").or(name.strip_suffix("Decoder")) {
@@ -44,7 +44,7 @@ impl Deserializer {
         })
     }
 
-    /// The value as Java prints it.
+    /// Deserializes a value and formats it as Java does.
     pub fn text(self, bytes: &[u8]) -> anyhow::Result<String> {
         let text = match self {
             Self::String => Ok(String::from_utf8_lossy(bytes).into_owned()),
@@ -54,6 +54,7 @@ impl Deserializer {
             Self::Double => bytes.try_into().map(|it| java::double(f64::from_be_bytes(it))),
             Self::Boolean => bytes.try_into().map(|[it]: [u8; 1]| (it != 0).to_string()),
         };
+
         text.ok().with_context(|| {
             format!(
                 "cannot deserialize {} bytes as {self:?}: check that the deserializer matches the topic's \
@@ -91,23 +92,23 @@ const COLUMNS: [(&str, Column); 8] = [
 enum Style {
     Columns,
     Json,
-    /// A coordinator's records of these types.
+    /// Decodes coordinator records, and prints those of these record types.
     Coordinator(ReadRecord, &'static [i16]),
     Nothing,
 }
 
-/// A way to print records.
+/// Formats consumed records for output.
 pub struct Format {
     style: Style,
     columns: Vec<Column>,
-    /// Between columns, between records, between headers, and for what is absent.
+    /// The column separator, line separator, header separator and null literal.
     marks: [String; 4],
-    /// Of keys, of values and of headers.
+    /// For keys, values and headers.
     deserializers: [Option<Deserializer>; 3],
 }
 
 impl Format {
-    /// The one that a formatter's class and its properties ask for.
+    /// Creates the equivalent of a Java formatter class with these properties.
     pub fn new(class: &str, properties: &Properties, is_json: bool) -> Result<Self, Usage> {
         let style = match class.rsplit('.').next().unwrap_or_default() {
             "DefaultMessageFormatter" | "LoggingMessageFormatter" => {
@@ -131,6 +132,7 @@ impl Format {
                 )));
             }
         };
+
         let is_on = |key: &str| {
             properties.text(key).map_or(key == "print.value", |it| it.eq_ignore_ascii_case("true"))
         };
@@ -142,6 +144,7 @@ impl Format {
         ];
         let [key, value, headers] = ["key", "value", "headers"]
             .map(|it| properties.text(&format!("{it}.deserializer")).map(Deserializer::of_class).transpose());
+
         Ok(Self {
             style,
             columns: COLUMNS.iter().filter(|(key, _)| is_on(key)).map(|(_, column)| *column).collect(),
@@ -185,6 +188,7 @@ impl Format {
     ) -> anyhow::Result<()> {
         let [.., between, _] = &self.marks;
         let [of_key, of_value, of_headers] = self.deserializers;
+
         match column {
             Column::Timestamp => write!(line, "{timestamp_type:?}:{}", record.timestamp)?,
             Column::Partition => write!(line, "Partition:{}", partition.partition)?,
@@ -226,6 +230,7 @@ impl Format {
             .headers
             .iter()
             .map(|(name, value)| Ok(json!({"key": &**name, "value": text(value, of_headers)?})));
+
         let mut json = partition.with(json!({
             "offset": record.offset, "timestamp": record.timestamp, "key": text(&record.key, of_key)?,
             "value": text(&record.value, of_value)?, "headers": headers.collect::<anyhow::Result<Value>>()?,

@@ -23,7 +23,7 @@ use console::{Console, Source};
 pub(super) use format::Deserializer;
 pub use share::ConsoleShareConsumer;
 
-/// How long the end waits for the group's coordinator.
+/// How long to wait for the group coordinator when closing the consumer.
 pub(super) const CLOSING: Duration = Duration::from_secs(30);
 
 /// Prints the records of topics.
@@ -68,9 +68,9 @@ fn position(text: &str) -> Result<Position, &'static str> {
     }
 }
 
-/// A name for a group that nobody has named.
+/// Generates a group ID for when the user specifies none.
 pub(super) fn some_group(prefix: &str) -> String {
-    // Not from aws-lc, whose first random number takes 45 ms to seed.
+    // Avoids aws-lc, whose random number generator takes 45 ms to seed.
     format!("{prefix}-{}", RandomState::new().hash_one(()) % 100_000)
 }
 
@@ -82,9 +82,11 @@ impl Tool for ConsoleConsumer {
         let format = console.format(out)?;
         let mut signals = Signals::catch()?;
         let mut consumer = Consumer::new(&properties, self.subscription())?;
+
         let mut count = 0;
         let printing = console.print(&mut consumer, &format, self.skip_message_on_error, &mut count);
         let printed = signals.unless(printing).await;
+
         let closed = signals.unless(consumer.close(CLOSING)).await;
         console.end(count, out);
         printed.and(closed.map(drop))
@@ -98,6 +100,7 @@ impl ConsoleConsumer {
         demand!(!has_group || self.partition.is_none(), "--partition cannot be used with a consumer group");
         let resets = properties.text("auto.offset.reset").is_some_and(|it| it != "earliest");
         demand!(!(self.from_beginning && resets), "--from-beginning conflicts with auto.offset.reset");
+
         if !has_group {
             properties.set("group.id", some_group("console-consumer"));
             properties.set_default("enable.auto.commit", false);

@@ -9,7 +9,7 @@ use crate::consumer::{Acknowledged, Consumed, ShareConsumer, Verdict};
 use crate::output::Output;
 use crate::signals::Signals;
 
-/// The group, unless one is named, and the client's id.
+/// The default group ID and client ID.
 const NAME: &str = "console-share-consumer";
 
 /// Consumes records in a share group, prints them and acknowledges them.
@@ -32,7 +32,7 @@ pub struct ConsoleShareConsumer {
     console: Console,
 }
 
-/// A consumer with its verdict on each record that is printed.
+/// A share consumer with the acknowledge type to use for each printed record.
 struct Judge(ShareConsumer, Verdict);
 
 impl Tool for ConsoleShareConsumer {
@@ -48,11 +48,13 @@ impl Tool for ConsoleShareConsumer {
             () if self.release => Verdict::Release,
             () => Verdict::Accept,
         };
+
         let mut signals = Signals::catch()?;
         let mut judge = Judge(ShareConsumer::new(&properties, &self.topic)?, verdict);
         let mut count = 0;
         let printing = console.print(&mut judge, &format, self.reject_message_on_error, &mut count);
         let printed = signals.unless(printing).await;
+
         let closed = signals.unless(judge.0.close(CLOSING)).await;
         closed.iter().flatten().for_each(Acknowledged::warn);
         console.end(count, out);

@@ -1,4 +1,4 @@
-//! Makes a record of a line: `HEADERS<tab>KEY<tab>VALUE`, as far as properties ask for them. Pure.
+//! Parses an input line into a record: `HEADERS<tab>KEY<tab>VALUE`. Reader properties enable headers and key.
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
@@ -15,9 +15,9 @@ pub struct Line<'a> {
     pub headers: Vec<(Str, Option<Bytes>)>,
 }
 
-/// The form of lines.
+/// Parses lines according to the reader properties.
 pub struct Syntax {
-    /// What ends the key and the headers, where lines have them.
+    /// The delimiters after the key and the headers. `None` if lines do not have that part.
     key_end: Option<String>,
     headers_end: Option<String>,
     between_headers: Regex,
@@ -38,6 +38,7 @@ impl Syntax {
         let marks @ [key_end, headers_end, between, within] =
             marks.map(|(key, default)| properties.raw(key).unwrap_or(default));
         let null = properties.raw("null.marker");
+
         ensure!(
             headers_end != between && headers_end != within && between != within,
             "headers.delimiter, headers.separator and headers.key.separator must differ"
@@ -46,6 +47,7 @@ impl Syntax {
             null.is_none_or(|null| !marks.contains(&null)),
             "null.marker must differ from the separators"
         );
+
         Ok(Self {
             key_end: is_on("parse.key").then(|| key_end.to_owned()),
             headers_end: is_on("parse.headers").then(|| headers_end.to_owned()),
@@ -89,6 +91,7 @@ impl Syntax {
             );
             return Ok((pair.into(), None));
         };
+
         ensure!(self.unless_null(name).is_some(), "a header key must not equal null.marker");
         Ok((name.into(), self.unless_null(value).map(|value| Bytes::copy_from_slice(value.as_bytes()))))
     }
@@ -107,6 +110,7 @@ mod tests {
         let pairs = ["parse.key=true", "parse.headers=true", "null.marker=-"].map(str::to_owned);
         let syntax = Syntax::new(&Properties::default().with(&pairs)).unwrap();
         let headers = vec![("a".into(), Some("1:2".into())), ("b".into(), None)];
+
         assert_eq!(
             syntax.read("a:1:2,b:-\tk\tv\tw").unwrap(),
             Line { key: Some("k"), value: Some("v\tw"), headers }

@@ -20,7 +20,7 @@ use crate::properties::Properties;
 use crate::signals::Signals;
 use lines::Syntax;
 
-/// Lines that may wait for the producer.
+/// The maximum number of lines that are buffered for the producer.
 const READ_AHEAD: usize = 1024;
 
 /// Writes each line of standard input to a topic.
@@ -101,11 +101,13 @@ impl Tool for ConsoleProducer {
             self.line_reader.as_ref().is_none_or(|it| it.ends_with("LineMessageReader")),
             "a custom --line-reader class is not supported"
         );
+
         let of_reader = Properties::of_file(self.reader_config.as_deref())?
             .with(self.reader_property.iter().chain(&self.property));
         let syntax = Syntax::new(&of_reader)?;
         let mut producer = Producer::connect(&self.properties()?, &self.topic).await?;
         let mut signals = Signals::catch()?;
+
         let sent = signals.unless(self.send(&mut producer, &syntax, out)).await;
         let flushed = signals.unless(producer.flush()).await;
         sent.and(flushed).and(self.report(&mut producer, out))
@@ -120,6 +122,7 @@ impl ConsoleProducer {
             (!self.property.is_empty(), "property", "reader-property"),
         ];
         renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| out.deprecated("Warning:", old, "is", new));
+
         if self.max_partition_memory_bytes.is_some() {
             out.warning("Warning: --max-partition-memory-bytes is deprecated and will be removed in Apache Kafka 5.0. Use --batch-size instead.");
         }
@@ -128,6 +131,7 @@ impl ConsoleProducer {
     fn properties(&self) -> anyhow::Result<Properties> {
         let of_file = self.brokers.properties_or(self.producer_config.as_deref())?;
         let mut properties = of_file.with(self.command_property.iter().chain(&self.producer_property));
+
         let numbers = [
             ("batch.size", self.max_partition_memory_bytes.or(self.batch_size)),
             ("linger.ms", self.timeout),
@@ -141,6 +145,7 @@ impl ConsoleProducer {
         numbers.into_iter().for_each(|(key, value)| properties.set_given(key, value));
         properties.set_given("acks", self.request_required_acks.as_ref());
         properties.set_given("compression.type", self.compression_codec.as_ref());
+
         let defaults = [
             ("linger.ms", "1000"),
             ("retries", "3"),
@@ -151,7 +156,7 @@ impl ConsoleProducer {
         Ok(properties)
     }
 
-    /// Each record's tag is the number of its line.
+    /// Tags each record with its line number.
     async fn send(&self, producer: &mut Producer<u64>, syntax: &Syntax, out: Output) -> anyhow::Result<()> {
         let mut lines = read_lines(out);
         let mut number = 0;
@@ -179,6 +184,7 @@ impl ConsoleProducer {
                 }
                 None => {}
             }
+
             if self.sync {
                 producer.flush().await?;
             }
@@ -204,7 +210,7 @@ impl ConsoleProducer {
     }
 }
 
-/// The lines of standard input. A thread reads them, since a terminal cannot be polled.
+/// Reads standard input on a separate thread, because a terminal cannot be polled.
 fn read_lines(out: Output) -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
     let (sender, lines) = mpsc::channel(READ_AHEAD);
     std::thread::spawn(move || {

@@ -12,7 +12,7 @@ use crate::commands::any_group::table::{fixed, grown, listed, table};
 use crate::output::{Output, or};
 use crate::partition::TopicPartition;
 
-/// How far a group has come in a partition.
+/// A group's committed offset in a partition, with the log end offset and the assigned member.
 struct Progress<'a> {
     partition: TopicPartition,
     member: Option<&'a Member>,
@@ -26,12 +26,14 @@ pub async fn describe(client: &Client, ids: &[Str], verbs: &Verbs, out: Output) 
     for id in ids {
         groups.push(client.group(id).await?);
     }
+
     for group in &groups {
         match &*group.state {
             "Stable" => {}
             "Empty" => eprintln!("\nConsumer group '{}' has no active members.", group.id),
             _ => eprintln!("\nWarning: Consumer group '{}' is rebalancing.", group.id),
         }
+
         match () {
             () if verbs.state.is_some() => show_state(group, verbs.verbose, out),
             () if verbs.members => show_members(group, verbs.verbose, out),
@@ -54,6 +56,7 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
         grown("HOST", 15),
         fixed("CLIENT-ID", 0),
     ];
+
     let mut rows = Vec::new();
     for Progress { partition, member, committed, end } in progress {
         let offset = committed.map(|it| it.offset);
@@ -62,6 +65,7 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
         let id = member.map(|it| &*it.id);
         let host = member.map(|it| &*it.host);
         let client = member.map(|it| &*it.client_id);
+
         out.json(&partition.with(json!({
             "group": group, "leaderEpoch": epoch, "currentOffset": offset, "logEndOffset": end, "lag": lag,
             "consumerId": id, "host": host, "clientId": client,
@@ -79,6 +83,7 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
             or(client, "-"),
         ]);
     }
+
     if !rows.is_empty() {
         out.text(format!("\n{}", table(&columns, &rows).join("\n")));
     }
@@ -98,6 +103,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
         fixed("TARGET-EPOCH", 15).only(verbose),
         grown("TARGET-ASSIGNMENT", 20).only(verbose),
     ];
+
     let mut rows = Vec::new();
     for member in &group.members {
         let assigned: Vec<_> = member.assigned.iter().map(|it| it.with(json!({}))).collect();
@@ -118,6 +124,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
             listed(&member.target, "-"),
         ]);
     }
+
     out.text("");
     table(&columns, &rows)
         .iter()
@@ -134,6 +141,7 @@ fn show_state(group: &Group, verbose: bool, out: Output) {
         fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
         fixed("#MEMBERS", 0),
     ];
+
     let node = &group.coordinator;
     let (epoch, target) = group.epochs.unzip();
     let assignor = Some(&*group.assignor).filter(|name| !name.is_empty());
@@ -146,6 +154,7 @@ fn show_state(group: &Group, verbose: bool, out: Output) {
         or(target, "-"),
         group.members.len().to_string(),
     ];
+
     let json = json!({
         "group": &*group.id, "coordinator": node.id, "assignmentStrategy": assignor, "state": &*group.state,
         "groupEpoch": epoch, "targetAssignmentEpoch": target, "members": group.members.len(),
@@ -153,7 +162,7 @@ fn show_state(group: &Group, verbose: bool, out: Output) {
     out.result(&json, format!("\n{}", table(&columns, &[cells]).join("\n")));
 }
 
-/// The partitions of the busiest member first, and those without a member last.
+/// Orders the rows by member, largest assignment first. Unassigned partitions come last.
 async fn progress<'a>(client: &Client, group: &'a Group) -> Result<Vec<Progress<'a>>> {
     let mut committed = client.committed(&group.id).await?;
     let mut members: Vec<_> = group.members.iter().collect();
@@ -164,10 +173,12 @@ async fn progress<'a>(client: &Client, group: &'a Group) -> Result<Vec<Progress<
     let mut rows: Vec<_> =
         assigned.map(|(partition, member)| (committed.remove(&partition), partition, member)).collect();
     rows.extend(committed.into_iter().map(|(partition, committed)| (Some(committed), partition, None)));
-    // Nobody waits for the end of a partition without a leader.
+
+    // Skip leaderless partitions, for which ListOffsets would be retried until the timeout.
     let mut led = client.partitions(rows.iter().map(|(_, partition, _)| partition)).await?;
     led.retain(|_, found| found.as_ref().is_ok_and(|it| it.leader.is_some()));
     let ends: BTreeMap<_, _> = client.offsets_at(led.keys(), LATEST, false).await?;
+
     let progress = rows.into_iter().map(|(committed, partition, member)| {
         let end = ends.get(&partition).and_then(|end| end.clone().ok());
         Progress { partition, member, committed, end }

@@ -40,14 +40,17 @@ impl Tool for ConsumerGroups {
             validate(pattern, out);
             return Ok(());
         }
+
         let verbs = &self.verbs;
         demand!(verbs.list || self.kind.is_none(), "--type requires --list");
         demand!(!verbs.delete_offsets || !verbs.topic.is_empty(), "--delete-offsets needs --topic");
         verbs.check(KIND)?;
+
         let client = verbs.patient(self.nodes.client()?);
         if verbs.list {
             return self.list(&client, out).await;
         }
+
         let groups = verbs.chosen(&client, KIND).await?;
         match () {
             () if verbs.describe => describe::describe(&client, &groups, verbs, out).await,
@@ -64,12 +67,14 @@ impl ConsumerGroups {
         let states = &self.verbs.state;
         let mut groups = self.verbs.listed(client, KIND).await?;
         groups.retain(|it| types.is_empty() || types.contains(&&*group_type(it)));
+
         let widths = [width(groups.iter().map(|it| &*it.group_id), 15) + 10, 20, 20];
         let is_table = self.kind.is_some() || states.is_some();
         let line = |id: &str, kind: &str, state: &str| {
             let cells = [Some(id), self.kind.as_ref().map(|_| kind), states.as_ref().map(|_| state)];
             row(cells.into_iter().flatten(), if is_table { &widths } else { &[] })
         };
+
         if is_table {
             out.text(line("GROUP", "TYPE", "STATE"));
         }
@@ -91,12 +96,14 @@ impl ConsumerGroups {
                 plans.push((group, Offsets::new()));
                 continue;
             }
+
             let current = committed(client, group).await?;
             let partitions = verbs.scope(client, current.keys().cloned().collect()).await?;
             let offsets = verbs.plan(client, group, &partitions, &current, out).await?;
             verbs.commit(client, group, &offsets).await?;
             plans.push((group, offsets));
         }
+
         verbs.show_plans(KIND, &plans, out);
         Ok(())
     }

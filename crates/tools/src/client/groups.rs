@@ -249,10 +249,10 @@ impl Client {
 
         let mut all = BTreeMap::new();
         for topic in response.topics {
-            for it in topic.partitions.iter().filter(|partition| partition.committed_offset >= 0) {
-                let leader_epoch = Some(it.committed_leader_epoch).filter(|epoch| *epoch >= 0);
-                let committed = Committed { offset: it.committed_offset, leader_epoch };
-                all.insert(TopicPartition::new(&topic.name, it.partition_index), committed);
+            for result in topic.partitions.iter().filter(|partition| partition.committed_offset >= 0) {
+                let leader_epoch = Some(result.committed_leader_epoch).filter(|epoch| *epoch >= 0);
+                let committed = Committed { offset: result.committed_offset, leader_epoch };
+                all.insert(TopicPartition::new(&topic.name, result.partition_index), committed);
             }
         }
 

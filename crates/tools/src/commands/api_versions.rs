@@ -29,21 +29,21 @@ impl Tool for ApiVersions {
 pub(super) async fn ask(client: &Client, node: Option<i32>) -> Result<ApiVersionsResponse> {
     let client_software_name = "ottla-tools".into();
     let client_software_version = env!("CARGO_PKG_VERSION").into();
-    let answer = client
+    let response = client
         .ask_for(
             node,
             &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() },
         )
         .await?;
 
-    check(answer.error_code, None)?;
-    Ok(answer)
+    check(response.error_code, None)?;
+    Ok(response)
 }
 
 /// Shows the versions of each node.
 pub(super) async fn show(client: &Client, out: Output) -> anyhow::Result<()> {
     for node in client.cluster(false).await?.1 {
-        let head = format!(
+        let header = format!(
             "{}:{} (id: {} rack: {} isFenced: false) ->",
             node.host,
             node.port,
@@ -52,16 +52,19 @@ pub(super) async fn show(client: &Client, out: Output) -> anyhow::Result<()> {
         );
 
         match ask(client, Some(node.id)).await {
-            Ok(answer) => {
-                let served: BTreeMap<_, _> =
-                    answer.api_keys.iter().map(|it| (it.api_key, (it.min_version, it.max_version))).collect();
-                let apis = served.iter().map(|(key, (min, max))| json!({"key": key, "name": name(*key), "minVersion": min, "maxVersion": max}));
+            Ok(response) => {
+                let supported: BTreeMap<_, _> = response
+                    .api_keys
+                    .iter()
+                    .map(|api| (api.api_key, (api.min_version, api.max_version)))
+                    .collect();
+                let apis = supported.iter().map(|(key, (min, max))| json!({"key": key, "name": name(*key), "minVersion": min, "maxVersion": max}));
                 let json = json!({"id": node.id, "address": node.address(), "apis": Value::from_iter(apis)});
-                out.result(&json, format!("{head} (\n\t{}\n)", joined(lines(&served), ",\n\t")));
+                out.result(&json, format!("{header} (\n\t{}\n)", joined(lines(&supported), ",\n\t")));
             }
             Err(error) => out.result(
                 &json!({"id": node.id, "error": error.to_string()}),
-                format!("{head} ERROR: {error}"),
+                format!("{header} ERROR: {error}"),
             ),
         }
     }
@@ -72,12 +75,12 @@ fn name(key: i16) -> &'static str {
     ApiKey::try_from(key).map_or("UNKNOWN", ApiKey::name)
 }
 
-fn lines(served: &BTreeMap<i16, (i16, i16)>) -> impl Iterator<Item = String> {
-    let lacking =
+fn lines(supported: &BTreeMap<i16, (i16, i16)>) -> impl Iterator<Item = String> {
+    let unsupported =
         ApiKey::ALL.iter().filter(|api| api.is_on_broker()).map(|api| (api.code(), "UNSUPPORTED".to_owned()));
-    let mut all: BTreeMap<_, _> = lacking.collect();
+    let mut all: BTreeMap<_, _> = unsupported.collect();
 
-    for (key, (min, max)) in served {
+    for (key, (min, max)) in supported {
         let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
         let usable = match ApiKey::try_from(*key) {
             Err(_) => String::new(),

@@ -67,7 +67,7 @@ impl Tool for ClientMetrics {
         }
 
         if let Some(name) = &self.name {
-            names.retain(|it| it == name.as_str());
+            names.retain(|existing| existing == name.as_str());
             if names.is_empty() {
                 out.warning(format!(
                     "The client metric resource {name} doesn't exist and doesn't have dynamic config."
@@ -87,11 +87,11 @@ impl ClientMetrics {
         );
 
         let name = self.name.unwrap_or_else(random_name);
-        let list = |given: Vec<String>| (!given.is_empty()).then(|| given.join(","));
+        let list = |items: Vec<String>| (!items.is_empty()).then(|| items.join(","));
         let values = [self.interval, list(self.selectors), list(self.metrics)];
-        let given = KEYS.into_iter().zip(values).filter(|(_, value)| self.delete || value.is_some());
+        let specified = KEYS.into_iter().zip(values).filter(|(_, value)| self.delete || value.is_some());
         let changes: Vec<_> =
-            given.map(|(key, value)| (key.into(), value.filter(|it| !it.is_empty()))).collect();
+            specified.map(|(key, value)| (key.into(), value.filter(|text| !text.is_empty()))).collect();
         client.alter_configs(&subscription(name.as_str().into()), &changes).await?;
 
         let verb = if self.delete { "Deleted" } else { "Altered" };

@@ -73,7 +73,7 @@ impl Tool for Cluster {
     const HELPED: u8 = 0;
 
     async fn run(self, out: Output) -> anyhow::Result<()> {
-        let forgotten = |role: &str, id: i32| {
+        let print_unregistered = |role: &str, id: i32| {
             out.result(
                 &json!({"id": id, "unregistered": true}),
                 format!("{role} {id} is no longer registered."),
@@ -86,16 +86,16 @@ impl Tool for Cluster {
                 out.result(&json!({"clusterId": &*id}), format!("Cluster ID: {id}"));
             }
             Action::Unregister(Forgotten { way, id }) => {
-                let answer = way
+                let response = way
                     .client(out)?
                     .ask(&UnregisterBrokerRequest { broker_id: id, ..Default::default() })
                     .await?;
-                check(answer.error_code, answer.error_message.as_ref())?;
-                forgotten("Broker", id);
+                check(response.error_code, response.error_message.as_ref())?;
+                print_unregistered("Broker", id);
             }
             Action::UnregisterController(Forgotten { way, id }) => {
                 unregister_controller(&way.client(out)?, id).await?;
-                forgotten("Controller", id);
+                print_unregistered("Controller", id);
             }
             Action::ListEndpoints { way, include_fenced_brokers } => {
                 let are_brokers = way.nodes.bootstrap_controller.is_none();
@@ -112,15 +112,15 @@ impl Tool for Cluster {
 }
 
 pub(super) async fn unregister_controller(client: &Client, controller_id: i32) -> Result<()> {
-    let answer = client.ask(&UnregisterControllerRequest { controller_id, ..Default::default() }).await?;
-    Ok(check(answer.error_code, answer.error_message.as_ref())?)
+    let response = client.ask(&UnregisterControllerRequest { controller_id, ..Default::default() }).await?;
+    Ok(check(response.error_code, response.error_message.as_ref())?)
 }
 
 async fn list(client: &Client, are_brokers: bool, with_fenced: bool, out: Output) -> Result<()> {
     let (_, nodes) = client.cluster(with_fenced).await?;
-    let rack = nodes.iter().filter_map(|it| it.rack.as_ref()).map(|rack| rack.len()).max().unwrap_or(10);
+    let rack = nodes.iter().filter_map(|node| node.rack.as_ref()).map(|rack| rack.len()).max().unwrap_or(10);
     let widths =
-        [10, width(nodes.iter().map(|it| &*it.host), 0), 10, rack, if are_brokers { 10 } else { 15 }, 15];
+        [10, width(nodes.iter().map(|node| &*node.host), 0), 10, rack, if are_brokers { 10 } else { 15 }, 15];
     let line = |[id, host, port, rack, state, kind]: [&str; 6]| {
         row([id, host, port, rack].into_iter().chain(are_brokers.then_some(state)).chain([kind]), &widths)
     };

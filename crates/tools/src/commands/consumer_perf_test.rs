@@ -95,7 +95,7 @@ impl Load {
             (self.messages.is_some(), "messages", "num-records"),
             (self.consumer_config.is_some(), "consumer.config", "command-config"),
         ];
-        renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| {
+        renamed.iter().filter(|option| option.0).for_each(|(_, old, new)| {
             out.warning(format!("Warning: --{old} is deprecated. Use --{new} instead."));
         });
 
@@ -127,26 +127,26 @@ struct Tally {
 
 impl Tally {
     /// Prints the `prefix` columns, followed by the rates since an earlier snapshot.
-    fn show(self, since: Self, opening: &str, out: Output) {
+    fn show(self, since: Self, prefix: &str, out: Output) {
         let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
         let time = self.at - since.at;
-        let joining = self.joining - since.joining;
+        let rebalance_ms = self.joining - since.joining;
         let rates = |ms: i64| {
             [mib(self.bytes - since.bytes), (self.records - since.records) as f64]
-                .map(|it| it * 1000.0 / ms.max(1) as f64)
+                .map(|amount| amount * 1000.0 / ms.max(1) as f64)
         };
 
         let total = mib(self.bytes);
         let records = self.records;
-        let fetching = time - joining;
+        let fetch_ms = time - rebalance_ms;
         let [mib_rate, rate] = rates(time);
-        let [fetch_mib_rate, fetch_rate] = rates(fetching);
+        let [fetch_mib_rate, fetch_rate] = rates(fetch_ms);
 
         let json = json!({
-            "time": self.at, "mib": total, "mibPerSecond": mib_rate, "records": records, "recordsPerSecond": rate, "rebalanceMs": joining,
-            "fetchMs": fetching, "fetchMibPerSecond": fetch_mib_rate, "fetchRecordsPerSecond": fetch_rate,
+            "time": self.at, "mib": total, "mibPerSecond": mib_rate, "records": records, "recordsPerSecond": rate, "rebalanceMs": rebalance_ms,
+            "fetchMs": fetch_ms, "fetchMibPerSecond": fetch_mib_rate, "fetchRecordsPerSecond": fetch_rate,
         });
-        out.result(&json, format!("{opening}, {total:.4}, {mib_rate:.4}, {records}, {rate:.4}, {joining}, {fetching}, {fetch_mib_rate:.4}, {fetch_rate:.4}"));
+        out.result(&json, format!("{prefix}, {total:.4}, {mib_rate:.4}, {records}, {rate:.4}, {rebalance_ms}, {fetch_ms}, {fetch_mib_rate:.4}, {fetch_rate:.4}"));
     }
 }
 
@@ -191,13 +191,13 @@ impl ConsumerPerfTest {
         &self,
         consumer: &mut Consumer,
         start: Tally,
-        wanted: u64,
+        target: u64,
         out: Output,
     ) -> anyhow::Result<Tally> {
-        let mut tally = start;
-        let mut shown = start;
+        let mut totals = start;
+        let mut last_report = start;
         let mut last_record = Instant::now();
-        while tally.records < wanted {
+        while totals.records < target {
             let Ok(polled) =
                 timeout_at(last_record + Duration::from_millis(self.load.timeout.into()), consumer.poll())
                     .await
@@ -205,30 +205,34 @@ impl ConsumerPerfTest {
                 break;
             };
 
-            let before = std::mem::replace(&mut tally.at, java::now());
+            let before = std::mem::replace(&mut totals.at, java::now());
             if let Some(Rebalance::Assigned(_)) = polled? {
-                tally.joining += tally.at - before;
+                totals.joining += totals.at - before;
             }
 
-            let counted = tally.records;
-            while let Some(it) = if tally.records < wanted { consumer.next()? } else { None } {
-                tally.records += 1;
-                tally.bytes +=
-                    [it.record.key, it.record.value].iter().flatten().map(Bytes::len).sum::<usize>();
+            let records_before = totals.records;
+            while let Some(consumed) = if totals.records < target { consumer.next()? } else { None } {
+                totals.records += 1;
+                totals.bytes += [consumed.record.key, consumed.record.value]
+                    .iter()
+                    .flatten()
+                    .map(Bytes::len)
+                    .sum::<usize>();
             }
 
-            if tally.records > counted {
+            if totals.records > records_before {
                 last_record = Instant::now();
-                if self.load.show_detailed_stats && tally.at - shown.at >= self.load.reporting_interval {
-                    tally.show(
-                        std::mem::replace(&mut shown, tally),
-                        &format!("{}, 0", java::date(tally.at, &self.load.date_format)),
+                if self.load.show_detailed_stats && totals.at - last_report.at >= self.load.reporting_interval
+                {
+                    totals.show(
+                        std::mem::replace(&mut last_report, totals),
+                        &format!("{}, 0", java::date(totals.at, &self.load.date_format)),
                         out,
                     );
                 }
             }
         }
 
-        Ok(Tally { at: java::now(), ..tally })
+        Ok(Tally { at: java::now(), ..totals })
     }
 }

@@ -116,8 +116,8 @@ impl Verbs {
     /// Commits the offsets of a consumer group or streams group, if `--execute` is set.
     pub async fn commit(&self, client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Result<()> {
         if self.reset.execute && !offsets.is_empty() {
-            let who = OffsetCommitRequest { group_id: group.clone(), ..Default::default() };
-            client.commit(who, offsets).await?;
+            let template = OffsetCommitRequest { group_id: group.clone(), ..Default::default() };
+            client.commit(template, offsets).await?;
         }
         Ok(())
     }
@@ -125,9 +125,10 @@ impl Verbs {
     /// Prints the new offsets of each group.
     pub fn show_plans(&self, kind: Kind, plans: &[(&Str, Offsets)], out: Output) {
         let Reset { export, execute, .. } = self.reset;
-        let rows = || plans.iter().flat_map(|(group, offsets)| offsets.iter().map(|it| (&***group, it)));
-        let groups = plans.iter().map(|it| &**it.0);
-        let topics = rows().map(|(_, (it, _))| &*it.topic);
+        let rows =
+            || plans.iter().flat_map(|(group, offsets)| offsets.iter().map(|entry| (&***group, entry)));
+        let groups = plans.iter().map(|plan| &**plan.0);
+        let topics = rows().map(|(_, (partition, _))| &*partition.topic);
         let widths = match kind {
             Kind::Streams => [30, 30, 10, 15],
             _ => [width(groups, 15), width(topics, 15), 10, 0],
@@ -136,12 +137,18 @@ impl Verbs {
         if !export && !plans.is_empty() {
             out.text(format!("\n{}", row(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"], &widths)));
         }
-        for (group, (it, offset)) in rows() {
+        for (group, (partition, offset)) in rows() {
             let text = match export {
-                true => plan::line(Some(group).filter(|_| self.group.len() != 1), it, *offset),
-                false => row([group, &it.topic, &it.partition.to_string(), &offset.to_string()], &widths),
+                true => plan::line(Some(group).filter(|_| self.group.len() != 1), partition, *offset),
+                false => row(
+                    [group, &partition.topic, &partition.partition.to_string(), &offset.to_string()],
+                    &widths,
+                ),
             };
-            out.result(&it.with(json!({"group": group, "newOffset": offset, "executed": execute})), text);
+            out.result(
+                &partition.with(json!({"group": group, "newOffset": offset, "executed": execute})),
+                text,
+            );
         }
 
         if export || plans.is_empty() {
@@ -168,34 +175,37 @@ impl Reset {
         current: &Offsets,
         out: Output,
     ) -> anyhow::Result<Offsets> {
-        for (name, found) in client.partitions(partitions).await? {
+        for (name, metadata) in client.partitions(partitions).await? {
             ensure!(
-                found?.leader.is_some(),
+                metadata?.leader.is_some(),
                 "partition {name} has no leader, so the offsets cannot be reset; retry when it has one"
             );
         }
 
-        let current = |it: &TopicPartition| current.get(it).copied();
+        let current = |partition: &TopicPartition| current.get(partition).copied();
         let ends = client.all_offsets_at(partitions, LATEST).await?;
-        let each = |new: &dyn Fn(&TopicPartition, i64) -> anyhow::Result<i64>| -> anyhow::Result<Offsets> {
-            ends.iter().map(|(it, end)| Ok((it.clone(), new(it, *end)?))).collect()
-        };
-        let shifted = |it: &TopicPartition, by| {
-            current(it).map(|at| at.saturating_add(by)).with_context(|| {
+        let map_offsets =
+            |new: &dyn Fn(&TopicPartition, i64) -> anyhow::Result<i64>| -> anyhow::Result<Offsets> {
+                ends.iter().map(|(partition, end)| Ok((partition.clone(), new(partition, *end)?))).collect()
+            };
+        let shifted = |partition: &TopicPartition, by| {
+            current(partition).map(|offset| offset.saturating_add(by)).with_context(|| {
                 Usage(format!(
-                    "the group has no committed offset in {it} to shift: use --to-offset, \
+                    "the group has no committed offset in {partition} to shift: use --to-offset, \
                      --to-earliest or --to-latest instead"
                 ))
             })
         };
 
         match (self.to_offset, self.shift_by, self.to_datetime.or(self.by_duration)) {
-            (Some(offset), ..) => within_logs(client, each(&|_, _| Ok(offset))?).await,
-            (_, Some(by), _) => within_logs(client, each(&|it, _| shifted(it, by))?).await,
+            (Some(offset), ..) => within_logs(client, map_offsets(&|_, _| Ok(offset))?).await,
+            (_, Some(by), _) => {
+                within_logs(client, map_offsets(&|partition, _| shifted(partition, by))?).await
+            }
             (.., Some(time)) => at_time(client, ends.clone(), time, out).await,
             _ if self.to_earliest => Ok(client.all_offsets_at(partitions, EARLIEST).await?),
-            _ if self.to_latest => each(&|_, end| Ok(end)),
-            _ if self.to_current => each(&|it, end| Ok(current(it).unwrap_or(end))),
+            _ if self.to_latest => map_offsets(&|_, end| Ok(end)),
+            _ if self.to_current => map_offsets(&|partition, end| Ok(current(partition).unwrap_or(end))),
             _ => {
                 Err(Usage("specify a reset target, such as --to-earliest or --to-datetime".to_owned()).into())
             }
@@ -211,11 +221,11 @@ async fn within_logs(client: &Client, mut offsets: Offsets) -> anyhow::Result<Of
     for (((partition, offset), start), end) in
         offsets.iter_mut().zip(starts.into_values()).zip(ends.into_values())
     {
-        let possible = (*offset).min(end).max(start);
-        if possible != *offset {
-            eprintln!("WARN: offset {offset} is out of range for {partition}; using {possible} instead");
+        let clamped = (*offset).min(end).max(start);
+        if clamped != *offset {
+            eprintln!("WARN: offset {offset} is out of range for {partition}; using {clamped} instead");
         }
-        *offset = possible;
+        *offset = clamped;
     }
 
     Ok(offsets)
@@ -224,13 +234,13 @@ async fn within_logs(client: &Client, mut offsets: Offsets) -> anyhow::Result<Of
 /// Looks up the offsets for a timestamp. A partition without a later record gets its end offset.
 async fn at_time(client: &Client, mut ends: Offsets, time: i64, out: Output) -> anyhow::Result<Offsets> {
     // Negative timestamps have special meanings in ListOffsets.
-    for (it, offset) in client.all_offsets_at(ends.keys(), time.max(0)).await? {
+    for (partition, offset) in client.all_offsets_at(ends.keys(), time.max(0)).await? {
         if offset >= 0 {
-            ends.insert(it, offset);
+            ends.insert(partition, offset);
         } else {
             out.warning(format!(
                 "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.",
-                it.partition, it.topic
+                partition.partition, partition.topic
             ));
         }
     }

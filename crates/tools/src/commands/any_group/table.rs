@@ -12,13 +12,13 @@ pub struct Column {
 }
 
 /// A fixed-width column. Longer cells overflow it.
-pub fn fixed(head: &'static str, least: usize) -> Column {
-    Column { head, least, grows: false, is_shown: true }
+pub fn fixed(header: &'static str, min_width: usize) -> Column {
+    Column { head: header, least: min_width, grows: false, is_shown: true }
 }
 
 /// A column that fits its longest cell.
-pub fn grown(head: &'static str, least: usize) -> Column {
-    Column { grows: true, ..fixed(head, least) }
+pub fn grown(header: &'static str, min_width: usize) -> Column {
+    Column { grows: true, ..fixed(header, min_width) }
 }
 
 impl Column {
@@ -31,12 +31,12 @@ impl Column {
 /// Formats a table as lines, starting with the header.
 pub fn table<const N: usize>(columns: &[Column; N], rows: &[[String; N]]) -> Vec<String> {
     let shown = || columns.iter().enumerate().filter(|(_, column)| column.is_shown);
-    let cells = |at: usize, column: &Column| {
-        rows.iter().filter_map(move |row| row.get(at)).take(if column.grows { usize::MAX } else { 0 })
+    let cells = |index: usize, column: &Column| {
+        rows.iter().filter_map(move |row| row.get(index)).take(if column.grows { usize::MAX } else { 0 })
     };
-    let widths: Vec<_> = shown().map(|(at, column)| width(cells(at, column), column.least)).collect();
+    let widths: Vec<_> = shown().map(|(index, column)| width(cells(index, column), column.least)).collect();
 
-    let lines = rows.iter().map(|cells| row(shown().filter_map(|(at, _)| cells.get(at)), &widths));
+    let lines = rows.iter().map(|cells| row(shown().filter_map(|(index, _)| cells.get(index)), &widths));
     [row(shown().map(|(_, column)| column.head), &widths)].into_iter().chain(lines).collect()
 }
 

@@ -73,17 +73,19 @@ impl RestoreTopic {
         let point = time::format(restored.point);
         let hold_until = time::format(restored.hold_until);
         out.text(format_args!("Restored the topic {name} as of {point} ({}).", size(restored.bytes)));
-        restored.details.warnings.iter().for_each(|it| out.warning(format_args!("Warning: {it}.")));
-        restored.details.lost.iter().for_each(|it| out.warning(format_args!("Lost records: {it}.")));
+        restored.details.warnings.iter().for_each(|warning| out.warning(format_args!("Warning: {warning}.")));
+        restored.details.lost.iter().for_each(|range| out.warning(format_args!("Lost records: {range}.")));
         out.text(format_args!(
             "Its retention.ms applies again from {hold_until}. The hold command changes that."
         ));
         out.text(format_args!("Note: {CONSUMER_NOTICE}."));
 
         let groups = |wanted: bool| {
-            restored.groups.iter().filter(|it| it.1 == wanted).map(|it| &it.0).collect::<Vec<_>>()
+            restored.groups.iter().filter(|group| group.1 == wanted).map(|group| &group.0).collect::<Vec<_>>()
         };
-        groups(true).iter().for_each(|it| out.text(format_args!("Restored the offsets of the group {it}.")));
+        groups(true)
+            .iter()
+            .for_each(|group| out.text(format_args!("Restored the offsets of the group {group}.")));
         for group in groups(false) {
             out.warning(format_args!(
                 "Skipped the offsets of the group {group}: it has members, or no coordinator."
@@ -113,7 +115,8 @@ async fn report_later_losses(
     out: Output,
 ) -> anyhow::Result<()> {
     let status = cluster_status(client).await?;
-    for lost in status.details.lost.iter().filter(|it| it.topic == *topic && !reported.contains(it)) {
+    for lost in status.details.lost.iter().filter(|range| range.topic == *topic && !reported.contains(range))
+    {
         out.warning(format_args!("Lost records: {lost}."));
     }
     if status.downloading.contains(topic) {
@@ -123,10 +126,10 @@ async fn report_later_losses(
 }
 
 fn lost_json(ranges: &[LostRange]) -> serde_json::Value {
-    let describe = |it: &LostRange| {
+    let describe = |range: &LostRange| {
         json!({
-            "topic": it.topic, "partition": it.partition,
-            "firstOffset": it.offsets.start.0, "lastOffset": it.offsets.end.0.saturating_sub(1),
+            "topic": range.topic, "partition": range.partition,
+            "firstOffset": range.offsets.start.0, "lastOffset": range.offsets.end.0.saturating_sub(1),
         })
     };
     ranges.iter().map(describe).collect()
@@ -178,9 +181,12 @@ async fn cluster_status(client: &Client) -> anyhow::Result<BackupStatus> {
         all.push(broker_status(client, node.id).await?);
     }
     Ok(BackupStatus {
-        remaining_bytes: all.iter().map(|it| it.remaining_bytes).sum(),
-        download_problem: all.iter().find_map(|it| it.download_problem.clone()),
-        ..all.into_iter().max_by_key(|it| (it.is_coordinator, it.details.is_enabled)).unwrap_or_default()
+        remaining_bytes: all.iter().map(|status| status.remaining_bytes).sum(),
+        download_problem: all.iter().find_map(|status| status.download_problem.clone()),
+        ..all
+            .into_iter()
+            .max_by_key(|status| (status.is_coordinator, status.details.is_enabled))
+            .unwrap_or_default()
     })
 }
 
@@ -189,18 +195,18 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     let failures = failures(&status, TimestampMs(UNIX_EPOCH.elapsed()?.as_millis().try_into()?));
     let warnings = Vec::from_iter(status.details.problems.get(&ProblemKind::LowMemory));
 
-    let [oldest, newest, restored] =
-        [status.oldest_point, status.newest_point, status.restored_point].map(|it| it.map(time::format));
+    let [oldest, newest, restored] = [status.oldest_point, status.newest_point, status.restored_point]
+        .map(|point| point.map(time::format));
     let [problem, download_problem] =
-        [status.problem, status.download_problem].map(|it| it.map(|it| it.to_string()));
+        [status.problem, status.download_problem].map(|problem| problem.map(|problem| problem.to_string()));
     let line = |label: &str, value: &dyn std::fmt::Display| out.text(format_args!("{label:<22} {value}"));
     line("Backup:", &if status.is_coordinator { "on" } else { "off" });
     if status.is_coordinator {
         line("Oldest point:", &or(oldest.as_ref(), "none"));
         line("Newest point:", &or(newest.as_ref(), "none"));
     }
-    restored.iter().for_each(|it| line("Restored as of:", it));
-    status.revoked.iter().for_each(|it| line("Revoked after that:", it));
+    restored.iter().for_each(|point| line("Restored as of:", point));
+    status.revoked.iter().for_each(|entry| line("Revoked after that:", entry));
     if !status.downloading.is_empty() {
         // The size is unknown until the brokers have loaded the plan.
         let left = match status.remaining_bytes {
@@ -209,15 +215,15 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
         };
         line("Downloading:", &format_args!("{}{left}", joined(&status.downloading, ", ")));
     }
-    status.details.lost.iter().for_each(|it| line("Lost records:", it));
-    hold_lines(&status.details.holds).iter().for_each(|it| line("Retention hold:", it));
+    status.details.lost.iter().for_each(|range| line("Lost records:", range));
+    hold_lines(&status.details.holds).iter().for_each(|hold| line("Retention hold:", hold));
     if !status.details.holds.is_empty() {
         line("Note:", &CONSUMER_NOTICE);
     }
-    warnings.iter().for_each(|it| line("Warning:", it));
+    warnings.iter().for_each(|warning| line("Warning:", warning));
 
     let holds: BTreeMap<_, _> =
-        status.details.holds.iter().map(|(topic, it)| (topic, time::format(*it))).collect();
+        status.details.holds.iter().map(|(topic, until)| (topic, time::format(*until))).collect();
     out.json(&json!({
         "enabled": status.is_coordinator, "oldestPoint": oldest, "newestPoint": newest, "problem": problem,
         "restoredPoint": restored, "revoked": status.revoked, "downloading": status.downloading,
@@ -252,13 +258,16 @@ fn failures(status: &BackupStatus, now: TimestampMs) -> Vec<String> {
             .or_insert_with(|| "there is no complete restore point yet".to_owned());
     }
     // A single broker cannot notice that its own clock is wrong.
-    if let Some(message) = status.newest_point.and_then(|it| time::future_point_problem(it, now)) {
+    if let Some(message) = status.newest_point.and_then(|point| time::future_point_problem(point, now)) {
         problems.entry(ProblemKind::WrongClock).or_insert(message);
     }
 
     let first = [
-        status.download_problem.as_ref().map(|it| format!("the download has stopped: {it}")),
-        status.problem.as_ref().map(|it| format!("the last attempt gave no complete restore point: {it}")),
+        status.download_problem.as_ref().map(|problem| format!("the download has stopped: {problem}")),
+        status
+            .problem
+            .as_ref()
+            .map(|problem| format!("the last attempt gave no complete restore point: {problem}")),
         (status.details.is_enabled && !status.is_coordinator).then(|| NO_COORDINATOR.to_owned()),
     ];
     first.into_iter().flatten().chain(problems.into_values()).collect()

@@ -45,7 +45,7 @@ pub(super) struct DrillReport {
 impl DrillReport {
     /// Checks that the broker had each of these partitions, with all its offsets.
     pub(super) fn compare(&self, topics: &[RestoredTopic]) -> anyhow::Result<()> {
-        for topic in topics.iter().filter(|it| !is_coordinator_topic(&it.name)) {
+        for topic in topics.iter().filter(|topic| !is_coordinator_topic(&topic.name)) {
             let name = Str::from(topic.name.as_str());
             for (index, offsets) in (0..).zip(&topic.partitions) {
                 let partition = TopicPartition::new(&name, index);
@@ -115,7 +115,7 @@ fn is_coordinator_topic(name: &str) -> bool {
 async fn list_offsets(client: &Client) -> anyhow::Result<PartitionOffsets> {
     let topics = client.all_topics().await?;
     let partitions: Vec<_> =
-        topics.iter().filter(|it| !is_coordinator_topic(&it.name)).flat_map(Topic::names).collect();
+        topics.iter().filter(|topic| !is_coordinator_topic(&topic.name)).flat_map(Topic::names).collect();
 
     let starts = client.all_offsets_at(&partitions, EARLIEST).await?;
     let ends = client.all_offsets_at(&partitions, LATEST).await?;
@@ -124,7 +124,7 @@ async fn list_offsets(client: &Client) -> anyhow::Result<PartitionOffsets> {
 
 /// Fetches the oldest and the newest batch of evenly spread partitions. Returns their number.
 async fn fetch_sample(client: &Client, offsets: &PartitionOffsets) -> anyhow::Result<usize> {
-    let filled: Vec<_> = offsets.iter().filter(|(_, it)| it.start < it.end).collect();
+    let filled: Vec<_> = offsets.iter().filter(|(_, range)| range.start < range.end).collect();
     let stride = filled.len().div_ceil(FETCHED_PARTITIONS).max(1);
 
     for (partition, range) in filled.iter().step_by(stride) {
@@ -142,7 +142,7 @@ async fn fetch_batch(client: &Client, partition: &TopicPartition, offset: i64) -
     let request = fetch_request(partition, offset);
     loop {
         let response = client.ask(&request).await?;
-        let data = response.responses.into_iter().flat_map(|it| it.partitions).next();
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let data = data.context("the response lacks the partition")?;
         if let Err(refusal) = check(data.error_code, None)
             && (refusal.code == ErrorCode::CorruptMessage || !refusal.code.is_retriable())
@@ -203,7 +203,7 @@ mod tests {
             leader_epoch: LeaderEpoch(1),
             hold_until: TimestampMs(0),
         };
-        report.compare(&[topic]).map_err(|it| it.to_string())
+        report.compare(&[topic]).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -81,7 +81,7 @@ impl DrillBroker {
         let log = std::fs::read_to_string(self.home.path().join(LOG_FILE)).unwrap_or_default();
         let value = result.map_err(|error| Self::with_log(error, &log))?;
         // ListGroups silently leaves out the groups of a coordinator that has failed to load.
-        match log.lines().find(|it| it.contains("ERROR ottla_broker::coordinator::")) {
+        match log.lines().find(|line| line.contains("ERROR ottla_broker::coordinator::")) {
             Some(line) => Err(anyhow!("a restored coordinator has failed: {line}")),
             None => Ok(value),
         }
@@ -89,7 +89,7 @@ impl DrillBroker {
 
     /// Prints the end of the broker's log, and adds its last line to the error.
     fn with_log(error: anyhow::Error, log: &str) -> anyhow::Error {
-        let relevant = log.lines().rev().filter(|it| !it.is_empty() && !it.contains(CONSUMER_NOTICE));
+        let relevant = log.lines().rev().filter(|line| !line.is_empty() && !line.contains(CONSUMER_NOTICE));
         let newest: Vec<_> = relevant.take(PRINTED_LOG_LINES).collect();
         newest.iter().rev().for_each(|line| eprintln!("{line}"));
 
@@ -133,7 +133,8 @@ fn spawn(home: &Path, properties: &Properties) -> io::Result<Child> {
     let mut command = Command::new(if sibling.exists() { sibling } else { PathBuf::from(PROGRAM) });
     // In a broker's container, these would name the directories and the quorum of the real cluster.
     for (name, _) in std::env::vars_os() {
-        if ["KAFKA_", "OTTLA_", "CLUSTER_ID"].iter().any(|it| name.to_string_lossy().starts_with(it)) {
+        if ["KAFKA_", "OTTLA_", "CLUSTER_ID"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix))
+        {
             command.env_remove(name);
         }
     }

@@ -70,7 +70,8 @@ impl Tool for Backup {
 
 /// A size with a decimal unit.
 fn size(bytes: u64) -> String {
-    let unit =
-        [("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)].into_iter().find(|(_, it)| bytes as f64 >= *it);
-    unit.map_or_else(|| format!("{bytes} B"), |(name, it)| format!("{:.1} {name}", bytes as f64 / it))
+    let unit = [("TB", 1e12), ("GB", 1e9), ("MB", 1e6), ("kB", 1e3)]
+        .into_iter()
+        .find(|(_, factor)| bytes as f64 >= *factor);
+    unit.map_or_else(|| format!("{bytes} B"), |(name, factor)| format!("{:.1} {name}", bytes as f64 / factor))
 }

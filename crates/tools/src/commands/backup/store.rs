@@ -69,7 +69,7 @@ impl StoreOptions {
         let is_needed = |key: &str| {
             [BACKUP_STORE_PREFIX, RESTORE_STORE_PREFIX, "config.providers"]
                 .iter()
-                .any(|it| key.starts_with(it))
+                .any(|prefix| key.starts_with(prefix))
         };
         let variable = |key: &str| format!("KAFKA_{}", key.to_uppercase().replace('.', "_"));
         let mut properties = Properties::of_file(self.config.as_deref())?.0;
@@ -79,8 +79,8 @@ impl StoreOptions {
             .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
         let environment = environment.filter(|(name, _)| {
             let key = name.strip_prefix("KAFKA_CFG_").or(name.strip_prefix("KAFKA_"));
-            let is_referenced = properties.values().any(|it| it.contains(name.as_str()));
-            is_referenced || key.is_none_or(|it| is_needed(&it.to_lowercase().replace('_', ".")))
+            let is_referenced = properties.values().any(|value| value.contains(name.as_str()));
+            is_referenced || key.is_none_or(|key| is_needed(&key.to_lowercase().replace('_', ".")))
         });
         let environment = environment.collect();
 
@@ -131,25 +131,25 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     let parent = repository.parent().await?;
     let id = repository.cluster_id();
     let oldest = repository.window_start(&catalog).await?.map(time::format);
-    let newest = catalog.last_complete.map(|it| time::format(it.time));
-    let plans: Vec<_> = repository.plans().await?.into_iter().map(|it| repository.plan_key(it)).collect();
+    let newest = catalog.last_complete.map(|point| time::format(point.time));
+    let plans: Vec<_> = repository.plans().await?.into_iter().map(|plan| repository.plan_key(plan)).collect();
     let gaps = repository.gaps().await?;
     let resets = repository.clock_resets().await?;
-    let deleted = catalog.deleted.iter().map(|it| (&it.name, time::format(it.last_point.time)));
+    let deleted = catalog.deleted.iter().map(|topic| (&topic.name, time::format(topic.last_point.time)));
 
     let line = |label: &str, value: &dyn std::fmt::Display| out.text(format_args!("  {label:<20} {value}"));
     out.text(format_args!("Cluster {id}"));
-    parent.iter().for_each(|it| line("Restored from:", it));
+    parent.iter().for_each(|parent| line("Restored from:", parent));
     line("Oldest point:", &or(oldest.as_ref(), "none"));
     line("Newest point:", &or(newest.as_ref(), "none"));
-    catalog.problem().iter().for_each(|it| {
-        line("Later partial point:", &format_args!("{}: {it}", time::format(catalog.id().time)));
+    catalog.problem().iter().for_each(|problem| {
+        line("Later partial point:", &format_args!("{}: {problem}", time::format(catalog.id().time)));
     });
-    describe_steps(&gaps).iter().for_each(|it| line("Gap:", it));
-    describe_steps(&resets).iter().for_each(|it| line("Clock set back:", it));
+    describe_steps(&gaps).iter().for_each(|gap| line("Gap:", gap));
+    describe_steps(&resets).iter().for_each(|reset| line("Clock set back:", reset));
     line("Topics:", &format_args!("{} ({})", catalog.topics().len(), size(catalog.bytes())));
     deleted.clone().for_each(|(name, at)| line("Deleted topic:", &format_args!("{name}, last seen at {at}")));
-    plans.iter().for_each(|it| line("Unfinished restore:", it));
+    plans.iter().for_each(|plan| line("Unfinished restore:", plan));
 
     out.json(&json!({
         "clusterId": id, "restoredFrom": parent, "oldestPoint": oldest, "newestPoint": newest,
@@ -163,12 +163,16 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
 fn describe_steps(steps: &[TimeStep]) -> Vec<String> {
     let omitted = steps.len().saturating_sub(PRINTED_STEPS);
     let summary = (omitted > 0).then(|| format!("{omitted} more before these; see -o json"));
-    let describe = |it: &TimeStep| format!("from {} to {}", time::format(it.from), time::format(it.to.time));
+    let describe =
+        |step: &TimeStep| format!("from {} to {}", time::format(step.from), time::format(step.to.time));
     summary.into_iter().chain(steps.iter().skip(omitted).map(describe)).collect()
 }
 
 fn steps_json(steps: &[TimeStep]) -> serde_json::Value {
-    steps.iter().map(|it| json!({"from": time::format(it.from), "to": time::format(it.to.time)})).collect()
+    steps
+        .iter()
+        .map(|step| json!({"from": time::format(step.from), "to": time::format(step.to.time)}))
+        .collect()
 }
 
 impl Verify {
@@ -195,7 +199,7 @@ impl Verify {
         out: Output,
     ) -> anyhow::Result<()> {
         let served = drill::run(directory, source).await;
-        let time = source.point.time.or(served.as_ref().ok().map(|it| it.point));
+        let time = source.point.time.or(served.as_ref().ok().map(|report| report.point));
 
         // If damage has stopped the broker, this names the objects.
         let verified = self.check(repository, PointChoice { time, ..source.point }).await?;
@@ -243,7 +247,7 @@ impl VerifiedPoint {
         let point = time::format(plan.point.time);
         let topics = plan.topics.len();
         let bytes = plan.bytes();
-        warnings.iter().for_each(|it| out.warning(format_args!("Warning: {it}.")));
+        warnings.iter().for_each(|warning| out.warning(format_args!("Warning: {warning}.")));
 
         out.json(
             &json!({"clusterId": id, "point": point, "topics": topics, "bytes": bytes, "bytesRead": read}),

@@ -30,8 +30,13 @@ pub enum Has {
     Quotas(&'static str),
 }
 
-const fn kind(plural: &'static str, option: &'static str, defaults: Option<&'static str>, has: Has) -> Kind {
-    Kind { plural, option, defaults, has }
+const fn kind(
+    plural: &'static str,
+    option: &'static str,
+    defaults: Option<&'static str>,
+    settings: Has,
+) -> Kind {
+    Kind { plural, option, defaults, has: settings }
 }
 
 const KINDS: [Kind; 8] = [
@@ -63,17 +68,17 @@ pub struct Entities {
 
 impl Entities {
     /// Validates the combination of types and names, and returns the first type.
-    pub fn check(&self, is_altered: bool) -> Result<Kind, Usage> {
+    pub fn check(&self, is_alter: bool) -> Result<Kind, Usage> {
         let plurals: Vec<_> = self.kinds.iter().map(|kind| kind.plural).collect();
         let Some(first) = self.kinds.first().copied() else {
             return Err(Usage("specify an --entity-type".to_owned()));
         };
 
-        let fit = matches!(plurals[..], [_] | ["users", "clients"] | ["clients", "users"]);
-        demand!(fit, "specify one --entity-type, or users together with clients");
+        let is_valid_combination = matches!(plurals[..], [_] | ["users", "clients"] | ["clients", "users"]);
+        demand!(is_valid_combination, "specify one --entity-type, or users together with clients");
         demand!(self.names.len() <= plurals.len(), "specify at most one name for each --entity-type");
 
-        let needs_name = is_altered || first.has == Has::Configs(ResourceKind::Loggers);
+        let needs_name = is_alter || first.has == Has::Configs(ResourceKind::Loggers);
         demand!(
             !needs_name || self.names.len() == plurals.len(),
             "specify an --entity-name for each --entity-type"
@@ -112,7 +117,7 @@ impl Args for Entities {
             short(name).action(ArgAction::SetTrue).help("Shorthand for --entity-type with --entity-default")
         });
 
-        command.args(general.map(|it| it.action(ArgAction::Append))).args(named).args(defaults)
+        command.args(general.map(|arg| arg.action(ArgAction::Append))).args(named).args(defaults)
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -123,8 +128,10 @@ impl Args for Entities {
 impl FromArgMatches for Entities {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let values = |id: &str| matches.get_many::<String>(id).into_iter().flatten();
-        let placed = |id: &'static str| matches.indices_of(id).into_iter().flatten().zip(values(id).cloned());
-        let mut names: Vec<_> = placed("entity-name").chain(placed("entity-default")).collect();
+        let indexed_values =
+            |id: &'static str| matches.indices_of(id).into_iter().flatten().zip(values(id).cloned());
+        let mut names: Vec<_> =
+            indexed_values("entity-name").chain(indexed_values("entity-default")).collect();
         names.sort();
 
         let kinds =
@@ -139,6 +146,6 @@ impl FromArgMatches for Entities {
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        Self::from_arg_matches(matches).map(|read| *self = read)
+        Self::from_arg_matches(matches).map(|parsed| *self = parsed)
     }
 }

@@ -54,7 +54,9 @@ impl Tool for Configs {
 
         match kind.has {
             _ if self.alter => self.alter(&client, kind, name.unwrap_or_default(), out).await,
-            Has::Configs(of) => resources::describe(&client, (kind, of), name, self.all, out).await,
+            Has::Configs(resource_kind) => {
+                resources::describe(&client, (kind, resource_kind), name, self.all, out).await
+            }
             Has::Quotas(_) => {
                 quotas::describe(&client, &self.entities, out).await?;
                 if self.is_about_passwords() { scram::describe(&client, name, out).await } else { Ok(()) }
@@ -72,17 +74,19 @@ impl Configs {
 
     async fn alter(&self, client: &Client, kind: Kind, name: &str, out: Output) -> anyhow::Result<()> {
         let changes = self.changes()?;
-        let passwords = changes.iter().filter(|(key, _)| scram::is_mechanism(key)).count();
+        let scram_changes = changes.iter().filter(|(key, _)| scram::is_mechanism(key)).count();
         match kind.has {
-            Has::Configs(of) => client.alter_configs(&Resource(of, name.into()), &changes).await?,
-            Has::Quotas(_) if passwords == 0 => quotas::alter(client, &self.entities, &changes).await?,
+            Has::Configs(resource_kind) => {
+                client.alter_configs(&Resource(resource_kind, name.into()), &changes).await?
+            }
+            Has::Quotas(_) if scram_changes == 0 => quotas::alter(client, &self.entities, &changes).await?,
             Has::Quotas(_) => {
                 ensure!(
                     self.is_about_passwords(),
                     "SCRAM credentials belong to one user: specify its name and no other entity"
                 );
                 ensure!(
-                    passwords == changes.len(),
+                    scram_changes == changes.len(),
                     "SCRAM credentials and quotas must be changed in separate commands"
                 );
                 scram::alter(client, name, &changes).await?;
@@ -108,7 +112,7 @@ impl Configs {
             deleted.chain(added.0.into_iter().map(|(key, value)| (key, Some(value)))).collect();
 
         demand!(!changes.is_empty(), "--alter needs --add-config, --add-config-file or --delete-config");
-        let is_key = |key: &str| key.chars().all(|it| it.is_ascii_alphanumeric() || "$._-".contains(it));
+        let is_key = |key: &str| key.chars().all(|c| c.is_ascii_alphanumeric() || "$._-".contains(c));
         demand!(
             changes.iter().all(|(key, _)| is_key(key)),
             "a property name can contain only letters, digits, $, ., _ and -"
@@ -126,7 +130,7 @@ fn pairs(text: &str) -> anyhow::Result<Vec<(String, String)>> {
     };
     let pair = |pair: &str| match pair.split_once('=') {
         Some((key, value)) => {
-            let inner = value.trim().strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+            let inner = value.trim().strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
             Ok((key.trim().to_owned(), inner.unwrap_or(value).trim().to_owned()))
         }
         None => bail!("--add-config: expected KEY=VALUE, or KEY=[ONE,TWO] for a value with commas"),
@@ -140,9 +144,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brackets_keep_a_value_together() {
-        let read = pairs("a = 1,b=[x,y],c=,SCRAM-SHA-512=[iterations=8192,password=p[1]=]").unwrap();
-        let values: Vec<_> = read.iter().map(|(_, value)| value.as_str()).collect();
+    fn bracketed_values_may_contain_commas() {
+        let parsed = pairs("a = 1,b=[x,y],c=,SCRAM-SHA-512=[iterations=8192,password=p[1]=]").unwrap();
+        let values: Vec<_> = parsed.iter().map(|(_, value)| value.as_str()).collect();
         assert_eq!(values, ["1", "x,y", "", "iterations=8192,password=p[1]="]);
         assert!(pairs("b=x,y").is_err());
     }

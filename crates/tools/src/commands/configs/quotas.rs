@@ -23,12 +23,12 @@ type Entity = BTreeMap<String, Option<String>>;
 /// Shows the quotas of the entities.
 pub async fn describe(client: &Client, entities: &Entities, out: Output) -> Result<()> {
     for (entity, values) in quotas(client, entities).await? {
-        let parts = TYPES.iter().filter_map(|(kind, word)| {
+        let parts = TYPES.iter().filter_map(|(kind, label)| {
             Some(
                 entity
                     .get(*kind)?
                     .as_ref()
-                    .map_or_else(|| format!("the default {word}"), |name| format!("{word} '{name}'")),
+                    .map_or_else(|| format!("the default {label}"), |name| format!("{label} '{name}'")),
             )
         });
         let pairs = values.iter().map(|(key, value)| format!("{key}={}", java::double(*value)));
@@ -40,10 +40,10 @@ pub async fn describe(client: &Client, entities: &Entities, out: Output) -> Resu
 
 /// Sets and removes quotas of one entity. Removing a quota that is not set is an error.
 pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> anyhow::Result<()> {
-    let former = quotas(client, entities).await?.into_values().next().unwrap_or_default();
+    let current = quotas(client, entities).await?.into_values().next().unwrap_or_default();
     let change = |(key, value): &Change| {
         ensure!(
-            value.is_some() || former.contains_key(key),
+            value.is_some() || current.contains_key(key),
             "{key} is not set for this entity, so it cannot be deleted"
         );
         let number = value
@@ -53,9 +53,9 @@ pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> 
         Ok(OpData { key: key.as_str().into(), value: number, remove: value.is_none(), ..Default::default() })
     };
 
-    let part = |it: ComponentData| EntityData {
-        entity_type: it.entity_type,
-        entity_name: it.r#match,
+    let part = |component: ComponentData| EntityData {
+        entity_type: component.entity_type,
+        entity_name: component.r#match,
         ..Default::default()
     };
     let entity = components(entities).into_iter().map(part).collect();
@@ -65,22 +65,23 @@ pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> 
         ..Default::default()
     };
 
-    let answer = client.ask(&AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }).await?;
-    Ok(answer.entries.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
+    let response =
+        client.ask(&AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }).await?;
+    Ok(response.entries.iter().try_for_each(|entry| check(entry.error_code, entry.error_message.as_ref()))?)
 }
 
 async fn quotas(client: &Client, entities: &Entities) -> Result<BTreeMap<Entity, BTreeMap<String, f64>>> {
     let request =
         DescribeClientQuotasRequest { components: components(entities), strict: true, ..Default::default() };
-    let answer = client.ask(&request).await?;
-    check(answer.error_code, answer.error_message.as_ref())?;
+    let response = client.ask(&request).await?;
+    check(response.error_code, response.error_message.as_ref())?;
 
-    let entries = answer.entries.into_iter().flatten().map(|entry| {
+    let entries = response.entries.into_iter().flatten().map(|entry| {
         let entity = entry
             .entity
             .iter()
-            .map(|it| (it.entity_type.to_string(), it.entity_name.as_deref().map(str::to_owned)));
-        (entity.collect(), entry.values.iter().map(|it| (it.key.to_string(), it.value)).collect())
+            .map(|part| (part.entity_type.to_string(), part.entity_name.as_deref().map(str::to_owned)));
+        (entity.collect(), entry.values.iter().map(|quota| (quota.key.to_string(), quota.value)).collect())
     });
     Ok(entries.collect())
 }
@@ -90,9 +91,9 @@ fn components(entities: &Entities) -> Vec<ComponentData> {
     let default = 1;
     let any = 2;
 
-    let component = |(at, kind): (usize, &super::Kind)| {
+    let component = |(index, kind): (usize, &super::Kind)| {
         let Has::Quotas(entity_type) = kind.has else { return None };
-        let (match_type, r#match) = match entities.names.get(at).map(String::as_str) {
+        let (match_type, r#match) = match entities.names.get(index).map(String::as_str) {
             None => (any, None),
             Some("") => (default, None),
             Some(name) => (exact, Some(Str::from(name))),

@@ -29,21 +29,23 @@ const SOURCES: [&str; 9] = [
 /// `all`.
 pub async fn describe(
     client: &Client,
-    (kind, of): (Kind, ResourceKind),
+    (kind, resource_kind): (Kind, ResourceKind),
     name: Option<&str>,
     all: bool,
     out: Output,
 ) -> anyhow::Result<()> {
     let names = match name {
-        None => existing(client, of).await?,
-        Some(name) if all || existing(client, of).await?.iter().any(|it| it == name) => vec![name.into()],
+        None => existing(client, resource_kind).await?,
+        Some(name) if all || existing(client, resource_kind).await?.iter().any(|known| known == name) => {
+            vec![name.into()]
+        }
         Some(name) => {
             out.warning(format!("The {kind} '{name}' doesn't exist and doesn't have dynamic config."));
             Vec::new()
         }
     };
 
-    let resources: Vec<_> = names.into_iter().map(|name| Resource(of, name)).collect();
+    let resources: Vec<_> = names.into_iter().map(|name| Resource(resource_kind, name)).collect();
     for (resource, mut configs) in resources.iter().zip(client.configs(&resources).await?) {
         configs.retain(|config| all || config.config_source == own_source(resource));
         match &*resource.1 {
@@ -92,12 +94,12 @@ async fn existing(client: &Client, kind: ResourceKind) -> Result<Vec<Str>> {
 }
 
 fn source(code: i8) -> &'static str {
-    usize::try_from(code).ok().and_then(|at| SOURCES.get(at)).unwrap_or(&"UNKNOWN")
+    usize::try_from(code).ok().and_then(|index| SOURCES.get(index)).unwrap_or(&"UNKNOWN")
 }
 
 fn line(config: &Config) -> String {
-    let synonym = |it: &DescribeConfigsSynonym| {
-        format!("{}:{}={}", source(it.source), it.name, or(it.value.as_ref(), "null"))
+    let synonym = |synonym: &DescribeConfigsSynonym| {
+        format!("{}:{}={}", source(synonym.source), synonym.name, or(synonym.value.as_ref(), "null"))
     };
     let value = or(config.value.as_ref(), "null");
     let synonyms = joined(config.synonyms.iter().map(synonym), ", ");

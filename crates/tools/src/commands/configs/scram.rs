@@ -29,21 +29,27 @@ pub fn is_mechanism(key: &str) -> bool {
 /// Prints the SCRAM mechanisms and iteration counts of one user, or of all users.
 pub async fn describe(client: &Client, user: Option<&str>, out: Output) -> anyhow::Result<()> {
     let users = user.map(|name| vec![UserName { name: name.into(), ..Default::default() }]);
-    let mut answer = client.ask(&DescribeUserScramCredentialsRequest { users, ..Default::default() }).await?;
-    check(answer.error_code, answer.error_message.as_ref())?;
+    let mut response =
+        client.ask(&DescribeUserScramCredentialsRequest { users, ..Default::default() }).await?;
+    check(response.error_code, response.error_message.as_ref())?;
 
-    answer.results.sort_by(|one, other| one.user.cmp(&other.user));
-    for found in answer.results.iter().filter(|it| it.error_code != ErrorCode::ResourceNotFound.code()) {
-        check(found.error_code, found.error_message.as_ref())?;
+    response.results.sort_by(|one, other| one.user.cmp(&other.user));
+    for result in
+        response.results.iter().filter(|result| result.error_code != ErrorCode::ResourceNotFound.code())
+    {
+        check(result.error_code, result.error_message.as_ref())?;
         let name = |code| {
             MECHANISMS.iter().find(|(_, known, _)| *known == code).map_or("UNKNOWN", |(name, ..)| name)
         };
-        let all: BTreeMap<_, _> =
-            found.credential_infos.iter().map(|it| (name(it.mechanism), it.iterations)).collect();
+        let all: BTreeMap<_, _> = result
+            .credential_infos
+            .iter()
+            .map(|credential| (name(credential.mechanism), credential.iterations))
+            .collect();
         let listed =
             joined(all.iter().map(|(name, iterations)| format!("{name}=iterations={iterations}")), ", ");
-        let text = format!("SCRAM credential configs for user-principal '{}' are {listed}", found.user);
-        out.result(&json!({"user": &*found.user, "iterations": all}), text);
+        let text = format!("SCRAM credential configs for user-principal '{}' are {listed}", result.user);
+        out.result(&json!({"user": &*result.user, "iterations": all}), text);
     }
     Ok(())
 }
@@ -62,12 +68,12 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
                 continue;
             };
 
-            let form = || {
+            let usage = || {
                 format!(
                     "expected {key}=[password=SECRET], or [iterations=N,password=SECRET] with N from 4096 to 16384"
                 )
             };
-            let (iterations, password) = credential(value).with_context(form)?;
+            let (iterations, password) = credential(value).with_context(usage)?;
 
             let mut salt = vec![0; 24];
             aws_lc_rs::rand::fill(&mut salt).map_err(|_| {
@@ -93,7 +99,7 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
         .await?
         .results
         .iter()
-        .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
+        .try_for_each(|result| check(result.error_code, result.error_message.as_ref()))?)
 }
 
 fn credential(text: &str) -> Option<(NonZeroU32, &str)> {
@@ -102,7 +108,7 @@ fn credential(text: &str) -> Option<(NonZeroU32, &str)> {
     let count = if count == "-1" {
         *ITERATIONS.start()
     } else {
-        count.parse().ok().filter(|it| ITERATIONS.contains(it))?
+        count.parse().ok().filter(|count| ITERATIONS.contains(count))?
     };
     Some((NonZeroU32::new(count)?, rest.strip_prefix("password=")?))
 }

@@ -23,7 +23,7 @@ pub trait Source {
     async fn wait(&mut self) -> anyhow::Result<()>;
 
     /// Called after each record. A record that could not be formatted was skipped.
-    fn done(&mut self, _record: &Consumed, _has_form: bool) {}
+    fn done(&mut self, _record: &Consumed, _is_formatted: bool) {}
 
     /// Called when standard output is closed. The records since the last wait may have been lost.
     fn unseen(&mut self) {}
@@ -85,16 +85,19 @@ impl Console {
             (self.consumer_config.is_some(), config, "command-config"),
             (!self.property.is_empty(), "property", "formatter-property"),
         ];
-        renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| out.deprecated("Option", old, "is", new));
+        renamed
+            .iter()
+            .filter(|option| option.0)
+            .for_each(|(_, old, new)| out.deprecated("Option", old, "is", new));
     }
 
     /// The consumer properties, including `--group`.
     pub fn properties(&self) -> anyhow::Result<Properties> {
-        let of_file = self.brokers.properties_or(self.consumer_config.as_deref())?;
+        let from_file = self.brokers.properties_or(self.consumer_config.as_deref())?;
         let mut properties =
-            of_file.clone().with(self.command_property.iter().chain(&self.consumer_property));
+            from_file.clone().with(self.command_property.iter().chain(&self.consumer_property));
 
-        let groups = [self.group.as_deref(), of_file.raw("group.id"), properties.raw("group.id")];
+        let groups = [self.group.as_deref(), from_file.raw("group.id"), properties.raw("group.id")];
         let groups = BTreeSet::from_iter(groups.into_iter().flatten());
         demand!(groups.len() <= 1, "--group and the group.id property name different groups");
         properties.set_given("group.id", self.group.as_ref());
@@ -116,20 +119,20 @@ impl Console {
         &self,
         source: &mut impl Source,
         format: &Format,
-        goes_on: bool,
+        skip_errors: bool,
         count: &mut i64,
     ) -> anyhow::Result<()> {
-        let patience = self.timeout_ms.and_then(|it| u64::try_from(it).ok());
-        let patience = patience.map_or(Duration::MAX, Duration::from_millis);
+        let idle_timeout = self.timeout_ms.and_then(|ms| u64::try_from(ms).ok());
+        let idle_timeout = idle_timeout.map_or(Duration::MAX, Duration::from_millis);
         let mut stdout = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
         let mut line = Vec::new();
-        let mut is_read = true;
+        let mut is_output_open = true;
 
-        while is_read && self.max_messages.is_none_or(|most| most < 0 || *count < most) {
+        while is_output_open && self.max_messages.is_none_or(|max| max < 0 || *count < max) {
             let record = match source.next()? {
                 Some(record) => record,
                 None if stdout.flush().is_err() => break,
-                None => match timeout(patience, receive(source)).await {
+                None => match timeout(idle_timeout, receive(source)).await {
                     Ok(record) => record?,
                     Err(_) => break,
                 },
@@ -137,11 +140,11 @@ impl Console {
             *count += 1;
 
             line.clear();
-            let formed = format.write(&record, &mut line);
-            let has_form = formed.is_ok();
-            match formed {
-                Ok(()) => is_read = stdout.write_all(&line).is_ok(),
-                Err(error) if goes_on => {
+            let formatted = format.write(&record, &mut line);
+            let is_formatted = formatted.is_ok();
+            match formatted {
+                Ok(()) => is_output_open = stdout.write_all(&line).is_ok(),
+                Err(error) if skip_errors => {
                     eprintln!(
                         "skipping the record of {} at offset {}: {error}",
                         record.partition, record.record.offset
@@ -149,10 +152,10 @@ impl Console {
                 }
                 Err(error) => return Err(error),
             }
-            source.done(&record, has_form);
+            source.done(&record, is_formatted);
         }
 
-        if !is_read || stdout.flush().is_err() {
+        if !is_output_open || stdout.flush().is_err() {
             source.unseen();
         }
         Ok(())

@@ -48,11 +48,11 @@ impl Deserializer {
     pub fn text(self, bytes: &[u8]) -> anyhow::Result<String> {
         let text = match self {
             Self::String => Ok(String::from_utf8_lossy(bytes).into_owned()),
-            Self::Short => bytes.try_into().map(|it| i16::from_be_bytes(it).to_string()),
-            Self::Integer => bytes.try_into().map(|it| i32::from_be_bytes(it).to_string()),
-            Self::Long => bytes.try_into().map(|it| i64::from_be_bytes(it).to_string()),
-            Self::Double => bytes.try_into().map(|it| java::double(f64::from_be_bytes(it))),
-            Self::Boolean => bytes.try_into().map(|[it]: [u8; 1]| (it != 0).to_string()),
+            Self::Short => bytes.try_into().map(|raw| i16::from_be_bytes(raw).to_string()),
+            Self::Integer => bytes.try_into().map(|raw| i32::from_be_bytes(raw).to_string()),
+            Self::Long => bytes.try_into().map(|raw| i64::from_be_bytes(raw).to_string()),
+            Self::Double => bytes.try_into().map(|raw| java::double(f64::from_be_bytes(raw))),
+            Self::Boolean => bytes.try_into().map(|[byte]: [u8; 1]| (byte != 0).to_string()),
         };
 
         text.ok().with_context(|| {
@@ -134,40 +134,42 @@ impl Format {
         };
 
         let is_on = |key: &str| {
-            properties.text(key).map_or(key == "print.value", |it| it.eq_ignore_ascii_case("true"))
+            properties.text(key).map_or(key == "print.value", |value| value.eq_ignore_ascii_case("true"))
         };
-        let marks = [
+        let literals = [
             ("key.separator", "\t"),
             ("line.separator", "\n"),
             ("headers.separator", ","),
             ("null.literal", "null"),
         ];
-        let [key, value, headers] = ["key", "value", "headers"]
-            .map(|it| properties.text(&format!("{it}.deserializer")).map(Deserializer::of_class).transpose());
+        let [key, value, headers] = ["key", "value", "headers"].map(|part| {
+            properties.text(&format!("{part}.deserializer")).map(Deserializer::of_class).transpose()
+        });
 
         Ok(Self {
             style,
             columns: COLUMNS.iter().filter(|(key, _)| is_on(key)).map(|(_, column)| *column).collect(),
-            marks: marks.map(|(key, default)| properties.raw(key).unwrap_or(default).to_owned()),
+            marks: literals.map(|(key, default)| properties.raw(key).unwrap_or(default).to_owned()),
             deserializers: [key?, value?, headers?],
         })
     }
 
     /// Appends a record to `line`.
-    pub fn write(&self, it: &Consumed, line: &mut Vec<u8>) -> anyhow::Result<()> {
-        let [between, end, ..] = &self.marks;
+    pub fn write(&self, consumed: &Consumed, line: &mut Vec<u8>) -> anyhow::Result<()> {
+        let [separator, end, ..] = &self.marks;
         match self.style {
             Style::Columns => {
-                for (left, column) in (0..self.columns.len()).rev().zip(&self.columns) {
-                    self.cell(*column, it, line)?;
-                    line.extend(if left == 0 { end } else { between }.as_bytes());
+                for (remaining, column) in (0..self.columns.len()).rev().zip(&self.columns) {
+                    self.cell(*column, consumed, line)?;
+                    line.extend(if remaining == 0 { end } else { separator }.as_bytes());
                 }
             }
-            Style::Json => writeln!(line, "{}", self.json(it)?)?,
+            Style::Json => writeln!(line, "{}", self.json(consumed)?)?,
             Style::Coordinator(read, kinds) => {
-                let read = it.record.key.as_ref().map(|_| read(&it.record)).transpose()?.flatten();
+                let read =
+                    consumed.record.key.as_ref().map(|_| read(&consumed.record)).transpose()?.flatten();
                 if let Some(CoordinatorRecord { kind, key, value }) =
-                    read.filter(|it| kinds.contains(&it.kind))
+                    read.filter(|record| kinds.contains(&record.kind))
                 {
                     let part = |name, number, data| Json::object([(name, Json::of(number)), ("data", data)]);
                     let value =
@@ -186,8 +188,8 @@ impl Format {
         Consumed { partition, timestamp_type, record, delivery_count }: &Consumed,
         line: &mut Vec<u8>,
     ) -> anyhow::Result<()> {
-        let [.., between, _] = &self.marks;
-        let [of_key, of_value, of_headers] = self.deserializers;
+        let [.., separator, _] = &self.marks;
+        let [key_deserializer, value_deserializer, header_deserializer] = self.deserializers;
 
         match column {
             Column::Timestamp => write!(line, "{timestamp_type:?}:{}", record.timestamp)?,
@@ -197,13 +199,13 @@ impl Format {
             Column::Epoch => line.extend(b"Epoch:NOT_PRESENT"),
             Column::Headers if record.headers.is_empty() => line.extend(b"NO_HEADERS"),
             Column::Headers => {
-                for (at, (name, value)) in record.headers.iter().enumerate() {
-                    write!(line, "{}{name}:", if at == 0 { "" } else { between })?;
-                    line.extend(&*self.shown(value, of_headers)?);
+                for (index, (name, value)) in record.headers.iter().enumerate() {
+                    write!(line, "{}{name}:", if index == 0 { "" } else { separator })?;
+                    line.extend(&*self.shown(value, header_deserializer)?);
                 }
             }
-            Column::Key => line.extend(&*self.shown(&record.key, of_key)?),
-            Column::Value => line.extend(&*self.shown(&record.value, of_value)?),
+            Column::Key => line.extend(&*self.shown(&record.key, key_deserializer)?),
+            Column::Value => line.extend(&*self.shown(&record.value, value_deserializer)?),
         }
         Ok(())
     }
@@ -222,18 +224,19 @@ impl Format {
     }
 
     fn json(&self, Consumed { partition, record, delivery_count, .. }: &Consumed) -> anyhow::Result<Value> {
-        let [of_key, of_value, of_headers] = self.deserializers.map(|it| it.unwrap_or(Deserializer::String));
+        let [key_deserializer, value_deserializer, header_deserializer] =
+            self.deserializers.map(|configured| configured.unwrap_or(Deserializer::String));
         let text = |field: &Option<Bytes>, deserializer: Deserializer| {
-            field.as_ref().map(|it| deserializer.text(it)).transpose()
+            field.as_ref().map(|bytes| deserializer.text(bytes)).transpose()
         };
         let headers = record
             .headers
             .iter()
-            .map(|(name, value)| Ok(json!({"key": &**name, "value": text(value, of_headers)?})));
+            .map(|(name, value)| Ok(json!({"key": &**name, "value": text(value, header_deserializer)?})));
 
         let mut json = partition.with(json!({
-            "offset": record.offset, "timestamp": record.timestamp, "key": text(&record.key, of_key)?,
-            "value": text(&record.value, of_value)?, "headers": headers.collect::<anyhow::Result<Value>>()?,
+            "offset": record.offset, "timestamp": record.timestamp, "key": text(&record.key, key_deserializer)?,
+            "value": text(&record.value, value_deserializer)?, "headers": headers.collect::<anyhow::Result<Value>>()?,
         }));
         if let Some((fields, count)) = json.as_object_mut().zip(*delivery_count) {
             fields.insert("deliveryCount".to_owned(), count.into());

@@ -62,7 +62,7 @@ fn position(text: &str) -> Result<Position, &'static str> {
         number => number
             .parse()
             .ok()
-            .filter(|it| *it >= 0)
+            .filter(|offset| *offset >= 0)
             .map(Position::Offset)
             .ok_or("expected an offset, earliest or latest"),
     }
@@ -98,8 +98,11 @@ impl ConsoleConsumer {
         let mut properties = self.console.properties()?;
         let has_group = properties.raw("group.id").is_some();
         demand!(!has_group || self.partition.is_none(), "--partition cannot be used with a consumer group");
-        let resets = properties.text("auto.offset.reset").is_some_and(|it| it != "earliest");
-        demand!(!(self.from_beginning && resets), "--from-beginning conflicts with auto.offset.reset");
+        let has_other_reset = properties.text("auto.offset.reset").is_some_and(|policy| policy != "earliest");
+        demand!(
+            !(self.from_beginning && has_other_reset),
+            "--from-beginning conflicts with auto.offset.reset"
+        );
 
         if !has_group {
             properties.set("group.id", some_group("console-consumer"));

@@ -14,7 +14,7 @@ const NAME: &str = "console-share-consumer";
 
 /// Consumes records in a share group, prints them and acknowledges them.
 #[derive(Debug, Parser)]
-#[command(mut_arg("consumer_config", |it| it.long("consumer-config")))]
+#[command(mut_arg("consumer_config", |arg| arg.long("consumer-config")))]
 pub struct ConsoleShareConsumer {
     /// Topic name
     #[arg(long)]
@@ -43,19 +43,19 @@ impl Tool for ConsoleShareConsumer {
         let format = console.format(out)?;
         properties.set_default("group.id", NAME);
         properties.set_default("client.id", NAME);
-        let verdict = match () {
+        let ack_type = match () {
             () if self.reject => Verdict::Reject,
             () if self.release => Verdict::Release,
             () => Verdict::Accept,
         };
 
         let mut signals = Signals::catch()?;
-        let mut judge = Judge(ShareConsumer::new(&properties, &self.topic)?, verdict);
+        let mut consumer = Judge(ShareConsumer::new(&properties, &self.topic)?, ack_type);
         let mut count = 0;
-        let printing = console.print(&mut judge, &format, self.reject_message_on_error, &mut count);
+        let printing = console.print(&mut consumer, &format, self.reject_message_on_error, &mut count);
         let printed = signals.unless(printing).await;
 
-        let closed = signals.unless(judge.0.close(CLOSING)).await;
+        let closed = signals.unless(consumer.0.close(CLOSING)).await;
         closed.iter().flatten().for_each(Acknowledged::warn);
         console.end(count, out);
         printed.and(closed.map(drop))
@@ -72,8 +72,8 @@ impl Source for Judge {
         Ok(())
     }
 
-    fn done(&mut self, record: &Consumed, has_form: bool) {
-        self.0.acknowledge(record, if has_form { self.1 } else { Verdict::Reject });
+    fn done(&mut self, record: &Consumed, is_formatted: bool) {
+        self.0.acknowledge(record, if is_formatted { self.1 } else { Verdict::Reject });
     }
 
     fn unseen(&mut self) {

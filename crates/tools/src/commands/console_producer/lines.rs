@@ -28,15 +28,15 @@ pub struct Syntax {
 
 impl Syntax {
     pub fn new(properties: &Properties) -> anyhow::Result<Self> {
-        let is_on = |key| properties.text(key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
-        let marks = [
+        let is_on = |key| properties.text(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let separators = [
             ("key.separator", "\t"),
             ("headers.delimiter", "\t"),
             ("headers.separator", ","),
             ("headers.key.separator", ":"),
         ];
-        let marks @ [key_end, headers_end, between, within] =
-            marks.map(|(key, default)| properties.raw(key).unwrap_or(default));
+        let separators @ [key_end, headers_end, between, within] =
+            separators.map(|(key, default)| properties.raw(key).unwrap_or(default));
         let null = properties.raw("null.marker");
 
         ensure!(
@@ -44,7 +44,7 @@ impl Syntax {
             "headers.delimiter, headers.separator and headers.key.separator must differ"
         );
         ensure!(
-            null.is_none_or(|null| !marks.contains(&null)),
+            null.is_none_or(|null| !separators.contains(&null)),
             "null.marker must differ from the separators"
         );
 
@@ -72,12 +72,12 @@ impl Syntax {
     fn split<'a>(
         &self,
         text: &'a str,
-        mark: Option<&str>,
+        separator: Option<&str>,
         name: &str,
     ) -> anyhow::Result<(Option<&'a str>, &'a str)> {
-        match mark.map(|mark| (mark, text.split_once(mark))) {
+        match separator.map(|separator| (separator, text.split_once(separator))) {
             Some((_, Some((first, rest)))) => Ok((self.unless_null(first), rest)),
-            Some((mark, None)) if !self.is_lenient => bail!("missing {name} {mark:?}"),
+            Some((separator, None)) if !self.is_lenient => bail!("missing {name} {separator:?}"),
             _ => Ok((None, text)),
         }
     }
@@ -108,14 +108,14 @@ mod tests {
     #[test]
     fn headers_key_and_value_may_each_be_null() {
         let pairs = ["parse.key=true", "parse.headers=true", "null.marker=-"].map(str::to_owned);
-        let syntax = Syntax::new(&Properties::default().with(&pairs)).unwrap();
+        let parser = Syntax::new(&Properties::default().with(&pairs)).unwrap();
         let headers = vec![("a".into(), Some("1:2".into())), ("b".into(), None)];
 
         assert_eq!(
-            syntax.read("a:1:2,b:-\tk\tv\tw").unwrap(),
+            parser.read("a:1:2,b:-\tk\tv\tw").unwrap(),
             Line { key: Some("k"), value: Some("v\tw"), headers }
         );
-        assert_eq!(syntax.read("-\t-\t-").unwrap(), Line { key: None, value: None, headers: Vec::new() });
-        assert!(syntax.read("a:1\tv").unwrap_err().to_string().contains("key.separator"));
+        assert_eq!(parser.read("-\t-\t-").unwrap(), Line { key: None, value: None, headers: Vec::new() });
+        assert!(parser.read("a:1\tv").unwrap_err().to_string().contains("key.separator"));
     }
 }

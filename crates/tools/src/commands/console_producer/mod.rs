@@ -98,17 +98,17 @@ impl Tool for ConsoleProducer {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         self.warn(out);
         demand!(
-            self.line_reader.as_ref().is_none_or(|it| it.ends_with("LineMessageReader")),
+            self.line_reader.as_ref().is_none_or(|class| class.ends_with("LineMessageReader")),
             "a custom --line-reader class is not supported"
         );
 
-        let of_reader = Properties::of_file(self.reader_config.as_deref())?
+        let reader_properties = Properties::of_file(self.reader_config.as_deref())?
             .with(self.reader_property.iter().chain(&self.property));
-        let syntax = Syntax::new(&of_reader)?;
+        let parser = Syntax::new(&reader_properties)?;
         let mut producer = Producer::connect(&self.properties()?, &self.topic).await?;
         let mut signals = Signals::catch()?;
 
-        let sent = signals.unless(self.send(&mut producer, &syntax, out)).await;
+        let sent = signals.unless(self.send(&mut producer, &parser, out)).await;
         let flushed = signals.unless(producer.flush()).await;
         sent.and(flushed).and(self.report(&mut producer, out))
     }
@@ -121,7 +121,10 @@ impl ConsoleProducer {
             (self.producer_config.is_some(), "producer.config", "command-config"),
             (!self.property.is_empty(), "property", "reader-property"),
         ];
-        renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| out.deprecated("Warning:", old, "is", new));
+        renamed
+            .iter()
+            .filter(|option| option.0)
+            .for_each(|(_, old, new)| out.deprecated("Warning:", old, "is", new));
 
         if self.max_partition_memory_bytes.is_some() {
             out.warning("Warning: --max-partition-memory-bytes is deprecated and will be removed in Apache Kafka 5.0. Use --batch-size instead.");
@@ -129,8 +132,8 @@ impl ConsoleProducer {
     }
 
     fn properties(&self) -> anyhow::Result<Properties> {
-        let of_file = self.brokers.properties_or(self.producer_config.as_deref())?;
-        let mut properties = of_file.with(self.command_property.iter().chain(&self.producer_property));
+        let from_file = self.brokers.properties_or(self.producer_config.as_deref())?;
+        let mut properties = from_file.with(self.command_property.iter().chain(&self.producer_property));
 
         let numbers = [
             ("batch.size", self.max_partition_memory_bytes.or(self.batch_size)),
@@ -157,7 +160,7 @@ impl ConsoleProducer {
     }
 
     /// Tags each record with its line number.
-    async fn send(&self, producer: &mut Producer<u64>, syntax: &Syntax, out: Output) -> anyhow::Result<()> {
+    async fn send(&self, producer: &mut Producer<u64>, parser: &Syntax, out: Output) -> anyhow::Result<()> {
         let mut lines = read_lines(out);
         let mut number = 0;
         loop {
@@ -171,12 +174,12 @@ impl ConsoleProducer {
                     number += 1;
                     let bytes = line?;
                     let text = String::from_utf8_lossy(bytes.strip_suffix(b"\r").unwrap_or(&bytes));
-                    let it = syntax.read(&text).with_context(|| format!("line {number}"))?;
-                    let key = it.key.map(str::as_bytes);
-                    let value = it.value.map(str::as_bytes);
+                    let parsed = parser.read(&text).with_context(|| format!("line {number}"))?;
+                    let key = parsed.key.map(str::as_bytes);
+                    let value = parsed.value.map(str::as_bytes);
                     producer
                         .send(
-                            Record { timestamp: java::now(), key, value, headers: &it.headers },
+                            Record { timestamp: java::now(), key, value, headers: &parsed.headers },
                             number,
                             Instant::now(),
                         )
@@ -214,10 +217,10 @@ impl ConsoleProducer {
 fn read_lines(out: Output) -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
     let (sender, lines) = mpsc::channel(READ_AHEAD);
     std::thread::spawn(move || {
-        let is_typed = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        let is_interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
         let mut input = std::io::stdin().lock().split(b'\n');
         loop {
-            if is_typed {
+            if is_interactive {
                 out.unended(">");
             }
             if input.next().is_none_or(|line| sender.blocking_send(line).is_err()) {

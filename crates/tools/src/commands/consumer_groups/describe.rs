@@ -21,7 +21,7 @@ struct Progress<'a> {
 }
 
 /// Shows the offsets, the members or the state of each group.
-pub async fn describe(client: &Client, ids: &[Str], verbs: &Verbs, out: Output) -> anyhow::Result<()> {
+pub async fn describe(client: &Client, ids: &[Str], options: &Verbs, out: Output) -> anyhow::Result<()> {
     let mut groups = Vec::new();
     for id in ids {
         groups.push(client.group(id).await?);
@@ -35,9 +35,9 @@ pub async fn describe(client: &Client, ids: &[Str], verbs: &Verbs, out: Output) 
         }
 
         match () {
-            () if verbs.state.is_some() => show_state(group, verbs.verbose, out),
-            () if verbs.members => show_members(group, verbs.verbose, out),
-            () => show_offsets(&group.id, &progress(client, group).await?, verbs.verbose, out),
+            () if options.state.is_some() => show_state(group, options.verbose, out),
+            () if options.members => show_members(group, options.verbose, out),
+            () => show_offsets(&group.id, &progress(client, group).await?, options.verbose, out),
         }
     }
     Ok(())
@@ -59,12 +59,12 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
 
     let mut rows = Vec::new();
     for Progress { partition, member, committed, end } in progress {
-        let offset = committed.map(|it| it.offset);
-        let epoch = committed.and_then(|it| it.leader_epoch);
+        let offset = committed.map(|commit| commit.offset);
+        let epoch = committed.and_then(|commit| commit.leader_epoch);
         let lag = end.zip(offset).map(|(end, offset)| end - offset);
-        let id = member.map(|it| &*it.id);
-        let host = member.map(|it| &*it.host);
-        let client = member.map(|it| &*it.client_id);
+        let id = member.map(|member| &*member.id);
+        let host = member.map(|member| &*member.host);
+        let client = member.map(|member| &*member.client_id);
 
         out.json(&partition.with(json!({
             "group": group, "leaderEpoch": epoch, "currentOffset": offset, "logEndOffset": end, "lag": lag,
@@ -106,7 +106,7 @@ fn show_members(group: &Group, verbose: bool, out: Output) {
 
     let mut rows = Vec::new();
     for member in &group.members {
-        let assigned: Vec<_> = member.assigned.iter().map(|it| it.with(json!({}))).collect();
+        let assigned: Vec<_> = member.assigned.iter().map(|partition| partition.with(json!({}))).collect();
         out.json(&json!({
                 "group": &*group.id, "consumerId": &*member.id, "groupInstanceId": member.instance_id.as_deref(),
                 "host": &*member.host, "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,
@@ -169,15 +169,15 @@ async fn progress<'a>(client: &Client, group: &'a Group) -> Result<Vec<Progress<
     members.sort_by_key(|member| Reverse(member.assigned.len()));
     let assigned = members
         .into_iter()
-        .flat_map(|member| member.assigned.iter().map(move |it| (it.clone(), Some(member))));
+        .flat_map(|member| member.assigned.iter().map(move |partition| (partition.clone(), Some(member))));
     let mut rows: Vec<_> =
         assigned.map(|(partition, member)| (committed.remove(&partition), partition, member)).collect();
     rows.extend(committed.into_iter().map(|(partition, committed)| (Some(committed), partition, None)));
 
     // Skip leaderless partitions, for which ListOffsets would be retried until the timeout.
-    let mut led = client.partitions(rows.iter().map(|(_, partition, _)| partition)).await?;
-    led.retain(|_, found| found.as_ref().is_ok_and(|it| it.leader.is_some()));
-    let ends: BTreeMap<_, _> = client.offsets_at(led.keys(), LATEST, false).await?;
+    let mut with_leader = client.partitions(rows.iter().map(|(_, partition, _)| partition)).await?;
+    with_leader.retain(|_, metadata| metadata.as_ref().is_ok_and(|partition| partition.leader.is_some()));
+    let ends: BTreeMap<_, _> = client.offsets_at(with_leader.keys(), LATEST, false).await?;
 
     let progress = rows.into_iter().map(|(committed, partition, member)| {
         let end = ends.get(&partition).and_then(|end| end.clone().ok());

@@ -17,7 +17,7 @@ const TYPES: &str = "Classic Consumer";
 
 /// Lists, describes and deletes consumer groups, and resets their offsets.
 #[derive(Debug, Parser)]
-#[command(mut_arg("bootstrap_controller", |it| it.hide(true).conflicts_with("action")))]
+#[command(mut_arg("bootstrap_controller", |arg| arg.hide(true).conflicts_with("action")))]
 pub struct ConsumerGroups {
     #[command(flatten)]
     nodes: Nodes,
@@ -66,9 +66,9 @@ impl ConsumerGroups {
         let types = chosen_words("--type", self.kind.as_deref(), TYPES)?;
         let states = &self.verbs.state;
         let mut groups = self.verbs.listed(client, KIND).await?;
-        groups.retain(|it| types.is_empty() || types.contains(&&*group_type(it)));
+        groups.retain(|group| types.is_empty() || types.contains(&&*group_type(group)));
 
-        let widths = [width(groups.iter().map(|it| &*it.group_id), 15) + 10, 20, 20];
+        let widths = [width(groups.iter().map(|group| &*group.group_id), 15) + 10, 20, 20];
         let is_table = self.kind.is_some() || states.is_some();
         let line = |id: &str, kind: &str, state: &str| {
             let cells = [Some(id), self.kind.as_ref().map(|_| kind), states.as_ref().map(|_| state)];
@@ -91,7 +91,7 @@ impl ConsumerGroups {
         let verbs = &self.verbs;
         let mut plans = Vec::new();
         for group in groups {
-            let state = found(client.group(group).await)?.map(|it| it.state);
+            let state = found(client.group(group).await)?.map(|group| group.state);
             if is_active(group, state.as_deref().unwrap_or("Dead"), out)? {
                 plans.push((group, Offsets::new()));
                 continue;
@@ -110,12 +110,12 @@ impl ConsumerGroups {
 }
 
 fn validate(pattern: &str, out: Output) {
-    let fault = ottla_config::re2::Pattern::new(pattern)
+    let problem = ottla_config::re2::Pattern::new(pattern)
         .err()
         .map(|error| error.to_string().rsplit("error: ").take(1).collect::<String>());
-    let verdict = fault.as_ref().map_or("valid".to_owned(), |fault| format!("invalid: {fault}"));
+    let status = problem.as_ref().map_or("valid".to_owned(), |problem| format!("invalid: {problem}"));
     out.result(
-        &json!({"regex": pattern, "error": fault}),
-        format!("The regular expression `{pattern}` is {verdict}."),
+        &json!({"regex": pattern, "error": problem}),
+        format!("The regular expression `{pattern}` is {status}."),
     );
 }

@@ -1,6 +1,5 @@
-//! Measures a load whose records are on the disks of all in-sync replicas before they are acknowledged
-//! (`flush.messages=1`). The rate is held for minutes, with the disk's own syncs and with syncs that are made
-//! slower.
+//! Benchmarks durable writes: all in-sync replicas sync a record to disk before it is acknowledged
+//! (`flush.messages=1`). Sustains a fixed rate for minutes, with normal and with artificially delayed syncs.
 
 use std::fmt::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -11,18 +10,18 @@ use anyhow::Context as _;
 use super::phase::Phase;
 use super::{Cluster, Kind, Programs, home};
 
-/// A load begins so many seconds before it counts.
+/// The ramp-up time before measurement starts.
 const RAMP: f64 = 3.0;
-/// An acknowledgement may wait for so many syncs: on the leader and on a follower, for the one that is
-/// running and for its own.
+/// An acknowledgment can wait for four consecutive syncs: the sync in progress and its own, first on the
+/// leader and then on a follower.
 const SYNCS_IN_A_ROW: f64 = 4.0;
-/// Seconds of the additional load that only measures how long syncs take without a delay. The tracer stops a
-/// thread twice at each sync, so the load whose latency counts runs without it.
+/// The duration of the extra run that times undelayed syncs. strace stops a thread twice per sync, so the
+/// latency run is not traced.
 const TRACING: f64 = 10.0;
-/// Milliseconds that the producer waits for more records: librdkafka's and Java's default. With less, the
-/// five requests that may be in flight are small, and the records after them have to wait for their syncs.
+/// The default `linger.ms` of librdkafka and the Java client. With a lower value, the five in-flight requests
+/// are small, and later records have to wait for their syncs.
 const LINGER: f64 = 5.0;
-/// How long the disk may settle before a load.
+/// Time for the disk to settle before a load.
 const SETTLE: Duration = Duration::from_secs(5);
 
 /// What to run.
@@ -62,7 +61,7 @@ pub struct Options {
 ///
 /// # Errors
 ///
-/// Where a broker or a load fails, or takes too long.
+/// Fails if a broker or a load generator fails or times out.
 pub fn run(options: &Options) -> anyhow::Result<String> {
     std::fs::create_dir_all(&options.disk)?;
     let mut table =
@@ -70,9 +69,11 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
          ms | CPU-s/GiB | syncs/MiB | RSS MB | CPUs used by other processes |\n"
             .to_owned();
     table += "|---|---|---|---|---|---|---|---|---|---|---|---|\n";
+
     for partitions in &options.partitions {
         let cached = measured(options, *partitions, Promise::PageCache, options.seconds, false)?;
         let _ = writeln!(table, "{}", Row { partitions: *partitions, run: &cached, aim: None });
+
         for delay in &options.delays {
             let run = on_disk(options, *partitions, *delay)?;
             let sync = run.syncs.as_ref().context("no syncs were traced")?;
@@ -80,10 +81,11 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
             let _ = writeln!(table, "{}", Row { partitions: *partitions, run: &run, aim: Some(aim) });
         }
     }
+
     Ok(table)
 }
 
-/// Where records are once they are acknowledged.
+/// Where records are stored by the time they are acknowledged.
 #[derive(Debug, Clone, Copy)]
 enum Promise {
     PageCache,
@@ -109,7 +111,7 @@ struct Run {
     syncs: Option<Syncs>,
 }
 
-/// The syncs that the brokers made. One of them may be for many logs.
+/// Statistics of the brokers' sync calls. One call may cover many logs.
 #[derive(Debug, Clone, Copy)]
 struct Syncs {
     per_mib: f64,
@@ -142,6 +144,7 @@ impl fmt::Display for Row<'_> {
         let partitions = self.partitions;
         let rate = outcome.rate;
         let others = phase.others;
+
         write!(
             f,
             "| {promise} | {partitions} | {rate:.1} | {p50:.2} | {p99:.1} | {aim} | {sync} | {cpu:.1} | {syncs} | {resident:.0} | {others:.2} |"
@@ -149,13 +152,14 @@ impl fmt::Display for Row<'_> {
     }
 }
 
-/// Runs the load and measures its syncs. With a delay one run does both, because it is the tracer that delays
-/// them. Without one, a run of its own measures the syncs.
+/// Runs the load and times its syncs. With a delay, one run does both, because strace injects the delay.
+/// Otherwise, a separate run times the syncs.
 fn on_disk(options: &Options, partitions: u32, delay: u32) -> anyhow::Result<Run> {
     let promise = Promise::Disk { delay };
     if delay > 0 {
         return measured(options, partitions, promise, options.seconds, true);
     }
+
     let run = measured(options, partitions, promise, options.seconds, false)?;
     let traced = measured(options, partitions, promise, TRACING.min(options.seconds), true)?;
     Ok(Run { syncs: traced.syncs, ..run })
@@ -170,9 +174,10 @@ fn measured(
     is_traced: bool,
 ) -> anyhow::Result<Run> {
     eprintln!("{partitions} partitions, {promise}");
-    // Earlier loads leave data to be written and files to be deleted, which must not slow this one.
+    // Keep earlier loads' dirty pages and pending file deletions from slowing this one.
     rustix::fs::sync();
     std::thread::sleep(SETTLE);
+
     let home = home(&options.disk)?;
     let kind = if options.apache { Kind::Apache } else { Kind::Ottla };
     let mut cluster = Cluster::format(kind, &home, &options.programs, options.nodes, &[])?;
@@ -186,6 +191,7 @@ fn measured(
         cluster.nodes().zip(&traces).for_each(|(node, trace)| node.set_wrapper(tracer(trace, delay)));
     }
     cluster.start(None)?;
+
     let mut arguments = vec!["pour".to_owned()];
     for (name, value) in [
         ("--topic", "load".to_owned()),
@@ -201,17 +207,19 @@ fn measured(
         arguments.extend([name.to_owned(), value]);
     }
     arguments.extend(options.client.iter().flat_map(|setting| ["--client".to_owned(), setting.clone()]));
+
     let phase = Phase::of(&mut cluster, &arguments, None, &options.disk, seconds + 120.0)?;
     anyhow::ensure!(phase.outcome.failed == 0, "{} records failed", phase.outcome.failed);
     cluster.stop()?;
+
     let mib = phase.outcome.bytes.max(1) as f64 / f64::from(1 << 20);
     let syncs = delay.map(|delay| syncs(&traces, delay, mib)).transpose()?;
     Ok(Run { promise, phase, syncs })
 }
 
-/// The priority of the load, so that it takes no CPU time from the brokers. When an idempotent producer of
-/// librdkafka has more to send than the five requests that may be in flight, it polls its sockets 400,000
-/// times a second. On two CPUs, syncs then waited for a CPU and not for the disk.
+/// A scheduling priority that keeps the load generator from starving the brokers. An idempotent librdkafka
+/// producer with a backlog beyond its five in-flight requests polls its sockets 400,000 times per second. On
+/// two CPUs, syncs would then wait for a CPU rather than for the disk.
 fn priority(partitions: u32) -> &'static str {
     if partitions > 1 { "idle" } else { "low" }
 }
@@ -225,12 +233,11 @@ fn flush_messages(promise: Promise) -> i64 {
 
 const SYNCS: &str = "fsync,fdatasync,syncfs";
 
-/// The command to put before a broker's, which measures its syncs and makes each take longer. The broker
-/// keeps its process id.
+/// Returns an strace command prefix that times and delays a broker's syncs. The broker keeps its PID.
 ///
-/// `set_robust_list` is traced because every thread begins with it: strace stops a new thread at each system
-/// call until the first that it traces. Without it, threads that serve connections and never sync took forty
-/// times as long for each call.
+/// `set_robust_list` is traced because every thread calls it first: strace stops a new thread at every system
+/// call until the first traced one. Without it, system calls were 40 times slower on network threads, which
+/// never sync.
 pub(super) fn tracer(trace: &Path, delay: u32) -> Vec<String> {
     let mut command = ["strace", "-D", "-f", "-qq", "-T", "--seccomp-bpf", "-e"].map(str::to_owned).to_vec();
     command.push(format!("trace={SYNCS},set_robust_list"));
@@ -242,21 +249,22 @@ pub(super) fn tracer(trace: &Path, delay: u32) -> Vec<String> {
     command
 }
 
-/// Reads what the tracers wrote during a load of so many MiB.
+/// Parses and deletes the strace output of a load that wrote `mib` MiB.
 fn syncs(traces: &[PathBuf], delay: u32, mib: f64) -> anyhow::Result<Syncs> {
     let mut times = Vec::new();
     for trace in traces {
         let lines = std::fs::read_to_string(trace).with_context(|| trace.display().to_string())?;
-        // The tracer's times do not include the delay.
+        // strace's times exclude the injected delay.
         times.extend(lines.lines().filter_map(sync_time).map(|time| time + f64::from(delay)));
         std::fs::remove_file(trace)?;
     }
+
     times.sort_by(f64::total_cmp);
     let at = |share: usize| times.get(times.len() * share / 100).copied().context("no sync was traced");
     Ok(Syncs { per_mib: times.len() as f64 / mib, p50: at(50)?, p99: at(99)? })
 }
 
-/// How many milliseconds a sync took; `None` for a line that is not about the end of one.
+/// Parses a sync's duration in milliseconds. Returns `None` unless the line reports a completed sync.
 fn sync_time(line: &str) -> Option<f64> {
     let (call, seconds) = line.strip_suffix('>')?.rsplit_once('<')?;
     let seconds: f64 = seconds.parse().ok()?;

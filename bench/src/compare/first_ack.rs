@@ -1,5 +1,5 @@
-//! Waits for the first acknowledged record after a start. It speaks Kafka's protocol directly, because a
-//! client library would back off between its attempts.
+//! Waits for the first acknowledged record after a broker starts. Uses the wire protocol directly, because a
+//! client library would back off between attempts.
 
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -13,18 +13,16 @@ use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceDa
 use ottla_wire::messages::{ProduceRequest, ProduceResponse, ResponseHeader};
 use ottla_wire::{Decoder, Message as _, Records, Str, encode_request};
 
-/// The last version in which requests name topics.
+/// The last Produce version that identifies topics by name.
 const VERSION: i16 = 12;
-/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(1);
-/// The longest answer that is accepted, in bytes.
 const LONGEST_ANSWER: usize = 1 << 16;
 
-/// Sends a record until partition 0 of the topic acknowledges it.
+/// Retries producing a record to partition 0 until it is acknowledged.
 ///
 /// # Errors
 ///
-/// Where that does not happen before `end`; the error says what went wrong last.
+/// Returns the last error once `deadline` has passed.
 pub fn wait(address: SocketAddr, topic: &str, end: Instant) -> anyhow::Result<()> {
     let request = request(topic)?;
     loop {
@@ -40,6 +38,7 @@ fn attempt(address: SocketAddr, request: &[u8]) -> anyhow::Result<()> {
     let mut connection = TcpStream::connect_timeout(&address, Duration::from_secs(1))?;
     connection.set_nodelay(true)?;
     connection.set_read_timeout(Some(Duration::from_secs(5)))?;
+
     match exchange(&mut connection, request)? {
         0 => Ok(()),
         code => anyhow::bail!("error code {code}"),
@@ -48,12 +47,14 @@ fn attempt(address: SocketAddr, request: &[u8]) -> anyhow::Result<()> {
 
 fn exchange(connection: &mut TcpStream, request: &[u8]) -> anyhow::Result<i16> {
     connection.write_all(request)?;
+
     let mut length = [0; 4];
     connection.read_exact(&mut length)?;
     let length = usize::try_from(i32::from_be_bytes(length))?;
     anyhow::ensure!(length <= LONGEST_ANSWER, "an answer of {length} bytes");
     let mut answer = vec![0; length];
     connection.read_exact(&mut answer)?;
+
     let mut decoder = Decoder::new(Bytes::from(answer));
     ResponseHeader::decode(&mut decoder, 1)?;
     let response = ProduceResponse::decode(&mut decoder, VERSION)?;
@@ -76,6 +77,7 @@ fn request(topic: &str) -> anyhow::Result<Vec<u8>> {
     };
     let request =
         ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..ProduceRequest::default() };
+
     let body = encode_request(&request, VERSION, 1, Some(Str::from("first-ack")))?;
     let body = body.into_bytes().context("a request of bytes")?;
     let mut frame = i32::try_from(body.len())?.to_be_bytes().to_vec();

@@ -28,6 +28,7 @@ impl FloorProcess {
             format!("--keystore={}", identity.keystore),
         ];
         let mut process = Self(prepared(&command, cpu)?.args(more).spawn()?);
+
         let target = identity.target(format!("127.0.0.1:{port}"));
         let deadline = Instant::now() + READY;
         let probe =
@@ -37,6 +38,7 @@ impl FloorProcess {
             ensure!(Instant::now() < deadline, "the floor is not ready after {READY:?}: {error:#}");
             std::thread::sleep(Duration::from_millis(10));
         }
+
         Ok(process)
     }
 

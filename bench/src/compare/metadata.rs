@@ -72,6 +72,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
             samples.push(measure(options, *topics)?);
         }
     }
+
     let mut table =
         "| Topics | CPU per ISR change (µs) | Ratio | RSS (MB) | Slowest request (ms) |\n".to_owned();
     table.push_str("|---|---|---|---|---|\n");
@@ -88,6 +89,7 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         let ratio = ratio_of(micros / *first.get_or_insert(micros));
         table.push_str(&format!("| {topics} | {cpu} | {ratio} | {rss} | {longest} |\n"));
     }
+
     Ok(table)
 }
 
@@ -100,6 +102,7 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
         Node::format(Kind::Ottla, home(&options.disk)?, &options.programs, Place::ALONE, properties)?;
     node.start(None)?;
     let mut brokers = SimulatedBrokers::register_when_ready(&mut node, address)?;
+
     let mut ids = Vec::new();
     let mut longest = Duration::ZERO;
     for numbers in Vec::from_iter(0..topics).chunks(TOPICS_PER_REQUEST) {
@@ -107,6 +110,7 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
         ids.extend(brokers.create_topics(numbers, options.partitions)?);
         longest = longest.max(began.elapsed());
     }
+
     let pid = node.pid()?;
     let cpu = usage::cpu_seconds(pid)?;
     let began = Instant::now();
@@ -116,6 +120,7 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
         brokers.toggle_isr(id, epoch)?;
         changes += 1;
     }
+
     Ok(Sample {
         cpu_micros: (usage::cpu_seconds(pid)? - cpu) * 1e6 / f64::from(changes),
         rss_mb: usage::resident(pid)? as f64 / 1e6,
@@ -155,6 +160,7 @@ impl SimulatedBrokers {
             max_supported_version: it.max_version,
             ..Default::default()
         });
+
         for (broker_id, epoch) in BROKERS.into_iter().zip(&mut epochs) {
             let id = Uuid::from_bytes([u8::try_from(broker_id)?; 16]);
             let name = "PLAINTEXT".into();
@@ -168,10 +174,12 @@ impl SimulatedBrokers {
                 log_dirs: vec![id],
                 ..Default::default()
             };
+
             let response = connection.call(&request, 4)?;
             ensure!(response.error_code == 0, "the controller rejected broker {broker_id}: {response:?}");
             *epoch = response.broker_epoch;
         }
+
         Ok(Self { connection, epochs, next_heartbeat: Instant::now() })
     }
 
@@ -179,6 +187,7 @@ impl SimulatedBrokers {
         if Instant::now() < self.next_heartbeat {
             return Ok(());
         }
+
         self.next_heartbeat = Instant::now() + HEARTBEAT_INTERVAL;
         for (broker_id, broker_epoch) in BROKERS.into_iter().zip(self.epochs) {
             let current_metadata_offset = i64::from(i32::MAX);
@@ -196,6 +205,7 @@ impl SimulatedBrokers {
 
     fn create_topics(&mut self, numbers: &[u32], partitions: i32) -> anyhow::Result<Vec<Uuid>> {
         self.heartbeat_if_due()?;
+
         let assignment = |partition_index| CreatableReplicaAssignment {
             partition_index,
             broker_ids: BROKERS.into(),
@@ -210,6 +220,7 @@ impl SimulatedBrokers {
         };
         let request =
             CreateTopicsRequest { topics: numbers.iter().map(topic).collect(), ..Default::default() };
+
         let created = self.connection.call(&request, 7)?.topics;
         let failed = created.iter().find(|it| it.error_code != 0);
         ensure!(failed.is_none() && !created.is_empty(), "the controller rejected a topic: {failed:?}");
@@ -219,12 +230,14 @@ impl SimulatedBrokers {
     /// Shrinks the ISR of the topic's first partition at an even epoch, and expands it at an odd one.
     fn toggle_isr(&mut self, topic_id: Uuid, partition_epoch: i32) -> anyhow::Result<()> {
         self.heartbeat_if_due()?;
+
         let [broker_id, _] = BROKERS;
         let [broker_epoch, _] = self.epochs;
         let new_isr = if partition_epoch % 2 == 0 { vec![broker_id] } else { BROKERS.into() };
         let partitions = vec![PartitionData { new_isr, partition_epoch, ..Default::default() }];
         let topics = vec![TopicData { topic_id, partitions, ..Default::default() }];
         let request = AlterPartitionRequest { broker_id, broker_epoch, topics, ..Default::default() };
+
         let response = self.connection.call(&request, 2)?;
         let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
         let changed = partitions.find(|it| it.error_code == 0 && it.partition_epoch > partition_epoch);

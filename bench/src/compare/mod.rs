@@ -1,4 +1,4 @@
-//! Measures Apache Kafka and Ottla in turn, under the same load.
+//! Benchmarks Apache Kafka and Ottla alternately under the same load.
 
 pub mod backup;
 pub mod closed;
@@ -31,14 +31,14 @@ pub use self::phase::ended;
 use self::results::{Generator, Side};
 pub use self::results::{Measure, Results};
 
-/// Bytes of a GiB.
+/// Bytes per GiB.
 const GIB: f64 = 1_073_741_824.0;
-/// CPUs of the broker and of the generator, where each has one.
+/// The CPUs of the broker and the load generator, in benchmarks that pin them.
 const BROKER_CPU: usize = 0;
 const GENERATOR_CPU: usize = 1;
 /// How long a broker may take to be ready.
 const READY: Duration = Duration::from_secs(60);
-/// Topic settings that limit what partitions keep on a tmpfs.
+/// Topic properties that bound a partition's size on a tmpfs.
 const BOUNDED: [&str; 4] =
     ["retention.bytes=67108864", "segment.bytes=33554432", "file.delete.delay.ms=1000", "retention.ms=60000"];
 
@@ -83,16 +83,17 @@ pub struct Options {
     pub output: PathBuf,
 }
 
-/// Runs all pairs. It writes the results after each, so that a run that is cut short leaves some.
+/// Runs all pairs. Writes the results after each pair, so that an interrupted run leaves partial results.
 ///
 /// # Errors
 ///
-/// Where a broker or a load fails, or takes too long.
+/// Fails if a broker or a load generator fails or times out.
 pub fn run(mut options: Options) -> anyhow::Result<Results> {
     if options.quick {
         (options.pairs, options.warm_up, options.seconds) = (1, 5.0, 6.0);
     }
     std::fs::create_dir_all(&options.output)?;
+
     let mut results = Results { nodes: options.nodes, sides: Vec::new() };
     for pair in 1..=options.pairs {
         for kind in [Kind::Apache, Kind::Ottla] {
@@ -103,6 +104,7 @@ pub fn run(mut options: Options) -> anyhow::Result<Results> {
         }
         results.write(&options.output)?;
     }
+
     Ok(results)
 }
 
@@ -116,11 +118,12 @@ fn measured(options: &Options, kind: Kind) -> anyhow::Result<Side> {
     Ok(side)
 }
 
-/// The path of a directory for this process in `directory`. If something is there already, it is deleted.
+/// Returns the path of this process's working directory under `directory`, after deleting any leftovers
+/// there.
 ///
 /// # Errors
 ///
-/// The system's.
+/// Returns any I/O error.
 pub fn home(directory: &Path) -> anyhow::Result<PathBuf> {
     std::fs::create_dir_all(directory)?;
     let home = std::path::absolute(directory)?.join(format!("ottla-bench-{}", std::process::id()));
@@ -134,6 +137,7 @@ pub fn home(directory: &Path) -> anyhow::Result<PathBuf> {
 fn start_to_first_ack(options: &Options, side: &mut Side) -> anyhow::Result<()> {
     let mut bench = Bench::new(options, side.kind, &options.disk, &[], None)?;
     bench.pour("start", 1, 1.0, 1.0, &[])?;
+
     for _ in 0..3 {
         bench.cluster.stop()?;
         let start = Instant::now();
@@ -141,6 +145,7 @@ fn start_to_first_ack(options: &Options, side: &mut Side) -> anyhow::Result<()> 
         first_ack::wait(bench.cluster.first()?, "start", start + READY)?;
         side.set(Measure::Start, start.elapsed().as_secs_f64() * 1000.0);
     }
+
     bench.cluster.stop()
 }
 
@@ -151,6 +156,7 @@ fn rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
     bench.pour("warm-up", 16, f64::from(most), options.warm_up / 2.0, &[])?;
     bench.drain("warm-up", f64::from(most), options.warm_up)?;
     bench.delete("warm-up")?;
+
     for partitions in &options.partitions {
         for rate in &options.rates {
             let topic = format!("load-{partitions}-{rate}");
@@ -163,6 +169,7 @@ fn rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
             bench.delete(&topic)?;
         }
     }
+
     bench.cluster.stop()
 }
 
@@ -173,7 +180,8 @@ fn peak(options: &Options, side: &mut Side) -> anyhow::Result<()> {
         Bench::new(options, side.kind, &options.tmpfs, &frequent, Some((BROKER_CPU, GENERATOR_CPU)))?;
     let partitions = options.partitions.iter().max().copied().unwrap_or(16);
     bench.pour("warm-up", partitions, 0.0, options.warm_up / 2.0, &BOUNDED)?;
-    // Batches made beforehand are sent to one node, which has to lead all partitions.
+
+    // Prebuilt batches are sent to a single node, which must lead all partitions.
     let generators = [Generator::Records, Generator::LargeRecords, Generator::Batches];
     for by in generators.into_iter().filter(|by| options.nodes == 1 || *by != Generator::Batches) {
         let topic = format!("peak-{by:?}").to_lowercase();
@@ -181,10 +189,11 @@ fn peak(options: &Options, side: &mut Side) -> anyhow::Result<()> {
         side.peak(by, &phase);
         bench.delete(&topic)?;
     }
+
     bench.cluster.stop()
 }
 
-/// A running cluster, and what its loads need.
+/// A running cluster and the settings for its load generators.
 struct Bench<'a> {
     options: &'a Options,
     cluster: Cluster,
@@ -226,10 +235,11 @@ impl<'a> Bench<'a> {
         configs
             .iter()
             .for_each(|config| arguments.extend(["--topic-config".to_owned(), (*config).to_owned()]));
+
         self.load(arguments, topic, rate, seconds + 120.0)
     }
 
-    /// Writes as fast as the slower of the two allows, generator or broker.
+    /// Produces without a rate limit, so either the generator or the broker is the bottleneck.
     fn flat_out(&mut self, by: Generator, topic: &str, partitions: u32) -> anyhow::Result<Phase> {
         let seconds = self.options.seconds;
         let (load, size) = match by {
@@ -237,6 +247,7 @@ impl<'a> Bench<'a> {
             Generator::LargeRecords => ("pour", 8192),
             Generator::Batches => ("flood", 1024),
         };
+
         let mut arguments = vec![load.to_owned()];
         arguments.extend(["--partitions".to_owned(), partitions.to_string()]);
         arguments.extend(["--size".to_owned(), size.to_string()]);
@@ -245,10 +256,11 @@ impl<'a> Bench<'a> {
         for config in BOUNDED {
             arguments.extend(["--topic-config".to_owned(), config.to_owned()]);
         }
+
         self.load(arguments, topic, 0.0, seconds + 120.0)
     }
 
-    /// Reads what `seconds` of a load at this rate wrote.
+    /// Consumes the records that were produced at `rate` for `seconds`.
     fn drain(&mut self, topic: &str, rate: f64, seconds: f64) -> anyhow::Result<Phase> {
         let bound = seconds * 3.0 + 60.0;
         let arguments = vec!["drain".to_owned(), "--seconds".to_owned(), bound.to_string()];

@@ -1,5 +1,5 @@
-//! A broker in a process of its own: Apache Kafka or Ottla, with the same properties. The process is killed
-//! when its [`Node`] is dropped; if this process ends without that, the kernel kills it.
+//! Runs Apache Kafka or Ottla as a child process, with the same properties. The child is killed when its
+//! [`Node`] is dropped, or by the kernel if this process exits first.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,7 +14,7 @@ use crate::cgroup::MemoryLimit;
 
 /// How long a broker may take to stop.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
-/// What `kafka-server-start` and `kafka-run-class` give the JVM.
+/// The JVM flags that `kafka-server-start` and `kafka-run-class` set.
 const STOCK_FLAGS: [&str; 9] = [
     "-Xmx1G",
     "-Xms1G",
@@ -29,7 +29,7 @@ const STOCK_FLAGS: [&str; 9] = [
 
 pub(super) const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
-/// Which broker.
+/// The broker implementation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -98,6 +98,7 @@ impl Programs {
                 java
             }
         };
+
         let properties = home.join("server.properties").display().to_string();
         command.extend(["format", "-t", cluster_id, "-c", &properties].map(str::to_owned));
         command.extend(["--initial-controllers".to_owned(), place.voters(self.port)]);
@@ -105,12 +106,12 @@ impl Programs {
     }
 }
 
-/// Which node of a cluster. All nodes are brokers and controllers.
+/// A node's position in its cluster. Every node is both a broker and a controller.
 #[derive(Debug, Clone, Copy)]
 pub struct Place {
-    /// Its index, from 0 on.
+    /// The zero-based node index.
     pub index: u16,
-    /// How many nodes the cluster has.
+    /// The cluster size.
     pub nodes: u16,
 }
 
@@ -118,7 +119,7 @@ impl Place {
     /// The only node of its cluster.
     pub const ALONE: Self = Self { index: 0, nodes: 1 };
 
-    /// The first of its three ports, which serves clients.
+    /// The client port, which is the first of the node's three ports.
     pub(super) fn port(self, first: u16) -> u16 {
         first + 3 * self.index
     }
@@ -153,11 +154,11 @@ pub struct Node {
 }
 
 impl Node {
-    /// Writes its properties and formats its directory, which must not exist.
+    /// Writes the node's properties and formats its log directory, which must not exist.
     ///
     /// # Errors
     ///
-    /// Where the format command fails; the error holds its output.
+    /// Fails if the format command fails. The error includes its output.
     pub fn format(
         kind: Kind,
         home: PathBuf,
@@ -170,7 +171,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Writes its properties. Its log directory, `data`, does not exist yet.
+    /// Writes the node's properties without creating its log directory, `data`.
     pub(super) fn configure(
         kind: Kind,
         home: PathBuf,
@@ -181,6 +182,7 @@ impl Node {
         std::fs::create_dir_all(&home).with_context(|| home.display().to_string())?;
         std::fs::write(home.join("server.properties"), properties(&home, place, programs.port, more))?;
         std::fs::write(home.join("log4j2.properties"), LOGGING)?;
+
         let programs = programs.clone();
         let wrapper = Vec::new();
         Ok(Self { kind, home, programs, place, descriptors: None, wrapper, process: None })
@@ -200,31 +202,31 @@ impl Node {
             .with_context(|| format!("format: {}", std::fs::read_to_string(&path).unwrap_or_default()))
     }
 
-    /// Puts `wrapper` before the broker's command, from the next start on. The wrapper must end up as the
-    /// broker in the same process (`exec`), so that the process id is the broker's.
+    /// Prefixes the broker's command with `wrapper` on later starts. The wrapper must `exec` the broker, so
+    /// that the child's PID is the broker's.
     pub fn set_wrapper(&mut self, wrapper: Vec<String>) {
         self.wrapper = wrapper;
     }
 
-    /// Limits how many files the broker may have open, from the next start on.
+    /// Sets the broker's open file limit for later starts.
     pub fn set_descriptors(&mut self, limit: u64) {
         self.descriptors = Some(limit);
     }
 
-    /// Starts it, on one CPU if one is named. It is not ready when this returns.
+    /// Starts the broker, pinned to `cpu` if given. Does not wait until it is ready.
     ///
     /// # Errors
     ///
-    /// Where the program cannot be started.
+    /// Fails if the process cannot be spawned.
     pub fn start(&mut self, cpu: Option<usize>) -> anyhow::Result<()> {
         self.start_within(cpu, None)
     }
 
-    /// As [`Node::start`], with a limit on its memory.
+    /// Like [`Node::start`], with an optional memory limit.
     ///
     /// # Errors
     ///
-    /// Where the program cannot be started.
+    /// Fails if the process cannot be spawned.
     pub fn start_within(&mut self, cpu: Option<usize>, limit: Option<&MemoryLimit>) -> anyhow::Result<()> {
         let mut command = self.programs.server(self.kind, &self.home)?;
         if let Some(files) = self.descriptors {
@@ -232,6 +234,7 @@ impl Node {
         }
         command.splice(0..0, self.wrapper.iter().cloned());
         let command = limit.map_or_else(|| command.clone(), |limit| limit.wrapped(&command));
+
         let log = File::options().create(true).append(true).open(self.home.join("log"))?;
         let mut command = prepared(&command, cpu)?;
         let child = command.stdout(log.try_clone()?).stderr(log).current_dir(&self.home).spawn();
@@ -239,11 +242,11 @@ impl Node {
         Ok(())
     }
 
-    /// The id of its process.
+    /// The broker's PID.
     ///
     /// # Errors
     ///
-    /// Where it does not run; if it has ended, the error holds the end of its log.
+    /// Fails if the broker is not running. If it has exited, the error includes the tail of its log.
     pub fn pid(&mut self) -> anyhow::Result<u32> {
         let process = self.process.as_mut().context("the broker was not started")?;
         match process.try_wait()? {
@@ -252,7 +255,7 @@ impl Node {
         }
     }
 
-    /// Its directory.
+    /// The node's working directory.
     #[must_use]
     pub fn home(&self) -> &Path {
         &self.home
@@ -269,14 +272,15 @@ impl Node {
         SocketAddr::from((Ipv4Addr::LOCALHOST, self.address().port() + 2))
     }
 
-    /// Asks the broker to stop and waits for it; kills it if it takes too long.
+    /// Sends SIGTERM and waits for the broker to exit. Kills it after a timeout.
     ///
     /// # Errors
     ///
-    /// Where it did not run, or had to be killed.
+    /// Fails if the broker was not running or had to be killed.
     pub fn stop(&mut self) -> anyhow::Result<()> {
         let pid = self.pid()?;
         Command::new("kill").arg(pid.to_string()).status()?;
+
         let end = Instant::now() + SHUTDOWN_TIMEOUT;
         while Instant::now() < end {
             if self.process.as_mut().is_none_or(|process| !matches!(process.try_wait(), Ok(None))) {
@@ -285,11 +289,12 @@ impl Node {
             }
             std::thread::sleep(Duration::from_millis(20));
         }
+
         self.kill();
         anyhow::bail!("the broker did not exit within {} s", SHUTDOWN_TIMEOUT.as_secs())
     }
 
-    /// Kills it, if it runs.
+    /// Kills the broker if it is running.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
@@ -312,14 +317,15 @@ impl Drop for Node {
     }
 }
 
-/// Prepares a command that the kernel kills when this process ends, on one CPU if one is named. `setpriv` and
-/// `taskset` replace themselves with the program, so the child's process id is the program's.
+/// Builds a command whose process is killed when this process exits, pinned to `cpu` if given. `setpriv` and
+/// `taskset` exec their argument, so the child's PID is that of the actual command.
 ///
 /// # Errors
 ///
-/// An empty command.
+/// Fails if `command` is empty.
 pub fn prepared(command: &[String], cpu: Option<usize>) -> anyhow::Result<Command> {
     anyhow::ensure!(!command.is_empty(), "no command");
+
     let mut prepared = Command::new("setpriv");
     prepared.args(["--pdeathsig", "KILL"]);
     if let Some(cpu) = cpu {
@@ -339,6 +345,7 @@ fn properties(home: &Path, place: Place, first: u16, more: &[(&str, &str)]) -> S
     let controllers = place.controllers(first);
     let listener =
         more.iter().find(|(key, _)| *key == "inter.broker.listener.name").map_or("PLAINTEXT", |it| it.1);
+
     let mut properties = format!(
         "process.roles=broker,controller\n\
          node.id={id}\n\
@@ -367,7 +374,7 @@ fn properties(home: &Path, place: Place, first: u16, more: &[(&str, &str)]) -> S
     properties
 }
 
-/// Warnings alone: writing more would cost Apache Kafka time.
+/// Logs only at WARN and above, because more logging would slow down Apache Kafka.
 const LOGGING: &str = "\
 status = error
 appender.console.type = Console

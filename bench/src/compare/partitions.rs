@@ -1,6 +1,6 @@
-//! Measures a node with many partitions: how long it takes to create them, to write to all, and to start
-//! again after a clean stop and after kill -9; how much memory and how many descriptors they need; and what
-//! they do to the latency of a load.
+//! Benchmarks a node with many partitions. Measures the time to create them, to write to all of them, and to
+//! restart after a graceful shutdown and after kill -9. Also measures their effect on memory usage, file
+//! descriptors and produce latency.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -22,7 +22,6 @@ use crate::usage;
 
 /// How long any single step may take.
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
-/// Partitions that one produce request writes to.
 const AT_ONCE: usize = 500;
 
 /// What to run.
@@ -57,7 +56,7 @@ pub struct Options {
     pub disk: PathBuf,
 }
 
-/// What was measured, in seconds, bytes and milliseconds.
+/// The benchmark's results, in seconds, bytes and milliseconds.
 #[derive(Debug, Default)]
 #[expect(missing_docs, reason = "the table names them")]
 pub struct Figures {
@@ -78,8 +77,7 @@ pub struct Figures {
     pub others: f64,
 }
 
-/// How long something took, and how many CPU-seconds the broker used for it. The latter says more where other
-/// processes use the machine, too.
+/// The wall-clock time and the broker's CPU time for one step. CPU time is more reliable on a busy host.
 #[derive(Debug, Default, Clone, Copy)]
 #[expect(missing_docs, reason = "the table names them")]
 pub struct Step {
@@ -87,7 +85,7 @@ pub struct Step {
     pub cpu: f64,
 }
 
-/// Latency of one load, ms.
+/// The result of one load. Latencies are in milliseconds.
 #[derive(Debug, Default, Clone, Copy)]
 #[expect(missing_docs, reason = "the table names them")]
 pub struct Load {
@@ -103,20 +101,23 @@ pub struct Load {
 ///
 /// # Errors
 ///
-/// Where the broker refuses, fails, or takes too long.
+/// Fails if the broker rejects a request, exits or times out.
 pub fn run(options: &Options) -> anyhow::Result<Figures> {
     let mut figures = Figures { partitions: options.partitions, ..Figures::default() };
     let began = Instant::now();
     let busy = usage::machine_seconds()?;
     let mut own = usage::cpu_seconds(std::process::id())?;
+
     if options.seconds > 0.0 {
         let mut bench = Bench::start(options)?;
         figures.few = bench.load("few", options.few)?;
         own -= bench.end()?;
     }
+
     let mut bench = Bench::start(options)?;
     bench.life(&mut figures)?;
     own -= bench.end()?;
+
     let busy = usage::machine_seconds()? - busy + own - usage::cpu_seconds(std::process::id())?;
     figures.others = busy.max(0.0) / began.elapsed().as_secs_f64();
     Ok(figures)
@@ -125,7 +126,7 @@ pub fn run(options: &Options) -> anyhow::Result<Figures> {
 struct Bench<'a> {
     options: &'a Options,
     node: Node,
-    /// CPU-seconds of the brokers and loads that have ended.
+    /// The CPU-seconds of brokers and load generators that have exited.
     cpu: f64,
 }
 
@@ -135,16 +136,18 @@ impl<'a> Bench<'a> {
         let mut node = Node::format(kind, home(&options.disk)?, &options.programs, Place::ALONE, &[])?;
         node.set_descriptors(options.descriptors);
         node.start(None)?;
+
         let mut bench = Self { options, node, cpu: 0.0 };
         bench.create("start", 1, 1)?;
         Ok(bench)
     }
 
-    /// Runs all that is measured on one node, from creating its partitions to the start after kill -9.
+    /// Runs all measurements on one node, from partition creation to the restart after kill -9.
     fn life(&mut self, figures: &mut Figures) -> anyhow::Result<()> {
         figures.create = self.create("many", self.options.topics, self.options.partitions)?;
         figures.produce = self.produce_to_all()?;
         (figures.resident, figures.descriptors) = self.size()?;
+
         if self.options.seconds > 0.0 {
             figures.few_beside_many = self.load("few", self.options.few)?;
             if self.options.topics == 1 {
@@ -152,12 +155,14 @@ impl<'a> Bench<'a> {
             }
         }
         (figures.resident_loaded, _) = self.size()?;
+
         let since = Instant::now();
         self.cpu += usage::cpu_seconds(self.node.pid()?)?;
         self.node.stop()?;
         figures.stop = since.elapsed().as_secs_f64();
         figures.clean_start = self.start_to_first_ack()?;
         (figures.clean_resident, _) = self.size()?;
+
         self.produce_to_all()?;
         self.cpu += usage::cpu_seconds(self.node.pid()?)?;
         self.node.kill();
@@ -172,8 +177,8 @@ impl<'a> Bench<'a> {
         Ok(cpu)
     }
 
-    /// Creates topics with so many partitions in all by one request, and measures the time until the answer.
-    /// Only connecting is tried more than once.
+    /// Times a single request that creates `topics` topics with `partitions` partitions in total. Only the
+    /// connection attempt is retried.
     fn create(&mut self, name: &str, topics: u32, partitions: u32) -> anyhow::Result<Step> {
         let topic = |index: u32| CreatableTopic {
             name: Str::from(format!("{name}-{index}")),
@@ -186,10 +191,12 @@ impl<'a> Bench<'a> {
             timeout_ms: i32::try_from(STEP_TIMEOUT.as_millis())?,
             ..CreateTopicsRequest::default()
         };
+
         let mut connection = self.connection()?;
         let step = self.begin()?;
         let response = connection.call(&request, 7)?;
         let took = step.end(self)?;
+
         for topic in response.topics {
             let why = topic.error_message.as_deref().unwrap_or_default();
             anyhow::ensure!(topic.error_code == 0, "{}: error code {} {why}", topic.name, topic.error_code);
@@ -204,6 +211,7 @@ impl<'a> Bench<'a> {
         let all: Vec<(u32, u32)> = (0..self.options.topics)
             .flat_map(|topic| (0..each.max(1)).map(move |partition| (topic, partition)))
             .collect();
+
         let step = self.begin()?;
         for some in all.chunks(AT_ONCE) {
             produce(&mut connection, some)?;
@@ -222,14 +230,14 @@ impl<'a> Bench<'a> {
         Ok(RunningStep { cpu: usage::cpu_seconds(self.node.pid()?)?, since: Instant::now() })
     }
 
-    /// The broker's resident memory, and how many descriptors it has open.
+    /// The broker's RSS and its number of open file descriptors.
     fn size(&mut self) -> anyhow::Result<(u64, usize)> {
         let pid = self.node.pid()?;
         let open = std::fs::read_dir(format!("/proc/{pid}/fd"))?.count();
         Ok((usage::resident(pid)?, open))
     }
 
-    /// Runs the load on a topic, which is made if it is not there.
+    /// Runs the load on a topic, creating the topic if necessary.
     fn load(&mut self, topic: &str, partitions: u32) -> anyhow::Result<Load> {
         let options = self.options;
         let mut arguments = vec![std::env::current_exe()?.display().to_string(), "pour".to_owned()];
@@ -243,6 +251,7 @@ impl<'a> Bench<'a> {
         ] {
             arguments.extend([name.to_owned(), value]);
         }
+
         let answer = std::env::temp_dir().join(format!("ottla-partitions-{}.json", std::process::id()));
         let step = self.begin()?;
         let child = prepared(&arguments, None)?.stdout(std::fs::File::create(&answer)?).spawn()?;
@@ -251,6 +260,7 @@ impl<'a> Bench<'a> {
         let text = std::fs::read(&answer)?;
         let _ = std::fs::remove_file(&answer);
         ended?;
+
         let outcome: Outcome = serde_json::from_slice(&text)?;
         anyhow::ensure!(outcome.failed == 0, "{} records failed", outcome.failed);
         self.cpu += outcome.cpu;
@@ -295,6 +305,7 @@ impl fmt::Display for Step {
 fn produce(connection: &mut Connection, to: &[(u32, u32)]) -> anyhow::Result<()> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
     let now = i64::try_from(now)?;
+
     let mut topics: Vec<TopicProduceData> = Vec::new();
     for (topic, partition) in to {
         let name = Str::from(format!("many-{topic}"));
@@ -311,6 +322,7 @@ fn produce(connection: &mut Connection, to: &[(u32, u32)]) -> anyhow::Result<()>
             None => topics.push(TopicProduceData { name, partition_data: vec![data], ..Default::default() }),
         }
     }
+
     let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: topics, ..Default::default() };
     let response = connection.call(&request, 9)?;
     for topic in response.responses {
@@ -330,6 +342,7 @@ impl fmt::Display for Figures {
         writeln!(f, "| write one 1 KiB record to each partition, s | {} |", self.produce)?;
         writeln!(f, "| ... RSS afterwards, MB | {:.0} |", mb(self.resident))?;
         writeln!(f, "| ... file descriptors afterwards | {} |", self.descriptors)?;
+
         for load in [&self.few, &self.few_beside_many, &self.many] {
             if load.partitions == 0 {
                 continue;
@@ -342,6 +355,7 @@ impl fmt::Display for Figures {
                 load.rate, load.partitions, load.p50, load.p99, load.cpu.0, load.cpu.1
             )?;
         }
+
         writeln!(f, "| RSS after the loads, MB | {:.0} |", mb(self.resident_loaded))?;
         writeln!(f, "| graceful shutdown, s | {:.2} |", self.stop)?;
         writeln!(

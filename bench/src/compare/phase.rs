@@ -1,4 +1,4 @@
-//! Runs one load on a cluster, in a process of its own, and measures what it costs.
+//! Runs one load generator process against a cluster, and measures the brokers' resource usage.
 
 use std::fs::File;
 use std::path::Path;
@@ -12,21 +12,21 @@ use super::node::prepared;
 use crate::load::Outcome;
 use crate::usage::{self, MemoryPeak};
 
-/// The results of a load, and what it cost.
+/// The outcome of a load and the resources used during it.
 #[derive(Debug, Clone)]
 pub(super) struct Phase {
     pub(super) outcome: Outcome,
     /// CPU-seconds of all brokers.
     pub(super) cpu: f64,
-    /// The brokers' memory at its most, all together, bytes.
+    /// The peak of the brokers' combined RSS, in bytes.
     pub(super) resident: u64,
-    /// CPUs that were busy with neither broker nor load.
+    /// The average number of cores used by processes other than the brokers and the generator.
     pub(super) others: f64,
 }
 
 impl Phase {
-    /// Runs this program with `arguments` and, unless they name others, the cluster's addresses, for `bound`
-    /// seconds at the most. The program's output goes to a file in the directory `files`.
+    /// Runs this binary with `arguments`, adding the cluster's addresses unless they include `--bootstrap`.
+    /// Its output is written to a temporary file in `output_dir`.
     pub(super) fn of(
         cluster: &mut Cluster,
         arguments: &[String],
@@ -38,11 +38,12 @@ impl Phase {
         if !arguments.iter().any(|it| it.starts_with("--bootstrap")) {
             arguments.extend(["--bootstrap".to_owned(), cluster.bootstrap()]);
         }
+
         let phase = Self::of_processes(&cluster.pids()?, &arguments, cpu, files, bound);
         cluster.pids().and(phase)
     }
 
-    /// Like [`Phase::of`], for any broker processes. `arguments` must include their address.
+    /// Like `run`, for arbitrary broker processes. `arguments` must include their address.
     pub(super) fn of_processes(
         pids: &[u32],
         arguments: &[String],
@@ -77,11 +78,11 @@ impl Phase {
     }
 }
 
-/// Waits for a process; kills it where it takes too long.
+/// Waits for a child process to exit, and kills it after `timeout`.
 ///
 /// # Errors
 ///
-/// It failed, or took too long.
+/// Fails if the process exits unsuccessfully or times out.
 pub fn ended(mut child: Child, bound: Duration) -> anyhow::Result<()> {
     let end = Instant::now() + bound;
     loop {

@@ -12,7 +12,7 @@ use crate::load::MB;
 use crate::plot::{self, Line, Panel};
 use crate::series::Row;
 
-/// What a value measures.
+/// A measured quantity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "`title` has the words")]
@@ -57,20 +57,19 @@ pub enum Measure {
         rate: u32,
         partitions: u32,
     },
-    /// CPUs that other processes used meanwhile: the more they used, the less the other values can be
-    /// trusted.
+    /// Cores used by other processes. The higher it is, the less reliable the other values are.
     Others,
 }
 
-/// What generates the load when the peak is measured.
+/// The load generator for a peak throughput measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Generator {
-    /// librdkafka, values of 1 KiB. On its one core it may reach its limit before the broker does.
+    /// librdkafka with 1 KiB values. It may saturate its core before the broker does.
     Records,
-    /// librdkafka, values of 8 KiB.
+    /// librdkafka with 8 KiB values.
     LargeRecords,
-    /// Batches of 128 KiB, values of 1 KiB, made beforehand.
+    /// Prebuilt 128 KiB batches with 1 KiB values.
     Batches,
 }
 
@@ -84,14 +83,13 @@ impl Generator {
     }
 }
 
-/// What a value should be.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Aim {
-    /// Ottla's is at most so many times Apache Kafka's.
+    /// An upper bound on the ratio of Ottla's value to Apache Kafka's.
     Most(f64),
-    /// Ottla's is at least so many times Apache Kafka's.
+    /// A lower bound on that ratio.
     Least(f64),
-    /// Ottla's is at most so much.
+    /// An upper bound on Ottla's absolute value.
     Bound(f64),
     None,
 }
@@ -102,6 +100,7 @@ impl Measure {
             let s = if partitions == 1 { "" } else { "s" };
             format!("{what}, {rate} MB/s, {partitions} partition{s}")
         };
+
         match self {
             Self::Start => "start to first acknowledged record, ms".to_owned(),
             Self::Peak(by) => format!("peak on tmpfs, brokers on one core, MB/s: {}", by.title()),
@@ -125,7 +124,7 @@ impl Measure {
             Self::ProduceCpu { rate: 20, .. } if nodes > 1 => Aim::Most(0.6),
             Self::ProduceP99 { rate: 20, .. } if nodes > 1 => Aim::Most(0.6),
             Self::ProduceMemory { .. } | Self::ConsumeMemory { .. } if nodes > 1 => Aim::Bound(400.0),
-            // The nodes of a cluster share this machine's CPUs and memory, so the other values have no aim.
+            // The nodes share this host's CPUs and memory, so the other values have no target.
             _ if nodes > 1 => Aim::None,
             Self::Start => Aim::Bound(60.0),
             Self::Peak(_) => Aim::Least(1.5),
@@ -142,11 +141,11 @@ impl Measure {
 /// One side of the comparison: one of the two brokers, measured once.
 #[derive(Debug, Clone, Serialize)]
 pub struct Side {
-    /// Which broker.
+    /// The broker that was measured.
     pub kind: Kind,
-    /// Every value, in the order in which it was taken; some more than once.
+    /// All values in measurement order. A measure can occur more than once.
     pub values: Vec<(Measure, f64)>,
-    /// What happened in each second of the last load at a rate.
+    /// Per-second statistics of the last fixed-rate load.
     pub rows: Vec<Row>,
 }
 
@@ -195,17 +194,17 @@ pub(super) fn name(kind: Kind) -> &'static str {
     }
 }
 
-/// All that was measured.
+/// The results of all runs.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Results {
-    /// Nodes of each cluster.
+    /// The cluster size.
     pub nodes: u16,
-    /// In the order in which they ran.
+    /// The runs, in chronological order.
     pub sides: Vec<Side>,
 }
 
 impl Results {
-    /// Medians, ratios and spreads.
+    /// Renders medians, ranges and ratios as a Markdown table.
     #[must_use]
     pub fn table(&self) -> String {
         let mut table =
@@ -215,6 +214,7 @@ impl Results {
             let theirs = self.values(Kind::Apache, measure);
             let ours = self.values(Kind::Ottla, measure);
             let (Some(their), Some(our)) = (median(&theirs), median(&ours)) else { continue };
+
             let ratio = our / their;
             let (aim, met) = match measure.aim(self.nodes) {
                 Aim::Most(most) => (format!("≤ {most} ×"), Some(ratio <= most)),
@@ -223,6 +223,7 @@ impl Results {
                 Aim::None => (String::new(), None),
             };
             let met = met.map_or("", |met| if met { "met" } else { "**not met**" });
+
             let _ = writeln!(
                 table,
                 "| {} | {} | {} | {} | {aim} | {met} |",
@@ -232,10 +233,11 @@ impl Results {
                 ratio_of(ratio)
             );
         }
+
         table
     }
 
-    /// Values run by run, and the last runs by second.
+    /// Plots the values of each run, and the per-second latency of the last runs.
     #[must_use]
     pub fn svg(&self) -> String {
         let mut panels = Vec::new();
@@ -249,6 +251,7 @@ impl Results {
             let lines = vec![line(Kind::Apache), line(Kind::Ottla)];
             panels.push(Panel { title: measure.title(), x: "run".to_owned(), lines, ..Panel::default() });
         }
+
         panels.push(self.by_second());
         plot::page("Apache Kafka and Ottla in alternating runs", &panels)
     }
@@ -263,6 +266,7 @@ impl Results {
             };
             lines.extend([line("p50", |row| row.p50_ms), line("p99", |row| row.p99_ms)]);
         }
+
         let title = "latency per second in the last fixed-rate load of the last pair, ms".to_owned();
         Panel { title, x: "seconds".to_owned(), logarithmic: true, lines, ..Panel::default() }
     }
@@ -271,7 +275,7 @@ impl Results {
     ///
     /// # Errors
     ///
-    /// Where the directory cannot be written to.
+    /// Fails if a file cannot be written.
     pub fn write(&self, directory: &Path) -> anyhow::Result<()> {
         let files = [
             ("results.json", serde_json::to_string_pretty(self)?),
@@ -284,7 +288,7 @@ impl Results {
         Ok(())
     }
 
-    /// Measures in the order in which they were taken first.
+    /// The distinct measures, in order of first occurrence.
     fn measures(&self) -> Vec<Measure> {
         let mut measures = Vec::new();
         for (measure, _) in self.sides.iter().flat_map(|side| &side.values) {
@@ -313,14 +317,14 @@ pub(super) fn median(values: &[f64]) -> Option<f64> {
     Some((low + high) / 2.0)
 }
 
-/// The median, and in brackets from least to most.
+/// Formats as `median (min–max)`.
 pub(super) fn spread(median: f64, values: &[f64]) -> String {
     let least = values.iter().copied().fold(f64::INFINITY, f64::min);
     let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     format!("{} ({}–{})", short(median), short(least), short(most))
 }
 
-/// Small ratios get one more decimal, to have two digits that are not 0.
+/// Small ratios get an extra decimal place to keep two significant digits.
 pub(super) fn ratio_of(ratio: f64) -> String {
     if ratio < 0.095 { format!("{ratio:.3}") } else { format!("{ratio:.2}") }
 }

@@ -38,11 +38,13 @@ pub(super) fn run(contender: Contender<'_>, load: Load, options: &Options) -> an
     let needed = 2 * u64::from(options.megabytes);
     let tmpfs = options.tmpfs.display();
     ensure!(free >= needed, "{tmpfs} has room for {free} MB and needs {needed}; lower --megabytes");
+
     let phase = match contender {
         Contender::Ottla => measurement.ottla(),
         Contender::Floor => measurement.floor(),
         Contender::Running(running) => measurement.running(running),
     }?;
+
     let seconds = phase.outcome.bytes as f64 / MB / phase.outcome.rate;
     Ok(Sample {
         mb_per_second: phase.outcome.rate,
@@ -70,10 +72,12 @@ impl Measurement<'_> {
             target.settings.clear();
         }
         properties.extend(options.broker_config.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+
         // Another broker on this port would be measured in Ottla's place.
         std::net::TcpListener::bind(&target.bootstrap).with_context(|| format!("--port {}", options.port))?;
         let home = self.scratch.path().join("node");
         let mut node = Node::format(Kind::Ottla, home.clone(), &programs, Place::ALONE, &properties)?;
+
         let output = std::fs::read_to_string(home.join("format.log"))?;
         for warning in output.lines().filter_map(|line| line.strip_prefix("ottla-broker: ")) {
             ensure!(
@@ -81,6 +85,7 @@ impl Measurement<'_> {
                 "--broker-config: {warning}"
             );
         }
+
         node.start(Some(BROKER_CPU))?;
         let deadline = Instant::now() + READY;
         while let Err(error) = check_single_broker(&target) {
@@ -88,6 +93,7 @@ impl Measurement<'_> {
             ensure!(Instant::now() < deadline, "the broker is not ready after {READY:?}: {error:#}");
             std::thread::sleep(Duration::from_millis(20));
         }
+
         let phase = self.broker(&target, &[node.pid()?]);
         // The node's exit is reported first, because it explains the client's failure.
         node.pid().and(phase)
@@ -102,9 +108,11 @@ impl Measurement<'_> {
             format!("--segment-bytes={SEGMENT_BYTES}"),
         ];
         arguments.extend(self.retention().map(|bytes| format!("--retention-bytes={bytes}")));
+
         let mut process = FloorProcess::start(port, &identity, &arguments, Some(BROKER_CPU))?;
         let target = identity.target(format!("127.0.0.1:{port}"));
         let pids = [process.pid()?];
+
         self.flood(&target, &pids, "load", WARM_UP_DIVISOR).context("warm-up")?;
         self.flood(&target, &pids, "load", 1)
     }
@@ -117,6 +125,7 @@ impl Measurement<'_> {
             "processes {:?} were idle during the load; pass the broker's own process IDs",
             running.pids
         );
+
         // Deletion in the background would take CPU time from the next contender.
         let deadline = Instant::now() + DELETION_TIMEOUT;
         while free.saturating_sub(self.free_bytes()?) > phase.outcome.bytes / 50 {
@@ -126,6 +135,7 @@ impl Measurement<'_> {
             }
             std::thread::sleep(Duration::from_millis(50));
         }
+
         Ok(phase)
     }
 
@@ -136,8 +146,10 @@ impl Measurement<'_> {
             ("file.delete.delay.ms", "1000"),
         ];
         let topic = Topic::create(target, self.load.partitions.into(), &configs)?;
+
         let warm_up = self.flood(target, pids, &topic.name, WARM_UP_DIVISOR).context("warm-up")?;
         let phase = self.flood(target, pids, &topic.name, 1)?;
+
         // A broker that drops batches as duplicates would look fast.
         let acknowledged = warm_up.outcome.records + phase.outcome.records;
         let stored = topic.records()?;
@@ -158,6 +170,7 @@ impl Measurement<'_> {
             format!("--megabytes={}", self.options.megabytes / divisor),
         ]);
         arguments.extend(target.settings.iter().map(|(key, value)| format!("--client={key}={value}")));
+
         Phase::of_processes(pids, &arguments, Some(GENERATOR_CPU), self.scratch.path(), seconds + 30.0)
     }
 

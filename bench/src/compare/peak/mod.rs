@@ -84,11 +84,13 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     contenders.extend(options.running.iter().map(Contender::Running));
     let names: Vec<_> = contenders.iter().map(|it| it.name().to_owned()).collect();
     ensure!(BTreeSet::from_iter(&names).len() == names.len(), "names must differ: {}", names.join(", "));
+
     let mut report = Report::new(names);
     for running in &options.running {
         running.check(options).with_context(|| format!("--running {}", running.name))?;
         running.affinity_warnings().for_each(|warning| report.warn(warning));
     }
+
     std::fs::create_dir_all(&options.output)?;
     let loads = |&size| options.partitions.iter().map(move |&partitions| Load { size, partitions });
     for pair in 1..=options.pairs {
@@ -101,6 +103,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
             }
         }
     }
+
     print!("{}", report.markdown());
     Ok(())
 }

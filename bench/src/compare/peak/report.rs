@@ -86,6 +86,7 @@ impl Report {
         header.extend(self.contenders.iter().cloned());
         header.extend(self.contenders.iter().skip(1).map(|name| format!("Ottla / {name}")));
         let mut text = format!("| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
+
         let mut warnings = self.warnings.clone();
         for load in self.results.iter().map(|it| it.load).collect::<BTreeSet<_>>() {
             for (title, metric) in METRICS {
@@ -101,6 +102,7 @@ impl Report {
                 }
             }
         }
+
         text.push('\n');
         text.extend(warnings.iter().map(|warning| format!("- **Warning:** {warning}\n")));
         text
@@ -145,10 +147,12 @@ mod tests {
             let sample = Sample { mb_per_second, client_cores, ..Sample::default() };
             report.add(Load { size: 100, partitions: 1 }, name, sample);
         }
+
         let text = report.markdown();
         assert!(text.contains("| MB/s | 200 (100–300) | 400 (400–400) | 0.50 |"), "{text}");
         assert!(text.contains("floor, 100 B, 1 partition: the client saturated"), "{text}");
         assert!(!text.contains("Ottla, 100 B") && !text.contains("NaN"), "{text}");
+
         report.add(
             Load { size: 9, partitions: 1 },
             "Ottla",

@@ -27,9 +27,11 @@ impl Running {
         for &pid in &self.pids {
             ensure!(usage::resident(pid).is_ok(), "process {pid} is not running on this machine");
         }
+
         let target = self.target(options);
         let has_tls = target.tls().context("--client")?.is_some();
         ensure!(has_tls == options.tls, "--tls needs --client ssl.ca.location=FILE");
+
         let protocol = if has_tls { "TLS" } else { "plaintext" };
         topic::check_single_broker(&target)
             .with_context(|| format!("{} is not the {protocol} listener of a single broker", self.address))

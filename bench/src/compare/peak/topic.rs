@@ -48,10 +48,12 @@ impl<'a> Topic<'a> {
             ..Default::default()
         }];
         let request = CreateTopicsRequest { topics, timeout_ms: TIMEOUT_MS.into(), ..Default::default() };
+
         for result in Connection::to(target, TIMEOUT)?.call(&request, 5)?.topics {
             let message = result.error_message.unwrap_or_default();
             check(result.error_code).with_context(|| format!("cannot create {name}: {message}"))?;
         }
+
         let topic = Self { name, target, partitions };
         let deadline = Instant::now() + TIMEOUT;
         while let Err(error) = topic.records() {
@@ -69,6 +71,7 @@ impl<'a> Topic<'a> {
         let topics =
             vec![ListOffsetsTopic { name: self.name.as_str().into(), partitions, ..Default::default() }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+
         let response = Connection::to(self.target, TIMEOUT)?.call(&request, 5)?;
         response.topics.iter().flat_map(|it| &it.partitions).try_fold(0_u64, |sum, partition| {
             check(partition.error_code)?;

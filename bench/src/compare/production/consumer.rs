@@ -62,6 +62,7 @@ impl Librdkafka {
         config.set("group.id", "sessionless").set("auto.offset.reset", "earliest");
         let client: BaseConsumer<_> = config.create_with_context(Complaints::of("consumer".to_owned()))?;
         client.subscribe(&[TOPIC])?;
+
         let progress = Arc::new(Progress::default());
         let shared = Arc::clone(&progress);
         let thread = std::thread::spawn(move || {
@@ -97,11 +98,13 @@ fn start_tool(deployment: &Deployment, records: u64) -> anyhow::Result<Tool> {
     let progress = "--show-detailed-stats --reporting-interval=1";
     let arguments = format!("--num-records={records} --timeout={} {progress}", TIMEOUT.as_millis());
     let mut consumer = deployment.tool("kafka-consumer-perf-test", &arguments)?;
+
     let deadline = Instant::now() + TIMEOUT;
     while consumed(&consumer.output()?) == 0 {
         let is_running = !consumer.has_finished().context("consumer")?;
         ensure!(is_running && Instant::now() < deadline, "the group read nothing: {}", consumer.output()?);
         std::thread::sleep(Duration::from_millis(50));
     }
+
     Ok(consumer)
 }

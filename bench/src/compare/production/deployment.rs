@@ -63,6 +63,7 @@ impl Deployment {
         let identity = Identity::create(&directory)?;
         let lines = identity.stores().map(|(key, value)| format!("{key}={value}\n")).concat();
         std::fs::write(directory.file("client.properties"), format!("security.protocol=SSL\n{lines}"))?;
+
         match server {
             Server::Broker { kind, programs, formatted } => {
                 let properties = [&SETTINGS[..], &identity.broker_properties()].concat();
@@ -70,6 +71,7 @@ impl Deployment {
                 let mut cluster = Cluster::configure(*kind, &home, programs, NODES, &properties)?;
                 format_once(&mut cluster, formatted)?;
                 cluster.start(None)?;
+
                 let target = identity.target(cluster.bootstrap());
                 let mut deployment = Self { nodes: Nodes::Brokers(cluster), target, directory };
                 deployment.create_topic(partitions)?;
@@ -113,6 +115,7 @@ impl Deployment {
     /// Creates the topic and waits until all ISRs are full.
     fn create_topic(&mut self, partitions: u32) -> anyhow::Result<()> {
         self.wait_for_isrs(0)?;
+
         let mut count = 0;
         while count < partitions {
             let action = if count == 0 { "--create --replication-factor=3" } else { "--alter" };
@@ -138,12 +141,14 @@ impl Deployment {
 
     pub fn check_isrs(&mut self, partitions: u32) -> anyhow::Result<()> {
         let Nodes::Brokers(cluster) = &mut self.nodes else { return Ok(()) };
+
         let tls = self.target.tls()?;
         let nodes = usize::from(NODES);
         for node in cluster.nodes() {
             let mut connection = Connection::open(node.address(), "bench")?.encrypted(tls.as_ref())?;
             let metadata = connection.call(&MetadataRequest { topics: None, ..Default::default() }, 9)?;
             ensure!(metadata.brokers.len() == nodes, "{} brokers are available", metadata.brokers.len());
+
             let all = metadata.topics.iter().filter(|it| !it.is_internal).flat_map(|it| &it.partitions);
             let full = all.filter(|it| it.error_code == 0 && it.isr_nodes.len() == nodes).count();
             ensure!(full == partitions as usize, "{full} of {partitions} ISRs are full");
@@ -161,6 +166,7 @@ fn format_once(cluster: &mut Cluster, formatted: &Scratch) -> anyhow::Result<()>
             node.format_storage()?;
             std::fs::rename(&data, &saved)?;
         }
+
         let status = Command::new("cp").arg("-R").args([&saved, &data]).status().context("cp")?;
         ensure!(status.success(), "cannot copy {}: {status}", saved.display());
     }

@@ -30,6 +30,7 @@ pub(super) fn run(deployment: &mut Deployment, load: Load, options: &Options) ->
             loaded(deployment, load, Some(records(mb)), seconds.map(|it| it * records(mb)))
         }
     }?;
+
     if let Err(error) = deployment.check_isrs(load.partitions) {
         sample.warnings.push(format!("after the measurement: {error:#}"));
     }
@@ -58,6 +59,7 @@ fn loaded(
     let total = u64::from(load.partitions) + warm_up + measured;
     let mut consumer = Consumer::start(deployment, load, total)?;
     produce(deployment, warm_up, rate, "").context("warm-up")?;
+
     let ((produced, lag), cpu, rss) = with_usage(deployment, |deployment| {
         // The first second includes the TLS handshakes, which would determine the p99 of a short run.
         let produced =
@@ -66,6 +68,7 @@ fn loaded(
         consumer.finish(total)?;
         Ok((produced, end.elapsed()))
     })?;
+
     let reached = produced.records_per_second * RECORD_BYTES as f64 / MB;
     let mut warnings = Vec::new();
     if rate.is_some_and(|rate| produced.records_per_second < rate as f64 * MIN_RATE) {
@@ -74,6 +77,7 @@ fn loaded(
     if lag > MAX_LAG {
         warnings.push(format!("the consumer finished {lag:.1?} after the producer"));
     }
+
     let values = [
         (Metric::CpuSecondsPerGib, cpu * GIB / (measured * RECORD_BYTES) as f64),
         (Metric::MbPerSecond, reached),

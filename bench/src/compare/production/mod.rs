@@ -84,6 +84,7 @@ pub struct Options {
 /// A measurement failed, the CPU guard is exceeded, or a path is not usable.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     std::fs::create_dir_all(&options.output)?;
+
     let mut report = Report::default();
     if options.merge.is_empty() {
         measure_all(options, &mut report)?;
@@ -92,6 +93,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         let name = || file.display().to_string();
         report.merge(&std::fs::read_to_string(file).with_context(name)?).with_context(name)?;
     }
+
     report.write(&options.output)?;
     print!("{}", report.markdown());
     report.check()
@@ -101,14 +103,17 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let programs = Programs { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
     let client = resolve(&programs.ottla()?)?;
     let contenders = contenders(options, Programs { ottla: Some(client.clone()), ..programs })?;
+
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+
     for pair in 1..=options.pairs {
         for &load in &options.loads {
             for (contender, server) in &contenders {
                 if *contender == Contender::Floor && (load.rate == Rate::Idle || load.sessionless) {
                     continue;
                 }
+
                 eprintln!("pair {pair} of {}: {load}, {}", options.pairs, contender.name());
                 let start = Instant::now();
                 let sample = Deployment::start(server, load.partitions, &client, &options.disk)
@@ -119,6 +124,7 @@ fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
             report.write(&options.output)?;
         }
     }
+
     Ok(())
 }
 
@@ -127,6 +133,7 @@ fn contenders(options: &Options, current: Programs) -> anyhow::Result<Vec<(Conte
         let formatted = Scratch::create(&options.disk, &format!("{contender:?}"))?;
         anyhow::Ok((contender, Server::Broker { kind, programs, formatted }))
     };
+
     let mut all = vec![broker(Contender::Ottla, Kind::Ottla, current.clone())?];
     if let Some(peers) = &options.peers {
         let programs = Programs { peers: resolve(peers)?, ..current.clone() };

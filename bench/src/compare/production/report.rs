@@ -106,6 +106,7 @@ impl Report {
             eprintln!("  {text}");
             format!("{}, {load}, pair {pair}: {text}", contender.name())
         };
+
         match sample {
             Ok(sample) => {
                 for (metric, value) in sample.values {
@@ -159,12 +160,14 @@ impl Report {
         header.extend(contenders.iter().map(|it| it.name().to_owned()));
         header.extend(others().map(|it| format!("Ottla / {}", it.name())));
         let mut text = format!("| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
+
         for ((load, metric), row) in &self.rows {
             let values = contenders.iter().map(|it| metric.cell(row.get(it)?));
             let ratios = others().map(|it| ratio(row, *it).map(ratio_of));
             let cells: Vec<_> = values.chain(ratios).map(Option::unwrap_or_default).collect();
             let _ = writeln!(text, "| {load} | {} | {} |", metric.title(), cells.join(" | "));
         }
+
         text.push('\n');
         for contender in contenders {
             for (partitions, ratio) in self.scaling(contender) {
@@ -177,6 +180,7 @@ impl Report {
                 text.push('\n');
             }
         }
+
         for (label, notes) in [("Warning", &self.warnings), ("Failed", &self.failures)] {
             text.extend(notes.iter().map(|note| format!("- **{label}:** {}\n", note.replace('\n', " "))));
         }
@@ -194,6 +198,7 @@ impl Report {
                 }));
             }
         }
+
         let scaling: BTreeMap<_, _> =
             self.contenders().into_iter().map(|it| (it, self.scaling(it))).collect();
         json!({

@@ -110,6 +110,7 @@ mod tests {
                     40.00 ms max latency, 4 ms 50th, 8 ms 95th, 12 ms 99th, 30 ms 99.9th.";
         let total = format!("{window}\n100 {rest}\n");
         let expected = Produced { records: 100, records_per_second: 976.5, p99_ms: 12.0 };
+
         assert_eq!(Produced::parse(&total, 100).unwrap(), expected);
         assert_eq!(Produced::parse(&format!("{total}80 steady state {rest}"), 100).unwrap().records, 80);
         assert!(Produced::parse(&total, 101).is_err());

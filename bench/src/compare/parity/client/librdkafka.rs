@@ -104,6 +104,7 @@ fn produce(producers: &mut [NumberedProducer], interval_ns: u64, count: u64) {
             });
         }
     });
+
     emit(&ClientEvent::Done);
 }
 

@@ -77,8 +77,8 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
         for delay in &options.delays {
             let run = on_disk(options, *partitions, *delay)?;
             let sync = run.syncs.as_ref().context("no syncs were traced")?;
-            let aim = cached.phase.outcome.latency.p99_ms + SYNCS_IN_A_ROW * sync.p99;
-            let _ = writeln!(table, "{}", Row { partitions: *partitions, run: &run, aim: Some(aim) });
+            let p99_target = cached.phase.outcome.latency.p99_ms + SYNCS_IN_A_ROW * sync.p99;
+            let _ = writeln!(table, "{}", Row { partitions: *partitions, run: &run, aim: Some(p99_target) });
         }
     }
 
@@ -132,22 +132,22 @@ impl fmt::Display for Row<'_> {
         let outcome = &self.run.phase.outcome;
         let p50 = outcome.latency.p50_ms;
         let p99 = outcome.latency.p99_ms;
-        let aim = self.aim.map_or(String::new(), |aim| {
-            format!("≤ {aim:.1}: {}", if p99 <= aim { "met" } else { "**not met**" })
+        let aim = self.aim.map_or(String::new(), |target| {
+            format!("≤ {target:.1}: {}", if p99 <= target { "met" } else { "**not met**" })
         });
         let (sync, syncs) = self.run.syncs.map_or((" | ".to_owned(), String::new()), |syncs| {
             (format!("{:.2} | {:.1}", syncs.p50, syncs.p99), format!("{:.1}", syncs.per_mib))
         });
         let cpu = phase.cpu_per_gib();
         let resident = phase.resident as f64 / crate::load::MB;
-        let promise = self.run.promise;
+        let durability = self.run.promise;
         let partitions = self.partitions;
         let rate = outcome.rate;
         let others = phase.others;
 
         write!(
             f,
-            "| {promise} | {partitions} | {rate:.1} | {p50:.2} | {p99:.1} | {aim} | {sync} | {cpu:.1} | {syncs} | {resident:.0} | {others:.2} |"
+            "| {durability} | {partitions} | {rate:.1} | {p50:.2} | {p99:.1} | {aim} | {sync} | {cpu:.1} | {syncs} | {resident:.0} | {others:.2} |"
         )
     }
 }
@@ -155,13 +155,13 @@ impl fmt::Display for Row<'_> {
 /// Runs the load and times its syncs. With a delay, one run does both, because strace injects the delay.
 /// Otherwise, a separate run times the syncs.
 fn on_disk(options: &Options, partitions: u32, delay: u32) -> anyhow::Result<Run> {
-    let promise = Promise::Disk { delay };
+    let durability = Promise::Disk { delay };
     if delay > 0 {
-        return measured(options, partitions, promise, options.seconds, true);
+        return measured(options, partitions, durability, options.seconds, true);
     }
 
-    let run = measured(options, partitions, promise, options.seconds, false)?;
-    let traced = measured(options, partitions, promise, TRACING.min(options.seconds), true)?;
+    let run = measured(options, partitions, durability, options.seconds, false)?;
+    let traced = measured(options, partitions, durability, TRACING.min(options.seconds), true)?;
     Ok(Run { syncs: traced.syncs, ..run })
 }
 
@@ -169,11 +169,11 @@ fn on_disk(options: &Options, partitions: u32, delay: u32) -> anyhow::Result<Run
 fn measured(
     options: &Options,
     partitions: u32,
-    promise: Promise,
+    durability: Promise,
     seconds: f64,
     is_traced: bool,
 ) -> anyhow::Result<Run> {
-    eprintln!("{partitions} partitions, {promise}");
+    eprintln!("{partitions} partitions, {durability}");
     // Keep earlier loads' dirty pages and pending file deletions from slowing this one.
     rustix::fs::sync();
     std::thread::sleep(SETTLE);
@@ -181,7 +181,7 @@ fn measured(
     let home = home(&options.disk)?;
     let kind = if options.apache { Kind::Apache } else { Kind::Ottla };
     let mut cluster = Cluster::format(kind, &home, &options.programs, options.nodes, &[])?;
-    let delay = match promise {
+    let delay = match durability {
         Promise::Disk { delay } if is_traced => Some(delay),
         _ => None,
     };
@@ -202,7 +202,7 @@ fn measured(
         ("--ramp", RAMP.to_string()),
         ("--linger", LINGER.to_string()),
         ("--priority", priority(partitions).to_owned()),
-        ("--topic-config", format!("flush.messages={}", flush_messages(promise))),
+        ("--topic-config", format!("flush.messages={}", flush_messages(durability))),
     ] {
         arguments.extend([name.to_owned(), value]);
     }
@@ -214,7 +214,7 @@ fn measured(
 
     let mib = phase.outcome.bytes.max(1) as f64 / f64::from(1 << 20);
     let syncs = delay.map(|delay| syncs(&traces, delay, mib)).transpose()?;
-    Ok(Run { promise, phase, syncs })
+    Ok(Run { promise: durability, phase, syncs })
 }
 
 /// A scheduling priority that keeps the load generator from starving the brokers. An idempotent librdkafka
@@ -224,8 +224,8 @@ fn priority(partitions: u32) -> &'static str {
     if partitions > 1 { "idle" } else { "low" }
 }
 
-fn flush_messages(promise: Promise) -> i64 {
-    match promise {
+fn flush_messages(durability: Promise) -> i64 {
+    match durability {
         Promise::PageCache => i64::MAX,
         Promise::Disk { .. } => 1,
     }
@@ -260,8 +260,9 @@ fn syncs(traces: &[PathBuf], delay: u32, mib: f64) -> anyhow::Result<Syncs> {
     }
 
     times.sort_by(f64::total_cmp);
-    let at = |share: usize| times.get(times.len() * share / 100).copied().context("no sync was traced");
-    Ok(Syncs { per_mib: times.len() as f64 / mib, p50: at(50)?, p99: at(99)? })
+    let percentile =
+        |percent: usize| times.get(times.len() * percent / 100).copied().context("no sync was traced");
+    Ok(Syncs { per_mib: times.len() as f64 / mib, p50: percentile(50)?, p99: percentile(99)? })
 }
 
 /// Parses a sync's duration in milliseconds. Returns `None` unless the line reports a completed sync.
@@ -276,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sync_is_timed_where_it_ends() {
+    fn parses_the_duration_of_completed_syncs() {
         let times = [
             ("14956 fdatasync(45) = 0 (DELAYED) <0.001500>", Some(1.5)),
             ("14956 syncfs(12 <unfinished ...>", None),

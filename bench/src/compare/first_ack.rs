@@ -23,12 +23,12 @@ const LONGEST_ANSWER: usize = 1 << 16;
 /// # Errors
 ///
 /// Returns the last error once `deadline` has passed.
-pub fn wait(address: SocketAddr, topic: &str, end: Instant) -> anyhow::Result<()> {
+pub fn wait(address: SocketAddr, topic: &str, deadline: Instant) -> anyhow::Result<()> {
     let request = request(topic)?;
     loop {
         match attempt(address, &request) {
             Ok(()) => return Ok(()),
-            Err(error) if Instant::now() > end => return Err(error.context("no acknowledged record")),
+            Err(error) if Instant::now() > deadline => return Err(error.context("no acknowledged record")),
             Err(_) => std::thread::sleep(PAUSE),
         }
     }
@@ -52,10 +52,10 @@ fn exchange(connection: &mut TcpStream, request: &[u8]) -> anyhow::Result<i16> {
     connection.read_exact(&mut length)?;
     let length = usize::try_from(i32::from_be_bytes(length))?;
     anyhow::ensure!(length <= LONGEST_ANSWER, "an answer of {length} bytes");
-    let mut answer = vec![0; length];
-    connection.read_exact(&mut answer)?;
+    let mut frame = vec![0; length];
+    connection.read_exact(&mut frame)?;
 
-    let mut decoder = Decoder::new(Bytes::from(answer));
+    let mut decoder = Decoder::new(Bytes::from(frame));
     ResponseHeader::decode(&mut decoder, 1)?;
     let response = ProduceResponse::decode(&mut decoder, VERSION)?;
     let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());

@@ -14,11 +14,11 @@ use crate::connection::Connection;
 pub(super) struct FloorProcess(Child);
 
 impl FloorProcess {
-    /// Starts `ottla-bench floor` with `more` arguments, and waits until it responds.
+    /// Starts `ottla-bench floor` with `extra_arguments` arguments, and waits until it responds.
     pub fn start(
         port: u16,
         identity: &Identity,
-        more: &[String],
+        extra_arguments: &[String],
         cpu: Option<usize>,
     ) -> anyhow::Result<Self> {
         let command = [
@@ -27,7 +27,7 @@ impl FloorProcess {
             format!("--port={port}"),
             format!("--keystore={}", identity.keystore),
         ];
-        let mut process = Self(prepared(&command, cpu)?.args(more).spawn()?);
+        let mut process = Self(prepared(&command, cpu)?.args(extra_arguments).spawn()?);
 
         let target = identity.target(format!("127.0.0.1:{port}"));
         let deadline = Instant::now() + READY;

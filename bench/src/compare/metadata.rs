@@ -83,9 +83,9 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
             let middle = median(&values).unwrap_or_default();
             (middle, spread(middle, &values))
         };
-        let (micros, cpu) = column(|it| it.cpu_micros);
-        let rss = column(|it| it.rss_mb).1;
-        let longest = column(|it| it.longest_ms).1;
+        let (micros, cpu) = column(|sample| sample.cpu_micros);
+        let rss = column(|sample| sample.rss_mb).1;
+        let longest = column(|sample| sample.longest_ms).1;
         let ratio = ratio_of(micros / *first.get_or_insert(micros));
         table.push_str(&format!("| {topics} | {cpu} | {ratio} | {rss} | {longest} |\n"));
     }
@@ -115,8 +115,8 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
     let cpu = usage::cpu_seconds(pid)?;
     let began = Instant::now();
     let mut changes = 0_u32;
-    let in_turn = (0..).flat_map(|epoch| ids.iter().map(move |id| (*id, epoch)));
-    for (id, epoch) in in_turn.take_while(|_| began.elapsed().as_secs() < options.seconds.into()) {
+    let round_robin = (0..).flat_map(|epoch| ids.iter().map(move |id| (*id, epoch)));
+    for (id, epoch) in round_robin.take_while(|_| began.elapsed().as_secs() < options.seconds.into()) {
         brokers.toggle_isr(id, epoch)?;
         changes += 1;
     }
@@ -154,10 +154,10 @@ impl SimulatedBrokers {
         let versions =
             ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() };
         let supported = connection.call(&versions, 4)?.supported_features;
-        let features = supported.iter().map(|it| Feature {
-            name: it.name.clone(),
-            min_supported_version: it.min_version,
-            max_supported_version: it.max_version,
+        let features = supported.iter().map(|feature| Feature {
+            name: feature.name.clone(),
+            min_supported_version: feature.min_version,
+            max_supported_version: feature.max_version,
             ..Default::default()
         });
 
@@ -222,9 +222,9 @@ impl SimulatedBrokers {
             CreateTopicsRequest { topics: numbers.iter().map(topic).collect(), ..Default::default() };
 
         let created = self.connection.call(&request, 7)?.topics;
-        let failed = created.iter().find(|it| it.error_code != 0);
+        let failed = created.iter().find(|result| result.error_code != 0);
         ensure!(failed.is_none() && !created.is_empty(), "the controller rejected a topic: {failed:?}");
-        Ok(created.iter().map(|it| it.topic_id).collect())
+        Ok(created.iter().map(|result| result.topic_id).collect())
     }
 
     /// Shrinks the ISR of the topic's first partition at an even epoch, and expands it at an odd one.
@@ -239,8 +239,9 @@ impl SimulatedBrokers {
         let request = AlterPartitionRequest { broker_id, broker_epoch, topics, ..Default::default() };
 
         let response = self.connection.call(&request, 2)?;
-        let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
-        let changed = partitions.find(|it| it.error_code == 0 && it.partition_epoch > partition_epoch);
+        let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let changed = partitions
+            .find(|partition| partition.error_code == 0 && partition.partition_epoch > partition_epoch);
         changed.map(drop).with_context(|| format!("the controller rejected an ISR change: {response:?}"))
     }
 }

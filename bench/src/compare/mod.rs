@@ -152,9 +152,9 @@ fn start_to_first_ack(options: &Options, side: &mut Side) -> anyhow::Result<()> 
 /// Runs loads at fixed rates. Each is written and then read from the page cache.
 fn rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
     let mut bench = Bench::new(options, side.kind, &options.disk, &[], None)?;
-    let most = options.rates.iter().max().copied().unwrap_or(20);
-    bench.pour("warm-up", 16, f64::from(most), options.warm_up / 2.0, &[])?;
-    bench.drain("warm-up", f64::from(most), options.warm_up)?;
+    let max_rate = options.rates.iter().max().copied().unwrap_or(20);
+    bench.pour("warm-up", 16, f64::from(max_rate), options.warm_up / 2.0, &[])?;
+    bench.drain("warm-up", f64::from(max_rate), options.warm_up)?;
     bench.delete("warm-up")?;
 
     for partitions in &options.partitions {
@@ -175,15 +175,18 @@ fn rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
 
 /// Writes as fast as possible, with the broker on one CPU and the generator on the other.
 fn peak(options: &Options, side: &mut Side) -> anyhow::Result<()> {
-    let frequent = [("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "1000")];
+    let retention_checks =
+        [("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "1000")];
     let mut bench =
-        Bench::new(options, side.kind, &options.tmpfs, &frequent, Some((BROKER_CPU, GENERATOR_CPU)))?;
+        Bench::new(options, side.kind, &options.tmpfs, &retention_checks, Some((BROKER_CPU, GENERATOR_CPU)))?;
     let partitions = options.partitions.iter().max().copied().unwrap_or(16);
     bench.pour("warm-up", partitions, 0.0, options.warm_up / 2.0, &BOUNDED)?;
 
     // Prebuilt batches are sent to a single node, which must lead all partitions.
     let generators = [Generator::Records, Generator::LargeRecords, Generator::Batches];
-    for by in generators.into_iter().filter(|by| options.nodes == 1 || *by != Generator::Batches) {
+    for by in
+        generators.into_iter().filter(|generator| options.nodes == 1 || *generator != Generator::Batches)
+    {
         let topic = format!("peak-{by:?}").to_lowercase();
         let phase = bench.flat_out(by, &topic, partitions)?;
         side.peak(by, &phase);
@@ -206,10 +209,11 @@ impl<'a> Bench<'a> {
         options: &'a Options,
         kind: Kind,
         directory: &Path,
-        more: &[(&str, &str)],
+        extra_properties: &[(&str, &str)],
         cpus: Option<(usize, usize)>,
     ) -> anyhow::Result<Self> {
-        let mut cluster = Cluster::format(kind, &home(directory)?, &options.programs, options.nodes, more)?;
+        let mut cluster =
+            Cluster::format(kind, &home(directory)?, &options.programs, options.nodes, extra_properties)?;
         cluster.start(cpus.map(|(broker, _)| broker))?;
         Ok(Self {
             options,
@@ -240,9 +244,9 @@ impl<'a> Bench<'a> {
     }
 
     /// Produces without a rate limit, so either the generator or the broker is the bottleneck.
-    fn flat_out(&mut self, by: Generator, topic: &str, partitions: u32) -> anyhow::Result<Phase> {
+    fn flat_out(&mut self, generator: Generator, topic: &str, partitions: u32) -> anyhow::Result<Phase> {
         let seconds = self.options.seconds;
-        let (load, size) = match by {
+        let (load, size) = match generator {
             Generator::Records => ("pour", 1024),
             Generator::LargeRecords => ("pour", 8192),
             Generator::Batches => ("flood", 1024),
@@ -262,9 +266,9 @@ impl<'a> Bench<'a> {
 
     /// Consumes the records that were produced at `rate` for `seconds`.
     fn drain(&mut self, topic: &str, rate: f64, seconds: f64) -> anyhow::Result<Phase> {
-        let bound = seconds * 3.0 + 60.0;
-        let arguments = vec!["drain".to_owned(), "--seconds".to_owned(), bound.to_string()];
-        self.load(arguments, topic, rate, bound + 60.0)
+        let timeout_seconds = seconds * 3.0 + 60.0;
+        let arguments = vec!["drain".to_owned(), "--seconds".to_owned(), timeout_seconds.to_string()];
+        self.load(arguments, topic, rate, timeout_seconds + 60.0)
     }
 
     fn delete(&self, topic: &str) -> anyhow::Result<()> {
@@ -280,10 +284,10 @@ impl<'a> Bench<'a> {
         mut arguments: Vec<String>,
         topic: &str,
         rate: f64,
-        bound: f64,
+        timeout_seconds: f64,
     ) -> anyhow::Result<Phase> {
         arguments.extend(["--replication".to_owned(), self.options.nodes.min(3).to_string()]);
         arguments.extend(["--topic".to_owned(), topic.to_owned(), "--rate".to_owned(), rate.to_string()]);
-        Phase::of(&mut self.cluster, &arguments, self.generator_cpu, &self.files, bound)
+        Phase::of(&mut self.cluster, &arguments, self.generator_cpu, &self.files, timeout_seconds)
     }
 }

@@ -89,7 +89,7 @@ impl Programs {
         })
     }
 
-    fn format(&self, kind: Kind, home: &Path, place: Place, cluster_id: &str) -> anyhow::Result<Vec<String>> {
+    fn format(&self, kind: Kind, home: &Path, slot: Place, cluster_id: &str) -> anyhow::Result<Vec<String>> {
         let mut command = match kind {
             Kind::Ottla => vec![self.ottla()?.display().to_string()],
             Kind::Apache => {
@@ -101,7 +101,7 @@ impl Programs {
 
         let properties = home.join("server.properties").display().to_string();
         command.extend(["format", "-t", cluster_id, "-c", &properties].map(str::to_owned));
-        command.extend(["--initial-controllers".to_owned(), place.voters(self.port)]);
+        command.extend(["--initial-controllers".to_owned(), slot.voters(self.port)]);
         Ok(command)
     }
 }
@@ -120,23 +120,23 @@ impl Place {
     pub const ALONE: Self = Self { index: 0, nodes: 1 };
 
     /// The client port, which is the first of the node's three ports.
-    pub(super) fn port(self, first: u16) -> u16 {
-        first + 3 * self.index
+    pub(super) fn port(self, base_port: u16) -> u16 {
+        base_port + 3 * self.index
     }
 
     fn all(self) -> impl Iterator<Item = Self> {
         (0..self.nodes).map(move |index| Self { index, nodes: self.nodes })
     }
 
-    fn controllers(self, first: u16) -> String {
-        let each = self.all().map(|node| format!("127.0.0.1:{}", node.port(first) + 1));
-        each.collect::<Vec<_>>().join(",")
+    fn controllers(self, base_port: u16) -> String {
+        let addresses = self.all().map(|node| format!("127.0.0.1:{}", node.port(base_port) + 1));
+        addresses.collect::<Vec<_>>().join(",")
     }
 
-    fn voters(self, first: u16) -> String {
+    fn voters(self, base_port: u16) -> String {
         let directory = |index| format!("{}L6g3nShT-eMCtK--X86sw", char::from(b'A' + (index % 26) as u8));
         let voter = |node: Self| {
-            format!("{}@127.0.0.1:{}:{}", node.index + 1, node.port(first) + 1, directory(node.index))
+            format!("{}@127.0.0.1:{}:{}", node.index + 1, node.port(base_port) + 1, directory(node.index))
         };
         self.all().map(voter).collect::<Vec<_>>().join(",")
     }
@@ -163,10 +163,10 @@ impl Node {
         kind: Kind,
         home: PathBuf,
         programs: &Programs,
-        place: Place,
-        more: &[(&str, &str)],
+        slot: Place,
+        extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
-        let node = Self::configure(kind, home, programs, place, more)?;
+        let node = Self::configure(kind, home, programs, slot, extra_properties)?;
         node.format_storage()?;
         Ok(node)
     }
@@ -176,16 +176,19 @@ impl Node {
         kind: Kind,
         home: PathBuf,
         programs: &Programs,
-        place: Place,
-        more: &[(&str, &str)],
+        slot: Place,
+        extra_properties: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&home).with_context(|| home.display().to_string())?;
-        std::fs::write(home.join("server.properties"), properties(&home, place, programs.port, more))?;
+        std::fs::write(
+            home.join("server.properties"),
+            properties(&home, slot, programs.port, extra_properties),
+        )?;
         std::fs::write(home.join("log4j2.properties"), LOGGING)?;
 
         let programs = programs.clone();
         let wrapper = Vec::new();
-        Ok(Self { kind, home, programs, place, descriptors: None, wrapper, process: None })
+        Ok(Self { kind, home, programs, place: slot, descriptors: None, wrapper, process: None })
     }
 
     pub(super) fn format_storage(&self) -> anyhow::Result<()> {
@@ -281,8 +284,8 @@ impl Node {
         let pid = self.pid()?;
         Command::new("kill").arg(pid.to_string()).status()?;
 
-        let end = Instant::now() + SHUTDOWN_TIMEOUT;
-        while Instant::now() < end {
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        while Instant::now() < deadline {
             if self.process.as_mut().is_none_or(|process| !matches!(process.try_wait(), Ok(None))) {
                 self.process = None;
                 return Ok(());
@@ -326,25 +329,27 @@ impl Drop for Node {
 pub fn prepared(command: &[String], cpu: Option<usize>) -> anyhow::Result<Command> {
     anyhow::ensure!(!command.is_empty(), "no command");
 
-    let mut prepared = Command::new("setpriv");
-    prepared.args(["--pdeathsig", "KILL"]);
+    let mut child = Command::new("setpriv");
+    child.args(["--pdeathsig", "KILL"]);
     if let Some(cpu) = cpu {
-        prepared.args(["taskset", "-c"]).arg(cpu.to_string());
+        child.args(["taskset", "-c"]).arg(cpu.to_string());
     }
-    prepared.args(command).stdin(Stdio::null());
-    Ok(prepared)
+    child.args(command).stdin(Stdio::null());
+    Ok(child)
 }
 
 /// Apache Kafka's `server.properties` for one node, with our own ports, directory and number of replicas.
-fn properties(home: &Path, place: Place, first: u16, more: &[(&str, &str)]) -> String {
-    let id = place.index + 1;
-    let replicas = place.nodes.min(3);
-    let port = place.port(first);
+fn properties(home: &Path, slot: Place, base_port: u16, extra_properties: &[(&str, &str)]) -> String {
+    let id = slot.index + 1;
+    let replicas = slot.nodes.min(3);
+    let port = slot.port(base_port);
     let controller = port + 1;
     let http = port + 2;
-    let controllers = place.controllers(first);
-    let listener =
-        more.iter().find(|(key, _)| *key == "inter.broker.listener.name").map_or("PLAINTEXT", |it| it.1);
+    let controllers = slot.controllers(base_port);
+    let listener = extra_properties
+        .iter()
+        .find(|(key, _)| *key == "inter.broker.listener.name")
+        .map_or("PLAINTEXT", |property| property.1);
 
     let mut properties = format!(
         "process.roles=broker,controller\n\
@@ -368,7 +373,7 @@ fn properties(home: &Path, place: Place, first: u16, more: &[(&str, &str)]) -> S
          ottla.http.listener=127.0.0.1:{http}\n",
         home.join("data").display()
     );
-    for (key, value) in more {
+    for (key, value) in extra_properties {
         properties.push_str(&format!("{key}={value}\n"));
     }
     properties

@@ -103,24 +103,24 @@ pub struct Load {
 ///
 /// Fails if the broker rejects a request, exits or times out.
 pub fn run(options: &Options) -> anyhow::Result<Figures> {
-    let mut figures = Figures { partitions: options.partitions, ..Figures::default() };
-    let began = Instant::now();
+    let mut results = Figures { partitions: options.partitions, ..Figures::default() };
+    let start = Instant::now();
     let busy = usage::machine_seconds()?;
-    let mut own = usage::cpu_seconds(std::process::id())?;
+    let mut own_cpu = usage::cpu_seconds(std::process::id())?;
 
     if options.seconds > 0.0 {
         let mut bench = Bench::start(options)?;
-        figures.few = bench.load("few", options.few)?;
-        own -= bench.end()?;
+        results.few = bench.load("few", options.few)?;
+        own_cpu -= bench.end()?;
     }
 
     let mut bench = Bench::start(options)?;
-    bench.life(&mut figures)?;
-    own -= bench.end()?;
+    bench.life(&mut results)?;
+    own_cpu -= bench.end()?;
 
-    let busy = usage::machine_seconds()? - busy + own - usage::cpu_seconds(std::process::id())?;
-    figures.others = busy.max(0.0) / began.elapsed().as_secs_f64();
-    Ok(figures)
+    let busy = usage::machine_seconds()? - busy + own_cpu - usage::cpu_seconds(std::process::id())?;
+    results.others = busy.max(0.0) / start.elapsed().as_secs_f64();
+    Ok(results)
 }
 
 struct Bench<'a> {
@@ -143,31 +143,31 @@ impl<'a> Bench<'a> {
     }
 
     /// Runs all measurements on one node, from partition creation to the restart after kill -9.
-    fn life(&mut self, figures: &mut Figures) -> anyhow::Result<()> {
-        figures.create = self.create("many", self.options.topics, self.options.partitions)?;
-        figures.produce = self.produce_to_all()?;
-        (figures.resident, figures.descriptors) = self.size()?;
+    fn life(&mut self, results: &mut Figures) -> anyhow::Result<()> {
+        results.create = self.create("many", self.options.topics, self.options.partitions)?;
+        results.produce = self.produce_to_all()?;
+        (results.resident, results.descriptors) = self.size()?;
 
         if self.options.seconds > 0.0 {
-            figures.few_beside_many = self.load("few", self.options.few)?;
+            results.few_beside_many = self.load("few", self.options.few)?;
             if self.options.topics == 1 {
-                figures.many = self.load("many-0", self.options.partitions)?;
+                results.many = self.load("many-0", self.options.partitions)?;
             }
         }
-        (figures.resident_loaded, _) = self.size()?;
+        (results.resident_loaded, _) = self.size()?;
 
         let since = Instant::now();
         self.cpu += usage::cpu_seconds(self.node.pid()?)?;
         self.node.stop()?;
-        figures.stop = since.elapsed().as_secs_f64();
-        figures.clean_start = self.start_to_first_ack()?;
-        (figures.clean_resident, _) = self.size()?;
+        results.stop = since.elapsed().as_secs_f64();
+        results.clean_start = self.start_to_first_ack()?;
+        (results.clean_resident, _) = self.size()?;
 
         self.produce_to_all()?;
         self.cpu += usage::cpu_seconds(self.node.pid()?)?;
         self.node.kill();
-        figures.killed_start = self.start_to_first_ack()?;
-        (figures.killed_resident, _) = self.size()?;
+        results.killed_start = self.start_to_first_ack()?;
+        (results.killed_resident, _) = self.size()?;
         Ok(())
     }
 
@@ -193,37 +193,42 @@ impl<'a> Bench<'a> {
         };
 
         let mut connection = self.connection()?;
-        let step = self.begin()?;
+        let timer = self.begin()?;
         let response = connection.call(&request, 7)?;
-        let took = step.end(self)?;
+        let time = timer.end(self)?;
 
         for topic in response.topics {
-            let why = topic.error_message.as_deref().unwrap_or_default();
-            anyhow::ensure!(topic.error_code == 0, "{}: error code {} {why}", topic.name, topic.error_code);
+            let message = topic.error_message.as_deref().unwrap_or_default();
+            anyhow::ensure!(
+                topic.error_code == 0,
+                "{}: error code {} {message}",
+                topic.name,
+                topic.error_code
+            );
         }
-        Ok(took)
+        Ok(time)
     }
 
     /// Writes a record of 1 KiB to each partition with acks=all, and measures the time for all of them.
     fn produce_to_all(&mut self) -> anyhow::Result<Step> {
         let mut connection = self.connection()?;
-        let each = self.options.partitions / self.options.topics;
+        let per_topic = self.options.partitions / self.options.topics;
         let all: Vec<(u32, u32)> = (0..self.options.topics)
-            .flat_map(|topic| (0..each.max(1)).map(move |partition| (topic, partition)))
+            .flat_map(|topic| (0..per_topic.max(1)).map(move |partition| (topic, partition)))
             .collect();
 
-        let step = self.begin()?;
-        for some in all.chunks(AT_ONCE) {
-            produce(&mut connection, some)?;
+        let timer = self.begin()?;
+        for chunk in all.chunks(AT_ONCE) {
+            produce(&mut connection, chunk)?;
         }
-        step.end(self)
+        timer.end(self)
     }
 
     fn start_to_first_ack(&mut self) -> anyhow::Result<Step> {
-        let step = RunningStep { since: Instant::now(), cpu: 0.0 };
+        let timer = RunningStep { since: Instant::now(), cpu: 0.0 };
         self.node.start(None)?;
-        first_ack::wait(self.node.address(), "start-0", step.since + STEP_TIMEOUT)?;
-        step.end(self)
+        first_ack::wait(self.node.address(), "start-0", timer.since + STEP_TIMEOUT)?;
+        timer.end(self)
     }
 
     fn begin(&mut self) -> anyhow::Result<RunningStep> {
@@ -252,31 +257,31 @@ impl<'a> Bench<'a> {
             arguments.extend([name.to_owned(), value]);
         }
 
-        let answer = std::env::temp_dir().join(format!("ottla-partitions-{}.json", std::process::id()));
-        let step = self.begin()?;
-        let child = prepared(&arguments, None)?.stdout(std::fs::File::create(&answer)?).spawn()?;
-        let bound = Duration::try_from_secs_f64(options.seconds)? + STEP_TIMEOUT;
-        let ended = ended(child, bound).with_context(|| arguments.join(" "));
-        let text = std::fs::read(&answer)?;
-        let _ = std::fs::remove_file(&answer);
-        ended?;
+        let output_file = std::env::temp_dir().join(format!("ottla-partitions-{}.json", std::process::id()));
+        let timer = self.begin()?;
+        let child = prepared(&arguments, None)?.stdout(std::fs::File::create(&output_file)?).spawn()?;
+        let timeout = Duration::try_from_secs_f64(options.seconds)? + STEP_TIMEOUT;
+        let exit = ended(child, timeout).with_context(|| arguments.join(" "));
+        let text = std::fs::read(&output_file)?;
+        let _ = std::fs::remove_file(&output_file);
+        exit?;
 
         let outcome: Outcome = serde_json::from_slice(&text)?;
         anyhow::ensure!(outcome.failed == 0, "{} records failed", outcome.failed);
         self.cpu += outcome.cpu;
         let p50 = outcome.latency.p50_ms;
         let p99 = outcome.latency.p99_ms;
-        let cpu = (step.end(self)?.cpu, outcome.cpu);
+        let cpu = (timer.end(self)?.cpu, outcome.cpu);
         Ok(Load { partitions, p50, p99, rate: outcome.rate, cpu })
     }
 
     /// Connects as soon as the broker listens.
     fn connection(&self) -> anyhow::Result<Connection> {
-        let end = Instant::now() + STEP_TIMEOUT;
+        let deadline = Instant::now() + STEP_TIMEOUT;
         loop {
             match Connection::open(self.node.address(), "partitions") {
                 Ok(connection) => return Ok(connection),
-                Err(error) if Instant::now() > end => return Err(error),
+                Err(error) if Instant::now() > deadline => return Err(error),
                 Err(_) => std::thread::sleep(Duration::from_millis(1)),
             }
         }
@@ -302,12 +307,12 @@ impl fmt::Display for Step {
     }
 }
 
-fn produce(connection: &mut Connection, to: &[(u32, u32)]) -> anyhow::Result<()> {
+fn produce(connection: &mut Connection, partitions: &[(u32, u32)]) -> anyhow::Result<()> {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_millis();
     let now = i64::try_from(now)?;
 
     let mut topics: Vec<TopicProduceData> = Vec::new();
-    for (topic, partition) in to {
+    for (topic, partition) in partitions {
         let name = Str::from(format!("many-{topic}"));
         let mut batch = BatchBuilder::new(0);
         let value = Some(Bytes::from_static(&[b'x'; 1024]));
@@ -347,10 +352,10 @@ impl fmt::Display for Figures {
             if load.partitions == 0 {
                 continue;
             }
-            let beside = if std::ptr::eq(load, &self.few) { "none" } else { "all" };
+            let other_partitions = if std::ptr::eq(load, &self.few) { "none" } else { "all" };
             writeln!(
                 f,
-                "| {:.1} MB/s to {} partitions (other partitions on the node: {beside}): p50, p99 ms | \
+                "| {:.1} MB/s to {} partitions (other partitions on the node: {other_partitions}): p50, p99 ms | \
                  {:.2}, {:.2} (CPU {:.1}, generator {:.1}) |",
                 load.rate, load.partitions, load.p50, load.p99, load.cpu.0, load.cpu.1
             )?;

@@ -31,15 +31,15 @@ impl Phase {
         cluster: &mut Cluster,
         arguments: &[String],
         cpu: Option<usize>,
-        files: &Path,
-        bound: f64,
+        output_dir: &Path,
+        timeout_seconds: f64,
     ) -> anyhow::Result<Self> {
         let mut arguments = arguments.to_vec();
-        if !arguments.iter().any(|it| it.starts_with("--bootstrap")) {
+        if !arguments.iter().any(|argument| argument.starts_with("--bootstrap")) {
             arguments.extend(["--bootstrap".to_owned(), cluster.bootstrap()]);
         }
 
-        let phase = Self::of_processes(&cluster.pids()?, &arguments, cpu, files, bound);
+        let phase = Self::of_processes(&cluster.pids()?, &arguments, cpu, output_dir, timeout_seconds);
         cluster.pids().and(phase)
     }
 
@@ -48,8 +48,8 @@ impl Phase {
         pids: &[u32],
         arguments: &[String],
         cpu: Option<usize>,
-        files: &Path,
-        bound: f64,
+        output_dir: &Path,
+        timeout_seconds: f64,
     ) -> anyhow::Result<Self> {
         let mut command = vec![std::env::current_exe()?.display().to_string()];
         command.extend_from_slice(arguments);
@@ -58,18 +58,18 @@ impl Phase {
         let brokers = usage::total_cpu_seconds(pids)?;
         let machine = usage::machine_seconds()?;
 
-        let answer = files.join(format!("load-{}.json", std::process::id()));
-        let child = prepared(&command, cpu)?.stdout(File::create(&answer)?).spawn()?;
-        let ended = ended(child, Duration::try_from_secs_f64(bound)?);
+        let output_file = output_dir.join(format!("load-{}.json", std::process::id()));
+        let child = prepared(&command, cpu)?.stdout(File::create(&output_file)?).spawn()?;
+        let exit = ended(child, Duration::try_from_secs_f64(timeout_seconds)?);
         let resident = memory.end();
-        ended.with_context(|| command.join(" "))?;
+        exit.with_context(|| command.join(" "))?;
         let brokers = usage::total_cpu_seconds(pids)? - brokers;
         let machine = usage::machine_seconds()? - machine;
 
-        let outcome: Outcome = serde_json::from_slice(&std::fs::read(&answer)?)?;
-        let _ = std::fs::remove_file(&answer);
-        let others = (machine - brokers - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
-        Ok(Self { outcome, cpu: brokers, resident, others })
+        let outcome: Outcome = serde_json::from_slice(&std::fs::read(&output_file)?)?;
+        let _ = std::fs::remove_file(&output_file);
+        let other_cores = (machine - brokers - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
+        Ok(Self { outcome, cpu: brokers, resident, others: other_cores })
     }
 
     /// CPU-seconds of all brokers for each GiB.
@@ -83,16 +83,16 @@ impl Phase {
 /// # Errors
 ///
 /// Fails if the process exits unsuccessfully or times out.
-pub fn ended(mut child: Child, bound: Duration) -> anyhow::Result<()> {
-    let end = Instant::now() + bound;
+pub fn ended(mut child: Child, timeout: Duration) -> anyhow::Result<()> {
+    let deadline = Instant::now() + timeout;
     loop {
         match child.try_wait()? {
             Some(status) if status.success() => return Ok(()),
             Some(status) => anyhow::bail!("{status}"),
-            None if Instant::now() > end => {
+            None if Instant::now() > deadline => {
                 let _ = child.kill();
                 let _ = child.wait();
-                anyhow::bail!("not finished after {} s", bound.as_secs());
+                anyhow::bail!("not finished after {} s", timeout.as_secs());
             }
             None => std::thread::sleep(Duration::from_millis(20)),
         }

@@ -15,7 +15,7 @@ use crate::series::Row;
 /// A measured quantity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "`title` has the words")]
+#[expect(missing_docs, reason = "`title` describes each variant")]
 pub enum Measure {
     Start,
     Peak(Generator),
@@ -96,25 +96,27 @@ enum Aim {
 
 impl Measure {
     fn title(self) -> String {
-        let at = |what: &str, rate, partitions| {
+        let with_load = |label: &str, rate, partitions| {
             let s = if partitions == 1 { "" } else { "s" };
-            format!("{what}, {rate} MB/s, {partitions} partition{s}")
+            format!("{label}, {rate} MB/s, {partitions} partition{s}")
         };
 
         match self {
             Self::Start => "start to first acknowledged record, ms".to_owned(),
-            Self::Peak(by) => format!("peak on tmpfs, brokers on one core, MB/s: {}", by.title()),
+            Self::Peak(generator) => {
+                format!("peak on tmpfs, brokers on one core, MB/s: {}", generator.title())
+            }
             Self::PeakCpu(_) => "... CPU-s/GiB".to_owned(),
             Self::PeakMemory(_) => "... RSS, MB".to_owned(),
-            Self::ProduceCpu { rate, partitions } => at("produce: CPU-s/GiB", rate, partitions),
-            Self::ProduceP50 { rate, partitions } => at("produce: p50 ms", rate, partitions),
-            Self::ProduceP99 { rate, partitions } => at("produce: p99 ms", rate, partitions),
-            Self::ProduceP999 { rate, partitions } => at("produce: p99.9 ms", rate, partitions),
-            Self::ProduceMemory { rate, partitions } => at("produce: RSS MB", rate, partitions),
-            Self::ProduceRate { rate, partitions } => at("produce: MB/s reached", rate, partitions),
-            Self::ConsumeCpu { rate, partitions } => at("consume: CPU-s/GiB", rate, partitions),
-            Self::ConsumeMemory { rate, partitions } => at("consume: RSS MB", rate, partitions),
-            Self::ConsumeRate { rate, partitions } => at("consume: MB/s reached", rate, partitions),
+            Self::ProduceCpu { rate, partitions } => with_load("produce: CPU-s/GiB", rate, partitions),
+            Self::ProduceP50 { rate, partitions } => with_load("produce: p50 ms", rate, partitions),
+            Self::ProduceP99 { rate, partitions } => with_load("produce: p99 ms", rate, partitions),
+            Self::ProduceP999 { rate, partitions } => with_load("produce: p99.9 ms", rate, partitions),
+            Self::ProduceMemory { rate, partitions } => with_load("produce: RSS MB", rate, partitions),
+            Self::ProduceRate { rate, partitions } => with_load("produce: MB/s reached", rate, partitions),
+            Self::ConsumeCpu { rate, partitions } => with_load("consume: CPU-s/GiB", rate, partitions),
+            Self::ConsumeMemory { rate, partitions } => with_load("consume: RSS MB", rate, partitions),
+            Self::ConsumeRate { rate, partitions } => with_load("consume: MB/s reached", rate, partitions),
             Self::Others => "CPUs used by other processes".to_owned(),
         }
     }
@@ -178,10 +180,10 @@ impl Side {
         self.set(Measure::Others, phase.others);
     }
 
-    pub(super) fn peak(&mut self, by: Generator, phase: &Phase) {
-        self.set(Measure::Peak(by), phase.outcome.rate);
-        self.set(Measure::PeakCpu(by), phase.cpu_per_gib());
-        self.set(Measure::PeakMemory(by), phase.resident as f64 / MB);
+    pub(super) fn peak(&mut self, generator: Generator, phase: &Phase) {
+        self.set(Measure::Peak(generator), phase.outcome.rate);
+        self.set(Measure::PeakCpu(generator), phase.cpu_per_gib());
+        self.set(Measure::PeakMemory(generator), phase.resident as f64 / MB);
         self.set(Measure::Others, phase.others);
     }
 }
@@ -211,25 +213,27 @@ impl Results {
             "| measurement | Apache Kafka | Ottla | ratio | target | result |\n|---|---|---|---|---|---|\n"
                 .to_owned();
         for measure in self.measures() {
-            let theirs = self.values(Kind::Apache, measure);
-            let ours = self.values(Kind::Ottla, measure);
-            let (Some(their), Some(our)) = (median(&theirs), median(&ours)) else { continue };
+            let apache = self.values(Kind::Apache, measure);
+            let ottla = self.values(Kind::Ottla, measure);
+            let (Some(apache_median), Some(ottla_median)) = (median(&apache), median(&ottla)) else {
+                continue;
+            };
 
-            let ratio = our / their;
-            let (aim, met) = match measure.aim(self.nodes) {
-                Aim::Most(most) => (format!("≤ {most} ×"), Some(ratio <= most)),
-                Aim::Least(least) => (format!("≥ {least} ×"), Some(ratio >= least)),
-                Aim::Bound(bound) => (format!("≤ {bound}"), Some(our <= bound)),
+            let ratio = ottla_median / apache_median;
+            let (target, met) = match measure.aim(self.nodes) {
+                Aim::Most(max) => (format!("≤ {max} ×"), Some(ratio <= max)),
+                Aim::Least(min) => (format!("≥ {min} ×"), Some(ratio >= min)),
+                Aim::Bound(bound) => (format!("≤ {bound}"), Some(ottla_median <= bound)),
                 Aim::None => (String::new(), None),
             };
             let met = met.map_or("", |met| if met { "met" } else { "**not met**" });
 
             let _ = writeln!(
                 table,
-                "| {} | {} | {} | {} | {aim} | {met} |",
+                "| {} | {} | {} | {} | {target} | {met} |",
                 measure.title(),
-                spread(their, &theirs),
-                spread(our, &ours),
+                spread(apache_median, &apache),
+                spread(ottla_median, &ottla),
                 ratio_of(ratio)
             );
         }
@@ -260,9 +264,9 @@ impl Results {
         let mut lines = Vec::new();
         for kind in [Kind::Apache, Kind::Ottla] {
             let Some(side) = self.sides.iter().rfind(|side| side.kind == kind) else { continue };
-            let line = |what: &str, of: fn(&Row) -> f64| Line {
-                name: format!("{} {what}", name(kind)),
-                points: side.rows.iter().map(|row| (row.second as f64, of(row))).collect(),
+            let line = |label: &str, select: fn(&Row) -> f64| Line {
+                name: format!("{} {label}", name(kind)),
+                points: side.rows.iter().map(|row| (row.second as f64, select(row))).collect(),
             };
             lines.extend([line("p50", |row| row.p50_ms), line("p99", |row| row.p99_ms)]);
         }
@@ -303,7 +307,7 @@ impl Results {
         let sides = self.sides.iter().filter(|side| side.kind == kind);
         sides
             .flat_map(|side| &side.values)
-            .filter(|(of, _)| *of == measure)
+            .filter(|(key, _)| *key == measure)
             .map(|(_, value)| *value)
             .collect()
     }
@@ -319,9 +323,9 @@ pub(super) fn median(values: &[f64]) -> Option<f64> {
 
 /// Formats as `median (min–max)`.
 pub(super) fn spread(median: f64, values: &[f64]) -> String {
-    let least = values.iter().copied().fold(f64::INFINITY, f64::min);
-    let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    format!("{} ({}–{})", short(median), short(least), short(most))
+    let min = values.iter().copied().fold(f64::INFINITY, f64::min);
+    let max = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    format!("{} ({}–{})", short(median), short(min), short(max))
 }
 
 /// Small ratios get an extra decimal place to keep two significant digits.
@@ -342,9 +346,9 @@ fn short(value: f64) -> String {
 mod tests {
     use super::*;
 
-    fn results(theirs: &[f64], ours: &[f64], measure: Measure) -> Results {
+    fn results(apache: &[f64], ottla: &[f64], measure: Measure) -> Results {
         let mut results = Results { nodes: 1, ..Results::default() };
-        for (kind, values) in [(Kind::Apache, theirs), (Kind::Ottla, ours)] {
+        for (kind, values) in [(Kind::Apache, apache), (Kind::Ottla, ottla)] {
             for value in values {
                 results.sides.push(Side { kind, values: vec![(measure, *value)], rows: Vec::new() });
             }
@@ -353,14 +357,14 @@ mod tests {
     }
 
     #[test]
-    fn the_median_is_the_middle_one_or_between_the_two() {
+    fn median_handles_odd_and_even_counts() {
         assert_eq!(median(&[]), None);
         assert_eq!(median(&[3.0, 1.0, 2.0]), Some(2.0));
         assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), Some(2.5));
     }
 
     #[test]
-    fn the_table_judges_by_the_aim() {
+    fn the_table_reports_whether_targets_are_met() {
         let p99 = Measure::ProduceP99 { rate: 20, partitions: 1 };
         let table = results(&[10.0, 30.0, 20.0], &[8.0, 10.0, 9.0], p99).table();
         assert!(table.contains("| produce: p99 ms, 20 MB/s, 1 partition | 20.0 (10.0–30.0) | 9.00 (8.00–10.0) | 0.45 | ≤ 0.6 × | met |"), "{table}");
@@ -370,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_one_side_has_is_no_row() {
+    fn omits_measures_that_only_one_broker_has() {
         assert_eq!(results(&[1.0], &[], Measure::Peak(Generator::Batches)).table().lines().count(), 2);
     }
 }

@@ -101,7 +101,7 @@ impl NodeAdmin {
         let request =
             CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS.into(), ..Default::default() };
         let response = self.call(&request, 5)?;
-        check(response.topics.iter().map(|it| (it.error_code, &it.error_message)))
+        check(response.topics.iter().map(|result| (result.error_code, &result.error_message)))
             .with_context(|| format!("cannot create topic {name}"))
     }
 
@@ -117,14 +117,14 @@ impl NodeAdmin {
 
         let response =
             self.call(&AlterClientQuotasRequest { entries: vec![entry], ..Default::default() }, 1)?;
-        check(response.entries.iter().map(|it| (it.error_code, &it.error_message)))
+        check(response.entries.iter().map(|result| (result.error_code, &result.error_message)))
             .context("cannot set the quotas")
     }
 
     pub fn reassign(&mut self, topic: &str, replicas: Vec<Vec<i32>>) -> anyhow::Result<()> {
-        let partition = |(partition_index, it)| ReassignablePartition {
+        let partition = |(partition_index, replicas)| ReassignablePartition {
             partition_index,
-            replicas: Some(it),
+            replicas: Some(replicas),
             ..Default::default()
         };
         let partitions = (0..).zip(replicas).map(partition).collect();
@@ -134,8 +134,8 @@ impl NodeAdmin {
         let results = response
             .responses
             .iter()
-            .flat_map(|it| &it.partitions)
-            .map(|it| (it.error_code, &it.error_message));
+            .flat_map(|result| &result.partitions)
+            .map(|result| (result.error_code, &result.error_message));
         check(results.chain([(response.error_code, &response.error_message)])).context("cannot reassign")
     }
 }

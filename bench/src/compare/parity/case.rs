@@ -161,8 +161,8 @@ impl ParityCase {
             ("cluster.disks", cluster.disks.into(), 1..=2),
             ("machine.workers", machine.workers, 1..=256),
             ("machine.cpu_millicores", machine.cpu_millicores.unwrap_or(10), 10..=256_000),
-            ("machine.disk_speed.iops", machine.disk_speed.map_or(1, |it| it.iops), 1..=1_000_000),
-            ("machine.disk_speed.mb_per_s", machine.disk_speed.map_or(1, |it| it.mb_per_s), 1..=10_000),
+            ("machine.disk_speed.iops", machine.disk_speed.map_or(1, |speed| speed.iops), 1..=1_000_000),
+            ("machine.disk_speed.mb_per_s", machine.disk_speed.map_or(1, |speed| speed.mb_per_s), 1..=10_000),
         ];
         for (name, value, range) in ranges {
             let least = range.start();

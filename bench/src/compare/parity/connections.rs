@@ -92,7 +92,7 @@ fn write_record(admin: &mut NodeAdmin) -> anyhow::Result<()> {
     let request =
         ProduceRequest { acks: 1, timeout_ms: 10_000, topic_data: vec![topic], ..Default::default() };
 
-    for result in admin.call(&request, 8)?.responses.iter().flat_map(|it| &it.partition_responses) {
+    for result in admin.call(&request, 8)?.responses.iter().flat_map(|topic| &topic.partition_responses) {
         ensure!(result.error_code == 0, "cannot write to topic {TOPIC}: error code {}", result.error_code);
     }
     Ok(())
@@ -101,7 +101,7 @@ fn write_record(admin: &mut NodeAdmin) -> anyhow::Result<()> {
 fn read_record(connection: &mut Connection) -> anyhow::Result<()> {
     let response = connection.receive::<FetchRequest>(FETCH)?;
     let partition =
-        response.responses.into_iter().flat_map(|it| it.partitions).next().context("empty response")?;
+        response.responses.into_iter().flat_map(|topic| topic.partitions).next().context("empty response")?;
 
     let has_record = matches!(partition.records, Some(Records::Bytes(bytes)) if bytes.len() > RECORD_BYTES);
     ensure!(has_record, "the response has no record, and error code {}", partition.error_code);

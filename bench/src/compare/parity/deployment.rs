@@ -72,7 +72,7 @@ impl ParityDeployment {
 
         std::thread::scope(|scope| {
             let formats: Vec<_> =
-                deployment.hosts.iter().map(|it| scope.spawn(|| it.node.format_storage())).collect();
+                deployment.hosts.iter().map(|host| scope.spawn(|| host.node.format_storage())).collect();
             formats.into_iter().try_for_each(|format| format.join().ok().context("formatting panicked")?)
         })?;
         deployment.hosts.iter_mut().try_for_each(NodeHost::start)?;
@@ -156,7 +156,7 @@ impl ParityDeployment {
         let bystander = placement(BYSTANDER_PARTITIONS, cluster.nodes, cluster.nodes, 0);
         admin.create_topic(BYSTANDER_TOPIC, bystander, &[min_isr(cluster.nodes)])?;
 
-        if let Some(quota) = cluster.quota_mb_per_s.map(|it| f64::from(it) * 1e6) {
+        if let Some(quota) = cluster.quota_mb_per_s.map(|mb| f64::from(mb) * 1e6) {
             admin.set_quotas(
                 LOAD_TOPIC,
                 &[("producer_byte_rate", quota), ("consumer_byte_rate", 4.0 * quota)],
@@ -245,8 +245,11 @@ fn check_healthy(admin: &mut NodeAdmin, nodes: usize) -> anyhow::Result<()> {
     let view = admin.view()?;
     ensure!(view.brokers == nodes, "{} of {nodes} brokers are available", view.brokers);
 
-    let degraded =
-        view.partitions.values().filter(|it| it.leader < 0 || it.isr.len() < it.replicas.len()).count();
+    let degraded = view
+        .partitions
+        .values()
+        .filter(|partition| partition.leader < 0 || partition.isr.len() < partition.replicas.len())
+        .count();
     ensure!(degraded == 0, "{degraded} partitions are offline or under-replicated");
     Ok(())
 }

@@ -48,7 +48,10 @@ impl SideRun<'_> {
         self.deadline.retry(|| {
             let view = admin.view()?;
             let current = view.partitions.iter().filter(|((topic, _), _)| topic == LOAD_TOPIC);
-            let moving = current.zip(&target).filter(|((_, it), target)| it.replicas != **target).count();
+            let moving = current
+                .zip(&target)
+                .filter(|((_, partition), target)| partition.replicas != **target)
+                .count();
             ensure!(moving == 0, "{moving} partitions are still being reassigned");
             Ok(())
         })

@@ -51,7 +51,7 @@ impl IsrWatch {
 impl IsrHistory {
     pub fn observe(&mut self, view: ClusterView) {
         for (key @ (topic, index), now) in &view.partitions {
-            let before = self.last.partitions.get(key).into_iter().flat_map(|it| &it.isr);
+            let before = self.last.partitions.get(key).into_iter().flat_map(|previous| &previous.isr);
             let removed = before.filter(|node| now.replicas.contains(node) && !now.isr.contains(node));
 
             for node in removed.filter(|node| !self.faulty_nodes.contains(node)) {

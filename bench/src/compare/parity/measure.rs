@@ -266,7 +266,7 @@ impl SideRun<'_> {
         let violations = client(self).tally().take_violations(promises);
         self.outcome
             .violations
-            .extend(violations.into_iter().map(|(kind, it)| (format!("{kind} ({role})"), it)));
+            .extend(violations.into_iter().map(|(kind, problem)| (format!("{kind} ({role})"), problem)));
         Ok(())
     }
 

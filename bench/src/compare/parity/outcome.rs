@@ -146,9 +146,9 @@ impl ParityAttempt {
 }
 
 fn unexcused<'a>(ottla: &'a Problems, apache: &Problems) -> impl Iterator<Item = (&'a String, &'a Problem)> {
-    ottla
-        .iter()
-        .filter(|(kind, problem)| problem.count > apache.get(*kind).map_or(0, |it| it.count * ERROR_FACTOR))
+    ottla.iter().filter(|(kind, problem)| {
+        problem.count > apache.get(*kind).map_or(0, |baseline| baseline.count * ERROR_FACTOR)
+    })
 }
 
 impl CaseResult {

@@ -22,7 +22,7 @@ pub(super) fn markdown(results: &[CaseResult]) -> String {
             writeln!(text, "| {row} | {name} | {verdict} | {ratios} | {build} | {} |", result.case.summary());
     }
     let medians =
-        cells(|metric| median(&results.iter().filter_map(|it| it.ratio(metric)).collect::<Vec<_>>()));
+        cells(|metric| median(&results.iter().filter_map(|result| result.ratio(metric)).collect::<Vec<_>>()));
     let _ = writeln!(text, "| | median | | {medians} | | |\n");
 
     text.extend(results.iter().map(notes));
@@ -30,7 +30,9 @@ pub(super) fn markdown(results: &[CaseResult]) -> String {
 }
 
 fn cells(value: impl Fn(ParityMetric) -> Option<f64>) -> String {
-    ParityMetric::ALL.map(|metric| value(metric).map(|it| format!("{it:.2}")).unwrap_or_default()).join(" | ")
+    ParityMetric::ALL
+        .map(|metric| value(metric).map(|number| format!("{number:.2}")).unwrap_or_default())
+        .join(" | ")
 }
 
 /// Includes the flags of cases that passed later, because a rare error is still a bug.
@@ -61,11 +63,15 @@ pub(super) fn svg(results: &[CaseResult]) -> String {
 
 fn panel(title: String, results: &[CaseResult], is_throughput: bool) -> Panel {
     let line = |metric: ParityMetric| {
-        let points = (1..).zip(results).filter_map(|(row, it)| Some((f64::from(row), it.ratio(metric)?)));
+        let points =
+            (1..).zip(results).filter_map(|(row, result)| Some((f64::from(row), result.ratio(metric)?)));
         Line { name: metric.name().to_owned(), points: points.collect() }
     };
-    let lines =
-        ParityMetric::ALL.into_iter().filter(|it| it.is_throughput() == is_throughput).map(line).collect();
+    let lines = ParityMetric::ALL
+        .into_iter()
+        .filter(|metric| metric.is_throughput() == is_throughput)
+        .map(line)
+        .collect();
 
     Panel { title, x: "case".to_owned(), logarithmic: true, scatter: true, lines, ..Panel::default() }
 }

@@ -158,7 +158,8 @@ impl ClientTally {
         let violated = checks.into_iter().filter(|(_, count, is_promised)| *count > 0 && *is_promised);
         violated
             .map(|(name, count, _)| {
-                let example = verdict.faults.iter().find(|it| it.starts_with(name)).or(verdict.faults.last());
+                let example =
+                    verdict.faults.iter().find(|fault| fault.starts_with(name)).or(verdict.faults.last());
                 (format!("records {name}"), Problem { count, example: example.cloned().unwrap_or_default() })
             })
             .collect()
@@ -193,7 +194,7 @@ impl ClientTally {
 
     fn is_aborted(&self, record: &PlacedRecord) -> bool {
         let producer = self.producers.get(record.producer as usize);
-        producer.is_some_and(|it| it.aborted.iter().any(|numbers| numbers.contains(&record.number)))
+        producer.is_some_and(|state| state.aborted.iter().any(|numbers| numbers.contains(&record.number)))
     }
 }
 
@@ -205,7 +206,7 @@ impl Frontier {
     fn advance(&mut self, record: &PlacedRecord) {
         let partitions = self.0.get_mut(record.producer as usize);
         if let Some((number, offset)) =
-            partitions.and_then(|it| it.get_mut(usize::try_from(record.partition).ok()?))
+            partitions.and_then(|entries| entries.get_mut(usize::try_from(record.partition).ok()?))
         {
             *number = Some(record.number).max(*number);
             *offset = record.offset.max(*offset);

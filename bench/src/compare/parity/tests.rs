@@ -54,9 +54,9 @@ fn generated_cases_are_valid_files_and_reach_the_extremes() {
 
     let range =
         |value: fn(&ParityCase) -> u32| cases.iter().map(value).min().zip(cases.iter().map(value).max());
-    assert_eq!(range(|it| it.producers.record_bytes), Some((100, 5_000_000)));
-    assert_eq!(range(|it| it.cluster.partitions), Some((1, 2000)));
-    assert_eq!(range(|it| it.cluster.connections), Some((0, 5000)));
+    assert_eq!(range(|case| case.producers.record_bytes), Some((100, 5_000_000)));
+    assert_eq!(range(|case| case.cluster.partitions), Some((1, 2000)));
+    assert_eq!(range(|case| case.cluster.connections), Some((0, 5000)));
 }
 
 #[test]

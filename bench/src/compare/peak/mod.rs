@@ -82,7 +82,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     let mut contenders = vec![Contender::Ottla];
     contenders.extend(options.tls.then_some(Contender::Floor));
     contenders.extend(options.running.iter().map(Contender::Running));
-    let names: Vec<_> = contenders.iter().map(|it| it.name().to_owned()).collect();
+    let names: Vec<_> = contenders.iter().map(|contender| contender.name().to_owned()).collect();
     ensure!(BTreeSet::from_iter(&names).len() == names.len(), "names must differ: {}", names.join(", "));
 
     let mut report = Report::new(names);

@@ -14,12 +14,12 @@ const SATURATED: f64 = 0.9;
 /// Other processes that use this many cores make a result unreliable.
 const BUSY_MACHINE: f64 = 0.25;
 const METRICS: [(&str, Metric); 6] = [
-    ("MB/s", |it| it.mb_per_second),
-    ("broker CPU s/GiB", |it| it.cpu_seconds_per_gib),
-    ("broker cores", |it| it.broker_cores),
-    ("client cores", |it| it.client_cores),
-    ("other processes' cores", |it| it.other_cores),
-    ("RSS MB", |it| it.rss_mb),
+    ("MB/s", |sample| sample.mb_per_second),
+    ("broker CPU s/GiB", |sample| sample.cpu_seconds_per_gib),
+    ("broker cores", |sample| sample.broker_cores),
+    ("client cores", |sample| sample.client_cores),
+    ("other processes' cores", |sample| sample.other_cores),
+    ("RSS MB", |sample| sample.rss_mb),
 ];
 
 type Metric = fn(&Sample) -> f64;
@@ -88,15 +88,15 @@ impl Report {
         let mut text = format!("| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
 
         let mut warnings = self.warnings.clone();
-        for load in self.results.iter().map(|it| it.load).collect::<BTreeSet<_>>() {
+        for load in self.results.iter().map(|entry| entry.load).collect::<BTreeSet<_>>() {
             for (title, metric) in METRICS {
                 let _ = writeln!(text, "| {load} | {title} | {} |", self.cells(load, metric).join(" | "));
             }
             for name in &self.contenders {
-                if median(&self.values(load, name, |it| it.other_cores)) >= Some(BUSY_MACHINE) {
+                if median(&self.values(load, name, |sample| sample.other_cores)) >= Some(BUSY_MACHINE) {
                     warnings.push(format!("{name}, {load}: other processes were busy; measure again"));
                 }
-                if median(&self.values(load, name, |it| it.client_cores)) >= Some(SATURATED) {
+                if median(&self.values(load, name, |sample| sample.client_cores)) >= Some(SATURATED) {
                     warnings
                         .push(format!("{name}, {load}: the client saturated its core; compare CPU s/GiB"));
                 }
@@ -112,14 +112,14 @@ impl Report {
         let columns: Vec<_> = self.contenders.iter().map(|name| self.values(load, name, metric)).collect();
         let spreads = columns.iter().map(|values| Some(spread(median(values)?, values)));
         let ratios = columns.iter().skip(1).map(|other| {
-            Some(median(columns.first()?)? / median(other)?).filter(|it| it.is_finite()).map(ratio_of)
+            Some(median(columns.first()?)? / median(other)?).filter(|ratio| ratio.is_finite()).map(ratio_of)
         });
         spreads.chain(ratios).map(Option::unwrap_or_default).collect()
     }
 
     fn values(&self, load: Load, contender: &str, metric: Metric) -> Vec<f64> {
-        let entries = self.results.iter().filter(|it| it.load == load && it.contender == contender);
-        entries.map(|it| metric(&it.sample)).collect()
+        let entries = self.results.iter().filter(|entry| entry.load == load && entry.contender == contender);
+        entries.map(|entry| metric(&entry.sample)).collect()
     }
 }
 

@@ -73,7 +73,7 @@ impl<'a> Topic<'a> {
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
 
         let response = Connection::to(self.target, TIMEOUT)?.call(&request, 5)?;
-        response.topics.iter().flat_map(|it| &it.partitions).try_fold(0_u64, |sum, partition| {
+        response.topics.iter().flat_map(|topic| &topic.partitions).try_fold(0_u64, |sum, partition| {
             check(partition.error_code)?;
             Ok(sum.saturating_add(partition.offset.try_into()?))
         })
@@ -84,7 +84,7 @@ impl<'a> Topic<'a> {
         let request =
             DeleteTopicsRequest { topic_names, timeout_ms: TIMEOUT_MS.into(), ..Default::default() };
         let response = Connection::to(self.target, TIMEOUT)?.call(&request, 4)?;
-        response.responses.iter().try_for_each(|it| check(it.error_code))
+        response.responses.iter().try_for_each(|result| check(result.error_code))
     }
 }
 

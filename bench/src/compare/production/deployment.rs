@@ -149,8 +149,11 @@ impl Deployment {
             let metadata = connection.call(&MetadataRequest { topics: None, ..Default::default() }, 9)?;
             ensure!(metadata.brokers.len() == nodes, "{} brokers are available", metadata.brokers.len());
 
-            let all = metadata.topics.iter().filter(|it| !it.is_internal).flat_map(|it| &it.partitions);
-            let full = all.filter(|it| it.error_code == 0 && it.isr_nodes.len() == nodes).count();
+            let all =
+                metadata.topics.iter().filter(|topic| !topic.is_internal).flat_map(|topic| &topic.partitions);
+            let full = all
+                .filter(|partition| partition.error_code == 0 && partition.isr_nodes.len() == nodes)
+                .count();
             ensure!(full == partitions as usize, "{full} of {partitions} ISRs are full");
         }
         Ok(())
@@ -183,7 +186,7 @@ fn start_floor(first: u16, partitions: u32, identity: &Identity, home: &Scratch)
             format!("--partitions={partitions}"),
             format!("--reader={}", ports.end),
         ];
-        arguments.extend(ports.clone().filter(|it| *it != port).map(|it| format!("--copies={it}")));
+        arguments.extend(ports.clone().filter(|peer| *peer != port).map(|peer| format!("--copies={peer}")));
         FloorProcess::start(port, identity, &arguments, None)
     });
     Ok(Nodes::Floor { nodes: nodes.collect::<anyhow::Result<_>>()?, reader })

@@ -28,14 +28,19 @@ impl FromStr for Load {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let usage = "expected PARTITIONSxRATE, such as 100x10, 5000xidle, 100xpeak or 1000x1-sessionless";
-        let (text, sessionless) = text.strip_suffix("-sessionless").map_or((text, false), |it| (it, true));
+        let (text, sessionless) =
+            text.strip_suffix("-sessionless").map_or((text, false), |prefix| (prefix, true));
         let (partitions, rate) = text.split_once('x').ok_or(usage)?;
         let rate = match rate {
             "idle" if !sessionless => Rate::Idle,
             "peak" => Rate::Peak,
-            number => Rate::Fixed(number.parse().ok().filter(|it| *it > 0).ok_or(usage)?),
+            number => Rate::Fixed(number.parse().ok().filter(|mb| *mb > 0).ok_or(usage)?),
         };
-        Ok(Self { sessionless, rate, partitions: partitions.parse().ok().filter(|it| *it > 0).ok_or(usage)? })
+        Ok(Self {
+            sessionless,
+            rate,
+            partitions: partitions.parse().ok().filter(|count| *count > 0).ok_or(usage)?,
+        })
     }
 }
 

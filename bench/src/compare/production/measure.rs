@@ -27,7 +27,7 @@ pub(super) fn run(deployment: &mut Deployment, load: Load, options: &Options) ->
         Rate::Peak => loaded(deployment, load, None, [records(options.peak_mb); 2]),
         Rate::Fixed(mb) => {
             let seconds = [u64::from(options.warm_up), u64::from(options.seconds) + 1];
-            loaded(deployment, load, Some(records(mb)), seconds.map(|it| it * records(mb)))
+            loaded(deployment, load, Some(records(mb)), seconds.map(|duration| duration * records(mb)))
         }
     }?;
 

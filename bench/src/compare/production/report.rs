@@ -102,7 +102,7 @@ impl Metric {
 impl Report {
     /// Records a result and prints it as progress.
     pub fn add(&mut self, pair: u16, load: Load, contender: Contender, sample: anyhow::Result<Sample>) {
-        let note = |text: String| {
+        let log_and_label = |text: String| {
             eprintln!("  {text}");
             format!("{}, {load}, pair {pair}: {text}", contender.name())
         };
@@ -113,9 +113,9 @@ impl Report {
                     eprintln!("  {}: {value:.3}", metric.title());
                     self.rows.entry((load, metric)).or_default().entry(contender).or_default().push(value);
                 }
-                self.warnings.extend(sample.warnings.into_iter().map(note));
+                self.warnings.extend(sample.warnings.into_iter().map(log_and_label));
             }
-            Err(error) => self.failures.push(note(format!("{error:#}"))),
+            Err(error) => self.failures.push(log_and_label(format!("{error:#}"))),
         }
     }
 
@@ -155,15 +155,15 @@ impl Report {
 
     pub fn markdown(&self) -> String {
         let contenders = self.contenders();
-        let others = || contenders.iter().filter(|it| **it != Contender::Ottla);
+        let others = || contenders.iter().filter(|contender| **contender != Contender::Ottla);
         let mut header = vec!["load".to_owned(), "median (min–max)".to_owned()];
-        header.extend(contenders.iter().map(|it| it.name().to_owned()));
-        header.extend(others().map(|it| format!("Ottla / {}", it.name())));
+        header.extend(contenders.iter().map(|contender| contender.name().to_owned()));
+        header.extend(others().map(|contender| format!("Ottla / {}", contender.name())));
         let mut text = format!("| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
 
         for ((load, metric), row) in &self.rows {
-            let values = contenders.iter().map(|it| metric.cell(row.get(it)?));
-            let ratios = others().map(|it| ratio(row, *it).map(ratio_of));
+            let values = contenders.iter().map(|contender| metric.cell(row.get(contender)?));
+            let ratios = others().map(|contender| ratio(row, *contender).map(ratio_of));
             let cells: Vec<_> = values.chain(ratios).map(Option::unwrap_or_default).collect();
             let _ = writeln!(text, "| {load} | {} | {} |", metric.title(), cells.join(" | "));
         }
@@ -200,7 +200,7 @@ impl Report {
         }
 
         let scaling: BTreeMap<_, _> =
-            self.contenders().into_iter().map(|it| (it, self.scaling(it))).collect();
+            self.contenders().into_iter().map(|contender| (contender, self.scaling(contender))).collect();
         json!({
             "results": results, "cpu_relative_to_10_partitions": scaling,
             "warnings": self.warnings, "failures": self.failures,
@@ -208,14 +208,22 @@ impl Report {
     }
 
     fn svg(&self) -> String {
-        let line = |it: Contender| Line { name: it.name().to_owned(), points: self.cpu_by_partitions(it) };
+        let line = |contender: Contender| Line {
+            name: contender.name().to_owned(),
+            points: self.cpu_by_partitions(contender),
+        };
         let panel = Panel {
             title: "CPU seconds per GiB, sum of all nodes (median)".to_owned(),
             x: "partitions".to_owned(),
             logarithmic: false,
             logarithmic_x: true,
             scatter: false,
-            lines: self.contenders().into_iter().map(line).filter(|it| !it.points.is_empty()).collect(),
+            lines: self
+                .contenders()
+                .into_iter()
+                .map(line)
+                .filter(|series| !series.points.is_empty())
+                .collect(),
         };
         plot::page("CPU cost at 1 MB/s: three nodes, three replicas, mTLS", &[panel])
     }
@@ -238,18 +246,20 @@ impl Report {
             let load = Load { sessionless: false, partitions, rate: Rate::Fixed(1) };
             median(self.rows.get(&(load, Metric::CpuSecondsPerGib))?.get(&contender)?)
         };
-        let counts = self.rows.keys().map(|(load, _)| load.partitions).filter(|it| *it != 10);
+        let counts = self.rows.keys().map(|(load, _)| load.partitions).filter(|count| *count != 10);
         counts.filter_map(|count| Some((count, cpu(count)? / cpu(10)?))).collect()
     }
 }
 
 /// Ottla's median divided by that of `other`.
 fn ratio(row: &Row, other: Contender) -> Option<f64> {
-    Some(median(row.get(&Contender::Ottla)?)? / median(row.get(&other)?)?).filter(|it| it.is_finite())
+    Some(median(row.get(&Contender::Ottla)?)? / median(row.get(&other)?)?).filter(|ratio| ratio.is_finite())
 }
 
 fn range(values: &[f64]) -> (f64, f64) {
-    values.iter().fold((f64::INFINITY, f64::NEG_INFINITY), |(min, max), it| (min.min(*it), max.max(*it)))
+    values
+        .iter()
+        .fold((f64::INFINITY, f64::NEG_INFINITY), |(min, max), value| (min.min(*value), max.max(*value)))
 }
 
 #[cfg(test)]

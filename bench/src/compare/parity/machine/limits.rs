@@ -53,7 +53,7 @@ impl NodeLimits {
         let root = Path::new(ROOT).join("blkio");
         let memberships = std::fs::read_to_string("/proc/self/cgroup")?;
         let own = memberships.lines().find_map(|line| Some(root.join(line.split_once(":blkio:/")?.1)));
-        for group in own.filter(|it| it.exists()).into_iter().chain([root]) {
+        for group in own.filter(|path| path.exists()).into_iter().chain([root]) {
             for (name, limit) in
                 [("read_bps", bps), ("write_bps", bps), ("read_iops", iops), ("write_iops", iops)]
             {

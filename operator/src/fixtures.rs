@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// A cluster of one node as YAML would have it, with `change` applied to its spec.
+/// The manifest of a single-node cluster, with `change` applied to its spec.
 pub fn cluster_json(change: impl FnOnce(&mut Value)) -> Value {
     let mut spec = json!({
         "nodePools": [{
@@ -50,7 +50,7 @@ pub fn cluster_json(change: impl FnOnce(&mut Value)) -> Value {
     })
 }
 
-/// The same, parsed.
+/// The parsed form of `cluster_json`.
 pub fn cluster(change: impl FnOnce(&mut Value)) -> KafkaCluster {
     serde_json::from_value(cluster_json(change)).unwrap()
 }
@@ -63,7 +63,7 @@ pub fn ephemeral_cluster(replicas: i32) -> KafkaCluster {
     })
 }
 
-/// Ids 1, 2, 3 … in order.
+/// Generates the IDs 1, 2, 3 and so on.
 pub fn ids() -> impl FnMut() -> Uuid {
     let mut last = 0;
     move || {
@@ -72,23 +72,23 @@ pub fn ids() -> impl FnMut() -> Uuid {
     }
 }
 
-/// Validated with ids in order.
+/// Validates `cluster`, assigning sequential IDs.
 pub fn validated(cluster: &KafkaCluster, observed: &Observed) -> Result<ValidatedCluster, Invalid> {
     validate::validate(cluster, observed, "ottla-broker:1", ids())
 }
 
-/// The claims that a first pass over `cluster` makes, as they would be read back.
+/// The PVCs that the first reconciliation of `cluster` creates.
 pub fn claims(cluster: &KafkaCluster) -> Vec<PersistentVolumeClaim> {
     let validated = validated(cluster, &Observed::default()).unwrap();
     crate::cluster::build::foundation(&validated, &Observed::default()).claims
 }
 
-/// What is kept of a topic resource of cluster `demo`.
+/// The cached form of a `KafkaTopic` of cluster `demo`.
 pub fn topic(name: &str, age: i64, spec: &Value) -> Topic {
     parsed_topic(resource("KafkaTopic", "shop", name, age, spec.clone()))
 }
 
-/// What is kept of a `KafkaTopic`.
+/// Converts a `KafkaTopic` manifest to its cached form.
 pub fn parsed_topic(object: Value) -> Topic {
     serde_json::from_value::<Sighted>(object).unwrap().into_topic().unwrap().1
 }
@@ -128,7 +128,7 @@ fn resource(kind: &str, namespace: &str, name: &str, age: i64, mut spec: Value) 
     json!({"apiVersion": "ottla.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
 }
 
-/// Everything that passes share, with the API server behind `client`.
+/// A reconciler context that uses `client` for the API server.
 pub fn context(client: Client) -> Context {
     let leadership = Leadership::always();
     let metrics = Arc::new(Metrics::default());
@@ -154,11 +154,12 @@ pub fn context(client: Client) -> Context {
     }
 }
 
-/// What is there of a cluster whose pods are ready: claims, StatefulSets and pods.
+/// The observed PVCs, StatefulSets and pods of a cluster whose pods are ready.
 pub fn volumes_there(cluster: &KafkaCluster) -> Observed {
     let validated = validated(cluster, &Observed::default()).unwrap();
     let none = (Observed::default(), crate::cluster::build::address::Addresses::default());
     let mut there = Observed { claims: claims(cluster), ..Observed::default() };
+
     for node in crate::cluster::build::workload(&validated, &none.0, &none.1).nodes {
         let template = node.stateful_set.spec.clone().unwrap().template;
         let mut pod = k8s_openapi::api::core::v1::Pod {
@@ -176,7 +177,7 @@ pub fn volumes_there(cluster: &KafkaCluster) -> Observed {
     there
 }
 
-/// Xorshift.
+/// A xorshift random number generator.
 pub struct Dice(u64);
 
 impl Dice {

@@ -2,20 +2,21 @@
 
 use ottla_api::ids::Uuid;
 
-/// Fills `bytes` with random ones.
+/// Fills `bytes` with random data.
 pub fn fill(bytes: &mut [u8]) {
     #[cfg(test)]
     if seeded::fill(bytes) {
         return;
     }
+
     while getrandom::fill(bytes).is_err() {
-        // No entropy yet, early in a machine's life.
+        // The entropy pool may not be initialized right after boot.
         std::thread::yield_now();
     }
 }
 
-/// A random id (version 4) as Kafka makes them: none that begins with `-` in text, which tools take for an
-/// option, and none of the ids that Kafka keeps for itself.
+/// A random version 4 UUID. As in Kafka, it is never a reserved ID, and its text never starts with `-`, which
+/// CLI tools would parse as an option.
 pub fn random() -> Uuid {
     loop {
         let mut bytes = [0; 16];

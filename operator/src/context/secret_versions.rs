@@ -75,10 +75,13 @@ mod tests {
             let versions = SecretVersions::default();
             let is_at = |version| versions.is_at("shop", "ada", version);
             assert!(!is_at(Some("1")) && !is_at(None), "absence is never taken from the watch");
+
             versions.set(scope, "shop", "ada", Some("1"));
             assert!(is_at(Some("1")) && !is_at(Some("2")) && !versions.is_at("other", "ada", Some("1")));
+
             versions.set(scope, "shop", "ada", None);
             assert!(!is_at(Some("1")));
+
             versions.set(scope, "shop", "ada", Some("3"));
             versions.clear(scope);
             assert!(!is_at(Some("3")));

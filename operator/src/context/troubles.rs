@@ -1,20 +1,20 @@
-//! Since when something is wrong. What is over by itself within seconds, as while nodes stop and start, is
-//! told to nobody: an alarm that comes with every rollout is one that people learn to overlook.
+//! Tracks how long each problem has lasted. Transient problems, such as those during a node restart, are not
+//! reported, because people learn to ignore an alert that fires on every rollout.
 
 use ottla_api::conditions::ConditionType;
 use std::{collections::HashMap, time::Duration};
 use tokio::time::Instant;
 
-/// Nodes that do not answer, or do not hear each other.
+/// For nodes that are unreachable from the operator or from each other.
 const PASSING: Duration = Duration::from_secs(30);
-/// Partitions without a leader, which clients wait for.
+/// Short, because clients block on partitions without a leader.
 const SHORT: Duration = Duration::from_secs(10);
 /// A Gateway reports within seconds, unless its controller is restarting.
 const ROUTE: Duration = Duration::from_secs(120);
-/// Load balancers take minutes, and DNS after them.
+/// Provisioning a load balancer and its DNS record takes minutes.
 const LONG: Duration = Duration::from_secs(300);
 
-/// What a condition says, and for which reason.
+/// A condition type and reason.
 type Trouble = (ConditionType, &'static str);
 
 /// When each problem of a cluster was first seen.
@@ -28,7 +28,7 @@ impl Troubles {
         now.duration_since(since) >= patience(trouble.1)
     }
 
-    /// Clears the problems of a condition that holds again.
+    /// Clears the problems of a condition that is healthy again.
     pub fn clear(&mut self, condition: ConditionType) {
         self.0.retain(|(about, _), _| *about != condition);
     }
@@ -63,14 +63,17 @@ mod tests {
         let lasts = |trouble, second| {
             states.update(&key, |it| it.troubles.lasts(trouble, start + Duration::from_secs(second)))
         };
+
         let fenced = (ready, "BrokerFenced");
         assert!(!lasts(fenced, 0) && !lasts(fenced, 29) && lasts(fenced, 30));
         assert!(!lasts((ready, "PartitionsOffline"), 30), "that has only begun");
         assert!(!lasts((listeners, "AddressPending"), 30));
         assert!(lasts((ready, "ConfigurationRefused"), 30), "that does not go by itself");
         assert!(!lasts((listeners, "RoutePending"), 0) && lasts((listeners, "RoutePending"), 120));
+
         states.update(&key, |it| it.troubles.clear(ready));
         assert!(!lasts(fenced, 31) && lasts((listeners, "AddressPending"), 330));
+
         states.remove(&key);
         assert!(!lasts((listeners, "AddressPending"), 331));
     }

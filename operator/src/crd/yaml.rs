@@ -1,4 +1,4 @@
-//! The CRDs as YAML, the way they lie in `crds/` and in the chart.
+//! Generates the YAML of the CRDs for `crds/` and the Helm chart.
 
 use anyhow::{Context, bail, ensure};
 use kube::CustomResourceExt;
@@ -12,17 +12,18 @@ const LEAF: &str = "FLOW_STYLE_PLACEHOLDER";
 /// Each CRD's file name and text.
 ///
 /// # Errors
-/// When a CRD cannot be written as YAML, which is a fault of its type.
+/// Fails if a CRD cannot be serialized, which is a bug in its type.
 pub fn files() -> anyhow::Result<Vec<(String, String)>> {
     [KafkaCluster::crd(), KafkaTopic::crd(), KafkaUser::crd(), KafkaObjectStore::crd(), KafkaTenant::crd()]
         .into_iter()
         .map(|mut crd| {
             let name = crd.metadata.name.clone().context("the CRD has no name")?;
-            // `helm uninstall` leaves the CRDs, and with them every cluster, topic and user.
+            // Keep the CRDs on `helm uninstall`. Deleting them would delete every cluster, topic and user.
             crd.metadata
                 .annotations
                 .get_or_insert_default()
                 .insert("helm.sh/resource-policy".into(), "keep".into());
+
             let mut value = serde_yaml::to_value(&crd).context("failed to serialize the CRD")?;
             unwrap_descriptions(&mut value);
             let text = to_yaml(value.clone())?;
@@ -55,13 +56,15 @@ fn to_yaml(mut value: Value) -> Result<String, serde_yaml::Error> {
     Ok(text.split(LEAF).flat_map(|part| [part.to_owned(), leaves.next().unwrap_or_default()]).collect())
 }
 
-/// Replaces these schemas, and lists of names, by [`LEAF`]. Collects their flow style in document order.
+/// Replaces leaf schemas and lists of scalars with [`LEAF`], and collects their flow-style text in document
+/// order.
 fn take_leaves(value: &mut Value, leaves: &mut Vec<String>) {
     let is_leaf = value.is_sequence() || value.get("type").is_some_and(Value::is_string);
     if let Some(text) = flow(value).filter(|_| is_leaf) {
         leaves.push(text);
         *value = LEAF.into();
     }
+
     match value {
         Value::Sequence(items) => items.iter_mut().for_each(|it| take_leaves(it, leaves)),
         Value::Mapping(fields) => fields.values_mut().for_each(|it| take_leaves(it, leaves)),
@@ -69,7 +72,7 @@ fn take_leaves(value: &mut Value, leaves: &mut Vec<String>) {
     }
 }
 
-/// `None` if the value contains a mapping.
+/// Renders `value` in flow style. `None` if it contains a nested mapping.
 fn flow(value: &Value) -> Option<String> {
     let inner = |it: &Value| flow(it).filter(|_| !it.is_mapping());
     let joined = |parts: Option<Vec<String>>| parts.map(|it| it.join(", "));

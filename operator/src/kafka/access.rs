@@ -1,5 +1,5 @@
-//! Users, many in one request: access control entries, passwords, quotas and delegation tokens (KIP-140,
-//! KIP-546, KIP-554, KIP-48). The cluster judges each change alone.
+//! Batched admin requests for ACLs, SCRAM credentials, quotas and delegation tokens (KIP-140, KIP-546,
+//! KIP-554, KIP-48). Each change in a batch succeeds or fails independently.
 
 use super::{admin::Admin, error::KafkaError};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use ottla_wire::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an access control entry says, but for whose it is. Numbers are Kafka's.
+/// An ACL without its principal. The numbers are Kafka's protocol codes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AclEntry {
     /// `AclPermissionType`.
@@ -39,38 +39,38 @@ pub struct AclEntry {
     pub name: String,
 }
 
-/// A principal, as in `User:ada`, and an entry about it.
+/// A principal, such as `User:ada`, and one of its ACLs.
 pub type Acl<'a> = (&'a str, &'a AclEntry);
 
-/// What is stored of a password.
+/// A salted SCRAM password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Salted {
-    /// What it was hashed with.
+    /// The salt.
     pub salt: Vec<u8>,
-    /// How often.
+    /// The number of hash iterations.
     pub iterations: i32,
-    /// What came of it. As good as the password itself.
+    /// The salted hash. It is as sensitive as the password itself.
     pub password: Vec<u8>,
 }
 
-/// A delegation token. It cannot be printed, because it has the token's secret.
+/// A delegation token. It does not implement `Debug`, because it contains the token's secret.
 pub struct DelegationToken {
-    /// The user that it stands for.
+    /// The user that the token authenticates as.
     pub owner: String,
     hmac: Bytes,
 }
 
-/// `ScramMechanism` of a user.
+/// A user name and a `ScramMechanism` code.
 pub type Credential<'a> = (&'a str, i8);
 
-/// A quota's key and its value; none takes it away.
+/// A quota's key and new value. `None` removes the quota.
 pub type QuotaChange = (String, Option<f64>);
 
-/// What became of each change, in their order.
+/// The result of each change, in request order.
 pub type Outcomes = Vec<Result<(), KafkaError>>;
 
 impl AclEntry {
-    /// What a record says.
+    /// Converts a metadata record.
     pub fn of(record: &AccessControlEntryRecord) -> Self {
         Self {
             permission: record.permission_type,
@@ -84,10 +84,10 @@ impl AclEntry {
 }
 
 impl Admin {
-    /// Adds entries. One that is there already is no error.
+    /// Creates ACLs. Succeeds for ACLs that already exist.
     ///
     /// # Errors
-    /// When there is no answer: some may be there.
+    /// The request failed. Some ACLs may still have been created.
     pub async fn create_acls(&self, acls: &[Acl<'_>]) -> Result<Outcomes, KafkaError> {
         let creation = |(principal, entry): &Acl<'_>| AclCreation {
             resource_type: entry.resource_type,
@@ -100,15 +100,16 @@ impl Admin {
             ..AclCreation::default()
         };
         let creations = acls.iter().map(creation).collect();
+
         let response = self.change(&CreateAclsRequest { creations, ..CreateAclsRequest::default() }).await?;
         let results = response.results.iter();
         all(acls.len(), results.map(|it| KafkaError::check(it.error_code, it.error_message.as_ref())))
     }
 
-    /// Takes entries away, each just as it is given. One that is gone already is no error.
+    /// Deletes the ACLs that match exactly. Succeeds for ACLs that do not exist.
     ///
     /// # Errors
-    /// When there is no answer: some may be gone.
+    /// The request failed. Some ACLs may still have been deleted.
     pub async fn delete_acls(&self, acls: &[Acl<'_>]) -> Result<Outcomes, KafkaError> {
         let filter = |(principal, entry): &Acl<'_>| DeleteAclsFilter {
             resource_type_filter: entry.resource_type,
@@ -121,6 +122,7 @@ impl Admin {
             ..DeleteAclsFilter::default()
         };
         let filters = acls.iter().map(filter).collect();
+
         let response = self.change(&DeleteAclsRequest { filters, ..DeleteAclsRequest::default() }).await?;
         let results = response.filter_results.iter().map(|it| {
             KafkaError::check(it.error_code, it.error_message.as_ref())?;
@@ -130,10 +132,10 @@ impl Admin {
         all(acls.len(), results)
     }
 
-    /// Gives users passwords. A user may be among them once.
+    /// Sets SCRAM credentials. Each user may appear only once.
     ///
     /// # Errors
-    /// When there is no answer: some may have theirs.
+    /// The request failed. Some credentials may still have been set.
     pub async fn set_passwords(&self, set: &[(Credential<'_>, &Salted)]) -> Result<Outcomes, KafkaError> {
         let upsertion = |((user, mechanism), salted): &(Credential<'_>, &Salted)| ScramCredentialUpsertion {
             name: (*user).into(),
@@ -147,14 +149,15 @@ impl Admin {
             upsertions: set.iter().map(upsertion).collect(),
             ..AlterUserScramCredentialsRequest::default()
         };
+
         let results = by_user(self.change(&request).await?.results);
         set.iter().map(|((user, _), _)| outcome(&results, user)).collect()
     }
 
-    /// Takes passwords away. One that is gone already is no error. A user may be among them once.
+    /// Deletes SCRAM credentials, ignoring missing ones. Each user may appear only once.
     ///
     /// # Errors
-    /// When there is no answer: some may be gone.
+    /// The request failed. Some credentials may still have been deleted.
     pub async fn remove_passwords(&self, removed: &[Credential<'_>]) -> Result<Outcomes, KafkaError> {
         let deletion = |(user, mechanism): &Credential<'_>| ScramCredentialDeletion {
             name: (*user).into(),
@@ -165,6 +168,7 @@ impl Admin {
             deletions: removed.iter().map(deletion).collect(),
             ..AlterUserScramCredentialsRequest::default()
         };
+
         let results = by_user(self.change(&request).await?.results);
         let is_gone = |error: &KafkaError| error.code() == Some(ErrorCode::ResourceNotFound);
         let outcome = |(user, _): &Credential<'_>| match outcome(&results, user)? {
@@ -174,10 +178,10 @@ impl Admin {
         removed.iter().map(outcome).collect()
     }
 
-    /// Changes what users may take of each broker. A user may be among them once.
+    /// Changes the users' per-broker quotas. Each user may appear only once.
     ///
     /// # Errors
-    /// When there is no answer: some may be changed.
+    /// The request failed. Some quotas may still have been changed.
     pub async fn alter_quotas(&self, changes: &[(&str, &[QuotaChange])]) -> Result<Outcomes, KafkaError> {
         let entry = |(user, changes): &(&str, &[QuotaChange])| {
             let user = EntityData {
@@ -199,6 +203,7 @@ impl Admin {
         };
         let entries = changes.iter().map(entry).collect();
         let request = AlterClientQuotasRequest { entries, ..AlterClientQuotasRequest::default() };
+
         let response = self.change(&request).await?;
         let results = response.entries.iter();
         all(changes.len(), results.map(|it| KafkaError::check(it.error_code, it.error_message.as_ref())))
@@ -221,6 +226,7 @@ impl Admin {
             owners: Some(users.iter().map(owner).collect()),
             ..DescribeDelegationTokenRequest::default()
         };
+
         let response = self.send(&request).await?;
         KafkaError::check(response.error_code, None)?;
 
@@ -229,7 +235,7 @@ impl Admin {
         Ok(owned.map(|it| DelegationToken { owner: it.principal_name.to_string(), hmac: it.hmac }).collect())
     }
 
-    /// Removes a delegation token. One that is gone already is no error.
+    /// Expires a delegation token. Succeeds if the token does not exist.
     ///
     /// # Errors
     /// The broker does not respond, or its release lets only the owner and the renewers do this.
@@ -245,18 +251,20 @@ impl Admin {
         }
     }
 
-    /// Whether the broker that answers lets these users in already.
+    /// Whether all of these credentials have propagated to the connected broker.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// The request failed.
     pub async fn knows_passwords(&self, of: &[Credential<'_>]) -> Result<bool, KafkaError> {
         let name = |(user, _): &Credential<'_>| UserName { name: (*user).into(), ..UserName::default() };
         let request = DescribeUserScramCredentialsRequest {
             users: Some(of.iter().map(name).collect()),
             ..DescribeUserScramCredentialsRequest::default()
         };
+
         let response = self.send(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
+
         let known: BTreeMap<_, _> =
             response.results.iter().map(|it| (&*it.user, &it.credential_infos)).collect();
         let is_known = |(user, mechanism): &Credential<'_>| {
@@ -265,10 +273,10 @@ impl Admin {
         Ok(of.iter().all(is_known))
     }
 
-    /// Whether the broker that answers decides by this entry already.
+    /// Whether this ACL has propagated to the connected broker.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// The request failed.
     pub async fn knows_acl(&self, (principal, entry): Acl<'_>) -> Result<bool, KafkaError> {
         let request = DescribeAclsRequest {
             resource_type_filter: entry.resource_type,
@@ -280,13 +288,14 @@ impl Admin {
             permission_type: entry.permission,
             ..DescribeAclsRequest::default()
         };
+
         let response = self.send(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
         Ok(!response.resources.is_empty())
     }
 }
 
-/// As many results as there were changes.
+/// Collects the results, and checks that there is one per change.
 fn all(count: usize, results: impl Iterator<Item = Result<(), KafkaError>>) -> Result<Outcomes, KafkaError> {
     let results: Outcomes = results.collect();
     match results.len() == count {

@@ -1,4 +1,4 @@
-//! What the operator asks of a cluster, in its own terms.
+//! The operator's Kafka admin client.
 
 use super::{config_kind::ConfigKind, error::KafkaError, pool::Link};
 use ottla_client::CallError;
@@ -15,10 +15,10 @@ use std::collections::BTreeMap;
 const BROKER: i8 = 4;
 /// `FeatureUpdate.UpgradeType.UPGRADE`.
 const UPGRADE: i8 = 1;
-/// How long the controller may take, below [`crate::lease::WRITE`].
+/// The timeout sent to the controller. Must be below [`crate::lease::WRITE`].
 pub(super) const TIMEOUT_MS: i32 = 3_000;
 
-/// Asks one cluster.
+/// An admin client for one cluster.
 pub struct Admin(pub(super) Link);
 
 impl Admin {
@@ -34,10 +34,10 @@ impl Admin {
         self.0.change(request).await
     }
 
-    /// Every configuration that broker `node` has, and its kind.
+    /// The names and types of all properties of broker `node`.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// The request failed.
     pub async fn broker_keys(&self, node: i32) -> Result<BTreeMap<String, ConfigKind>, KafkaError> {
         let resource = DescribeConfigsResource {
             resource_type: BROKER,
@@ -47,6 +47,7 @@ impl Admin {
         };
         let request =
             DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
+
         let response = self.0.send(&request).await?;
         let result = response
             .results
@@ -57,10 +58,10 @@ impl Admin {
         Ok(result.configs.into_iter().map(|c| (c.name.to_string(), c.config_type.into())).collect())
     }
 
-    /// Finalises a newer level of a feature.
+    /// Upgrades the finalized level of a feature.
     ///
     /// # Errors
-    /// The controller's refusal, where a node does not know the level for example.
+    /// The controller rejected the upgrade, for example because a node does not support the level.
     pub async fn raise(&self, feature: &str, level: i16) -> Result<(), KafkaError> {
         let update = FeatureUpdateKey {
             feature: feature.into(),
@@ -73,6 +74,7 @@ impl Admin {
             feature_updates: vec![update],
             ..UpdateFeaturesRequest::default()
         };
+
         let response = self.0.change(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())
     }

@@ -47,9 +47,10 @@ impl Admin {
         let link = self.0.clone();
         self.0.restores().advance(&key, async move {
             let topic = request.new_name.clone();
-            // Brokers of an earlier release know only the request without consent.
+            // Brokers of an earlier release do not support `DamagedTopicRestore`.
             let request =
                 if allows_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
+
             let response = link.change_slowly(&request, RESTORE_DEADLINE).await;
             let restored: TopicRestored = TopicRestore::result_of(&response.map_err(|it| it.to_string())?)
                 .map_err(|it| it.to_string())?;

@@ -1,19 +1,19 @@
-//! Kinds of configuration values, as `DescribeConfigs` tells them.
+//! The types of config values, as reported by `DescribeConfigs`.
 
-/// What a value must look like.
+/// The type of a config value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigKind {
     /// `true` or `false`.
     Boolean,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// A number with a fraction.
+    /// A floating-point number.
     Double,
-    /// Text of any form, as far as the kind tells.
+    /// Any other type. Its values are not validated.
     Other,
 }
 
@@ -31,7 +31,7 @@ impl From<i8> for ConfigKind {
 }
 
 impl ConfigKind {
-    /// Whether `value` is of this kind, read as Kafka reads it: blanks around it do not count.
+    /// Whether `value` parses as this type. Like Kafka, ignores surrounding whitespace.
     pub fn accepts(self, value: &str) -> bool {
         let value = value.trim();
         match self {
@@ -44,7 +44,7 @@ impl ConfigKind {
         }
     }
 
-    /// In words, after "is not".
+    /// The type's description, to follow "is not" in an error message.
     pub fn describe(self) -> &'static str {
         match self {
             Self::Boolean => "true or false",

@@ -1,5 +1,4 @@
-//! Configuration of topics, brokers and loggers: what is set on each, and changes to it (KIP-226, KIP-339,
-//! KIP-412).
+//! Describes and alters the configs of topics, brokers and loggers (KIP-226, KIP-339, KIP-412).
 
 use super::{admin::Admin, error::KafkaError};
 use ottla_client::CallError;
@@ -21,12 +20,12 @@ pub const MAX_VALUE_BYTES: usize = 32_767;
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 
-/// Levels of what one node logs. Only that node knows them, and not after its next start.
+/// The config resource for a node's log levels. They are local to the node and are lost on restart.
 pub fn loggers(id: i32) -> ConfigResource {
     ConfigResource { resource_type: resource_type::BROKER_LOGGER, ..ConfigResource::broker(id) }
 }
 
-/// A resource in words.
+/// Describes a config resource for messages.
 pub fn words(resource: &ConfigResource) -> String {
     let name = &resource.name;
     match resource.resource_type {
@@ -47,14 +46,14 @@ fn source(resource: &ConfigResource) -> i8 {
     }
 }
 
-/// A key and its new value; none takes away what is set.
+/// A property and its new value. `None` deletes the override.
 pub type ConfigChange = (String, Option<String>);
 
-/// Keys and values, in whatever keeps them.
+/// Read access to a collection of config properties.
 pub trait Entries {
     /// The value of `key`.
     fn value(&self, key: &str) -> Option<&str>;
-    /// All of them, in the order of the keys.
+    /// All entries, sorted by key.
     fn entries(&self) -> impl Iterator<Item = (&str, &str)>;
 }
 
@@ -68,7 +67,7 @@ impl<T: Borrow<str> + Ord> Entries for BTreeMap<T, T> {
     }
 }
 
-/// In the order of the keys.
+/// The slice must be sorted by key.
 impl Entries for Box<[(Box<str>, Box<str>)]> {
     fn value(&self, key: &str) -> Option<&str> {
         let at = self.binary_search_by(|(found, _)| (**found).cmp(key)).ok()?;
@@ -80,8 +79,8 @@ impl Entries for Box<[(Box<str>, Box<str>)]> {
     }
 }
 
-/// What leads from `present` to `wanted`: sets what differs, and takes away those of `ours` that are not
-/// wanted.
+/// The changes that turn `current` into `desired`. A property missing from `desired` is deleted only if
+/// `is_managed` returns true for it.
 pub fn changes(
     wanted: &impl Entries,
     present: &impl Entries,
@@ -98,12 +97,13 @@ pub fn changes(
     set.chain(reset).collect()
 }
 
-/// Whether Kafka takes both for the same: it writes lists without blanks and booleans in lower case, whatever
-/// it was given.
+/// Compares two values after Kafka's normalization, which removes whitespace from lists and lowercases
+/// booleans.
 fn same_value(left: &str, right: &str) -> bool {
     if left == right {
         return true;
     }
+
     let plain = |text: &str| text.split(',').map(str::trim).collect::<Vec<_>>().join(",");
     let left = plain(left);
     let right = plain(right);
@@ -112,11 +112,11 @@ fn same_value(left: &str, right: &str) -> bool {
 }
 
 impl Admin {
-    /// What is set on each of `resources` itself, of `keys` alone where they are given. Brokers and loggers
-    /// have to be asked themselves.
+    /// The overrides set directly on each resource, optionally limited to `keys`. Broker and logger resources
+    /// must be requested from the node in question.
     ///
     /// # Errors
-    /// When the broker does not answer for one of them.
+    /// The request failed for at least one resource.
     pub async fn configs(
         &self,
         resources: &[ConfigResource],
@@ -125,6 +125,7 @@ impl Admin {
         if resources.is_empty() {
             return Ok(BTreeMap::new());
         }
+
         let asked = |resource: &ConfigResource| DescribeConfigsResource {
             resource_type: resource.resource_type,
             resource_name: resource.name.clone(),
@@ -135,6 +136,7 @@ impl Admin {
             resources: resources.iter().map(asked).collect(),
             ..DescribeConfigsRequest::default()
         };
+
         let mut found = BTreeMap::new();
         for result in self.send(&request).await?.results {
             KafkaError::check(result.error_code, result.error_message.as_ref())?;
@@ -151,10 +153,10 @@ impl Admin {
         Ok(found)
     }
 
-    /// Changes what is set on a resource, all of it or nothing.
+    /// Applies `changes` to one resource atomically.
     ///
     /// # Errors
-    /// The broker's refusal.
+    /// The request failed, or the broker rejected the changes.
     pub async fn alter_configs(
         &self,
         resource: &ConfigResource,
@@ -169,10 +171,10 @@ impl Admin {
             .ok_or(CallError::Protocol("the IncrementalAlterConfigs response has no result"))?
     }
 
-    /// Changes what is set on several resources: their names, and what became of each.
+    /// Alters the configs of several resources. Returns the name and result of each.
     ///
     /// # Errors
-    /// When there is no answer.
+    /// The request as a whole failed.
     pub async fn alter_all(
         &self,
         changes: &BTreeMap<ConfigResource, Vec<ConfigChange>>,
@@ -193,6 +195,7 @@ impl Admin {
             resources: resources.collect(),
             ..IncrementalAlterConfigsRequest::default()
         };
+
         let response = self.change(&request).await?;
         let results = response.responses.into_iter().map(|it| {
             let result = KafkaError::check(it.error_code, it.error_message.as_ref());

@@ -1,45 +1,46 @@
-//! Why a cluster did not do what it was asked to.
+//! Errors of the Kafka admin client.
 
 use ottla_client::CallError;
 use ottla_wire::{ErrorCode, Str};
 
-/// Why there is no result.
+/// A failed admin request.
 #[derive(Debug, thiserror::Error)]
 pub enum KafkaError {
-    /// No usable answer.
+    /// No valid response was received.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// Another instance of the operator makes the changes.
+    /// This operator instance is not the leader.
     #[error("this operator instance does not hold the leader election Lease, so it makes no changes")]
     NotLeader,
     /// There is no node to send the request to.
     #[error("no broker is available")]
     NoBroker,
-    /// The broker says no.
+    /// The broker returned an error code.
     #[error("{}: {message}", code.name())]
     Broker {
-        /// Kafka's code.
+        /// The Kafka error code.
         code: ErrorCode,
-        /// The broker's words, else Kafka's.
+        /// The broker's error message, or the code's default message.
         message: String,
     },
 }
 
 impl KafkaError {
-    /// `Ok` for no error; an unknown code is one too.
+    /// Converts an error code to a `Result`. An unknown code becomes `UnknownServerError`.
     ///
     /// # Errors
-    /// For every other code.
+    /// Fails for every code except 0.
     pub fn check(code: i16, message: Option<&Str>) -> Result<(), Self> {
         if code == 0 {
             return Ok(());
         }
+
         let code = ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError);
         let message = message.map_or_else(|| code.to_string(), |m| m.to_string());
         Err(Self::Broker { code, message })
     }
 
-    /// The same refusal, with the name of what it is about.
+    /// Prefixes a broker's error message with the name of the affected resource.
     #[must_use]
     pub fn about(self, name: &str) -> Self {
         match self {
@@ -48,7 +49,7 @@ impl KafkaError {
         }
     }
 
-    /// Kafka's code, where the broker gave one.
+    /// The error code, if the broker returned one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Broker { code, .. } => Some(*code),
@@ -56,7 +57,7 @@ impl KafkaError {
         }
     }
 
-    /// Whether the broker judged the request, and would judge the same one the same again.
+    /// Whether the broker rejected the request and a retry would fail in the same way.
     pub fn is_final(&self) -> bool {
         self.code().is_some_and(|code| !code.is_retriable() && code != ErrorCode::NotController)
     }

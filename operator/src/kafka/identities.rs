@@ -1,4 +1,4 @@
-//! With which certificate the operator comes to the nodes of each cluster.
+//! The operator's TLS client identity for each cluster.
 
 use crate::triggers::ClusterKey;
 use ottla_client::{
@@ -8,23 +8,23 @@ use ottla_client::{
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
 
-/// Shared by all that talk to nodes. Cheap to clone.
+/// The TLS identities, shared by everything that connects to nodes. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Identities(Arc<Mutex<HashMap<ClusterKey, Known>>>);
 
 struct Known {
     identity: Option<(Identity, Arc<ClientConfig>)>,
-    /// Shared by all who call the cluster.
+    /// Shared by all connections to the cluster.
     encryption: Encryption,
     cluster_id: Option<String>,
 }
 
 impl Identities {
-    /// New connections to the cluster are made with this identity. Where it `is_closed`, none is made in
-    /// plain text: only somebody who poses as a node would take that.
+    /// Sets the identity for new connections to the cluster. `requires_tls` disables the plaintext fallback,
+    /// which in a secured cluster only an impostor would accept.
     ///
     /// # Errors
-    /// It cannot be used.
+    /// Fails if no TLS client config can be built from the identity.
     pub fn know(
         &self,
         cluster: &ClusterKey,
@@ -40,7 +40,7 @@ impl Identities {
         Ok(())
     }
 
-    /// The identity for a cluster's admin ports, once a pass has made it known.
+    /// The identity for a cluster's admin ports. `None` until a reconciliation has set it.
     pub fn of(&self, cluster: &ClusterKey) -> Option<Identity> {
         Some(self.0.lock().get(cluster)?.identity.as_ref()?.0.clone())
     }
@@ -56,12 +56,13 @@ impl Identities {
         self.0.lock().get(cluster)?.cluster_id.clone()
     }
 
-    /// The cluster is gone.
+    /// Removes the entry of a deleted cluster.
     pub fn forget(&self, cluster: &ClusterKey) {
         self.0.lock().remove(cluster);
     }
 
-    /// How the nodes of the cluster are spoken to: those of earlier releases in plain text.
+    /// The security settings for connections to the cluster. Nodes of earlier releases are reached in
+    /// plaintext.
     pub fn security(&self, cluster: &ClusterKey) -> Security {
         let mut all = self.0.lock();
         let known = all.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));

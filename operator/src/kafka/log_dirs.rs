@@ -1,5 +1,5 @@
-//! The log directories of one broker (KIP-113, KIP-827, KIP-1066): what lies in them, how much room they
-//! have, and moves between them. All of it is asked of the very broker: others know nothing of it.
+//! Admin requests for a broker's log directories (KIP-113, KIP-827, KIP-1066): their replicas, free space,
+//! and moves between them. These requests must be sent to the broker that owns the directories.
 
 use super::{admin::Admin, error::KafkaError};
 use ottla_client::CallError;
@@ -23,48 +23,49 @@ const DELETE: i8 = 1;
 /// A log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogDirectory {
-    /// Where it is.
+    /// The path on the broker.
     pub path: String,
     /// Size of its file system, in bytes.
     pub total: u64,
-    /// What of that can still be written, in bytes.
+    /// The free space, in bytes.
     pub usable: u64,
-    /// It gets no new partitions.
+    /// Whether the directory is excluded from new partition placement.
     pub is_cordoned: bool,
-    /// What lies in it; empty where nobody asked.
+    /// The replicas in the directory. Empty unless requested.
     pub replicas: Vec<Replica>,
 }
 
-/// A partition in a log directory.
+/// A replica in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     /// Name of the topic.
     pub topic: String,
-    /// Number of the partition.
+    /// The partition index.
     pub partition: i32,
     /// Bytes on disk.
     pub size: u64,
-    /// A copy that is being filled, to take the place of the one in another directory.
+    /// Whether this is a future replica, which replaces the current one in another directory once it has
+    /// caught up.
     pub is_future: bool,
 }
 
-/// A replica and the directory that it is to lie in.
+/// A move of a replica to another log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     /// Name of the topic.
     pub topic: String,
-    /// Number of the partition.
+    /// The partition index.
     pub partition: i32,
-    /// The directory.
+    /// The path of the destination directory.
     pub to: String,
 }
 
 impl Admin {
-    /// The directories of the broker that answers, without those that have failed; what lies in them only
-    /// where `with_replicas` asks for it.
+    /// The online log directories of the connected broker. Lists their replicas only if `with_replicas` is
+    /// set.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// The request failed.
     pub async fn log_directories(&self, with_replicas: bool) -> Result<Vec<LogDirectory>, KafkaError> {
         let topics = (!with_replicas).then(Vec::new);
         let request = DescribeLogDirsRequest { topics, ..DescribeLogDirsRequest::default() };
@@ -73,15 +74,16 @@ impl Admin {
         Ok(response.results.into_iter().filter(|d| d.error_code == 0).map(directory).collect())
     }
 
-    /// Begins moves within the broker that answers. Those that are under way already go on.
+    /// Starts moves on the connected broker. Moves already in progress continue.
     ///
     /// # Errors
-    /// The first refusal; the other moves have begun.
+    /// Returns the first rejection. The other moves have still started.
     pub async fn move_replicas(&self, moves: &[Move]) -> Result<(), KafkaError> {
         let mut by_directory: BTreeMap<&str, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
         for it in moves {
             by_directory.entry(&it.to).or_default().entry(&it.topic).or_default().push(it.partition);
         }
+
         let topic = |(name, partitions): (&str, Vec<i32>)| AlterReplicaLogDirTopic {
             name: name.into(),
             partitions,
@@ -94,6 +96,7 @@ impl Admin {
         });
         let request =
             AlterReplicaLogDirsRequest { dirs: dirs.collect(), ..AlterReplicaLogDirsRequest::default() };
+
         let response = self.change(&request).await?;
         let mut results = response.results.iter().flat_map(|topic| &topic.partitions);
         results.try_for_each(|partition| KafkaError::check(partition.error_code, None))
@@ -121,16 +124,17 @@ impl Admin {
             directories,
             ..AssignReplicasToDirsRequest::default()
         };
+
         let response = self.change(&request).await?;
         KafkaError::check(response.error_code, None)?;
         let topics = response.directories.iter().flat_map(|it| &it.topics);
         topics.flat_map(|it| &it.partitions).try_for_each(|it| KafkaError::check(it.error_code, None))
     }
 
-    /// Has broker `node`, which answers, put no new partitions into `paths`, and into all its others again.
+    /// Sets the cordoned directories of broker `node` to exactly `paths`. Must be sent to that broker.
     ///
     /// # Errors
-    /// Its refusal.
+    /// The request failed, or the broker rejected the change.
     pub async fn cordon(&self, node: i32, paths: &[String]) -> Result<(), KafkaError> {
         let value = Some(paths.join(",")).filter(|value| !value.is_empty());
         let config = AlterableConfig {
@@ -150,6 +154,7 @@ impl Admin {
             validate_only: false,
             ..IncrementalAlterConfigsRequest::default()
         };
+
         let response = self.change(&request).await?;
         let result = response
             .responses
@@ -170,6 +175,7 @@ fn directory(found: DescribeLogDirsResult) -> LogDirectory {
             is_future: partition.is_future_key,
         })
     });
+
     LogDirectory {
         path: found.log_dir.to_string(),
         total: bytes(found.total_bytes),

@@ -1,5 +1,4 @@
-//! A small asynchronous Kafka client: what the operator asks brokers for, each call with a deadline, one
-//! connection per cluster.
+//! A small asynchronous Kafka admin client. Every request has a timeout, and connections are pooled.
 
 pub mod access;
 pub mod admin;

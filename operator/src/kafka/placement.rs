@@ -1,4 +1,4 @@
-//! Where replicas live, and which of them are in sync.
+//! The replica assignment and ISR of each partition.
 
 use ottla_quorum::MetadataImage;
 
@@ -11,9 +11,9 @@ pub struct Placement(pub Vec<Partition>);
 pub struct Partition {
     /// `topic-index`.
     pub name: String,
-    /// Brokers that hold it.
+    /// The IDs of the assigned brokers.
     pub replicas: Vec<i32>,
-    /// Those that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<i32>,
 }
 
@@ -25,7 +25,8 @@ impl Placement {
 }
 
 impl Partition {
-    /// A replica elsewhere is not in sync: without `broker` too few might be left.
+    /// Whether a replica on another broker is out of sync, so that stopping `broker` might leave too few in
+    /// the ISR.
     pub fn lacks_others_than(&self, broker: i32) -> bool {
         self.replicas.iter().any(|r| *r != broker && !self.isr.contains(r))
     }

@@ -19,42 +19,43 @@ use ottla_wire::{
 /// The topic of the metadata log.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-/// A copy that had everything within this time has caught up. An idle quorum commits twice a second.
+/// A replica is considered caught up if it reached the log end within this time. An idle quorum commits twice
+/// a second.
 const CAUGHT_UP_MS: i64 = 10_000;
 
-/// Who votes, who watches, and how far they are.
+/// The voters and observers of the metadata log, and their replication progress.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quorum {
     /// The active controller; none during an election.
     pub leader: Option<i32>,
-    /// Those that vote.
+    /// The current voters.
     pub voters: Vec<Replica>,
-    /// Those that follow without a vote: brokers, and controllers that are not voters yet.
+    /// Non-voting replicas: brokers, and controllers that are not voters yet.
     pub observers: Vec<Replica>,
 }
 
-/// A copy of the metadata log.
+/// A replica of the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replica {
-    /// The node.
+    /// The node ID.
     pub id: i32,
-    /// Its directory; zero where voters are static.
+    /// The directory ID. Zero in a static quorum.
     pub directory: Uuid,
-    /// When it last had everything that the leader had, in ms on the leader's clock; −1 if never.
+    /// When it last reached the leader's log end, in ms on the leader's clock; −1 if never.
     pub caught_up_ms: i64,
-    /// When it last asked, in ms on the leader's clock; −1 if never.
+    /// When it last fetched, in ms on the leader's clock; −1 if never.
     pub fetched_ms: i64,
 }
 
 impl Quorum {
-    /// Whether a copy has everything, as far as the leader knows. The leader itself does.
+    /// Whether a replica is the leader or has recently caught up with it.
     pub fn has_caught_up(&self, replica: &Replica) -> bool {
         Some(replica.id) == self.leader || self.is_recent(replica)
     }
 
-    /// Whether a copy had everything a moment ago.
+    /// Whether a replica has recently reached the leader's log end.
     pub fn is_recent(&self, replica: &Replica) -> bool {
-        // The leader's clock: it describes itself as up to date.
+        // The latest timestamp is the leader's current time, because the leader reports itself as caught up.
         let all = self.voters.iter().chain(&self.observers);
         let now_ms = all.map(|it| it.caught_up_ms.max(it.fetched_ms)).max().unwrap_or(-1);
         replica.caught_up_ms >= 0 && now_ms.saturating_sub(replica.caught_up_ms) <= CAUGHT_UP_MS
@@ -65,14 +66,14 @@ impl Quorum {
         self.voters.iter().find(|voter| voter.id == id).is_some_and(|voter| self.has_caught_up(voter))
     }
 
-    /// How many of the voters other than `id` have caught up, and how many a majority of all are.
+    /// Returns the number of caught-up voters other than `id`, and the size of a majority.
     pub fn majority_without(&self, id: i32) -> (usize, usize) {
         let others = self.voters.iter().filter(|voter| voter.id != id);
         (others.filter(|voter| self.has_caught_up(voter)).count(), self.voters.len() / 2 + 1)
     }
 }
 
-/// Where a controller is reached.
+/// A controller's listener endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// Name of the listener.
@@ -87,7 +88,7 @@ impl Admin {
     /// Describes the quorum.
     ///
     /// # Errors
-    /// When nobody answers for it.
+    /// The request failed.
     pub async fn quorum(&self) -> Result<Quorum, KafkaError> {
         let partition = PartitionData { partition_index: 0, ..PartitionData::default() };
         let topic = TopicData {
@@ -96,12 +97,14 @@ impl Admin {
             ..TopicData::default()
         };
         let request = DescribeQuorumRequest { topics: vec![topic], ..DescribeQuorumRequest::default() };
+
         let response = self.send(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
         let partition = response.topics.into_iter().flat_map(|t| t.partitions).next();
         let partition = partition
             .ok_or(CallError::Protocol("the DescribeQuorum response lacks the metadata partition"))?;
         KafkaError::check(partition.error_code, partition.error_message.as_ref())?;
+
         Ok(Quorum {
             leader: Some(partition.leader_id).filter(|id| *id >= 0),
             voters: partition.current_voters.iter().map(replica).collect(),
@@ -109,10 +112,10 @@ impl Admin {
         })
     }
 
-    /// Makes a node that has caught up a voter. One that is a voter already is no error.
+    /// Promotes a caught-up observer to voter. Succeeds if it is already a voter.
     ///
     /// # Errors
-    /// The controller's refusal.
+    /// The request failed, or the controller rejected it.
     pub async fn add_voter(
         &self,
         cluster_id: ClusterId,
@@ -134,6 +137,7 @@ impl Admin {
             listeners: vec![listener],
             ..AddRaftVoterRequest::default()
         };
+
         let response = self.change(&request).await?;
         match KafkaError::check(response.error_code, response.error_message.as_ref()) {
             Err(error) if error.code() == Some(ErrorCode::DuplicateVoter) => Ok(()),
@@ -141,10 +145,10 @@ impl Admin {
         }
     }
 
-    /// Takes a voter's vote away. One that is no voter any more is no error.
+    /// Removes a voter. Succeeds if the node is not a voter.
     ///
     /// # Errors
-    /// The controller's refusal.
+    /// The request failed, or the controller rejected it.
     pub async fn remove_voter(
         &self,
         cluster_id: ClusterId,
@@ -157,6 +161,7 @@ impl Admin {
             voter_directory_id: directory,
             ..RemoveRaftVoterRequest::default()
         };
+
         let response = self.change(&request).await?;
         match KafkaError::check(response.error_code, response.error_message.as_ref()) {
             Err(error) if error.code() == Some(ErrorCode::VoterNotFound) => Ok(()),
@@ -164,10 +169,10 @@ impl Admin {
         }
     }
 
-    /// Forgets a broker that will not come back. One that is not registered is no error.
+    /// Unregisters a decommissioned broker. Succeeds if it is not registered.
     ///
     /// # Errors
-    /// The controller's refusal.
+    /// The request failed, or the controller rejected it.
     pub async fn unregister(&self, id: i32) -> Result<(), KafkaError> {
         let request = UnregisterBrokerRequest { broker_id: id, ..UnregisterBrokerRequest::default() };
         let response = self.change(&request).await?;

@@ -1,4 +1,4 @@
-//! The rules, evaluated without an API server. The tests on kind meet the real one.
+//! Evaluates the CRDs' CEL rules without an API server. The tests on kind use a real one.
 
 use crate::fixtures::cluster_json;
 use kube::CustomResourceExt;
@@ -11,7 +11,7 @@ fn schema<K: CustomResourceExt>() -> Value {
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].clone()
 }
 
-/// What the rules say of `new`, after `old`.
+/// The messages of the rules that `new` violates, on creation or as an update of `old`.
 fn judge<K: CustomResourceExt>(new: &Value, old: Option<&Value>) -> Vec<String> {
     match Validator::new().validate(&schema::<K>(), new, old) {
         Ok(()) => Vec::new(),
@@ -59,6 +59,7 @@ fn any_number_of_nodes_and_pools_passes() {
         assert_eq!(judge::<KafkaCluster>(&many, Some(&cluster_json(|_| {}))), Vec::<String>::new());
         assert_eq!(judge::<KafkaCluster>(&cluster_json(|_| {}), Some(&many)), Vec::<String>::new());
     }
+
     for roles in [json!(["broker"]), json!(["controller"]), json!(["controller", "broker"])] {
         let two = cluster_json(with_pool(&roles, 3));
         assert_eq!(judge::<KafkaCluster>(&two, Some(&cluster_json(|_| {}))), Vec::<String>::new());
@@ -70,6 +71,7 @@ fn somebody_keeps_the_metadata_and_somebody_holds_partitions() {
     refuses_new(|s| s["nodePools"][0]["roles"] = json!(["broker"]), "one pool with the controller role");
     refuses_new(|s| s["nodePools"][0]["roles"] = json!(["controller"]), "one pool with the broker role");
     refuses_new(|s| s["nodePools"][0]["replicas"] = json!(0), "one pool with the controller role");
+
     let empty = |s: &mut Value| {
         s["nodePools"][0]["roles"] = json!(["broker"]);
         with_pool(&json!(["controller"]), 0)(s);
@@ -90,16 +92,20 @@ fn a_broker_stays_one_and_a_pool_goes_only_when_it_is_empty() {
     let both = apart(&json!(["broker", "controller"]));
     let broker = apart(&json!(["broker"]));
     let controller = apart(&json!(["controller"]));
+
     for (from, to) in [(&both, &broker), (&broker, &both), (&controller, &both)] {
         assert_eq!(judge::<KafkaCluster>(to, Some(from)), Vec::<String>::new());
     }
+
     for from in [&both, &broker] {
         let found = judge::<KafkaCluster>(&controller, Some(from));
         assert!(found.iter().any(|m| m.contains("the broker role cannot be removed")), "{found:?}");
     }
+
     let full = cluster_json(with_pool(&json!(["broker"]), 1));
     let found = judge::<KafkaCluster>(&plain, Some(&full));
     assert!(found.iter().any(|m| m.contains("set its replicas to 0 first")), "{found:?}");
+
     let emptied = cluster_json(with_pool(&json!(["broker"]), 0));
     assert_eq!(judge::<KafkaCluster>(&emptied, Some(&full)), Vec::<String>::new());
     assert_eq!(judge::<KafkaCluster>(&plain, Some(&emptied)), Vec::<String>::new());
@@ -149,6 +155,7 @@ fn storage_does_not_move_or_vanish() {
         "the first volume holds the metadata log",
     );
     refuses_change(|s| s["nodePools"][0]["name"] = json!("other"), "a pool cannot be renamed");
+
     let plain = cluster_json(|_| {});
     let grown = cluster_json(|s| s["nodePools"][0]["storage"]["volumes"][0]["size"] = json!("5.5Gi"));
     let more = cluster_json(|s| {
@@ -166,6 +173,7 @@ fn a_name_must_do_for_services() {
         cluster["metadata"]["name"] = json!(name);
         assert_eq!(judge::<KafkaCluster>(&cluster, None).len(), 1, "{name}");
     }
+
     cluster["metadata"]["name"] = json!("abcdefghijklmnopqrstuvwxyz12");
     assert!(judge::<KafkaCluster>(&cluster, None).is_empty());
 }
@@ -177,6 +185,7 @@ fn a_topic_keeps_its_cluster_and_name_and_its_partitions_do_not_go_down() {
         let found = judge::<KafkaTopic>(&topic(&spec), Some(&old));
         assert!(found.iter().any(|m| m.starts_with(field)), "{field} in {found:?}");
     };
+
     refuses(
         json!({"cluster": "other", "topicName": "Orders", "partitions": 3, "replicas": 1}),
         "spec.cluster",
@@ -191,6 +200,7 @@ fn a_topic_keeps_its_cluster_and_name_and_its_partitions_do_not_go_down() {
         "spec.partitions",
     );
     refuses(json!({"cluster": "demo", "topicName": "Orders", "replicas": 1}), "spec.partitions");
+
     let more = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 4, "replicas": 2}));
     assert!(judge::<KafkaTopic>(&more, Some(&old)).is_empty());
 }
@@ -211,6 +221,7 @@ fn a_store_has_one_cloud_and_one_source_of_credentials() {
     let secret = json!({"secret": "keys"});
     let with_s3 = |s3: Value| json!({"s3": s3, "credentials": secret});
     let messages = |spec: Value| judge::<KafkaObjectStore>(&json!({"spec": spec}), None).concat();
+
     assert_eq!(messages(with_s3(s3.clone())), "");
     assert_eq!(messages(json!({"gcs": {"bucket": "b"}, "credentials": {"workloadIdentity": {}}})), "");
     for (spec, expected) in [
@@ -243,6 +254,7 @@ fn the_restore_of_a_topic_can_only_be_removed_once_the_topic_exists() {
         judge::<KafkaTopic>(&new, Some(&old)).is_empty()
     };
     let exists = || json!({"topicId": "id"});
+
     assert!(accepts(with("noon"), json!({}), with("dawn")));
     assert!(!accepts(with("noon"), json!({"conditions": [{"reason": "Restoring"}]}), with("dawn")));
     assert!(accepts(with("noon"), exists(), with("noon")) && accepts(with("noon"), exists(), plain()));

@@ -1,5 +1,5 @@
-//! Every row of `tests/wrong-specs.json` against the CRDs' schemas and rules, and the operator's own
-//! judgement; without an API server.
+//! Checks every row of `tests/wrong-specs.json` against the CRDs' schemas, their CEL rules and the operator's
+//! own validation, without an API server.
 
 use crate::{
     cluster::{check::configuration, observe::Observed},
@@ -31,10 +31,13 @@ struct Row {
     set: BTreeMap<String, Value>,
     #[serde(default)]
     by: Option<String>,
+    /// Text expected in the API server's rejection.
     #[serde(default)]
     refused: Option<String>,
+    /// Texts expected in the operator's validation error.
     #[serde(default)]
     told: Vec<String>,
+    /// Text expected in one of the operator's warnings.
     #[serde(default)]
     warned: Option<String>,
 }
@@ -44,7 +47,7 @@ fn table() -> Table {
 }
 
 impl Row {
-    /// The resource that it changes, and the schema of that.
+    /// The valid resource that this row modifies, and its schema.
     fn about(&self, table: &Table) -> (Value, Value) {
         match self.kind.as_deref() {
             Some("topic") => (table.topic.clone(), schema::<KafkaTopic>()),
@@ -53,7 +56,7 @@ impl Row {
         }
     }
 
-    /// The object, and the one before it.
+    /// The modified object and, if the row is an update, the original.
     fn objects(&self, mut before: Value) -> (Value, Option<Value>) {
         before["metadata"]["namespace"] = "shop".into();
         before["metadata"]["uid"] = "uid".into();
@@ -80,7 +83,7 @@ fn schema<K: CustomResourceExt>() -> Value {
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"].clone()
 }
 
-/// What an API server says: of the schema, and where that is kept, of the rules.
+/// The errors that an API server would return. CEL rules run only if schema validation passes.
 fn admission(schema: &Value, object: &mut Value, before: Option<&mut Value>) -> Vec<String> {
     defaults(schema, object);
     let mut wrong = Vec::new();
@@ -88,6 +91,7 @@ fn admission(schema: &Value, object: &mut Value, before: Option<&mut Value>) -> 
     if !wrong.is_empty() {
         return wrong;
     }
+
     let before = before.map(|before| {
         defaults(schema, before);
         &*before
@@ -114,12 +118,13 @@ fn defaults(schema: &Value, value: &mut Value) {
     }
 }
 
-/// What of a structural schema our CRDs use.
+/// Validates the subset of structural schemas that our CRDs use.
 fn structure(schema: &Value, value: &Value, path: &str, wrong: &mut Vec<String>) {
     let mut say = |reason: &str| wrong.push(format!("{path}: {reason}"));
     if value.is_null() && schema["nullable"] == true {
         return;
     }
+
     let is_text_or_number = schema["x-kubernetes-int-or-string"] == true;
     let is_right = match schema["type"].as_str() {
         _ if is_text_or_number => value.is_i64() || value.is_string(),
@@ -133,6 +138,7 @@ fn structure(schema: &Value, value: &Value, path: &str, wrong: &mut Vec<String>)
     if !is_right {
         return say("is of another type");
     }
+
     if schema["enum"].as_array().is_some_and(|values| !values.contains(value)) {
         say("is not supported");
     }
@@ -149,6 +155,7 @@ fn structure(schema: &Value, value: &Value, path: &str, wrong: &mut Vec<String>)
             say("does not have the form");
         }
     }
+
     match value {
         Value::Object(map) => object(schema, map, path, wrong),
         Value::Array(list) => array(schema, list, path, wrong),
@@ -172,6 +179,7 @@ fn object(schema: &Value, map: &Map<String, Value>, path: &str, wrong: &mut Vec<
     if !fits(schema, "Properties", map.len()) {
         wrong.push(format!("{path}: too many"));
     }
+
     for (key, value) in map {
         let inner = schema["properties"].get(key).or_else(|| schema.get("additionalProperties"));
         match inner {
@@ -187,6 +195,7 @@ fn array(schema: &Value, list: &[Value], path: &str, wrong: &mut Vec<String>) {
     if !fits(schema, "Items", list.len()) {
         wrong.push(format!("{path}: too few or too many"));
     }
+
     let keys = schema["x-kubernetes-list-map-keys"].as_array();
     let is_set = schema["x-kubernetes-list-type"] == "set";
     let key = |item: &Value| match keys {
@@ -203,7 +212,7 @@ fn array(schema: &Value, list: &[Value], path: &str, wrong: &mut Vec<String>) {
     }
 }
 
-/// What the operator makes of a cluster that was let in: warnings, or what is wrong.
+/// Runs the operator's validation on an admitted cluster. Returns the warnings or the error.
 fn judged(object: Value) -> Result<Vec<String>, String> {
     let cluster: KafkaCluster = serde_json::from_value(object).map_err(|e| e.to_string())?;
     let validated = validated(&cluster, &Observed::default()).map_err(|e| e.to_string())?;
@@ -227,16 +236,18 @@ fn every_wrong_spec_is_refused_or_told() {
         };
         failures.extend(failure.map(|failure| format!("{}: {failure}", row.name)));
     }
+
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
-/// What is wrong with what the operator says of a row that was let in.
+/// Describes how the operator's result for an admitted row differs from the expected one.
 fn told(row: &Row, object: Value) -> Option<String> {
     match row.kind.as_deref() {
         Some("topic") => return serde_json::from_value::<KafkaTopic>(object).err().map(|e| e.to_string()),
         Some("user") => return serde_json::from_value::<KafkaUser>(object).err().map(|e| e.to_string()),
         _ => {}
     }
+
     match judged(object) {
         Ok(_) if row.by.is_some() => None,
         Ok(warnings) => {
@@ -261,10 +272,12 @@ fn the_table_is_about_what_it_says() {
         let mut same = object.clone();
         assert_eq!(admission(&schema, &mut object, Some(&mut same)), Vec::<String>::new(), "{name}");
     }
+
     for row in &table.rows {
         let ends = [row.refused.is_some(), !row.told.is_empty(), row.warned.is_some()];
         assert_eq!(ends.iter().filter(|e| **e).count(), 1, "{}: one end", row.name);
     }
+
     let mut names: Vec<_> = table.rows.iter().map(|r| (&r.kind, &r.name)).collect();
     names.sort();
     names.dedup();

@@ -1,5 +1,5 @@
-//! One connection per address, opened when it is asked for, and dropped after an error or when nobody asks
-//! any more.
+//! A pool with one connection per address. Connections are opened on demand, and closed after an error or
+//! when idle.
 
 use super::{admin::Admin, error::KafkaError, identities::Identities, topic_restores::TopicRestores};
 use crate::{
@@ -14,27 +14,26 @@ use parking_lot::{Mutex, MutexGuard};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// For connecting and for each request with its answer.
+/// The timeout for connecting and for each request.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// A connection that nobody has asked for in this time is closed. Ready clusters are looked at more often.
+/// A connection that is unused for this long is closed. Ready clusters are reconciled more often than this.
 const KEPT: Duration = Duration::from_mins(10);
-/// The longest answer that is read, in bytes.
 const LONGEST_ANSWER: usize = 16 << 20;
 
 /// All connections of the operator. Cheap to clone.
 #[derive(Clone)]
 pub struct Pool {
     slots: Arc<Mutex<Slots>>,
-    /// With which certificate each cluster is asked.
+    /// The TLS identity for each cluster.
     pub identities: Identities,
     leadership: Leadership,
     metrics: Arc<Metrics>,
 }
 
-/// By address, with when each was asked for last.
+/// The slots by address, each with the time of its last use.
 type Slots = HashMap<String, (Instant, Arc<Slot>)>;
 
-/// The connection of one cluster.
+/// The connection to one address.
 #[derive(Default)]
 struct Slot {
     connection: tokio::sync::Mutex<Option<Connection>>,
@@ -42,7 +41,7 @@ struct Slot {
 }
 
 impl Pool {
-    /// Without connections; changes are made while `leadership` lasts.
+    /// Creates an empty pool. Mutating requests are only sent while `leadership` is held.
     pub fn new(leadership: Leadership, metrics: Arc<Metrics>) -> Self {
         Self { slots: Arc::default(), identities: Identities::default(), leadership, metrics }
     }
@@ -53,15 +52,17 @@ impl Pool {
         self.admin(cluster, &names::replication_address(&service, &cluster.namespace))
     }
 
-    /// The node or nodes of the cluster that answer at `bootstrap`, a `host:port`.
+    /// A client for the node or Service at `bootstrap`, a `host:port`.
     pub fn admin(&self, cluster: &ClusterKey, bootstrap: &str) -> Admin {
         let mut slots = self.slots.lock();
         let now = Instant::now();
-        // A cluster that is deleted says nothing any more.
+        // Evict idle slots, such as those of deleted clusters.
         slots.retain(|_, (asked, _)| now.duration_since(*asked) < KEPT);
+
         let unused = || (now, Arc::default());
         let (asked, slot) = slots.entry(bootstrap.to_owned()).or_insert_with(unused);
         *asked = now;
+
         Admin::new(Link {
             address: bootstrap.to_owned(),
             slot: Arc::clone(slot),
@@ -73,7 +74,7 @@ impl Pool {
     }
 }
 
-/// A way to one cluster.
+/// A handle to a pooled connection.
 #[derive(Clone)]
 pub struct Link {
     address: String,
@@ -85,10 +86,10 @@ pub struct Link {
 }
 
 impl Link {
-    /// Sends a `request` that changes something: begun while the Lease is held, and given up after [`WRITE`].
+    /// Sends a mutating request. It starts only while the Lease is held, and times out after [`WRITE`].
     ///
     /// # Errors
-    /// As [`Self::send`], and without the Lease.
+    /// Fails like [`Self::send`], or if the Lease is not held.
     pub async fn change<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
         self.leadership.check().map_err(|_| KafkaError::NotLeader)?;
         self.metrics.changes_kafka();
@@ -113,11 +114,12 @@ impl Link {
         self.slot.restores.lock()
     }
 
-    /// Sends `request`. A connection that the broker has closed in the meantime is opened anew, once. So is
-    /// one that lacks the API: a broker offers only what its controller serves, and an upgrade changes that.
+    /// Sends `request`. Reconnects and retries once if the broker has closed the pooled connection, or if the
+    /// connection lacks the API. A broker advertises only the APIs that its controller supports, and an
+    /// upgrade changes those.
     ///
     /// # Errors
-    /// What the second attempt came to, or the first where the request may have been carried out.
+    /// Returns the error of the retry, or of the first attempt if the request may have been executed.
     pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
         let mut slot = self.slot.connection.lock().await;
         let reused = slot.is_some();
@@ -134,14 +136,16 @@ impl Link {
         slot: &mut Option<Connection>,
         request: &R,
     ) -> Result<R::Response, KafkaError> {
-        // Taken out while it is in use: a call that is broken off halfway leaves no half-read connection
-        // behind.
+        // Remove the connection from the slot, so that a cancelled call cannot leave a half-read one in the
+        // pool.
         let mut connection = match slot.take() {
             Some(connection) => connection,
             None => self.open(DEADLINE).await?,
         };
+
         self.metrics.asked_kafka();
         let result = connection.send(request).await;
+
         let is_usable =
             |error: &CallError| error.is_harmless() && !matches!(error, CallError::Unsupported(_));
         if result.as_ref().err().is_none_or(is_usable) {
@@ -154,6 +158,7 @@ impl Link {
     async fn open(&self, deadline: Duration) -> Result<Connection, KafkaError> {
         const BROKERS: i8 = 1;
         const CONTROLLERS: i8 = 2;
+
         let mut connection = Connection::open(&self.address, self.options(deadline)).await?;
         if let Some(expected) = self.cluster_id.as_deref().filter(|_| !connection.is_encrypted()) {
             let is_controller = self.address.ends_with(&format!(":{}", names::CONTROLLER_PORT));

@@ -26,6 +26,7 @@ async fn one_connection_serves_until_it_breaks() {
     )
     .await;
     let pool = Pool::new(Leadership::always(), Arc::new(Metrics::default()));
+
     for _ in 0..4 {
         assert!(pool.admin(&key(), &address).configs(&topic(), None).await.unwrap().is_empty());
     }
@@ -36,6 +37,7 @@ async fn one_connection_serves_until_it_breaks() {
 async fn a_broker_that_lacked_an_api_is_asked_for_its_versions_again() {
     let (address, connections) = broker(-1, Arc::new(|_, _, _| None)).await;
     let pool = Pool::new(Leadership::always(), Arc::new(Metrics::default()));
+
     for asked in 1..=2 {
         let lacked = pool.admin(&key(), &address).configs(&topic(), None).await;
         assert!(matches!(lacked, Err(KafkaError::Call(CallError::Unsupported(_)))), "{lacked:?}");
@@ -49,12 +51,14 @@ async fn a_connection_that_nobody_asks_for_is_not_kept() {
     let kept = || pool.slots.lock().keys().cloned().collect::<std::collections::BTreeSet<_>>();
     let deleted = "deleted:9091";
     let other = "other:9091";
+
     pool.admin(&key(), deleted);
     for _ in 0..2 {
         pool.admin(&key(), other);
         assert_eq!(kept().len(), 2);
         tokio::time::advance(KEPT / 2).await;
     }
+
     pool.admin(&key(), other);
     assert_eq!(kept(), [other.to_owned()].into());
 }
@@ -89,8 +93,10 @@ async fn a_topic_s_configuration_is_what_is_set_on_it() {
     let answer = Arc::new(|key, version, id| Some(framed(&configs(), key, version, id)));
     let (address, _) = broker(4, answer).await;
     let admin = Pool::new(Leadership::always(), Arc::new(Metrics::default())).admin(&key(), &address);
+
     let found = admin.configs(&topic(), None).await.unwrap();
     assert_eq!(found[&topic()[0]].keys().collect::<Vec<_>>(), ["retention.ms"]);
+
     let keys = admin.broker_keys(0).await.unwrap();
     assert_eq!((keys["retention.ms"], keys["preallocate"]), (ConfigKind::Long, ConfigKind::Boolean));
 }
@@ -140,6 +146,7 @@ async fn the_quorum_is_described_and_a_change_that_is_made_already_is_none() {
     )
     .await;
     let admin = Pool::new(Leadership::always(), Arc::new(Metrics::default())).admin(&key(), &address);
+
     let found = admin.quorum().await.unwrap();
     assert_eq!(found.leader, Some(2));
     assert_eq!(found.voters.iter().map(|v| v.id).collect::<Vec<_>>(), [1, 2]);
@@ -147,6 +154,7 @@ async fn the_quorum_is_described_and_a_change_that_is_made_already_is_none() {
         (found.observers[0].id, found.observers[0].caught_up_ms, found.observers[0].fetched_ms),
         (3, 5, 7)
     );
+
     admin.add_voter(ID.into(), 1, ID, &endpoint()).await.unwrap();
     admin.remove_voter(ID.into(), 1, ID).await.unwrap();
 }
@@ -155,6 +163,7 @@ async fn the_quorum_is_described_and_a_change_that_is_made_already_is_none() {
 async fn without_the_lease_nothing_is_changed() {
     let (address, connections) = broker(4, Arc::new(|_, _, _| None)).await;
     let admin = Pool::new(Leadership::lapsed(), Arc::new(Metrics::default())).admin(&key(), &address);
+
     let results = [
         admin.create_topics(&[]).await.map(drop),
         admin.grow_topics(&[("a", 2)]).await.map(drop),
@@ -164,6 +173,7 @@ async fn without_the_lease_nothing_is_changed() {
         admin.remove_voter(ID.into(), 1, ID).await,
         admin.unregister(1).await,
     ];
+
     for result in results {
         assert!(matches!(result, Err(KafkaError::NotLeader)), "{result:?}");
     }
@@ -182,9 +192,11 @@ async fn a_plaintext_node_of_another_cluster_gets_no_request() {
     });
     let (address, _) = broker(2, answer).await;
     let pool = Pool::new(Leadership::always(), Arc::new(Metrics::default()));
+
     pool.identities.expect_id(&key(), "ours");
     let error = pool.admin(&key(), &address).configs(&topic(), None).await.unwrap_err();
     assert!(error.to_string().contains("another cluster"), "{error}");
+
     pool.identities.expect_id(&key(), "theirs");
     pool.admin(&key(), &address).configs(&topic(), None).await.unwrap();
 }

@@ -101,7 +101,7 @@ pub fn user(name: &str, age: i64, spec: &Value) -> KafkaUser {
 /// A cluster that enforces ACLs, with the super user `red.root`.
 pub fn secured_cluster() -> KafkaCluster {
     let mut json =
-        cluster_json(|it| it["authorization"] = json!({"type": "simple", "superUsers": ["red.root"]}));
+        cluster_json(|spec| spec["authorization"] = json!({"type": "simple", "superUsers": ["red.root"]}));
     json["status"] = json!({"security": {"protections": {"authorization": "Enforced"}}});
     serde_json::from_value(json).unwrap()
 }
@@ -157,10 +157,10 @@ pub fn context(client: Client) -> Context {
 /// The observed PVCs, StatefulSets and pods of a cluster whose pods are ready.
 pub fn volumes_there(cluster: &KafkaCluster) -> Observed {
     let validated = validated(cluster, &Observed::default()).unwrap();
-    let none = (Observed::default(), crate::cluster::build::address::Addresses::default());
-    let mut there = Observed { claims: claims(cluster), ..Observed::default() };
+    let empty = (Observed::default(), crate::cluster::build::address::Addresses::default());
+    let mut observed = Observed { claims: claims(cluster), ..Observed::default() };
 
-    for node in crate::cluster::build::workload(&validated, &none.0, &none.1).nodes {
+    for node in crate::cluster::build::workload(&validated, &empty.0, &empty.1).nodes {
         let template = node.stateful_set.spec.clone().unwrap().template;
         let mut pod = k8s_openapi::api::core::v1::Pod {
             metadata: template.metadata.unwrap(),
@@ -171,10 +171,10 @@ pub fn volumes_there(cluster: &KafkaCluster) -> Observed {
         };
         let name = node.stateful_set.metadata.name.clone().unwrap();
         pod.metadata.name = Some(ottla_api::names::pod(&name));
-        there.pods.push(pod);
-        there.stateful_sets.push(node.stateful_set);
+        observed.pods.push(pod);
+        observed.stateful_sets.push(node.stateful_set);
     }
-    there
+    observed
 }
 
 /// A xorshift random number generator.

@@ -70,11 +70,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_version_that_the_watch_shows_counts_as_unchanged() {
+    fn only_the_version_seen_by_the_watch_is_unchanged() {
         for scope in [None, Some("shop")] {
             let versions = SecretVersions::default();
             let is_at = |version| versions.is_at("shop", "ada", version);
-            assert!(!is_at(Some("1")) && !is_at(None), "absence is never taken from the watch");
+            assert!(!is_at(Some("1")) && !is_at(None), "the watch never proves absence");
 
             versions.set(scope, "shop", "ada", Some("1"));
             assert!(is_at(Some("1")) && !is_at(Some("2")) && !versions.is_at("other", "ada", Some("1")));

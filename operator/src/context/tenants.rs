@@ -69,35 +69,35 @@ impl TenantState {
         let stores = self.stores.lock();
         let store = stores.get(&None).or_else(|| stores.get(&Some(cluster.namespace.clone())))?;
         let all = store.state();
-        let here = all.iter().filter(|it| it.namespace().as_ref() == Some(&cluster.namespace));
-        let mut parsed: Vec<_> = here.map(|it| it.0.as_ref().ok()).collect::<Option<_>>()?;
+        let here = all.iter().filter(|tenant| tenant.namespace().as_ref() == Some(&cluster.namespace));
+        let mut parsed: Vec<_> = here.map(|tenant| tenant.0.as_ref().ok()).collect::<Option<_>>()?;
 
         // The store's order is random, and a simulation must replay exactly.
         parsed.sort_by(|left, right| left.metadata.name.cmp(&right.metadata.name));
-        Some(parsed.into_iter().filter(|it| it.spec.cluster == cluster.name).cloned().collect())
+        Some(parsed.into_iter().filter(|tenant| tenant.spec.cluster == cluster.name).cloned().collect())
     }
 
     /// Whether the operator watches this namespace.
     pub fn is_watched(&self, namespace: &str) -> bool {
-        self.stores.lock().keys().any(|it| it.as_deref().is_none_or(|it| it == namespace))
+        self.stores.lock().keys().any(|scope| scope.as_deref().is_none_or(|watched| watched == namespace))
     }
 
     /// The clusters that tenants refer to.
     pub fn clusters(&self) -> BTreeSet<ClusterKey> {
         let all: Vec<_> = self.stores.lock().values().flat_map(Store::state).collect();
-        all.iter().filter_map(|it| it.0.as_ref().ok()).map(cluster_of).collect()
+        all.iter().filter_map(|tenant| tenant.0.as_ref().ok()).map(cluster_of).collect()
     }
 
     /// `spec.readers` of a cluster's topics.
     pub fn readers(&self, cluster: &ClusterKey) -> Option<Arc<Readers>> {
-        self.clusters.read(cluster, |it| it.tenant_access.readers.clone())?
+        self.clusters.read(cluster, |state| state.tenant_access.readers.clone())?
     }
 
     /// Sets them, and has the users reconciled if they have changed.
     pub fn set_readers(&self, cluster: &ClusterKey, readers: Readers) {
         let readers = Arc::new(readers);
         let previous =
-            self.clusters.update(cluster, |it| it.tenant_access.readers.replace(Arc::clone(&readers)));
+            self.clusters.update(cluster, |state| state.tenant_access.readers.replace(Arc::clone(&readers)));
         if previous != Some(readers) {
             self.user_triggers.call(cluster.clone(), Duration::ZERO);
         }
@@ -105,12 +105,13 @@ impl TenantState {
 
     /// How many users a cluster's tenants have.
     pub fn user_counts(&self, cluster: &ClusterKey) -> Option<UserCounts> {
-        self.clusters.read(cluster, |it| it.tenant_access.users.clone())?
+        self.clusters.read(cluster, |state| state.tenant_access.users.clone())?
     }
 
     /// Sets them, and has the tenants reconciled if they have changed.
     pub fn set_user_counts(&self, cluster: &ClusterKey, counts: UserCounts) {
-        let previous = self.clusters.update(cluster, |it| it.tenant_access.users.replace(counts.clone()));
+        let previous =
+            self.clusters.update(cluster, |state| state.tenant_access.users.replace(counts.clone()));
         if previous != Some(counts) {
             self.tenant_triggers.call(cluster.clone(), Duration::ZERO);
         }
@@ -118,14 +119,15 @@ impl TenantState {
 
     /// The users of a cluster's tenants that have no resource.
     pub fn unmanaged_users(&self, cluster: &ClusterKey) -> Option<Arc<UnmanagedUsers>> {
-        self.clusters.read(cluster, |it| it.tenant_access.unmanaged_users.clone())?
+        self.clusters.read(cluster, |state| state.tenant_access.unmanaged_users.clone())?
     }
 
     /// Sets them, and has the tenants reconciled if they have changed.
     pub fn set_unmanaged_users(&self, cluster: &ClusterKey, users: UnmanagedUsers) {
         let users = Arc::new(users);
-        let previous =
-            self.clusters.update(cluster, |it| it.tenant_access.unmanaged_users.replace(Arc::clone(&users)));
+        let previous = self
+            .clusters
+            .update(cluster, |state| state.tenant_access.unmanaged_users.replace(Arc::clone(&users)));
         if previous != Some(users) {
             self.tenant_triggers.call(cluster.clone(), Duration::ZERO);
         }
@@ -133,7 +135,7 @@ impl TenantState {
 
     /// Drops what was derived for a cluster that is gone.
     pub fn forget(&self, cluster: &ClusterKey) {
-        self.clusters.update(cluster, |it| it.tenant_access = TenantAccess::default());
+        self.clusters.update(cluster, |state| state.tenant_access = TenantAccess::default());
     }
 }
 

@@ -23,14 +23,14 @@ pub struct Troubles(HashMap<Trouble, Instant>);
 
 impl Troubles {
     /// Records a problem. Returns whether it has lasted long enough to be reported.
-    pub fn lasts(&mut self, trouble: Trouble, now: Instant) -> bool {
-        let since = *self.0.entry(trouble).or_insert(now);
-        now.duration_since(since) >= patience(trouble.1)
+    pub fn lasts(&mut self, problem: Trouble, now: Instant) -> bool {
+        let since = *self.0.entry(problem).or_insert(now);
+        now.duration_since(since) >= patience(problem.1)
     }
 
     /// Clears the problems of a condition that is healthy again.
     pub fn clear(&mut self, condition: ConditionType) {
-        self.0.retain(|(about, _), _| *about != condition);
+        self.0.retain(|(condition_type, _), _| *condition_type != condition);
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -54,27 +54,27 @@ mod tests {
     use crate::{context::ClusterStates, triggers::ClusterKey};
 
     #[test]
-    fn what_passes_is_not_told() {
+    fn does_not_report_transient_problems() {
         let states = ClusterStates::default();
         let start = Instant::now();
         let key = ClusterKey { namespace: "shop".to_owned(), name: "demo".to_owned() };
         let ready = ConditionType::Ready;
         let listeners = ConditionType::ListenersReady;
-        let lasts = |trouble, second| {
-            states.update(&key, |it| it.troubles.lasts(trouble, start + Duration::from_secs(second)))
+        let reports = |problem, second| {
+            states.update(&key, |state| state.troubles.lasts(problem, start + Duration::from_secs(second)))
         };
 
         let fenced = (ready, "BrokerFenced");
-        assert!(!lasts(fenced, 0) && !lasts(fenced, 29) && lasts(fenced, 30));
-        assert!(!lasts((ready, "PartitionsOffline"), 30), "that has only begun");
-        assert!(!lasts((listeners, "AddressPending"), 30));
-        assert!(lasts((ready, "ConfigurationRefused"), 30), "that does not go by itself");
-        assert!(!lasts((listeners, "RoutePending"), 0) && lasts((listeners, "RoutePending"), 120));
+        assert!(!reports(fenced, 0) && !reports(fenced, 29) && reports(fenced, 30));
+        assert!(!reports((ready, "PartitionsOffline"), 30), "within its grace period");
+        assert!(!reports((listeners, "AddressPending"), 30));
+        assert!(reports((ready, "ConfigurationRefused"), 30), "has no grace period");
+        assert!(!reports((listeners, "RoutePending"), 0) && reports((listeners, "RoutePending"), 120));
 
-        states.update(&key, |it| it.troubles.clear(ready));
-        assert!(!lasts(fenced, 31) && lasts((listeners, "AddressPending"), 330));
+        states.update(&key, |state| state.troubles.clear(ready));
+        assert!(!reports(fenced, 31) && reports((listeners, "AddressPending"), 330));
 
         states.remove(&key);
-        assert!(!lasts((listeners, "AddressPending"), 331));
+        assert!(!reports((listeners, "AddressPending"), 331));
     }
 }

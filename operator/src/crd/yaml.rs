@@ -39,7 +39,8 @@ fn unwrap_descriptions(value: &mut Value) {
         Value::Sequence(items) => items.iter_mut().for_each(unwrap_descriptions),
         Value::Mapping(fields) => {
             if let Some(Value::String(text)) = fields.get_mut("description") {
-                *text = Vec::from_iter(text.split("\n\n").map(|it| it.replace('\n', " "))).join("\n\n");
+                *text = Vec::from_iter(text.split("\n\n").map(|paragraph| paragraph.replace('\n', " ")))
+                    .join("\n\n");
             }
             fields.values_mut().for_each(unwrap_descriptions);
         }
@@ -66,20 +67,21 @@ fn take_leaves(value: &mut Value, leaves: &mut Vec<String>) {
     }
 
     match value {
-        Value::Sequence(items) => items.iter_mut().for_each(|it| take_leaves(it, leaves)),
-        Value::Mapping(fields) => fields.values_mut().for_each(|it| take_leaves(it, leaves)),
+        Value::Sequence(items) => items.iter_mut().for_each(|item| take_leaves(item, leaves)),
+        Value::Mapping(fields) => fields.values_mut().for_each(|field| take_leaves(field, leaves)),
         _ => {}
     }
 }
 
 /// Renders `value` in flow style. `None` if it contains a nested mapping.
 fn flow(value: &Value) -> Option<String> {
-    let inner = |it: &Value| flow(it).filter(|_| !it.is_mapping());
-    let joined = |parts: Option<Vec<String>>| parts.map(|it| it.join(", "));
+    let inner = |child: &Value| flow(child).filter(|_| !child.is_mapping());
+    let joined = |parts: Option<Vec<String>>| parts.map(|parts| parts.join(", "));
     match value {
         Value::Sequence(items) => Some(format!("[{}]", joined(items.iter().map(inner).collect())?)),
         Value::Mapping(fields) => {
-            let field = |(key, it): (&Value, &Value)| Some(format!("{}: {}", key.as_str()?, inner(it)?));
+            let field =
+                |(key, child): (&Value, &Value)| Some(format!("{}: {}", key.as_str()?, inner(child)?));
             Some(format!("{{{}}}", joined(fields.iter().map(field).collect())?))
         }
         Value::String(text) if is_plain(text) => Some(text.clone()),
@@ -90,8 +92,8 @@ fn flow(value: &Value) -> Option<String> {
 /// Whether every YAML version reads it as a string without quotes.
 fn is_plain(text: &str) -> bool {
     const RESERVED: [&str; 9] = ["true", "false", "yes", "no", "on", "off", "y", "n", "null"];
-    text.starts_with(|it: char| it.is_ascii_alphabetic())
-        && text.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')
+    text.starts_with(|c: char| c.is_ascii_alphabetic())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
         && !RESERVED.contains(&text.to_lowercase().as_str())
 }
 

@@ -103,7 +103,10 @@ impl Admin {
 
         let response = self.change(&CreateAclsRequest { creations, ..CreateAclsRequest::default() }).await?;
         let results = response.results.iter();
-        all(acls.len(), results.map(|it| KafkaError::check(it.error_code, it.error_message.as_ref())))
+        all(
+            acls.len(),
+            results.map(|result| KafkaError::check(result.error_code, result.error_message.as_ref())),
+        )
     }
 
     /// Deletes the ACLs that match exactly. Succeeds for ACLs that do not exist.
@@ -124,9 +127,9 @@ impl Admin {
         let filters = acls.iter().map(filter).collect();
 
         let response = self.change(&DeleteAclsRequest { filters, ..DeleteAclsRequest::default() }).await?;
-        let results = response.filter_results.iter().map(|it| {
-            KafkaError::check(it.error_code, it.error_message.as_ref())?;
-            let mut deleted = it.matching_acls.iter();
+        let results = response.filter_results.iter().map(|result| {
+            KafkaError::check(result.error_code, result.error_message.as_ref())?;
+            let mut deleted = result.matching_acls.iter();
             deleted.try_for_each(|acl| KafkaError::check(acl.error_code, acl.error_message.as_ref()))
         });
         all(acls.len(), results)
@@ -136,7 +139,10 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed. Some credentials may still have been set.
-    pub async fn set_passwords(&self, set: &[(Credential<'_>, &Salted)]) -> Result<Outcomes, KafkaError> {
+    pub async fn set_passwords(
+        &self,
+        credentials: &[(Credential<'_>, &Salted)],
+    ) -> Result<Outcomes, KafkaError> {
         let upsertion = |((user, mechanism), salted): &(Credential<'_>, &Salted)| ScramCredentialUpsertion {
             name: (*user).into(),
             mechanism: *mechanism,
@@ -146,12 +152,12 @@ impl Admin {
             ..ScramCredentialUpsertion::default()
         };
         let request = AlterUserScramCredentialsRequest {
-            upsertions: set.iter().map(upsertion).collect(),
+            upsertions: credentials.iter().map(upsertion).collect(),
             ..AlterUserScramCredentialsRequest::default()
         };
 
         let results = by_user(self.change(&request).await?.results);
-        set.iter().map(|((user, _), _)| outcome(&results, user)).collect()
+        credentials.iter().map(|((user, _), _)| outcome(&results, user)).collect()
     }
 
     /// Deletes SCRAM credentials, ignoring missing ones. Each user may appear only once.
@@ -206,7 +212,10 @@ impl Admin {
 
         let response = self.change(&request).await?;
         let results = response.entries.iter();
-        all(changes.len(), results.map(|it| KafkaError::check(it.error_code, it.error_message.as_ref())))
+        all(
+            changes.len(),
+            results.map(|result| KafkaError::check(result.error_code, result.error_message.as_ref())),
+        )
     }
 
     /// The delegation tokens that these users own.
@@ -231,8 +240,10 @@ impl Admin {
         KafkaError::check(response.error_code, None)?;
 
         // The response also has the tokens that these users have requested or may renew.
-        let owned = response.tokens.into_iter().filter(|it| users.contains(&*it.principal_name));
-        Ok(owned.map(|it| DelegationToken { owner: it.principal_name.to_string(), hmac: it.hmac }).collect())
+        let owned = response.tokens.into_iter().filter(|token| users.contains(&*token.principal_name));
+        Ok(owned
+            .map(|token| DelegationToken { owner: token.principal_name.to_string(), hmac: token.hmac })
+            .collect())
     }
 
     /// Expires a delegation token. Succeeds if the token does not exist.
@@ -255,10 +266,10 @@ impl Admin {
     ///
     /// # Errors
     /// The request failed.
-    pub async fn knows_passwords(&self, of: &[Credential<'_>]) -> Result<bool, KafkaError> {
+    pub async fn knows_passwords(&self, credentials: &[Credential<'_>]) -> Result<bool, KafkaError> {
         let name = |(user, _): &Credential<'_>| UserName { name: (*user).into(), ..UserName::default() };
         let request = DescribeUserScramCredentialsRequest {
-            users: Some(of.iter().map(name).collect()),
+            users: Some(credentials.iter().map(name).collect()),
             ..DescribeUserScramCredentialsRequest::default()
         };
 
@@ -266,11 +277,11 @@ impl Admin {
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
 
         let known: BTreeMap<_, _> =
-            response.results.iter().map(|it| (&*it.user, &it.credential_infos)).collect();
+            response.results.iter().map(|result| (&*result.user, &result.credential_infos)).collect();
         let is_known = |(user, mechanism): &Credential<'_>| {
-            known.get(user).is_some_and(|infos| infos.iter().any(|it| it.mechanism == *mechanism))
+            known.get(user).is_some_and(|infos| infos.iter().any(|info| info.mechanism == *mechanism))
         };
-        Ok(of.iter().all(is_known))
+        Ok(credentials.iter().all(is_known))
     }
 
     /// Whether this ACL has propagated to the connected broker.
@@ -308,7 +319,7 @@ fn all(count: usize, results: impl Iterator<Item = Result<(), KafkaError>>) -> R
 }
 
 fn by_user(results: Vec<AlterUserScramCredentialsResult>) -> BTreeMap<Str, AlterUserScramCredentialsResult> {
-    results.into_iter().map(|it| (it.user.clone(), it)).collect()
+    results.into_iter().map(|result| (result.user.clone(), result)).collect()
 }
 
 fn outcome(

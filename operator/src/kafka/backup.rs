@@ -52,8 +52,9 @@ impl Admin {
                 if allows_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
 
             let response = link.change_slowly(&request, RESTORE_DEADLINE).await;
-            let restored: TopicRestored = TopicRestore::result_of(&response.map_err(|it| it.to_string())?)
-                .map_err(|it| it.to_string())?;
+            let restored: TopicRestored =
+                TopicRestore::result_of(&response.map_err(|error| error.to_string())?)
+                    .map_err(|error| error.to_string())?;
             tracing::info!(topic, point = ottla_backup::time::format(restored.point), "restored a topic");
             Ok((topic, restored))
         })

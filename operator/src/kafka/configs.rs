@@ -82,17 +82,17 @@ impl Entries for Box<[(Box<str>, Box<str>)]> {
 /// The changes that turn `current` into `desired`. A property missing from `desired` is deleted only if
 /// `is_managed` returns true for it.
 pub fn changes(
-    wanted: &impl Entries,
-    present: &impl Entries,
-    ours: impl Fn(&str) -> bool,
+    desired: &impl Entries,
+    current: &impl Entries,
+    is_managed: impl Fn(&str) -> bool,
 ) -> Vec<ConfigChange> {
-    let set = wanted
+    let set = desired
         .entries()
-        .filter(|(key, value)| !present.value(key).is_some_and(|found| same_value(found, value)))
+        .filter(|(key, value)| !current.value(key).is_some_and(|found| same_value(found, value)))
         .map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
-    let reset = present
+    let reset = current
         .entries()
-        .filter(|(key, _)| ours(key) && wanted.value(key).is_none())
+        .filter(|(key, _)| is_managed(key) && desired.value(key).is_none())
         .map(|(key, _)| (key.to_owned(), None));
     set.chain(reset).collect()
 }
@@ -104,9 +104,9 @@ fn same_value(left: &str, right: &str) -> bool {
         return true;
     }
 
-    let plain = |text: &str| text.split(',').map(str::trim).collect::<Vec<_>>().join(",");
-    let left = plain(left);
-    let right = plain(right);
+    let normalize = |text: &str| text.split(',').map(str::trim).collect::<Vec<_>>().join(",");
+    let left = normalize(left);
+    let right = normalize(right);
     let boolean = |text: &str| text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false");
     left == right || (boolean(&left) && left.eq_ignore_ascii_case(&right))
 }
@@ -126,31 +126,31 @@ impl Admin {
             return Ok(BTreeMap::new());
         }
 
-        let asked = |resource: &ConfigResource| DescribeConfigsResource {
+        let to_request = |resource: &ConfigResource| DescribeConfigsResource {
             resource_type: resource.resource_type,
             resource_name: resource.name.clone(),
             configuration_keys: keys.map(|keys| keys.iter().map(|key| key.as_str().into()).collect()),
             ..DescribeConfigsResource::default()
         };
         let request = DescribeConfigsRequest {
-            resources: resources.iter().map(asked).collect(),
+            resources: resources.iter().map(to_request).collect(),
             ..DescribeConfigsRequest::default()
         };
 
-        let mut found = BTreeMap::new();
+        let mut configs = BTreeMap::new();
         for result in self.send(&request).await?.results {
             KafkaError::check(result.error_code, result.error_message.as_ref())?;
-            let is_it = |r: &&ConfigResource| {
+            let matches_result = |r: &&ConfigResource| {
                 r.resource_type == result.resource_type && r.name == result.resource_name
             };
-            let resource = resources.iter().find(is_it).ok_or(CallError::Protocol(
+            let resource = resources.iter().find(matches_result).ok_or(CallError::Protocol(
                 "the DescribeConfigs response has a config resource that was not requested",
             ))?;
-            let own = result.configs.into_iter().filter(|c| c.config_source == source(resource));
-            let own = own.filter_map(|c| Some((c.name.to_string(), c.value?.to_string())));
-            found.insert(resource.clone(), own.collect());
+            let overrides = result.configs.into_iter().filter(|c| c.config_source == source(resource));
+            let overrides = overrides.filter_map(|c| Some((c.name.to_string(), c.value?.to_string())));
+            configs.insert(resource.clone(), overrides.collect());
         }
-        Ok(found)
+        Ok(configs)
     }
 
     /// Applies `changes` to one resource atomically.
@@ -197,9 +197,9 @@ impl Admin {
         };
 
         let response = self.change(&request).await?;
-        let results = response.responses.into_iter().map(|it| {
-            let result = KafkaError::check(it.error_code, it.error_message.as_ref());
-            (it.resource_name, result)
+        let results = response.responses.into_iter().map(|resource| {
+            let result = KafkaError::check(resource.error_code, resource.error_message.as_ref());
+            (resource.resource_name, result)
         });
         Ok(results.collect())
     }

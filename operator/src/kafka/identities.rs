@@ -29,13 +29,13 @@ impl Identities {
         &self,
         cluster: &ClusterKey,
         identity: &Identity,
-        is_closed: bool,
+        requires_tls: bool,
     ) -> Result<(), IdentityError> {
-        let mut all = self.0.lock();
-        let known = all.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
-        known.encryption.set_needed(is_closed);
-        if known.identity.as_ref().is_none_or(|(known, _)| known != identity) {
-            known.identity = Some((identity.clone(), Arc::new(identity.client()?)));
+        let mut entries = self.0.lock();
+        let entry = entries.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
+        entry.encryption.set_needed(requires_tls);
+        if entry.identity.as_ref().is_none_or(|(current, _)| current != identity) {
+            entry.identity = Some((identity.clone(), Arc::new(identity.client()?)));
         }
         Ok(())
     }
@@ -64,15 +64,15 @@ impl Identities {
     /// The security settings for connections to the cluster. Nodes of earlier releases are reached in
     /// plaintext.
     pub fn security(&self, cluster: &ClusterKey) -> Security {
-        let mut all = self.0.lock();
-        let known = all.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
-        Security { encryption: Some(known.encryption.clone()), login: None }
+        let mut entries = self.0.lock();
+        let entry = entries.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
+        Security { encryption: Some(entry.encryption.clone()), login: None }
     }
 
     fn unknown(&self, cluster: &ClusterKey) -> Known {
-        let all = self.clone();
+        let identities = self.clone();
         let cluster = cluster.clone();
-        let settings = move || Some(Arc::clone(&all.0.lock().get(&cluster)?.identity.as_ref()?.1));
+        let settings = move || Some(Arc::clone(&identities.0.lock().get(&cluster)?.identity.as_ref()?.1));
         Known { identity: None, encryption: Encryption::new(settings, false).strict(), cluster_id: None }
     }
 }

@@ -80,8 +80,13 @@ impl Admin {
     /// Returns the first rejection. The other moves have still started.
     pub async fn move_replicas(&self, moves: &[Move]) -> Result<(), KafkaError> {
         let mut by_directory: BTreeMap<&str, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
-        for it in moves {
-            by_directory.entry(&it.to).or_default().entry(&it.topic).or_default().push(it.partition);
+        for replica in moves {
+            by_directory
+                .entry(&replica.to)
+                .or_default()
+                .entry(&replica.topic)
+                .or_default()
+                .push(replica.partition);
         }
 
         let topic = |(name, partitions): (&str, Vec<i32>)| AlterReplicaLogDirTopic {
@@ -127,8 +132,10 @@ impl Admin {
 
         let response = self.change(&request).await?;
         KafkaError::check(response.error_code, None)?;
-        let topics = response.directories.iter().flat_map(|it| &it.topics);
-        topics.flat_map(|it| &it.partitions).try_for_each(|it| KafkaError::check(it.error_code, None))
+        let topics = response.directories.iter().flat_map(|directory| &directory.topics);
+        topics
+            .flat_map(|topic| &topic.partitions)
+            .try_for_each(|partition| KafkaError::check(partition.error_code, None))
     }
 
     /// Sets the cordoned directories of broker `node` to exactly `paths`. Must be sent to that broker.
@@ -164,9 +171,9 @@ impl Admin {
     }
 }
 
-fn directory(found: DescribeLogDirsResult) -> LogDirectory {
+fn directory(result: DescribeLogDirsResult) -> LogDirectory {
     let bytes = |value: i64| u64::try_from(value).unwrap_or(0);
-    let replicas = found.topics.into_iter().flat_map(|topic| {
+    let replicas = result.topics.into_iter().flat_map(|topic| {
         let name = topic.name.to_string();
         topic.partitions.into_iter().map(move |partition| Replica {
             topic: name.clone(),
@@ -177,10 +184,10 @@ fn directory(found: DescribeLogDirsResult) -> LogDirectory {
     });
 
     LogDirectory {
-        path: found.log_dir.to_string(),
-        total: bytes(found.total_bytes),
-        usable: bytes(found.usable_bytes),
-        is_cordoned: found.is_cordoned,
+        path: result.log_dir.to_string(),
+        total: bytes(result.total_bytes),
+        usable: bytes(result.usable_bytes),
+        is_cordoned: result.is_cordoned,
         replicas: replicas.collect(),
     }
 }

@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_may_only_lag_itself() {
+    fn ignores_the_lag_of_the_broker_itself() {
         let partition =
             |isr: &[i32]| Partition { name: "t-0".into(), replicas: vec![0, 1, 2], isr: isr.to_vec() };
         assert!(!partition(&[0, 1, 2]).lacks_others_than(0));

@@ -57,7 +57,7 @@ impl Quorum {
     pub fn is_recent(&self, replica: &Replica) -> bool {
         // The latest timestamp is the leader's current time, because the leader reports itself as caught up.
         let all = self.voters.iter().chain(&self.observers);
-        let now_ms = all.map(|it| it.caught_up_ms.max(it.fetched_ms)).max().unwrap_or(-1);
+        let now_ms = all.map(|member| member.caught_up_ms.max(member.fetched_ms)).max().unwrap_or(-1);
         replica.caught_up_ms >= 0 && now_ms.saturating_sub(replica.caught_up_ms) <= CAUGHT_UP_MS
     }
 

@@ -34,7 +34,7 @@ fn topic(spec: &Value) -> Value {
 }
 
 #[test]
-fn a_plain_cluster_passes_and_may_be_applied_again() {
+fn accepts_creating_and_reapplying_a_basic_cluster() {
     let plain = cluster_json(|_| {});
     assert_eq!(judge::<KafkaCluster>(&plain, None), Vec::<String>::new());
     assert_eq!(judge::<KafkaCluster>(&plain, Some(&plain)), Vec::<String>::new());
@@ -53,7 +53,7 @@ fn with_pool(roles: &Value, replicas: i32) -> impl FnOnce(&mut Value) {
 }
 
 #[test]
-fn any_number_of_nodes_and_pools_passes() {
+fn accepts_any_number_of_nodes_and_pools() {
     for replicas in [2, 3, 100] {
         let many = cluster_json(|s| s["nodePools"][0]["replicas"] = json!(replicas));
         assert_eq!(judge::<KafkaCluster>(&many, Some(&cluster_json(|_| {}))), Vec::<String>::new());
@@ -67,7 +67,7 @@ fn any_number_of_nodes_and_pools_passes() {
 }
 
 #[test]
-fn somebody_keeps_the_metadata_and_somebody_holds_partitions() {
+fn requires_a_controller_and_a_broker() {
     refuses_new(|s| s["nodePools"][0]["roles"] = json!(["broker"]), "one pool with the controller role");
     refuses_new(|s| s["nodePools"][0]["roles"] = json!(["controller"]), "one pool with the broker role");
     refuses_new(|s| s["nodePools"][0]["replicas"] = json!(0), "one pool with the controller role");
@@ -80,18 +80,18 @@ fn somebody_keeps_the_metadata_and_somebody_holds_partitions() {
 }
 
 #[test]
-fn a_broker_stays_one_and_a_pool_goes_only_when_it_is_empty() {
+fn rejects_removing_the_broker_role_or_a_nonempty_pool() {
     let plain = cluster_json(|_| {});
-    let apart = |roles: &Value| {
+    let with_roles = |roles: &Value| {
         let roles = roles.clone();
         cluster_json(|s| {
             with_pool(&json!(["broker", "controller"]), 1)(s);
             s["nodePools"][0]["roles"] = roles;
         })
     };
-    let both = apart(&json!(["broker", "controller"]));
-    let broker = apart(&json!(["broker"]));
-    let controller = apart(&json!(["controller"]));
+    let both = with_roles(&json!(["broker", "controller"]));
+    let broker = with_roles(&json!(["broker"]));
+    let controller = with_roles(&json!(["controller"]));
 
     for (from, to) in [(&both, &broker), (&broker, &both), (&controller, &both)] {
         assert_eq!(judge::<KafkaCluster>(to, Some(from)), Vec::<String>::new());
@@ -112,7 +112,7 @@ fn a_broker_stays_one_and_a_pool_goes_only_when_it_is_empty() {
 }
 
 #[test]
-fn listeners_do_not_get_into_each_others_way() {
+fn rejects_conflicting_listeners() {
     refuses_new(|s| s["listeners"][1]["port"] = json!(9092), "two listeners have the same port");
     refuses_new(|s| s["listeners"][0]["port"] = json!(9091), "9090, 9091, 9404 and 9405");
     refuses_new(|s| s["listeners"][0]["name"] = json!("controller"), "spec.listeners[].name");
@@ -135,7 +135,7 @@ fn listeners_do_not_get_into_each_others_way() {
 }
 
 #[test]
-fn keys_that_the_operator_writes_are_refused_by_name() {
+fn rejects_and_names_operator_owned_properties() {
     for (key, _) in ottla_api::properties::OPERATOR_OWNED_KEYS {
         refuses_new(
             |s| s["config"][*key] = json!("x"),
@@ -145,7 +145,7 @@ fn keys_that_the_operator_writes_are_refused_by_name() {
 }
 
 #[test]
-fn storage_does_not_move_or_vanish() {
+fn rejects_changes_that_would_move_or_lose_storage() {
     refuses_change(
         |s| s["nodePools"][0]["storage"]["volumes"][0]["class"] = json!("fast"),
         "class cannot be changed",
@@ -167,7 +167,7 @@ fn storage_does_not_move_or_vanish() {
 }
 
 #[test]
-fn a_name_must_do_for_services() {
+fn cluster_name_must_be_valid_in_service_names() {
     let mut cluster = cluster_json(|_| {});
     for name in ["1st", "a.b", "abcdefghijklmnopqrstuvwxyzabc", "a-"] {
         cluster["metadata"]["name"] = json!(name);
@@ -179,34 +179,34 @@ fn a_name_must_do_for_services() {
 }
 
 #[test]
-fn a_topic_keeps_its_cluster_and_name_and_its_partitions_do_not_go_down() {
+fn rejects_changing_a_topics_cluster_or_name_or_reducing_its_partitions() {
     let old = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 3, "replicas": 1}));
-    let refuses = |spec: Value, field: &str| {
+    let rejects = |spec: Value, field: &str| {
         let found = judge::<KafkaTopic>(&topic(&spec), Some(&old));
         assert!(found.iter().any(|m| m.starts_with(field)), "{field} in {found:?}");
     };
 
-    refuses(
+    rejects(
         json!({"cluster": "other", "topicName": "Orders", "partitions": 3, "replicas": 1}),
         "spec.cluster",
     );
-    refuses(
+    rejects(
         json!({"cluster": "demo", "topicName": "Other", "partitions": 3, "replicas": 1}),
         "spec.topicName",
     );
-    refuses(json!({"cluster": "demo", "partitions": 3, "replicas": 1}), "spec.topicName");
-    refuses(
+    rejects(json!({"cluster": "demo", "partitions": 3, "replicas": 1}), "spec.topicName");
+    rejects(
         json!({"cluster": "demo", "topicName": "Orders", "partitions": 2, "replicas": 1}),
         "spec.partitions",
     );
-    refuses(json!({"cluster": "demo", "topicName": "Orders", "replicas": 1}), "spec.partitions");
+    rejects(json!({"cluster": "demo", "topicName": "Orders", "replicas": 1}), "spec.partitions");
 
     let more = topic(&json!({"cluster": "demo", "topicName": "Orders", "partitions": 4, "replicas": 2}));
     assert!(judge::<KafkaTopic>(&more, Some(&old)).is_empty());
 }
 
 #[test]
-fn kafkas_own_topics_are_not_ours_to_manage() {
+fn rejects_internal_and_reserved_topic_names() {
     for name in ["__consumer_offsets", ".", ".."] {
         assert!(
             !judge::<KafkaTopic>(&topic(&json!({"cluster": "demo", "topicName": name})), None).is_empty(),

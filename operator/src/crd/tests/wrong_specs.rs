@@ -86,10 +86,10 @@ fn schema<K: CustomResourceExt>() -> Value {
 /// The errors that an API server would return. CEL rules run only if schema validation passes.
 fn admission(schema: &Value, object: &mut Value, before: Option<&mut Value>) -> Vec<String> {
     defaults(schema, object);
-    let mut wrong = Vec::new();
-    structure(schema, object, "", &mut wrong);
-    if !wrong.is_empty() {
-        return wrong;
+    let mut errors = Vec::new();
+    structure(schema, object, "", &mut errors);
+    if !errors.is_empty() {
+        return errors;
     }
 
     let before = before.map(|before| {
@@ -119,14 +119,14 @@ fn defaults(schema: &Value, value: &mut Value) {
 }
 
 /// Validates the subset of structural schemas that our CRDs use.
-fn structure(schema: &Value, value: &Value, path: &str, wrong: &mut Vec<String>) {
-    let mut say = |reason: &str| wrong.push(format!("{path}: {reason}"));
+fn structure(schema: &Value, value: &Value, path: &str, errors: &mut Vec<String>) {
+    let mut report = |reason: &str| errors.push(format!("{path}: {reason}"));
     if value.is_null() && schema["nullable"] == true {
         return;
     }
 
     let is_text_or_number = schema["x-kubernetes-int-or-string"] == true;
-    let is_right = match schema["type"].as_str() {
+    let has_valid_type = match schema["type"].as_str() {
         _ if is_text_or_number => value.is_i64() || value.is_string(),
         Some("object") => value.is_object(),
         Some("array") => value.is_array(),
@@ -135,65 +135,65 @@ fn structure(schema: &Value, value: &Value, path: &str, wrong: &mut Vec<String>)
         Some("boolean") => value.is_boolean(),
         _ => true,
     };
-    if !is_right {
-        return say("is of another type");
+    if !has_valid_type {
+        return report("is of another type");
     }
 
     if schema["enum"].as_array().is_some_and(|values| !values.contains(value)) {
-        say("is not supported");
+        report("is not supported");
     }
     if let Some(number) = value.as_f64() {
-        let least = schema["minimum"].as_f64();
-        let most = schema["maximum"].as_f64();
-        if least.is_some_and(|l| number < l) || most.is_some_and(|m| number > m) {
-            say("is out of range");
+        let min = schema["minimum"].as_f64();
+        let max = schema["maximum"].as_f64();
+        if min.is_some_and(|l| number < l) || max.is_some_and(|m| number > m) {
+            report("is out of range");
         }
     }
     if let Some(text) = value.as_str() {
         let pattern = schema["pattern"].as_str().map(|p| regex::Regex::new(p).unwrap());
         if pattern.is_some_and(|p| !p.is_match(text)) || !fits(schema, "Length", text.chars().count()) {
-            say("does not have the form");
+            report("does not have the form");
         }
     }
 
     match value {
-        Value::Object(map) => object(schema, map, path, wrong),
-        Value::Array(list) => array(schema, list, path, wrong),
+        Value::Object(map) => object(schema, map, path, errors),
+        Value::Array(list) => array(schema, list, path, errors),
         _ => {}
     }
 }
 
-fn fits(schema: &Value, what: &str, count: usize) -> bool {
-    let bound = |which: &str| schema[format!("{which}{what}")].as_u64();
+fn fits(schema: &Value, suffix: &str, count: usize) -> bool {
+    let bound = |prefix: &str| schema[format!("{prefix}{suffix}")].as_u64();
     let count = count as u64;
-    bound("min").is_none_or(|least| count >= least) && bound("max").is_none_or(|most| count <= most)
+    bound("min").is_none_or(|min| count >= min) && bound("max").is_none_or(|max| count <= max)
 }
 
-fn object(schema: &Value, map: &Map<String, Value>, path: &str, wrong: &mut Vec<String>) {
+fn object(schema: &Value, map: &Map<String, Value>, path: &str, errors: &mut Vec<String>) {
     let at = |key: &str| format!("{path}.{key}").trim_start_matches('.').to_owned();
     for key in schema["required"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         if !map.contains_key(key) {
-            wrong.push(format!("{}: is required", at(key)));
+            errors.push(format!("{}: is required", at(key)));
         }
     }
     if !fits(schema, "Properties", map.len()) {
-        wrong.push(format!("{path}: too many"));
+        errors.push(format!("{path}: too many"));
     }
 
     for (key, value) in map {
         let inner = schema["properties"].get(key).or_else(|| schema.get("additionalProperties"));
         match inner {
-            Some(inner) => structure(inner, value, &at(key), wrong),
+            Some(inner) => structure(inner, value, &at(key), errors),
             None if schema["x-kubernetes-preserve-unknown-fields"] == true => {}
             None if path.is_empty() || path == "metadata" => {}
-            None => wrong.push(format!("{}: unknown field", at(key))),
+            None => errors.push(format!("{}: unknown field", at(key))),
         }
     }
 }
 
-fn array(schema: &Value, list: &[Value], path: &str, wrong: &mut Vec<String>) {
+fn array(schema: &Value, list: &[Value], path: &str, errors: &mut Vec<String>) {
     if !fits(schema, "Items", list.len()) {
-        wrong.push(format!("{path}: too few or too many"));
+        errors.push(format!("{path}: too few or too many"));
     }
 
     let keys = schema["x-kubernetes-list-map-keys"].as_array();
@@ -204,10 +204,10 @@ fn array(schema: &Value, list: &[Value], path: &str, wrong: &mut Vec<String>) {
     };
     for (index, item) in list.iter().enumerate() {
         let at = format!("{path}[{index}]");
-        structure(&schema["items"], item, &at, wrong);
-        let is_again = list.iter().take(index).any(|earlier| key(earlier) == key(item));
-        if (keys.is_some() || is_set) && is_again {
-            wrong.push(format!("{at}: is there twice"));
+        structure(&schema["items"], item, &at, errors);
+        let is_duplicate = list.iter().take(index).any(|earlier| key(earlier) == key(item));
+        if (keys.is_some() || is_set) && is_duplicate {
+            errors.push(format!("{at}: is there twice"));
         }
     }
 }
@@ -221,17 +221,17 @@ fn judged(object: Value) -> Result<Vec<String>, String> {
 }
 
 #[test]
-fn every_wrong_spec_is_refused_or_told() {
+fn every_invalid_spec_is_rejected_or_reported() {
     let table = table();
     let mut failures = Vec::new();
     for row in &table.rows {
         let (before, schema) = row.about(&table);
         let (mut object, mut before) = row.objects(before);
-        let said = admission(&schema, &mut object, before.as_mut());
+        let errors = admission(&schema, &mut object, before.as_mut());
         let failure = match &row.refused {
-            Some(words) if said.iter().any(|s| s.contains(words)) => None,
-            Some(words) => Some(format!("{words:?} not in {said:?}")),
-            None if !said.is_empty() => Some(format!("not let in: {said:?}")),
+            Some(expected) if errors.iter().any(|s| s.contains(expected)) => None,
+            Some(expected) => Some(format!("{expected:?} not in {errors:?}")),
+            None if !errors.is_empty() => Some(format!("not admitted: {errors:?}")),
             None => told(row, object),
         };
         failures.extend(failure.map(|failure| format!("{}: {failure}", row.name)));
@@ -251,18 +251,20 @@ fn told(row: &Row, object: Value) -> Option<String> {
     match judged(object) {
         Ok(_) if row.by.is_some() => None,
         Ok(warnings) => {
-            let is_said = row.warned.as_ref().is_some_and(|words| warnings.iter().any(|w| w.contains(words)));
-            (!is_said).then(|| format!("carried out, with {warnings:?}"))
+            let is_reported =
+                row.warned.as_ref().is_some_and(|expected| warnings.iter().any(|w| w.contains(expected)));
+            (!is_reported).then(|| format!("accepted, with {warnings:?}"))
         }
         Err(error) => {
-            let is_said = !row.told.is_empty() && row.told.iter().all(|words| error.contains(words));
-            (!is_said).then(|| format!("{:?} not in {error:?}", row.told))
+            let is_reported =
+                !row.told.is_empty() && row.told.iter().all(|expected| error.contains(expected));
+            (!is_reported).then(|| format!("{:?} not in {error:?}", row.told))
         }
     }
 }
 
 #[test]
-fn the_table_is_about_what_it_says() {
+fn the_test_table_is_well_formed() {
     let table = table();
     for (name, mut object, schema) in [
         ("base", table.base.clone(), schema::<KafkaCluster>()),
@@ -274,12 +276,12 @@ fn the_table_is_about_what_it_says() {
     }
 
     for row in &table.rows {
-        let ends = [row.refused.is_some(), !row.told.is_empty(), row.warned.is_some()];
-        assert_eq!(ends.iter().filter(|e| **e).count(), 1, "{}: one end", row.name);
+        let outcomes = [row.refused.is_some(), !row.told.is_empty(), row.warned.is_some()];
+        assert_eq!(outcomes.iter().filter(|e| **e).count(), 1, "{}: exactly one expected outcome", row.name);
     }
 
     let mut names: Vec<_> = table.rows.iter().map(|r| (&r.kind, &r.name)).collect();
     names.sort();
     names.dedup();
-    assert_eq!(names.len(), table.rows.len(), "names are used once");
+    assert_eq!(names.len(), table.rows.len(), "names are unique");
 }

@@ -57,7 +57,7 @@ impl Pool {
         let mut slots = self.slots.lock();
         let now = Instant::now();
         // Evict idle slots, such as those of deleted clusters.
-        slots.retain(|_, (asked, _)| now.duration_since(*asked) < KEPT);
+        slots.retain(|_, (last_used, _)| now.duration_since(*last_used) < KEPT);
 
         let unused = || (now, Arc::default());
         let (asked, slot) = slots.entry(bootstrap.to_owned()).or_insert_with(unused);
@@ -93,8 +93,8 @@ impl Link {
     pub async fn change<R: Request>(&self, request: &R) -> Result<R::Response, KafkaError> {
         self.leadership.check().map_err(|_| KafkaError::NotLeader)?;
         self.metrics.changes_kafka();
-        let late = |_| CallError::Deadline(self.address.clone());
-        tokio::time::timeout(WRITE, self.send(request)).await.map_err(late)?
+        let timed_out = |_| CallError::Deadline(self.address.clone());
+        tokio::time::timeout(WRITE, self.send(request)).await.map_err(timed_out)?
     }
 
     /// Sends a change over a connection of its own, so that it delays no other request.
@@ -103,8 +103,9 @@ impl Link {
         request: &R,
         deadline: Duration,
     ) -> Result<R::Response, KafkaError> {
-        let late = |_| CallError::Deadline(self.address.clone());
-        let mut connection = tokio::time::timeout(DEADLINE, self.open(deadline)).await.map_err(late)??;
+        let timed_out = |_| CallError::Deadline(self.address.clone());
+        let mut connection =
+            tokio::time::timeout(DEADLINE, self.open(deadline)).await.map_err(timed_out)??;
         self.leadership.check().map_err(|_| KafkaError::NotLeader)?;
         self.metrics.changes_kafka();
         Ok(connection.send(request).await?)
@@ -163,10 +164,10 @@ impl Link {
         if let Some(expected) = self.cluster_id.as_deref().filter(|_| !connection.is_encrypted()) {
             let is_controller = self.address.ends_with(&format!(":{}", names::CONTROLLER_PORT));
             let endpoint_type = if is_controller { CONTROLLERS } else { BROKERS };
-            let found =
+            let response =
                 connection.send(&DescribeClusterRequest { endpoint_type, ..Default::default() }).await?;
-            KafkaError::check(found.error_code, found.error_message.as_ref())?;
-            if &*found.cluster_id != expected {
+            KafkaError::check(response.error_code, response.error_message.as_ref())?;
+            if &*response.cluster_id != expected {
                 return Err(CallError::Protocol(
                     "the node belongs to another cluster (its cluster ID differs); check which pods the \
                      cluster's Services select",

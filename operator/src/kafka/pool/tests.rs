@@ -13,9 +13,9 @@ use ottla_wire::{
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[tokio::test]
-async fn one_connection_serves_until_it_breaks() {
-    let answered = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&answered);
+async fn reuses_a_connection_until_it_breaks() {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&requests);
     // Every third request finds the connection closed.
     let (address, connections) = broker(
         4,
@@ -34,33 +34,33 @@ async fn one_connection_serves_until_it_breaks() {
 }
 
 #[tokio::test]
-async fn a_broker_that_lacked_an_api_is_asked_for_its_versions_again() {
+async fn renegotiates_versions_after_an_unsupported_api() {
     let (address, connections) = broker(-1, Arc::new(|_, _, _| None)).await;
     let pool = Pool::new(Leadership::always(), Arc::new(Metrics::default()));
 
-    for asked in 1..=2 {
-        let lacked = pool.admin(&key(), &address).configs(&topic(), None).await;
-        assert!(matches!(lacked, Err(KafkaError::Call(CallError::Unsupported(_)))), "{lacked:?}");
-        assert_eq!(connections.load(Ordering::SeqCst), asked);
+    for attempt in 1..=2 {
+        let result = pool.admin(&key(), &address).configs(&topic(), None).await;
+        assert!(matches!(result, Err(KafkaError::Call(CallError::Unsupported(_)))), "{result:?}");
+        assert_eq!(connections.load(Ordering::SeqCst), attempt);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_nobody_asks_for_is_not_kept() {
+async fn evicts_idle_connections() {
     let pool = Pool::new(Leadership::always(), Arc::new(Metrics::default()));
-    let kept = || pool.slots.lock().keys().cloned().collect::<std::collections::BTreeSet<_>>();
+    let pooled = || pool.slots.lock().keys().cloned().collect::<std::collections::BTreeSet<_>>();
     let deleted = "deleted:9091";
     let other = "other:9091";
 
     pool.admin(&key(), deleted);
     for _ in 0..2 {
         pool.admin(&key(), other);
-        assert_eq!(kept().len(), 2);
+        assert_eq!(pooled().len(), 2);
         tokio::time::advance(KEPT / 2).await;
     }
 
     pool.admin(&key(), other);
-    assert_eq!(kept(), [other.to_owned()].into());
+    assert_eq!(pooled(), [other.to_owned()].into());
 }
 
 fn key() -> ClusterKey {
@@ -89,9 +89,9 @@ fn configs() -> DescribeConfigsResponse {
 }
 
 #[tokio::test]
-async fn a_topic_s_configuration_is_what_is_set_on_it() {
-    let answer = Arc::new(|key, version, id| Some(framed(&configs(), key, version, id)));
-    let (address, _) = broker(4, answer).await;
+async fn configs_returns_only_topic_overrides() {
+    let handler = Arc::new(|key, version, id| Some(framed(&configs(), key, version, id)));
+    let (address, _) = broker(4, handler).await;
     let admin = Pool::new(Leadership::always(), Arc::new(Metrics::default())).admin(&key(), &address);
 
     let found = admin.configs(&topic(), None).await.unwrap();
@@ -126,19 +126,19 @@ fn quorum() -> DescribeQuorumResponse {
 }
 
 #[tokio::test]
-async fn the_quorum_is_described_and_a_change_that_is_made_already_is_none() {
+async fn describes_the_quorum_and_voter_changes_are_idempotent() {
     let (address, _) = broker(
         2,
         Arc::new(|key, version, id| {
-            let refused = |code: ErrorCode| code.code();
+            let wire_code = |code: ErrorCode| code.code();
             Some(match key {
                 ApiKey::DescribeQuorum => framed(&quorum(), key, version, id),
                 ApiKey::AddRaftVoter => {
-                    let error_code = refused(ErrorCode::DuplicateVoter);
+                    let error_code = wire_code(ErrorCode::DuplicateVoter);
                     framed(&AddRaftVoterResponse { error_code, ..Default::default() }, key, version, id)
                 }
                 _ => {
-                    let error_code = refused(ErrorCode::VoterNotFound);
+                    let error_code = wire_code(ErrorCode::VoterNotFound);
                     framed(&RemoveRaftVoterResponse { error_code, ..Default::default() }, key, version, id)
                 }
             })
@@ -160,7 +160,7 @@ async fn the_quorum_is_described_and_a_change_that_is_made_already_is_none() {
 }
 
 #[tokio::test]
-async fn without_the_lease_nothing_is_changed() {
+async fn sends_no_mutating_request_without_the_lease() {
     let (address, connections) = broker(4, Arc::new(|_, _, _| None)).await;
     let admin = Pool::new(Leadership::lapsed(), Arc::new(Metrics::default())).admin(&key(), &address);
 
@@ -182,7 +182,7 @@ async fn without_the_lease_nothing_is_changed() {
 
 #[tokio::test]
 async fn a_plaintext_node_of_another_cluster_gets_no_request() {
-    let answer = Arc::new(|key, version, id| {
+    let handler = Arc::new(|key, version, id| {
         let cluster = ottla_wire::messages::DescribeClusterResponse {
             cluster_id: "theirs".into(),
             ..Default::default()
@@ -190,7 +190,7 @@ async fn a_plaintext_node_of_another_cluster_gets_no_request() {
         let is_check = key == ApiKey::DescribeCluster;
         Some(if is_check { framed(&cluster, key, version, id) } else { framed(&configs(), key, version, id) })
     });
-    let (address, _) = broker(2, answer).await;
+    let (address, _) = broker(2, handler).await;
     let pool = Pool::new(Leadership::always(), Arc::new(Metrics::default()));
 
     pool.identities.expect_id(&key(), "ours");

@@ -47,6 +47,7 @@ impl Document {
         {
             return;
         }
+
         let is_opened = self.opened.borrow().contains(&field.path);
         let is_guarded = || is_sensitive(&field.path) || contains_sensitive(field.value);
         if is_opened && field.value.is_object() {

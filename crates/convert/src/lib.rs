@@ -109,6 +109,7 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
     for input in inputs {
         documents.extend(input::parse(input)?);
     }
+
     let (manifests, rest): (Vec<_>, Vec<_>) = documents.into_iter().partition(strimzi::recognizes);
     let mut releases = Vec::new();
     let mut owners = Vec::new();
@@ -126,6 +127,7 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
             unrelated.push(document);
         }
     }
+
     if let Some(values) = bitnami::merge(files)? {
         if !releases.is_empty() {
             values
@@ -137,11 +139,13 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
     if manifests.is_empty() && releases.is_empty() {
         return Err(ConvertError::NothingFound);
     }
+
     let mut resources = strimzi::convert(&manifests, options);
     resources.extend(releases.iter().flat_map(|it| bitnami::convert(it, options)));
     for document in &unrelated {
         document.skip("not a Strimzi resource or Bitnami values. Keep it if you still need it");
     }
+
     let documents =
         manifests.into_iter().chain(owners).chain(releases.into_iter().map(|it| it.values)).chain(unrelated);
     let findings = documents.flat_map(Document::finish).map(|it| it.waived_by(&options.allow_drop)).collect();
@@ -149,6 +153,7 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
     if conversion.errors() > 0 {
         conversion.resources.clear();
     }
+
     check_unique(&conversion.resources)?;
     Ok(conversion)
 }

@@ -180,6 +180,7 @@ entityOperator: {userOperator: {secretPrefix: a}}
 maintenanceTimeWindows: ['* * 0-1 ? * SUN *']",
         );
         let pool = object("{replicas: 3, template: {pod: {tolerations: [{key: a}], schedulerName: b}}}");
+
         let expected = [
             "spec.clientsCa.renewalDays",
             "spec.clientsCa.validityDays",

@@ -88,6 +88,7 @@ fn dns_label(name: &str, limit: usize) -> String {
     if label == name && label.len() <= limit {
         return label;
     }
+
     let fnv =
         name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     label.truncate(limit.saturating_sub(5));

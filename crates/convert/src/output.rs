@@ -79,6 +79,7 @@ fn string(text: &str) -> String {
     if is_word && is_simple && boolean(text).is_none() && !text.eq_ignore_ascii_case("null") {
         return text.to_owned();
     }
+
     let escaped = text.chars().map(|it| match it {
         '"' | '\\' | '\n' | '\t' => it.escape_default().to_string(),
         _ if it == ' ' || it.is_ascii_graphic() || it.is_alphanumeric() => it.to_string(),

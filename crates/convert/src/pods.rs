@@ -34,6 +34,7 @@ pub fn labels(field: &Field<'_>) -> Map<String, Value> {
         let is_converted = ["cluster", "kraft", "node-pools", "next-node-ids", "managed"]
             .map(Some)
             .contains(&key.strip_prefix("strimzi.io/"));
+
         if is_owned && !is_converted {
             field.key(key).dropped("belongs to the tool that manages the object");
         }
@@ -100,11 +101,13 @@ pub fn pod_spec(source: &Field<'_>, pool: &mut Value) {
         "pods.topologySpreadConstraints",
         source.at("topologySpreadConstraints").items().iter().map(spread).collect::<Value>(),
     );
+
     let grace = source.at("terminationGracePeriodSeconds");
     match grace.number(0..=i64::MAX) {
         Some(seconds @ 10..=86400) => put(pool, "pods.terminationGracePeriodSeconds", seconds),
         _ => grace.dropped("outside the range of 10 to 86400 seconds, so the default applies"),
     }
+
     for key in ["schedulerName", "runtimeClassName", "dnsPolicy"] {
         put(pool, &format!("podOverrides.spec.{key}"), source.at(key).text());
     }
@@ -140,6 +143,7 @@ pub type Relabel<'a> = &'a dyn Fn(&str, &str) -> Option<(&'static str, String)>;
 pub fn affinity(source: &Field<'_>, cluster: &str, relabel: Relabel<'_>) -> Value {
     let mut affinity = Value::Null;
     put(&mut affinity, "nodeAffinity", source.at("nodeAffinity").copy());
+
     for key in ["podAffinity", "podAntiAffinity"] {
         let field = source.at(key);
         let mut rules = field.copy();
@@ -151,6 +155,7 @@ pub fn affinity(source: &Field<'_>, cluster: &str, relabel: Relabel<'_>) -> Valu
         }
         put(&mut affinity, key, rules);
     }
+
     affinity
 }
 
@@ -162,6 +167,7 @@ fn rewrite_selectors(value: &mut Value, cluster: &str, relabel: Relabel<'_>) {
         };
         *labels = std::mem::take(labels).into_iter().map(rewrite).collect();
     }
+
     if let Some(Value::Array(expressions)) = value.pointer_mut("/labelSelector/matchExpressions") {
         for expression in expressions {
             let values = expression.get("values").and_then(Value::as_array).into_iter().flatten();
@@ -177,6 +183,7 @@ fn rewrite_selectors(value: &mut Value, cluster: &str, relabel: Relabel<'_>) {
             }
         }
     }
+
     // Other clusters in the namespace can have pools of the same name.
     if let Some(Value::Object(selector)) =
         value.get_mut("labelSelector").filter(|it| it.to_string().contains(POOL))
@@ -184,6 +191,7 @@ fn rewrite_selectors(value: &mut Value, cluster: &str, relabel: Relabel<'_>) {
     {
         labels.entry(CLUSTER).or_insert_with(|| cluster.into());
     }
+
     match value {
         Value::Object(map) => map.values_mut().for_each(|it| rewrite_selectors(it, cluster, relabel)),
         Value::Array(list) => list.iter_mut().for_each(|it| rewrite_selectors(it, cluster, relabel)),
@@ -211,6 +219,7 @@ fn security_context(source: &Field<'_>) -> Value {
         source.dropped(REPLACED);
         return context;
     }
+
     for (key, field) in source.entries() {
         match key {
             "seccompProfile" if text_at(field.value, "/type") != "Localhost" => field.dropped(REPLACED),
@@ -229,6 +238,7 @@ fn security_context(source: &Field<'_>) -> Value {
             _ => {}
         }
     }
+
     context
 }
 

@@ -69,6 +69,7 @@ pub(crate) fn render(findings: &[Finding]) -> String {
         if heading.replace((file, object)) != Some((file, object)) {
             lines.push(format!("{object} ({file})"));
         }
+
         let label = match outcome {
             Outcome::Changed => "changed",
             Outcome::Dropped => "dropped",
@@ -81,6 +82,7 @@ pub(crate) fn render(findings: &[Finding]) -> String {
             lines.push(format!("          To convert without it, pass --allow-drop '{id}'"));
         }
     }
+
     // Keys come from the input, and must not control the terminal.
     lines.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
 }

@@ -47,6 +47,7 @@ pub fn is_sensitive(key: &str) -> bool {
         words.push(if character.is_ascii_alphabetic() { character.to_ascii_lowercase() } else { ' ' });
         after_lowercase = character.is_ascii_lowercase();
     }
+
     PHRASES.iter().any(|it| words.contains(it))
         || words.split(' ').any(|word| WORDS.contains(&word) || STEMS.iter().any(|it| word.starts_with(it)))
 }

@@ -123,6 +123,7 @@ fn the_limits_are_those_of_the_crd() {
     let crd: Value =
         serde_yaml::from_str(include_str!("../../../crds/kafkaclusters.ottla.dev.yaml")).unwrap();
     let spec = crd.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties").unwrap();
+
     let pool = json!({"properties": {"replicas": {"maximum": MAX_REPLICAS}}});
     let limits = json!({
         "listeners": {"maxItems": MAX_LISTENERS},

@@ -103,9 +103,11 @@ impl RestoreTopic {
             ("--allow-damaged", allow_damaged),
             ("--wait", wait),
         ];
+
         let has_store = cluster.status.backup.is_some()
             || conditions::of(ConditionType::Restored, &cluster.status.conditions).is_some();
         ensure!(has_store, "KafkaCluster {} has no backup; set spec.backup", cluster.metadata.name);
+
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let mut tool = tunnel.tool("backup restore-topic", &[])?;
         tool.args(values.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))));
@@ -138,6 +140,7 @@ impl BackupCommand {
                 })?
             }
         };
+
         follow(kubectl, &kubectl.create(&job)?)
     }
 }
@@ -182,6 +185,7 @@ fn job(
     let missing = || format!("CronJob {name} does not exist; set spec.backup, or run `kubectl ottla why`");
     let cron_job = kubectl.get(&format!("cronjob/{name}"))?.with_context(missing)?;
     let mut spec = cron_job.pointer("/spec/jobTemplate/spec").with_context(missing)?.clone();
+
     edit(
         spec.pointer_mut("/template/spec/containers/0/args")
             .and_then(Value::as_array_mut)
@@ -190,6 +194,7 @@ fn job(
     spec.as_object_mut()
         .with_context(missing)?
         .insert("ttlSecondsAfterFinished".to_owned(), json!(JOB_TTL_SECONDS));
+
     // A Job without labels would inherit those of its pod.
     let other = json!({"app.kubernetes.io/managed-by": "kubectl-ottla"});
     let metadata = json!({
@@ -205,6 +210,7 @@ fn follow(kubectl: &Kubectl, name: &str) -> anyhow::Result<()> {
     let (job, selector, began) =
         (format!("job/{name}"), format!("--selector=job-name={name}"), Instant::now());
     eprintln!("starting {job}");
+
     let phases = || kubectl.run(&["get", "pods", &selector, "--output=jsonpath={.items[*].status.phase}"]);
     while phases()?.split_whitespace().all(|it| it == "Pending") {
         if began.elapsed() >= START_TIMEOUT {
@@ -213,6 +219,7 @@ fn follow(kubectl: &Kubectl, name: &str) -> anyhow::Result<()> {
         }
         sleep(POLL_INTERVAL);
     }
+
     kubectl.command(&["logs", "--follow", "--container=drill", &job]).status()?;
     loop {
         match kubectl.run(&["get", &job, "--output=jsonpath={.status.conditions[*].type}"])? {

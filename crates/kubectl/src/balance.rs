@@ -25,6 +25,7 @@ fn size(bytes: i64) -> String {
 
 fn render(status: &BalanceStatus) -> String {
     let mut sections = vec![format!("{}: {}", status.state, status.message)];
+
     let rows = status.brokers.iter().map(|it| {
         let disk = |bytes: i64| {
             format!("{} ({:.0}%)", size(bytes), 100.0 * bytes as f64 / it.capacity_bytes.max(1) as f64)
@@ -41,6 +42,7 @@ fn render(status: &BalanceStatus) -> String {
     if !status.brokers.is_empty() {
         sections.push(table(["BROKER", "TRAFFIC", "TRAFFIC AFTER", "DISK", "DISK AFTER"], rows));
     }
+
     if !status.steps.is_empty() {
         let total = status.leader_changes.saturating_add(status.replica_moves);
         let more = usize::try_from(total).unwrap_or_default().saturating_sub(status.steps.len());
@@ -50,6 +52,7 @@ fn render(status: &BalanceStatus) -> String {
     if status.state == "Proposed" {
         sections.push("To apply it, set spec.reassignment.balance.mode to auto.".to_owned());
     }
+
     sections.join("\n\n")
 }
 

@@ -1,4 +1,5 @@
-//! `kubectl ottla bundle`. It reads no Secret and no ConfigMap, and hides what users write into specs.
+//! `kubectl ottla bundle` collects a support bundle. It reads no Secrets or ConfigMaps, and redacts sensitive
+//! values in specs.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -13,9 +14,9 @@ use super::screen::say;
 
 const HIDDEN: &str = "(hidden)";
 const MADE: &str = "statefulsets,pods,persistentvolumeclaims,services,poddisruptionbudgets,networkpolicies";
-/// Parts of the names of keys whose values are secret.
+/// A key whose name contains one of these has a secret value.
 const SECRET_KEYS: [&str; 7] = ["password", "secret", "jaas", "credential", ".key", "-key", "token"];
-/// Annotations that hold a copy of a spec, or of a node's configuration.
+/// Annotations that contain a copy of a spec or of a node's configuration.
 const COPIES: [&str; 3] = ["kubectl.kubernetes.io/last-applied-configuration", names::SERVED, names::FORMER];
 
 #[derive(Debug, clap::Args)]
@@ -31,14 +32,17 @@ impl Bundle {
             self.directory.unwrap_or_else(|| format!("ottla-{}-{now}", cluster.metadata.name).into());
         std::fs::create_dir(&directory)
             .with_context(|| format!("failed to create directory {}", directory.display()))?;
+
         let mut secrets = Secrets::default();
         let mut files = objects(kubectl, cluster, &mut secrets);
         files.extend(logs(kubectl, cluster)?);
+
         for (name, text) in files {
-            // What the user may not read is named in its place. The rest is still of use.
+            // If the user may not read something, write the error instead. The other files are still useful.
             let text = text.unwrap_or_else(|error| format!("not collected: {error:#}\n"));
             std::fs::write(directory.join(name), secrets.out_of(text))?;
         }
+
         say(format!(
             "Wrote {}. It contains names of topics, users and Kubernetes nodes: review it before you share it.",
             directory.display()
@@ -59,6 +63,7 @@ fn objects(kubectl: &Kubectl, cluster: &Cluster, secrets: &mut Secrets) -> Vec<F
         ("events.json", &["get", "events"]),
         ("kubernetes.json", &["version"]),
     ];
+
     let mut read = |name: &str, arguments: &[&str]| {
         eprintln!("{name}");
         let mut found = serde_json::from_str(&kubectl.run(&[arguments, &["--output=json"]].concat())?)?;
@@ -73,6 +78,7 @@ fn logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<File>> {
         eprintln!("{name}");
         (name, kubectl.run(&[&["logs", "--tail=10000"], arguments].concat()))
     };
+
     let mut files = Vec::new();
     for pod in cluster.pods(kubectl)?.into_iter().map(|pod| pod.metadata.name) {
         files.push(read(kubectl, format!("{pod}.log"), &[&pod, "--all-containers", "--ignore-errors"]));
@@ -80,6 +86,7 @@ fn logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<File>> {
             read(kubectl, format!("{pod}.previous.log"), &[&pod, "--container=broker", "--previous"]);
         files.extend(Some(earlier).filter(|(_, text)| text.is_ok()));
     }
+
     if let Some((namespace, _)) = cluster.status.operator.as_deref().and_then(|it| it.split_once('/')) {
         let operator = "--selector=app.kubernetes.io/name=ottla-operator";
         files.push(read(&kubectl.within(namespace), "operator.log".to_owned(), &[operator]));
@@ -92,18 +99,19 @@ fn sounds_secret(name: &str) -> bool {
     SECRET_KEYS.iter().any(|part| name.contains(part))
 }
 
-/// The values that have been hidden. A log or an event may quote them.
+/// Remembers the redacted values, because a log or an event may quote them.
 #[derive(Debug, Default)]
 struct Secrets(BTreeSet<String>);
 
 impl Secrets {
-    /// `field` is the name of the field that holds `value`.
+    /// Redacts `value` recursively. `field` is the name of the field that contains it.
     fn hide(&mut self, field: &str, value: &mut Value) {
         match value {
             Value::Array(words) if matches!(field, "args" | "command") => self.hide_arguments(words),
             Value::Array(items) => items.iter_mut().for_each(|item| self.hide(field, item)),
             Value::Object(fields) => {
                 fields.retain(|name, _| !COPIES.contains(&&**name));
+
                 let is_ours = |name: &str| name.starts_with("OTTLA_") || name.starts_with("KAFKA_OTTLA_");
                 let is_users =
                     field == "env" && !fields.get("name").and_then(Value::as_str).is_some_and(is_ours);
@@ -122,7 +130,7 @@ impl Secrets {
         }
     }
 
-    /// Hides `--password=WORD`, the word after `--password`, and a script that speaks of one.
+    /// Redacts `--password=VALUE`, the argument after `--password`, and any script that mentions a secret.
     fn hide_arguments(&mut self, words: &mut [Value]) {
         let mut follows_option = false;
         for word in words {
@@ -144,7 +152,8 @@ impl Secrets {
             Value::String(text) => text,
             other => other.to_string(),
         };
-        // Hiding each `true` or `10` would make logs unreadable.
+
+        // Redacting every `true` or `10` would make logs unreadable.
         if text.len() >= 6 {
             self.0.insert(Value::from(&*text).to_string().trim_matches('"').to_owned());
             self.0.insert(text);
@@ -152,7 +161,7 @@ impl Secrets {
     }
 
     fn out_of(&self, text: String) -> String {
-        // Backwards, so that a secret goes before another with which it begins.
+        // Reverse order replaces a secret before any other secret that is a prefix of it.
         self.0.iter().rev().fold(text, |text, secret| text.replace(secret, HIDDEN))
     }
 }
@@ -169,9 +178,11 @@ mod tests {
         let env = json!([{"name": "PASS", "value": "of a variable"}, {"name": "OTTLA_CLUSTER_ID", "value": "the id"}]);
         let annotations = json!({COPIES[0]: "a copy", "vault/token": "of a vault"});
         let mut object = json!({"metadata": {"annotations": annotations}, "spec": {"nodePools": [{"config": config, "env": env}]}});
+
         let mut secrets = Secrets::default();
         secrets.hide("", &mut object);
         let all = secrets.out_of(format!("{object} {config} {env} of \"tokens\" of a vault"));
+
         for secret in ["tokens", "20261231", "variable", "a copy", "a vault"] {
             assert!(!all.contains(secret), "{all}");
         }
@@ -184,9 +195,11 @@ mod tests {
         let probe = json!({"httpGet": {"httpHeaders": [{"name": "Authorization", "value": "opens-c"}]}});
         let mut object =
             json!({"args": args, "command": ["sh", "-c", "SECRET=opens-d run"], "livenessProbe": probe});
+
         let mut secrets = Secrets::default();
         secrets.hide("", &mut object);
         let all = secrets.out_of(format!("{object} opens-a opens-b opens-c"));
+
         assert!(!all.contains("opens") && all.contains(r#""--port","9000""#), "{all}");
     }
 }

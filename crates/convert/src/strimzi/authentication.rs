@@ -31,9 +31,11 @@ fn oauth(source: &Field<'_>) -> Result<Value, &'static str> {
         return Err("its OAuth authentication needs validIssuerUri, jwksEndpointUri, and clientId with \
             checkAudience: true. Set them, or write the listener as docs/operations/tokens.md describes");
     };
+
     let mut converted =
         json!({"type": "oauth", "oauth": {"issuer": issuer, "jwksUrl": keys, "audience": audience}});
     put(&mut converted, "oauth.userClaim", source.at("userNameClaim").text());
+
     let trusted = source.at("tlsTrustedCertificates");
     match trusted.items().as_slice() {
         [only] if only.at("certificate").text().as_deref() == Some("ca.crt") => {
@@ -43,6 +45,7 @@ fn oauth(source: &Field<'_>) -> Result<Value, &'static str> {
             "put the certificates into one Secret under ca.crt. Otherwise public CAs are trusted",
         ),
     }
+
     let tuning = [
         "jwksRefreshSeconds",
         "jwksMinRefreshPauseSeconds",

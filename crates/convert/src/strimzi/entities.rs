@@ -35,6 +35,7 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
     if !names::check_topic(&source, &topic) {
         return None;
     }
+
     let mut spec = json!({});
     put(&mut spec, "topicName", Some(topic).filter(|it| *it != names::resource(name)));
     put(&mut spec, "partitions", source.at("partitions").number(1..=100_000));
@@ -42,6 +43,7 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
     let limited = |count| cluster.map_or(count, |it| it.limit_replicas(&replicas, count));
     put(&mut spec, "replicas", replicas.number(1..=32767).map(limited));
     put(&mut spec, "config", config::topic(&source.at("config"), cluster));
+
     let managed = root.at("metadata.annotations").key("strimzi.io/managed");
     if managed.flag() == Some(false) {
         managed.changed("became deletionPolicy: Retain. The operator does apply the spec to the topic");
@@ -57,15 +59,18 @@ pub fn user(root: &Field<'_>, name: &str) -> Value {
         names::check_user(&root.at("metadata.name"), name);
         put(&mut spec, "userName", name);
     }
+
     if source.at("authentication").is_set() {
         put(&mut spec, "authentication", authentication(&source.at("authentication")));
     }
+
     let authorization = source.at("authorization");
     if authorization.is_set() {
         authorization.at("type").one_of(&["simple"]);
         let acls: Value = authorization.at("acls").items().iter().map(acl).collect();
         put(&mut spec, "authorization", json!({"type": "simple", "acls": acls}));
     }
+
     for key in ["producerByteRate", "consumerByteRate"] {
         let field = source.at("quotas").at(key);
         let rate = field.number(0..=i64::MAX);
@@ -82,6 +87,7 @@ pub fn user(root: &Field<'_>, name: &str) -> Value {
             source.at("quotas").at(key).parsed("must be a number from 0", parse),
         );
     }
+
     put(&mut spec, "template.secret.metadata", pods::metadata(&source.at("template.secret.metadata")));
     spec
 }
@@ -107,6 +113,7 @@ fn authentication(source: &Field<'_>) -> Value {
         }
         _ => {}
     }
+
     converted
 }
 
@@ -151,6 +158,7 @@ fn acl(source: &Field<'_>) -> Value {
         put(&mut rule, "resource.name", resource.at("name").required().text());
         put(&mut rule, "resource.patternType", resource.at("patternType").one_of(&["literal", "prefix"]));
     }
+
     let field = source.at("operations").or(source.at("operation")).required();
     let fields = if field.value.is_array() { field.items() } else { vec![field] };
     let mut operations = Vec::new();
@@ -160,6 +168,7 @@ fn acl(source: &Field<'_>) -> Value {
         }
     }
     put(&mut rule, "operations", operations);
+
     let host = source.at("host");
     if host.exists() && !host.is_set() {
         host.invalid("is empty: set an IP address, or * for all hosts");

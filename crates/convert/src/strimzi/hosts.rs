@@ -22,6 +22,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
              {kind} for each of its Services (docs/operations/gateway.md)"
         ));
     };
+
     let broker = template(cluster, listener).unwrap_or_else(|| {
         let template = format!("b{{id}}-{bootstrap}");
         host.changed(&format!(
@@ -30,6 +31,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
         template
     });
     let port = listener.advertised.values().find_map(|it| it.get("port")?.as_i64()).unwrap_or(ROUTED_PORT);
+
     for (id, own) in &mut listener.advertised {
         let templated = json!({"host": broker.replace("{id}", &id.to_string()), "port": port});
         if let Value::Object(fields) = own {
@@ -37,6 +39,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
         }
     }
     listener.advertised.retain(|_, it| it.as_object().is_some_and(|it| !it.is_empty()));
+
     put(&mut listener.spec, "hosts", json!({"bootstrap": bootstrap, "broker": broker, "port": port}));
     if kind == "tlsroute" {
         let parents = source.at("configuration.parentRefs").required().items();
@@ -72,6 +75,7 @@ fn parent(source: &Field<'_>) -> Value {
         put(&mut parent, key, source.at(key).text());
     }
     put(&mut parent, "port", source.at("port").port());
+
     if source.at("group").text().is_some_and(|it| it != GATEWAY_API) {
         source.at("group").unsupported(&format!("must be {GATEWAY_API}. Otherwise that group is used"));
     }

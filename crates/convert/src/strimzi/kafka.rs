@@ -23,11 +23,13 @@ pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) ->
         namespace: options.namespace.as_deref().unwrap_or(document.namespace()).to_owned(),
         ..Cluster::default()
     };
+
     pools::convert(&root, pools, &mut cluster);
     listeners::convert(&kafka, &mut cluster);
     put(&mut cluster.spec, "authorization", authorization(&kafka.at("authorization")));
     put(&mut cluster.spec, "rack.topologyKey", rack(&kafka.at("rack")));
     put(&mut cluster.spec, "loggers.root", root_log_level(&kafka.at("logging")));
+
     for property in config::properties(&kafka.at("config")) {
         if is_ignored_by_strimzi(&property.key) {
             property.source.dropped("Strimzi ignores this property, so it was never in effect");
@@ -36,6 +38,7 @@ pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) ->
         }
     }
     report_dropped(&spec);
+
     let mut converted = cluster.finish(&kafka, &kafka.at("config"));
     put(&mut converted, "metadata", metadata);
     (cluster, converted)
@@ -61,6 +64,7 @@ fn authorization(source: &Field<'_>) -> Option<Value> {
     if !source.exists() {
         return None;
     }
+
     let is_standard = source.at("authorizerClass").text().is_some_and(|it| it == STANDARD_AUTHORIZER);
     if is_standard {
         source.at("supportsAdminApi").dropped("ACLs can always be managed through the Admin API");
@@ -68,6 +72,7 @@ fn authorization(source: &Field<'_>) -> Option<Value> {
     if source.at("type").required().text().is_some_and(|it| it != "simple") && !is_standard {
         source.unsupported(config::CUSTOM_AUTHORIZER);
     }
+
     let mut users = Vec::new();
     for user in source.at("superUsers").items() {
         match user.text() {
@@ -78,6 +83,7 @@ fn authorization(source: &Field<'_>) -> Option<Value> {
             name => users.extend(name),
         }
     }
+
     let mut authorization = json!({"type": "simple"});
     put(&mut authorization, "superUsers", users);
     Some(authorization)
@@ -90,6 +96,7 @@ fn rack(source: &Field<'_>) -> Option<String> {
         source.dropped("racks can only be zones or regions. Set spec.rack to spread replicas across those");
         return None;
     }
+
     source.at("type").consume();
     source.changed(&format!("uses {key}, and requires Kubernetes 1.35 or later"));
     Some(key)
@@ -100,6 +107,7 @@ fn root_log_level(logging: &Field<'_>) -> Option<String> {
         logging.dropped(LOGGING);
         return None;
     }
+
     let mut root = None;
     for (name, field) in logging.at("loggers").entries() {
         let level = field.value.as_str().unwrap_or_default().to_ascii_uppercase();
@@ -131,6 +139,7 @@ fn certificate_authority(source: &Field<'_>, key: &str) {
              spec.security.{key}.secretName in the output"
         ));
     }
+
     let validity = source.at("validityDays");
     if validity.number(1..=i64::MAX).is_some_and(|days| days < 365) {
         validity.unsupported(
@@ -140,6 +149,7 @@ fn certificate_authority(source: &Field<'_>, key: &str) {
     } else {
         validity.dropped("the operator chooses the lifetime. See docs/operations/certificates.md");
     }
+
     let renewal = ["renewalDays", "certificateExpirationPolicy", "generateSecretOwnerReference"];
     source.drop_all(&renewal, "the operator renews and retains its CAs. See docs/operations/certificates.md");
 }
@@ -154,6 +164,7 @@ fn report_components(spec: &Field<'_>, kafka: &Field<'_>) {
     kafka
         .at("template")
         .drop_all(&["podDisruptionBudget", "clusterCaCert", "initContainer"], "the operator manages its own");
+
     spec.drop_all(&["kafkaExporter", "jmxTrans"], METRICS);
     spec.at("cruiseControl").dropped(REBALANCING);
     spec.at("maintenanceTimeWindows")

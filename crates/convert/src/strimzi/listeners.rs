@@ -39,6 +39,7 @@ fn listener(source: &Field<'_>, template: &Field<'_>, cluster: &Cluster) -> Opti
             return None;
         }
     };
+
     let name = source.at("name").required().text().unwrap_or_default();
     let port = source.at("port").required().port().unwrap_or(9092);
     let kind = source.at("type").required().one_of(&TYPES).unwrap_or("internal");
@@ -51,12 +52,14 @@ fn listener(source: &Field<'_>, template: &Field<'_>, cluster: &Cluster) -> Opti
         "allowFrom",
         source.at("networkPolicyPeers").items().iter().map(peer).collect::<Value>(),
     );
+
     let configuration = source.at("configuration");
     if tls {
         certificate(source, kind, &mut listener.spec);
     }
     exposure(&configuration, kind, &mut listener.spec);
     bootstrap_metadata(&configuration, template, kind, &mut listener.spec);
+
     for broker in cluster.brokers() {
         broker_defaults(&configuration, kind, &broker, &mut listener);
     }
@@ -83,6 +86,7 @@ fn peer(source: &Field<'_>) -> Value {
             parts.iter().filter(|(_, it)| it.is_set()).map(|(part, it)| (*part, it.value.clone())).collect(),
         );
     }
+
     if peer.is_empty() {
         source.invalid("needs podSelector, namespaceSelector or ipBlock");
     }
@@ -99,6 +103,7 @@ fn certificate(source: &Field<'_>, kind: &str, spec: &mut Value) {
     names.sort();
     names.dedup();
     put(spec, "alternativeNames", names);
+
     let own = source.at("configuration.brokerCertChainAndKey");
     if !own.is_set() {
         source.at("tls").changed("certificates come from a new cluster CA, which clients must trust");
@@ -124,6 +129,7 @@ fn exposure(configuration: &Field<'_>, kind: &str, spec: &mut Value) {
             configuration.at("externalTrafficPolicy").one_of(&["Cluster", "Local"]),
         );
     }
+
     if kind == "nodeport" {
         put(spec, "nodePort", configuration.at("bootstrap.nodePort").port());
         // Strimzi prefers external addresses, while our default is the internal IP.
@@ -132,10 +138,12 @@ fn exposure(configuration: &Field<'_>, kind: &str, spec: &mut Value) {
         types.sort_by_key(|it| Some(*it) != preferred);
         put(spec, "preferredAddressTypes", types.to_vec());
     }
+
     if kind == "loadbalancer" {
         source_ranges(&configuration.at("loadBalancerSourceRanges"));
         configuration.at("class").unsupported(LOAD_BALANCER_CLASS);
     }
+
     configuration.drop_all(
         &["maxConnections", "maxConnectionCreationRate"],
         "limits apply per broker: set max.connections in spec.config",
@@ -149,6 +157,7 @@ fn bootstrap_metadata(configuration: &Field<'_>, template: &Field<'_>, kind: &st
         _ if is_routed(kind) => return report_route_metadata(&bootstrap),
         _ => vec![template.at("externalBootstrapService.metadata"), bootstrap],
     };
+
     for source in sources {
         let mut metadata = pods::metadata(&source);
         if let Some(Value::Object(annotations)) =
@@ -184,6 +193,7 @@ fn broker_defaults(configuration: &Field<'_>, kind: &str, broker: &Broker<'_>, l
     let pod = format!("{}-{}-{}", configuration.document.name(), broker.pool.name, broker.source_id);
     let expand =
         |text: &str| text.replace("{nodeId}", &broker.source_id.to_string()).replace("{nodePodName}", &pod);
+
     let host = configuration.at("advertisedHostTemplate").or(configuration.at("hostTemplate"));
     if let Some(text) = host.text() {
         if !is_routed(kind) {
@@ -192,12 +202,14 @@ fn broker_defaults(configuration: &Field<'_>, kind: &str, broker: &Broker<'_>, l
         listener.advertise(broker, "host", advertised_host(&host, &expand(&text)));
         listener.advertise(broker, "port", is_routed(kind).then_some(ROUTED_PORT));
     }
+
     let problem = "must give a port using only +, - and *. Otherwise set advertisedPort for each broker";
     listener.advertise(
         broker,
         "port",
         configuration.at("advertisedPortTemplate").parsed(problem, |it| evaluate(&expand(it))),
     );
+
     if kind != "internal" && !is_routed(kind) {
         listener.advertise(broker, "annotations", broker.pool.service.get("annotations").cloned());
         put(&mut listener.spec, "metadata.labels", broker.pool.service.get("labels").cloned());
@@ -226,6 +238,7 @@ fn broker_overrides(configuration: &Field<'_>, kind: &str, cluster: &Cluster, li
             source.dropped("no broker has this ID. If one does, export the KafkaNodePools with their status");
             continue;
         };
+
         let mut host = source.at("advertisedHost");
         if is_routed(kind) {
             host = host.or(source.at("host"));
@@ -237,6 +250,7 @@ fn broker_overrides(configuration: &Field<'_>, kind: &str, cluster: &Cluster, li
         if kind == "nodeport" {
             listener.advertise(broker, "nodePort", source.at("nodePort").port());
         }
+
         listener.advertise(broker, "host", host.text().and_then(|it| advertised_host(&host, &it)));
         listener.advertise(broker, "port", source.at("advertisedPort").port());
     }

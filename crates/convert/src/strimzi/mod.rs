@@ -41,6 +41,7 @@ pub fn recognizes(document: &Document) -> bool {
 pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
     let of_kind = |kind: &'static str| documents.iter().filter(move |it| it.kind() == kind);
     let kafkas: Vec<_> = of_kind("Kafka").collect();
+
     let mut clusters = Vec::new();
     let mut resources = Vec::new();
     for (index, document) in kafkas.iter().enumerate() {
@@ -49,6 +50,7 @@ pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
         clusters.push(cluster);
         resources.push(converted);
     }
+
     for document in documents {
         let cluster = || clusters.get(owner(document, &kafkas, options)?);
         match document.kind() {
@@ -61,6 +63,7 @@ pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
             _ => skip(document),
         }
     }
+
     resources
 }
 
@@ -132,12 +135,14 @@ fn header(document: &Document) -> (String, Value) {
     ];
     root.at("apiVersion").required().one_of(&versions);
     root.at("kind").consume();
+
     let metadata = root.at("metadata");
     for field in ["name", "namespace"].map(|it| metadata.at(it)) {
         if field.text().is_some() && !field.value.is_string() {
             field.invalid("must be a string: put it in quotes");
         }
     }
+
     let generated = SERVER_METADATA.iter().map(|key| metadata.at(key)).chain([root.at("status")]);
     let generated: Vec<_> = generated.filter(Field::exists).collect();
     generated.iter().for_each(Field::consume);
@@ -145,6 +150,7 @@ fn header(document: &Document) -> (String, Value) {
         let paths: Vec<_> = generated.iter().map(|it| it.path.as_str()).collect();
         root.changed(&format!("removed the server's fields {}", paths.join(", ")));
     }
+
     (metadata.at("name").required().text().unwrap_or_default(), pods::metadata(&metadata))
 }
 
@@ -160,6 +166,7 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
             entities::user(&root, &name)
         }
     };
+
     let labeled = || label.text().or_else(|| options.cluster.clone()).map(|it| names::cluster(&label, &it));
     let cluster_name = cluster.map(|it| it.name.clone()).or_else(labeled);
     match &cluster_name {
@@ -170,16 +177,19 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
         Some(_) => {}
     }
     put(&mut spec, "cluster", cluster_name);
+
     let namespace = cluster.map(|it| it.namespace.as_str()).filter(|it| !it.is_empty());
     let namespace = options.namespace.as_deref().or(namespace).unwrap_or(document.namespace());
     if options.namespace.is_none() && namespace != document.namespace() {
         root.at("metadata.namespace").changed(&format!("set to {namespace}, the namespace of its cluster"));
     }
+
     let resource_name = names::resource(&name);
     if resource_name != name {
         root.at("metadata.name")
             .changed(&format!("renamed to {resource_name}. The name in Kafka is the same"));
     }
+
     let mut converted = resource(document.kind(), &resource_name, namespace, spec);
     put(&mut converted, "metadata", metadata);
     Some(converted)

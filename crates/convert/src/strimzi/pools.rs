@@ -17,6 +17,7 @@ pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluste
     let kafka = root.at("spec.kafka");
     let zookeeper = root.at("spec.zookeeper");
     cluster.max_pool_name = max_pool_name(root, &pools, &cluster.name);
+
     let annotation = root.at("metadata.annotations").key("strimzi.io/node-pools");
     if pools.is_empty() && kafka.at("replicas").is_set() && annotation.value != "enabled" {
         let roles = if zookeeper.is_set() { vec!["broker"] } else { vec!["broker", "controller"] };
@@ -25,11 +26,13 @@ pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluste
     } else {
         kafka.drop_all(&["replicas", "storage"], "the KafkaNodePools override it");
     }
+
     // Strimzi assigns node IDs in this order.
     pools.sort_by_key(|it| it.name());
     for document in pools {
         node_pool(document, &kafka, cluster);
     }
+
     if zookeeper.is_set() && !cluster.has_role("controller") {
         zookeeper.changed(ZOOKEEPER);
         zookeeper.drop_all(
@@ -40,6 +43,7 @@ pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluste
     } else {
         zookeeper.dropped("the cluster has KRaft controllers");
     }
+
     for role in ["broker", "controller"] {
         if !cluster.has_role(role) {
             kafka
@@ -66,12 +70,14 @@ fn node_pool(document: &Document, kafka: &Field<'_>, cluster: &mut Cluster) {
             root.at("metadata").at(part).key(key).dropped("a pool is part of the KafkaCluster");
         }
     }
+
     let spec = root.at("spec");
     let roles = spec.at("roles").required().items();
     let mut roles: Vec<_> =
         roles.into_iter().filter_map(|it| it.required().one_of(&["broker", "controller"])).collect();
     roles.sort_unstable();
     roles.dedup();
+
     spec.at("jvmOptions").dropped(pods::JVM);
     let name = names::pool(&root.at("metadata.name"), &name, cluster.max_pool_name);
     add(cluster, name, roles, &spec, kafka);
@@ -88,6 +94,7 @@ fn add(
     let inherited = |path| if source.at(path).exists() { source.at(path) } else { defaults.at(path) };
     let pod = inherited("template.pod");
     let container = inherited("template.kafkaContainer");
+
     let mut spec = json!({"storage": storage(&source.at("storage").required())});
     if spec.pointer("/storage/volumes").is_some() {
         put(
@@ -96,6 +103,7 @@ fn add(
             pods::metadata(&inherited("template.persistentVolumeClaim").at("metadata")),
         );
     }
+
     put(&mut spec, "resources", pods::resources(&inherited("resources")));
     put(&mut spec, "pods.metadata", pods::metadata(&pod.at("metadata")));
     put(&mut spec, "pods.imagePullSecrets", pods::pull_secrets(&pod.at("imagePullSecrets")));
@@ -103,12 +111,14 @@ fn add(
     put(&mut spec, "pods.affinity", pods::affinity(&pod.at("affinity"), &cluster.name, &relabel));
     pods::pod_spec(&pod, &mut spec);
     pods::security_contexts(&pod.at("securityContext"), &container.at("securityContext"), &mut spec);
+
     pod.at("volumes").dropped(pods::EXTRAS);
     container.at("volumeMounts").dropped(pods::EXTRAS);
     source.at("template.initContainer").dropped("the operator manages its own");
     for variable in container.at("env").items() {
         pods::variable(&variable, text_at(variable.value, "/name"));
     }
+
     let template = inherited("template.perPodService");
     if template.is_set() {
         template.changed("applies only to listeners of type cluster-ip, nodeport and loadbalancer");
@@ -157,6 +167,7 @@ fn source_ids(source: &Field<'_>, cluster: &Cluster) -> Vec<i64> {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         Some(first.trim().parse::<i64>().ok()?..=last.trim().parse().ok()?)
     });
+
     let mut taken: BTreeSet<_> = cluster.pools.iter().flat_map(|it| &it.source_ids).copied().collect();
     let candidates = exported.iter().filter_map(|it| it.value.as_i64()).chain(requested.flatten()).chain(0..);
     candidates.filter(|id| taken.insert(*id)).take(usize::try_from(replicas).unwrap_or(0)).collect()
@@ -169,12 +180,14 @@ fn storage(source: &Field<'_>) -> Value {
     if volumes.len() > 8 || volumes.iter().map(id).collect::<BTreeSet<_>>().len() < volumes.len() {
         source.invalid("a node can have at most 8 volumes, each with its own id");
     }
+
     // The first volume stores the metadata log.
     let mut ordered: Vec<_> = volumes
         .into_iter()
         .map(|it| ((it.at("kraftMetadata").one_of(&["shared"]).is_none(), id(&it)), it))
         .collect();
     ordered.sort_by_key(|it| it.0);
+
     let is_ephemeral = |it: &Field<'_>| {
         it.at("type").required().one_of(&["persistent-claim", "ephemeral"]) == Some("ephemeral")
     };
@@ -184,12 +197,14 @@ fn storage(source: &Field<'_>) -> Value {
         put(&mut storage, "size", only.at("sizeLimit").quantity());
         return storage;
     }
+
     for volume in &ephemeral {
         volume.dropped("a pool has either PVCs or one ephemeral volume");
     }
     if claims.is_empty() {
         return json!({"type": "ephemeral"});
     }
+
     let deleted = claims.iter().filter(|it| it.at("deleteClaim").is_true()).count();
     if (1..claims.len()).contains(&deleted) {
         source.changed("deleteClaim differs between the volumes, so all PVCs are retained");

@@ -15,6 +15,7 @@ fn the_defaults_are_three_nodes_with_sasl() {
 #[test]
 fn values_are_found_under_an_umbrella_chart() {
     let it = converted(UMBRELLA);
+
     check(&it, "/0/spec/nodePools/1/storage/volumes", "[{id: 0, size: 8Gi, class: fast}]");
     check(&it, "/0/spec/listeners/1/advertised/1", "{node: 1, host: market.example.org, nodePort: 31721}");
     check(
@@ -56,6 +57,7 @@ overrideConfiguration:
   authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
   super.users: User:a;User:CN=b",
     );
+
     check(&it, "/0/spec/listeners/0/authentication", "{type: tls}");
     check(&it, "/0/spec/listeners/0/allowFrom/1", "podSelector: {matchLabels: {kafka-client: 'true'}}");
     check(&it, "/0/spec/authorization", "{type: simple, superUsers: [a, CN=b]}");
@@ -145,6 +147,7 @@ broker: {replicaCount: 1, extraConfig: 'super.users=User:a'}";
     let path = "controller.extraConfig[super.users]";
     check(&it, "/0/spec/authorization/superUsers", "[a]");
     assert!(has(&it, Outcome::Dropped, path));
+
     let combined = values.replace("true", "false");
     for list in ["", "super.users=User:a"] {
         let it = attempt(&[file(combined.replace("super.users=User:a", list))]).unwrap();

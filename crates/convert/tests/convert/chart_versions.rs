@@ -10,10 +10,12 @@ fn properties_that_the_chart_ignores_are_lost() {
         check(&it, "/0/spec/config/num.partitions", kept);
         assert!(has(&it, Outcome::Dropped, &format!("{ignored}[num.partitions]")));
         assert!(it.report().contains(&format!("set it in {used}")));
+
         let retention = file(values.replace("num.partitions", "log.retention.hours"));
         let it = ottla_convert::convert(&[retention], &chart(version)).unwrap();
         assert!(has(&it, Outcome::Unsupported, &format!("{ignored}[log.retention.hours]")));
     }
+
     assert!(has(&attempt(&[file(values)]).unwrap(), Outcome::Invalid, ""));
 }
 
@@ -27,9 +29,11 @@ fn the_network_policy_follows_the_chart_version() {
     let clients = "podSelector: {matchLabels: {kafka-client: 'true'}}";
     check(&converted_with(&values(""), &chart(27)), "/0/spec/listeners/0/allowFrom", "null");
     check(&converted_with(&values(""), &chart(28)), "/0/spec/listeners/1/allowFrom/1", clients);
+
     let it = converted_with(&values("enabled: true"), &chart(26));
     check(&it, "/0/spec/listeners/0/allowFrom/1", clients);
     check(&it, "/0/spec/listeners/1/allowFrom", "null");
+
     let peers = "[{ipBlock: {cidr: 10.0.0.0/8}}]";
     let restricted = values(&format!("enabled: true, externalAccess: {{from: {peers}}}"));
     check(&converted_with(&restricted, &chart(26)), "/0/spec/listeners/1/allowFrom", peers);
@@ -47,6 +51,7 @@ fn variables_have_no_effect_where_the_chart_mounts_a_file() {
         let values =
             format!("{VARIABLES}\n{key}: authorizer.class.name=kafka.security.authorizer.AclAuthorizer");
         let it = converted_with(&values, &chart(version));
+
         check(&it, "/0/spec/authorization", "{type: simple}");
         for key in ["log.retention.hours", "allow.everyone.if.no.acl.found"] {
             assert!(!it.yaml().contains(key) && it.report().contains(key), "{version}: {key}");

@@ -29,6 +29,7 @@ fn the_form_of_a_file_does_not_matter() {
     let mut exported = json!({"apiVersion": "v1", "kind": "List", "items": documents(SECURED)});
     exported["items"][0]["status"] = json!({"listeners": [{"certificates": ["x"]}]});
     exported["items"][3]["metadata"]["finalizers"] = json!(["strimzi.io/topic-operator"]);
+
     for input in [
         file(&windows),
         file(windows.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()),
@@ -63,6 +64,7 @@ fn an_unknown_field_is_copied_or_reported_wherever_it_is() {
             let mut input = original.clone();
             let Some(Value::Object(map)) = input.pointer_mut(&pointer) else { continue };
             map.insert("novelty".to_owned(), "1".into());
+
             let it = attempt(&[file(input.to_string())]).unwrap();
             assert!(it.report().contains("novelty") || it.yaml().contains("novelty"), "{pointer}");
         }
@@ -75,6 +77,7 @@ fn no_value_is_ignored() {
         let result =
             |input: &Value| attempt(&[file(input.to_string())]).map(|it| (it.resources, it.findings));
         let unchanged = result(&original);
+
         for pointer in pointers(&original, "") {
             for wrong in [json!(-7), json!("é {{"), json!([[1]])] {
                 let mut input = original.clone();
@@ -91,6 +94,7 @@ fn strings_survive_both_versions_of_yaml() {
         let values =
             serde_yaml::to_string(&json!({"controller": {"podAnnotations": {"note": text}}})).unwrap();
         let yaml = converted(&values).yaml();
+
         assert!(yaml.contains("note: \""), "{yaml}");
         assert_eq!(
             documents(&yaml)[0]["spec"]["nodePools"][0]["pods"]["metadata"]["annotations"]["note"],

@@ -48,6 +48,7 @@ fn waived(text: &str, path: &str) -> Conversion {
         "{path}: {}",
         refused.report()
     );
+
     let conversion =
         converted_with(text, &Options { allow_drop: vec![path.to_owned()], ..Options::default() });
     assert!(has(&conversion, Outcome::Dropped, path));

@@ -26,8 +26,10 @@ fn a_release_provides_values_version_name_and_namespace() {
     check(&it, "/0/spec/nodePools/0/replicas", "2");
     assert_eq!(converted(ARGO).resources, it.resources);
     assert_eq!(converted(&ARGO.replace("source:\n   ", "sources:\n  - ref: a\n  -")).resources, it.resources);
+
     let it = converted(&format!("{ARGO}      valuesObject: {{replicaCount: 5}}"));
     check(&it, "/0/spec/nodePools/0/replicas", "5");
+
     let it = converted_with(FLUX, &Options { chart_version: Some(31), ..Options::default() });
     check(&it, "/0/spec/nodePools/0/replicas", "3");
     check(&converted(&FLUX.replace("{replicaCount: 2}", "")), "/0/spec/nodePools/0/replicas", "1");

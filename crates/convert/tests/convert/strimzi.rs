@@ -3,6 +3,7 @@ use super::*;
 #[test]
 fn pools_keep_their_storage_and_placement() {
     let it = converted(SECURED);
+
     check(&it, "/0/spec/nodePools/0/name", "brokers-with-fast-disks");
     check(
         &it,
@@ -26,6 +27,7 @@ fn broker_overrides_follow_the_new_node_ids() {
 #[test]
 fn security_and_retention_are_kept() {
     let it = converted(SECURED);
+
     check(
         &it,
         "/0/spec/listeners/0",
@@ -93,6 +95,7 @@ fn an_approval_covers_one_field_of_one_object() {
             .unwrap()
             .errors()
     };
+
     let allowed =
         ["KafkaTopic/parcels:spec.config.retention", "KafkaTopic/other:spec.config.retention", "spec.config"];
     assert_eq!(allowed.map(errors), [0, 1, 1]);
@@ -104,6 +107,7 @@ fn oauth_needs_an_audience() {
     let with = |rest: &str| {
         SECURED.replace("{type: tls}}", &[oauth, ", checkAccessTokenType: false", rest, "}}"].concat())
     };
+
     check(
         &converted(&with(", checkAudience: true")),
         "/0/spec/listeners/0/authentication/oauth",
@@ -149,6 +153,7 @@ fn a_tlsroute_listener_becomes_a_gateway_listener_with_the_same_hosts() {
           brokers: [{broker: 0, host: first.example.org, advertisedPort: 8443}]";
     let text = ZOOKEEPER.replace("type: ingress", "type: tlsroute");
     let it = converted(&text.replace(r#"hostTemplate: "trial-{nodeId}.example.org""#, configuration));
+
     check(&it, "/0/spec/listeners/1/type", "gateway");
     check(&it, "/0/spec/listeners/1/parentRefs", "[{name: edge, sectionName: kafka}]");
     let hosts = "{bootstrap: trial.example.org, broker: 'b{id}-trial.example.org', port: 8443}";
@@ -173,6 +178,7 @@ fn names_are_shortened_only_if_they_do_not_fit() {
     assert_eq!(pool(44), "v".repeat(44));
     assert_eq!(pool(45).as_str().unwrap().len(), 44);
     assert_ne!(pool(45), pool(46));
+
     let long = SECURED.replace("depot", &"d".repeat(40));
     let name = converted(&long).resources[0]["metadata"]["name"].as_str().unwrap().to_owned();
     assert_eq!(name.len(), 28);
@@ -191,6 +197,7 @@ fn incomplete_or_contradictory_clusters_are_rejected() {
         let it = attempt(&[file(text)]).unwrap();
         assert!(it.resources.is_empty() && it.report().contains(expected), "{}", it.report());
     }
+
     assert!(matches!(attempt(&[file(SECURED), file(parts[3])]), Err(ConvertError::Duplicate(_))));
 }
 

@@ -69,6 +69,7 @@ impl ForwardedNodes {
         let response =
             self.send(node, &DescribeQuorumRequest { topics: vec![topic], ..Default::default() })?;
         check(node, response.error_code, None)?;
+
         let quorum = response
             .topics
             .into_iter()
@@ -76,6 +77,7 @@ impl ForwardedNodes {
             .next()
             .context("no quorum is described")?;
         check(node, quorum.error_code, None)?;
+
         let times = || quorum.current_voters.iter().map(|it| (it.replica_id, it.last_caught_up_timestamp));
         let now = times().map(|it| it.1).max().unwrap_or_default();
         Ok(times().map(|(id, time)| (id, time >= 0 && now - time <= CAUGHT_UP_MS)).collect())
@@ -110,6 +112,7 @@ impl ForwardedNodes {
             configuration_keys: None,
             ..Default::default()
         };
+
         let mut found = BTreeMap::new();
         for names in names.chunks(500) {
             let request = DescribeConfigsRequest {
@@ -137,6 +140,7 @@ impl ForwardedNodes {
                 );
             }
         }
+
         Ok(found)
     }
 
@@ -279,6 +283,7 @@ impl ForwardedNodes {
             connections.insert(key, connection);
             anyhow::Ok(response)
         });
+
         if response.is_err() {
             // A forward stays bound to a pod that is gone, and retries must not pile up processes.
             connections.clear();
@@ -293,6 +298,7 @@ impl ForwardedNodes {
         let mut command = self.kubectl.command(&["port-forward", "--address=127.0.0.1", &pod, &port]);
         let address = local_address(self.tunnel.spawn(command.stderr(Stdio::null()))?);
         let address = address.context("kubectl port-forward failed; check the pod and your permissions")?;
+
         let options = Options {
             client_id: CLIENT_ID.into(),
             deadline: Duration::from_secs(30),
@@ -337,6 +343,7 @@ fn security(credentials: &NodeCredentials) -> Result<Security> {
                 &provider,
                 UnixTime::now(),
             )?;
+
             let builder =
                 ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
             let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));

@@ -49,10 +49,12 @@ impl Adopt {
             }
             None => self.preflight(&platform, name)?,
         };
+
         let timing = Timing { timeout: self.timeout, settle: self.settle };
         let procedure = Procedure { platform: &platform, plan: &plan, timing };
         let source = &plan.source;
         let name = plan.name();
+
         if self.rollback {
             self.consent.ask(&format!("Give the nodes back to {source}, and delete KafkaCluster {name}?"))?;
             procedure.roll_back().context("the rollback is incomplete; run it again to resume")?;
@@ -103,9 +105,11 @@ impl Adopt {
             [only] => only,
             all => bail!("name one of: {}", Vec::from_iter(all.iter().map(ToString::to_string)).join(", ")),
         };
+
         eprintln!("checking {source}");
         let name = name.map_or_else(|| source.default_cluster_name(), str::to_owned);
         let (plan, findings) = preflight::run(platform, source, &name).context("preflight failed")?;
+
         if findings.refusals.is_empty() {
             say(serde_yaml::to_string(&plan.cluster)?);
         }
@@ -114,6 +118,7 @@ impl Adopt {
         {
             lines.iter().for_each(|line| say(format!("{title}: {line}")));
         }
+
         ensure!(findings.refusals.is_empty(), "preflight failed, and nothing was changed");
         ensure!(
             findings.downtime.is_empty() || self.allow_downtime,

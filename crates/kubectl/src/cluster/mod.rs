@@ -1,4 +1,4 @@
-//! Reads a KafkaCluster and its pods, topics and users, also those of an older or newer operator.
+//! Reads a KafkaCluster and its pods, topics and users, even if an older or newer operator manages them.
 
 pub mod members;
 
@@ -21,7 +21,7 @@ use super::kubectl::Kubectl;
 use super::lenient;
 
 const CLUSTERS: &str = "kafkaclusters.ottla.dev";
-/// The kinds that belong to a cluster by `spec.cluster`.
+/// The kinds that refer to a cluster through `spec.cluster`.
 pub const MEMBERS: &str = "kafkatopics.ottla.dev,kafkausers.ottla.dev";
 
 /// The metadata that every stored object has.
@@ -48,7 +48,7 @@ pub struct Cluster {
     pub is_in_other_namespace: bool,
 }
 
-/// What a KafkaTopic, a KafkaUser and a KafkaTenant have in common.
+/// The fields that KafkaTopic, KafkaUser and KafkaTenant share.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Value")]
 pub struct Member {
@@ -156,7 +156,7 @@ impl Member {
         self.cluster == cluster.metadata.name && *namespace == cluster.metadata.namespace
     }
 
-    /// One that serves as it did before may be `Ready`, and still not be as its spec says.
+    /// `Ready` is not enough: the resource may still work with its previous settings, and not match its spec.
     pub fn waits(&self) -> bool {
         let is_abnormal =
             |type_| conditions::of(type_, &self.conditions).is_some_and(conditions::is_abnormal);
@@ -167,8 +167,8 @@ impl Member {
 }
 
 impl Cluster {
-    /// The cluster of that name, or the only one. Unless the user has named a namespace, all are searched
-    /// when the current one has none. `kubectl` then looks in the cluster's.
+    /// Finds the named cluster, or the only one. If the current namespace has none and the user specified no
+    /// namespace, searches all namespaces. Switches `kubectl` to the cluster's namespace.
     pub fn find(kubectl: &mut Kubectl, name: Option<&str>) -> anyhow::Result<Self> {
         let is_meant = |it: &Self| name.is_none_or(|name| it.metadata.name == name);
         let mut found: Vec<_> = Self::all(kubectl)?.into_iter().filter(is_meant).collect();
@@ -177,6 +177,7 @@ impl Cluster {
             found = everywhere.into_iter().filter(is_meant).collect();
             found.iter_mut().for_each(|it| it.is_in_other_namespace = true);
         }
+
         let choices = found.iter().map(|it| format!("-n {} -k {}", it.metadata.namespace, it.metadata.name));
         ensure!(
             found.len() < 2,
@@ -186,11 +187,12 @@ impl Cluster {
         let Some(cluster) = found.pop() else {
             bail!("no matching KafkaCluster found; list them with `kubectl get {CLUSTERS} -A`");
         };
+
         *kubectl = kubectl.within(&cluster.metadata.namespace);
         Ok(cluster)
     }
 
-    /// Those of the namespace.
+    /// Lists the clusters in the namespace.
     pub fn all(kubectl: &Kubectl) -> anyhow::Result<Vec<Self>> {
         kubectl.list(&[CLUSTERS])
     }
@@ -201,12 +203,12 @@ impl Cluster {
         kubectl.list(&[CLUSTERS, &name])?.pop().context("the cluster has been deleted")
     }
 
-    /// Its name for kubectl.
+    /// The `kind/name` argument for kubectl.
     pub fn reference(&self) -> String {
         format!("{CLUSTERS}/{}", self.metadata.name)
     }
 
-    /// kubectl's option for what the operator has made for it.
+    /// The kubectl option that selects the objects the operator created for this cluster.
     pub fn selector(&self) -> String {
         format!("--selector={}={}", names::CLUSTER, self.metadata.name)
     }
@@ -215,12 +217,12 @@ impl Cluster {
         kubectl.list(&["pods", &self.selector()])
     }
 
-    /// Whether the status speaks of the spec as it is now.
+    /// Whether the status reflects the current generation of the spec.
     pub fn is_observed(&self) -> bool {
         self.status.observed_generation.unwrap_or_default() == self.metadata.generation
     }
 
-    /// The plan, if it waits for somebody.
+    /// The rollout plan and status, if the rollout is `Held` until the user acts.
     pub fn held(&self) -> Option<(&PlanStatus, &RolloutStatus)> {
         self.status
             .plan
@@ -238,7 +240,7 @@ impl Cluster {
         self.spec.adoption.as_ref().map_or(&[], |it| &it.nodes)
     }
 
-    /// Whether the inter-broker port uses TLS. It does in every stage but `Absent`, also in an unknown one.
+    /// Whether the inter-broker port uses TLS. True for every stage except `Absent`, including unknown ones.
     pub fn has_inter_broker_tls(&self) -> bool {
         let stage = self.status.security.as_ref().and_then(|it| it.protections.get("nodes"));
         stage.is_some_and(|it| *it != Stage::Absent)

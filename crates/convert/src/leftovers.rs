@@ -51,9 +51,9 @@ impl Document {
         let is_opened = self.opened.borrow().contains(&field.path);
         let is_guarded = || is_sensitive(&field.path) || contains_sensitive(field.value);
         if is_opened && field.value.is_object() {
-            field.entries().iter().for_each(|(_, it)| self.report_leftovers(it, message));
+            field.entries().iter().for_each(|(_, child)| self.report_leftovers(child, message));
         } else if is_opened && field.value.is_array() {
-            field.items().iter().for_each(|it| self.report_leftovers(it, message));
+            field.items().iter().for_each(|item| self.report_leftovers(item, message));
         } else if self.anchor_holders.contains(&field.path) {
             field.report(Outcome::Dropped, "only holds YAML anchors, which are read where they are used");
         } else if is_values && is_off(field.value) || !is_guarded() {

@@ -86,7 +86,7 @@ pub enum ConvertError {
 impl Conversion {
     /// The number of findings that prevent the conversion.
     pub fn errors(&self) -> usize {
-        self.findings.iter().filter(|it| it.outcome.is_error()).count()
+        self.findings.iter().filter(|finding| finding.outcome.is_error()).count()
     }
 
     /// The resources as YAML documents.
@@ -141,14 +141,18 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
     }
 
     let mut resources = strimzi::convert(&manifests, options);
-    resources.extend(releases.iter().flat_map(|it| bitnami::convert(it, options)));
+    resources.extend(releases.iter().flat_map(|release| bitnami::convert(release, options)));
     for document in &unrelated {
         document.skip("not a Strimzi resource or Bitnami values. Keep it if you still need it");
     }
 
-    let documents =
-        manifests.into_iter().chain(owners).chain(releases.into_iter().map(|it| it.values)).chain(unrelated);
-    let findings = documents.flat_map(Document::finish).map(|it| it.waived_by(&options.allow_drop)).collect();
+    let documents = manifests
+        .into_iter()
+        .chain(owners)
+        .chain(releases.into_iter().map(|release| release.values))
+        .chain(unrelated);
+    let findings =
+        documents.flat_map(Document::finish).map(|finding| finding.waived_by(&options.allow_drop)).collect();
     let mut conversion = Conversion { resources, findings };
     if conversion.errors() > 0 {
         conversion.resources.clear();
@@ -163,14 +167,14 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
 /// # Errors
 /// The file is not YAML or JSON, or exceeds a limit.
 pub fn read_objects(input: &Input) -> Result<Vec<Value>, ConvertError> {
-    Ok(input::parse(input)?.into_iter().map(|it| it.value).collect())
+    Ok(input::parse(input)?.into_iter().map(|document| document.value).collect())
 }
 
 fn check_unique(resources: &[Value]) -> Result<(), ConvertError> {
     let mut seen = BTreeSet::new();
     for resource in resources {
-        let identity @ [kind, _, name] =
-            ["/kind", "/metadata/namespace", "/metadata/name"].map(|it| output::text_at(resource, it));
+        let identity @ [kind, _, name] = ["/kind", "/metadata/namespace", "/metadata/name"]
+            .map(|pointer| output::text_at(resource, pointer));
         if !seen.insert(identity) {
             return Err(ConvertError::Duplicate(format!("{kind} {name}")));
         }

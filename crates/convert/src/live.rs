@@ -66,7 +66,7 @@ pub fn user(user: &Value, cluster: &str) -> Translation<KafkaUserSpec> {
 /// Translates a Strimzi KafkaTopic for the KafkaCluster `cluster`.
 pub fn topic(topic: &Value, cluster: &str) -> Translation<KafkaTopicSpec> {
     let document = document("KafkaTopic", topic);
-    if topic.pointer("/spec/topicName").and_then(Value::as_str).is_some_and(|it| it.starts_with("__")) {
+    if topic.pointer("/spec/topicName").and_then(Value::as_str).is_some_and(|name| name.starts_with("__")) {
         document.skip("a KafkaTopic cannot manage a name that starts with __. The topic itself is kept");
         return typed(document, None, cluster);
     }
@@ -85,7 +85,7 @@ pub fn dropped_settings(kafka: &Value, pools: &[Value]) -> Vec<Finding> {
     mark_adopted(&spec.at("kafka"), &ADOPTED_OF_NODES);
     let mut findings = cluster.finish_with(Some(NOT_ADOPTED));
 
-    for pool in pools.iter().map(|it| document("KafkaNodePool", it)) {
+    for pool in pools.iter().map(|pool| document("KafkaNodePool", pool)) {
         mark_adopted(&pool.root().at("spec"), &ADOPTED_OF_NODES);
         findings.extend(pool.finish_with(Some(NOT_ADOPTED)));
     }
@@ -94,7 +94,7 @@ pub fn dropped_settings(kafka: &Value, pools: &[Value]) -> Vec<Finding> {
 
 /// Consumes these fields, and withdraws what a conversion reports about them.
 fn mark_adopted(parent: &Field<'_>, paths: &[&str]) {
-    for field in paths.iter().map(|it| parent.at(it)) {
+    for field in paths.iter().map(|path| parent.at(path)) {
         field.consume();
         let below = format!("{}.", field.path);
         let mut notes = field.document.notes.borrow_mut();
@@ -122,7 +122,7 @@ fn typed<T: DeserializeOwned>(document: Document, spec: Option<Value>, cluster: 
     });
 
     let findings = document.finish_with(Some("has no equivalent in Ottla: remove it"));
-    let spec = spec.filter(|_| findings.iter().all(|it| !it.outcome.is_error()));
+    let spec = spec.filter(|_| findings.iter().all(|finding| !finding.outcome.is_error()));
     Translation { spec, findings }
 }
 
@@ -136,7 +136,7 @@ mod tests {
     }
 
     fn paths(findings: &[Finding]) -> BTreeSet<&str> {
-        findings.iter().map(|it| it.path.as_str()).collect()
+        findings.iter().map(|finding| finding.path.as_str()).collect()
     }
 
     #[test]
@@ -166,7 +166,7 @@ authorization: {acls: [{resource: {type: cluster, name: old}, operation: Alter}]
     #[test]
     fn an_internal_topic_gets_no_resource_and_no_error() {
         let it = topic(&object("topicName: __schemas"), "demo");
-        assert!(it.spec.is_none() && it.findings.iter().all(|it| !it.outcome.is_error()));
+        assert!(it.spec.is_none() && it.findings.iter().all(|finding| !finding.outcome.is_error()));
         assert_eq!(topic(&object("partitions: 3"), "demo").spec.unwrap().partitions, Some(3));
         assert_eq!(topic(&object("null"), "demo").spec.unwrap().cluster, "demo");
     }

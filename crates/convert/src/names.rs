@@ -57,14 +57,14 @@ pub fn check_user(source: &Field<'_>, name: &str) {
 fn is_kafka_name(name: &str, punctuation: &str) -> bool {
     !matches!(name, "" | "." | "..")
         && name.len() <= 249
-        && name.chars().all(|it| it.is_ascii_alphanumeric() || punctuation.contains(it))
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
 }
 
 fn is_resource_name(name: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty()
             && label.trim_matches('-') == label
-            && label.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '-'))
+            && label.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '-'))
     };
     name.len() <= 253 && name.split('.').all(is_label)
 }
@@ -80,9 +80,9 @@ fn reported(source: &Field<'_>, name: &str, fitted: String) -> String {
 
 /// A name that had to change gets a hash suffix, which keeps similar names apart.
 fn dns_label(name: &str, limit: usize) -> String {
-    let replaced = name.to_ascii_lowercase().replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+    let replaced = name.to_ascii_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-");
     let mut label = replaced.trim_matches('-').to_owned();
-    if !label.starts_with(|it: char| it.is_ascii_lowercase()) {
+    if !label.starts_with(|c: char| c.is_ascii_lowercase()) {
         label.insert(0, 'k');
     }
     if label == name && label.len() <= limit {

@@ -53,7 +53,7 @@ fn lines(value: &Value) -> Vec<String> {
         Value::Object(map) if !map.is_empty() => {
             let mut entries: Vec<_> = map.iter().collect();
             entries.sort_by_key(|(key, _)| {
-                (FIRST_KEYS.iter().position(|it| it == key).unwrap_or(usize::MAX), *key)
+                (FIRST_KEYS.iter().position(|first_key| first_key == key).unwrap_or(usize::MAX), *key)
             });
             entries.into_iter().flat_map(|(key, inner)| entry(&string(key), inner)).collect()
         }
@@ -74,16 +74,16 @@ fn entry(key: &str, value: &Value) -> Vec<String> {
 }
 
 fn string(text: &str) -> String {
-    let is_word = text.starts_with(|it: char| it.is_ascii_alphabetic()) || text.ends_with(['i', 'm']);
-    let is_simple = text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./=".contains(it));
+    let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic()) || text.ends_with(['i', 'm']);
+    let is_simple = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./=".contains(c));
     if is_word && is_simple && boolean(text).is_none() && !text.eq_ignore_ascii_case("null") {
         return text.to_owned();
     }
 
-    let escaped = text.chars().map(|it| match it {
-        '"' | '\\' | '\n' | '\t' => it.escape_default().to_string(),
-        _ if it == ' ' || it.is_ascii_graphic() || it.is_alphanumeric() => it.to_string(),
-        _ => format!("\\U{:08x}", u32::from(it)),
+    let escaped = text.chars().map(|c| match c {
+        '"' | '\\' | '\n' | '\t' => c.escape_default().to_string(),
+        _ if c == ' ' || c.is_ascii_graphic() || c.is_alphanumeric() => c.to_string(),
+        _ => format!("\\U{:08x}", u32::from(c)),
     });
     format!("\"{}\"", escaped.collect::<String>())
 }

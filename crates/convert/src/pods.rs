@@ -30,7 +30,7 @@ const OWNED_KEYS: [&str; 9] = [
 pub fn labels(field: &Field<'_>) -> Map<String, Value> {
     let mut all = literals(field);
     all.retain(|key, _| {
-        let is_owned = OWNED_KEYS.iter().any(|it| key.starts_with(it));
+        let is_owned = OWNED_KEYS.iter().any(|prefix| key.starts_with(prefix));
         let is_converted = ["cluster", "kraft", "node-pools", "next-node-ids", "managed"]
             .map(Some)
             .contains(&key.strip_prefix("strimzi.io/"));
@@ -49,7 +49,7 @@ pub fn labels(field: &Field<'_>) -> Map<String, Value> {
 
 /// The labels of a selector. None can be dropped, because the selector would match more.
 pub fn strings(field: &Field<'_>) -> Map<String, Value> {
-    for (_, entry) in field.entries().iter().filter(|(key, it)| is_template(key, it)) {
+    for (_, entry) in field.entries().iter().filter(|(key, value)| is_template(key, value)) {
         entry.invalid(TEMPLATE);
     }
     literals(field)
@@ -61,9 +61,10 @@ fn is_template(key: &str, entry: &Field<'_>) -> bool {
 }
 
 fn literals(field: &Field<'_>) -> Map<String, Value> {
-    let text =
-        |it: &Field<'_>| it.parsed("must be a string", |text| Some(text.to_owned())).unwrap_or_default();
-    field.entries().iter().map(|(key, it)| ((*key).to_owned(), text(it).into())).collect()
+    let text = |entry: &Field<'_>| {
+        entry.parsed("must be a string", |text| Some(text.to_owned())).unwrap_or_default()
+    };
+    field.entries().iter().map(|(key, entry)| ((*key).to_owned(), text(entry).into())).collect()
 }
 
 /// The `labels` and `annotations` of a field.
@@ -79,7 +80,7 @@ pub fn resources(field: &Field<'_>) -> Value {
     let mut resources = Value::Null;
     for part in ["requests", "limits"] {
         let amounts =
-            field.at(part).entries().into_iter().filter_map(|(key, it)| Some((key, it.quantity()?)));
+            field.at(part).entries().into_iter().filter_map(|(key, entry)| Some((key, entry.quantity()?)));
         put(&mut resources, part, amounts.collect::<Value>());
     }
     resources
@@ -87,7 +88,7 @@ pub fn resources(field: &Field<'_>) -> Value {
 
 /// Image pull Secrets, given as names or as references.
 pub fn pull_secrets(field: &Field<'_>) -> Vec<Value> {
-    let name = |it: &Field<'_>| if it.value.is_object() { it.at("name").text() } else { it.text() };
+    let name = |item: &Field<'_>| if item.value.is_object() { item.at("name").text() } else { item.text() };
     field.items().iter().filter_map(name).map(|name| json!({"name": name})).collect()
 }
 
@@ -161,24 +162,27 @@ pub fn affinity(source: &Field<'_>, cluster: &str, relabel: Relabel<'_>) -> Valu
 
 fn rewrite_selectors(value: &mut Value, cluster: &str, relabel: Relabel<'_>) {
     if let Some(Value::Object(labels)) = value.pointer_mut("/labelSelector/matchLabels") {
-        let rewrite = |(key, value): (String, Value)| match scalar(&value).and_then(|it| relabel(&key, &it)) {
-            Some((key, value)) => (key.to_owned(), value.into()),
-            None => (key, value),
-        };
+        let rewrite =
+            |(key, value): (String, Value)| match scalar(&value).and_then(|text| relabel(&key, &text)) {
+                Some((key, value)) => (key.to_owned(), value.into()),
+                None => (key, value),
+            };
         *labels = std::mem::take(labels).into_iter().map(rewrite).collect();
     }
 
     if let Some(Value::Array(expressions)) = value.pointer_mut("/labelSelector/matchExpressions") {
         for expression in expressions {
             let values = expression.get("values").and_then(Value::as_array).into_iter().flatten();
-            let values: Vec<_> =
-                values.filter_map(scalar).map(|it| (relabel(text_at(expression, "/key"), &it), it)).collect();
+            let values: Vec<_> = values
+                .filter_map(scalar)
+                .map(|old| (relabel(text_at(expression, "/key"), &old), old))
+                .collect();
             if let Some(key) = values.iter().find_map(|(new, _)| Some(new.as_ref()?.0)) {
                 put(expression, "key", key);
                 put(
                     expression,
                     "values",
-                    values.into_iter().map(|(new, old)| new.map_or(old, |it| it.1)).collect::<Value>(),
+                    values.into_iter().map(|(new, old)| new.map_or(old, |label| label.1)).collect::<Value>(),
                 );
             }
         }
@@ -186,15 +190,15 @@ fn rewrite_selectors(value: &mut Value, cluster: &str, relabel: Relabel<'_>) {
 
     // Other clusters in the namespace can have pools of the same name.
     if let Some(Value::Object(selector)) =
-        value.get_mut("labelSelector").filter(|it| it.to_string().contains(POOL))
+        value.get_mut("labelSelector").filter(|selector| selector.to_string().contains(POOL))
         && let Value::Object(labels) = selector.entry("matchLabels").or_insert_with(|| json!({}))
     {
         labels.entry(CLUSTER).or_insert_with(|| cluster.into());
     }
 
     match value {
-        Value::Object(map) => map.values_mut().for_each(|it| rewrite_selectors(it, cluster, relabel)),
-        Value::Array(list) => list.iter_mut().for_each(|it| rewrite_selectors(it, cluster, relabel)),
+        Value::Object(map) => map.values_mut().for_each(|child| rewrite_selectors(child, cluster, relabel)),
+        Value::Array(list) => list.iter_mut().for_each(|item| rewrite_selectors(item, cluster, relabel)),
         _ => {}
     }
 }

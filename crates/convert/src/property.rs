@@ -66,10 +66,10 @@ pub enum PropertyClass {
 pub fn classify(key: &str, value: &str) -> PropertyClass {
     let known = definition(key);
     let name = base_name(key);
-    let starts_with = |prefixes: &[&str]| prefixes.iter().any(|it| name.starts_with(it));
-    let is_default = value.is_empty() || known.is_some_and(|it| it.default_text() == Some(value));
+    let starts_with = |prefixes: &[&str]| prefixes.iter().any(|prefix| name.starts_with(prefix));
+    let is_default = value.is_empty() || known.is_some_and(|known| known.default_text() == Some(value));
     let is_class = known.is_some() && (name.ends_with(".class") || name.ends_with(".class.name"));
-    let is_throttle = known.is_some_and(|it| it.visibility == Visibility::DynamicOnly);
+    let is_throttle = known.is_some_and(|known| known.visibility == Visibility::DynamicOnly);
 
     match name {
         AUTHORIZER if value == STANDARD_AUTHORIZER => PropertyClass::Security,
@@ -88,7 +88,7 @@ pub fn classify(key: &str, value: &str) -> PropertyClass {
         "controller.quorum.auto.join.enable" => PropertyClass::NoEffect,
         ALLOW_EVERYONE if value.contains("${") => PropertyClass::Secret,
         ALLOW_EVERYONE => PropertyClass::Portable,
-        _ => known.map_or(PropertyClass::Unknown, |it| classify_known(it, value)),
+        _ => known.map_or(PropertyClass::Unknown, |known| classify_known(known, value)),
     }
 }
 
@@ -112,12 +112,12 @@ pub fn preallocates(key: &str, value: &str) -> bool {
 
 /// One spelling for equal values of a broker property, such as `A,B` for the list `A, B`.
 pub fn normalized(key: &str, value: &str) -> String {
-    definition(key).and_then(|it| it.understood(value).ok()).unwrap_or_else(|| value.trim().to_owned())
+    definition(key).and_then(|known| known.understood(value).ok()).unwrap_or_else(|| value.trim().to_owned())
 }
 
 /// The key without the prefix of a listener's override.
 pub(crate) fn base_name(key: &str) -> &str {
-    definition(key).map_or(key, |it| it.name)
+    definition(key).map_or(key, |known| known.name)
 }
 
 fn definition(key: &str) -> Option<&'static Key> {
@@ -127,7 +127,7 @@ fn definition(key: &str) -> Option<&'static Key> {
 fn secures_listeners(name: &str, value: &str) -> bool {
     match name {
         "listener.security.protocol.map" => !is_plaintext(value),
-        "listeners" => ["SSL", "SASL"].iter().any(|it| value.to_ascii_uppercase().contains(it)),
+        "listeners" => ["SSL", "SASL"].iter().any(|protocol| value.to_ascii_uppercase().contains(protocol)),
         _ => false,
     }
 }

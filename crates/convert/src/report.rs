@@ -61,7 +61,7 @@ impl fmt::Display for Finding {
 }
 
 pub(crate) fn render(findings: &[Finding]) -> String {
-    let (errors, others): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.outcome.is_error());
+    let (errors, others): (Vec<_>, Vec<_>) = findings.iter().partition(|finding| finding.outcome.is_error());
     let mut lines = Vec::new();
     let mut heading = None;
     for finding in others.into_iter().chain(errors) {

@@ -48,8 +48,10 @@ pub fn is_sensitive(key: &str) -> bool {
         after_lowercase = character.is_ascii_lowercase();
     }
 
-    PHRASES.iter().any(|it| words.contains(it))
-        || words.split(' ').any(|word| WORDS.contains(&word) || STEMS.iter().any(|it| word.starts_with(it)))
+    PHRASES.iter().any(|phrase| words.contains(phrase))
+        || words
+            .split(' ')
+            .any(|word| WORDS.contains(&word) || STEMS.iter().any(|stem| word.starts_with(stem)))
 }
 
 /// Whether losing this Kafka or Java property can remove a protection.
@@ -73,7 +75,7 @@ fn has_protection(line: &str) -> bool {
 pub fn contains_sensitive(value: &Value) -> bool {
     match value {
         Value::Object(map) => {
-            map.iter().any(|(key, it)| !is_off(it) && (is_sensitive(key) || contains_sensitive(it)))
+            map.iter().any(|(key, child)| !is_off(child) && (is_sensitive(key) || contains_sensitive(child)))
         }
         Value::Array(list) => list.iter().any(contains_sensitive),
         Value::String(text) => {
@@ -97,6 +99,6 @@ pub fn is_off(value: &Value) -> bool {
 pub fn is_plaintext(protocols: &str) -> bool {
     protocols
         .split(',')
-        .filter_map(|it| it.rsplit(':').next())
-        .all(|it| it.trim().eq_ignore_ascii_case("plaintext"))
+        .filter_map(|entry| entry.rsplit(':').next())
+        .all(|protocol| protocol.trim().eq_ignore_ascii_case("plaintext"))
 }

@@ -21,19 +21,21 @@ pub struct SuperUsers {
 
 /// Compares the `super.users` of each broker and each dedicated controller. An unset list is empty.
 pub fn by_role(brokers: &[&str], controllers: &[&str]) -> SuperUsers {
-    let of_brokers: Vec<BTreeSet<_>> = brokers.iter().map(|it| principals(it).collect()).collect();
-    let of_controllers: Vec<BTreeSet<_>> = controllers.iter().map(|it| principals(it).collect()).collect();
+    let of_brokers: Vec<BTreeSet<_>> = brokers.iter().map(|list| principals(list).collect()).collect();
+    let of_controllers: Vec<BTreeSet<_>> =
+        controllers.iter().map(|list| principals(list).collect()).collect();
     let mut users = SuperUsers::default();
     let mut seen = BTreeSet::new();
 
-    for principal in brokers.iter().copied().flat_map(principals).filter(|it| seen.insert(*it)) {
+    for principal in brokers.iter().copied().flat_map(principals).filter(|principal| seen.insert(*principal))
+    {
         match user_name(principal) {
             None => users.malformed.push(principal.to_owned()),
-            Some(name) if of_brokers.iter().any(|it| !it.contains(principal)) => {
+            Some(name) if of_brokers.iter().any(|users| !users.contains(principal)) => {
                 users.on_some_brokers.push(name);
             }
             Some(name) => {
-                if of_controllers.iter().any(|it| !it.contains(principal)) {
+                if of_controllers.iter().any(|users| !users.contains(principal)) {
                     users.new_on_controllers.push(name.clone());
                 }
                 users.names.push(name);
@@ -41,18 +43,18 @@ pub fn by_role(brokers: &[&str], controllers: &[&str]) -> SuperUsers {
         }
     }
 
-    let others = controllers.iter().copied().flat_map(principals).filter(|it| seen.insert(*it));
+    let others = controllers.iter().copied().flat_map(principals).filter(|principal| seen.insert(*principal));
     users.only_on_controllers = others.filter_map(user_name).collect();
     users
 }
 
 fn principals(list: &str) -> impl Iterator<Item = &str> {
-    list.split(';').map(str::trim).filter(|it| !it.is_empty())
+    list.split(';').map(str::trim).filter(|principal| !principal.is_empty())
 }
 
 /// `None` also for a template or a reference to a config provider.
 fn user_name(principal: &str) -> Option<String> {
-    principal.strip_prefix("User:").filter(|it| !it.is_empty() && !it.contains('{')).map(str::to_owned)
+    principal.strip_prefix("User:").filter(|name| !name.is_empty() && !name.contains('{')).map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -106,7 +106,7 @@ fn the_api_types_know_every_field_of_the_output() {
         let conversion = convert(&[input], &Options::default()).unwrap();
         assert!(!conversion.resources.is_empty(), "{}", conversion.report());
 
-        for resource in conversion.resources.iter().filter(|it| it["kind"] != "Secret") {
+        for resource in conversion.resources.iter().filter(|resource| resource["kind"] != "Secret") {
             let kind = resource["kind"].as_str().unwrap();
             let read = match kind {
                 "KafkaCluster" => round_trip::<KafkaCluster>(resource),

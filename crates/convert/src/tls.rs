@@ -14,8 +14,10 @@ const CIPHERS: [&str; 3] = ["AES_256_GCM_SHA384", "AES_128_GCM_SHA256", "CHACHA2
 ///
 /// A TLS 1.2 suite names the key type. The RSA suites stay, for listeners with the user's own certificate.
 pub fn with_ecdsa_suites(key: &str, value: &str) -> Option<String> {
-    let has = |prefix: &str, cipher: &str| items(value).any(|it| it.strip_prefix(prefix) == Some(cipher));
-    let missing: Vec<_> = CIPHERS.into_iter().filter(|it| has(RSA, it) && !has(ECDSA, it)).collect();
+    let has =
+        |prefix: &str, cipher: &str| items(value).any(|suite| suite.strip_prefix(prefix) == Some(cipher));
+    let missing: Vec<_> =
+        CIPHERS.into_iter().filter(|cipher| has(RSA, cipher) && !has(ECDSA, cipher)).collect();
     if base_name(key) != CIPHER_SUITES || missing.is_empty() {
         return None;
     }
@@ -37,18 +39,18 @@ pub fn excludes_tls13(key: &str, value: &str) -> bool {
     match base_name(key) {
         _ if items(value).next().is_none() => false,
         "ssl.protocol" => value.trim() == "TLSv1.2",
-        "ssl.enabled.protocols" => items(value).all(|it| it != "TLSv1.3"),
+        "ssl.enabled.protocols" => items(value).all(|protocol| protocol != "TLSv1.3"),
         CIPHER_SUITES => !has_supported_suite(value, "TLS_"),
         _ => false,
     }
 }
 
 fn has_supported_suite(list: &str, prefix: &str) -> bool {
-    items(list).filter_map(|it| it.strip_prefix(prefix)).any(|cipher| CIPHERS.contains(&cipher))
+    items(list).filter_map(|suite| suite.strip_prefix(prefix)).any(|cipher| CIPHERS.contains(&cipher))
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|it| !it.is_empty())
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ pub fn check_together(source: &Field<'_>, config: &Properties) {
     let sources =
         Sources { text: Some(lines.collect()), host_name: "localhost".to_owned(), ..Sources::default() };
 
-    for error in Config::load(&sources).err().into_iter().flat_map(|it| it.0) {
+    for error in Config::load(&sources).err().into_iter().flat_map(|errors| errors.0) {
         source.invalid(&error.to_string());
     }
 }

@@ -136,7 +136,7 @@ impl BackupCommand {
                 );
                 time.as_deref().map(ottla_backup::time::parse).transpose()?;
                 job(kubectl, name, time.is_none(), |args| {
-                    args.extend(time.map(|it| json!(format!("--time={it}"))));
+                    args.extend(time.map(|time| json!(format!("--time={time}"))));
                 })?
             }
         };
@@ -154,8 +154,8 @@ impl HoldOptions {
         );
 
         let arguments = [
-            self.topic.map(|it| format!("--topic={it}")),
-            self.until.map(|it| format!("--until={it}")),
+            self.topic.map(|topic| format!("--topic={topic}")),
+            self.until.map(|until| format!("--until={until}")),
             self.end.then(|| "--end".to_owned()),
         ];
         run_tool(kubectl, cluster, "hold", arguments.into_iter().flatten().collect())
@@ -212,7 +212,7 @@ fn follow(kubectl: &Kubectl, name: &str) -> anyhow::Result<()> {
     eprintln!("starting {job}");
 
     let phases = || kubectl.run(&["get", "pods", &selector, "--output=jsonpath={.items[*].status.phase}"]);
-    while phases()?.split_whitespace().all(|it| it == "Pending") {
+    while phases()?.split_whitespace().all(|phase| phase == "Pending") {
         if began.elapsed() >= START_TIMEOUT {
             kubectl.run(&["delete", &job])?;
             bail!("{job} did not start and was deleted; `kubectl get events` has the reason");

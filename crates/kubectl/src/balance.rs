@@ -18,7 +18,7 @@ pub fn show(cluster: &Cluster) -> anyhow::Result<()> {
 fn size(bytes: i64) -> String {
     let (unit, shift) = [("TiB", 40), ("GiB", 30), ("MiB", 20)]
         .into_iter()
-        .find(|it| bytes >> it.1 > 0)
+        .find(|unit| bytes >> unit.1 > 0)
         .unwrap_or(("KiB", 10));
     format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64)
 }
@@ -26,17 +26,17 @@ fn size(bytes: i64) -> String {
 fn render(status: &BalanceStatus) -> String {
     let mut sections = vec![format!("{}: {}", status.state, status.message)];
 
-    let rows = status.brokers.iter().map(|it| {
+    let rows = status.brokers.iter().map(|broker| {
         let disk = |bytes: i64| {
-            format!("{} ({:.0}%)", size(bytes), 100.0 * bytes as f64 / it.capacity_bytes.max(1) as f64)
+            format!("{} ({:.0}%)", size(bytes), 100.0 * bytes as f64 / broker.capacity_bytes.max(1) as f64)
         };
         let rate = |bytes| format!("{}/s", size(bytes));
         [
-            it.id.to_string(),
-            rate(it.traffic),
-            rate(it.traffic_after),
-            disk(it.disk_bytes),
-            disk(it.disk_bytes_after),
+            broker.id.to_string(),
+            rate(broker.traffic),
+            rate(broker.traffic_after),
+            disk(broker.disk_bytes),
+            disk(broker.disk_bytes_after),
         ]
     });
     if !status.brokers.is_empty() {

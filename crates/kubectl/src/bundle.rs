@@ -33,14 +33,14 @@ impl Bundle {
         std::fs::create_dir(&directory)
             .with_context(|| format!("failed to create directory {}", directory.display()))?;
 
-        let mut secrets = Secrets::default();
-        let mut files = objects(kubectl, cluster, &mut secrets);
+        let mut redactor = Secrets::default();
+        let mut files = objects(kubectl, cluster, &mut redactor);
         files.extend(logs(kubectl, cluster)?);
 
         for (name, text) in files {
             // If the user may not read something, write the error instead. The other files are still useful.
             let text = text.unwrap_or_else(|error| format!("not collected: {error:#}\n"));
-            std::fs::write(directory.join(name), secrets.out_of(text))?;
+            std::fs::write(directory.join(name), redactor.out_of(text))?;
         }
 
         say(format!(
@@ -53,10 +53,10 @@ impl Bundle {
 
 type File = (String, anyhow::Result<String>);
 
-fn objects(kubectl: &Kubectl, cluster: &Cluster, secrets: &mut Secrets) -> Vec<File> {
+fn objects(kubectl: &Kubectl, cluster: &Cluster, redactor: &mut Secrets) -> Vec<File> {
     let reference = cluster.reference();
     let selector = cluster.selector();
-    let wanted: [(&str, &[&str]); 5] = [
+    let queries: [(&str, &[&str]); 5] = [
         ("cluster.json", &["get", &reference]),
         ("topics-and-users.json", &["get", MEMBERS]),
         ("objects.json", &["get", MADE, &selector]),
@@ -66,11 +66,11 @@ fn objects(kubectl: &Kubectl, cluster: &Cluster, secrets: &mut Secrets) -> Vec<F
 
     let mut read = |name: &str, arguments: &[&str]| {
         eprintln!("{name}");
-        let mut found = serde_json::from_str(&kubectl.run(&[arguments, &["--output=json"]].concat())?)?;
-        secrets.hide("", &mut found);
-        Ok(serde_json::to_string_pretty(&found)?)
+        let mut output = serde_json::from_str(&kubectl.run(&[arguments, &["--output=json"]].concat())?)?;
+        redactor.hide("", &mut output);
+        Ok(serde_json::to_string_pretty(&output)?)
     };
-    wanted.map(|(name, arguments)| (name.to_owned(), read(name, arguments))).into()
+    queries.map(|(name, arguments)| (name.to_owned(), read(name, arguments))).into()
 }
 
 fn logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<File>> {
@@ -82,12 +82,14 @@ fn logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<File>> {
     let mut files = Vec::new();
     for pod in cluster.pods(kubectl)?.into_iter().map(|pod| pod.metadata.name) {
         files.push(read(kubectl, format!("{pod}.log"), &[&pod, "--all-containers", "--ignore-errors"]));
-        let earlier =
+        let previous =
             read(kubectl, format!("{pod}.previous.log"), &[&pod, "--container=broker", "--previous"]);
-        files.extend(Some(earlier).filter(|(_, text)| text.is_ok()));
+        files.extend(Some(previous).filter(|(_, text)| text.is_ok()));
     }
 
-    if let Some((namespace, _)) = cluster.status.operator.as_deref().and_then(|it| it.split_once('/')) {
+    if let Some((namespace, _)) =
+        cluster.status.operator.as_deref().and_then(|operator| operator.split_once('/'))
+    {
         let operator = "--selector=app.kubernetes.io/name=ottla-operator";
         files.push(read(&kubectl.within(namespace), "operator.log".to_owned(), &[operator]));
     }
@@ -107,21 +109,22 @@ impl Secrets {
     /// Redacts `value` recursively. `field` is the name of the field that contains it.
     fn hide(&mut self, field: &str, value: &mut Value) {
         match value {
-            Value::Array(words) if matches!(field, "args" | "command") => self.hide_arguments(words),
+            Value::Array(arguments) if matches!(field, "args" | "command") => self.hide_arguments(arguments),
             Value::Array(items) => items.iter_mut().for_each(|item| self.hide(field, item)),
             Value::Object(fields) => {
                 fields.retain(|name, _| !COPIES.contains(&&**name));
 
-                let is_ours = |name: &str| name.starts_with("OTTLA_") || name.starts_with("KAFKA_OTTLA_");
-                let is_users =
-                    field == "env" && !fields.get("name").and_then(Value::as_str).is_some_and(is_ours);
+                let is_operator_env =
+                    |name: &str| name.starts_with("OTTLA_") || name.starts_with("KAFKA_OTTLA_");
+                let is_user_env = field == "env"
+                    && !fields.get("name").and_then(Value::as_str).is_some_and(is_operator_env);
                 for (name, value) in fields {
                     match field {
                         "config" | "annotations" | "volumeAttributes" if sounds_secret(name) => {
                             self.take(value);
                         }
                         "httpHeaders" if name == "value" => self.take(value),
-                        "env" if is_users && name == "value" => self.take(value),
+                        "env" if is_user_env && name == "value" => self.take(value),
                         _ => self.hide(name, value),
                     }
                 }
@@ -131,13 +134,13 @@ impl Secrets {
     }
 
     /// Redacts `--password=VALUE`, the argument after `--password`, and any script that mentions a secret.
-    fn hide_arguments(&mut self, words: &mut [Value]) {
+    fn hide_arguments(&mut self, arguments: &mut [Value]) {
         let mut follows_option = false;
-        for word in words {
-            let text = word.as_str().unwrap_or_default().to_owned();
+        for argument in arguments {
+            let text = argument.as_str().unwrap_or_default().to_owned();
             let is_option = text.starts_with('-') && !text.contains(['=', ' ']);
             if follows_option || (sounds_secret(&text) && !is_option) {
-                self.take(word);
+                self.take(argument);
                 // A log may quote the value alone.
                 if let Some((_, value)) = text.split_once('=') {
                     self.take(&mut value.into());
@@ -173,33 +176,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_users_write_into_specs_is_hidden_wherever_it_appears() {
+    fn redacts_secrets_from_specs_wherever_they_appear() {
         let config = json!({"delegation.token.secret.key": "of \"tokens\"", "ssl.key.password": 20261231, "num.partitions": 3});
         let env = json!([{"name": "PASS", "value": "of a variable"}, {"name": "OTTLA_CLUSTER_ID", "value": "the id"}]);
         let annotations = json!({COPIES[0]: "a copy", "vault/token": "of a vault"});
         let mut object = json!({"metadata": {"annotations": annotations}, "spec": {"nodePools": [{"config": config, "env": env}]}});
 
-        let mut secrets = Secrets::default();
-        secrets.hide("", &mut object);
-        let all = secrets.out_of(format!("{object} {config} {env} of \"tokens\" of a vault"));
+        let mut redactor = Secrets::default();
+        redactor.hide("", &mut object);
+        let redacted = redactor.out_of(format!("{object} {config} {env} of \"tokens\" of a vault"));
 
         for secret in ["tokens", "20261231", "variable", "a copy", "a vault"] {
-            assert!(!all.contains(secret), "{all}");
+            assert!(!redacted.contains(secret), "{redacted}");
         }
         assert!(object.to_string().contains("\"num.partitions\":3") && object.to_string().contains("the id"));
     }
 
     #[test]
-    fn what_a_sidecar_is_started_or_probed_with_is_hidden() {
+    fn redacts_sidecar_arguments_and_probe_headers() {
         let args = ["--password=opens-a", "--token", "opens-b", "--port", "9000"];
         let probe = json!({"httpGet": {"httpHeaders": [{"name": "Authorization", "value": "opens-c"}]}});
         let mut object =
             json!({"args": args, "command": ["sh", "-c", "SECRET=opens-d run"], "livenessProbe": probe});
 
-        let mut secrets = Secrets::default();
-        secrets.hide("", &mut object);
-        let all = secrets.out_of(format!("{object} opens-a opens-b opens-c"));
+        let mut redactor = Secrets::default();
+        redactor.hide("", &mut object);
+        let redacted = redactor.out_of(format!("{object} opens-a opens-b opens-c"));
 
-        assert!(!all.contains("opens") && all.contains(r#""--port","9000""#), "{all}");
+        assert!(!redacted.contains("opens") && redacted.contains(r#""--port","9000""#), "{redacted}");
     }
 }

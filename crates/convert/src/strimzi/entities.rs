@@ -27,7 +27,7 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
     let topic = source.at("topicName").text().unwrap_or_else(|| name.to_owned());
     if ["__consumer_offsets", "__transaction_state", "__share_group_state", "__strimzi"]
         .iter()
-        .any(|it| topic.starts_with(it))
+        .any(|prefix| topic.starts_with(prefix))
     {
         root.document.skip("an internal topic of Kafka or Strimzi, which needs no KafkaTopic");
         return None;
@@ -37,10 +37,10 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
     }
 
     let mut spec = json!({});
-    put(&mut spec, "topicName", Some(topic).filter(|it| *it != names::resource(name)));
+    put(&mut spec, "topicName", Some(topic).filter(|topic| *topic != names::resource(name)));
     put(&mut spec, "partitions", source.at("partitions").number(1..=100_000));
     let replicas = source.at("replicas");
-    let limited = |count| cluster.map_or(count, |it| it.limit_replicas(&replicas, count));
+    let limited = |count| cluster.map_or(count, |cluster| cluster.limit_replicas(&replicas, count));
     put(&mut spec, "replicas", replicas.number(1..=32767).map(limited));
     put(&mut spec, "config", config::topic(&source.at("config"), cluster));
 
@@ -77,7 +77,7 @@ pub fn user(root: &Field<'_>, name: &str) -> Value {
         if rate == Some(0) {
             field.changed("raised to 1, the lowest quota");
         }
-        put(&mut spec, &format!("quotas.{key}"), rate.map(|it| it.max(1)));
+        put(&mut spec, &format!("quotas.{key}"), rate.map(|rate| rate.max(1)));
     }
     for key in ["requestPercentage", "controllerMutationRate"] {
         let parse = |text: &str| text.parse::<serde_json::Number>().ok().filter(|_| !text.starts_with('-'));
@@ -108,7 +108,7 @@ fn authentication(source: &Field<'_>) -> Value {
         "scram-sha-512" if source.at("password").is_set() => {
             let reference = source.at("password.valueFrom.secretKeyRef");
             reference.at("optional").dropped("the Secret is required");
-            let [name, key] = ["name", "key"].map(|it| reference.at(it).required().text());
+            let [name, key] = ["name", "key"].map(|key| reference.at(key).required().text());
             put(&mut converted, "password.valueFrom.secretKeyRef", json!({"name": name, "key": key}));
         }
         _ => {}
@@ -139,9 +139,9 @@ pub fn report_new_credentials(root: &Field<'_>, cluster: Option<&Cluster>) {
     }
 
     let needed = kind.trim_end_matches("-external");
-    if cluster
-        .is_some_and(|it| it.listeners.iter().all(|it| text_at(&it.spec, "/authentication/type") != needed))
-    {
+    if cluster.is_some_and(|cluster| {
+        cluster.listeners.iter().all(|listener| text_at(&listener.spec, "/authentication/type") != needed)
+    }) {
         source
             .at("type")
             .changed("no listener has this authentication type, so the user will report NoListener");
@@ -162,7 +162,7 @@ fn acl(source: &Field<'_>) -> Value {
     let field = source.at("operations").or(source.at("operation")).required();
     let fields = if field.value.is_array() { field.items() } else { vec![field] };
     let mut operations = Vec::new();
-    for operation in fields.into_iter().filter_map(|it| it.required().one_of(&OPERATIONS)) {
+    for operation in fields.into_iter().filter_map(|field| field.required().one_of(&OPERATIONS)) {
         if !operations.contains(&operation) {
             operations.push(operation);
         }

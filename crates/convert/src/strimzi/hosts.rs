@@ -16,7 +16,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
     let type_ = source.at("type");
     let host = source.at("configuration.bootstrap.host");
     let bootstrap = host.text().filter(|_| source.at("tls").is_true());
-    let Some(bootstrap) = bootstrap.map(|it| names::host(&host, &it).to_ascii_lowercase()) else {
+    let Some(bootstrap) = bootstrap.map(|text| names::host(&host, &text).to_ascii_lowercase()) else {
         return type_.changed(&format!(
             "became cluster-ip. For external clients, set its tls and hosts, and create a TLS passthrough \
              {kind} for each of its Services (docs/operations/gateway.md)"
@@ -30,7 +30,8 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
         ));
         template
     });
-    let port = listener.advertised.values().find_map(|it| it.get("port")?.as_i64()).unwrap_or(ROUTED_PORT);
+    let port =
+        listener.advertised.values().find_map(|fields| fields.get("port")?.as_i64()).unwrap_or(ROUTED_PORT);
 
     for (id, own) in &mut listener.advertised {
         let templated = json!({"host": broker.replace("{id}", &id.to_string()), "port": port});
@@ -38,7 +39,7 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
             fields.retain(|key, value| templated.get(key) != Some(value));
         }
     }
-    listener.advertised.retain(|_, it| it.as_object().is_some_and(|it| !it.is_empty()));
+    listener.advertised.retain(|_, entry| entry.as_object().is_some_and(|fields| !fields.is_empty()));
 
     put(&mut listener.spec, "hosts", json!({"bootstrap": bootstrap, "broker": broker, "port": port}));
     if kind == "tlsroute" {
@@ -60,13 +61,13 @@ pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut
 /// The template that gives each broker its host, if their hosts differ only in the node ID.
 fn template(cluster: &Cluster, listener: &Listener) -> Option<String> {
     let host = |id: i64| Some((id, listener.advertised.get(&id)?.get("host")?.as_str()?));
-    let hosts: Vec<_> = cluster.brokers().iter().map(|it| host(it.id)).collect::<Option<_>>()?;
+    let hosts: Vec<_> = cluster.brokers().iter().map(|broker| host(broker.id)).collect::<Option<_>>()?;
     let (id, first) = hosts.first().map(|(id, host)| (id.to_string(), host))?;
     let replaced =
         |(at, _): (usize, _)| Some(format!("{}{{id}}{}", first.get(..at)?, first.get(at + id.len()..)?));
     let fits =
         |template: &String| hosts.iter().all(|(id, host)| template.replace("{id}", &id.to_string()) == *host);
-    first.match_indices(&id).filter_map(replaced).find(fits).map(|it| it.to_ascii_lowercase())
+    first.match_indices(&id).filter_map(replaced).find(fits).map(|template| template.to_ascii_lowercase())
 }
 
 fn parent(source: &Field<'_>) -> Value {
@@ -76,7 +77,7 @@ fn parent(source: &Field<'_>) -> Value {
     }
     put(&mut parent, "port", source.at("port").port());
 
-    if source.at("group").text().is_some_and(|it| it != GATEWAY_API) {
+    if source.at("group").text().is_some_and(|group| group != GATEWAY_API) {
         source.at("group").unsupported(&format!("must be {GATEWAY_API}. Otherwise that group is used"));
     }
     parent

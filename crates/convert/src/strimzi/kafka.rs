@@ -17,7 +17,8 @@ pub const REBALANCING: &str = "the operator moves replicas when brokers are adde
 pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) -> (Cluster, Value) {
     let root = document.root();
     let (name, metadata) = header(document);
-    let (spec, kafka) = (root.at("spec"), root.at("spec.kafka").required());
+    let spec = root.at("spec");
+    let kafka = root.at("spec.kafka").required();
     let mut cluster = Cluster {
         name: names::cluster(&root.at("metadata.name"), &name),
         namespace: options.namespace.as_deref().unwrap_or(document.namespace()).to_owned(),
@@ -56,8 +57,8 @@ fn is_ignored_by_strimzi(key: &str) -> bool {
     let filtered = ["listener", "sasl.", "ssl.", "security.", "password.", "authorizer.", "super.user"];
     let is_connection_limit = [".connections.max.reauth.ms", ".max.connections", ".creation.rate"]
         .iter()
-        .any(|it| key.ends_with(it));
-    filtered.iter().any(|it| key.starts_with(it)) && !allowed.contains(&key) && !is_connection_limit
+        .any(|suffix| key.ends_with(suffix));
+    filtered.iter().any(|prefix| key.starts_with(prefix)) && !allowed.contains(&key) && !is_connection_limit
 }
 
 fn authorization(source: &Field<'_>) -> Option<Value> {
@@ -65,11 +66,11 @@ fn authorization(source: &Field<'_>) -> Option<Value> {
         return None;
     }
 
-    let is_standard = source.at("authorizerClass").text().is_some_and(|it| it == STANDARD_AUTHORIZER);
+    let is_standard = source.at("authorizerClass").text().is_some_and(|class| class == STANDARD_AUTHORIZER);
     if is_standard {
         source.at("supportsAdminApi").dropped("ACLs can always be managed through the Admin API");
     }
-    if source.at("type").required().text().is_some_and(|it| it != "simple") && !is_standard {
+    if source.at("type").required().text().is_some_and(|kind| kind != "simple") && !is_standard {
         source.unsupported(config::CUSTOM_AUTHORIZER);
     }
 

@@ -73,17 +73,21 @@ fn listener(source: &Field<'_>, template: &Field<'_>, cluster: &Cluster) -> Opti
 /// Copies field by field, because a misspelled selector that is pruned would select everything.
 fn peer(source: &Field<'_>) -> Value {
     let mut peer = serde_json::Map::new();
-    for (key, field) in source.entries().into_iter().filter(|(_, it)| it.exists()) {
+    for (key, field) in source.entries().into_iter().filter(|(_, field)| field.exists()) {
         let parts = match key {
             "podSelector" | "namespaceSelector" => ["matchLabels", "matchExpressions"],
             "ipBlock" => ["cidr", "except"],
             _ => continue,
         };
         let parts = parts.map(|part| (part, field.at(part)));
-        parts.iter().for_each(|(_, it)| it.consume());
+        parts.iter().for_each(|(_, child)| child.consume());
         peer.insert(
             key.to_owned(),
-            parts.iter().filter(|(_, it)| it.is_set()).map(|(part, it)| (*part, it.value.clone())).collect(),
+            parts
+                .iter()
+                .filter(|(_, child)| child.is_set())
+                .map(|(part, child)| (*part, child.value.clone()))
+                .collect(),
         );
     }
 
@@ -135,7 +139,7 @@ fn exposure(configuration: &Field<'_>, kind: &str, spec: &mut Value) {
         // Strimzi prefers external addresses, while our default is the internal IP.
         let preferred = configuration.at("preferredNodePortAddressType").one_of(&ADDRESS_TYPES);
         let mut types = ADDRESS_TYPES;
-        types.sort_by_key(|it| Some(*it) != preferred);
+        types.sort_by_key(|type_| Some(*type_) != preferred);
         put(spec, "preferredAddressTypes", types.to_vec());
     }
 
@@ -167,9 +171,9 @@ fn bootstrap_metadata(configuration: &Field<'_>, template: &Field<'_>, kind: &st
             let identifies = |key: &str| {
                 ["name", "ip", "ips", "ipv4", "ipv6", "allocations"]
                     .iter()
-                    .any(|it| key.to_ascii_lowercase().ends_with(it))
+                    .any(|suffix| key.to_ascii_lowercase().ends_with(suffix))
             };
-            for key in annotations.keys().filter(|it| identifies(it)) {
+            for key in annotations.keys().filter(|key| identifies(key)) {
                 source
                     .at("annotations")
                     .key(key)
@@ -207,34 +211,35 @@ fn broker_defaults(configuration: &Field<'_>, kind: &str, broker: &Broker<'_>, l
     listener.advertise(
         broker,
         "port",
-        configuration.at("advertisedPortTemplate").parsed(problem, |it| evaluate(&expand(it))),
+        configuration.at("advertisedPortTemplate").parsed(problem, |text| evaluate(&expand(text))),
     );
 
     if kind != "internal" && !is_routed(kind) {
         listener.advertise(broker, "annotations", broker.pool.service.get("annotations").cloned());
         put(&mut listener.spec, "metadata.labels", broker.pool.service.get("labels").cloned());
         let annotations = pods::labels(&configuration.at("perBrokerAnnotationsTemplate"));
-        let expanded = annotations.iter().map(|(key, it)| (key, it.as_str().map(expand)));
+        let expanded = annotations.iter().map(|(key, value)| (key, value.as_str().map(expand)));
         listener.advertise(broker, "annotations", expanded.collect::<Value>());
     }
 }
 
 /// Evaluates a sum of products, such as `9000 + 2 * 10`.
 fn evaluate(formula: &str) -> Option<i64> {
-    let product =
-        |term: &str| term.split('*').try_fold(1_i64, |product, it| product.checked_mul(it.parse().ok()?));
+    let product = |term: &str| {
+        term.split('*').try_fold(1_i64, |product, factor| product.checked_mul(factor.parse().ok()?))
+    };
     let terms = formula.replace(' ', "").replace('-', "+-");
     terms
         .split('+')
         .try_fold(0_i64, |sum, term| sum.checked_add(product(term)?))
-        .filter(|it| (1..=65535).contains(it))
+        .filter(|port| (1..=65535).contains(port))
 }
 
 fn broker_overrides(configuration: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut Listener) {
     let brokers = cluster.brokers();
     for source in configuration.at("brokers").items() {
         let id = source.at("broker").required().number(0..=i64::MAX);
-        let Some(broker) = brokers.iter().find(|it| Some(it.source_id) == id) else {
+        let Some(broker) = brokers.iter().find(|broker| Some(broker.source_id) == id) else {
             source.dropped("no broker has this ID. If one does, export the KafkaNodePools with their status");
             continue;
         };
@@ -251,16 +256,15 @@ fn broker_overrides(configuration: &Field<'_>, kind: &str, cluster: &Cluster, li
             listener.advertise(broker, "nodePort", source.at("nodePort").port());
         }
 
-        listener.advertise(broker, "host", host.text().and_then(|it| advertised_host(&host, &it)));
+        listener.advertise(broker, "host", host.text().and_then(|text| advertised_host(&host, &text)));
         listener.advertise(broker, "port", source.at("advertisedPort").port());
     }
 }
 
 fn advertised_host(source: &Field<'_>, host: &str) -> Option<String> {
-    if ["brokers", "bootstrap"]
-        .iter()
-        .any(|it| host.split('.').any(|label| label == format!("{}-kafka-{it}", source.document.name())))
-        && (host.contains(".svc") || host.matches('.').count() < 2)
+    if ["brokers", "bootstrap"].iter().any(|suffix| {
+        host.split('.').any(|label| label == format!("{}-kafka-{suffix}", source.document.name()))
+    }) && (host.contains(".svc") || host.matches('.').count() < 2)
     {
         source.dropped("names a Service of Strimzi, so the broker advertises its own address instead");
         return None;

@@ -39,13 +39,13 @@ pub fn recognizes(document: &Document) -> bool {
 }
 
 pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
-    let of_kind = |kind: &'static str| documents.iter().filter(move |it| it.kind() == kind);
+    let of_kind = |kind: &'static str| documents.iter().filter(move |document| document.kind() == kind);
     let kafkas: Vec<_> = of_kind("Kafka").collect();
 
     let mut clusters = Vec::new();
     let mut resources = Vec::new();
     for (index, document) in kafkas.iter().enumerate() {
-        let pools = of_kind("KafkaNodePool").filter(|it| owner(it, &kafkas, options) == Some(index));
+        let pools = of_kind("KafkaNodePool").filter(|pool| owner(pool, &kafkas, options) == Some(index));
         let (cluster, converted) = kafka::convert(document, pools.collect(), options);
         clusters.push(cluster);
         resources.push(converted);
@@ -101,18 +101,18 @@ fn owner(document: &Document, kafkas: &[&Document], options: &Options) -> Option
     let name = cluster_label(document).text().or_else(|| options.cluster.clone());
     // Topic and user operators can watch another namespace. Pools are always in that of their Kafka.
     let can_own = |kafka: &Document| {
-        name.as_ref().is_none_or(|it| it == kafka.name())
+        name.as_ref().is_none_or(|name| name == kafka.name())
             && (kafka.namespace().is_empty()
                 || ["", kafka.namespace(), watched_namespace(kafka, document.kind())]
                     .contains(&document.namespace()))
     };
-    let candidates: Vec<_> = kafkas.iter().enumerate().filter(|(_, it)| can_own(it)).collect();
+    let candidates: Vec<_> = kafkas.iter().enumerate().filter(|(_, kafka)| can_own(kafka)).collect();
     match candidates.as_slice() {
         [(index, _)] => Some(*index),
         several => several
             .iter()
-            .find(|(_, it)| name.is_some() && it.namespace() == document.namespace())
-            .map(|it| it.0),
+            .find(|(_, kafka)| name.is_some() && kafka.namespace() == document.namespace())
+            .map(|candidate| candidate.0),
     }
 }
 
@@ -137,7 +137,7 @@ fn header(document: &Document) -> (String, Value) {
     root.at("kind").consume();
 
     let metadata = root.at("metadata");
-    for field in ["name", "namespace"].map(|it| metadata.at(it)) {
+    for field in ["name", "namespace"].map(|key| metadata.at(key)) {
         if field.text().is_some() && !field.value.is_string() {
             field.invalid("must be a string: put it in quotes");
         }
@@ -147,7 +147,7 @@ fn header(document: &Document) -> (String, Value) {
     let generated: Vec<_> = generated.filter(Field::exists).collect();
     generated.iter().for_each(Field::consume);
     if !generated.is_empty() {
-        let paths: Vec<_> = generated.iter().map(|it| it.path.as_str()).collect();
+        let paths: Vec<_> = generated.iter().map(|field| field.path.as_str()).collect();
         root.changed(&format!("removed the server's fields {}", paths.join(", ")));
     }
 
@@ -167,8 +167,9 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
         }
     };
 
-    let labeled = || label.text().or_else(|| options.cluster.clone()).map(|it| names::cluster(&label, &it));
-    let cluster_name = cluster.map(|it| it.name.clone()).or_else(labeled);
+    let labeled =
+        || label.text().or_else(|| options.cluster.clone()).map(|text| names::cluster(&label, &text));
+    let cluster_name = cluster.map(|cluster| cluster.name.clone()).or_else(labeled);
     match &cluster_name {
         None => label.invalid("is missing: add it, or pass --kafka NAME"),
         Some(name) if !label.is_set() => {
@@ -178,7 +179,8 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
     }
     put(&mut spec, "cluster", cluster_name);
 
-    let namespace = cluster.map(|it| it.namespace.as_str()).filter(|it| !it.is_empty());
+    let namespace =
+        cluster.map(|cluster| cluster.namespace.as_str()).filter(|namespace| !namespace.is_empty());
     let namespace = options.namespace.as_deref().or(namespace).unwrap_or(document.namespace());
     if options.namespace.is_none() && namespace != document.namespace() {
         root.at("metadata.namespace").changed(&format!("set to {namespace}, the namespace of its cluster"));

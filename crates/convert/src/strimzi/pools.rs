@@ -28,7 +28,7 @@ pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluste
     }
 
     // Strimzi assigns node IDs in this order.
-    pools.sort_by_key(|it| it.name());
+    pools.sort_by_key(|pool| pool.name());
     for document in pools {
         node_pool(document, &kafka, cluster);
     }
@@ -54,10 +54,11 @@ pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluste
 
 fn max_pool_name(root: &Field<'_>, pools: &[&Document], cluster: &str) -> usize {
     let nodes: i64 =
-        pools.iter().filter_map(|it| it.root().at("spec.replicas").number(0..=MAX_REPLICAS)).sum();
+        pools.iter().filter_map(|pool| pool.root().at("spec.replicas").number(0..=MAX_REPLICAS)).sum();
     let listeners = root.at("spec.kafka.listeners").value.as_array().into_iter().flatten();
-    let exposed =
-        listeners.filter(|it| text_at(it, "/type") != "internal").map(|it| text_at(it, "/name").len());
+    let exposed = listeners
+        .filter(|listener| text_at(listener, "/type") != "internal")
+        .map(|listener| text_at(listener, "/name").len());
     // A reserved listener name grows by one character.
     names::pool_limit(cluster, (nodes - 1).max(0), exposed.max().unwrap_or(0) + 1)
 }
@@ -74,7 +75,7 @@ fn node_pool(document: &Document, kafka: &Field<'_>, cluster: &mut Cluster) {
     let spec = root.at("spec");
     let roles = spec.at("roles").required().items();
     let mut roles: Vec<_> =
-        roles.into_iter().filter_map(|it| it.required().one_of(&["broker", "controller"])).collect();
+        roles.into_iter().filter_map(|role| role.required().one_of(&["broker", "controller"])).collect();
     roles.sort_unstable();
     roles.dedup();
 
@@ -168,8 +169,8 @@ fn source_ids(source: &Field<'_>, cluster: &Cluster) -> Vec<i64> {
         Some(first.trim().parse::<i64>().ok()?..=last.trim().parse().ok()?)
     });
 
-    let mut taken: BTreeSet<_> = cluster.pools.iter().flat_map(|it| &it.source_ids).copied().collect();
-    let candidates = exported.iter().filter_map(|it| it.value.as_i64()).chain(requested.flatten()).chain(0..);
+    let mut taken: BTreeSet<_> = cluster.pools.iter().flat_map(|pool| &pool.source_ids).copied().collect();
+    let candidates = exported.iter().filter_map(|id| id.value.as_i64()).chain(requested.flatten()).chain(0..);
     candidates.filter(|id| taken.insert(*id)).take(usize::try_from(replicas).unwrap_or(0)).collect()
 }
 
@@ -184,14 +185,15 @@ fn storage(source: &Field<'_>) -> Value {
     // The first volume stores the metadata log.
     let mut ordered: Vec<_> = volumes
         .into_iter()
-        .map(|it| ((it.at("kraftMetadata").one_of(&["shared"]).is_none(), id(&it)), it))
+        .map(|volume| ((volume.at("kraftMetadata").one_of(&["shared"]).is_none(), id(&volume)), volume))
         .collect();
-    ordered.sort_by_key(|it| it.0);
+    ordered.sort_by_key(|entry| entry.0);
 
-    let is_ephemeral = |it: &Field<'_>| {
-        it.at("type").required().one_of(&["persistent-claim", "ephemeral"]) == Some("ephemeral")
+    let is_ephemeral = |volume: &Field<'_>| {
+        volume.at("type").required().one_of(&["persistent-claim", "ephemeral"]) == Some("ephemeral")
     };
-    let (ephemeral, claims): (Vec<_>, Vec<_>) = ordered.into_iter().map(|it| it.1).partition(is_ephemeral);
+    let (ephemeral, claims): (Vec<_>, Vec<_>) =
+        ordered.into_iter().map(|entry| entry.1).partition(is_ephemeral);
     if let ([only], []) = (ephemeral.as_slice(), claims.as_slice()) {
         let mut storage = json!({"type": "ephemeral"});
         put(&mut storage, "size", only.at("sizeLimit").quantity());
@@ -205,7 +207,7 @@ fn storage(source: &Field<'_>) -> Value {
         return json!({"type": "ephemeral"});
     }
 
-    let deleted = claims.iter().filter(|it| it.at("deleteClaim").is_true()).count();
+    let deleted = claims.iter().filter(|claim| claim.at("deleteClaim").is_true()).count();
     if (1..claims.len()).contains(&deleted) {
         source.changed("deleteClaim differs between the volumes, so all PVCs are retained");
     }

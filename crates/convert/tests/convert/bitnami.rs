@@ -134,7 +134,7 @@ fn files_are_merged_only_in_a_known_order() {
     let it = attempt(&files).unwrap();
     check(&it, "/0/spec/nodePools/0/replicas", "5");
     check(&it, "/0/metadata/name", "market");
-    let found = files.map(|it| Input { from_directory: true, ..it });
+    let found = files.map(|input| Input { from_directory: true, ..input });
     assert!(matches!(attempt(&found), Err(ConvertError::SeveralValues(_))));
 }
 

@@ -3,23 +3,23 @@ use serde_json::json;
 use super::*;
 
 fn documents(text: &str) -> Value {
-    text.split("---\n").map(|it| serde_yaml::from_str::<Value>(it).unwrap()).collect()
+    text.split("---\n").map(|document| serde_yaml::from_str::<Value>(document).unwrap()).collect()
 }
 
 /// The JSON pointers of all values below `value`.
 fn pointers(value: &Value, prefix: &str) -> Vec<String> {
     let children: Vec<_> = match value {
         Value::Object(map) => {
-            map.iter().map(|(key, it)| (format!("{prefix}/{}", key.replace('/', "~1")), it)).collect()
+            map.iter().map(|(key, child)| (format!("{prefix}/{}", key.replace('/', "~1")), child)).collect()
         }
         Value::Array(list) => {
-            list.iter().enumerate().map(|(index, it)| (format!("{prefix}/{index}"), it)).collect()
+            list.iter().enumerate().map(|(index, child)| (format!("{prefix}/{index}"), child)).collect()
         }
         _ => Vec::new(),
     };
     children
         .into_iter()
-        .flat_map(|(pointer, it)| pointers(it, &pointer).into_iter().chain([pointer]))
+        .flat_map(|(pointer, child)| pointers(child, &pointer).into_iter().chain([pointer]))
         .collect()
 }
 
@@ -74,8 +74,9 @@ fn an_unknown_field_is_copied_or_reported_wherever_it_is() {
 #[test]
 fn no_value_is_ignored() {
     for original in [SECURED, ZOOKEEPER, &UMBRELLA.replace("storefront: {replicas: 2}", "")].map(documents) {
-        let result =
-            |input: &Value| attempt(&[file(input.to_string())]).map(|it| (it.resources, it.findings));
+        let result = |input: &Value| {
+            attempt(&[file(input.to_string())]).map(|conversion| (conversion.resources, conversion.findings))
+        };
         let unchanged = result(&original);
 
         for pointer in pointers(&original, "") {

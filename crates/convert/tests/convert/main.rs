@@ -42,11 +42,11 @@ fn converted(text: &str) -> Conversion {
 /// Asserts that exactly this field stops the conversion, and converts again without it.
 #[track_caller]
 fn waived(text: &str, path: &str) -> Conversion {
-    let refused = attempt(&[file(text)]).unwrap();
+    let rejected = attempt(&[file(text)]).unwrap();
     assert!(
-        refused.resources.is_empty() && has(&refused, Outcome::Unsupported, path),
+        rejected.resources.is_empty() && has(&rejected, Outcome::Unsupported, path),
         "{path}: {}",
-        refused.report()
+        rejected.report()
     );
 
     let conversion =
@@ -56,7 +56,7 @@ fn waived(text: &str, path: &str) -> Conversion {
 }
 
 fn has(conversion: &Conversion, outcome: Outcome, path: &str) -> bool {
-    conversion.findings.iter().any(|it| it.outcome == outcome && it.path == path)
+    conversion.findings.iter().any(|finding| finding.outcome == outcome && finding.path == path)
 }
 
 /// Compares the value at a JSON pointer into the list of resources with YAML text.

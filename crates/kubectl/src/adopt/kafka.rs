@@ -73,29 +73,34 @@ impl ForwardedNodes {
         let quorum = response
             .topics
             .into_iter()
-            .flat_map(|it| it.partitions)
+            .flat_map(|topic| topic.partitions)
             .next()
             .context("no quorum is described")?;
         check(node, quorum.error_code, None)?;
 
-        let times = || quorum.current_voters.iter().map(|it| (it.replica_id, it.last_caught_up_timestamp));
-        let now = times().map(|it| it.1).max().unwrap_or_default();
+        let times =
+            || quorum.current_voters.iter().map(|voter| (voter.replica_id, voter.last_caught_up_timestamp));
+        let now = times().map(|pair| pair.1).max().unwrap_or_default();
         Ok(times().map(|(id, time)| (id, time >= 0 && now - time <= CAUGHT_UP_MS)).collect())
     }
 
     pub fn metadata(&self, node: &NodeEndpoint) -> Result<ClusterMetadata> {
         let response = self.send(node, &MetadataRequest { topics: None, ..Default::default() })?;
         let topics = response.topics.into_iter().map(|topic| {
-            let partitions = topic.partitions.into_iter().map(|it| {
+            let partitions = topic.partitions.into_iter().map(|partition| {
                 (
-                    it.partition_index,
-                    PartitionReplicas { leader: it.leader_id, replicas: it.replica_nodes, isr: it.isr_nodes },
+                    partition.partition_index,
+                    PartitionReplicas {
+                        leader: partition.leader_id,
+                        replicas: partition.replica_nodes,
+                        isr: partition.isr_nodes,
+                    },
                 )
             });
             (topic.name.unwrap_or_default().to_string(), partitions.collect())
         });
         Ok(ClusterMetadata {
-            brokers: response.brokers.iter().map(|it| it.node_id).collect(),
+            brokers: response.brokers.iter().map(|broker| broker.node_id).collect(),
             topics: topics.collect(),
         })
     }
@@ -125,9 +130,11 @@ impl ForwardedNodes {
                     let entries = result
                         .configs
                         .iter()
-                        .filter(|it| sources.is_none_or(|all| all.contains(&it.config_source)));
+                        .filter(|config| sources.is_none_or(|all| all.contains(&config.config_source)));
                     entries
-                        .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())))
+                        .filter_map(|config| {
+                            Some((config.name.to_string(), config.value.as_ref()?.to_string()))
+                        })
                         .collect()
                 };
                 found.insert(
@@ -178,14 +185,14 @@ impl ForwardedNodes {
         }
 
         let all = response.resources.iter().flat_map(|resource| {
-            resource.acls.iter().map(move |it| AclBinding {
-                principal: it.principal.to_string(),
-                host: it.host.to_string(),
+            resource.acls.iter().map(move |acl| AclBinding {
+                principal: acl.principal.to_string(),
+                host: acl.host.to_string(),
                 resource_type: resource.resource_type,
                 resource_name: resource.resource_name.to_string(),
                 pattern_type: resource.pattern_type,
-                operation: it.operation,
-                permission_type: it.permission_type,
+                operation: acl.operation,
+                permission_type: acl.permission_type,
             })
         });
         Ok(all.collect())
@@ -206,7 +213,10 @@ impl ForwardedNodes {
         let request = DeleteAclsRequest { filters: vec![filter], ..Default::default() };
         let result = self.send(node, &request)?.filter_results.pop().context(NO_RESULT)?;
         check(node, result.error_code, result.error_message.as_ref())?;
-        result.matching_acls.iter().try_for_each(|it| check(node, it.error_code, it.error_message.as_ref()))
+        result
+            .matching_acls
+            .iter()
+            .try_for_each(|acl| check(node, acl.error_code, acl.error_message.as_ref()))
     }
 
     pub fn delete_scram_sha_512(&self, node: &NodeEndpoint, user: &str) -> Result<()> {
@@ -227,7 +237,10 @@ impl ForwardedNodes {
         check(node, response.error_code, response.error_message.as_ref())?;
         let name = |code| if code == 1 { Mechanism::ScramSha256 } else { Mechanism::ScramSha512 }.name();
         let all = response.results.iter().flat_map(|result| {
-            result.credential_infos.iter().map(|it| (result.user.to_string(), name(it.mechanism).to_owned()))
+            result
+                .credential_infos
+                .iter()
+                .map(|info| (result.user.to_string(), name(info.mechanism).to_owned()))
         });
         Ok(all.collect())
     }
@@ -250,7 +263,11 @@ impl ForwardedNodes {
         };
         let response = self.send(node, &request)?;
         check(node, response.error_code, None)?;
-        Ok(response.finalized_features.iter().map(|it| (it.name.to_string(), it.max_version_level)).collect())
+        Ok(response
+            .finalized_features
+            .iter()
+            .map(|feature| (feature.name.to_string(), feature.max_version_level))
+            .collect())
     }
 
     pub fn may_upgrade_features(&self, node: &NodeEndpoint) -> Result<bool> {
@@ -312,7 +329,7 @@ impl ForwardedNodes {
 fn check(node: &NodeEndpoint, code: i16, message: Option<&Str>) -> Result<()> {
     if code != 0 {
         let name = ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError).name();
-        bail!("pod {}: {}", node.pod, message.map_or(name, |it| it));
+        bail!("pod {}: {}", node.pod, message.map_or(name, |text| text));
     }
     Ok(())
 }
@@ -324,7 +341,7 @@ fn security(credentials: &NodeCredentials) -> Result<Security> {
             let known = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512];
             let mechanism = known
                 .into_iter()
-                .find(|it| it.name() == mechanism)
+                .find(|candidate| candidate.name() == mechanism)
                 .context("only PLAIN and SCRAM are supported")?;
             let login =
                 Login { mechanism, user: username.clone(), password: password.clone(), is_token: false };

@@ -89,17 +89,18 @@ impl Adopt {
         name: Option<&str>,
     ) -> anyhow::Result<Option<AdoptionPlan>> {
         let mut plans = AdoptionPlan::stored(platform)?;
-        plans.retain(|plan| self.source.as_ref().is_none_or(|it| *it == plan.source));
-        let sources = Vec::from_iter(plans.iter().map(|it| it.source.to_string())).join(", ");
+        plans.retain(|plan| self.source.as_ref().is_none_or(|source| *source == plan.source));
+        let sources = Vec::from_iter(plans.iter().map(|plan| plan.source.to_string())).join(", ");
         ensure!(plans.len() < 2, "several adoptions are in progress; name one of: {sources}");
-        if let Some(other) = plans.iter().find(|plan| name.is_some_and(|it| it != plan.name())) {
+        if let Some(other) = plans.iter().find(|plan| name.is_some_and(|name| name != plan.name())) {
             bail!("{sources} is already being adopted as KafkaCluster {}; omit --kafka", other.name());
         }
         Ok(plans.pop())
     }
 
     fn preflight(&self, platform: &KubectlPlatform, name: Option<&str>) -> anyhow::Result<AdoptionPlan> {
-        let sources = self.source.clone().map_or_else(|| preflight::sources(platform), |it| Ok(vec![it]))?;
+        let sources =
+            self.source.clone().map_or_else(|| preflight::sources(platform), |source| Ok(vec![source]))?;
         let source = match &sources[..] {
             [] => bail!("found no Strimzi or Bitnami cluster; check --namespace"),
             [only] => only,

@@ -38,10 +38,10 @@ impl ClusterMembers {
 
         let mut objects = members.list_tenants(own, list);
         members.tenants = objects.iter().map(read_tenant).collect::<Result<_, _>>()?;
-        members.tenants.retain(|it| it.spec.cluster == cluster.metadata.name);
+        members.tenants.retain(|tenant| tenant.spec.cluster == cluster.metadata.name);
 
-        let granted = members.tenants.iter().flat_map(|it| &it.spec.namespaces);
-        let teams: BTreeSet<String> = granted.filter(|it| *it != own).cloned().collect();
+        let granted = members.tenants.iter().flat_map(|tenant| &tenant.spec.namespaces);
+        let teams: BTreeSet<String> = granted.filter(|namespace| *namespace != own).cloned().collect();
         objects.extend(members.list_topics_and_users(own, &teams, list)?);
 
         for object in objects {
@@ -96,7 +96,7 @@ impl ClusterMembers {
 
         let namespace = &member.metadata.namespace;
         let is_granted = *namespace == cluster.metadata.namespace || teams.contains(namespace);
-        let has_no_cluster = member.conditions.iter().any(|it| it.reason == "ClusterNotFound");
+        let has_no_cluster = member.conditions.iter().any(|condition| condition.reason == "ClusterNotFound");
         if is_granted && member.refers_to(cluster) {
             self.waiting.push(member);
         } else if member.refers_to(cluster) || (is_granted && has_no_cluster) {
@@ -138,9 +138,10 @@ mod tests {
             if let Some(error) = fails(kinds, namespace) {
                 anyhow::bail!("{error}");
             }
-            let of_kind = objects.iter().filter(|it| (it["kind"] == "KafkaTenant") == (kinds == TENANTS));
+            let of_kind =
+                objects.iter().filter(|object| (object["kind"] == "KafkaTenant") == (kinds == TENANTS));
             Ok(of_kind
-                .filter(|it| namespace.is_none_or(|name| it["metadata"]["namespace"] == name))
+                .filter(|object| namespace.is_none_or(|name| object["metadata"]["namespace"] == name))
                 .cloned()
                 .collect())
         });
@@ -148,7 +149,7 @@ mod tests {
     }
 
     fn names(members: &[Member]) -> Vec<&str> {
-        members.iter().map(|it| it.metadata.name.as_str()).collect()
+        members.iter().map(|member| member.metadata.name.as_str()).collect()
     }
 
     #[test]

@@ -142,7 +142,11 @@ pub fn read_tenant(object: &Value) -> serde_json::Result<KafkaTenant> {
 
 impl Pod {
     pub fn is_ready(&self) -> bool {
-        self.status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True")
+        self.status
+            .conditions
+            .iter()
+            .flatten()
+            .any(|condition| condition.type_ == "Ready" && condition.status == "True")
     }
 
     pub fn is_broker(&self) -> bool {
@@ -170,15 +174,17 @@ impl Cluster {
     /// Finds the named cluster, or the only one. If the current namespace has none and the user specified no
     /// namespace, searches all namespaces. Switches `kubectl` to the cluster's namespace.
     pub fn find(kubectl: &mut Kubectl, name: Option<&str>) -> anyhow::Result<Self> {
-        let is_meant = |it: &Self| name.is_none_or(|name| it.metadata.name == name);
-        let mut found: Vec<_> = Self::all(kubectl)?.into_iter().filter(is_meant).collect();
+        let matches_name = |cluster: &Self| name.is_none_or(|name| cluster.metadata.name == name);
+        let mut found: Vec<_> = Self::all(kubectl)?.into_iter().filter(matches_name).collect();
         if found.is_empty() && kubectl.namespace.is_none() {
             let everywhere = kubectl.list(&[CLUSTERS, "--all-namespaces"]).unwrap_or_default();
-            found = everywhere.into_iter().filter(is_meant).collect();
-            found.iter_mut().for_each(|it| it.is_in_other_namespace = true);
+            found = everywhere.into_iter().filter(matches_name).collect();
+            found.iter_mut().for_each(|cluster| cluster.is_in_other_namespace = true);
         }
 
-        let choices = found.iter().map(|it| format!("-n {} -k {}", it.metadata.namespace, it.metadata.name));
+        let choices = found
+            .iter()
+            .map(|cluster| format!("-n {} -k {}", cluster.metadata.namespace, cluster.metadata.name));
         ensure!(
             found.len() < 2,
             "found several KafkaClusters; add one of:\n  {}",
@@ -227,23 +233,23 @@ impl Cluster {
         self.status
             .plan
             .as_ref()
-            .zip(self.status.rollout.as_ref().filter(|it| it.state == RolloutState::Held))
+            .zip(self.status.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Held))
     }
 
     /// Whether an adoption can still be rolled back, so that the operator does not manage the cluster yet.
     pub fn is_migrating(&self) -> bool {
-        self.spec.adoption.as_ref().is_some_and(|it| it.phase == AdoptionPhase::Migrating)
+        self.spec.adoption.as_ref().is_some_and(|adoption| adoption.phase == AdoptionPhase::Migrating)
     }
 
     /// The nodes in `spec.adoption`.
     pub fn adoption_nodes(&self) -> &[AdoptedNode] {
-        self.spec.adoption.as_ref().map_or(&[], |it| &it.nodes)
+        self.spec.adoption.as_ref().map_or(&[], |adoption| &adoption.nodes)
     }
 
     /// Whether the inter-broker port uses TLS. True for every stage except `Absent`, including unknown ones.
     pub fn has_inter_broker_tls(&self) -> bool {
-        let stage = self.status.security.as_ref().and_then(|it| it.protections.get("nodes"));
-        stage.is_some_and(|it| *it != Stage::Absent)
+        let stage = self.status.security.as_ref().and_then(|security| security.protections.get("nodes"));
+        stage.is_some_and(|stage| *stage != Stage::Absent)
             || self.spec.adoption.is_some()
             || !self.is_readable("/status/security/protections/nodes")
     }

@@ -145,10 +145,10 @@ mod tests {
             "authentication: {type: scram-sha-512}
 authorization: {acls: [{resource: {type: cluster, name: old}, operation: Alter}]}",
         );
-        let it = user(&source, "demo");
-        assert_eq!(paths(&it.findings), BTreeSet::from(["spec.authorization.acls[0].resource.name"]));
+        let converted = user(&source, "demo");
+        assert_eq!(paths(&converted.findings), BTreeSet::from(["spec.authorization.acls[0].resource.name"]));
 
-        let acls = it.spec.unwrap().authorization.unwrap().acls;
+        let acls = converted.spec.unwrap().authorization.unwrap().acls;
         assert_eq!(acls[0].resource.name, None);
         assert_eq!(acls[0].operations, [ottla_api::user::Operation::Alter]);
     }
@@ -157,16 +157,20 @@ authorization: {acls: [{resource: {type: cluster, name: old}, operation: Alter}]
     fn an_acl_that_could_grant_more_yields_no_user() {
         for field in ["tpye: deny", "host: ''"] {
             let acl = format!("{{resource: {{type: cluster}}, operation: Alter, {field}}}");
-            let it = user(&object(&format!("authorization: {{acls: [{acl}]}}")), "demo");
-            assert!(it.spec.is_none());
-            assert!(it.findings[0].to_string().starts_with("KafkaUser/ada: spec.authorization.acls[0]."));
+            let converted = user(&object(&format!("authorization: {{acls: [{acl}]}}")), "demo");
+            assert!(converted.spec.is_none());
+            assert!(
+                converted.findings[0].to_string().starts_with("KafkaUser/ada: spec.authorization.acls[0].")
+            );
         }
     }
 
     #[test]
     fn an_internal_topic_gets_no_resource_and_no_error() {
-        let it = topic(&object("topicName: __schemas"), "demo");
-        assert!(it.spec.is_none() && it.findings.iter().all(|finding| !finding.outcome.is_error()));
+        let converted = topic(&object("topicName: __schemas"), "demo");
+        assert!(
+            converted.spec.is_none() && converted.findings.iter().all(|finding| !finding.outcome.is_error())
+        );
         assert_eq!(topic(&object("partitions: 3"), "demo").spec.unwrap().partitions, Some(3));
         assert_eq!(topic(&object("null"), "demo").spec.unwrap().cluster, "demo");
     }

@@ -207,8 +207,9 @@ fn job(
 
 /// Prints a Job's log, and fails if the Job does.
 fn follow(kubectl: &Kubectl, name: &str) -> anyhow::Result<()> {
-    let (job, selector, began) =
-        (format!("job/{name}"), format!("--selector=job-name={name}"), Instant::now());
+    let job = format!("job/{name}");
+    let selector = format!("--selector=job-name={name}");
+    let began = Instant::now();
     eprintln!("starting {job}");
 
     let phases = || kubectl.run(&["get", "pods", &selector, "--output=jsonpath={.items[*].status.phase}"]);

@@ -8,8 +8,8 @@ const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 #[test]
 fn only_true_opens_resources_without_acls() {
     for (value, expected) in [("TRUE", "true"), ("yes", "false"), ("\"true\"", "false")] {
-        let it = converted(&format!("extraConfig: |\n  {AUTHORIZER}\n  {ALLOW_EVERYONE}={value}"));
-        check(&it, &format!("/0/spec/config/{ALLOW_EVERYONE}"), expected);
+        let conversion = converted(&format!("extraConfig: |\n  {AUTHORIZER}\n  {ALLOW_EVERYONE}={value}"));
+        check(&conversion, &format!("/0/spec/config/{ALLOW_EVERYONE}"), expected);
     }
 }
 
@@ -33,9 +33,13 @@ broker:
     super.users=User:ada
     {ALLOW_EVERYONE}=true"
     );
-    let it = converted_with(&values, &chart(31));
+    let conversion = converted_with(&values, &chart(31));
     for key in ["super.users", ALLOW_EVERYONE] {
-        assert!(has(&it, Outcome::Changed, &format!("broker.extraConfig[{key}]")), "{}", it.report());
+        assert!(
+            has(&conversion, Outcome::Changed, &format!("broker.extraConfig[{key}]")),
+            "{}",
+            conversion.report()
+        );
     }
 }
 
@@ -48,20 +52,21 @@ fn mtls_in_an_old_chart_also_covers_its_tls_listener() {
 
 #[test]
 fn an_empty_host_does_not_become_all_hosts() {
-    let it = attempt(&[file(SECURED.replace("operation: Write", "operation: Write, host: ''"))]).unwrap();
-    assert!(has(&it, Outcome::Invalid, "spec.authorization.acls[0].host"));
+    let conversion =
+        attempt(&[file(SECURED.replace("operation: Write", "operation: Write, host: ''"))]).unwrap();
+    assert!(has(&conversion, Outcome::Invalid, "spec.authorization.acls[0].host"));
 }
 
 #[test]
 fn mtls_on_a_disabled_external_listener_still_covers_the_client_listener() {
-    let it = converted("auth: {clientProtocol: tls, externalClientProtocol: mtls}");
-    check(&it, "/0/spec/listeners/0/authentication", "{type: tls}");
+    let conversion = converted("auth: {clientProtocol: tls, externalClientProtocol: mtls}");
+    check(&conversion, "/0/spec/listeners/0/authentication", "{type: tls}");
 }
 
 #[test]
 fn tls_is_reported_where_it_required_client_certificates() {
     for (version, expected) in [(11, true), (20, false)] {
-        let it = converted_with("auth: {clientProtocol: tls}", &chart(version));
-        assert_eq!(has(&it, Outcome::Changed, "auth.clientProtocol"), expected, "{version}");
+        let conversion = converted_with("auth: {clientProtocol: tls}", &chart(version));
+        assert_eq!(has(&conversion, Outcome::Changed, "auth.clientProtocol"), expected, "{version}");
     }
 }

@@ -2,55 +2,60 @@ use super::*;
 
 #[test]
 fn the_defaults_are_three_nodes_with_sasl() {
-    let it = converted("kraft: {enabled: true}");
-    check(&it, "/0/spec/nodePools/0/replicas", "3");
+    let conversion = converted("kraft: {enabled: true}");
+    check(&conversion, "/0/spec/nodePools/0/replicas", "3");
     check(
-        &it,
+        &conversion,
         "/0/spec/listeners/0/authentication",
         "{type: sasl, mechanisms: [plain, scram-sha-256, scram-sha-512]}",
     );
-    check(&it, "/1/metadata/name", "user1");
+    check(&conversion, "/1/metadata/name", "user1");
 }
 
 #[test]
 fn values_are_found_under_an_umbrella_chart() {
-    let it = converted(UMBRELLA);
+    let conversion = converted(UMBRELLA);
 
-    check(&it, "/0/spec/nodePools/1/storage/volumes", "[{id: 0, size: 8Gi, class: fast}]");
-    check(&it, "/0/spec/listeners/1/advertised/1", "{node: 1, host: market.example.org, nodePort: 31721}");
+    check(&conversion, "/0/spec/nodePools/1/storage/volumes", "[{id: 0, size: 8Gi, class: fast}]");
     check(
-        &it,
+        &conversion,
+        "/0/spec/listeners/1/advertised/1",
+        "{node: 1, host: market.example.org, nodePort: 31721}",
+    );
+    check(
+        &conversion,
         "/4/spec",
         "{cluster: market, partitions: 3, replicas: 2, deletionPolicy: Retain, config: {cleanup.policy: compact}}",
     );
-    assert!(has(&it, Outcome::Dropped, "storefront"));
-    assert_eq!(converted(&UMBRELLA.replace("\nkafka:", "\nbus:")).resources, it.resources);
+    assert!(has(&conversion, Outcome::Dropped, "storefront"));
+    assert_eq!(converted(&UMBRELLA.replace("\nkafka:", "\nbus:")).resources, conversion.resources);
 }
 
 #[test]
 fn properties_follow_the_precedence_of_the_chart() {
-    let it = converted(UMBRELLA);
+    let conversion = converted(UMBRELLA);
     check(
-        &it,
+        &conversion,
         "/0/spec/config",
         "{log.retention.hours: 720, auto.create.topics.enable: false, default.replication.factor: 1}",
     );
-    check(&it, "/0/spec/nodePools/1/config", "{num.replica.fetchers: 2}");
+    check(&conversion, "/0/spec/nodePools/1/config", "{num.replica.fetchers: 2}");
 }
 
 #[test]
 fn passwords_belong_to_users_by_position_and_are_not_reported() {
-    let it = converted(UMBRELLA);
-    check(&it, "/3/spec/authentication", "{type: scram-sha-512}");
-    check(&it, "/2/spec/userName", "Price_Feed");
-    let key = it.resources[2].pointer("/spec/authentication/password/valueFrom/secretKeyRef/key").unwrap();
-    check(&it, "/1/stringData", &format!("{key}: example-password"));
-    assert!(!it.report().contains("example-password"));
+    let conversion = converted(UMBRELLA);
+    check(&conversion, "/3/spec/authentication", "{type: scram-sha-512}");
+    check(&conversion, "/2/spec/userName", "Price_Feed");
+    let key =
+        conversion.resources[2].pointer("/spec/authentication/password/valueFrom/secretKeyRef/key").unwrap();
+    check(&conversion, "/1/stringData", &format!("{key}: example-password"));
+    assert!(!conversion.report().contains("example-password"));
 }
 
 #[test]
 fn access_restrictions_are_kept() {
-    let it = converted(
+    let conversion = converted(
         "listeners: {client: {protocol: SSL}}
 networkPolicy: {allowExternal: false}
 overrideConfiguration:
@@ -58,9 +63,13 @@ overrideConfiguration:
   super.users: User:a;User:CN=b",
     );
 
-    check(&it, "/0/spec/listeners/0/authentication", "{type: tls}");
-    check(&it, "/0/spec/listeners/0/allowFrom/1", "podSelector: {matchLabels: {kafka-client: 'true'}}");
-    check(&it, "/0/spec/authorization", "{type: simple, superUsers: [a, CN=b]}");
+    check(&conversion, "/0/spec/listeners/0/authentication", "{type: tls}");
+    check(
+        &conversion,
+        "/0/spec/listeners/0/allowFrom/1",
+        "podSelector: {matchLabels: {kafka-client: 'true'}}",
+    );
+    check(&conversion, "/0/spec/authorization", "{type: simple, superUsers: [a, CN=b]}");
 }
 
 #[test]
@@ -87,31 +96,31 @@ fn settings_that_cannot_be_kept_need_approval() {
 
 #[test]
 fn internal_load_balancers_get_no_public_bootstrap() {
-    let it = converted(
+    let conversion = converted(
         "externalAccess:
   enabled: true
   controller: {service: {loadBalancerAnnotations: [{lb/scheme: internal, dns/hostname: a.internal}]}}",
     );
-    check(&it, "/0/spec/listeners/1/metadata/annotations", "{lb/scheme: internal}");
+    check(&conversion, "/0/spec/listeners/1/metadata/annotations", "{lb/scheme: internal}");
 }
 
 #[test]
 fn unused_security_settings_need_no_approval() {
-    let it = converted("sasl: {}\ntls: {type: JKS}\nnetworkPolicy: {addExternalClientAccess: true}");
-    assert!(has(&it, Outcome::Dropped, "tls"));
-    assert!(has(&it, Outcome::Dropped, "networkPolicy.addExternalClientAccess"));
+    let conversion = converted("sasl: {}\ntls: {type: JKS}\nnetworkPolicy: {addExternalClientAccess: true}");
+    assert!(has(&conversion, Outcome::Dropped, "tls"));
+    assert!(has(&conversion, Outcome::Dropped, "networkPolicy.addExternalClientAccess"));
 }
 
 #[test]
 fn old_defaults_need_the_chart_version() {
     let values = "replicaCount: 2\nlogSegmentBytes: _2000000\nauth: {clientProtocol: sasl_tls}";
-    let it = converted(values);
-    check(&it, "/0/spec/config", "{log.segment.bytes: 2000000, default.replication.factor: 1}");
-    check(&it, "/0/spec/listeners/0/tls", "true");
-    assert!(has(&it, Outcome::Changed, "logRetentionBytes"));
-    let it = converted_with(values, &Options { chart_version: Some(20), ..Options::default() });
-    check(&it, "/0/spec/config/log.retention.bytes", "1073741824");
-    check(&it, "/0/spec/nodePools/1/roles", "[controller]");
+    let conversion = converted(values);
+    check(&conversion, "/0/spec/config", "{log.segment.bytes: 2000000, default.replication.factor: 1}");
+    check(&conversion, "/0/spec/listeners/0/tls", "true");
+    assert!(has(&conversion, Outcome::Changed, "logRetentionBytes"));
+    let conversion = converted_with(values, &Options { chart_version: Some(20), ..Options::default() });
+    check(&conversion, "/0/spec/config/log.retention.bytes", "1073741824");
+    check(&conversion, "/0/spec/nodePools/1/roles", "[controller]");
 }
 
 #[test]
@@ -122,8 +131,11 @@ fn authentication_is_not_guessed_away() {
         "{replicaCount: 3, zookeeper: {enabled: true}}",
         "auth: {interBrokerProtocol: tls}",
     ] {
-        let it = attempt(&[file(values)]).unwrap();
-        assert!(it.resources.is_empty() && it.report().contains("pass --chart-version"), "{values}");
+        let conversion = attempt(&[file(values)]).unwrap();
+        assert!(
+            conversion.resources.is_empty() && conversion.report().contains("pass --chart-version"),
+            "{values}"
+        );
     }
     check(&converted("auth: {clientProtocol: plaintext}"), "/0/spec/listeners/0/authentication", "null");
 }
@@ -131,9 +143,9 @@ fn authentication_is_not_guessed_away() {
 #[test]
 fn files_are_merged_only_in_a_known_order() {
     let files = [file(UMBRELLA), file("kafka: {controller: {replicaCount: 5}}")];
-    let it = attempt(&files).unwrap();
-    check(&it, "/0/spec/nodePools/0/replicas", "5");
-    check(&it, "/0/metadata/name", "market");
+    let conversion = attempt(&files).unwrap();
+    check(&conversion, "/0/spec/nodePools/0/replicas", "5");
+    check(&conversion, "/0/metadata/name", "market");
     let found = files.map(|input| Input { from_directory: true, ..input });
     assert!(matches!(attempt(&found), Err(ConvertError::SeveralValues(_))));
 }
@@ -143,35 +155,36 @@ fn super_users_come_from_the_brokers() {
     let values = "extraConfig: authorizer.class.name=kafka.security.authorizer.AclAuthorizer
 controller: {controllerOnly: true, extraConfig: 'super.users=User:ANONYMOUS;User:a'}
 broker: {replicaCount: 1, extraConfig: 'super.users=User:a'}";
-    let it = converted(values);
+    let conversion = converted(values);
     let path = "controller.extraConfig[super.users]";
-    check(&it, "/0/spec/authorization/superUsers", "[a]");
-    assert!(has(&it, Outcome::Dropped, path));
+    check(&conversion, "/0/spec/authorization/superUsers", "[a]");
+    assert!(has(&conversion, Outcome::Dropped, path));
 
     let combined = values.replace("true", "false");
     for list in ["", "super.users=User:a"] {
-        let it = attempt(&[file(combined.replace("super.users=User:a", list))]).unwrap();
-        assert!(has(&it, Outcome::Invalid, path));
+        let conversion = attempt(&[file(combined.replace("super.users=User:a", list))]).unwrap();
+        assert!(has(&conversion, Outcome::Invalid, path));
     }
     converted(&combined.replace("=User:a", "=User:a;User:ANONYMOUS"));
 }
 
 #[test]
 fn services_get_the_common_annotations() {
-    let it = converted(
+    let conversion = converted(
         "commonAnnotations: {lb/scheme: internal, team: a}
 externalAccess: {enabled: true, controller: {service: {annotations: {team: b}}}}",
     );
-    check(&it, "/0/spec/listeners/0/metadata/annotations", "{lb/scheme: internal, team: a}");
-    check(&it, "/0/spec/listeners/1/metadata/annotations", "{lb/scheme: internal, team: b}");
+    check(&conversion, "/0/spec/listeners/0/metadata/annotations", "{lb/scheme: internal, team: a}");
+    check(&conversion, "/0/spec/listeners/1/metadata/annotations", "{lb/scheme: internal, team: b}");
 }
 
 #[test]
 fn templates_in_metadata_are_not_copied() {
-    let it = waived("controller: {podLabels: {a: '{{ .Release.Name }}', b: c}}", "controller.podLabels.a");
-    check(&it, "/0/spec/nodePools/0/pods/metadata/labels", "{b: c}");
-    let it = attempt(&[file("controller: {nodeSelector: {a: '{{ .Values.a }}'}}")]).unwrap();
-    assert!(has(&it, Outcome::Invalid, "controller.nodeSelector.a"));
+    let conversion =
+        waived("controller: {podLabels: {a: '{{ .Release.Name }}', b: c}}", "controller.podLabels.a");
+    check(&conversion, "/0/spec/nodePools/0/pods/metadata/labels", "{b: c}");
+    let conversion = attempt(&[file("controller: {nodeSelector: {a: '{{ .Values.a }}'}}")]).unwrap();
+    assert!(has(&conversion, Outcome::Invalid, "controller.nodeSelector.a"));
 }
 
 #[test]
@@ -181,16 +194,17 @@ fn users_need_no_change_for_another_scram_mechanism() {
 
 #[test]
 fn the_minimum_isr_of_a_topic_is_limited_to_the_brokers() {
-    let it = converted(&UMBRELLA.replace("cleanup.policy: compact", "min.insync.replicas: 3"));
-    check(&it, "/4/spec/config", "{min.insync.replicas: 2}");
+    let conversion = converted(&UMBRELLA.replace("cleanup.policy: compact", "min.insync.replicas: 3"));
+    check(&conversion, "/4/spec/config", "{min.insync.replicas: 2}");
 }
 
 #[test]
 fn passwords_are_split_as_the_chart_splits_them() {
     for passwords in ["'first, second'", "'first;second'", "',first,,second'", "['first second', third]"] {
-        let it = converted(&format!("sasl: {{client: {{users: [shop, ledger], passwords: {passwords}}}}}"));
-        check(&it, "/1/stringData", "{shop: first, ledger: second}");
-        assert!(it.report().contains("split at commas"));
+        let conversion =
+            converted(&format!("sasl: {{client: {{users: [shop, ledger], passwords: {passwords}}}}}"));
+        check(&conversion, "/1/stringData", "{shop: first, ledger: second}");
+        assert!(conversion.report().contains("split at commas"));
     }
 }
 
@@ -206,17 +220,19 @@ fn jvm_options_need_approval_only_if_they_protect_kafka() {
 fn a_key_that_only_holds_anchors_is_dropped() {
     let values = "defaults: &topic {retention.ms: 86400000}\n\
                   provisioning: {enabled: true, topics: [{name: orders, config: *topic}]}";
-    let it = converted(values);
+    let conversion = converted(values);
 
-    assert!(has(&it, Outcome::Dropped, "defaults") && it.yaml().contains("86400000"));
+    assert!(has(&conversion, Outcome::Dropped, "defaults") && conversion.yaml().contains("86400000"));
     waived(&values.replace("*topic", "{}"), "defaults");
 }
 
 #[test]
 fn a_duplicate_topic_is_reported_with_both_paths() {
     let values = "provisioning: {enabled: true, topics: [{name: a}, {name: b}, {name: a}]}";
-    let it = attempt(&[file(values)]).unwrap();
+    let conversion = attempt(&[file(values)]).unwrap();
 
-    assert!(it.resources.is_empty() && has(&it, Outcome::Invalid, "provisioning.topics[2].name"));
-    assert!(it.report().contains("topic a is already defined at provisioning.topics[0]"));
+    assert!(
+        conversion.resources.is_empty() && has(&conversion, Outcome::Invalid, "provisioning.topics[2].name")
+    );
+    assert!(conversion.report().contains("topic a is already defined at provisioning.topics[0]"));
 }

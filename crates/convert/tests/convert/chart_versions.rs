@@ -6,14 +6,14 @@ fn properties_that_the_chart_ignores_are_lost() {
     for (version, kept, used, ignored) in
         [(31, "2", "extraConfig", "overrideConfiguration"), (32, "4", "overrideConfiguration", "extraConfig")]
     {
-        let it = converted_with(values, &chart(version));
-        check(&it, "/0/spec/config/num.partitions", kept);
-        assert!(has(&it, Outcome::Dropped, &format!("{ignored}[num.partitions]")));
-        assert!(it.report().contains(&format!("set it in {used}")));
+        let conversion = converted_with(values, &chart(version));
+        check(&conversion, "/0/spec/config/num.partitions", kept);
+        assert!(has(&conversion, Outcome::Dropped, &format!("{ignored}[num.partitions]")));
+        assert!(conversion.report().contains(&format!("set it in {used}")));
 
         let retention = file(values.replace("num.partitions", "log.retention.hours"));
-        let it = ottla_convert::convert(&[retention], &chart(version)).unwrap();
-        assert!(has(&it, Outcome::Unsupported, &format!("{ignored}[log.retention.hours]")));
+        let conversion = ottla_convert::convert(&[retention], &chart(version)).unwrap();
+        assert!(has(&conversion, Outcome::Unsupported, &format!("{ignored}[log.retention.hours]")));
     }
 
     assert!(has(&attempt(&[file(values)]).unwrap(), Outcome::Invalid, ""));
@@ -30,9 +30,9 @@ fn the_network_policy_follows_the_chart_version() {
     check(&converted_with(&values(""), &chart(27)), "/0/spec/listeners/0/allowFrom", "null");
     check(&converted_with(&values(""), &chart(28)), "/0/spec/listeners/1/allowFrom/1", clients);
 
-    let it = converted_with(&values("enabled: true"), &chart(26));
-    check(&it, "/0/spec/listeners/0/allowFrom/1", clients);
-    check(&it, "/0/spec/listeners/1/allowFrom", "null");
+    let conversion = converted_with(&values("enabled: true"), &chart(26));
+    check(&conversion, "/0/spec/listeners/0/allowFrom/1", clients);
+    check(&conversion, "/0/spec/listeners/1/allowFrom", "null");
 
     let peers = "[{ipBlock: {cidr: 10.0.0.0/8}}]";
     let restricted = values(&format!("enabled: true, externalAccess: {{from: {peers}}}"));
@@ -50,11 +50,14 @@ fn variables_have_no_effect_where_the_chart_mounts_a_file() {
     for (version, key) in [(20, "config"), (24, "extraConfig"), (31, "extraConfig"), (32, "secretConfig")] {
         let values =
             format!("{VARIABLES}\n{key}: authorizer.class.name=kafka.security.authorizer.AclAuthorizer");
-        let it = converted_with(&values, &chart(version));
+        let conversion = converted_with(&values, &chart(version));
 
-        check(&it, "/0/spec/authorization", "{type: simple}");
+        check(&conversion, "/0/spec/authorization", "{type: simple}");
         for key in ["log.retention.hours", "allow.everyone.if.no.acl.found"] {
-            assert!(!it.yaml().contains(key) && it.report().contains(key), "{version}: {key}");
+            assert!(
+                !conversion.yaml().contains(key) && conversion.report().contains(key),
+                "{version}: {key}"
+            );
         }
     }
 }
@@ -65,8 +68,8 @@ fn variables_of_an_old_chart_are_applied_and_never_guessed_away() {
     assert!(has(&attempt(&[file(VARIABLES)]).unwrap(), Outcome::Unsupported, "extraEnvVars[0]"));
 
     let indirect = file(VARIABLES.replace("value: '1'", "valueFrom: {a: b}"));
-    let it = ottla_convert::convert(&[indirect], &chart(23)).unwrap();
-    assert!(has(&it, Outcome::Unsupported, "extraEnvVars[0]"));
+    let conversion = ottla_convert::convert(&[indirect], &chart(23)).unwrap();
+    assert!(has(&conversion, Outcome::Unsupported, "extraEnvVars[0]"));
 }
 
 #[test]
@@ -78,9 +81,9 @@ fn chart_32_reads_text_only_as_yaml() {
         let path = format!("{key}[log.retention.hours]");
         for text in ["log.retention.hours=1", "log.retention.hours: 1\n  num.partitions=2"] {
             let options = Options { allow_drop: vec![path.clone()], ..chart(32) };
-            let it = converted_with(&format!("{key}: |\n  {text}\n"), &options);
-            check(&it, RETENTION, "null");
-            assert!(has(&it, Outcome::Dropped, &path));
+            let conversion = converted_with(&format!("{key}: |\n  {text}\n"), &options);
+            check(&conversion, RETENTION, "null");
+            assert!(has(&conversion, Outcome::Dropped, &path));
         }
     }
 }
@@ -102,9 +105,9 @@ fn properties_that_depend_on_an_unknown_version_are_reported() {
 
 #[test]
 fn an_ignored_plaintext_map_needs_no_approval() {
-    let it =
+    let conversion =
         converted_with("extraConfig: listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT", &chart(32));
-    assert!(has(&it, Outcome::Dropped, "extraConfig[listener.security.protocol.map]"));
+    assert!(has(&conversion, Outcome::Dropped, "extraConfig[listener.security.protocol.map]"));
 }
 
 #[test]
@@ -125,7 +128,7 @@ fn a_template_in_yaml_text_affects_only_its_property() {
     waived(&values("num.partitions: {{ .Values.a }}"), "overrideConfiguration[num.partitions]");
 
     for line in ["{{- if .Values.a }}", "{{ .Values.a }}: 1"] {
-        let it = attempt(&[file(values(line))]).unwrap();
-        assert!(has(&it, Outcome::Invalid, "overrideConfiguration"), "{line}");
+        let conversion = attempt(&[file(values(line))]).unwrap();
+        assert!(has(&conversion, Outcome::Invalid, "overrideConfiguration"), "{line}");
     }
 }

@@ -51,9 +51,9 @@ fn the_form_of_a_file_does_not_matter() {
 
 #[test]
 fn duplicate_keys_are_reported() {
-    let it = converted(&SECURED.replace("partitions: 4", "partitions: 4, partitions: 5"));
-    check(&it, "/1/spec/partitions", "5");
-    assert!(has(&it, Outcome::Dropped, "spec.partitions"));
+    let conversion = converted(&SECURED.replace("partitions: 4", "partitions: 4, partitions: 5"));
+    check(&conversion, "/1/spec/partitions", "5");
+    assert!(has(&conversion, Outcome::Dropped, "spec.partitions"));
     waived(&SECURED.replace("807}", "807}, config: {}"), "spec.config");
 }
 
@@ -65,8 +65,11 @@ fn an_unknown_field_is_copied_or_reported_wherever_it_is() {
             let Some(Value::Object(map)) = input.pointer_mut(&pointer) else { continue };
             map.insert("novelty".to_owned(), "1".into());
 
-            let it = attempt(&[file(input.to_string())]).unwrap();
-            assert!(it.report().contains("novelty") || it.yaml().contains("novelty"), "{pointer}");
+            let conversion = attempt(&[file(input.to_string())]).unwrap();
+            assert!(
+                conversion.report().contains("novelty") || conversion.yaml().contains("novelty"),
+                "{pointer}"
+            );
         }
     }
 }

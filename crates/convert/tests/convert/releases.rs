@@ -21,17 +21,20 @@ spec:
 
 #[test]
 fn a_release_provides_values_version_name_and_namespace() {
-    let it = converted(FLUX);
-    check(&it, "/0/metadata", "{name: events-kafka, namespace: shop}");
-    check(&it, "/0/spec/nodePools/0/replicas", "2");
-    assert_eq!(converted(ARGO).resources, it.resources);
-    assert_eq!(converted(&ARGO.replace("source:\n   ", "sources:\n  - ref: a\n  -")).resources, it.resources);
+    let conversion = converted(FLUX);
+    check(&conversion, "/0/metadata", "{name: events-kafka, namespace: shop}");
+    check(&conversion, "/0/spec/nodePools/0/replicas", "2");
+    assert_eq!(converted(ARGO).resources, conversion.resources);
+    assert_eq!(
+        converted(&ARGO.replace("source:\n   ", "sources:\n  - ref: a\n  -")).resources,
+        conversion.resources
+    );
 
-    let it = converted(&format!("{ARGO}      valuesObject: {{replicaCount: 5}}"));
-    check(&it, "/0/spec/nodePools/0/replicas", "5");
+    let conversion = converted(&format!("{ARGO}      valuesObject: {{replicaCount: 5}}"));
+    check(&conversion, "/0/spec/nodePools/0/replicas", "5");
 
-    let it = converted_with(FLUX, &Options { chart_version: Some(31), ..Options::default() });
-    check(&it, "/0/spec/nodePools/0/replicas", "3");
+    let conversion = converted_with(FLUX, &Options { chart_version: Some(31), ..Options::default() });
+    check(&conversion, "/0/spec/nodePools/0/replicas", "3");
     check(&converted(&FLUX.replace("{replicaCount: 2}", "")), "/0/spec/nodePools/0/replicas", "1");
 }
 
@@ -41,9 +44,9 @@ fn values_from_elsewhere_need_approval() {
     for key in ["valueFiles", "parameters", "fileParameters"] {
         waived(&format!("{ARGO}      {key}: [a]"), &format!("spec.source.helm.{key}"));
     }
-    let it =
+    let conversion =
         waived(&FLUX.replace("replicaCount: 2", "kafka: {kraft: {enabled: true}}"), "spec.chart.spec.chart");
-    check(&it, "/0/spec/listeners/0/authentication/type", "sasl");
+    check(&conversion, "/0/spec/listeners/0/authentication/type", "sasl");
 }
 
 #[test]
@@ -54,8 +57,12 @@ fn unclear_releases_are_rejected() {
         (ARGO.replace("replicaCount: 2", "text"), "one mapping"),
         (format!("{FLUX}---\n{UMBRELLA}"), "cannot be combined"),
     ] {
-        let it = attempt(&[file(text)]).unwrap();
-        assert!(it.resources.is_empty() && it.report().contains(message), "{}", it.report());
+        let conversion = attempt(&[file(text)]).unwrap();
+        assert!(
+            conversion.resources.is_empty() && conversion.report().contains(message),
+            "{}",
+            conversion.report()
+        );
     }
     assert!(matches!(attempt(&[file(FLUX.replace("kafka", "kafka-ui"))]), Err(ConvertError::NothingFound)));
 }

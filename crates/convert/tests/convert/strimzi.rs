@@ -2,17 +2,17 @@ use super::*;
 
 #[test]
 fn pools_keep_their_storage_and_placement() {
-    let it = converted(SECURED);
+    let conversion = converted(SECURED);
 
-    check(&it, "/0/spec/nodePools/0/name", "brokers-with-fast-disks");
+    check(&conversion, "/0/spec/nodePools/0/name", "brokers-with-fast-disks");
     check(
-        &it,
+        &conversion,
         "/0/spec/nodePools/0/storage/volumes",
         "[{id: 1, size: 20Gi}, {id: 0, size: 100Gi, class: fast}]",
     );
-    check(&it, "/0/spec/nodePools/0/storage/deletionPolicy", "Retain");
-    check(&it, "/0/spec/nodePools/1/storage/deletionPolicy", "Delete");
-    assert!(it.yaml().contains("key: ottla.dev/cluster") && !it.yaml().contains("strimzi"));
+    check(&conversion, "/0/spec/nodePools/0/storage/deletionPolicy", "Retain");
+    check(&conversion, "/0/spec/nodePools/1/storage/deletionPolicy", "Delete");
+    assert!(conversion.yaml().contains("key: ottla.dev/cluster") && !conversion.yaml().contains("strimzi"));
 }
 
 #[test]
@@ -26,24 +26,24 @@ fn broker_overrides_follow_the_new_node_ids() {
 
 #[test]
 fn security_and_retention_are_kept() {
-    let it = converted(SECURED);
+    let conversion = converted(SECURED);
 
     check(
-        &it,
+        &conversion,
         "/0/spec/listeners/0",
         "{name: apps, port: 9093, type: internal, tls: true, authentication: {type: tls}}",
     );
-    check(&it, "/0/spec/authorization", "{type: simple, superUsers: [CN=dispatcher]}");
-    check(&it, "/0/spec/config/log.retention.ms", "-1");
-    check(&it, "/1/spec/topicName", "Parcel_Scans");
-    check(&it, "/1/spec/config/retention.ms", "'9223372036854775807'");
+    check(&conversion, "/0/spec/authorization", "{type: simple, superUsers: [CN=dispatcher]}");
+    check(&conversion, "/0/spec/config/log.retention.ms", "-1");
+    check(&conversion, "/1/spec/topicName", "Parcel_Scans");
+    check(&conversion, "/1/spec/config/retention.ms", "'9223372036854775807'");
     check(
-        &it,
+        &conversion,
         "/2/spec/authorization/acls/0",
         "{resource: {type: topic, name: Parcel_, patternType: prefix}, operations: [Write]}",
     );
     check(
-        &it,
+        &conversion,
         "/2/spec/authorization/acls/1",
         "{resource: {type: cluster}, operations: [Alter], type: deny, host: 192.0.2.1}",
     );
@@ -81,10 +81,10 @@ fn settings_that_cannot_be_kept_need_approval() {
 
 #[test]
 fn dropping_a_plugin_does_not_open_the_cluster() {
-    let it = waived(&SECURED.replace("{type: tls}}", "{type: custom}}"), "spec.kafka.listeners[0]");
-    check(&it, "/0/spec/listeners/0/name", "vans");
-    let it = waived(&SECURED.replace("{type: simple,", "{type: opa,"), "spec.kafka.authorization");
-    check(&it, "/0/spec/authorization/type", "simple");
+    let conversion = waived(&SECURED.replace("{type: tls}}", "{type: custom}}"), "spec.kafka.listeners[0]");
+    check(&conversion, "/0/spec/listeners/0/name", "vans");
+    let conversion = waived(&SECURED.replace("{type: simple,", "{type: opa,"), "spec.kafka.authorization");
+    check(&conversion, "/0/spec/authorization/type", "simple");
 }
 
 #[test]
@@ -122,29 +122,32 @@ fn oauth_needs_an_audience() {
 
 #[test]
 fn properties_that_strimzi_ignores_stay_without_effect() {
-    let it = converted(&SECURED.replace("log.retention.ms: -1", "super.users: 'User:eve'"));
-    assert!(has(&it, Outcome::Dropped, "spec.kafka.config[super.users]") && !it.yaml().contains("User:eve"));
+    let conversion = converted(&SECURED.replace("log.retention.ms: -1", "super.users: 'User:eve'"));
+    assert!(
+        has(&conversion, Outcome::Dropped, "spec.kafka.config[super.users]")
+            && !conversion.yaml().contains("User:eve")
+    );
 }
 
 #[test]
 fn replication_keeps_the_defaults_of_the_source() {
-    let it = converted(&ZOOKEEPER.replace("replicas: 1", "replicas: 3"));
-    check(&it, "/0/spec/config", "{default.replication.factor: 1, min.insync.replicas: 1}");
-    let it = converted(&SECURED.replace("replicas: 2,", "replicas: 3,"));
-    check(&it, "/1/spec/replicas", "2");
-    assert!(it.report().contains("lowered from 3 to 2"));
+    let conversion = converted(&ZOOKEEPER.replace("replicas: 1", "replicas: 3"));
+    check(&conversion, "/0/spec/config", "{default.replication.factor: 1, min.insync.replicas: 1}");
+    let conversion = converted(&SECURED.replace("replicas: 2,", "replicas: 3,"));
+    check(&conversion, "/1/spec/replicas", "2");
+    assert!(conversion.report().contains("lowered from 3 to 2"));
 }
 
 #[test]
 fn zookeeper_and_ingress_are_replaced() {
-    let it = converted(ZOOKEEPER);
-    check(&it, "/0/spec/nodePools/0/storage", "{type: ephemeral, size: 2Gi}");
-    check(&it, "/0/spec/nodePools/1/roles", "[controller]");
-    check(&it, "/0/spec/listeners/1/type", "cluster-ip");
+    let conversion = converted(ZOOKEEPER);
+    check(&conversion, "/0/spec/nodePools/0/storage", "{type: ephemeral, size: 2Gi}");
+    check(&conversion, "/0/spec/nodePools/1/roles", "[controller]");
+    check(&conversion, "/0/spec/listeners/1/type", "cluster-ip");
     let hosts = "{bootstrap: trial.example.org, broker: 'trial-{id}.example.org', port: 443}";
-    check(&it, "/0/spec/listeners/1/hosts", hosts);
-    assert_eq!(it.resources[0].pointer("/spec/listeners/1/advertised"), None);
-    assert!(it.report().contains("mirrormaker.md"));
+    check(&conversion, "/0/spec/listeners/1/hosts", hosts);
+    assert_eq!(conversion.resources[0].pointer("/spec/listeners/1/advertised"), None);
+    assert!(conversion.report().contains("mirrormaker.md"));
 }
 
 #[test]
@@ -152,22 +155,23 @@ fn a_tlsroute_listener_becomes_a_gateway_listener_with_the_same_hosts() {
     let configuration = "parentRefs: [{name: edge, group: gateway.networking.k8s.io, sectionName: kafka}]
           brokers: [{broker: 0, host: first.example.org, advertisedPort: 8443}]";
     let text = ZOOKEEPER.replace("type: ingress", "type: tlsroute");
-    let it = converted(&text.replace(r#"hostTemplate: "trial-{nodeId}.example.org""#, configuration));
+    let conversion = converted(&text.replace(r#"hostTemplate: "trial-{nodeId}.example.org""#, configuration));
 
-    check(&it, "/0/spec/listeners/1/type", "gateway");
-    check(&it, "/0/spec/listeners/1/parentRefs", "[{name: edge, sectionName: kafka}]");
+    check(&conversion, "/0/spec/listeners/1/type", "gateway");
+    check(&conversion, "/0/spec/listeners/1/parentRefs", "[{name: edge, sectionName: kafka}]");
     let hosts = "{bootstrap: trial.example.org, broker: 'b{id}-trial.example.org', port: 8443}";
-    check(&it, "/0/spec/listeners/1/hosts", hosts);
-    check(&it, "/0/spec/listeners/1/advertised", "[{node: 0, host: first.example.org}]");
-    assert!(it.report().contains("gatewayRoutes"));
+    check(&conversion, "/0/spec/listeners/1/hosts", hosts);
+    check(&conversion, "/0/spec/listeners/1/advertised", "[{node: 0, host: first.example.org}]");
+    assert!(conversion.report().contains("gatewayRoutes"));
 }
 
 #[test]
 fn persistent_brokers_get_persistent_controllers() {
-    let it = converted(&ZOOKEEPER.replace("ephemeral, sizeLimit", "persistent-claim, size"));
-    check(&it, "/0/spec/nodePools/1/storage/volumes", "[{id: 0, size: 8Gi}]");
-    let it = converted(&ZOOKEEPER.replace("{type: ephemeral}", "{type: persistent-claim, size: 1Gi}"));
-    check(&it, "/0/spec/nodePools/0/storage/type", "ephemeral");
+    let conversion = converted(&ZOOKEEPER.replace("ephemeral, sizeLimit", "persistent-claim, size"));
+    check(&conversion, "/0/spec/nodePools/1/storage/volumes", "[{id: 0, size: 8Gi}]");
+    let conversion =
+        converted(&ZOOKEEPER.replace("{type: ephemeral}", "{type: persistent-claim, size: 1Gi}"));
+    check(&conversion, "/0/spec/nodePools/0/storage/type", "ephemeral");
 }
 
 #[test]
@@ -194,8 +198,12 @@ fn incomplete_or_contradictory_clusters_are_rejected() {
         (&SECURED.replace("log.retention.ms: -1", "log.retention.ms: 0"), "must not be 0"),
         (&SECURED.replace("size: 1Gi", "size: 1GB"), "spec.storage.size: must be a quantity"),
     ] {
-        let it = attempt(&[file(text)]).unwrap();
-        assert!(it.resources.is_empty() && it.report().contains(expected), "{}", it.report());
+        let conversion = attempt(&[file(text)]).unwrap();
+        assert!(
+            conversion.resources.is_empty() && conversion.report().contains(expected),
+            "{}",
+            conversion.report()
+        );
     }
 
     assert!(matches!(attempt(&[file(SECURED), file(parts[3])]), Err(ConvertError::Duplicate(_))));
@@ -216,8 +224,8 @@ fn a_misspelled_kind_or_api_version_is_an_error() {
         waived(&SECURED.replace("kind: KafkaTopic", typo), "kind");
     }
     for typo in ["kafka.strimzi.com/v1beta2", "kafka.strmzi.io/v1beta2", ""] {
-        let it = attempt(&[file(SECURED.replace("kafka.strimzi.io/v1beta2", typo))]).unwrap();
-        assert!(has(&it, Outcome::Invalid, "apiVersion"), "{typo}");
+        let conversion = attempt(&[file(SECURED.replace("kafka.strimzi.io/v1beta2", typo))]).unwrap();
+        assert!(has(&conversion, Outcome::Invalid, "apiVersion"), "{typo}");
     }
     assert!(has(&converted(&SECURED.replace("KafkaTopic", "KafkaBridge")), Outcome::Dropped, ""));
 }
@@ -226,13 +234,13 @@ fn a_misspelled_kind_or_api_version_is_an_error() {
 fn tls_properties_fit_the_certificates_of_the_operator() {
     let with = |property: &str| SECURED.replace("log.retention.ms: -1", property);
     let suites = "TLS_AES_256_GCM_SHA384,TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384";
-    let it = converted(&with(&format!("ssl.cipher.suites: '{suites}'")));
+    let conversion = converted(&with(&format!("ssl.cipher.suites: '{suites}'")));
     check(
-        &it,
+        &conversion,
         "/0/spec/config/ssl.cipher.suites",
         &format!("{suites},TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"),
     );
-    assert!(has(&it, Outcome::Changed, "spec.kafka.config[ssl.cipher.suites]"));
+    assert!(has(&conversion, Outcome::Changed, "spec.kafka.config[ssl.cipher.suites]"));
 
     waived(&with("ssl.enabled.protocols: TLSv1.2"), "spec.kafka.config[ssl.enabled.protocols]");
 }
@@ -240,17 +248,17 @@ fn tls_properties_fit_the_certificates_of_the_operator() {
 #[test]
 fn preallocation_is_not_carried_over() {
     let text = SECURED.replace("log.retention.ms: -1", "log.preallocate: true");
-    let it = converted(&text.replace("807}", "807, preallocate: true}"));
-    assert!(!it.yaml().contains("preallocate"));
-    assert!(has(&it, Outcome::Dropped, "spec.kafka.config[log.preallocate]"));
-    assert!(has(&it, Outcome::Dropped, "spec.config.preallocate"));
+    let conversion = converted(&text.replace("807}", "807, preallocate: true}"));
+    assert!(!conversion.yaml().contains("preallocate"));
+    assert!(has(&conversion, Outcome::Dropped, "spec.kafka.config[log.preallocate]"));
+    assert!(has(&conversion, Outcome::Dropped, "spec.config.preallocate"));
 }
 
 #[test]
 fn a_plugin_needs_approval_only_if_it_protects_something() {
     let with = |key: &str| SECURED.replace("log.retention.ms: -1", &format!("{key}: org.example.Custom"));
-    let it = converted(&with("group.share.persister.class.name"));
-    assert!(has(&it, Outcome::Dropped, "spec.kafka.config[group.share.persister.class.name]"));
+    let conversion = converted(&with("group.share.persister.class.name"));
+    assert!(has(&conversion, Outcome::Dropped, "spec.kafka.config[group.share.persister.class.name]"));
 
     waived(&with("create.topic.policy.class.name"), "spec.kafka.config[create.topic.policy.class.name]");
 }

@@ -1,7 +1,8 @@
-//! kill -9 in the middle of a produce load: every acknowledged record is there, once, in order; committed
-//! offsets too.
+//! After `kill -9` under produce load, every acknowledged record is in the log exactly once and in order, and
+//! committed offsets are intact.
 //!
-//! `OTTLA_SEEDS` (5) runs, each of a few rounds of load, kill and restart over the same data.
+//! `OTTLA_SEEDS` sets the number of runs (default: 5). Each run has several rounds of load, kill and restart
+//! on the same data.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,22 +19,22 @@ use ottla_wire::messages::{
 
 const ROUNDS: u64 = 3;
 const PARTITIONS: i32 = 3;
-/// Requests in flight on the connection, as Java's producer has them.
+/// In-flight requests per connection, as in the Java producer.
 const IN_FLIGHT: usize = 5;
 
-/// With small segments: rolls, index files and producer snapshots come into play.
+/// Uses small segments to exercise segment rolls, index files and producer snapshots.
 async fn start(dir: &Path, port: u16) -> Process {
     let set = ["offsets.topic.num.partitions=3", "log.segment.bytes=1048576"];
     Process::start(dir, port, &set, None).await
 }
 
-/// What the load knows of one partition.
+/// The client's record of what it wrote to one partition.
 #[derive(Default)]
 struct Ledger {
     /// Values that were acknowledged, with the offset of each.
     acked: Vec<(i64, String)>,
-    /// Batches that were sent and not answered before the kill, with their sequence: they may be there or
-    /// not, and are sent again after the restart, as every idempotent producer does.
+    /// Batches that were in flight at the kill, with their sequence numbers. They may or may not be in the
+    /// log. The test resends them after the restart, as an idempotent producer does.
     unanswered: Vec<(i32, Vec<String>)>,
     next_sequence: i32,
     committed: i64,
@@ -53,6 +54,7 @@ async fn run(seed: u64) {
     let mut random = seed;
     let mut ledgers: Vec<Ledger> = (0..PARTITIONS).map(|_| Ledger::default()).collect();
     let mut producer = -1;
+
     for round in 0..ROUNDS {
         let mut process = start(dir.path(), port).await;
         let mut client = Client::connect(process.address).await;
@@ -63,6 +65,7 @@ async fn run(seed: u64) {
             producer = client.call(&init, 4).await.producer_id;
         }
         check(&mut client, &mut ledgers, producer, seed, round).await;
+
         let life = Duration::from_millis(100 + next(&mut random) % 400);
         let kill = async {
             tokio::time::sleep(life).await;
@@ -70,6 +73,7 @@ async fn run(seed: u64) {
         };
         let ((), ()) = tokio::join!(kill, load(&mut client, &mut ledgers, producer, seed, round));
     }
+
     let process = start(dir.path(), port).await;
     let mut client = Client::connect(process.address).await;
     check(&mut client, &mut ledgers, producer, seed, ROUNDS).await;
@@ -88,17 +92,20 @@ async fn load(client: &mut Client, ledgers: &mut [Ledger], producer: i64, seed: 
         let ledger = &mut ledgers[partition];
         let sequence = ledger.next_sequence;
         ledger.next_sequence += i32::try_from(values.len()).unwrap();
+
         let request = request(partition, producer, sequence, &values);
         in_flight.push_back((partition, sequence, values));
         if client.try_send(&request, 9).await.is_none() {
             break;
         }
+
         if in_flight.len() == IN_FLIGHT {
             let Some((_, response)) = client.try_receive::<ProduceRequest>(9).await else { break };
             let (partition, _, values) = in_flight.pop_front().unwrap();
             ledgers[partition].acknowledge(only_partition(response), values);
         }
     }
+
     for (partition, sequence, values) in in_flight {
         ledgers[partition].unanswered.push((sequence, values));
     }
@@ -117,14 +124,15 @@ impl Ledger {
     }
 }
 
-/// Sends again what was not answered, reads everything and compares; commits how far that was, to be found
-/// again after the next kill.
+/// Resends the unacknowledged batches, and compares the log with the acknowledged records. Then commits the
+/// end offset, which is checked after the next kill.
 async fn check(client: &mut Client, ledgers: &mut [Ledger], producer: i64, seed: u64, round: u64) {
     for (partition, ledger) in ledgers.iter_mut().enumerate() {
         for (sequence, values) in std::mem::take(&mut ledger.unanswered) {
             let response = client.call(&request(partition, producer, sequence, &values), 9).await;
             ledger.acknowledge(only_partition(response), values);
         }
+
         let index = i32::try_from(partition).unwrap();
         let context = format!("seed {seed}, round {round}, partition {partition}");
         let found = client.read_all("t", index).await;
@@ -132,6 +140,7 @@ async fn check(client: &mut Client, ledgers: &mut [Ledger], producer: i64, seed:
         let differs = place.map(|at| (&found[at], &ledger.acked[at]));
         assert!(differs.is_none(), "{context}: found and acknowledged differ: {differs:?}");
         assert_eq!(found.len(), ledger.acked.len(), "{context}: nothing lost, nothing twice");
+
         assert_eq!(committed(client, index).await, ledger.committed, "{context}: the committed offset");
         ledger.committed = i64::try_from(found.len()).unwrap();
         commit(client, index, ledger.committed).await;
@@ -152,6 +161,7 @@ async fn commit(client: &mut Client, partition_index: i32, committed_offset: i64
     let topic =
         OffsetCommitRequestTopic { name: Str::from("t"), partitions: vec![partition], ..Default::default() };
     let request = OffsetCommitRequest { group_id: Str::from("g"), topics: vec![topic], ..Default::default() };
+
     loop {
         let response = client.call(&request, 8).await;
         match response.topics[0].partitions[0].error_code {
@@ -171,6 +181,7 @@ async fn committed(client: &mut Client, partition: i32) -> i64 {
     };
     let request =
         OffsetFetchRequest { group_id: Str::from("g"), topics: Some(vec![topic]), ..Default::default() };
+
     loop {
         let response = client.call(&request, 7).await;
         match response.error_code {

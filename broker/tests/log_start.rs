@@ -9,11 +9,12 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Str};
 
-/// Low watermark and error.
+/// Returns the low watermark and the error code.
 async fn delete(client: &mut Client, topic: &str, offset: i64) -> (i64, ErrorCode) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset, ..Default::default() }];
     let topics = vec![DeleteRecordsTopic { name: Str::from(topic), partitions, ..Default::default() }];
     let request = DeleteRecordsRequest { topics, timeout_ms: 1000, ..Default::default() };
+
     let response = client.call(&request, 2).await;
     let row = &response.topics[0].partitions[0];
     (row.low_watermark, ErrorCode::try_from(row.error_code).unwrap())
@@ -28,11 +29,13 @@ async fn deleted_records_stay_deleted() {
     for value in ["a", "b", "c"] {
         client.produce("t", 0, batch(&[value], None)).await;
     }
+
     for wrong in [4, -2, i64::MAX, i64::MIN] {
         assert_eq!(delete(&mut client, "t", wrong).await, (-1, ErrorCode::OffsetOutOfRange), "{wrong}");
     }
     assert_eq!(delete(&mut client, "nowhere", 0).await, (-1, ErrorCode::UnknownTopicOrPartition));
     assert_eq!(delete(&mut client, "compacted", 0).await, (-1, ErrorCode::PolicyViolation));
+
     assert_eq!(delete(&mut client, "t", 2).await, (2, ErrorCode::None));
     assert_eq!(delete(&mut client, "t", 1).await, (2, ErrorCode::None), "it never moves back");
     assert_eq!(client.fetch("t", 0, 1).await.error_code, ErrorCode::OffsetOutOfRange.code());
@@ -52,6 +55,7 @@ async fn epochs_end_where_the_log_does() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     client.produce("t", 0, batch(&["a", "b"], None)).await;
+
     for (current_leader_epoch, leader_epoch, expected) in [
         (-1, 0, (0, 0, 2)),
         (0, 0, (0, 0, 2)),
@@ -64,6 +68,7 @@ async fn epochs_end_where_the_log_does() {
             vec![OffsetForLeaderPartition { current_leader_epoch, leader_epoch, ..Default::default() }];
         let topics = vec![OffsetForLeaderTopic { topic: Str::from("t"), partitions, ..Default::default() }];
         let request = OffsetForLeaderEpochRequest { topics, ..Default::default() };
+
         let response = client.call(&request, 4).await;
         let row = &response.topics[0].partitions[0];
         let found = (row.error_code, row.leader_epoch, row.end_offset);

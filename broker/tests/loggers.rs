@@ -1,4 +1,4 @@
-//! Levels of loggers over the wire.
+//! Describing and changing log levels over the wire.
 
 use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -20,6 +20,7 @@ async fn levels(client: &mut Client) -> Vec<(String, String)> {
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     let result = client.call(&request, 4).await.results.remove(0);
     assert_eq!(result.error_code, 0);
+
     let level = |value: Option<Str>| value.unwrap_or_default().to_string();
     result.configs.into_iter().map(|entry| (entry.name.to_string(), level(entry.value))).collect()
 }
@@ -38,6 +39,7 @@ async fn alter(client: &mut Client, node: &str, changes: &[(&str, i8, Option<&st
         ..Default::default()
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let code = client.call(&request, 1).await.responses[0].error_code;
     ErrorCode::try_from(code).unwrap()
 }
@@ -49,11 +51,14 @@ async fn loggers_have_levels_that_can_be_changed() {
     let of = |levels: &[(String, String)], name: &str| {
         levels.iter().find(|(it, _)| it == name).unwrap_or_else(|| panic!("no {name}")).1.clone()
     };
+
     let before = levels(&mut client).await;
     assert_eq!((&*of(&before, "root"), &*of(&before, "ottla_broker.net")), ("INFO", "INFO"));
+
     let net = "ottla_broker.net";
     assert_eq!(alter(&mut client, "1", &[(net, SET, Some("DEBUG"))]).await, ErrorCode::None);
     assert_eq!(of(&levels(&mut client).await, net), "DEBUG");
+
     for (resource, changes, error) in [
         ("1", &[(net, SET, Some("WARN")), ("nothing", SET, Some("WARN"))][..], ErrorCode::InvalidConfig),
         ("1", &[(net, SET, Some("LOUD"))], ErrorCode::InvalidConfig),
@@ -65,6 +70,7 @@ async fn loggers_have_levels_that_can_be_changed() {
         assert_eq!(alter(&mut client, resource, changes).await, error, "{changes:?}");
         assert_eq!(of(&levels(&mut client).await, net), "DEBUG", "nothing has changed");
     }
+
     assert_eq!(alter(&mut client, "1", &[(net, DELETE, None)]).await, ErrorCode::None);
     assert_eq!(of(&levels(&mut client).await, net), "INFO", "that of the one above");
     node.stop().await;

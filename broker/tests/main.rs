@@ -1,5 +1,5 @@
-//! The node over the wire, one scenario a file. One program for all of them: each would be linked anew with
-//! everything below it.
+//! Integration tests that talk to a node over the wire, with one subject per file. They share one binary, so
+//! that the broker and its dependencies are linked only once.
 #![allow(
     missing_docs,
     clippy::disallowed_methods,

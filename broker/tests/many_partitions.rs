@@ -1,5 +1,5 @@
-//! More partitions than the process could hold all files of: they are made, written to, and there again after
-//! kill -9 and after a clean stop.
+//! Partitions with more files than the process may keep open can be created, written to, and recovered after
+//! `kill -9` and after a clean shutdown.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceDa
 use ottla_wire::messages::{ListOffsetsRequest, MetadataRequest};
 use ottla_wire::{Records, Str};
 
-/// One record to each partition; every one is acknowledged.
+/// Produces one record to each partition, and asserts that all are acknowledged.
 async fn produce_to_all(client: &mut Client, partitions: i32, value: &str) {
     let data = |index| PartitionProduceData {
         index,
@@ -25,19 +25,21 @@ async fn produce_to_all(client: &mut Client, partitions: i32, value: &str) {
     };
     let request =
         ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..Default::default() };
+
     let response = client.call(&request, 9).await;
     let answers = &response.responses[0].partition_responses;
     let codes: BTreeSet<i16> = answers.iter().map(|answer| answer.error_code).collect();
     assert_eq!((answers.len(), codes), (usize::try_from(partitions).unwrap(), BTreeSet::from([0])));
 }
 
-/// Where the partitions end.
+/// The distinct end offsets of the partitions.
 async fn ends(client: &mut Client, partitions: i32) -> BTreeSet<i64> {
     let wanted =
         |partition_index| ListOffsetsPartition { partition_index, timestamp: -1, ..Default::default() };
     let partitions = (0..partitions).map(wanted).collect();
     let topic = ListOffsetsTopic { name: Str::from("t"), partitions, ..Default::default() };
     let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
+
     let response = client.call(&request, 7).await;
     let all = &response.topics[0].partitions;
     assert!(all.iter().all(|partition| partition.error_code == 0));
@@ -67,6 +69,7 @@ async fn survive(partitions: i32, descriptors: usize) {
         let values = client.read_all("t", partition).await;
         assert_eq!(values, [(0, "first".to_owned()), (1, "second".to_owned())], "partition {partition}");
     }
+
     assert!(process.open_files() < descriptors, "{} files are open", process.open_files());
     let log = std::fs::read_to_string(dir.path().join("log.txt")).unwrap();
     assert!(
@@ -78,19 +81,20 @@ async fn survive(partitions: i32, descriptors: usize) {
     process.kill();
 }
 
-/// The log files fit, their indexes would not.
+/// The descriptor limit is enough for the segment files, but not for their indexes too.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_partitions_need_few_more_files_than_they_are() {
     survive(1000, 1500).await;
 }
 
-/// Not even the log files fit: those that were written to are synced to make room.
+/// Even the segment files exceed the limit, so dirty files are synced to free their descriptors.
 #[tokio::test(flavor = "multi_thread")]
 async fn more_partitions_than_descriptors() {
     survive(300, 200).await;
 }
 
-/// As many partitions as one request may make: in one topic, where Kafka stops at 9,999, and in many.
+/// One request can create many partitions, in a single topic (where Kafka's limit is 9,999) or across many
+/// topics.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_request_makes_partitions_by_the_thousand() {
     let node = crate::common::TestNode::start().await;
@@ -98,6 +102,7 @@ async fn one_request_makes_partitions_by_the_thousand() {
     let topics: Vec<(String, i32)> = (0..200).map(|index| (format!("many-{index}"), 10)).collect();
     client.create_topics(&topics).await;
     client.create_topics(&[("one".to_owned(), 1500)]).await;
+
     let metadata = client.call(&MetadataRequest { topics: None, ..Default::default() }, 12).await;
     let led = |topic: &ottla_wire::messages::metadata_response::MetadataResponseTopic| {
         topic.partitions.iter().filter(|partition| partition.leader_id >= 0).count()

@@ -1,4 +1,4 @@
-//! Who the node is, where its data lies, and its quorum.
+//! Properties for the node's identity, listeners, directories and quorum.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -45,6 +45,7 @@ fn values_take_variables_of_the_environment() {
         };
         Config::load(&sources)
     };
+
     let class = "org.apache.kafka.common.config.provider.EnvVarConfigProvider";
     let loaded = load(&[("config.providers", "env"), ("config.providers.env.class", class)]).unwrap();
     assert_eq!(loaded.config.advertised_listeners[0].to_string(), "PLAINTEXT://192.0.2.7:9094");
@@ -61,6 +62,7 @@ async fn every_configured_listener_is_bound_and_advertised_by_its_own_name() {
         ("inter.broker.listener.name", "OTHER"),
     ])
     .await;
+
     assert_eq!(&*metadata(&mut node.client().await).await.brokers[0].host, "first");
     let mut other = Client::connect(node.node.address("OTHER").unwrap()).await;
     assert_eq!(&*metadata(&mut other).await.brokers[0].host, "second");
@@ -79,6 +81,7 @@ async fn data_and_metadata_lie_where_configured() {
     let node = TestNode::start_with(&[("log.dirs", &both), ("metadata.log.dir", &path("c"))]).await;
     node.client().await.create_topic("t", 2, &[]).await;
     node.stop().await;
+
     assert!(["a", "b", "c"].iter().all(|name| is_log_directory(&root.path().join(name))));
     assert!(root.path().join("c/__cluster_metadata-0").exists());
     for partition in ["t-0", "t-1"] {
@@ -94,6 +97,7 @@ async fn the_older_name_of_the_data_directory_counts_where_the_newer_is_not_set(
     let node = TestNode::start_with(&[("log.dirs", &path("new")), ("log.dir", &path("old"))]).await;
     node.stop().await;
     assert!(is_log_directory(&root.path().join("new")) && !root.path().join("old").exists());
+
     let config = Config::from_overrides(&[
         ("log.dir", &path("old")),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
@@ -111,6 +115,7 @@ async fn the_controllers_listener_has_the_configured_name() {
         node.stop().await;
         answer.nodes[0].listeners[0].name.to_string()
     };
+
     assert_eq!(name(&[]).await, "CONTROLLER");
     let other = [
         ("controller.listener.names", "OTHER"),
@@ -135,6 +140,7 @@ async fn the_quorum_is_dynamic_or_static_as_configured() {
         node.stop().await;
         answer.topics[0].partitions[0].current_voters[0].replica_directory_id
     };
+
     assert_ne!(voter(&[]).await, Uuid::ZERO);
     assert_eq!(voter(&[("controller.quorum.voters", "1@localhost:9093")]).await, Uuid::ZERO);
 }
@@ -154,10 +160,12 @@ async fn the_metadata_log_gets_snapshots_as_often_as_configured() {
             client.create_topic(topic, 1, &[]).await;
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+
         let count = snapshots(&node);
         node.stop().await;
         count
     };
+
     let least = made(&[]).await;
     assert!(made(&[("metadata.log.max.record.bytes.between.snapshots", "1")]).await > least);
     assert!(made(&[("metadata.log.max.snapshot.interval.ms", "1")]).await > least);
@@ -169,6 +177,7 @@ async fn health_and_metrics_are_where_configured() {
     let address = node.node.http_address().expect("bound");
     assert!(tokio::net::TcpStream::connect(address).await.is_ok());
     node.stop().await;
+
     let node = TestNode::start_with(&[("ottla.http.listener", "")]).await;
     assert_eq!(node.node.http_address(), None);
     node.stop().await;
@@ -184,14 +193,15 @@ async fn producers_stop_at_the_reserve() {
         node.stop().await;
         (answer.error_code, answer.error_message)
     };
+
     let (code, message) = produced("4000000000000000000").await;
     assert_eq!(code, 56, "more than any disk has");
     assert!(message.is_some_and(|text| text.contains("4000000000000000000")));
     assert_eq!(produced("0").await.0, 0);
 }
 
-/// Registers a broker that fetches nothing, and makes a topic with a replica there. It lives for as long as
-/// its connection.
+/// Makes the node the only in-sync replica of a partition, by placing the other replica on a fake broker that
+/// never fetches. The fake broker stays alive as long as the returned connection is open.
 async fn need_the_node(node: &TestNode) -> Client {
     let mut controller = Client::connect(node.node.address("CONTROLLER").unwrap()).await;
     let registration = registration(7, node.node.broker().cluster_id.clone());
@@ -203,6 +213,7 @@ async fn need_the_node(node: &TestNode) -> Client {
         ..Default::default()
     };
     assert!(!controller.call(&alive, 1).await.is_fenced);
+
     controller.create_on("t", &[1, 7]).await;
     let is_needed = |image: &ottla_quorum::MetadataImage| {
         image.partition("t", 0).is_some_and(|partition| partition.isr == [1])
@@ -217,6 +228,7 @@ async fn a_broker_that_others_need_serves_on_for_as_long_as_configured() {
     for (patience, is_needed) in [("2000", true), ("60000", false), ("0", true)] {
         let node = TestNode::start_with(&[("ottla.stop.patience.ms", patience), lag]).await;
         let _other = if is_needed { Some(need_the_node(&node).await) } else { None };
+
         let began = Instant::now();
         node.stop().await;
         let waited = began.elapsed();

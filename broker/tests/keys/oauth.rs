@@ -1,4 +1,4 @@
-//! Clients with tokens of an identity provider, which is a mock on this machine.
+//! OAUTHBEARER authentication against a local mock identity provider.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ use crate::common::{TestNode, now_ms};
 const JWKS: &str = "listener.name.sasl_plaintext.oauthbearer.sasl.oauthbearer.jwks.endpoint.url";
 const TRUST: &str = "ottla.oauthbearer.truststore.certificates";
 
-/// Gives one answer to all requests over HTTPS, and keeps them. With `null` it is out of order.
+/// An HTTPS server that records all requests and returns `response` for each, or status 503 if that is
+/// `null`.
 struct Provider {
     url: String,
     authority: String,
@@ -36,6 +37,7 @@ impl Provider {
         let config = rustls::ServerConfig::builder().with_no_client_auth();
         let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap());
         let tls = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://localhost:{}/realm", listener.local_addr().unwrap().port());
         let provider = Arc::new(Self {
@@ -44,6 +46,7 @@ impl Provider {
             answer: answer.into(),
             requests: Mutex::default(),
         });
+
         let serving = Arc::clone(&provider);
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
@@ -51,12 +54,14 @@ impl Provider {
                 let mut request = Vec::with_capacity(4096);
                 stream.read_buf(&mut request).await.unwrap();
                 serving.requests.lock().push(String::from_utf8(request).unwrap());
+
                 let body = serving.answer.lock().to_string();
                 let status = if body == "null" { 503 } else { 200 };
                 let response = format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len());
                 stream.write_all(response.as_bytes()).await.unwrap();
             }
         });
+
         provider
     }
 
@@ -72,7 +77,7 @@ impl Provider {
     }
 }
 
-/// A key with its id.
+/// A key ID and its key pair.
 struct Key(&'static str, KeyPair);
 
 impl Key {
@@ -104,17 +109,19 @@ fn after(seconds: i64) -> i64 {
     now_ms() / 1000 + seconds
 }
 
-/// For how many minutes the client is believed, or what happened to it instead.
+/// Returns the session lifetime in minutes, or whether the login was denied or the connection closed.
 async fn login(node: &TestNode, token: &str) -> Result<i64, &'static str> {
     let message = |text: String| SaslAuthenticateRequest { auth_bytes: text.into(), ..Default::default() };
     let mut client = connect(node).await;
     choose(&mut client, "OAUTHBEARER").await;
     client.send(&message(format!("n,a=ada,\x01auth=Bearer {token}\x01\x01")), 2).await;
+
     let (_, answer) = client.try_receive::<SaslAuthenticateRequest>(2).await.ok_or("closed")?;
     assert_eq!(answer.error_code, 0);
     if answer.auth_bytes.is_empty() {
         return Ok((answer.session_lifetime_ms + 30_000) / 60_000);
     }
+
     assert_eq!(client.call(&message("\x01".to_owned()), 2).await.error_code, 58);
     assert!(client.is_closed().await);
     Err("denied")
@@ -127,6 +134,7 @@ async fn a_token_counts_if_the_provider_signed_it_for_us() {
     let node = provider.node(JWKS, &[]).await;
     assert_eq!(login(&node, &key.sign(json!({}))).await, Ok(10));
     assert_eq!(login(&node, &key.sign(json!({"aud": "queues"}))).await, Ok(10));
+
     let wrong = json!([
         {"iss": "them"}, {"iss": null}, {"aud": "mail"}, {"aud": null}, {"sub": ""}, {"sub": "bob"},
         {"exp": after(-60)}, {"exp": null}, {"nbf": after(300)}, {"padding": "x".repeat(370_000)},
@@ -138,6 +146,7 @@ async fn a_token_counts_if_the_provider_signed_it_for_us() {
         jsonwebtoken::encode(&Header::default(), &right, &EncodingKey::from_secret(&[7; 32]).unwrap())
             .unwrap(),
     ];
+
     for (place, token) in
         wrong.as_array().unwrap().iter().map(|it| key.sign(it.clone())).chain(forged).enumerate()
     {
@@ -155,23 +164,29 @@ async fn keys_follow_the_provider() {
     let of_new = new.sign(json!({}));
     let provider = Provider::start(old.published()).await;
     let node = provider.node(JWKS, &[]).await;
+
     assert_eq!(join_all((0..40).map(|_| login(&node, &of_new))).await, [Err("denied"); 40]);
     assert!(provider.requests.lock().len() <= 4, "unknown keys do not flood the provider");
+
     *provider.answer.lock() = new.published();
     assert_eq!(login(&node, &of_new).await, Ok(10), "the first token of a new key counts");
     node.stop().await;
 
     let node = provider.node(JWKS, &[("sasl.oauthbearer.jwks.endpoint.refresh.ms", "0")]).await;
     assert_eq!(login(&node, &of_new).await, Ok(10));
+
     *provider.answer.lock() = Value::Null;
     assert_eq!(tokio::join!(login(&node, &of_new), login(&node, &of_old)), (Ok(10), Err("closed")));
+
     let asked = provider.requests.lock().len();
     for _ in 0..10 {
         assert_eq!(login(&node, &of_new).await, Ok(10));
     }
     assert!(provider.requests.lock().len() < asked + 10, "logins with a known key wait for the provider");
+
     *provider.answer.lock() = old.published();
-    // Without any login. A request begins when the one before it has taken effect.
+    // The keys are refreshed without any login. A refresh starts only after the previous one has been
+    // applied.
     let asked = provider.requests.lock().len();
     let refreshed = async {
         while provider.requests.lock().len() < asked + 2 {
@@ -195,6 +210,7 @@ async fn checks_are_as_lenient_as_configured() {
         ("sasl.oauthbearer.sub.claim.name", "name"),
     ];
     let node = Provider::start(key.published()).await.node(JWKS, &lenient).await;
+
     let token = key.sign(json!({"iss": "them", "aud": "mail", "nbf": after(300), "sub": "7", "name": "ada"}));
     assert_eq!(login(&node, &token).await, Ok(10));
     node.stop().await;
@@ -210,10 +226,12 @@ async fn the_provider_is_asked_about_opaque_tokens() {
     let provider = Provider::start(Value::Null).await;
     let node = provider.node(url, &client).await;
     assert_eq!(login(&node, "x&y=z").await, Err("closed"));
+
     *provider.answer.lock() = claims(json!({"active": true}));
     assert_eq!(join_all((0..5).map(|_| login(&node, "x&y=z"))).await, [Ok(10); 5]);
     let [_, request] = provider.requests.lock().clone().try_into().unwrap();
     assert!(request.contains("Basic YTpi") && request.contains("token=x%26y%3Dz&"), "{request}");
+
     for (token, answer) in [("a", json!({"active": false})), ("b", json!({"active": true, "aud": "mail"}))] {
         *provider.answer.lock() = claims(answer);
         assert_eq!(login(&node, token).await, Err("denied"));

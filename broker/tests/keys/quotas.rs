@@ -1,4 +1,4 @@
-//! Windows of quotas.
+//! Quota window properties.
 
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::CreateTopicsRequest;
@@ -9,7 +9,7 @@ use crate::quotas::alter;
 
 const CLIENT: [(&str, Option<&str>); 1] = [("client-id", Some("test"))];
 
-/// The rate of bytes is taken over the window, so that its length is what a client may send at once.
+/// The byte rate is averaged over the window, so the window's length determines the largest burst.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_burst_is_as_long_as_the_configured_window() {
     const NUM: &str = "quota.window.num";
@@ -20,6 +20,7 @@ async fn a_burst_is_as_long_as_the_configured_window() {
         let mut client = node.client().await;
         client.create_topic("t", 1, &[]).await;
         alter(&mut client, &CLIENT, "producer_byte_rate", Some(1000.0)).await;
+
         let records = batch(&["x".repeat(2000).as_str()], None);
         let produced = client.call(&produce_request("t", 0, records, -1), 9).await;
         assert_eq!(produced.throttle_time_ms > 0, throttled, "{settings:?}");
@@ -39,6 +40,7 @@ async fn changes_of_topics_come_in_bursts_as_long_as_configured() {
         let node = TestNode::start_with(settings).await;
         let mut client = node.client().await;
         alter(&mut client, &CLIENT, "controller_mutation_rate", Some(0.1)).await;
+
         let topic = |name: &str| CreatableTopic {
             name: name.into(),
             num_partitions: 5,
@@ -48,6 +50,7 @@ async fn changes_of_topics_come_in_bursts_as_long_as_configured() {
         let topics = vec![topic("a"), topic("b")];
         let request = CreateTopicsRequest { topics, timeout_ms: 5000, ..Default::default() };
         let made = client.call(&request, 7).await;
+
         let expected = if refused { ErrorCode::ThrottlingQuotaExceeded } else { ErrorCode::None };
         assert_eq!(
             (made.topics[0].error_code, made.topics[1].error_code),

@@ -1,4 +1,4 @@
-//! What is accepted from producers, and how it is stored.
+//! Properties for the validation and compression of produced records.
 
 use ottla_log::CompressionLevels;
 use ottla_log::compression::compress;
@@ -25,6 +25,7 @@ async fn a_compressed_record_is_at_most_as_large_as_configured() {
     builder.push(Record { timestamp: now_ms(), value: Some(vec![0; 1000].into()), ..Default::default() });
     let gzip = |body: &[u8]| compress(Compression::Gzip, CompressionLevels::default(), body);
     let batch = builder.build_with(Compression::Gzip, gzip).unwrap();
+
     for (broker, topic, set) in places(key, key, "500") {
         let mut topic = Topic::new(&broker, &topic).await;
         let expected = if set { ErrorCode::InvalidRecord } else { ErrorCode::None };
@@ -61,13 +62,14 @@ async fn timestamps_are_near_the_brokers_clock() {
     }
 }
 
-/// Codec and size of the batch that is stored for `size` bytes of text.
+/// Produces a text of `size` numbers, and returns the codec and size of the stored batch.
 async fn stored(broker: &[(&str, &str)], topic: &[(&str, &str)], size: usize) -> (Compression, usize) {
     let mut topic = Topic::new(broker, topic).await;
     let mut builder = BatchBuilder::new(0);
     let text: Vec<u8> = (0..size).flat_map(|i| format!("{} ", i * i % 7919).into_bytes()).collect();
     builder.push(Record { timestamp: now_ms(), value: Some(text.into()), ..Default::default() });
     topic.produce_all([builder.build()]).await;
+
     let Some(Records::Bytes(bytes)) = topic.client.fetch("t", 0, 0).await.records else {
         panic!("no records")
     };
@@ -94,6 +96,7 @@ async fn batches_are_compressed_at_the_configured_level() {
             settings[usize::from(!at_broker)].push((key, level));
             stored(&settings[0], &settings[1], 20_000).await.1
         };
+
         for at_broker in [true, false] {
             assert!(size(most, at_broker).await < size(least, at_broker).await, "{key} {at_broker}");
         }
@@ -113,7 +116,8 @@ async fn silent_producers_are_forgotten_as_configured() {
         let mut topic = Topic::new(&broker, &[]).await;
         topic.produce_all([batch(&["x"], Some((1, 0, 0)))]).await;
         until("high watermark", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
-        // A gap in the sequence is an error for a producer that is known.
+
+        // A sequence gap is an error only while the broker has the producer's state.
         let gap = topic.produce(batch(&["x"], Some((1, 0, 7)))).await;
         assert_eq!(gap == ErrorCode::None, forgotten, "{expiration} {interval}: {gap:?}");
         topic.node.stop().await;

@@ -1,4 +1,4 @@
-//! Replicas of two nodes.
+//! Replication throttling and fetching from followers, on two nodes.
 
 use ottla_wire::Str;
 use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
@@ -13,7 +13,7 @@ use crate::keys::topic::{Pairs, until};
 
 const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;
-/// Bytes of a batch: each is an answer of its own.
+/// A batch size at which each fetch response holds only one batch.
 const LARGE: usize = 700_000;
 
 pub async fn set(client: &mut Client, resource_type: i8, name: &str, configs: &[(&str, &str)]) {
@@ -28,6 +28,7 @@ pub async fn set(client: &mut Client, resource_type: i8, name: &str, configs: &[
         configs: configs.iter().map(config).collect(),
         ..Default::default()
     };
+
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     let altered = client.call(&request, 1).await;
     assert_eq!(altered.responses[0].error_code, 0, "{:?}", altered.responses[0].error_message);
@@ -38,8 +39,8 @@ fn in_sync(pair: &Pair, topic: &str) -> bool {
     image.topics.by_name(topic).is_some_and(|topic| topic.partitions[&0].isr.len() == 2)
 }
 
-/// A topic on the first node with three large batches, and another one, which are to have a replica on the
-/// second, too.
+/// Creates the topics `throttled` and `free` on node 1, each with three large batches, and starts
+/// reassignments that add a replica on node 2.
 async fn begin_moves(configuration: &[(&str, &str)], throttled: (&str, &str)) -> Pair {
     let pair = Pair::start_with(configuration, configuration).await;
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
@@ -51,6 +52,7 @@ async fn begin_moves(configuration: &[(&str, &str)], throttled: (&str, &str)) ->
             assert_eq!(produced.error_code, 0);
         }
     }
+
     let (side, replicas) = throttled;
     let key = format!("{side}.replication.throttled.replicas");
     let rate = format!("{side}.replication.throttled.rate");
@@ -58,6 +60,7 @@ async fn begin_moves(configuration: &[(&str, &str)], throttled: (&str, &str)) ->
     for node in ["1", "2"] {
         set(&mut client, BROKER, node, &[(&rate, "1000")]).await;
     }
+
     let both = ReassignablePartition { replicas: Some(vec![1, 2]), ..Default::default() };
     let moved = |name: &str| ReassignableTopic {
         name: name.into(),
@@ -79,6 +82,7 @@ async fn replicas_out_of_sync_take_no_more_than_configured() {
         let pair = begin_moves(&[], (side, replicas)).await;
         until("the other topic is in sync", || in_sync(&pair, "free")).await;
         assert!(!in_sync(&pair, "throttled"), "{side} {replicas}");
+
         let mut client = pair.client().await;
         for node in ["1", "2"] {
             let rate = format!("{side}.replication.throttled.rate");
@@ -98,8 +102,8 @@ async fn only_replicas_that_are_named_are_throttled() {
     }
 }
 
-/// What was sent is forgotten after as many samples as are kept, and a rate is that of a sample's length at
-/// least.
+/// Sent bytes stop counting once their sample expires, and the rate is averaged over at least one sample's
+/// length.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rate_of_replication_is_measured_over_the_configured_time() {
     let window = |num: &'static str, seconds: &'static str| {
@@ -108,9 +112,11 @@ async fn the_rate_of_replication_is_measured_over_the_configured_time() {
     let short = begin_moves(&window("1", "1"), ("leader", "*")).await;
     let many = begin_moves(&window("3600", "1"), ("leader", "*")).await;
     let long = begin_moves(&window("3600", "3600"), ("leader", "*")).await;
+
     until("in sync after three seconds", || in_sync(&short, "throttled")).await;
     until("in sync, it is little for an hour", || in_sync(&long, "throttled")).await;
     assert!(!in_sync(&many, "throttled"));
+
     for pair in [short, many, long] {
         pair.stop().await;
     }
@@ -128,9 +134,10 @@ async fn consumers_are_sent_to_the_replica_of_their_rack_where_configured() {
         let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
         client.create_on("t", &[1, 2]).await;
         assert_eq!(client.produce("t", 0, batch(&["x"], None)).await.error_code, 0);
+
         let request = FetchRequest { rack_id: "b".into(), ..fetch_request("t", 0, 0) };
         let mut sent = -1;
-        // Until the leader has heard that the other one has the record.
+        // Retry until the leader knows that the follower has the record.
         let attempts = if rack_aware { 1500 } else { 50 };
         for _ in 0..attempts {
             let answer = client.call(&request, 11).await;
@@ -140,6 +147,7 @@ async fn consumers_are_sent_to_the_replica_of_their_rack_where_configured() {
             }
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
+
         assert_eq!(sent, if rack_aware { 2 } else { -1 });
         pair.stop().await;
     }
@@ -157,6 +165,7 @@ async fn a_consumer_without_a_rack_gets_that_of_its_subnet() {
     let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
     client.create_on("t", &[1, 2]).await;
     assert_eq!(client.produce("t", 0, batch(&["x"], None)).await.error_code, 0);
+
     let wait_for = async |client: &mut Client, rack: &str, version, expected| {
         let request = FetchRequest { rack_id: rack.into(), ..fetch_request("t", 0, 0) };
         for _ in 0..1500 {
@@ -176,6 +185,7 @@ async fn a_consumer_without_a_rack_gets_that_of_its_subnet() {
         ["same_zone", "cross_zone", "unknown"]
             .map(|it| !text.contains(&format!("ottla_fetched_bytes_total{{locality=\"{it}\"}} 0\n")))
     };
+
     wait_for(&mut client, "", 12, 2).await;
     // Some clients with this version ignore a redirect that they have not asked for.
     wait_for(&mut client, "", 11, -1).await;

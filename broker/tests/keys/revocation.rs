@@ -76,8 +76,10 @@ async fn a_resumed_session_does_not_bypass_the_revocation() {
             let mut stream = Keys::connect_with(&node, Arc::clone(&client)).await.unwrap();
             (stream.get_ref().1.handshake_kind().unwrap(), asked(&mut stream).await.is_ok())
         };
+
         assert!(connect().await.1);
         assert_eq!(connect().await, (HandshakeKind::Resumed, true), "{version}");
+
         // With a damaged keystore the listener keeps its previous settings, and so its sessions.
         std::fs::write(keys.file("node.pem"), "damaged").unwrap();
         revoke(&keys);

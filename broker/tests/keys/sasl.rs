@@ -1,4 +1,4 @@
-//! Clients that have to say who they are.
+//! SASL authentication.
 
 use std::time::{Duration, Instant};
 
@@ -41,7 +41,7 @@ async fn prove(client: &mut Client, user: &str, password: &str) -> SaslAuthentic
     client.call(&SaslAuthenticateRequest { auth_bytes, ..Default::default() }, 2).await
 }
 
-/// A connection of a client that is let in.
+/// Opens a connection and authenticates with PLAIN.
 pub async fn authenticated(node: &TestNode, user: &str, password: &str) -> Client {
     let mut client = connect(node).await;
     client.call(&ApiVersionsRequest::default(), 0).await;
@@ -61,9 +61,11 @@ async fn clients_choose_among_the_configured_mechanisms() {
     let mut client = connect(&node).await;
     assert_eq!(choose(&mut client, "SCRAM-SHA-256").await, 33);
     assert!(client.is_closed().await);
+
     let mut client = connect(&node).await;
     client.send(&MetadataRequest::default(), 9).await;
     assert!(client.is_closed().await, "nothing comes before a name");
+
     let mut open = node.client().await;
     assert_eq!(choose(&mut open, "PLAIN").await, 34, "nobody is asked there");
     open.call(&MetadataRequest::default(), 9).await;
@@ -80,6 +82,7 @@ async fn plain_checks_scram_credentials_if_configured() {
         salted_password: hash.salted("stored", &[1; 16], 4096.try_into().unwrap()).into(),
         ..Default::default()
     };
+
     for has_jaas in [false, true] {
         let own = [PLAIN, ("ottla.sasl.plain.scram.credentials", "true")];
         let node = TestNode::start_with(&[&LISTENERS[..2 + usize::from(has_jaas)], &own].concat()).await;
@@ -88,6 +91,7 @@ async fn plain_checks_scram_credentials_if_configured() {
         admin.call(&AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, 0).await;
         // The broker has applied the credentials once it has a later record.
         admin.create_topic("later", 1, &[]).await;
+
         for (name, password, is_accepted) in [
             ("ada", "stored", !has_jaas),
             ("eve", "stored", !has_jaas),
@@ -104,13 +108,14 @@ async fn plain_checks_scram_credentials_if_configured() {
     }
 }
 
-/// Version 0 of SaslHandshake: messages without headers.
+/// After SaslHandshake v0, SASL messages are sent without Kafka request headers.
 #[tokio::test(flavor = "multi_thread")]
 async fn old_clients_send_their_password_without_a_header() {
     let node = node(&[PLAIN]).await;
     let mut client = connect(&node).await;
     let request = SaslHandshakeRequest { mechanism: "PLAIN".into() };
     assert_eq!(client.call(&request, 0).await.error_code, 0);
+
     client.send_frame(b"\0ada\0lovelace").await;
     assert!(client.receive_frame().await.is_empty());
     assert_eq!(client.call(&MetadataRequest::default(), 9).await.brokers.len(), 1);
@@ -126,6 +131,7 @@ async fn who_fails_learns_of_it_after_the_configured_time() {
         let node = node(settings).await;
         let mut client = connect(&node).await;
         choose(&mut client, "PLAIN").await;
+
         let began = Instant::now();
         let response = prove(&mut client, "ada", "byron").await;
         let message = response.error_message.unwrap();
@@ -146,11 +152,13 @@ async fn a_client_is_believed_as_long_as_configured() {
         let mut client = connect(&node).await;
         choose(&mut client, "PLAIN").await;
         assert_eq!(prove(&mut client, "ada", "lovelace").await.session_lifetime_ms, lifetime);
+
         tokio::time::sleep(Duration::from_millis(1200)).await;
         if lifetime > 0 {
             assert_eq!(choose(&mut client, "PLAIN").await, 0);
             assert_eq!(prove(&mut client, "ada", "lovelace").await.error_code, 0);
             client.call(&MetadataRequest::default(), 9).await;
+
             tokio::time::sleep(Duration::from_millis(1200)).await;
             client.send(&MetadataRequest::default(), 9).await;
             assert!(client.is_closed().await);
@@ -168,6 +176,7 @@ async fn messages_before_a_name_are_as_long_as_configured() {
     {
         let node = node(settings).await;
         let mut client = connect(&node).await;
+
         client.socket.write_all(&2000_i32.to_be_bytes()).await.unwrap();
         let ended = tokio::time::timeout(SHORT, client.is_closed()).await;
         assert_eq!(ended.is_ok_and(|closed| closed), closed);

@@ -11,6 +11,7 @@ async fn a_segment_is_as_large_as_configured() {
         assert_eq!(topic.files(".log").len(), if set { 3 } else { 1 }, "{broker:?}");
         topic.node.stop().await;
     }
+
     let mut topic = Topic::new(&[], &[("internal.segment.bytes", "200")]).await;
     topic.produce_all((0..3).map(|_| record(now_ms(), 100))).await;
     assert_eq!(topic.files(".log").len(), 3);
@@ -22,6 +23,7 @@ async fn a_segment_is_rolled_when_it_is_as_old_as_configured() {
     let hour = HOUR.to_string();
     let mut cases = places("log.roll.ms", "segment.ms", &hour).to_vec();
     cases.push((vec![("log.roll.hours", "1")], vec![], true));
+
     for (broker, topic, set) in cases {
         let mut topic = Topic::new(&broker, &topic).await;
         topic.produce_all([record(now_ms() - 2 * HOUR, 1), record(now_ms(), 1)]).await;
@@ -35,9 +37,11 @@ async fn jitter_rolls_a_segment_earlier() {
     let week = (7 * DAY).to_string();
     let mut cases = places("log.roll.jitter.ms", "segment.jitter.ms", &week).to_vec();
     cases.push((vec![("log.roll.jitter.hours", "168")], vec![], true));
+
     for (broker, topic, set) in cases {
         let mut topic = Topic::new(&broker, &topic).await;
-        // Within the week, so that nothing is rolled by age; the jitter of a segment is always the same.
+        // The records are less than a week apart, so only the jitter can cause a roll. A segment's jitter is
+        // deterministic.
         topic.produce_all([record(now_ms() - 7 * DAY + HOUR, 1), record(now_ms(), 1)]).await;
         assert_eq!(topic.files(".log").len(), if set { 2 } else { 1 }, "{broker:?}");
         topic.node.stop().await;
@@ -72,8 +76,9 @@ async fn a_segment_is_preallocated_where_configured() {
     for (mut broker, topic, set) in places("log.preallocate", "preallocate", "true") {
         broker.push(("log.segment.bytes", "1048576"));
         let mut topic = Topic::new(&broker, &topic).await;
-        // The second is in a segment of its own, made after everything was set.
+        // The second record starts a new segment, which is created after all properties have been set.
         topic.produce_all([record(now_ms(), 600_000), record(now_ms(), 600_000)]).await;
+
         let takes_full_size = |path| {
             let file = std::fs::metadata(path).unwrap();
             file.len().max(file.blocks() * 512) >= 1_048_576

@@ -1,4 +1,4 @@
-//! The metrics that clients push.
+//! Client metrics subscriptions and pushes.
 
 use bytes::Bytes;
 use ottla_log::CompressionLevels;
@@ -23,11 +23,12 @@ async fn subscribe(client: &mut Client, name: &str, configs: &[(&str, &str)]) {
     let configs = configs.iter().map(config).collect();
     let resources =
         vec![AlterConfigsResource { resource_type: 16, resource_name, configs, ..Default::default() }];
+
     let answer = client.call(&IncrementalAlterConfigsRequest { resources, ..Default::default() }, 1).await;
     assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
 }
 
-/// Asks as a new client, until the broker wants some metrics.
+/// Polls as a new client instance until the broker requests some metrics.
 async fn subscription(client: &mut Client) -> GetTelemetrySubscriptionsResponse {
     let asking = async {
         loop {
@@ -49,6 +50,7 @@ async fn a_client_is_asked_for_what_its_subscriptions_name() {
         subscribe(&mut client, name, &[("metrics", name), ("interval.ms", interval), ("match", &selector)])
             .await;
     }
+
     let answer = subscription(&mut client).await;
     assert_eq!((answer.requested_metrics, answer.push_interval_ms), (vec![Str::from("near")], 900));
     node.stop().await;
@@ -59,11 +61,13 @@ async fn a_push_is_no_larger_than_configured() {
     let node = TestNode::start_with(&[("telemetry.max.bytes", "1000")]).await;
     let mut client = node.client().await;
     subscribe(&mut client, "all", &[("metrics", "*")]).await;
+
     for codec in Compression::ALL {
         // Each pair of bytes is an empty message.
         for (pairs, code) in [(500, ErrorCode::None), (501, ErrorCode::TelemetryTooLarge)] {
             let asked = subscription(&mut client).await;
             assert_eq!(asked.telemetry_max_bytes, 1000);
+
             let push = PushTelemetryRequest {
                 client_instance_id: asked.client_instance_id,
                 subscription_id: asked.subscription_id,

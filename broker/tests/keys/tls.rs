@@ -21,7 +21,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::common::{TEST_TIMEOUT, TestNode, batch, fetch_request, values};
 
-/// An authority, and what it has signed: each a certificate and its key in PEM.
+/// A CA that issues certificates as `(certificate, key)` pairs in PEM format.
 pub struct Authority(pub CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -44,13 +44,14 @@ impl Authority {
         let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
         params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
         params.distinguished_name.push(DnType::CommonName, name);
+
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.0).unwrap();
         (certificate.pem(), key.serialize_pem())
     }
 }
 
-/// Files of a node, with its authority.
+/// A node's keystore and truststore files, and their CA.
 pub struct Keys {
     dir: tempfile::TempDir,
     pub authority: Authority,
@@ -73,7 +74,7 @@ impl Keys {
         Path::new(self.dir.path()).join(name).to_str().unwrap().to_owned()
     }
 
-    /// A node with one more listener, which has TLS.
+    /// Starts a node with an additional TLS listener.
     pub async fn node(&self, settings: &[(&str, &str)]) -> TestNode {
         let node = self.file("node.pem");
         let trust = self.file("trust.pem");
@@ -86,7 +87,7 @@ impl Keys {
         TestNode::start_with(&[&listeners, settings].concat()).await
     }
 
-    /// A connection to it, of a client that shows this certificate.
+    /// Connects to the TLS listener, and presents `client_cert` if given.
     pub async fn connect(
         &self,
         node: &TestNode,
@@ -95,14 +96,16 @@ impl Keys {
         Self::connect_with(node, Arc::new(self.client(shown))).await
     }
 
-    /// The settings of such a client. Connections that share them resume each other's sessions.
+    /// Connections that share a client config resume each other's TLS sessions.
     pub fn client(&self, shown: Option<(String, String)>) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.0.der().clone()).unwrap();
+
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let config = config.with_root_certificates(roots);
+
         match shown {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
@@ -122,7 +125,7 @@ impl Keys {
     }
 }
 
-/// What a request for metadata comes to: an error where the node has sent the client away.
+/// Fails if the node has closed the connection.
 pub async fn asked(stream: &mut TlsStream<TcpStream>) -> io::Result<MetadataResponse> {
     call(stream, &MetadataRequest { topics: None, ..Default::default() }).await
 }
@@ -130,6 +133,7 @@ pub async fn asked(stream: &mut TlsStream<TcpStream>) -> io::Result<MetadataResp
 async fn call<R: Request>(stream: &mut TlsStream<TcpStream>, request: &R) -> io::Result<R::Response> {
     let parts = ottla_wire::encode_request(request, 9, 1, None).unwrap();
     let frame = parts.into_bytes().unwrap();
+
     let answered = async {
         stream.write_all(&[&i32::try_from(frame.len()).unwrap().to_be_bytes()[..], &frame].concat()).await?;
         let mut answer = vec![0; usize::try_from(stream.read_i32().await?).unwrap()];
@@ -137,6 +141,7 @@ async fn call<R: Request>(stream: &mut TlsStream<TcpStream>, request: &R) -> io:
         Ok(answer)
     };
     let answer: io::Result<Vec<u8>> = tokio::time::timeout(TEST_TIMEOUT, answered).await.unwrap();
+
     let mut decoder = Decoder::new(answer?.into());
     ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(9)).unwrap();
     Ok(R::Response::decode(&mut decoder, 9).unwrap())
@@ -172,6 +177,7 @@ async fn who_a_certificate_is_the_rules_say() {
         ("super.users", "User:ANONYMOUS;User:ada"),
         ("ssl.client.auth", "required"),
     ];
+
     for (rules, is_ada) in [("DEFAULT", false), ("RULE:^CN=(.*?)(,.*)?$/$1/", true)] {
         let node = keys.node(&[&access[..], &[("ssl.principal.mapping.rules", rules)]].concat()).await;
         node.client().await.create_topic("orders", 1, &[]).await;
@@ -194,14 +200,16 @@ async fn keys_are_read_from_where_they_are_configured() {
         let stream = keys.connect(node, None).await.unwrap();
         stream.get_ref().1.peer_certificates().unwrap()[0].to_vec()
     };
+
     let node = keys.node(&text).await;
     assert_eq!(shown(&node).await, CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap().to_vec());
     node.stop().await;
 
-    // A changed file is taken up, one without a key is not, and nobody's connection ends for it.
+    // A changed file is reloaded, an invalid one is ignored, and existing connections stay open.
     let node = keys.node(&[]).await;
     let first = shown(&node).await;
     let mut open = keys.connect(&node, None).await.unwrap();
+
     keys.renew("again");
     let until_changed = async {
         while shown(&node).await == first {
@@ -210,6 +218,7 @@ async fn keys_are_read_from_where_they_are_configured() {
     };
     tokio::time::timeout(TEST_TIMEOUT, until_changed).await.unwrap();
     let second = shown(&node).await;
+
     let (expired, key) = keys.authority.sign_for("node", "localhost", 2020);
     for (wrong, why) in
         [("nothing".to_owned(), "neither PEM"), (expired + &key, "is expired or not yet valid")]
@@ -219,6 +228,7 @@ async fn keys_are_read_from_where_they_are_configured() {
         assert!(node.node.broker().access.report().problems[0].contains(why));
         assert_eq!(shown(&node).await, second);
     }
+
     asked(&mut open).await.unwrap();
     node.stop().await;
 }
@@ -234,6 +244,7 @@ async fn a_listener_speaks_the_configured_versions_and_suites() {
         let node = keys.node(settings).await;
         let mut stream = keys.connect(&node, None).await.unwrap();
         asked(&mut stream).await.unwrap();
+
         let session = stream.get_ref().1;
         assert_eq!(format!("{:?}", session.protocol_version().unwrap()), version);
         assert_eq!(format!("{:?}", session.negotiated_cipher_suite().unwrap().suite()), suite);
@@ -250,9 +261,11 @@ async fn a_truststore_that_no_client_needs_does_not_stop_the_start() {
     node.stop().await;
 }
 
-/// Has the listener show another certificate. Returns why not.
+/// Changes the listener's keystore with IncrementalAlterConfigs. Returns the error message, which is empty on
+/// success.
 async fn replace(keys: &Keys, node: &TestNode, file: &str, (certificate, key): (String, String)) -> String {
     std::fs::write(keys.file(file), certificate + &key).unwrap();
+
     let name = "listener.name.ssl.ssl.keystore.location".into();
     let value = Some(keys.file(file).into());
     let resource = AlterConfigsResource {
@@ -262,6 +275,7 @@ async fn replace(keys: &Keys, node: &TestNode, file: &str, (certificate, key): (
         ..Default::default()
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     node.client()
         .await
         .call(&request, 1)
@@ -280,6 +294,7 @@ async fn a_request_changes_the_keystore_of_a_running_listener() {
     let node = keys.node(&[]).await;
     let next = sign("node", "localhost");
     assert_eq!(replace(&keys, &node, "next.pem", next.clone()).await, "");
+
     for (wrong, why) in [
         (sign("other", "localhost"), "ssl.allow.dn.changes"),
         (sign("node", "elsewhere"), "ssl.allow.san.changes"),
@@ -287,6 +302,7 @@ async fn a_request_changes_the_keystore_of_a_running_listener() {
     ] {
         assert!(replace(&keys, &node, "wrong.pem", wrong).await.contains(why), "{why}");
     }
+
     let stream = keys.connect(&node, None).await.unwrap();
     assert_eq!(
         stream.get_ref().1.peer_certificates().unwrap()[0],
@@ -313,6 +329,7 @@ async fn records_of_all_sizes_arrive_intact_in_one_response() {
         client.produce("t", partition, batch(&[value], None)).await;
         request.topics.extend(fetch_request("t", partition, 0).topics);
     }
+
     let response = call(&mut keys.connect(&node, None).await.unwrap(), &request).await.unwrap();
     assert!(response.responses[0].partitions.iter().flat_map(values).map(|it| it.1).eq(sent));
     node.stop().await;

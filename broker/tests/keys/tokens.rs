@@ -1,4 +1,4 @@
-//! Delegation tokens. The black box logs in with them.
+//! Delegation tokens. The black-box tests cover logging in with them.
 
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ async fn a_token_stands_for_its_owner_until_it_is_expired() {
         Some(who.principal.to_string())
     };
     assert_eq!((holder(now_ms()).as_deref(), holder(token.expiry_timestamp_ms)), (Some("User:bob"), None));
+
     let expire = ExpireDelegationTokenRequest {
         hmac: token.hmac.clone(),
         expiry_time_period_ms: -1,
@@ -54,12 +55,14 @@ async fn tokens_last_as_long_as_configured() {
         ("delegation.token.expiry.check.interval.ms", "50"),
     ])
     .await;
+
     let mut bob = authenticated(&node, "bob", "x").await;
     let token = bob.call(&CreateDelegationTokenRequest::default(), 3).await;
     assert_eq!(
         [token.expiry_timestamp_ms, token.max_timestamp_ms].map(|it| it - token.issue_timestamp_ms),
         [300, 5000]
     );
+
     let all = DescribeDelegationTokenRequest { owners: None, ..Default::default() };
     let removed = async {
         while !bob.call(&all, 3).await.tokens.is_empty() {

@@ -1,4 +1,4 @@
-//! A node with one topic, and what the tests look at.
+//! A test fixture with one node and one topic, and helpers to configure and inspect it.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,10 +17,11 @@ pub const HOUR: i64 = 3_600_000;
 
 pub const DAY: i64 = 24 * HOUR;
 
-/// What comes before a broker's key that is set for all brokers while the node runs.
+/// Marks a broker property that is set as a dynamic cluster-wide default after startup.
 const RUNNING: &str = "running ";
 
-/// Nothing set; the broker's key set; the topic's key set to the same; the broker's key set while it runs.
+/// Four test cases for a property: unset, static broker config, topic config and dynamic broker config. Each
+/// case consists of the broker config, the topic config, and whether the property is set.
 pub fn places<'a>(broker: &'a str, topic: &'a str, value: &'a str) -> [(Pairs<'a>, Pairs<'a>, bool); 4] {
     let running = format!("{RUNNING}{broker}").leak();
     [
@@ -37,13 +38,14 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// A node with a topic `t` of one partition.
+    /// Starts a node and creates the topic `t` with one partition.
     pub async fn new(broker: &[(&str, &str)], topic: &[(&str, &str)]) -> Topic {
         let running = |pair: &&(&str, &str)| pair.0.starts_with(RUNNING);
         let fixed: Vec<_> = broker.iter().filter(|pair| !running(pair)).copied().collect();
         let node = TestNode::start_with(&fixed).await;
         let mut client = node.client().await;
         client.create_topic("t", 1, topic).await;
+
         for (key, value) in broker.iter().filter(running) {
             alter(&mut client, "", key.trim_start_matches(RUNNING), Some(value)).await.unwrap();
         }
@@ -64,7 +66,7 @@ impl Topic {
         self.node.dir.path().join("data")
     }
 
-    /// Files of the partition whose name ends so.
+    /// The partition's files whose names end with `suffix`.
     pub fn files(&self, end: &str) -> Vec<PathBuf> {
         files_in(&self.data().join("t-0"), end)
     }
@@ -79,7 +81,7 @@ impl Topic {
         self.client.list_offset("t", 0, -2).await
     }
 
-    /// Waits until the log starts there.
+    /// Waits until the log start offset is `offset`.
     pub async fn until_earliest(&mut self, offset: i64) {
         let began = std::time::Instant::now();
         while self.earliest().await != offset {
@@ -112,18 +114,18 @@ pub fn record(timestamp: i64, size: usize) -> Bytes {
 pub const SOON: [(&str, &str); 2] =
     [("log.retention.check.interval.ms", "30"), ("log.initial.task.delay.ms", "0")];
 
-/// What runs once at the start, with such a delay, has run.
+/// Waits for the first run of the periodic log tasks, assuming `log.initial.task.delay.ms=0`.
 pub async fn first_tasks() {
     tokio::time::sleep(Duration::from_millis(500)).await;
 }
 
-/// Sets a key of a broker, of all brokers if it has no name, or unsets it; else the error's message.
+/// Sets or deletes a dynamic broker property. An empty `broker` means the cluster-wide default.
 pub async fn alter(client: &mut Client, broker: &str, key: &str, value: Option<&str>) -> Result<(), String> {
     const BROKER: i8 = 4;
     alter_resource(client, (BROKER, broker), key, value).await
 }
 
-/// Sets or unsets a key of a topic; else the error's message.
+/// Sets or deletes a topic property.
 pub async fn alter_topic(
     client: &mut Client,
     topic: &str,
@@ -153,6 +155,7 @@ async fn alter_resource(
         ..Default::default()
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+
     let answer = client.call(&request, 1).await.responses.remove(0);
     match answer.error_code {
         0 => Ok(()),

@@ -24,8 +24,8 @@ const IN_FLIGHT: usize = 5;
 
 /// Uses small segments to exercise segment rolls, index files and producer snapshots.
 async fn start(dir: &Path, port: u16) -> Process {
-    let set = ["offsets.topic.num.partitions=3", "log.segment.bytes=1048576"];
-    Process::start(dir, port, &set, None).await
+    let overrides = ["offsets.topic.num.partitions=3", "log.segment.bytes=1048576"];
+    Process::start(dir, port, &overrides, None).await
 }
 
 /// The client's record of what it wrote to one partition.
@@ -41,7 +41,7 @@ struct Ledger {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_is_there_once_and_in_order() {
+async fn acknowledged_records_survive_exactly_once_and_in_order() {
     let seeds: u64 = std::env::var("OTTLA_SEEDS").map_or(5, |seeds| seeds.parse().unwrap());
     for seed in 1..=seeds {
         run(seed).await;
@@ -66,9 +66,9 @@ async fn run(seed: u64) {
         }
         check(&mut client, &mut ledgers, producer, seed, round).await;
 
-        let life = Duration::from_millis(100 + next(&mut random) % 400);
+        let kill_delay = Duration::from_millis(100 + next(&mut random) % 400);
         let kill = async {
-            tokio::time::sleep(life).await;
+            tokio::time::sleep(kill_delay).await;
             process.kill();
         };
         let ((), ()) = tokio::join!(kill, load(&mut client, &mut ledgers, producer, seed, round));
@@ -79,7 +79,7 @@ async fn run(seed: u64) {
     check(&mut client, &mut ledgers, producer, seed, ROUNDS).await;
     let total: usize = ledgers.iter().map(|ledger| ledger.acked.len()).sum();
     println!("seed {seed}: {total} records acknowledged, all there");
-    assert!(total > 0, "the load did something");
+    assert!(total > 0, "no record was acknowledged");
 }
 
 /// Produces until the connection breaks, `IN_FLIGHT` requests at a time, each of one batch for one partition.
@@ -118,9 +118,9 @@ fn request(partition: usize, producer: i64, sequence: i32, values: &[String]) ->
 }
 
 impl Ledger {
-    fn acknowledge(&mut self, answer: PartitionProduceResponse, values: Vec<String>) {
-        assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
-        self.acked.extend((answer.base_offset..).zip(values));
+    fn acknowledge(&mut self, response: PartitionProduceResponse, values: Vec<String>) {
+        assert_eq!(response.error_code, 0, "{:?}", response.error_message);
+        self.acked.extend((response.base_offset..).zip(values));
     }
 }
 
@@ -136,10 +136,10 @@ async fn check(client: &mut Client, ledgers: &mut [Ledger], producer: i64, seed:
         let index = i32::try_from(partition).unwrap();
         let context = format!("seed {seed}, round {round}, partition {partition}");
         let found = client.read_all("t", index).await;
-        let place = found.iter().zip(&ledger.acked).position(|(found, acked)| found != acked);
-        let differs = place.map(|at| (&found[at], &ledger.acked[at]));
+        let mismatch = found.iter().zip(&ledger.acked).position(|(found, acked)| found != acked);
+        let differs = mismatch.map(|at| (&found[at], &ledger.acked[at]));
         assert!(differs.is_none(), "{context}: found and acknowledged differ: {differs:?}");
-        assert_eq!(found.len(), ledger.acked.len(), "{context}: nothing lost, nothing twice");
+        assert_eq!(found.len(), ledger.acked.len(), "{context}: records lost or duplicated");
 
         assert_eq!(committed(client, index).await, ledger.committed, "{context}: the committed offset");
         ledger.committed = i64::try_from(found.len()).unwrap();

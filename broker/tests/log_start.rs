@@ -30,14 +30,14 @@ async fn deleted_records_stay_deleted() {
         client.produce("t", 0, batch(&[value], None)).await;
     }
 
-    for wrong in [4, -2, i64::MAX, i64::MIN] {
-        assert_eq!(delete(&mut client, "t", wrong).await, (-1, ErrorCode::OffsetOutOfRange), "{wrong}");
+    for invalid in [4, -2, i64::MAX, i64::MIN] {
+        assert_eq!(delete(&mut client, "t", invalid).await, (-1, ErrorCode::OffsetOutOfRange), "{invalid}");
     }
     assert_eq!(delete(&mut client, "nowhere", 0).await, (-1, ErrorCode::UnknownTopicOrPartition));
     assert_eq!(delete(&mut client, "compacted", 0).await, (-1, ErrorCode::PolicyViolation));
 
     assert_eq!(delete(&mut client, "t", 2).await, (2, ErrorCode::None));
-    assert_eq!(delete(&mut client, "t", 1).await, (2, ErrorCode::None), "it never moves back");
+    assert_eq!(delete(&mut client, "t", 1).await, (2, ErrorCode::None), "the start never decreases");
     assert_eq!(client.fetch("t", 0, 1).await.error_code, ErrorCode::OffsetOutOfRange.code());
     assert_eq!(client.read_all("t", 0).await, [(2, "c".to_owned())]);
 
@@ -50,7 +50,7 @@ async fn deleted_records_stay_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn epochs_end_where_the_log_does() {
+async fn the_current_leader_epoch_ends_at_the_log_end_offset() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;

@@ -45,19 +45,19 @@ async fn alter(client: &mut Client, node: &str, changes: &[(&str, i8, Option<&st
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn loggers_have_levels_that_can_be_changed() {
+async fn log_levels_can_be_described_and_changed() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
-    let of = |levels: &[(String, String)], name: &str| {
-        levels.iter().find(|(it, _)| it == name).unwrap_or_else(|| panic!("no {name}")).1.clone()
+    let level_of = |levels: &[(String, String)], name: &str| {
+        levels.iter().find(|(logger, _)| logger == name).unwrap_or_else(|| panic!("no {name}")).1.clone()
     };
 
     let before = levels(&mut client).await;
-    assert_eq!((&*of(&before, "root"), &*of(&before, "ottla_broker.net")), ("INFO", "INFO"));
+    assert_eq!((&*level_of(&before, "root"), &*level_of(&before, "ottla_broker.net")), ("INFO", "INFO"));
 
     let net = "ottla_broker.net";
     assert_eq!(alter(&mut client, "1", &[(net, SET, Some("DEBUG"))]).await, ErrorCode::None);
-    assert_eq!(of(&levels(&mut client).await, net), "DEBUG");
+    assert_eq!(level_of(&levels(&mut client).await, net), "DEBUG");
 
     for (resource, changes, error) in [
         ("1", &[(net, SET, Some("WARN")), ("nothing", SET, Some("WARN"))][..], ErrorCode::InvalidConfig),
@@ -68,10 +68,10 @@ async fn loggers_have_levels_that_can_be_changed() {
         ("2", &[(net, SET, Some("WARN"))], ErrorCode::InvalidRequest),
     ] {
         assert_eq!(alter(&mut client, resource, changes).await, error, "{changes:?}");
-        assert_eq!(of(&levels(&mut client).await, net), "DEBUG", "nothing has changed");
+        assert_eq!(level_of(&levels(&mut client).await, net), "DEBUG", "nothing has changed");
     }
 
     assert_eq!(alter(&mut client, "1", &[(net, DELETE, None)]).await, ErrorCode::None);
-    assert_eq!(of(&levels(&mut client).await, net), "INFO", "that of the one above");
+    assert_eq!(level_of(&levels(&mut client).await, net), "INFO", "inherited from the parent");
     node.stop().await;
 }

@@ -7,7 +7,7 @@ use ottla_wire::messages::{DeleteTopicsRequest, FetchRequest};
 use ottla_wire::{ErrorCode, Str};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_ends_the_wait() {
+async fn new_records_complete_a_waiting_fetch() {
     let node = TestNode::start().await;
     let mut consumer = node.client().await;
     let mut producer = node.client().await;
@@ -25,7 +25,7 @@ async fn data_ends_the_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn min_bytes_are_waited_for() {
+async fn a_fetch_waits_for_min_bytes() {
     let node = TestNode::start().await;
     let mut consumer = node.client().await;
     let mut producer = node.client().await;
@@ -44,7 +44,7 @@ async fn min_bytes_are_waited_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_time_ends_the_wait() {
+async fn a_fetch_completes_after_max_wait() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -59,7 +59,7 @@ async fn the_time_ends_the_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_of_the_topic_ends_the_wait() {
+async fn topic_deletion_completes_a_waiting_fetch() {
     let node = TestNode::start().await;
     let mut consumer = node.client().await;
     let mut admin = node.client().await;
@@ -82,7 +82,7 @@ async fn the_end_of_the_topic_ends_the_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_of_the_broker_ends_the_wait() {
+async fn shutdown_completes_a_waiting_fetch() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
@@ -99,7 +99,7 @@ async fn the_end_of_the_broker_ends_the_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_fetch_that_waits_returns_every_partition_in_its_place() {
+async fn a_delayed_full_fetch_returns_all_partitions_in_request_order() {
     let node = TestNode::start().await;
     let mut consumer = node.client().await;
     let mut producer = node.client().await;
@@ -117,7 +117,7 @@ async fn a_full_fetch_that_waits_returns_every_partition_in_its_place() {
     }
 
     let (_, response) = consumer.receive::<FetchRequest>(12).await;
-    let rows = response.responses[0].partitions.iter().map(|it| (it.partition_index, values(it).len()));
+    let rows = response.responses[0].partitions.iter().map(|data| (data.partition_index, values(data).len()));
     assert_eq!(Vec::from_iter(rows), [(5, 0), (1, 1), (0, 0), (4, 2), (3, 0), (2, 1)]);
     node.stop().await;
 }

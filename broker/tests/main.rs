@@ -8,7 +8,7 @@
     clippy::panic,
     clippy::field_reassign_with_default,
     clippy::float_cmp,
-    reason = "a test may fail where it likes"
+    reason = "tests may panic"
 )]
 
 mod admin;

@@ -27,9 +27,9 @@ async fn produce_to_all(client: &mut Client, partitions: i32, value: &str) {
         ProduceRequest { acks: -1, timeout_ms: 5000, topic_data: vec![topic], ..Default::default() };
 
     let response = client.call(&request, 9).await;
-    let answers = &response.responses[0].partition_responses;
-    let codes: BTreeSet<i16> = answers.iter().map(|answer| answer.error_code).collect();
-    assert_eq!((answers.len(), codes), (usize::try_from(partitions).unwrap(), BTreeSet::from([0])));
+    let results = &response.responses[0].partition_responses;
+    let codes: BTreeSet<i16> = results.iter().map(|result| result.error_code).collect();
+    assert_eq!((results.len(), codes), (usize::try_from(partitions).unwrap(), BTreeSet::from([0])));
 }
 
 /// The distinct end offsets of the partitions.
@@ -83,7 +83,7 @@ async fn survive(partitions: i32, descriptors: usize) {
 
 /// The descriptor limit is enough for the segment files, but not for their indexes too.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_partitions_need_few_more_files_than_they_are() {
+async fn a_thousand_partitions_need_about_one_descriptor_each() {
     survive(1000, 1500).await;
 }
 
@@ -96,7 +96,7 @@ async fn more_partitions_than_descriptors() {
 /// One request can create many partitions, in a single topic (where Kafka's limit is 9,999) or across many
 /// topics.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_request_makes_partitions_by_the_thousand() {
+async fn one_request_creates_thousands_of_partitions() {
     let node = crate::common::TestNode::start().await;
     let mut client = node.client().await;
     let topics: Vec<(String, i32)> = (0..200).map(|index| (format!("many-{index}"), 10)).collect();
@@ -104,9 +104,9 @@ async fn one_request_makes_partitions_by_the_thousand() {
     client.create_topics(&[("one".to_owned(), 1500)]).await;
 
     let metadata = client.call(&MetadataRequest { topics: None, ..Default::default() }, 12).await;
-    let led = |topic: &ottla_wire::messages::metadata_response::MetadataResponseTopic| {
+    let count_with_leader = |topic: &ottla_wire::messages::metadata_response::MetadataResponseTopic| {
         topic.partitions.iter().filter(|partition| partition.leader_id >= 0).count()
     };
-    assert_eq!(metadata.topics.iter().map(led).sum::<usize>(), 3500);
+    assert_eq!(metadata.topics.iter().map(count_with_leader).sum::<usize>(), 3500);
     node.stop().await;
 }

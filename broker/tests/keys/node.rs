@@ -26,20 +26,20 @@ async fn the_node_is_registered_as_configured() {
         (&[("advertised.listeners", "PLAINTEXT://elsewhere:1234")], 1, None, "elsewhere"),
     ] {
         let node = TestNode::start_with(settings).await;
-        let answer = metadata(&mut node.client().await).await;
-        let broker = &answer.brokers[0];
+        let response = metadata(&mut node.client().await).await;
+        let broker = &response.brokers[0];
         assert_eq!((broker.node_id, broker.rack.as_deref(), &*broker.host), (id, rack, host));
         node.stop().await;
     }
 }
 
 #[test]
-fn values_take_variables_of_the_environment() {
-    let load = |given: &[(&str, &str)]| {
+fn values_can_reference_environment_variables() {
+    let load = |settings: &[(&str, &str)]| {
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let advertised = ("advertised.listeners", "PLAINTEXT://[${env:HOST_IP}]:9094");
         let sources = Sources {
-            overrides: given.iter().chain([&advertised]).map(owned).collect(),
+            overrides: settings.iter().chain([&advertised]).map(owned).collect(),
             environment: vec![("HOST_IP".to_owned(), "192.0.2.7".to_owned())],
             ..Sources::default()
         };
@@ -50,7 +50,7 @@ fn values_take_variables_of_the_environment() {
     let loaded = load(&[("config.providers", "env"), ("config.providers.env.class", class)]).unwrap();
     assert_eq!(loaded.config.advertised_listeners[0].to_string(), "PLAINTEXT://192.0.2.7:9094");
     assert!(loaded.warnings.is_empty(), "{:?}", loaded.warnings);
-    assert!(load(&[]).is_err(), "nobody knows what ${{env:HOST_IP}} is");
+    assert!(load(&[]).is_err(), "no provider resolves ${{env:HOST_IP}}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,7 +74,7 @@ pub fn is_log_directory(dir: &Path) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_and_metadata_lie_where_configured() {
+async fn data_and_metadata_are_stored_in_the_configured_directories() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).display().to_string();
     let both = format!("{},{}", path("a"), path("b"));
@@ -85,13 +85,13 @@ async fn data_and_metadata_lie_where_configured() {
     assert!(["a", "b", "c"].iter().all(|name| is_log_directory(&root.path().join(name))));
     assert!(root.path().join("c/__cluster_metadata-0").exists());
     for partition in ["t-0", "t-1"] {
-        let places = ["a", "b", "c"].map(|name| root.path().join(name).join(partition).exists());
-        assert!(places[0] != places[1] && !places[2], "{partition}: {places:?}");
+        let exists = ["a", "b", "c"].map(|name| root.path().join(name).join(partition).exists());
+        assert!(exists[0] != exists[1] && !exists[2], "{partition}: {exists:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_older_name_of_the_data_directory_counts_where_the_newer_is_not_set() {
+async fn log_dir_applies_only_if_log_dirs_is_unset() {
     let root = tempfile::tempdir().unwrap();
     let path = |name: &str| root.path().join(name).display().to_string();
     let node = TestNode::start_with(&[("log.dirs", &path("new")), ("log.dir", &path("old"))]).await;
@@ -108,12 +108,12 @@ async fn the_older_name_of_the_data_directory_counts_where_the_newer_is_not_set(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_controllers_listener_has_the_configured_name() {
+async fn the_controller_listener_has_the_configured_name() {
     let name = async |settings: &[(&str, &str)]| {
         let node = TestNode::start_with(settings).await;
-        let answer = node.client().await.call(&describe_quorum(), 2).await;
+        let response = node.client().await.call(&describe_quorum(), 2).await;
         node.stop().await;
-        answer.nodes[0].listeners[0].name.to_string()
+        response.nodes[0].listeners[0].name.to_string()
     };
 
     assert_eq!(name(&[]).await, "CONTROLLER");
@@ -136,9 +136,9 @@ fn describe_quorum() -> DescribeQuorumRequest {
 async fn the_quorum_is_dynamic_or_static_as_configured() {
     let voter = async |settings: &[(&str, &str)]| {
         let node = TestNode::start_with(settings).await;
-        let answer = node.client().await.call(&describe_quorum(), 2).await;
+        let response = node.client().await.call(&describe_quorum(), 2).await;
         node.stop().await;
-        answer.topics[0].partitions[0].current_voters[0].replica_directory_id
+        response.topics[0].partitions[0].current_voters[0].replica_directory_id
     };
 
     assert_ne!(voter(&[]).await, Uuid::ZERO);
@@ -153,7 +153,7 @@ pub fn snapshots(node: &TestNode) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metadata_log_gets_snapshots_as_often_as_configured() {
-    let made = async |settings: &[(&str, &str)]| {
+    let snapshots_with = async |settings: &[(&str, &str)]| {
         let node = TestNode::start_with(settings).await;
         let mut client = node.client().await;
         for topic in ["a", "b", "c"] {
@@ -166,13 +166,13 @@ async fn the_metadata_log_gets_snapshots_as_often_as_configured() {
         count
     };
 
-    let least = made(&[]).await;
-    assert!(made(&[("metadata.log.max.record.bytes.between.snapshots", "1")]).await > least);
-    assert!(made(&[("metadata.log.max.snapshot.interval.ms", "1")]).await > least);
+    let baseline = snapshots_with(&[]).await;
+    assert!(snapshots_with(&[("metadata.log.max.record.bytes.between.snapshots", "1")]).await > baseline);
+    assert!(snapshots_with(&[("metadata.log.max.snapshot.interval.ms", "1")]).await > baseline);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn health_and_metrics_are_where_configured() {
+async fn the_http_listener_can_be_disabled() {
     let node = TestNode::start().await;
     let address = node.node.http_address().expect("bound");
     assert!(tokio::net::TcpStream::connect(address).await.is_ok());
@@ -184,20 +184,20 @@ async fn health_and_metrics_are_where_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn producers_stop_at_the_reserve() {
-    let produced = async |reserve: &str| {
+async fn produce_fails_when_free_space_is_below_the_reserve() {
+    let produce_with = async |reserve: &str| {
         let node = TestNode::start_with(&[("ottla.disk.reserve.bytes", reserve)]).await;
         let mut client = node.client().await;
         client.create_topic("t", 1, &[]).await;
-        let answer = client.produce("t", 0, batch(&["x"], None)).await;
+        let response = client.produce("t", 0, batch(&["x"], None)).await;
         node.stop().await;
-        (answer.error_code, answer.error_message)
+        (response.error_code, response.error_message)
     };
 
-    let (code, message) = produced("4000000000000000000").await;
+    let (code, message) = produce_with("4000000000000000000").await;
     assert_eq!(code, 56, "more than any disk has");
     assert!(message.is_some_and(|text| text.contains("4000000000000000000")));
-    assert_eq!(produced("0").await.0, 0);
+    assert_eq!(produce_with("0").await.0, 0);
 }
 
 /// Makes the node the only in-sync replica of a partition, by placing the other replica on a fake broker that
@@ -206,13 +206,13 @@ async fn need_the_node(node: &TestNode) -> Client {
     let mut controller = Client::connect(node.node.address("CONTROLLER").unwrap()).await;
     let registration = registration(7, node.node.broker().cluster_id.clone());
     let broker_epoch = controller.call(&registration, 4).await.broker_epoch;
-    let alive = BrokerHeartbeatRequest {
+    let heartbeat = BrokerHeartbeatRequest {
         broker_id: 7,
         broker_epoch,
         current_metadata_offset: i64::MAX,
         ..Default::default()
     };
-    assert!(!controller.call(&alive, 1).await.is_fenced);
+    assert!(!controller.call(&heartbeat, 1).await.is_fenced);
 
     controller.create_on("t", &[1, 7]).await;
     let is_needed = |image: &ottla_quorum::MetadataImage| {
@@ -223,16 +223,16 @@ async fn need_the_node(node: &TestNode) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_others_need_serves_on_for_as_long_as_configured() {
+async fn the_last_in_sync_replica_delays_its_shutdown_as_configured() {
     let lag = ("replica.lag.time.max.ms", "500");
-    for (patience, is_needed) in [("2000", true), ("60000", false), ("0", true)] {
-        let node = TestNode::start_with(&[("ottla.stop.patience.ms", patience), lag]).await;
+    for (max_delay, is_needed) in [("2000", true), ("60000", false), ("0", true)] {
+        let node = TestNode::start_with(&[("ottla.stop.patience.ms", max_delay), lag]).await;
         let _other = if is_needed { Some(need_the_node(&node).await) } else { None };
 
         let began = Instant::now();
         node.stop().await;
         let waited = began.elapsed();
-        assert!(waited >= Duration::from_secs(2) || patience != "2000", "{waited:?}");
-        assert!(waited < Duration::from_secs(30), "{patience}: {waited:?}");
+        assert!(waited >= Duration::from_secs(2) || max_delay != "2000", "{waited:?}");
+        assert!(waited < Duration::from_secs(30), "{max_delay}: {waited:?}");
     }
 }

@@ -30,9 +30,9 @@ struct Provider {
 }
 
 impl Provider {
-    async fn start(answer: Value) -> Arc<Self> {
-        let authority = Authority::new();
-        let (certificate, key) = authority.sign("provider");
+    async fn start(initial_response: Value) -> Arc<Self> {
+        let ca = Authority::new();
+        let (certificate, key) = ca.sign("provider");
         let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
         let config = rustls::ServerConfig::builder().with_no_client_auth();
         let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap());
@@ -42,8 +42,8 @@ impl Provider {
         let url = format!("https://localhost:{}/realm", listener.local_addr().unwrap().port());
         let provider = Arc::new(Self {
             url,
-            authority: authority.0.pem(),
-            answer: answer.into(),
+            authority: ca.0.pem(),
+            answer: initial_response.into(),
             requests: Mutex::default(),
         });
 
@@ -87,9 +87,9 @@ impl Key {
 
     fn published(&self) -> Value {
         let (x, y) = self.1.public_key_raw()[1..].split_at(32);
-        let own =
+        let jwk =
             json!({"kty": "EC", "crv": "P-256", "kid": self.0, "x": BASE64.encode(x), "y": BASE64.encode(y)});
-        json!({"keys": [{"kty": "of the future"}, {"kty": "oct", "k": BASE64.encode([7; 32])}, own]})
+        json!({"keys": [{"kty": "of the future"}, {"kty": "oct", "k": BASE64.encode([7; 32])}, jwk]})
     }
 
     fn sign(&self, changes: Value) -> String {
@@ -116,10 +116,10 @@ async fn login(node: &TestNode, token: &str) -> Result<i64, &'static str> {
     choose(&mut client, "OAUTHBEARER").await;
     client.send(&message(format!("n,a=ada,\x01auth=Bearer {token}\x01\x01")), 2).await;
 
-    let (_, answer) = client.try_receive::<SaslAuthenticateRequest>(2).await.ok_or("closed")?;
-    assert_eq!(answer.error_code, 0);
-    if answer.auth_bytes.is_empty() {
-        return Ok((answer.session_lifetime_ms + 30_000) / 60_000);
+    let (_, response) = client.try_receive::<SaslAuthenticateRequest>(2).await.ok_or("closed")?;
+    assert_eq!(response.error_code, 0);
+    if response.auth_bytes.is_empty() {
+        return Ok((response.session_lifetime_ms + 30_000) / 60_000);
     }
 
     assert_eq!(client.call(&message("\x01".to_owned()), 2).await.error_code, 58);
@@ -128,73 +128,76 @@ async fn login(node: &TestNode, token: &str) -> Result<i64, &'static str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_counts_if_the_provider_signed_it_for_us() {
+async fn only_tokens_with_a_valid_signature_and_claims_are_accepted() {
     let key = Key::new("one");
     let provider = Provider::start(key.published()).await;
     let node = provider.node(JWKS, &[]).await;
     assert_eq!(login(&node, &key.sign(json!({}))).await, Ok(10));
     assert_eq!(login(&node, &key.sign(json!({"aud": "queues"}))).await, Ok(10));
 
-    let wrong = json!([
+    let invalid = json!([
         {"iss": "them"}, {"iss": null}, {"aud": "mail"}, {"aud": null}, {"sub": ""}, {"sub": "bob"},
         {"exp": after(-60)}, {"exp": null}, {"nbf": after(300)}, {"padding": "x".repeat(370_000)},
     ]);
-    let right = claims(json!({}));
+    let valid = claims(json!({}));
     let forged = [
         Key::new("one").sign(json!({})),
-        format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(right.to_string())),
-        jsonwebtoken::encode(&Header::default(), &right, &EncodingKey::from_secret(&[7; 32]).unwrap())
+        format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(valid.to_string())),
+        jsonwebtoken::encode(&Header::default(), &valid, &EncodingKey::from_secret(&[7; 32]).unwrap())
             .unwrap(),
     ];
 
-    for (place, token) in
-        wrong.as_array().unwrap().iter().map(|it| key.sign(it.clone())).chain(forged).enumerate()
+    for (index, token) in
+        invalid.as_array().unwrap().iter().map(|changes| key.sign(changes.clone())).chain(forged).enumerate()
     {
-        assert_eq!(login(&node, &token).await, Err("denied"), "{place}");
+        assert_eq!(login(&node, &token).await, Err("denied"), "{index}");
     }
     assert_eq!(provider.requests.lock().len(), 1);
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_follow_the_provider() {
+async fn signing_keys_are_refreshed_from_the_provider() {
     let old = Key::new("old");
     let new = Key::new("new");
-    let of_old = old.sign(json!({}));
-    let of_new = new.sign(json!({}));
+    let old_token = old.sign(json!({}));
+    let new_token = new.sign(json!({}));
     let provider = Provider::start(old.published()).await;
     let node = provider.node(JWKS, &[]).await;
 
-    assert_eq!(join_all((0..40).map(|_| login(&node, &of_new))).await, [Err("denied"); 40]);
+    assert_eq!(join_all((0..40).map(|_| login(&node, &new_token))).await, [Err("denied"); 40]);
     assert!(provider.requests.lock().len() <= 4, "unknown keys do not flood the provider");
 
     *provider.answer.lock() = new.published();
-    assert_eq!(login(&node, &of_new).await, Ok(10), "the first token of a new key counts");
+    assert_eq!(login(&node, &new_token).await, Ok(10), "the first token with a new key is accepted");
     node.stop().await;
 
     let node = provider.node(JWKS, &[("sasl.oauthbearer.jwks.endpoint.refresh.ms", "0")]).await;
-    assert_eq!(login(&node, &of_new).await, Ok(10));
+    assert_eq!(login(&node, &new_token).await, Ok(10));
 
     *provider.answer.lock() = Value::Null;
-    assert_eq!(tokio::join!(login(&node, &of_new), login(&node, &of_old)), (Ok(10), Err("closed")));
+    assert_eq!(tokio::join!(login(&node, &new_token), login(&node, &old_token)), (Ok(10), Err("closed")));
 
-    let asked = provider.requests.lock().len();
+    let request_count = provider.requests.lock().len();
     for _ in 0..10 {
-        assert_eq!(login(&node, &of_new).await, Ok(10));
+        assert_eq!(login(&node, &new_token).await, Ok(10));
     }
-    assert!(provider.requests.lock().len() < asked + 10, "logins with a known key wait for the provider");
+    assert!(
+        provider.requests.lock().len() < request_count + 10,
+        "logins with a known key wait for the provider"
+    );
 
     *provider.answer.lock() = old.published();
     // The keys are refreshed without any login. A refresh starts only after the previous one has been
     // applied.
-    let asked = provider.requests.lock().len();
+    let request_count = provider.requests.lock().len();
     let refreshed = async {
-        while provider.requests.lock().len() < asked + 2 {
+        while provider.requests.lock().len() < request_count + 2 {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
     tokio::time::timeout(crate::common::TEST_TIMEOUT, refreshed).await.unwrap();
-    assert_eq!(login(&node, &of_new).await, Err("denied"), "its key was taken back");
+    assert_eq!(login(&node, &new_token).await, Err("denied"), "its key was withdrawn");
     node.stop().await;
 }
 
@@ -217,7 +220,7 @@ async fn checks_are_as_lenient_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_provider_is_asked_about_opaque_tokens() {
+async fn opaque_tokens_are_introspected() {
     let url = "ottla.oauthbearer.introspection.endpoint.url";
     let client = [
         ("ottla.oauthbearer.introspection.client.id", "a"),
@@ -232,13 +235,14 @@ async fn the_provider_is_asked_about_opaque_tokens() {
     let [_, request] = provider.requests.lock().clone().try_into().unwrap();
     assert!(request.contains("Basic YTpi") && request.contains("token=x%26y%3Dz&"), "{request}");
 
-    for (token, answer) in [("a", json!({"active": false})), ("b", json!({"active": true, "aud": "mail"}))] {
-        *provider.answer.lock() = claims(answer);
+    for (token, response) in [("a", json!({"active": false})), ("b", json!({"active": true, "aud": "mail"}))]
+    {
+        *provider.answer.lock() = claims(response);
         assert_eq!(login(&node, token).await, Err("denied"));
     }
     node.stop().await;
 
     let node = provider.node(url, &[(TRUST, "")]).await;
-    assert_eq!(login(&node, "c").await, Err("closed"), "no public authority has signed the provider");
+    assert_eq!(login(&node, "c").await, Err("closed"), "the provider's CA is not trusted");
     node.stop().await;
 }

@@ -11,7 +11,7 @@ const CLIENT: [(&str, Option<&str>); 1] = [("client-id", Some("test"))];
 
 /// The byte rate is averaged over the window, so the window's length determines the largest burst.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_burst_is_as_long_as_the_configured_window() {
+async fn the_quota_window_determines_the_burst_size() {
     const NUM: &str = "quota.window.num";
     for (settings, throttled) in
         [(&[][..], false), (&[(NUM, "2")], true), (&[(NUM, "2"), ("quota.window.size.seconds", "10")], false)]
@@ -29,9 +29,9 @@ async fn a_burst_is_as_long_as_the_configured_window() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_of_topics_come_in_bursts_as_long_as_configured() {
+async fn the_controller_quota_window_determines_the_mutation_burst() {
     const NUM: &str = "controller.quota.window.num";
-    for (settings, refused) in [
+    for (settings, throttled) in [
         (&[][..], true),
         (&[(NUM, "100")], false),
         (&[(NUM, "1")], true),
@@ -49,11 +49,11 @@ async fn changes_of_topics_come_in_bursts_as_long_as_configured() {
         };
         let topics = vec![topic("a"), topic("b")];
         let request = CreateTopicsRequest { topics, timeout_ms: 5000, ..Default::default() };
-        let made = client.call(&request, 7).await;
+        let response = client.call(&request, 7).await;
 
-        let expected = if refused { ErrorCode::ThrottlingQuotaExceeded } else { ErrorCode::None };
+        let expected = if throttled { ErrorCode::ThrottlingQuotaExceeded } else { ErrorCode::None };
         assert_eq!(
-            (made.topics[0].error_code, made.topics[1].error_code),
+            (response.topics[0].error_code, response.topics[1].error_code),
             (0, expected.code()),
             "{settings:?}"
         );

@@ -9,7 +9,7 @@ use crate::common::{batch, now_ms};
 use crate::keys::topic::{HOUR, Pairs, Topic, places, record, until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_is_at_most_as_large_as_configured() {
+async fn the_batch_size_is_limited() {
     for (broker, topic, set) in places("message.max.bytes", "max.message.bytes", "1000") {
         let mut topic = Topic::new(&broker, &topic).await;
         let expected = if set { ErrorCode::MessageTooLarge } else { ErrorCode::None };
@@ -19,7 +19,7 @@ async fn a_batch_is_at_most_as_large_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_compressed_record_is_at_most_as_large_as_configured() {
+async fn the_decompressed_record_size_is_limited() {
     let key = "max.decompressed.message.bytes";
     let mut builder = BatchBuilder::new(0);
     builder.push(Record { timestamp: now_ms(), value: Some(vec![0; 1000].into()), ..Default::default() });
@@ -35,7 +35,7 @@ async fn a_compressed_record_is_at_most_as_large_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn timestamps_are_the_producers_or_the_brokers() {
+async fn the_timestamp_type_is_configurable() {
     for (broker, topic, set) in
         places("log.message.timestamp.type", "message.timestamp.type", "LogAppendTime")
     {
@@ -47,7 +47,7 @@ async fn timestamps_are_the_producers_or_the_brokers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn timestamps_are_near_the_brokers_clock() {
+async fn timestamps_too_far_from_the_broker_clock_are_rejected() {
     let cases = [
         ("log.message.timestamp.before.max.ms", "message.timestamp.before.max.ms", -HOUR),
         ("log.message.timestamp.after.max.ms", "message.timestamp.after.max.ms", HOUR / 2),
@@ -88,7 +88,7 @@ async fn batches_are_stored_with_the_configured_codec() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_are_compressed_at_the_configured_level() {
-    for (codec, key, least, most) in
+    for (codec, key, low_level, high_level) in
         [("gzip", "compression.gzip.level", "1", "9"), ("zstd", "compression.zstd.level", "1", "19")]
     {
         let size = async |level: &'static str, at_broker: bool| {
@@ -98,14 +98,17 @@ async fn batches_are_compressed_at_the_configured_level() {
         };
 
         for at_broker in [true, false] {
-            assert!(size(most, at_broker).await < size(least, at_broker).await, "{key} {at_broker}");
+            assert!(
+                size(high_level, at_broker).await < size(low_level, at_broker).await,
+                "{key} {at_broker}"
+            );
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn silent_producers_are_forgotten_as_configured() {
-    for (expiration, interval, forgotten) in
+async fn idle_producer_ids_expire_as_configured() {
+    for (expiration, interval, expired) in
         [("50", "20", true), ("86400000", "20", false), ("50", "3600000", false)]
     {
         let broker = [
@@ -119,7 +122,7 @@ async fn silent_producers_are_forgotten_as_configured() {
 
         // A sequence gap is an error only while the broker has the producer's state.
         let gap = topic.produce(batch(&["x"], Some((1, 0, 7)))).await;
-        assert_eq!(gap == ErrorCode::None, forgotten, "{expiration} {interval}: {gap:?}");
+        assert_eq!(gap == ErrorCode::None, expired, "{expiration} {interval}: {gap:?}");
         topic.node.stop().await;
     }
 }

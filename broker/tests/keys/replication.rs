@@ -77,7 +77,7 @@ async fn begin_moves(configuration: &[(&str, &str)], throttled: (&str, &str)) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_out_of_sync_take_no_more_than_configured() {
+async fn out_of_sync_replicas_are_throttled() {
     for (side, replicas) in [("leader", "0:1"), ("leader", "*"), ("follower", "0:2")] {
         let pair = begin_moves(&[], (side, replicas)).await;
         until("the other topic is in sync", || in_sync(&pair, "free")).await;
@@ -94,7 +94,7 @@ async fn replicas_out_of_sync_take_no_more_than_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_replicas_that_are_named_are_throttled() {
+async fn only_listed_replicas_are_throttled() {
     for (side, replicas) in [("leader", "0:2,1:1"), ("follower", "0:1")] {
         let pair = begin_moves(&[], (side, replicas)).await;
         until("both are in sync", || in_sync(&pair, "free") && in_sync(&pair, "throttled")).await;
@@ -105,7 +105,7 @@ async fn only_replicas_that_are_named_are_throttled() {
 /// Sent bytes stop counting once their sample expires, and the rate is averaged over at least one sample's
 /// length.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rate_of_replication_is_measured_over_the_configured_time() {
+async fn the_replication_rate_is_measured_over_the_configured_window() {
     let window = |num: &'static str, seconds: &'static str| {
         [("replication.quota.window.num", num), ("replication.quota.window.size.seconds", seconds)]
     };
@@ -114,7 +114,7 @@ async fn the_rate_of_replication_is_measured_over_the_configured_time() {
     let long = begin_moves(&window("3600", "3600"), ("leader", "*")).await;
 
     until("in sync after three seconds", || in_sync(&short, "throttled")).await;
-    until("in sync, it is little for an hour", || in_sync(&long, "throttled")).await;
+    until("in sync, as the hourly rate is low", || in_sync(&long, "throttled")).await;
     assert!(!in_sync(&many, "throttled"));
 
     for pair in [short, many, long] {
@@ -123,7 +123,7 @@ async fn the_rate_of_replication_is_measured_over_the_configured_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn consumers_are_sent_to_the_replica_of_their_rack_where_configured() {
+async fn the_rack_aware_selector_redirects_consumers_to_their_rack() {
     let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
     for rack_aware in [true, false] {
         let mut first: Pairs<'_> = vec![("broker.rack", "a")];
@@ -136,25 +136,25 @@ async fn consumers_are_sent_to_the_replica_of_their_rack_where_configured() {
         assert_eq!(client.produce("t", 0, batch(&["x"], None)).await.error_code, 0);
 
         let request = FetchRequest { rack_id: "b".into(), ..fetch_request("t", 0, 0) };
-        let mut sent = -1;
+        let mut preferred = -1;
         // Retry until the leader knows that the follower has the record.
         let attempts = if rack_aware { 1500 } else { 50 };
         for _ in 0..attempts {
-            let answer = client.call(&request, 11).await;
-            sent = answer.responses[0].partitions[0].preferred_read_replica;
-            if sent >= 0 {
+            let response = client.call(&request, 11).await;
+            preferred = response.responses[0].partitions[0].preferred_read_replica;
+            if preferred >= 0 {
                 break;
             }
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
 
-        assert_eq!(sent, if rack_aware { 2 } else { -1 });
+        assert_eq!(preferred, if rack_aware { 2 } else { -1 });
         pair.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_consumer_without_a_rack_gets_that_of_its_subnet() {
+async fn a_consumer_without_a_rack_gets_the_rack_of_its_subnet() {
     const LISTENERS: &str = "ottla.client.rack.listeners";
     let first = [
         ("broker.rack", "a"),
@@ -182,8 +182,9 @@ async fn a_consumer_without_a_rack_gets_that_of_its_subnet() {
         let mut text = String::new();
         prometheus_client::encoding::text::encode(&mut text, &pair.controller.broker().metrics.registry())
             .unwrap();
-        ["same_zone", "cross_zone", "unknown"]
-            .map(|it| !text.contains(&format!("ottla_fetched_bytes_total{{locality=\"{it}\"}} 0\n")))
+        ["same_zone", "cross_zone", "unknown"].map(|locality| {
+            !text.contains(&format!("ottla_fetched_bytes_total{{locality=\"{locality}\"}} 0\n"))
+        })
     };
 
     wait_for(&mut client, "", 12, 2).await;

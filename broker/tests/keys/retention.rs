@@ -8,7 +8,7 @@ use crate::common::{batch, now_ms};
 use crate::keys::topic::{HOUR, SOON, Topic, first_tasks, places, record, until};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_are_deleted_when_they_are_as_old_as_configured() {
+async fn records_are_deleted_after_the_retention_time() {
     let hour = HOUR.to_string();
     let mut cases = places("log.retention.ms", "retention.ms", &hour).to_vec();
     cases.push((vec![("log.retention.minutes", "60")], vec![], true));
@@ -42,7 +42,7 @@ async fn first_record_is_gone(topic: &mut Topic, expected: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn records_are_deleted_when_there_are_as_many_as_configured() {
+async fn records_are_deleted_above_the_retention_size() {
     for (mut broker, topic, set) in places("log.retention.bytes", "retention.bytes", "700000") {
         broker.extend(SOON);
         broker.push(("log.segment.bytes", "1048576"));
@@ -58,7 +58,7 @@ async fn records_are_deleted_when_there_are_as_many_as_configured() {
 
 /// If either delay is long, nothing is deleted although several high watermark checkpoints are written.
 #[tokio::test(flavor = "multi_thread")]
-async fn deletion_waits_for_the_first_and_then_for_every_check() {
+async fn retention_honors_the_initial_delay_and_the_check_interval() {
     let mut topic = Topic::new(&SOON, &[("retention.ms", "1000")]).await;
     for end in 1..3 {
         topic.produce_all([record(now_ms() - HOUR, 1)]).await;
@@ -66,9 +66,9 @@ async fn deletion_waits_for_the_first_and_then_for_every_check() {
     }
     topic.node.stop().await;
 
-    for late in ["log.retention.check.interval.ms", "log.initial.task.delay.ms"] {
+    for long_delay in ["log.retention.check.interval.ms", "log.initial.task.delay.ms"] {
         let mut broker = SOON.to_vec();
-        broker.extend([(late, "3600000"), ("replica.high.watermark.checkpoint.interval.ms", "20")]);
+        broker.extend([(long_delay, "3600000"), ("replica.high.watermark.checkpoint.interval.ms", "20")]);
         let mut topic = Topic::new(&broker, &[("retention.ms", "1000")]).await;
         first_tasks().await;
 
@@ -76,13 +76,13 @@ async fn deletion_waits_for_the_first_and_then_for_every_check() {
         until("high watermark 1", || topic.checkpointed("replication-offset-checkpoint", 1)).await;
         topic.produce_all([record(now_ms() - HOUR, 1)]).await;
         until("high watermark 2", || topic.checkpointed("replication-offset-checkpoint", 2)).await;
-        assert_eq!(topic.earliest().await, 0, "{late}");
+        assert_eq!(topic.earliest().await, 0, "{long_delay}");
         topic.node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_of_deleted_segments_stay_as_long_as_configured() {
+async fn deleted_segment_files_are_removed_after_the_delete_delay() {
     for (broker, topic, set) in places("log.segment.delete.delay.ms", "file.delete.delay.ms", "0") {
         let mut broker = broker;
         broker.extend(SOON);

@@ -55,7 +55,7 @@ async fn clients_choose_among_the_configured_mechanisms() {
     let node = node(&[PLAIN]).await;
     let mut client = authenticated(&node, "ada", "lovelace").await;
     assert_eq!(client.call(&MetadataRequest::default(), 9).await.brokers.len(), 1);
-    assert_eq!(choose(&mut client, "PLAIN").await, 34, "once is enough");
+    assert_eq!(choose(&mut client, "PLAIN").await, 34, "already authenticated");
     client.call(&MetadataRequest::default(), 9).await;
 
     let mut client = connect(&node).await;
@@ -64,11 +64,11 @@ async fn clients_choose_among_the_configured_mechanisms() {
 
     let mut client = connect(&node).await;
     client.send(&MetadataRequest::default(), 9).await;
-    assert!(client.is_closed().await, "nothing comes before a name");
+    assert!(client.is_closed().await, "authentication must come first");
 
-    let mut open = node.client().await;
-    assert_eq!(choose(&mut open, "PLAIN").await, 34, "nobody is asked there");
-    open.call(&MetadataRequest::default(), 9).await;
+    let mut plaintext = node.client().await;
+    assert_eq!(choose(&mut plaintext, "PLAIN").await, 34, "this listener has no SASL");
+    plaintext.call(&MetadataRequest::default(), 9).await;
     node.stop().await;
 }
 
@@ -84,8 +84,8 @@ async fn plain_checks_scram_credentials_if_configured() {
     };
 
     for has_jaas in [false, true] {
-        let own = [PLAIN, ("ottla.sasl.plain.scram.credentials", "true")];
-        let node = TestNode::start_with(&[&LISTENERS[..2 + usize::from(has_jaas)], &own].concat()).await;
+        let settings = [PLAIN, ("ottla.sasl.plain.scram.credentials", "true")];
+        let node = TestNode::start_with(&[&LISTENERS[..2 + usize::from(has_jaas)], &settings].concat()).await;
         let upsertions = vec![user("ada", 1, ScramHash::Sha256), user("eve", 2, ScramHash::Sha512)];
         let mut admin = node.client().await;
         admin.call(&AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, 0).await;
@@ -123,7 +123,7 @@ async fn old_clients_send_their_password_without_a_header() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_fails_learns_of_it_after_the_configured_time() {
+async fn a_failed_authentication_is_reported_after_the_configured_delay() {
     let delay = Duration::from_millis(400);
     for (settings, is_late) in
         [(&[PLAIN][..], false), (&[PLAIN, ("connection.failed.authentication.delay.ms", "400")], true)]
@@ -146,7 +146,7 @@ async fn who_fails_learns_of_it_after_the_configured_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_is_believed_as_long_as_configured() {
+async fn clients_must_reauthenticate_after_the_session_lifetime() {
     for (settings, lifetime) in [(&[PLAIN][..], 0), (&[PLAIN, ("connections.max.reauth.ms", "1100")], 1100)] {
         let node = node(settings).await;
         let mut client = connect(&node).await;
@@ -170,7 +170,7 @@ async fn a_client_is_believed_as_long_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_before_a_name_are_as_long_as_configured() {
+async fn the_message_size_before_authentication_is_limited() {
     for (settings, closed) in
         [(&[PLAIN][..], false), (&[PLAIN, ("sasl.server.max.receive.size", "1000")], true)]
     {
@@ -185,7 +185,7 @@ async fn messages_before_a_name_are_as_long_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_a_later_release_asks_for_the_versions_again() {
+async fn a_newer_client_can_retry_api_versions_before_authenticating() {
     let node = node(&[PLAIN]).await;
     let mut client = connect(&node).await;
     client.send_frame(b"\0\x12\0\x63\0\0\0\x01\xff\xff\0").await;

@@ -4,7 +4,7 @@ use crate::common::now_ms;
 use crate::keys::topic::{DAY, HOUR, Topic, files_in, places, record};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_segment_is_as_large_as_configured() {
+async fn a_segment_is_rolled_at_the_configured_size() {
     for (broker, topic, set) in places("log.segment.bytes", "segment.bytes", "1048576") {
         let mut topic = Topic::new(&broker, &topic).await;
         topic.produce_all((0..5).map(|_| record(now_ms(), 400_000))).await;
@@ -19,7 +19,7 @@ async fn a_segment_is_as_large_as_configured() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_segment_is_rolled_when_it_is_as_old_as_configured() {
+async fn a_segment_is_rolled_at_the_configured_age() {
     let hour = HOUR.to_string();
     let mut cases = places("log.roll.ms", "segment.ms", &hour).to_vec();
     cases.push((vec![("log.roll.hours", "1")], vec![], true));
@@ -49,7 +49,7 @@ async fn jitter_rolls_a_segment_earlier() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_index_is_as_dense_as_configured() {
+async fn the_index_interval_is_configurable() {
     for (broker, topic, set) in places("log.index.interval.bytes", "index.interval.bytes", "0") {
         let mut topic = Topic::new(&broker, &topic).await;
         topic.produce_all((0..5).map(|_| record(now_ms(), 10))).await;
@@ -71,7 +71,7 @@ async fn a_full_index_rolls_the_segment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_segment_is_preallocated_where_configured() {
+async fn segments_are_preallocated_if_enabled() {
     use std::os::unix::fs::MetadataExt as _;
     for (mut broker, topic, set) in places("log.preallocate", "preallocate", "true") {
         broker.push(("log.segment.bytes", "1048576"));

@@ -24,25 +24,25 @@ async fn subscribe(client: &mut Client, name: &str, configs: &[(&str, &str)]) {
     let resources =
         vec![AlterConfigsResource { resource_type: 16, resource_name, configs, ..Default::default() }];
 
-    let answer = client.call(&IncrementalAlterConfigsRequest { resources, ..Default::default() }, 1).await;
-    assert_eq!(answer.responses[0].error_code, 0, "{answer:?}");
+    let response = client.call(&IncrementalAlterConfigsRequest { resources, ..Default::default() }, 1).await;
+    assert_eq!(response.responses[0].error_code, 0, "{response:?}");
 }
 
 /// Polls as a new client instance until the broker requests some metrics.
 async fn subscription(client: &mut Client) -> GetTelemetrySubscriptionsResponse {
-    let asking = async {
+    let polling = async {
         loop {
-            let answer = client.call(&GetTelemetrySubscriptionsRequest::default(), 0).await;
-            if !answer.requested_metrics.is_empty() {
-                return answer;
+            let response = client.call(&GetTelemetrySubscriptionsRequest::default(), 0).await;
+            if !response.requested_metrics.is_empty() {
+                return response;
             }
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, asking).await.unwrap()
+    tokio::time::timeout(TEST_TIMEOUT, polling).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_is_asked_for_what_its_subscriptions_name() {
+async fn a_client_gets_the_subscriptions_that_match_it() {
     let node = TestNode::start().await;
     let mut client = node.client().await;
     for (name, interval, address) in [("far", "200", "10.*"), ("near", "900", "127.*")] {
@@ -51,8 +51,8 @@ async fn a_client_is_asked_for_what_its_subscriptions_name() {
             .await;
     }
 
-    let answer = subscription(&mut client).await;
-    assert_eq!((answer.requested_metrics, answer.push_interval_ms), (vec![Str::from("near")], 900));
+    let response = subscription(&mut client).await;
+    assert_eq!((response.requested_metrics, response.push_interval_ms), (vec![Str::from("near")], 900));
     node.stop().await;
 }
 
@@ -65,12 +65,12 @@ async fn a_push_is_no_larger_than_configured() {
     for codec in Compression::ALL {
         // Each pair of bytes is an empty message.
         for (pairs, code) in [(500, ErrorCode::None), (501, ErrorCode::TelemetryTooLarge)] {
-            let asked = subscription(&mut client).await;
-            assert_eq!(asked.telemetry_max_bytes, 1000);
+            let subscribed = subscription(&mut client).await;
+            assert_eq!(subscribed.telemetry_max_bytes, 1000);
 
             let push = PushTelemetryRequest {
-                client_instance_id: asked.client_instance_id,
-                subscription_id: asked.subscription_id,
+                client_instance_id: subscribed.client_instance_id,
+                subscription_id: subscribed.subscription_id,
                 compression_type: codec as i8,
                 metrics: Bytes::from(
                     compress(codec, CompressionLevels::default(), &[0x0a, 0].repeat(pairs)).unwrap(),

@@ -91,13 +91,13 @@ impl Keys {
     pub async fn connect(
         &self,
         node: &TestNode,
-        shown: Option<(String, String)>,
+        client_cert: Option<(String, String)>,
     ) -> io::Result<TlsStream<TcpStream>> {
-        Self::connect_with(node, Arc::new(self.client(shown))).await
+        Self::connect_with(node, Arc::new(self.client(client_cert))).await
     }
 
     /// Connections that share a client config resume each other's TLS sessions.
-    pub fn client(&self, shown: Option<(String, String)>) -> ClientConfig {
+    pub fn client(&self, client_cert: Option<(String, String)>) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.0.der().clone()).unwrap();
 
@@ -106,7 +106,7 @@ impl Keys {
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let config = config.with_root_certificates(roots);
 
-        match shown {
+        match client_cert {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
                 let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap();
@@ -134,43 +134,47 @@ async fn call<R: Request>(stream: &mut TlsStream<TcpStream>, request: &R) -> io:
     let parts = ottla_wire::encode_request(request, 9, 1, None).unwrap();
     let frame = parts.into_bytes().unwrap();
 
-    let answered = async {
+    let round_trip = async {
         stream.write_all(&[&i32::try_from(frame.len()).unwrap().to_be_bytes()[..], &frame].concat()).await?;
-        let mut answer = vec![0; usize::try_from(stream.read_i32().await?).unwrap()];
-        stream.read_exact(&mut answer).await?;
-        Ok(answer)
+        let mut response = vec![0; usize::try_from(stream.read_i32().await?).unwrap()];
+        stream.read_exact(&mut response).await?;
+        Ok(response)
     };
-    let answer: io::Result<Vec<u8>> = tokio::time::timeout(TEST_TIMEOUT, answered).await.unwrap();
+    let response: io::Result<Vec<u8>> = tokio::time::timeout(TEST_TIMEOUT, round_trip).await.unwrap();
 
-    let mut decoder = Decoder::new(answer?.into());
+    let mut decoder = Decoder::new(response?.into());
     ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(9)).unwrap();
     Ok(R::Response::decode(&mut decoder, 9).unwrap())
 }
 
-pub async fn is_served(keys: &Keys, node: &TestNode, shown: Option<(String, String)>) -> bool {
-    match keys.connect(node, shown).await {
+pub async fn is_served(keys: &Keys, node: &TestNode, client_cert: Option<(String, String)>) -> bool {
+    match keys.connect(node, client_cert).await {
         Ok(mut stream) => asked(&mut stream).await.is_ok(),
         Err(_) => false,
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_show_a_certificate_where_configured() {
+async fn client_certificates_are_checked_as_ssl_client_auth_specifies() {
     let keys = Keys::new();
-    let stranger = Authority::new();
-    for (client_auth, without, with_another) in
+    let untrusted_ca = Authority::new();
+    for (client_auth, accepts_none, accepts_untrusted) in
         [("none", true, true), ("requested", true, false), ("required", false, false)]
     {
         let node = keys.node(&[("ssl.client.auth", client_auth)]).await;
         assert!(is_served(&keys, &node, Some(keys.authority.sign("ada"))).await);
-        assert_eq!(is_served(&keys, &node, None).await, without, "{client_auth}");
-        assert_eq!(is_served(&keys, &node, Some(stranger.sign("ada"))).await, with_another, "{client_auth}");
+        assert_eq!(is_served(&keys, &node, None).await, accepts_none, "{client_auth}");
+        assert_eq!(
+            is_served(&keys, &node, Some(untrusted_ca.sign("ada"))).await,
+            accepts_untrusted,
+            "{client_auth}"
+        );
         node.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_a_certificate_is_the_rules_say() {
+async fn mapping_rules_derive_the_principal_from_the_certificate() {
     let keys = Keys::new();
     let access = [
         ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
@@ -188,53 +192,56 @@ async fn who_a_certificate_is_the_rules_say() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn keys_are_read_from_where_they_are_configured() {
+async fn the_keystore_is_read_from_inline_pem_or_reloaded_from_its_file() {
     let keys = Keys::new();
     let (certificate, key) = keys.authority.sign("text");
-    let text = [
+    let inline_pem = [
         ("ssl.keystore.location", ""),
         ("ssl.keystore.key", key.as_str()),
         ("ssl.keystore.certificate.chain", certificate.as_str()),
     ];
-    let shown = async |node: &TestNode| {
+    let server_cert = async |node: &TestNode| {
         let stream = keys.connect(node, None).await.unwrap();
         stream.get_ref().1.peer_certificates().unwrap()[0].to_vec()
     };
 
-    let node = keys.node(&text).await;
-    assert_eq!(shown(&node).await, CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap().to_vec());
+    let node = keys.node(&inline_pem).await;
+    assert_eq!(
+        server_cert(&node).await,
+        CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap().to_vec()
+    );
     node.stop().await;
 
     // A changed file is reloaded, an invalid one is ignored, and existing connections stay open.
     let node = keys.node(&[]).await;
-    let first = shown(&node).await;
-    let mut open = keys.connect(&node, None).await.unwrap();
+    let first = server_cert(&node).await;
+    let mut existing = keys.connect(&node, None).await.unwrap();
 
     keys.renew("again");
     let until_changed = async {
-        while shown(&node).await == first {
+        while server_cert(&node).await == first {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
     tokio::time::timeout(TEST_TIMEOUT, until_changed).await.unwrap();
-    let second = shown(&node).await;
+    let second = server_cert(&node).await;
 
     let (expired, key) = keys.authority.sign_for("node", "localhost", 2020);
-    for (wrong, why) in
+    for (invalid, reason) in
         [("nothing".to_owned(), "neither PEM"), (expired + &key, "is expired or not yet valid")]
     {
-        std::fs::write(keys.dir.path().join("node.pem"), wrong).unwrap();
+        std::fs::write(keys.dir.path().join("node.pem"), invalid).unwrap();
         node.node.broker().access.reload();
-        assert!(node.node.broker().access.report().problems[0].contains(why));
-        assert_eq!(shown(&node).await, second);
+        assert!(node.node.broker().access.report().problems[0].contains(reason));
+        assert_eq!(server_cert(&node).await, second);
     }
 
-    asked(&mut open).await.unwrap();
+    asked(&mut existing).await.unwrap();
     node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_listener_speaks_the_configured_versions_and_suites() {
+async fn a_listener_uses_the_configured_protocols_and_cipher_suites() {
     let keys = Keys::new();
     for (settings, version, suite) in [
         (&[][..], "TLSv1_3", "TLS13_AES_256_GCM_SHA384"),
@@ -253,7 +260,7 @@ async fn a_listener_speaks_the_configured_versions_and_suites() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_truststore_that_no_client_needs_does_not_stop_the_start() {
+async fn an_invalid_but_unused_truststore_does_not_prevent_startup() {
     let keys = Keys::new();
     std::fs::write(keys.dir.path().join("trust.pem"), "no store").unwrap();
     let node = keys.node(&[]).await;
@@ -295,12 +302,12 @@ async fn a_request_changes_the_keystore_of_a_running_listener() {
     let next = sign("node", "localhost");
     assert_eq!(replace(&keys, &node, "next.pem", next.clone()).await, "");
 
-    for (wrong, why) in [
+    for (invalid, reason) in [
         (sign("other", "localhost"), "ssl.allow.dn.changes"),
         (sign("node", "elsewhere"), "ssl.allow.san.changes"),
         ((next.0.clone(), sign("node", "localhost").1), "does not match"),
     ] {
-        assert!(replace(&keys, &node, "wrong.pem", wrong).await.contains(why), "{why}");
+        assert!(replace(&keys, &node, "wrong.pem", invalid).await.contains(reason), "{reason}");
     }
 
     let stream = keys.connect(&node, None).await.unwrap();
@@ -331,6 +338,6 @@ async fn records_of_all_sizes_arrive_intact_in_one_response() {
     }
 
     let response = call(&mut keys.connect(&node, None).await.unwrap(), &request).await.unwrap();
-    assert!(response.responses[0].partitions.iter().flat_map(values).map(|it| it.1).eq(sent));
+    assert!(response.responses[0].partitions.iter().flat_map(values).map(|record| record.1).eq(sent));
     node.stop().await;
 }

@@ -13,30 +13,33 @@ use crate::common::{TEST_TIMEOUT, now_ms};
 const KEY: (&str, &str) = ("delegation.token.secret.key", "of all nodes");
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_stands_for_its_owner_until_it_is_expired() {
+async fn a_token_authenticates_as_its_owner_until_it_expires() {
     let create = CreateDelegationTokenRequest::default();
-    let without = node(&[PLAIN]).await;
-    assert_eq!(authenticated(&without, "bob", "x").await.call(&create, 3).await.error_code, 61);
-    without.stop().await;
+    let disabled = node(&[PLAIN]).await;
+    assert_eq!(authenticated(&disabled, "bob", "x").await.call(&create, 3).await.error_code, 61);
+    disabled.stop().await;
 
     let node = node(&[PLAIN, KEY]).await;
     let mut bob = authenticated(&node, "bob", "x").await;
     let token = bob.call(&create, 3).await;
-    let holder = |now| {
+    let principal_at = |now| {
         let broker = node.node.broker();
         let tokens = broker.access.tokens.as_ref().unwrap();
-        let (_, who) =
+        let (_, identity) =
             tokens.login(&broker.image().security, Mechanism::ScramSha256, &token.token_id, now)?;
-        Some(who.principal.to_string())
+        Some(identity.principal.to_string())
     };
-    assert_eq!((holder(now_ms()).as_deref(), holder(token.expiry_timestamp_ms)), (Some("User:bob"), None));
+    assert_eq!(
+        (principal_at(now_ms()).as_deref(), principal_at(token.expiry_timestamp_ms)),
+        (Some("User:bob"), None)
+    );
 
     let expire = ExpireDelegationTokenRequest {
         hmac: token.hmac.clone(),
         expiry_time_period_ms: -1,
         ..Default::default()
     };
-    assert_eq!((bob.call(&expire, 2).await.error_code, holder(now_ms())), (0, None));
+    assert_eq!((bob.call(&expire, 2).await.error_code, principal_at(now_ms())), (0, None));
 
     let owner_principal_type = Some("Node".into());
     let owner_principal_name = Some("main-0".into());
@@ -59,7 +62,8 @@ async fn tokens_last_as_long_as_configured() {
     let mut bob = authenticated(&node, "bob", "x").await;
     let token = bob.call(&CreateDelegationTokenRequest::default(), 3).await;
     assert_eq!(
-        [token.expiry_timestamp_ms, token.max_timestamp_ms].map(|it| it - token.issue_timestamp_ms),
+        [token.expiry_timestamp_ms, token.max_timestamp_ms]
+            .map(|timestamp| timestamp - token.issue_timestamp_ms),
         [300, 5000]
     );
 

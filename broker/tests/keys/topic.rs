@@ -23,12 +23,12 @@ const RUNNING: &str = "running ";
 /// Four test cases for a property: unset, static broker config, topic config and dynamic broker config. Each
 /// case consists of the broker config, the topic config, and whether the property is set.
 pub fn places<'a>(broker: &'a str, topic: &'a str, value: &'a str) -> [(Pairs<'a>, Pairs<'a>, bool); 4] {
-    let running = format!("{RUNNING}{broker}").leak();
+    let dynamic_key = format!("{RUNNING}{broker}").leak();
     [
         (vec![], vec![], false),
         (vec![(broker, value)], vec![], true),
         (vec![], vec![(topic, value)], true),
-        (vec![(running, value)], vec![], true),
+        (vec![(dynamic_key, value)], vec![], true),
     ]
 }
 
@@ -40,13 +40,13 @@ pub struct Topic {
 impl Topic {
     /// Starts a node and creates the topic `t` with one partition.
     pub async fn new(broker: &[(&str, &str)], topic: &[(&str, &str)]) -> Topic {
-        let running = |pair: &&(&str, &str)| pair.0.starts_with(RUNNING);
-        let fixed: Vec<_> = broker.iter().filter(|pair| !running(pair)).copied().collect();
-        let node = TestNode::start_with(&fixed).await;
+        let is_dynamic = |pair: &&(&str, &str)| pair.0.starts_with(RUNNING);
+        let static_config: Vec<_> = broker.iter().filter(|pair| !is_dynamic(pair)).copied().collect();
+        let node = TestNode::start_with(&static_config).await;
         let mut client = node.client().await;
         client.create_topic("t", 1, topic).await;
 
-        for (key, value) in broker.iter().filter(running) {
+        for (key, value) in broker.iter().filter(is_dynamic) {
             alter(&mut client, "", key.trim_start_matches(RUNNING), Some(value)).await.unwrap();
         }
         Topic { node, client }
@@ -67,8 +67,8 @@ impl Topic {
     }
 
     /// The partition's files whose names end with `suffix`.
-    pub fn files(&self, end: &str) -> Vec<PathBuf> {
-        files_in(&self.data().join("t-0"), end)
+    pub fn files(&self, suffix: &str) -> Vec<PathBuf> {
+        files_in(&self.data().join("t-0"), suffix)
     }
 
     /// Whether a checkpoint file has this offset for the partition.
@@ -91,15 +91,15 @@ impl Topic {
     }
 }
 
-pub fn files_in(dir: &std::path::Path, end: &str) -> Vec<PathBuf> {
+pub fn files_in(dir: &std::path::Path, suffix: &str) -> Vec<PathBuf> {
     let all = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    all.filter(|path| path.to_string_lossy().ends_with(end)).collect()
+    all.filter(|path| path.to_string_lossy().ends_with(suffix)).collect()
 }
 
-pub async fn until(what: &str, holds: impl Fn() -> bool) {
+pub async fn until(description: &str, condition: impl Fn() -> bool) {
     let began = std::time::Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < TEST_TIMEOUT, "{what}");
+    while !condition() {
+        assert!(began.elapsed() < TEST_TIMEOUT, "{description}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -156,9 +156,9 @@ async fn alter_resource(
     };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
 
-    let answer = client.call(&request, 1).await.responses.remove(0);
-    match answer.error_code {
+    let response = client.call(&request, 1).await.responses.remove(0);
+    match response.error_code {
         0 => Ok(()),
-        _ => Err(answer.error_message.unwrap_or_default().to_string()),
+        _ => Err(response.error_message.unwrap_or_default().to_string()),
     }
 }

@@ -1,4 +1,4 @@
-//! The command line: start a node, or prepare its storage. Options are those of `kafka-server-start` and
+//! The command line, which starts a node or formats its storage. The options match `kafka-server-start` and
 //! `kafka-storage`.
 
 use std::path::PathBuf;
@@ -30,19 +30,19 @@ enum Command {
     RandomUuid,
 }
 
-/// What the command line asks for.
+/// The action selected on the command line.
 #[derive(Debug)]
 pub enum Action {
     /// Run a node.
     Serve(Sources),
-    /// Prepare its storage.
+    /// Format a node's storage.
     Format(FormatArgs, Sources),
-    /// Print a new id.
+    /// Print a new cluster ID.
     RandomUuid,
 }
 
 impl Cli {
-    /// What the command line asks for. The environment and the host's name are sources of the configuration.
+    /// Returns the selected action, with the environment and the host name as additional config sources.
     pub fn action(self, environment: Vec<(String, String)>, host_name: String) -> Action {
         let sources = |file| Sources { file, text: None, overrides: self.overrides, environment, host_name };
         match self.command {
@@ -65,27 +65,28 @@ impl Cli {
 /// As [`Config::load`].
 pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
     let loaded = Config::load(sources)?;
-    // Ask name servers only if an advertised listener needs the answer.
+    // Query DNS only if an advertised listener uses the host name.
     if !loaded.config.advertises(&sources.host_name) {
         return Ok(loaded);
     }
     Config::load(&Sources { host_name: canonical(&sources.host_name), ..sources.clone() })
 }
 
-/// The name that the host's first address resolves to, if that name resolves back to it. Otherwise the
-/// address, or `host_name` where it has none.
+/// The reverse DNS name of the host's first address, if that name resolves back to the address. Falls back to
+/// the address, or to `host_name` if it does not resolve.
 fn canonical(host_name: &str) -> String {
     let mut addresses: Vec<_> = dns_lookup::lookup_host(host_name).into_iter().flatten().collect();
     // Java puts IPv4 addresses first.
     addresses.sort_by_key(|address| address.is_ipv6());
     let Some(address) = addresses.first().copied() else { return host_name.to_owned() };
+
     let leads_back = |name: &String| {
         dns_lookup::lookup_host(name).is_ok_and(|mut addresses| addresses.any(|other| other == address))
     };
     dns_lookup::lookup_addr(&address).ok().filter(leads_back).unwrap_or_else(|| address.to_string())
 }
 
-/// This process's environment; variables that are not text are left out.
+/// This process's environment, without variables that are not valid UTF-8.
 pub fn environment() -> Vec<(String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -111,11 +112,13 @@ mod tests {
     fn a_node_is_started_with_or_without_a_file() {
         let Ok(Action::Serve(sources)) = action(&[]) else { panic!("not served") };
         assert_eq!((sources.file, sources.overrides), (None, Vec::new()));
+
         let args = ["server.properties", "--override", "node.id=3", "--override", "listeners=A://:1=2"];
         let Ok(Action::Serve(sources)) = action(&args) else { panic!("not served") };
         assert_eq!(sources.file, Some("server.properties".into()));
         let expected = [("node.id", "3"), ("listeners", "A://:1=2")];
         assert_eq!(sources.overrides, expected.map(|(key, value)| (key.to_owned(), value.to_owned())));
+
         assert!(action(&["--override", "node.id"]).unwrap_err().contains("KEY=VALUE"));
     }
 
@@ -128,6 +131,7 @@ mod tests {
         assert!(format.standalone && format.ignore_formatted);
         assert_eq!(format.features, [("group.version".to_owned(), 0)]);
         assert_eq!(format.release_version.as_deref(), Some("4.3"));
+
         assert!(matches!(action(&["random-uuid"]), Ok(Action::RandomUuid)));
         assert!(action(&["format", "-c", "f"]).unwrap_err().contains("--cluster-id"));
         assert!(

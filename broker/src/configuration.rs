@@ -1,4 +1,4 @@
-//! The configuration in effect: what the node was started with, and the dynamic configs set since.
+//! The effective configuration: the node's static configuration plus its dynamic configs.
 
 use ottla_quorum::MetadataImage;
 use tracing::warn;

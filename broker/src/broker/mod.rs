@@ -1,4 +1,4 @@
-//! What request handlers share, and this broker as a member of its cluster. [`crate::node`] puts it together.
+//! The state shared by request handlers, and the broker's cluster membership. [`crate::node`] assembles it.
 
 mod attempts;
 pub(crate) mod departed;
@@ -46,33 +46,33 @@ pub use node_context::NodeContext;
 pub use producer_ids::ProducerIds;
 pub(crate) use stored_configs::tell_unreadable;
 
-/// What every request handler gets.
+/// The broker's components, passed to every request handler.
 #[derive(Debug)]
 pub struct Broker {
-    /// What the handlers of the controller's APIs need, too.
+    /// The state shared with the controller API handlers.
     pub node: Arc<NodeContext>,
     /// The connection to the active controller, on whichever node that is. Clone it to send a request.
     pub channel: ControllerChannel,
-    /// This broker as a member of the cluster.
+    /// Registration, heartbeats and controlled shutdown.
     pub lifecycle: Lifecycle,
-    /// Brokers that were fenced a moment ago.
+    /// Recently fenced brokers.
     pub departed: Departed,
     /// Fetches from the leaders on other brokers.
     pub replication: Replication<Connections>,
-    /// Asks coordinators before the first batch of a transaction is appended.
+    /// Verifies a transaction with its coordinator before its first batch is appended.
     pub verifier: Verifier,
-    /// Has the leaders of partitions end transactions.
+    /// Sends transaction markers to partition leaders.
     pub markers: Markers,
     /// Rejects markers that arrive after their own retry.
     pub marker_fence: Arc<MarkerFence>,
-    /// Confirm that a coordinator here still leads.
+    /// Confirms that a local coordinator still leads its partition.
     pub leadership_check: LeadershipCheck,
-    /// The active controller, where that is another node.
+    /// The active controller, when it is on another node.
     pub remote_controller: Arc<dyn RemoteController>,
     /// Partitions hosted here.
     pub partitions: Arc<ReplicaManager>,
-    /// What the clients' connections share. Its `stopping` is cancelled when the node begins to stop: fetches
-    /// that wait for data then answer at once.
+    /// Resources shared by client connections. Its `stopping` token is canceled when shutdown begins, which
+    /// completes delayed fetches immediately.
     pub resources: Resources,
     /// Compacts logs.
     pub cleaner: Arc<LogCleaner>,
@@ -84,7 +84,7 @@ pub struct Broker {
     pub fetch_sessions: Sessions,
     /// The racks of consumers that do not send one.
     pub client_racks: ArcSwap<ottla_config::ClientRacks>,
-    /// What clients push of their own metrics.
+    /// Metrics pushed by clients (KIP-714).
     pub client_metrics: ClientMetrics,
     /// The groups that this broker coordinates.
     pub groups: Coordinator<Shard>,
@@ -92,17 +92,16 @@ pub struct Broker {
     pub transactions: Coordinator<Transactions>,
     /// Share groups on the partitions that this broker leads, and the states that it coordinates.
     pub sharing: Arc<Sharing>,
-    /// Topics of streams groups that were asked for a moment ago.
+    /// Recent attempts to create internal topics for streams groups.
     pub stream_topics: Attempts,
-    /// Ids for idempotent producers.
+    /// IDs for idempotent producers.
     pub producer_ids: ProducerIds,
-    /// The metadata that is in effect here.
     pub(crate) in_effect: InEffect,
-    /// Set while the node serves.
+    /// Set while the node is ready for requests.
     pub(crate) ready: AtomicBool,
 }
 
-/// The metadata that this broker has put into effect.
+/// The latest metadata image that this broker has applied.
 #[derive(Debug)]
 pub(crate) struct InEffect {
     image: ArcSwap<MetadataImage>,
@@ -110,12 +109,11 @@ pub(crate) struct InEffect {
 }
 
 impl InEffect {
-    /// Begins with the metadata at the start.
     pub(crate) fn new(image: Arc<MetadataImage>) -> Self {
         Self { offset: watch::Sender::new(image.offset()), image: ArcSwap::new(image) }
     }
 
-    /// Its offset. The receiver learns when it grows.
+    /// Subscribes to the offset of the applied metadata.
     pub(crate) fn offsets(&self) -> watch::Receiver<i64> {
         self.offset.subscribe()
     }
@@ -137,26 +135,27 @@ impl Deref for Broker {
 }
 
 impl Broker {
-    /// The metadata that this broker has put into effect. Every partition that it places here exists here,
-    /// unless its disk has failed, is full or is blocked.
+    /// The latest metadata that this broker has applied. Every replica that it assigns to this broker exists
+    /// locally, unless its disk has failed, is full or is stalled.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.in_effect.image.load_full()
     }
 
-    /// The newest committed metadata that this node knows. It may not be in effect here yet. Clients that ask
-    /// the wrong broker are told the leader from this image.
+    /// The latest committed metadata known to this node, which may not be applied yet. It supplies the leader
+    /// hint for clients that contact the wrong broker.
     pub fn committed_image(&self) -> Arc<MetadataImage> {
         self.controller.image()
     }
 
-    /// Changes with the ACLs and the authorizer, nearly always. It only has sessions check their idle
-    /// partitions early: every read is authorized.
+    /// A value that almost always changes when the ACLs or the authorizer change. A missed change is
+    /// harmless: this only makes fetch sessions recheck idle partitions early, and every read is authorized
+    /// anyway.
     pub fn acl_version(&self) -> usize {
         let authorizer = self.access.authorizer().as_ref().map_or(0, |it| Arc::as_ptr(it).addr());
         Arc::as_ptr(&self.committed_image().security).addr() ^ authorizer.rotate_left(32)
     }
 
-    /// Waits until all metadata that is committed now is in effect here.
+    /// Waits until this broker has applied all currently committed metadata.
     pub async fn catch_up(&self) {
         let target = self.controller.image().offset();
         let mut applied = self.in_effect.offsets();
@@ -164,7 +163,7 @@ impl Broker {
         let _ = applied.wait_for(|offset| *offset >= target).await;
     }
 
-    /// Waits until the metadata in effect here is as `wanted`.
+    /// Waits until the applied metadata satisfies `predicate`.
     pub async fn until(&self, wanted: impl Fn(&MetadataImage) -> bool) {
         let mut applied = self.in_effect.offsets();
         while !wanted(&self.image()) && applied.changed().await.is_ok() {}
@@ -175,7 +174,7 @@ impl Broker {
         &self.sharing.persister.coordinator
     }
 
-    /// Whether the node serves: unfenced, logs recovered, coordinators loaded.
+    /// Whether the broker is ready: unfenced, logs recovered, coordinators loaded.
     pub fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Acquire)
             && self.groups.is_loaded()
@@ -193,32 +192,34 @@ impl Broker {
         if let Some(partition) = self.partitions.find(topic, partition) {
             return Ok(partition);
         }
+
         let image = self.image();
         let Some(state) = image.partition(topic, partition) else {
             return Err(ErrorCode::UnknownTopicOrPartition);
         };
-        // The metadata places the partition here. Its directory has failed or is full, or it is being created
-        // or deleted.
+
+        // If the metadata assigns the partition to this broker, its directory has failed or is full, or it is
+        // being created or deleted.
         let here = state.replicas.contains(&self.node_id);
         let failed = self.partitions.lack_space()
             || self.partitions.directories().iter().any(|directory| directory.is_offline());
         Err(if here && failed { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower })
     }
 
-    /// The broker that clients take for the controller: any that serves, preferably this one. -1 if none
-    /// does.
+    /// The broker ID reported to clients as the controller: any active broker, preferably this one, or -1 if
+    /// there is none.
     pub fn some_broker_id(&self, image: &MetadataImage) -> i32 {
         let active = |id: &i32| image.active_broker(*id).is_some();
         let mut others = image.cluster.brokers.keys().copied();
         Some(self.node_id).filter(active).or_else(|| others.find(active)).unwrap_or(-1)
     }
 
-    /// The configuration with the dynamic configs set since the start.
+    /// The static configuration with the dynamic configs applied.
     pub fn current_config(&self) -> Config {
         current_config(&self.config, &self.image())
     }
 
-    /// Applies the metadata that a full or stalled disk delayed. Does file I/O, as [`Self::apply`].
+    /// Applies the metadata that a full or stalled disk delayed. Does file I/O, like [`Self::apply`].
     pub(crate) fn apply_delayed(&self) {
         let image = self.image();
         self.partitions.create_missing(&image, clock::now());
@@ -229,13 +230,14 @@ impl Broker {
         self.share_states().apply(&image, &self.partitions);
     }
 
-    /// Puts a newer image into effect. Does file I/O, so it must not run on a task of the runtime.
+    /// Applies a newer metadata image. Does file I/O, so it must not run on an async task.
     pub(crate) fn apply(&self, new: Arc<MetadataImage>) {
         let old = self.image();
         tell_unreadable(&old, &new, &self.config);
         self.departed.add_fenced(&old, &new, Instant::now());
         self.partitions.apply(&old, &new, clock::now());
         self.replication.apply(&old, &new);
+
         let configs =
             |image: &MetadataImage| (image.configs.default_broker(), image.configs.broker(self.node_id));
         if configs(&old) != configs(&new) {
@@ -250,15 +252,18 @@ impl Broker {
             self.cleaner.configure(config.cleaner);
             self.lifecycle.cordon(self.partitions.cordoned());
         }
+
         if !Arc::ptr_eq(&old.security, &new.security) {
             self.quotas.set(&new.security);
         }
+
         self.groups.apply(&new, &self.partitions);
         self.transactions.apply(&new, &self.partitions);
         self.share_states().apply(&new, &self.partitions);
         if new.features.level(SHARE_VERSION) == 0 {
             self.sharing.close_all();
         }
+
         let deleted: Arc<[_]> = deleted_topics(&old, &new).into();
         for (name, _) in deleted.iter().filter(|(name, _)| new.topics.by_name(name).is_none()) {
             self.metrics.topics.forget(name);
@@ -267,9 +272,11 @@ impl Broker {
             self.share_states().tell_all(ShareState::forget_deleted_topics);
             self.groups.tell_all(move |shard, turn| shard.on_topics_deleted(&deleted, turn));
         }
+
         let offset = new.offset();
         self.departed.apply(&old, &new, Instant::now());
-        // The controller lets a broker stop only when all others know the new leaders, so tell it at once.
+        // The controller approves a shutdown only once all other brokers know the new leaders, so report the
+        // offset immediately.
         let waits =
             new.cluster.brokers.values().any(|broker| broker.in_controlled_shutdown && !broker.fenced);
         self.backup.apply(&new);

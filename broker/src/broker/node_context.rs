@@ -1,4 +1,4 @@
-//! What every node has, whatever its roles.
+//! The state common to brokers and controllers.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::request::RequestContext;
 use crate::telemetry::Metrics;
 use crate::telemetry::loggers::Loggers;
 
-/// What the handlers of the controller's APIs get. Those of the broker's APIs find it in [`super::Broker`].
+/// The context of the controller API handlers. Broker API handlers reach it through [`super::Broker`].
 #[derive(Debug)]
 pub struct NodeContext {
-    /// The node's configuration as it was started with.
+    /// The static configuration that the node was started with.
     pub config: Arc<Config>,
     /// `cluster.id`.
     pub cluster_id: Str,
@@ -23,28 +23,28 @@ pub struct NodeContext {
     pub node_id: i32,
     /// The controller.
     pub controller: ControllerHandle,
-    /// Limits of clients.
+    /// Client quotas.
     pub quotas: Arc<Quotas>,
-    /// Levels of what is logged.
+    /// Log levels.
     pub loggers: Arc<Loggers>,
-    /// Everything that is counted.
+    /// The node's metrics.
     pub metrics: Arc<Metrics>,
-    /// Who gets in, and what they may do.
+    /// Authentication and authorization state.
     pub access: Access,
 }
 
 impl NodeContext {
-    /// Whether the client may do this, which it wants to do now.
+    /// Authorizes an operation that the client is attempting.
     pub fn allows(&self, context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
         self.answer(context, operation, resource, Purpose::Access)
     }
 
-    /// Whether the client has a right on the cluster that spares it those on single resources.
+    /// Whether the client has a cluster-level permission that makes per-resource checks unnecessary.
     pub fn allows_everywhere(&self, context: &RequestContext, operation: Operation) -> bool {
         self.answer(context, operation, Resource::Cluster, Purpose::Shortcut)
     }
 
-    /// Whether the client may do this, to tell it so or to choose what it is shown.
+    /// Checks a permission without an access attempt, to report authorized operations or to filter a listing.
     pub fn would_allow(
         &self,
         context: &RequestContext,
@@ -54,15 +54,15 @@ impl NodeContext {
         self.answer(context, operation, resource, Purpose::Listing)
     }
 
-    /// Whether the client may do this to some resource of a type, whichever that is.
+    /// Whether the client may perform the operation on at least one resource of this type.
     pub fn allows_some(&self, context: &RequestContext, operation: Operation, kind: ResourceType) -> bool {
         let Some(authorizer) = &*self.access.authorizer() else { return true };
         let image = self.controller.image();
         authorizer.allows_some(&image.security, context.requester(), operation, kind)
     }
 
-    /// Whether the client may see and change access control entries. Where nobody decides by them they are of
-    /// no use, but to the operator: they are to be there before somebody does.
+    /// Whether the ACL APIs are available to the client. Without an authorizer, only the operator needs them,
+    /// to create ACLs before authorization is enabled.
     pub fn takes_acls(&self, context: &RequestContext) -> bool {
         self.access.authorizer().is_some() || context.principal.is_node()
     }
@@ -80,7 +80,7 @@ impl NodeContext {
             None => {
                 authorizer.allows(&self.controller.image().security, client, operation, resource, purpose)
             }
-            // The quorum could never form if nodes that are not super users were refused, too.
+            // The quorum could never form if nodes that are not super users were denied too.
             Some(stale) if operation == Operation::ClusterAction => {
                 authorizer.allows(&stale, client, operation, resource, purpose)
             }

@@ -1,4 +1,4 @@
-//! Gives ids to idempotent producers, from blocks that the controller allocates.
+//! Assigns IDs to idempotent producers, from blocks that the controller allocates.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use ottla_wire::ErrorCode;
 use ottla_wire::messages::AllocateProducerIdsRequest;
 use tokio::sync::Mutex;
 
-/// This broker's block of producer ids. Ids that are left when the broker stops are never used.
+/// This broker's block of producer IDs. IDs that remain when the broker stops are never used.
 #[derive(Debug)]
 pub struct ProducerIds {
     node_id: i32,
@@ -25,10 +25,10 @@ impl ProducerIds {
         Self { node_id, broker_epoch, source: Mutex::new((0..0, channel)) }
     }
 
-    /// An id that no producer has had.
+    /// Returns an unused producer ID.
     ///
     /// # Errors
-    /// The controller gives no block.
+    /// Allocating a new block from the controller failed.
     pub async fn next(&self) -> Result<ProducerId, PeerError> {
         let mut source = self.source.lock().await;
         let (left, channel) = &mut *source;
@@ -45,6 +45,7 @@ impl ProducerIds {
                 error => return Err(PeerError(error.to_string())),
             }
         }
+
         let id = left
             .next()
             .ok_or_else(|| PeerError("the controller returned an empty block of producer IDs".to_owned()))?;

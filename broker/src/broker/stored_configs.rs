@@ -1,5 +1,5 @@
-//! Logs which stored configs this release cannot read. They were valid when they were set, perhaps under
-//! another release. Also logs those that protect something in Kafka and are ignored here.
+//! Logs stored configs that this release cannot parse. They were valid when they were set, perhaps under
+//! another release. Also warns about configs that act as safeguards in Apache Kafka but are ignored here.
 
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::resource_type;
@@ -8,7 +8,7 @@ use tracing::{error, warn};
 use crate::config::keys::Scope;
 use crate::config::{Config, Lookup, unreadable};
 
-/// Logs the unreadable configs that `old` did not have: those of topics, and those that apply to this broker.
+/// Checks the topic configs and this broker's configs that changed between `old` and `new`.
 pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, config: &Config) {
     for resource in new.configs.changed_since(&old.configs) {
         let is_this_broker = || resource.name.is_empty() || resource.name.parse() == Ok(config.node_id);
@@ -17,6 +17,7 @@ pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, config: 
             resource_type::BROKER if is_this_broker() => Scope::Broker,
             _ => continue,
         };
+
         if let Some(configs) = new.configs.get(resource) {
             for reason in unreadable(scope, &**configs) {
                 error!(resource = %resource.name, %reason, "a stored config value is invalid; any data deletion that depends on it is suspended until you correct it");
@@ -28,7 +29,8 @@ pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, config: 
     }
 }
 
-/// An Apache Kafka controller may have stored these, so no request to this broker has warned of them.
+/// An Apache Kafka controller may have stored these configs, in which case no request to this broker
+/// triggered a warning.
 fn ignored(configs: &dyn Lookup, has_tiering: bool) -> Vec<&'static str> {
     let mut warnings = Vec::new();
     if !has_tiering
@@ -40,6 +42,7 @@ fn ignored(configs: &dyn Lookup, has_tiering: bool) -> Vec<&'static str> {
              docs/operations/tiered-storage.md)",
         );
     }
+
     if configs.lookup("max.connection.creation.rate").is_some() {
         warnings.push(
             "max.connection.creation.rate has no effect: set the quota connection_creation_rate per IP \

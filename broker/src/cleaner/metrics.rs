@@ -10,7 +10,7 @@ use ottla_log::cleaner::{Cleanable, Cleaned};
 use super::LogCleaner;
 use crate::partition::Partition;
 
-/// The last cleaning of a thread.
+/// Statistics of a thread's last cleaning run.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LastRun {
     buffer_percent: i64,
@@ -29,7 +29,7 @@ impl LastRun {
     }
 }
 
-/// The last look at a disk's logs.
+/// Statistics of the last scan of a disk's logs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LastLook {
     at: TimestampMs,
@@ -59,14 +59,14 @@ impl LastLook {
 /// The name, help text and value of a gauge.
 pub type CleanerMetric = (&'static str, &'static str, i64);
 
-/// What of a log directory cannot be cleaned.
+/// Totals for the uncleanable partitions of a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Uncleanable {
     /// The log directory.
     pub directory: String,
-    /// Partitions.
+    /// The number of partitions.
     pub partitions: i64,
-    /// Bytes of their logs.
+    /// The total size of their logs.
     pub bytes: i64,
 }
 
@@ -78,6 +78,7 @@ impl LogCleaner {
         let looks = self.disks.iter().map(|disk| *disk.last_look.lock());
         let look = looks.fold(LastLook::new(clock::now()), LastLook::worst);
         let dead = self.threads.lock().iter().filter(|thread| thread.is_finished()).count();
+
         vec![
             (
                 "kafka_log_logcleaner_max_buffer_utilization_percent",
@@ -117,7 +118,7 @@ impl LogCleaner {
         ]
     }
 
-    /// What cannot be cleaned, by log directory.
+    /// Totals of uncleanable partitions, by log directory.
     pub fn uncleanable(&self) -> Vec<Uncleanable> {
         let all = self.partitions.all();
         let in_directory = |directory: &Arc<crate::partition::LogDirectory>| {
@@ -131,6 +132,7 @@ impl LogCleaner {
                 bytes: i64::try_from(sizes.iter().sum::<u64>()).unwrap_or(i64::MAX),
             }
         };
+
         self.partitions.directories().iter().map(in_directory).collect()
     }
 }

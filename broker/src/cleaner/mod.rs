@@ -1,11 +1,9 @@
-//! The log cleaner: threads that compact the dirtiest log, one after the other, within a budget of memory and
-//! I/O.
+//! The log cleaner: threads that repeatedly compact the dirtiest log, within memory and I/O limits.
 //!
-//! Each disk has `log.cleaner.threads` threads, so that none waits for another disk. They all share the one
-//! budget: see `memory`.
+//! Each disk has `log.cleaner.threads` threads, so that no thread waits for another disk. The limits are
+//! shared across disks: see `memory`.
 //!
-//! A log that turns out to be damaged is left alone and counted as uncleanable; the others go on. The rules
-//! of cleaning itself are [`ottla_log::cleaner`]'s.
+//! A corrupt log is marked uncleanable and skipped. The compaction algorithm is in [`ottla_log::cleaner`].
 
 mod memory;
 mod metrics;
@@ -33,12 +31,12 @@ use crate::storage::FileSystem;
 use metrics::LastRun;
 pub use metrics::{CleanerMetric, Uncleanable};
 
-/// What all cleaner threads share.
+/// The state shared by all cleaner threads.
 #[derive(Debug)]
 pub struct LogCleaner {
     partitions: Arc<ReplicaManager>,
     settings: Mutex<Settings>,
-    /// Wakes up threads that rest or wait for their share of I/O.
+    /// Wakes threads that are backing off or throttled.
     changed: Condvar,
     in_progress: Mutex<HashSet<TopicPartition>>,
     bucket: Mutex<TokenBucket>,
@@ -62,7 +60,7 @@ struct Disk {
 }
 
 impl LogCleaner {
-    /// A cleaner that does nothing yet.
+    /// Creates a cleaner without starting its threads.
     pub fn new(partitions: Arc<ReplicaManager>, settings: Settings) -> Arc<Self> {
         let now = clock::now();
         let mut disks: Vec<Disk> = Vec::new();
@@ -91,12 +89,13 @@ impl LogCleaner {
     /// Starts its threads, unless `log.cleaner.enable` is false.
     ///
     /// # Errors
-    /// The system gives no more threads.
+    /// Spawning a thread failed.
     pub fn start(self: &Arc<Self>) -> io::Result<()> {
         let settings = self.settings.lock().clone();
         if !settings.enable || self.stopping.load(Ordering::Acquire) {
             return Ok(());
         }
+
         let mut threads = self.threads.lock();
         for index in threads.len()..self.total_threads(&settings) {
             let cleaner = Arc::clone(self);
@@ -106,37 +105,42 @@ impl LogCleaner {
         Ok(())
     }
 
-    /// Puts other settings in force: what is being cleaned goes on with the old memory and the new rate.
+    /// Applies new settings. A run in progress keeps its buffers but uses the new rate limit.
     pub fn configure(self: &Arc<Self>, settings: Settings) {
         if *self.settings.lock() == settings {
             return;
         }
+
         info!(?settings, "log cleaner reconfigured");
         if self.bucket.lock().rate().total_cmp(&settings.max_bytes_per_second).is_ne() {
             *self.bucket.lock() = TokenBucket::new(settings.max_bytes_per_second, clock::now().0);
         }
+
         let fewer = self.total_threads(&settings);
         *self.settings.lock() = settings;
         self.changed.notify_all();
+
         let surplus: Vec<_> = {
             let mut threads = self.threads.lock();
             let from = fewer.min(threads.len());
             threads.drain(from..).collect()
         };
         self.retire(surplus);
+
         if let Err(error) = self.start() {
             warn!(%error, "failed to start a log cleaner thread; \
                  compaction runs with fewer threads than log.cleaner.threads");
         }
     }
 
-    /// Ends all threads; what was being cleaned is left as it was. Waits for them: not on a task of the
-    /// runtime.
+    /// Stops all threads and aborts the runs in progress. Blocks until the threads exit, so it must not run
+    /// on an async task.
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::Release);
-        // With the lock, so that no thread is between its look at the flag and its rest.
+        // Take the lock, so that no thread is between checking the flag and waiting on the condvar.
         drop(self.settings.lock());
         self.changed.notify_all();
+
         let threads = std::mem::take(&mut *self.threads.lock());
         let retired = std::mem::take(&mut *self.retired.lock());
         join(threads);
@@ -163,17 +167,19 @@ impl LogCleaner {
         settings.threads.saturating_mul(self.disk_count())
     }
 
-    /// Threads that run.
+    /// The number of live threads.
     pub fn thread_count(&self) -> usize {
         self.threads.lock().iter().filter(|thread| !thread.is_finished()).count()
     }
 
-    /// What a thread and its peers on the other disks may use now; `None` if it is to end.
+    /// The backoff and the buffer sizes for a thread, which shares the memory with its peers on the other
+    /// disks. `None` if the thread must exit.
     fn share(&self, index: usize) -> Option<(Buffers, Duration)> {
         let settings = self.settings.lock();
         if self.stopping.load(Ordering::Acquire) || index >= self.total_threads(&settings) {
             return None;
         }
+
         let buffers = Buffers {
             dedupe_bytes: settings.dedupe_bytes / settings.threads,
             load_factor: settings.load_factor,
@@ -182,12 +188,11 @@ impl LogCleaner {
         Some((buffers, settings.backoff))
     }
 
-    /// Whether this thread is to end.
     fn is_over(&self, index: usize) -> bool {
         self.share(index).is_none()
     }
 
-    /// Rests, or less long if the settings change or the cleaner stops.
+    /// Sleeps for `time`, waking early if the settings change or the cleaner stops.
     fn rest(&self, index: usize, time: Duration) {
         let mut settings = self.settings.lock();
         if !self.stopping.load(Ordering::Acquire) && index < self.total_threads(&settings) {

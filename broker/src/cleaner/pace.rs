@@ -1,4 +1,4 @@
-//! `log.cleaner.io.max.bytes.per.second`, for all threads together.
+//! Enforces `log.cleaner.io.max.bytes.per.second` across all threads.
 
 use std::time::Duration;
 
@@ -8,10 +8,11 @@ use ottla_log::cleaner::Pace;
 use super::LogCleaner;
 use crate::partition::Partition;
 
-/// Longest wait before the next look, in ms: otherwise a very low rate would mean a rest for ever.
+/// Caps a single wait, which a very low rate would otherwise make practically endless.
 const MOST_MS: i64 = 3_600_000;
 
-/// Keeps one thread's cleaning within the common rate. Ends it when the cleaner stops or the log is to move.
+/// Throttles one thread to the shared rate limit. Aborts its run when the cleaner stops or the log is about
+/// to move.
 #[derive(Debug)]
 pub(super) struct SharedPace<'a> {
     pub(super) cleaner: &'a LogCleaner,
@@ -29,6 +30,7 @@ impl Pace for SharedPace<'_> {
         if let Ok(wait @ 1..) = u64::try_from(wait.min(MOST_MS)) {
             until = std::time::Instant::now().checked_add(Duration::from_millis(wait));
         }
+
         // Any change of the settings wakes the thread up. A new rate cancels this wait.
         while let Some(left) = until.and_then(|until| until.checked_duration_since(std::time::Instant::now()))
         {
@@ -38,6 +40,7 @@ impl Pace for SharedPace<'_> {
             }
             self.cleaner.rest(self.index, left);
         }
+
         !self.cleaner.is_over(self.index) && !self.partition.is_cleaning_paused()
     }
 }

@@ -1,4 +1,4 @@
-//! What a cleaner thread does.
+//! The main loop of a cleaner thread.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,14 +13,14 @@ use super::pace::SharedPace;
 use super::{Disk, LogCleaner};
 use crate::partition::Partition;
 
-/// A log that a thread has taken for itself.
+/// A log that one thread has claimed for cleaning.
 struct Taken {
     partition: Arc<Partition>,
     cleanable: Cleanable,
 }
 
 impl LogCleaner {
-    /// Cleans the dirtiest log until there is none, rests, and looks again.
+    /// Repeatedly cleans the dirtiest log, and backs off when there is none.
     pub(super) fn serve(&self, index: usize) {
         let disk = self.disks.get(index % self.disk_count());
         while let Some((buffers, backoff)) = self.share(index).filter(|_| !self.is_retired()) {
@@ -30,20 +30,22 @@ impl LogCleaner {
         }
     }
 
-    /// Gives every disk one turn on the calling thread; false if nothing came of it.
+    /// Cleans one log per disk on the calling thread. Returns false if no progress was made.
     #[cfg(test)]
     pub(crate) fn clean_filthiest(&self, index: usize, buffers: &Buffers) -> bool {
         self.disks.iter().filter(|disk| self.clean_next(disk, index, buffers)).count() > 0
     }
 
-    /// Cleans one log; false if nothing came of it.
+    /// Cleans one log. Returns false if no progress was made.
     fn clean_next(&self, disk: &Disk, index: usize, buffers: &Buffers) -> bool {
         let now = clock::now();
         let Some(taken) = self.take_filthiest(disk, now) else { return false };
+
         let began = Instant::now();
         let clean = |buffers: &Buffers| self.clean(&taken, index, buffers, now);
         let result = self.memory.lend(index, self.disk_count(), buffers, clean);
         self.in_progress.lock().remove(taken.partition.name());
+
         match result {
             Ok(cleaned) => {
                 self.note(index, &taken, &cleaned, began);
@@ -53,7 +55,8 @@ impl LogCleaner {
         }
     }
 
-    /// Inspects the disk's compacted logs that are not being cleaned. One thread at a time.
+    /// Claims the dirtiest of the disk's compacted logs that are not being cleaned. One thread scans at a
+    /// time.
     fn take_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<Taken> {
         let _choosing = disk.choosing.lock();
         let mut look = LastLook::new(now);
@@ -69,6 +72,7 @@ impl LogCleaner {
             if skipped {
                 continue;
             }
+
             match partition.cleanable(now) {
                 Ok(None) => {}
                 Ok(Some(cleanable)) => {
@@ -81,8 +85,9 @@ impl LogCleaner {
             }
         }
         *disk.last_look.lock() = look;
+
         let (partition, cleanable) = filthiest(candidates)?;
-        // The log may have moved to another disk, and been taken there.
+        // The log may have moved to another disk and been claimed by a thread there.
         let is_free = self.in_progress.lock().insert(partition.name().clone());
         is_free.then_some(Taken { partition, cleanable })
     }
@@ -99,6 +104,7 @@ impl LogCleaner {
         let mut pace = SharedPace { cleaner: self, index, partition };
         let cleaned = cleaning.run(buffers, &mut pace, &partition, now);
         partition.end_cleaning();
+
         let cleaned = cleaned?;
         self.partitions.checkpoint_cleaning(&partition.directory());
         Ok(cleaned)
@@ -117,6 +123,7 @@ impl LogCleaner {
                 "log compaction dropped records without a key; a compacted topic keeps only records that \
                  have one");
         }
+
         let mut runs = self.last_runs.lock();
         if runs.len() <= index {
             runs.resize(index + 1, LastRun::default());
@@ -126,7 +133,7 @@ impl LogCleaner {
         }
     }
 
-    /// What an error means for the partition. Says whether the next log may follow at once.
+    /// Handles a cleaning error. Returns whether to continue with the next log without backing off.
     fn judge(&self, partition: &Partition, error: &CleanError) -> bool {
         let name = partition.name();
         match error {

@@ -19,6 +19,7 @@ fn threads_share_memory_as_configured() {
         "one to read, one to write"
     );
     assert_eq!(share(&[("log.cleaner.io.buffer.size", "1000")]).io_bytes, 500);
+
     let four = share(&[
         ("log.cleaner.threads", "4"),
         ("log.cleaner.io.buffer.size", "1000"),
@@ -31,8 +32,10 @@ fn threads_share_memory_as_configured() {
 fn a_thread_too_many_ends_and_none_begins_after_the_stop() {
     let cleaner = cleaner(&[("log.cleaner.threads", "2")]);
     assert!(cleaner.share(1).is_some() && cleaner.share(2).is_none());
+
     cleaner.start().unwrap();
     assert_eq!(cleaner.thread_count(), 2);
+
     cleaner.stop();
     cleaner.start().unwrap();
     assert_eq!(cleaner.thread_count(), 0);

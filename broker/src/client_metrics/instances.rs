@@ -1,6 +1,7 @@
-//! The clients that have asked for subscriptions: when each may come again, and what it has pushed last.
+//! Client instances that have requested their subscription: request throttling and the latest push of each.
 //!
-//! A connection has one instance, which goes with it. So a client cannot crowd others out by inventing ids.
+//! A connection has one instance, which is removed when it closes. A client therefore cannot crowd out others
+//! by inventing instance IDs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -12,21 +13,21 @@ use super::Demand;
 use super::otlp::Sample;
 use crate::request::Lifetime;
 
-/// The memory for the samples of all clients.
+/// The memory limit for the samples of all clients.
 const MOST_BYTES: usize = 8 << 20;
-/// How often instances without a connection are looked for.
+/// How often the instances of closed connections are removed.
 const SWEEP_MS: i64 = 10_000;
-/// Samples are shown for three intervals, and at least so long.
+/// Samples are retained for three push intervals, but at least this long.
 const SHOWN_MS: i64 = 60_000;
 
-/// What a client has pushed.
+/// The contents of one push.
 #[derive(Debug)]
 pub struct Report {
     /// The client's instance id.
     pub instance: Uuid,
     /// Its `client.id`.
     pub client_id: String,
-    /// The values that were asked for.
+    /// The samples that match the subscription.
     pub samples: Vec<Sample>,
 }
 
@@ -34,10 +35,10 @@ pub struct Report {
 struct Instance {
     connection: Weak<Lifetime>,
     subscription_id: Option<i32>,
-    /// Its last request that was in time, and whether that was a push.
+    /// The time of the last unthrottled request, and whether it was a push.
     last: Option<(Millis, bool)>,
     has_ended: bool,
-    /// With its size, and the time until which it is shown.
+    /// The latest report, its size and its expiry time.
     report: Option<(Arc<Report>, usize, Millis)>,
 }
 
@@ -51,36 +52,38 @@ impl Instance {
     }
 }
 
-/// The instances, by their connections.
+/// Client instances, by connection.
 #[derive(Debug, Default)]
 pub struct Instances {
-    /// The key is the address of the connection's lifetime. The weak pointer keeps others from getting it.
+    /// Keyed by the address of the connection's `Lifetime`. The instance's weak pointer prevents reuse of the
+    /// address.
     all: BTreeMap<usize, Instance>,
     bytes: usize,
     swept: Option<Millis>,
-    /// Pushes for which there was no room.
+    /// The number of pushes dropped because of the memory limit.
     pub left_out: u64,
 }
 
 impl Instances {
-    /// Notes that a client asks for its subscription.
+    /// Records a GetTelemetrySubscriptions request.
     ///
     /// # Errors
-    /// It asks too early.
+    /// The push interval has not elapsed.
     pub fn ask(&mut self, connection: &Arc<Lifetime>, demand: &Demand, now: Millis) -> Result<(), ErrorCode> {
         let instance = self.of(connection, demand, now);
         if !instance.is_due(demand, now) {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
+
         instance.last = Some((now, false));
         Ok(())
     }
 
-    /// Notes that a client pushes. `is_last` says that it is about to end. The first push after asking may
-    /// come at any time, since clients spread theirs.
+    /// Records a PushTelemetry request. The first push after a subscription request may come at any time,
+    /// because clients add jitter.
     ///
     /// # Errors
-    /// It has ended before, or pushes too early.
+    /// The client already sent a terminating push, or the push interval has not elapsed.
     pub fn push(
         &mut self,
         connection: &Arc<Lifetime>,
@@ -92,6 +95,7 @@ impl Instances {
         if std::mem::replace(&mut instance.has_ended, is_last) {
             return Err(ErrorCode::InvalidRequest);
         }
+
         if instance.is_due(demand, now) || matches!(instance.last, Some((_, false))) {
             instance.last = Some((now, true));
         } else if !is_last {
@@ -100,18 +104,19 @@ impl Instances {
         Ok(())
     }
 
-    /// Lets a client ask at once, whose push showed that it does not know its subscription.
+    /// Lets a client request its subscription immediately, after a push showed that its copy is outdated.
     pub fn let_ask(&mut self, connection: &Arc<Lifetime>, demand: &Demand, now: Millis) {
         self.of(connection, demand, now).last = None;
     }
 
-    /// Replaces the client's last report, if there is room for the new one.
+    /// Replaces the client's last report. The new one is dropped if it would exceed the memory limit.
     pub fn keep(&mut self, connection: &Arc<Lifetime>, demand: &Demand, report: Report, now: Millis) {
         let bytes = report.client_id.len() + report.samples.iter().map(Sample::bytes).sum::<usize>();
         let before = self.of(connection, demand, now).bytes();
         let others = self.bytes - before;
         let until = now.plus(SHOWN_MS.max(3 * i64::from(demand.interval_ms)));
         let report = (others + bytes <= MOST_BYTES).then(|| (Arc::new(report), bytes, until));
+
         self.left_out += u64::from(report.is_none());
         self.bytes = others + report.as_ref().map_or(0, |_| bytes);
         self.of(connection, demand, now).report = report;
@@ -123,11 +128,12 @@ impl Instances {
         self.all.values().filter_map(|it| Some(Arc::clone(&it.report.as_ref()?.0))).collect()
     }
 
-    /// An instance begins anew when its id or its subscription changes.
+    /// Returns the connection's instance, which is reset if its ID or its subscription has changed.
     fn of(&mut self, connection: &Arc<Lifetime>, demand: &Demand, now: Millis) -> &mut Instance {
         if self.swept.is_none_or(|at| now.since(at) >= SWEEP_MS) {
             self.sweep(now);
         }
+
         let instance = self.all.entry(Arc::as_ptr(connection).addr()).or_default();
         let subscription_id = Some(demand.id());
         if instance.subscription_id != subscription_id {
@@ -167,6 +173,7 @@ mod tests {
         let mut all = Instances::default();
         let connection = Arc::default();
         let second = demand(1000);
+
         assert_eq!(all.ask(&connection, &second, Millis(0)), Ok(()));
         assert_eq!(all.ask(&connection, &second, Millis(999)), EARLY);
         assert_eq!(all.push(&connection, &second, false, Millis(500)), Ok(()));
@@ -183,12 +190,15 @@ mod tests {
         let second = demand(1000);
         let first = Arc::default();
         let other = Arc::default();
+
         for connection in [&first, &first, &other] {
             all.keep(connection, &second, report(MOST_BYTES / 2), Millis(0));
         }
         assert_eq!((all.reports(Millis(0)).len(), all.left_out), (1, 1));
+
         drop(first);
         assert!(all.reports(Millis(1)).is_empty());
+
         all.keep(&other, &second, report(MOST_BYTES / 2), Millis(2));
         assert_eq!(all.reports(Millis(2 + SHOWN_MS)).len(), 1);
         assert!(all.reports(Millis(3 + SHOWN_MS)).is_empty() && all.bytes == 0, "it pushes no more");

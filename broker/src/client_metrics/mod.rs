@@ -1,5 +1,5 @@
-//! The metrics that clients push (KIP-714). A `subscription` says which clients push what, `instances` keeps
-//! each client's pace and last push, and `otlp` reads a push.
+//! Metrics pushed by clients (KIP-714). `subscription` selects the metrics that a client must push,
+//! `instances` throttles clients and stores their latest push, and `otlp` decodes a push.
 
 mod instances;
 pub mod otlp;
@@ -15,17 +15,17 @@ use parking_lot::Mutex;
 pub use instances::{Instances, Report};
 pub use subscription::{Client, Demand};
 
-/// What a broker knows of its clients' metrics.
+/// A broker's client telemetry state.
 #[derive(Debug, Default)]
 pub struct ClientMetrics {
     /// The subscriptions, and the configs from which they were compiled.
     subscriptions: Mutex<(Weak<ConfigsImage>, Vec<Subscription>)>,
-    /// The clients that have asked.
+    /// The clients that have requested their subscription.
     pub instances: Mutex<Instances>,
 }
 
 impl ClientMetrics {
-    /// What the subscriptions in `image` ask of a client.
+    /// Merges the subscriptions in `image` that match a client.
     pub fn demand(&self, image: &MetadataImage, client: &Client<'_>) -> Demand {
         let mut compiled = self.subscriptions.lock();
         if compiled.0.as_ptr() != Arc::as_ptr(&image.configs) {
@@ -35,7 +35,7 @@ impl ClientMetrics {
     }
 }
 
-/// Leaves out what cannot be read. An Apache controller takes expressions that RE2 does not know.
+/// Skips invalid subscriptions. An Apache Kafka controller accepts patterns that RE2 does not support.
 fn subscriptions(configs: &ConfigsImage) -> Vec<Subscription> {
     let stored = configs.iter().filter(|(it, _)| it.resource_type == resource_type::CLIENT_METRICS);
     let read = stored.filter_map(|(resource, configs)| {

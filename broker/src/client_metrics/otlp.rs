@@ -5,20 +5,20 @@
 
 use std::collections::BTreeMap;
 
-/// Clients choose the rest of a name. With this before it, none can pass for a metric of the broker.
+/// Clients choose the rest of the name. The prefix stops them from impersonating a broker metric.
 const PREFIX: &str = "kafka_client_";
-/// The memory for the samples of one push.
+/// The memory limit for the samples of one push.
 const MOST_BYTES: usize = 512 << 10;
-/// Labels that the broker gives.
+/// Labels that the broker sets.
 const RESERVED: [&str; 2] = ["client_id", "client_instance_id"];
 
-/// Why a push is not read.
+/// An error decoding a push.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OtlpError {
-    /// It is no protocol buffer.
+    /// The data is not valid protobuf.
     #[error("the pushed metrics are not valid OTLP protobuf")]
     Malformed,
-    /// Its samples take too much memory.
+    /// The samples exceed the memory limit.
     #[error("the pushed metrics exceed {MOST_BYTES} bytes")]
     TooLarge,
 }
@@ -30,12 +30,12 @@ pub struct Sample {
     pub name: String,
     /// The attributes of the point and of its resource, ordered by name.
     pub labels: Vec<(String, String)>,
-    /// It is finite.
+    /// Always finite.
     pub value: f64,
 }
 
 impl Sample {
-    /// About the memory that it takes.
+    /// The approximate memory use.
     pub fn bytes(&self) -> usize {
         let label =
             |(name, value): &(String, String)| size_of::<(String, String)>() + name.len() + value.len();
@@ -46,7 +46,7 @@ impl Sample {
 type Result<T> = std::result::Result<T, OtlpError>;
 type Labels = BTreeMap<String, String>;
 
-/// The samples of the metrics that are `wanted` by name.
+/// Decodes the samples of the metrics whose names pass `filter`.
 ///
 /// # Errors
 /// The bytes are malformed, or have too many samples.
@@ -69,6 +69,7 @@ impl Found {
     fn add_metric(&mut self, metric: &[u8], shared: &Labels, wanted: impl Fn(&str) -> bool) -> Result<()> {
         const GAUGE: u64 = 5;
         const SUM: u64 = 7;
+
         let name = String::from_utf8_lossy(last(metric, 1)?);
         if wanted(&name) {
             let name = format!("{PREFIX}{}", identifier(name.trim_start_matches("org.apache.kafka.")));
@@ -90,7 +91,8 @@ impl Found {
                 _ => {}
             }
         }
-        // Java's averages are not a number until they have a value.
+
+        // The Java client reports NaN for averages that have no data yet.
         if value.is_finite() {
             let labels = shared.clone().into_iter().chain(labels).collect::<Labels>().into_iter().collect();
             let sample = Sample { name: name.into(), labels, value };
@@ -103,11 +105,13 @@ impl Found {
 
 fn add_attribute(attribute: &[u8], labels: &mut Labels) -> Result<()> {
     const MOST_LABELS: usize = 32;
+
     let name = identifier(&String::from_utf8_lossy(last(attribute, 1)?));
     let mut any = last(attribute, 2)?;
     if any.is_empty() || !name.starts_with(char::is_alphabetic) || RESERVED.contains(&&*name) {
         return Ok(());
     }
+
     let value = match field(&mut any)? {
         (1, Field::Bytes(text)) => String::from_utf8_lossy(text).into_owned(),
         (2, Field::Varint(flag)) => (flag != 0).to_string(),
@@ -115,6 +119,7 @@ fn add_attribute(attribute: &[u8], labels: &mut Labels) -> Result<()> {
         (4, Field::Fixed(bits)) => f64::from_bits(bits).to_string(),
         _ => return Ok(()),
     };
+
     labels.insert(name, value);
     if labels.len() > MOST_LABELS { Err(OtlpError::TooLarge) } else { Ok(()) }
 }
@@ -125,14 +130,14 @@ fn identifier(text: &str) -> String {
 
 enum Field<'a> {
     Varint(u64),
-    /// Of 64 bits.
+    /// A 64-bit value.
     Fixed(u64),
     Bytes(&'a [u8]),
-    /// Of 32 bits. Nothing of that width is read.
+    /// No 32-bit field is needed, so the value is skipped.
     Narrow,
 }
 
-/// Visits the strings or messages that a message has under a field's number.
+/// Visits each length-delimited field of `message` with this field number.
 fn each<'a>(mut message: &'a [u8], number: u64, mut visit: impl FnMut(&'a [u8]) -> Result<()>) -> Result<()> {
     while !message.is_empty() {
         match field(&mut message)? {
@@ -143,7 +148,7 @@ fn each<'a>(mut message: &'a [u8], number: u64, mut visit: impl FnMut(&'a [u8]) 
     Ok(())
 }
 
-/// The last of these; empty if there is none.
+/// The last length-delimited field with this number, or an empty slice.
 fn last(message: &[u8], number: u64) -> Result<&[u8]> {
     let mut last = &[][..];
     each(message, number, |inner| {
@@ -153,7 +158,7 @@ fn last(message: &[u8], number: u64) -> Result<&[u8]> {
     Ok(last)
 }
 
-/// Cuts the next field off a message.
+/// Consumes the next field of a message.
 fn field<'a>(rest: &mut &'a [u8]) -> Result<(u64, Field<'a>)> {
     let key = varint(rest)?;
     let field = match key & 7 {
@@ -236,6 +241,7 @@ mod tests {
     fn a_push_is_refused_when_it_is_cut_or_has_too_many_points() {
         let whole = example();
         assert!((1..whole.len()).all(|at| samples(&whole[..at], |_| true) == Err(OtlpError::Malformed)));
+
         let many = pushed(&[("many", 5, &point(6, 1, &[]).repeat(10_000))]);
         assert_eq!(samples(&many, |_| true), Err(OtlpError::TooLarge));
     }
@@ -247,6 +253,7 @@ mod tests {
             for (at, byte) in changes.into_iter().take(3) {
                 *at.get_mut(&mut data) = byte;
             }
+
             for sample in samples(&data, |_| true).unwrap_or_default() {
                 for name in sample.labels.iter().map(|(name, _)| name).chain([&sample.name]) {
                     prop_assert!(name.starts_with(char::is_alphabetic) && *name == identifier(name));

@@ -9,16 +9,16 @@ use twox_hash::XxHash3_64;
 /// Stands for all metrics.
 const ALL: &str = "*";
 
-/// What is known of a client.
+/// The client attributes that subscriptions can match.
 #[derive(Debug)]
 pub struct Client<'a> {
-    /// The id that a broker has given it.
+    /// The broker-assigned instance ID.
     pub instance: Uuid,
     /// Its `client.id`.
     pub id: &'a str,
     /// Name and version of its library.
     pub software: (&'a str, &'a str),
-    /// Where it connects from.
+    /// The client's address.
     pub source: std::net::SocketAddr,
 }
 
@@ -32,12 +32,12 @@ impl Client<'_> {
     }
 }
 
-/// What all subscriptions together ask of one client.
+/// The merged result of all subscriptions that match one client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Demand {
-    /// The client that is meant.
+    /// The client's instance ID.
     pub instance: Uuid,
-    /// Beginnings of the metrics' names, or `*` alone.
+    /// Metric name prefixes, or `*` alone.
     pub prefixes: BTreeSet<String>,
     /// The time between two pushes.
     pub interval_ms: i32,
@@ -47,23 +47,25 @@ impl Demand {
     pub(super) fn of(subscriptions: &[Subscription], client: &Client<'_>) -> Self {
         let facts = client.facts();
         let matching: Vec<_> = subscriptions.iter().filter(|it| it.matches(&facts)).collect();
+
         let mut prefixes: BTreeSet<_> = matching.iter().flat_map(|it| it.prefixes.iter().cloned()).collect();
         if prefixes.contains(ALL) {
             prefixes.retain(|it| it == ALL);
         }
+
         let interval_ms =
             matching.iter().map(|it| it.interval_ms).fold(Subscription::DEFAULT_INTERVAL_MS, i32::min);
         Self { instance: client.instance, prefixes, interval_ms }
     }
 
-    /// The subscription id. All brokers of this kind work out the same.
+    /// The subscription ID. Every Ottla broker computes the same value.
     pub fn id(&self) -> i32 {
         let text = format!("{} {} {:?}", self.instance, self.interval_ms, self.prefixes);
         let [first, second, third, fourth, ..] = XxHash3_64::oneshot(text.as_bytes()).to_be_bytes();
         i32::from_be_bytes([first, second, third, fourth])
     }
 
-    /// Whether a metric is asked for.
+    /// Whether the subscription covers a metric.
     pub fn wants(&self, name: &str) -> bool {
         self.prefixes.iter().any(|prefix| prefix == ALL || name.starts_with(prefix))
     }
@@ -95,6 +97,7 @@ mod tests {
             read(&[("metrics", "b,c"), ("interval.ms", "700"), ("match", "client_id = .*-7")]).unwrap(),
             read(&[("metrics", "d,*"), ("match", "client_id=all,client_software_version=1\\..")]).unwrap(),
         ];
+
         assert_eq!(demand(&all, "till-7"), (vec!["a".into(), "b".into(), "c".into()], 700));
         assert_eq!(demand(&all, "till-77"), (vec!["a".into(), "b".into()], 9000));
         assert_eq!(demand(&all, "all"), (vec!["*".into()], 300_000));

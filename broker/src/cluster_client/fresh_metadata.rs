@@ -91,16 +91,19 @@ impl FreshMetadata {
         let voter = |id| quorum.current_voters.iter().find(|voter| voter.replica_id == id);
         // Not the high watermark: that of a new leader may be behind its predecessor's.
         let end = Some(voter(quorum.leader_id)?.log_end_offset).filter(|end| *end > 0)?;
+
         let others =
             described.nodes.iter().filter(|it| it.node_id != quorum.leader_id && voter(it.node_id).is_some());
         let mut answers = FuturesUnordered::new();
         for node in others {
             answers.push(self.is_in_epoch(node, quorum.leader_epoch));
         }
+
         let mut confirmed = 1;
         while confirmed * 2 <= quorum.current_voters.len() {
             confirmed += usize::from(answers.next().await? == Some(true));
         }
+
         self.controller.image_changes().wait_for(|image| image.offset() + 1 >= end).await.ok().map(drop)
     }
 
@@ -125,6 +128,7 @@ impl FreshMetadata {
         let topic = FetchTopic { topic_id: METADATA_TOPIC_ID, partitions, ..Default::default() };
         let cluster_id = Some(self.controller.image().cluster_id.clone());
         let request = FetchRequest { cluster_id, topics: vec![topic], ..Default::default() };
+
         let connection = connect_to_node(&address(&endpoint.host, endpoint.port), self.options.clone()).await;
         let response = connection.ok()?.send(&request).await.ok()?;
         let row = response.responses.first()?.partitions.first()?;

@@ -17,28 +17,28 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tracing::debug;
 
-/// The most items in one request.
 const MOST: usize = 256;
-/// A request that fails sooner has probably met a connection that the other side closed while it was idle.
+/// A request that fails within this time probably used an idle connection that the peer had closed.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
-/// The newest metadata, and its changes.
+/// A watch on the latest metadata image.
 pub(crate) type Images = watch::Receiver<Arc<MetadataImage>>;
 
-/// The leader of a partition that exists and has one.
+/// The leader of a partition, or `None` if it is unknown or leaderless.
 pub(crate) fn leader(image: &MetadataImage, topic: &str, index: i32) -> Option<i32> {
     image.partition(topic, index).map(|partition| partition.leader).filter(|leader| *leader >= 0)
 }
 
-/// Returns once the metadata is as `wanted`.
+/// Waits until the metadata satisfies `predicate`.
 pub(crate) async fn until(images: &Images, wanted: impl Fn(&MetadataImage) -> bool) {
     if images.clone().wait_for(|image| wanted(image)).await.is_err() {
-        // The node stops: the metadata changes no more.
+        // The node is stopping, so the metadata will not change again.
         std::future::pending::<()>().await;
     }
 }
 
-/// The error that another broker has sent. A partition that it has left out counts as not answered.
+/// Decodes an error code from another broker. A partition missing from the response counts as a network
+/// error.
 pub(crate) fn told(code: Option<&i16>) -> ErrorCode {
     let known = |code: &i16| ErrorCode::try_from(*code).unwrap_or(ErrorCode::UnknownServerError);
     code.map_or(ErrorCode::NetworkException, known)
@@ -61,7 +61,7 @@ pub(crate) trait BatchedRequest: Sized + Send + Sync + 'static {
 
     fn request(items: &[Self]) -> Self::Request;
 
-    /// Whether one request can carry both.
+    /// Whether one request can carry both items.
     fn goes_with(&self, _other: &Self) -> bool {
         true
     }
@@ -71,11 +71,11 @@ pub(crate) trait BatchedRequest: Sized + Send + Sync + 'static {
         true
     }
 
-    /// One for each item.
+    /// Extracts one result per item.
     fn answers(items: &[Self], response: &<Self::Request as Request>::Response) -> Vec<Self::Answer>;
 }
 
-/// A broker's own handler of a request. It gives no answer once the broker is gone.
+/// Handles a request on the local broker. Returns `None` once the broker is dropped.
 pub type Handler<R> = Box<dyn Fn(R) -> BoxFuture<'static, Option<<R as Request>::Response>> + Send + Sync>;
 
 type Reply<E> = oneshot::Sender<<E as BatchedRequest>::Answer>;
@@ -84,7 +84,7 @@ type Reply<E> = oneshot::Sender<<E as BatchedRequest>::Answer>;
 #[doc(alias = "InterBrokerSendThread")]
 pub(crate) struct InterBrokerSender<E: BatchedRequest, C: Connect> {
     connections: C,
-    /// This broker's id, and where its items go without a connection.
+    /// This broker's ID, and the handler that receives its items without a connection.
     here: OnceLock<(i32, Handler<E::Request>)>,
     queues: Mutex<HashMap<i32, Queue<E, C::Peer>>>,
 }
@@ -100,7 +100,7 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
         Arc::new(Self { connections, here: OnceLock::new(), queues: Mutex::default() })
     }
 
-    /// Hands items for `node` to its `handler` from now on.
+    /// Routes items for `node` directly to `handler` from now on.
     pub(crate) fn serve_here(&self, node: i32, handler: Handler<E::Request>) {
         self.here.get_or_init(|| (node, handler));
     }
@@ -112,6 +112,7 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
             let items = [item];
             return E::answers(&items, &handler(E::request(&items)).await?).pop();
         }
+
         let (reply, answer) = oneshot::channel();
         if let Some(peer) = self.enqueue(node, item, reply) {
             tokio::spawn(Arc::clone(self).serve(node, peer));
@@ -119,12 +120,13 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
         answer.await.ok()
     }
 
-    /// Returns a connection if one more task is to serve the queue.
+    /// Returns a connection if the caller must spawn another task to drain the queue.
     fn enqueue(&self, node: i32, item: E, reply: Reply<E>) -> Option<C::Peer> {
         let mut queues = self.queues.lock();
         let empty = || Queue { waiting: VecDeque::new(), idle: Vec::new(), busy: 0 };
         let queue = queues.entry(node).or_insert_with(empty);
         queue.waiting.push_back((item, reply));
+
         (queue.busy < E::IN_FLIGHT).then(|| {
             queue.busy += 1;
             queue.idle.pop().unwrap_or_else(|| self.connections.peer(node))
@@ -144,6 +146,7 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
                 }
                 (items, replies)
             };
+
             match send(&mut peer, &items).await {
                 Ok(answers) => replies.into_iter().zip(answers).for_each(|(to, codes)| drop(to.send(codes))),
                 Err(error) => {
@@ -163,10 +166,11 @@ async fn send<E: BatchedRequest>(peer: &mut impl Peer, items: &[E]) -> Result<Ve
         }
         Err(_) => {}
     }
+
     peer.call(|_| E::request(items)).await.map(|response| E::answers(items, &response))
 }
 
-/// Takes the items of the next request. One that does not fit into it keeps its place in the queue.
+/// Dequeues the items for the next request. Items that cannot join it keep their place in the queue.
 fn next_request<E: BatchedRequest>(waiting: &mut VecDeque<(E, Reply<E>)>) -> (Vec<E>, Vec<Reply<E>>) {
     let mut keys = HashSet::new();
     let mut taken = Vec::<(E, Reply<E>)>::new();
@@ -178,11 +182,13 @@ fn next_request<E: BatchedRequest>(waiting: &mut VecDeque<(E, Reply<E>)>) -> (Ve
         if reply.is_closed() {
             continue;
         }
+
         let fits = taken.first().is_none_or(|(first, _)| item.goes_with(first))
             && (E::SHARE_ROWS || keys.insert(item.key()));
         let into = if fits { &mut taken } else { &mut later };
         into.push((item, reply));
     }
+
     later.into_iter().rev().for_each(|item| waiting.push_front(item));
     taken.into_iter().unzip()
 }

@@ -1,4 +1,4 @@
-//! A partition, as the log of its coordinator. Errors are those that clients get.
+//! Adapts a partition for use as a coordinator's log, and maps its errors to client error codes.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use ottla_wire::ErrorCode;
 
 use crate::partition::{Isolation, Partition, ProduceError, RequiredAcks};
 
-/// A partition of this broker.
+/// A local partition that stores a coordinator's state.
 #[derive(Debug)]
 pub(crate) struct PartitionLog {
     pub(crate) partition: Arc<Partition>,
-    /// The leader epoch under which the coordinator began. While this broker has led ever since, only the
-    /// coordinator has written to the log.
+    /// The leader epoch in which the coordinator started. As long as this broker has led without
+    /// interruption, only this coordinator has written to the log.
     pub(crate) since: LeaderEpoch,
 }
 
@@ -25,25 +25,26 @@ impl PartitionLog {
     /// Waits until everything below `end` is replicated. Returns false if that will not happen.
     pub(crate) async fn wait_committed(&self, end: i64) -> bool {
         let waited = self.partition.wait_committed_under(self.since, Offset(end)).await;
-        // All replicas in sync had the records. It does not matter that some have fallen out of sync since.
+        // The whole ISR had the records. It does not matter that the ISR has shrunk since.
         matches!(waited, Ok(()) | Err(ProduceError::NotEnoughReplicasAfterAppend))
     }
 
     fn write(&self, append: impl FnOnce() -> Result<Appended, ProduceError>) -> Result<i64, ErrorCode> {
-        // After another leader, the log may lack records on which the decision rests.
+        // If another broker has led in between, the log may lack records that this write depends on.
         self.committed().ok_or(ErrorCode::NotCoordinator)?;
         let appended = self.partition.context().run_coordinator_appends(append);
         Ok(appended.map_err(|error| self.refused(&error))?.last_offset.0 + 1)
     }
 
     fn refused(&self, error: &ProduceError) -> ErrorCode {
-        // NOT_COORDINATOR would make clients stop their heartbeats, so that a full disk would cost members
-        // their place in the group. The directory logs a full disk, once.
+        // NOT_COORDINATOR would make clients stop their heartbeats, so a full disk would evict members from
+        // their groups. The log directory already logs a full disk once.
         if error.is_no_space() {
             return ErrorCode::CoordinatorLoadInProgress;
         }
+
         let told = match error.code() {
-            // These are about a producer, and tell nothing of the log.
+            // These errors concern the producer and do not indicate a problem with the log.
             code @ (ErrorCode::InvalidProducerEpoch
             | ErrorCode::InvalidTxnState
             | ErrorCode::TransactionCoordinatorFenced) => return code,
@@ -51,6 +52,7 @@ impl PartitionLog {
             ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,
             _ => ErrorCode::UnknownServerError,
         };
+
         tracing::warn!(partition = %self.partition.name(), %error, "failed to write coordinator records; \
              the group or transaction requests that needed this write get an error");
         told
@@ -76,6 +78,7 @@ impl StateLog for PartitionLog {
         if self.partition.is_paused() {
             return;
         }
+
         let delete = || self.partition.delete_records(Some(Offset(offset)));
         if let Err(error) = self.partition.context().run_coordinator_appends(delete) {
             tracing::warn!(
@@ -105,6 +108,7 @@ impl StateLog for PartitionLog {
         if self.committed().is_none() {
             return;
         }
+
         let place = match self.partition.position_of(Offset(offset)) {
             Some((path, position)) => {
                 format!("{}: at position {}", path.display(), position + skipped as u64)

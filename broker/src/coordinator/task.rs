@@ -1,4 +1,5 @@
-//! The task of one partition. [`Task::turn`] is all that it does; tokio or a simulation calls that.
+//! The coordinator task of one partition. All its work is in [`Task::run_once`], which Tokio or the
+//! simulation drives.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,27 +20,27 @@ use super::log::PartitionLog;
 use crate::blocking;
 use crate::timer::left_until;
 
-/// The most requests that are decided before their records are written together.
+/// The maximum number of requests whose records are written together.
 const REQUESTS_PER_TURN: usize = 256;
 /// How often a restored partition is checked for the end of its download.
 const RESTORE_POLL: Duration = Duration::from_millis(50);
-/// What every timer can hold.
+/// Caps the sleep, so that a distant deadline cannot overflow the timer.
 const LONGEST_SLEEP: Duration = Duration::from_secs(3_600);
 
-/// How requests reach the runtime of a partition.
+/// Feeds requests to the runtime of one partition.
 pub(crate) struct Task<M: StateMachine> {
     pub(crate) index: i32,
     pub(crate) log: Arc<PartitionLog>,
     pub(crate) jobs: UnboundedReceiver<Job<M>>,
-    /// Set once clients may ask.
+    /// Set once the coordinator accepts client requests.
     pub(crate) serves: Arc<AtomicBool>,
     pub(crate) stop: CancellationToken,
 }
 
-/// Begins the task of a partition that this broker has come to lead.
+/// Starts the task for a partition after this broker becomes its leader.
 pub(crate) type Spawn<M> = Box<dyn Fn(Task<M>, Start<M>) + Send + Sync>;
 
-/// Runs tasks on the current tokio runtime. `carry_out` does the work of a command.
+/// Runs tasks on the current Tokio runtime. `execute` runs the state machine's commands.
 pub(crate) fn on_tokio<M: StateMachine>(
     carry_out: impl Fn(M::Command) -> BoxFuture<'static, Job<M>> + Clone + Send + Sync + 'static,
 ) -> Spawn<M> {
@@ -51,8 +52,8 @@ pub(crate) fn on_tokio<M: StateMachine>(
 }
 
 impl<M: StateMachine> Task<M> {
-    /// Decides `first` and the requests that wait, and lets the runtime advance. Returns the commands that
-    /// are due; `None` if the partition is lost.
+    /// Processes `first` and the queued requests, then advances the runtime. Returns the commands that are
+    /// due, or `None` if leadership was lost.
     pub(crate) fn turn(
         &mut self,
         runtime: &mut Runtime<M>,
@@ -63,6 +64,7 @@ impl<M: StateMachine> Task<M> {
         for job in first.into_iter().chain(waiting).take(REQUESTS_PER_TURN) {
             runtime.decide(now, job);
         }
+
         let commands = runtime.advance(now)?;
         self.serves.store(runtime.serves(), Ordering::Release);
         Some(commands)
@@ -75,6 +77,7 @@ impl<M: StateMachine> Task<M> {
         while self.log.partition.has_remote_prefix() {
             tokio::time::sleep(RESTORE_POLL).await;
         }
+
         let loaded =
             blocking::replay(move || Runtime::load(start, Now::read()).map_err(std::io::Error::other));
         let mut runtime = match loaded.await.flatten() {
@@ -84,19 +87,22 @@ impl<M: StateMachine> Task<M> {
             }
         };
         tracing::info!(topic, partition, elapsed = ?clock::running() - began, "coordinator loaded");
+
         let mut first = None;
         let mut working = FuturesUnordered::new();
-        // The timer is set anew only when the deadline comes nearer. One that goes off early costs a turn.
+        // Reset a pending timer only when the deadline moves earlier. Firing early just costs one iteration.
         let mut timer = pin!(tokio::time::sleep(LONGEST_SLEEP));
         let mut set_for = Millis(i64::MAX);
         while let Some(commands) = self.turn(&mut runtime, first) {
             working.extend(commands.into_iter().map(&carry_out));
+
             let awaited = runtime.awaited();
             let deadline = Millis(runtime.next_deadline());
             if deadline < set_for || timer.is_elapsed() {
                 timer.as_mut().reset(Instant::now() + left_until(deadline).min(LONGEST_SLEEP));
                 set_for = deadline;
             }
+
             first = tokio::select! {
                 Some(job) = self.jobs.recv() => Some(job),
                 Some(job) = working.next() => Some(job),
@@ -106,6 +112,7 @@ impl<M: StateMachine> Task<M> {
                 () = &mut timer => None,
             };
         }
+
         tracing::info!(topic, partition, "coordinator unloaded: no longer the partition leader");
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the task that coordinates a key, while this broker leads the key's partition.
+//! Routes each key to the coordinator task of its partition, if this broker leads that partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use super::log::PartitionLog;
 use super::task::{Spawn, Task};
 use crate::partition::{Partition, ReplicaManager};
 
-/// The machines in those partitions of a topic that this broker leads.
+/// The state machines for the partitions of an internal topic that this broker leads.
 pub struct Coordinator<M: StateMachine> {
     node_id: i32,
     config: M::Config,
@@ -28,12 +28,12 @@ pub struct Coordinator<M: StateMachine> {
     hosted: Mutex<BTreeMap<i32, Hosted<M>>>,
 }
 
-/// A partition that this broker leads. Its task ends with this.
+/// A partition that this broker leads. Dropping it stops its task.
 struct Hosted<M: StateMachine> {
     topic_id: Uuid,
     log: Arc<PartitionLog>,
     serves: Arc<AtomicBool>,
-    /// No bound: each job belongs to a request, which holds its share of the node's memory.
+    /// Unbounded, because each job belongs to a request that already holds a memory permit.
     jobs: mpsc::UnboundedSender<Job<M>>,
     _stop: DropGuard,
 }
@@ -44,15 +44,17 @@ impl<M: StateMachine> Coordinator<M> {
         Self { node_id, config, settings, spawn, image: Arc::default(), hosted: Mutex::default() }
     }
 
-    /// Begins and ends tasks as this broker comes to lead partitions or loses them. The partitions of `image`
-    /// must be open.
+    /// Starts and stops tasks as this broker gains and loses leadership. The partitions of `image` must be
+    /// open.
     pub fn apply(&self, image: &Arc<MetadataImage>, partitions: &ReplicaManager) {
         let mut hosted = self.hosted.lock();
         self.image.store(Arc::clone(image));
         let Some(topic) = image.topics.by_name(M::TOPIC) else { return hosted.clear() };
+
         let led = |index: &i32| topic.partitions.get(index).filter(|state| state.leader == self.node_id);
         hosted
             .retain(|index, it| it.topic_id == topic.id && led(index).is_some_and(|state| it.goes_on(state)));
+
         for (index, state) in topic.partitions.iter().filter(|(_, state)| state.leader == self.node_id) {
             if !hosted.contains_key(index)
                 && let Some(partition) = partitions.find(M::TOPIC, *index)
@@ -63,7 +65,7 @@ impl<M: StateMachine> Coordinator<M> {
         }
     }
 
-    /// Ends all tasks. Clients that still wait are told to look for another coordinator.
+    /// Stops all tasks. Pending requests fail with NOT_COORDINATOR.
     pub fn stop(&self) {
         self.hosted.lock().clear();
     }
@@ -74,7 +76,7 @@ impl<M: StateMachine> Coordinator<M> {
         partition_of(key, i32::try_from(count).ok()?)
     }
 
-    /// The log of the machine that has `key` now, if that is here.
+    /// The log of the partition that owns `key`, if this broker coordinates it.
     pub(crate) fn log_of(&self, key: &str) -> Option<Arc<PartitionLog>> {
         let index = self.partition_for(key)?;
         self.hosted.lock().get(&index).map(|hosted| Arc::clone(&hosted.log))
@@ -85,7 +87,8 @@ impl<M: StateMachine> Coordinator<M> {
         !self.hosted.lock().values().any(Hosted::loads)
     }
 
-    /// Lets the machine of `key` decide. The answer comes when the decision is replicated.
+    /// Runs an operation on the state machine that owns `key`. The result arrives once its records are
+    /// replicated.
     pub fn decide<T, F>(&self, key: &str, decision: F) -> Answer<T>
     where
         T: Send + 'static,
@@ -97,7 +100,7 @@ impl<M: StateMachine> Coordinator<M> {
         })
     }
 
-    /// Hands a request to the machine of `key`, which answers when it sees fit.
+    /// Submits a request to the state machine that owns `key`, which may reply later.
     pub fn ask<T, F>(&self, key: &str, request: F) -> Answer<T>
     where
         T: Send + 'static,
@@ -106,7 +109,7 @@ impl<M: StateMachine> Coordinator<M> {
         self.ask_partition(self.partition_for(key).unwrap_or(-1), request)
     }
 
-    /// Hands a request to the machine of a partition.
+    /// Submits a request to the state machine of a partition.
     pub fn ask_partition<T, F>(&self, index: i32, request: F) -> Answer<T>
     where
         T: Send + 'static,
@@ -129,7 +132,7 @@ impl<M: StateMachine> Coordinator<M> {
         self.hosted.lock().keys().copied().collect()
     }
 
-    /// Reads from every machine here.
+    /// Reads from every local state machine.
     pub fn read_all<T, F>(&self, read: F) -> Vec<Answer<T>>
     where
         T: Send + 'static,
@@ -142,8 +145,8 @@ impl<M: StateMachine> Coordinator<M> {
         indexes.into_iter().zip(std::iter::repeat(read)).map(ask).collect()
     }
 
-    /// Joins what every machine here lists. The new coordinator of a partition that has just moved lists its
-    /// part.
+    /// Concatenates the listings of all local state machines. A partition that has just moved is skipped,
+    /// because its new coordinator lists it.
     ///
     /// # Errors
     /// A partition is not loaded yet.
@@ -162,7 +165,7 @@ impl<M: StateMachine> Coordinator<M> {
         Ok(listed)
     }
 
-    /// Tells every machine here of an event, also those that still load.
+    /// Sends an event to every local state machine, including those that are still loading.
     pub fn tell_all(&self, event: impl FnOnce(&mut M, &mut WriteContext<M>) + Clone + Send + 'static) {
         for hosted in self.hosted.lock().values() {
             drop(hosted.jobs.send(Box::new(event.clone())));
@@ -176,12 +179,14 @@ impl<M: StateMachine> Coordinator<M> {
         let stop = CancellationToken::new();
         let config = self.config.clone();
         let image = Arc::clone(&self.image);
+
         let task =
             Task { index, log: Arc::clone(&log), jobs, serves: Arc::clone(&serves), stop: stop.clone() };
         (self.spawn)(
             task,
             Start { log: Arc::clone(&log) as _, config, settings: self.settings, image, epoch },
         );
+
         Hosted { topic_id, log, serves, jobs: sender, _stop: stop.drop_guard() }
     }
 }
@@ -191,8 +196,8 @@ impl<M: StateMachine> Hosted<M> {
         !self.serves.load(Ordering::Acquire) && !self.jobs.is_closed()
     }
 
-    /// Whether the task goes on. It does under a later leader epoch, too, if this broker has led all the
-    /// time. A task that has ended by itself begins anew with a later epoch.
+    /// Whether to keep the task. It survives a leader epoch bump if this broker has led without interruption.
+    /// A task that exited on its own is restarted in the next epoch.
     fn goes_on(&self, state: &PartitionImage) -> bool {
         let since = self.log.since.0;
         state.leader_epoch == since || (!self.jobs.is_closed() && self.log.partition.leads_since(since))

@@ -1,4 +1,4 @@
-//! Requests to a coordinator while its partition comes and goes.
+//! Coordinator requests during leadership changes.
 
 use std::time::Duration;
 
@@ -38,6 +38,7 @@ impl Fixture {
         let disk: Arc<dyn Disk> = Arc::new(StdDisk);
         let file_system = FileSystem::new(Arc::clone(&disk), &path, Some(0));
         let directory = LogDirectory::new(path, TOPIC_ID, disk, file_system, Arc::new(Notify::new()));
+
         let mut image = MetadataImage::empty("cluster".into());
         let topic = TopicRecord { name: Counters::TOPIC.into(), topic_id: TOPIC_ID, ..Default::default() };
         image.apply(&topic.into()).unwrap();
@@ -54,6 +55,7 @@ impl Fixture {
             ..Default::default()
         };
         image.apply(&record.into()).unwrap();
+
         let config = Arc::new(config);
         let partitions =
             ReplicaManager::load(Arc::clone(&config), vec![directory], &image, clock::now()).unwrap();
@@ -75,7 +77,8 @@ impl Fixture {
     }
 }
 
-/// Its commands take their time beside it. Each then notes its number, unless the counter has gone on.
+/// A coordinator with slow background commands. Each records its sum, unless the counter has changed in the
+/// meantime.
 fn coordinator() -> Coordinator<Counters> {
     let slowly = |sum: i64| {
         let note = move |counters: &mut Counters, _: &mut WriteContext<Counters>| {
@@ -119,13 +122,16 @@ async fn nobody_is_answered_before_the_log_is_replayed_or_after_the_stop() {
         (add(&coordinator).await, numbers(&coordinator).await),
         (Err(ErrorCode::NotCoordinator), Ok(vec![]))
     );
+
     for sum in 1..3 {
         fixture.tell(&coordinator);
         assert!(!coordinator.is_loaded());
         let (added, listed) = tokio::join!(add(&coordinator), numbers(&coordinator));
         assert_eq!([added.err(), listed.err()], [Some(ErrorCode::CoordinatorLoadInProgress); 2]);
+
         until(async || coordinator.is_loaded()).await;
         assert_eq!((add(&coordinator).await, numbers(&coordinator).await), (Ok(sum), Ok(vec![sum])));
+
         coordinator.stop();
         assert_eq!(add(&coordinator).await, Err(ErrorCode::NotCoordinator));
     }
@@ -137,6 +143,7 @@ async fn slow_work_holds_nobody_up_and_is_dropped_when_its_time_has_passed() {
     let coordinator = coordinator();
     fixture.tell(&coordinator);
     until(async || coordinator.is_loaded()).await;
+
     assert_eq!(tokio::join!(add(&coordinator), add(&coordinator)), (Ok(1), Ok(2)));
     until(async || numbers(&coordinator).await.is_ok_and(|numbers| numbers.len() == 2)).await;
     assert_eq!(numbers(&coordinator).await, Ok(vec![2, 2]));
@@ -149,6 +156,7 @@ async fn a_machine_is_loaded_anew_after_another_leader_and_not_after_another_epo
     let coordinator = coordinator();
     fixture.tell(&coordinator);
     until(async || coordinator.is_loaded()).await;
+
     let task = || coordinator.hosted.lock().get(&0).map(|hosted| Arc::clone(&hosted.serves));
     let first = task().unwrap();
     let waiting = add(&coordinator);
@@ -156,11 +164,14 @@ async fn a_machine_is_loaded_anew_after_another_leader_and_not_after_another_epo
         fixture.elect(leader);
         fixture.tell(&coordinator);
     };
+
     elect(1);
     assert!(Arc::ptr_eq(&first, &task().unwrap()), "it has led all the time");
+
     elect(2);
     assert!(task().is_none());
     assert_eq!(waiting.await, Err(ErrorCode::NotCoordinator));
+
     elect(1);
     assert!(!Arc::ptr_eq(&first, &task().unwrap()), "another coordinator has written since");
 }
@@ -197,11 +208,13 @@ async fn a_coordinator_that_never_saw_the_other_leader_takes_the_new_epoch() {
     let coordinator = coordinator();
     fixture.tell(&coordinator);
     until(async || coordinator.is_loaded()).await;
+
     let unseen =
         PartitionChangeRecord { partition_id: 0, topic_id: TOPIC_ID, leader: 2, ..Default::default() };
     fixture.image.apply(&unseen.into()).unwrap();
     fixture.elect(1);
     fixture.tell(&coordinator);
+
     assert_eq!(coordinator.log_of("any").unwrap().since, LeaderEpoch(2));
 }
 
@@ -224,6 +237,7 @@ async fn a_blocked_write_does_not_hold_up_the_client_that_was_answered_before_it
     let log = || PartitionLog { partition: Arc::clone(&partition), since: LeaderEpoch(0) };
     let appending = log();
     let deleting = log();
+
     assert_the_woken_task_runs(async move { assert_eq!(appending.append(batch(0, 0, 1), None), Ok(1)) })
         .await;
     assert_the_woken_task_runs(async move { deleting.delete_before(1) }).await;

@@ -80,10 +80,10 @@ fn canonical(host_name: &str) -> String {
     addresses.sort_by_key(|address| address.is_ipv6());
     let Some(address) = addresses.first().copied() else { return host_name.to_owned() };
 
-    let leads_back = |name: &String| {
+    let resolves_back = |name: &String| {
         dns_lookup::lookup_host(name).is_ok_and(|mut addresses| addresses.any(|other| other == address))
     };
-    dns_lookup::lookup_addr(&address).ok().filter(leads_back).unwrap_or_else(|| address.to_string())
+    dns_lookup::lookup_addr(&address).ok().filter(resolves_back).unwrap_or_else(|| address.to_string())
 }
 
 /// This process's environment, without variables that are not valid UTF-8.
@@ -110,11 +110,11 @@ mod tests {
 
     #[test]
     fn a_node_is_started_with_or_without_a_file() {
-        let Ok(Action::Serve(sources)) = action(&[]) else { panic!("not served") };
+        let Ok(Action::Serve(sources)) = action(&[]) else { panic!("expected Action::Serve") };
         assert_eq!((sources.file, sources.overrides), (None, Vec::new()));
 
         let args = ["server.properties", "--override", "node.id=3", "--override", "listeners=A://:1=2"];
-        let Ok(Action::Serve(sources)) = action(&args) else { panic!("not served") };
+        let Ok(Action::Serve(sources)) = action(&args) else { panic!("expected Action::Serve") };
         assert_eq!(sources.file, Some("server.properties".into()));
         let expected = [("node.id", "3"), ("listeners", "A://:1=2")];
         assert_eq!(sources.overrides, expected.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -123,10 +123,10 @@ mod tests {
     }
 
     #[test]
-    fn storage_commands_take_kafkas_options() {
+    fn storage_commands_accept_kafka_storage_options() {
         let args =
             ["format", "-t", "x", "-c", "f", "--standalone", "-g", "-r", "4.3", "-f", "group.version=0"];
-        let Ok(Action::Format(format, sources)) = action(&args) else { panic!("not formatted") };
+        let Ok(Action::Format(format, sources)) = action(&args) else { panic!("expected Action::Format") };
         assert_eq!(sources.file.as_deref(), Some(std::path::Path::new("f")));
         assert!(format.standalone && format.ignore_formatted);
         assert_eq!(format.features, [("group.version".to_owned(), 0)]);

@@ -102,7 +102,7 @@ impl Departed {
     fn take_unknown(&self) -> Vec<(i32, Instant)> {
         let mut departed = self.0.lock();
         let mut unprobed = Vec::new();
-        for (id, left) in departed.iter_mut().filter(|(_, left)| left.probe == Probe::Due) {
+        for (id, left) in departed.iter_mut().filter(|(_, departure)| departure.probe == Probe::Due) {
             left.probe = Probe::Running;
             unprobed.push((*id, left.at));
         }
@@ -111,7 +111,7 @@ impl Departed {
 
     /// Records a probe result, unless the broker has been fenced again since `fenced_at`.
     fn note(&self, id: i32, fenced_at: Instant, result: Probe) {
-        if let Some(left) = self.0.lock().get_mut(&id).filter(|left| left.at == fenced_at) {
+        if let Some(left) = self.0.lock().get_mut(&id).filter(|departure| departure.at == fenced_at) {
             left.probe = result;
         }
     }
@@ -133,8 +133,8 @@ pub(crate) fn ask(broker: &Arc<Broker>) {
         let broker = Arc::clone(broker);
         tokio::spawn(async move {
             let image = broker.image();
-            if let Some(left) = image.broker(id)
-                && keeps_silent(&broker, left).await
+            if let Some(fenced) = image.broker(id)
+                && keeps_silent(&broker, fenced).await
             {
                 info!(broker = id, "broker is unreachable; no longer advertising it to clients");
                 broker.departed.note(id, fenced_at, Probe::Silent);

@@ -151,7 +151,7 @@ impl Broker {
     /// harmless: this only makes fetch sessions recheck idle partitions early, and every read is authorized
     /// anyway.
     pub fn acl_version(&self) -> usize {
-        let authorizer = self.access.authorizer().as_ref().map_or(0, |it| Arc::as_ptr(it).addr());
+        let authorizer = self.access.authorizer().as_ref().map_or(0, |current| Arc::as_ptr(current).addr());
         Arc::as_ptr(&self.committed_image().security).addr() ^ authorizer.rotate_left(32)
     }
 
@@ -164,9 +164,9 @@ impl Broker {
     }
 
     /// Waits until the applied metadata satisfies `predicate`.
-    pub async fn until(&self, wanted: impl Fn(&MetadataImage) -> bool) {
+    pub async fn until(&self, predicate: impl Fn(&MetadataImage) -> bool) {
         let mut applied = self.in_effect.offsets();
-        while !wanted(&self.image()) && applied.changed().await.is_ok() {}
+        while !predicate(&self.image()) && applied.changed().await.is_ok() {}
     }
 
     /// The states of share partitions that this broker coordinates.
@@ -200,10 +200,10 @@ impl Broker {
 
         // If the metadata assigns the partition to this broker, its directory has failed or is full, or it is
         // being created or deleted.
-        let here = state.replicas.contains(&self.node_id);
+        let is_assigned = state.replicas.contains(&self.node_id);
         let failed = self.partitions.lack_space()
             || self.partitions.directories().iter().any(|directory| directory.is_offline());
-        Err(if here && failed { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower })
+        Err(if is_assigned && failed { ErrorCode::KafkaStorageError } else { ErrorCode::NotLeaderOrFollower })
     }
 
     /// The broker ID reported to clients as the controller: any active broker, preferably this one, or -1 if
@@ -277,10 +277,10 @@ impl Broker {
         self.departed.apply(&old, &new, Instant::now());
         // The controller approves a shutdown only once all other brokers know the new leaders, so report the
         // offset immediately.
-        let waits =
+        let is_awaited =
             new.cluster.brokers.values().any(|broker| broker.in_controlled_shutdown && !broker.fenced);
         self.backup.apply(&new);
         self.in_effect.put(new);
-        self.lifecycle.set_metadata_offset(offset, waits);
+        self.lifecycle.set_metadata_offset(offset, is_awaited);
     }
 }

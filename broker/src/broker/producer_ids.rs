@@ -31,8 +31,8 @@ impl ProducerIds {
     /// Allocating a new block from the controller failed.
     pub async fn next(&self) -> Result<ProducerId, PeerError> {
         let mut source = self.source.lock().await;
-        let (left, channel) = &mut *source;
-        if left.is_empty() {
+        let (remaining, channel) = &mut *source;
+        if remaining.is_empty() {
             let broker_id = self.node_id;
             let broker_epoch = self.broker_epoch.load(Ordering::Acquire);
             let request = AllocateProducerIdsRequest { broker_id, broker_epoch, ..Default::default() };
@@ -40,13 +40,13 @@ impl ProducerIds {
             match ErrorCode::try_from(block.error_code).unwrap_or(ErrorCode::UnknownServerError) {
                 ErrorCode::None => {
                     let first = block.producer_id_start;
-                    *left = first..first.saturating_add(i64::from(block.producer_id_len));
+                    *remaining = first..first.saturating_add(i64::from(block.producer_id_len));
                 }
                 error => return Err(PeerError(error.to_string())),
             }
         }
 
-        let id = left
+        let id = remaining
             .next()
             .ok_or_else(|| PeerError("the controller returned an empty block of producer IDs".to_owned()))?;
         Ok(ProducerId(id))

@@ -30,7 +30,7 @@ impl StallReport {
     /// Lists those of `directories` that are stalled now. Returns whether the report has changed.
     pub(crate) fn update(&mut self, directories: &[Arc<LogDirectory>]) -> bool {
         let before = self.ids();
-        self.directories = directories.iter().filter(|it| it.is_stalled()).cloned().collect();
+        self.directories = directories.iter().filter(|dir| dir.is_stalled()).cloned().collect();
 
         let has_changed = self.ids() != before;
         self.version += u64::from(has_changed);
@@ -96,7 +96,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let mut report = StallReport::default();
         let directories = [1, 2].map(|id| directory(root.path(), id));
-        let handed_over = || directories.each_ref().map(|it| it.is_handed_over());
+        let handed_over = || directories.each_ref().map(|dir| dir.is_handed_over());
         set_stalled(&directories[0], true);
         report.update(&directories);
         set_stalled(&directories[1], true);

@@ -34,7 +34,9 @@ pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, config: 
 fn ignored(configs: &dyn Lookup, has_tiering: bool) -> Vec<&'static str> {
     let mut warnings = Vec::new();
     if !has_tiering
-        && configs.lookup("remote.storage.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        && configs
+            .lookup("remote.storage.enable")
+            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     {
         warnings.push(
             "remote.storage.enable is set, but this broker has no tiered storage. Its replicas of the topic \
@@ -59,7 +61,7 @@ mod tests {
     use super::ignored;
 
     #[test]
-    fn a_stored_config_that_protects_something_in_kafka_is_named() {
+    fn warns_about_safeguard_configs_that_are_ignored() {
         let warnings = |key: &str, value: &str| ignored(&BTreeMap::from([(key, value)]), false);
         for (key, value) in [("remote.storage.enable", " TRUE"), ("max.connection.creation.rate", "10")] {
             assert!(matches!(warnings(key, value)[..], [only] if only.starts_with(key)), "{key}");

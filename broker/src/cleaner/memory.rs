@@ -42,11 +42,11 @@ mod tests {
     fn concurrent_cleanings_stay_within_the_budget() {
         let memory = SharedMemory::default();
         let total = Buffers { dedupe_bytes: 400, ..Buffers::default() };
-        let bytes = |index, disks| memory.lend(index, disks, &total, |it| it.dedupe_bytes);
+        let bytes = |index, disks| memory.lend(index, disks, &total, |buffers| buffers.dedupe_bytes);
 
         assert_eq!(bytes(0, 1), 400);
         assert_eq!(
-            memory.lend(0, 2, &total, |it| [it.dedupe_bytes, bytes(1, 2), bytes(1, 2)]),
+            memory.lend(0, 2, &total, |buffers| [buffers.dedupe_bytes, bytes(1, 2), bytes(1, 2)]),
             [300, 100, 100]
         );
         assert_eq!(bytes(1, 2), 300);

@@ -19,12 +19,12 @@ pub(super) struct LastRun {
 }
 
 impl LastRun {
-    pub(super) fn new(cleaned: &Cleaned, took: Duration) -> Self {
+    pub(super) fn new(cleaned: &Cleaned, elapsed: Duration) -> Self {
         let recopied = cleaned.bytes_after.saturating_mul(100) / cleaned.bytes_read.max(1);
         Self {
             buffer_percent: percent(cleaned.map_utilisation),
             recopy_percent: i64::try_from(recopied).unwrap_or(i64::MAX),
-            seconds: i64::try_from(took.as_secs()).unwrap_or(i64::MAX),
+            seconds: i64::try_from(elapsed.as_secs()).unwrap_or(i64::MAX),
         }
     }
 }
@@ -74,31 +74,31 @@ impl LogCleaner {
     /// Returns the cleaner's gauges, under the names that the JMX exporter uses.
     pub fn metrics(&self) -> Vec<CleanerMetric> {
         let runs = self.last_runs.lock();
-        let most = |of: fn(&LastRun) -> i64| runs.iter().map(of).max().unwrap_or(0);
-        let looks = self.disks.iter().map(|disk| *disk.last_look.lock());
-        let look = looks.fold(LastLook::new(clock::now()), LastLook::worst);
+        let max_of = |field: fn(&LastRun) -> i64| runs.iter().map(field).max().unwrap_or(0);
+        let scans = self.disks.iter().map(|disk| *disk.last_look.lock());
+        let scan = scans.fold(LastLook::new(clock::now()), LastLook::worst);
         let dead = self.threads.lock().iter().filter(|thread| thread.is_finished()).count();
 
         vec![
             (
                 "kafka_log_logcleaner_max_buffer_utilization_percent",
                 "Maximum offset map utilization in the last log cleaner run, in percent",
-                most(|run| run.buffer_percent),
+                max_of(|run| run.buffer_percent),
             ),
             (
                 "kafka_log_logcleaner_cleaner_recopy_percent",
                 "Bytes written as a percentage of bytes read in the last log cleaner run",
-                most(|run| run.recopy_percent),
+                max_of(|run| run.recopy_percent),
             ),
             (
                 "kafka_log_logcleaner_max_clean_time_secs",
                 "Duration of the last log cleaner run, in seconds",
-                most(|run| run.seconds),
+                max_of(|run| run.seconds),
             ),
             (
                 "kafka_log_logcleaner_max_compaction_delay_secs",
                 "Longest compaction delay beyond max.compaction.lag.ms, in seconds",
-                look.overdue_seconds,
+                scan.overdue_seconds,
             ),
             (
                 "kafka_log_logcleaner_deadthreadcount",
@@ -108,12 +108,12 @@ impl LogCleaner {
             (
                 "kafka_log_logcleanermanager_max_dirty_percent",
                 "Dirty ratio of the dirtiest log, in percent",
-                look.dirty_percent,
+                scan.dirty_percent,
             ),
             (
                 "kafka_log_logcleanermanager_time_since_last_run_ms",
                 "Time since the log cleaner last checked all logs, in milliseconds",
-                clock::now().0.saturating_sub(look.at.0),
+                clock::now().0.saturating_sub(scan.at.0),
             ),
         ]
     }
@@ -122,10 +122,10 @@ impl LogCleaner {
     pub fn uncleanable(&self) -> Vec<Uncleanable> {
         let all = self.partitions.all();
         let in_directory = |directory: &Arc<crate::partition::LogDirectory>| {
-            let mine = |partition: &&Arc<Partition>| {
+            let is_counted = |partition: &&Arc<Partition>| {
                 partition.is_uncleanable() && Arc::ptr_eq(&partition.directory(), directory)
             };
-            let sizes: Vec<_> = all.iter().filter(mine).map(|partition| partition.size()).collect();
+            let sizes: Vec<_> = all.iter().filter(is_counted).map(|partition| partition.size()).collect();
             Uncleanable {
                 directory: directory.path().display().to_string(),
                 partitions: i64::try_from(sizes.len()).unwrap_or(i64::MAX),
@@ -138,6 +138,6 @@ impl LogCleaner {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "0 to 100")]
-fn percent(share: f64) -> i64 {
-    (share * 100.0) as i64
+fn percent(ratio: f64) -> i64 {
+    (ratio * 100.0) as i64
 }

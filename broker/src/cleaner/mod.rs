@@ -64,10 +64,10 @@ impl LogCleaner {
     pub fn new(partitions: Arc<ReplicaManager>, settings: Settings) -> Arc<Self> {
         let now = clock::now();
         let mut disks: Vec<Disk> = Vec::new();
-        for file_system in partitions.directories().iter().map(|it| Arc::clone(it.file_system())) {
+        for file_system in partitions.directories().iter().map(|dir| Arc::clone(dir.file_system())) {
             if !disks.iter().any(|disk| Arc::ptr_eq(&disk.file_system, &file_system)) {
-                let last_look = Mutex::new(metrics::LastLook::new(now));
-                disks.push(Disk { file_system, choosing: Mutex::default(), last_look });
+                let last_scan = Mutex::new(metrics::LastLook::new(now));
+                disks.push(Disk { file_system, choosing: Mutex::default(), last_look: last_scan });
             }
         }
 
@@ -99,8 +99,8 @@ impl LogCleaner {
         let mut threads = self.threads.lock();
         for index in threads.len()..self.total_threads(&settings) {
             let cleaner = Arc::clone(self);
-            let named = std::thread::Builder::new().name(format!("log-cleaner-{index}"));
-            threads.push(named.spawn(move || cleaner.serve(index))?);
+            let builder = std::thread::Builder::new().name(format!("log-cleaner-{index}"));
+            threads.push(builder.spawn(move || cleaner.serve(index))?);
         }
         Ok(())
     }
@@ -116,13 +116,13 @@ impl LogCleaner {
             *self.bucket.lock() = TokenBucket::new(settings.max_bytes_per_second, clock::now().0);
         }
 
-        let fewer = self.total_threads(&settings);
+        let thread_count = self.total_threads(&settings);
         *self.settings.lock() = settings;
         self.changed.notify_all();
 
         let surplus: Vec<_> = {
             let mut threads = self.threads.lock();
-            let from = fewer.min(threads.len());
+            let from = thread_count.min(threads.len());
             threads.drain(from..).collect()
         };
         self.retire(surplus);
@@ -156,7 +156,7 @@ impl LogCleaner {
 
     /// Whether the calling thread must end even if its index is in use again.
     fn is_retired(&self) -> bool {
-        self.retired.lock().iter().any(|it| it.thread().id() == std::thread::current().id())
+        self.retired.lock().iter().any(|handle| handle.thread().id() == std::thread::current().id())
     }
 
     fn disk_count(&self) -> usize {

@@ -22,23 +22,24 @@ pub(super) struct SharedPace<'a> {
 
 impl Pace for SharedPace<'_> {
     fn spend(&mut self, bytes: usize) -> bool {
-        let mut until = None;
+        let mut deadline = None;
         let (wait, rate) = {
             let mut bucket = self.cleaner.bucket.lock();
             (bucket.take(bytes, clock::now().0), bucket.rate())
         };
         if let Ok(wait @ 1..) = u64::try_from(wait.min(MOST_MS)) {
-            until = std::time::Instant::now().checked_add(Duration::from_millis(wait));
+            deadline = std::time::Instant::now().checked_add(Duration::from_millis(wait));
         }
 
         // Any change of the settings wakes the thread up. A new rate cancels this wait.
-        while let Some(left) = until.and_then(|until| until.checked_duration_since(std::time::Instant::now()))
+        while let Some(remaining) =
+            deadline.and_then(|deadline| deadline.checked_duration_since(std::time::Instant::now()))
         {
             let same_rate = self.cleaner.bucket.lock().rate().total_cmp(&rate).is_eq();
-            if left.is_zero() || !same_rate || self.cleaner.is_over(self.index) {
+            if remaining.is_zero() || !same_rate || self.cleaner.is_over(self.index) {
                 break;
             }
-            self.cleaner.rest(self.index, left);
+            self.cleaner.rest(self.index, remaining);
         }
 
         !self.cleaner.is_over(self.index) && !self.partition.is_cleaning_paused()

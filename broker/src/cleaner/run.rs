@@ -39,19 +39,19 @@ impl LogCleaner {
     /// Cleans one log. Returns false if no progress was made.
     fn clean_next(&self, disk: &Disk, index: usize, buffers: &Buffers) -> bool {
         let now = clock::now();
-        let Some(taken) = self.take_filthiest(disk, now) else { return false };
+        let Some(claimed) = self.take_filthiest(disk, now) else { return false };
 
-        let began = Instant::now();
-        let clean = |buffers: &Buffers| self.clean(&taken, index, buffers, now);
+        let start = Instant::now();
+        let clean = |buffers: &Buffers| self.clean(&claimed, index, buffers, now);
         let result = self.memory.lend(index, self.disk_count(), buffers, clean);
-        self.in_progress.lock().remove(taken.partition.name());
+        self.in_progress.lock().remove(claimed.partition.name());
 
         match result {
             Ok(cleaned) => {
-                self.note(index, &taken, &cleaned, began);
+                self.note(index, &claimed, &cleaned, start);
                 true
             }
-            Err(error) => self.judge(&taken.partition, &error),
+            Err(error) => self.judge(&claimed.partition, &error),
         }
     }
 
@@ -59,7 +59,7 @@ impl LogCleaner {
     /// time.
     fn take_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<Taken> {
         let _choosing = disk.choosing.lock();
-        let mut look = LastLook::new(now);
+        let mut scan = LastLook::new(now);
         let mut candidates = Vec::new();
         for partition in self.partitions.all() {
             let skipped = !Arc::ptr_eq(partition.directory().file_system(), &disk.file_system)
@@ -76,7 +76,7 @@ impl LogCleaner {
             match partition.cleanable(now) {
                 Ok(None) => {}
                 Ok(Some(cleanable)) => {
-                    look.saw(&cleanable);
+                    scan.saw(&cleanable);
                     candidates.push((partition, cleanable));
                 }
                 Err(error) => {
@@ -84,7 +84,7 @@ impl LogCleaner {
                 }
             }
         }
-        *disk.last_look.lock() = look;
+        *disk.last_look.lock() = scan;
 
         let (partition, cleanable) = filthiest(candidates)?;
         // The log may have moved to another disk and been claimed by a thread there.
@@ -94,13 +94,13 @@ impl LogCleaner {
 
     fn clean(
         &self,
-        taken: &Taken,
+        claimed: &Taken,
         index: usize,
         buffers: &Buffers,
         now: TimestampMs,
     ) -> Result<Cleaned, CleanError> {
-        let partition = &*taken.partition;
-        let cleaning = partition.begin_cleaning(&taken.cleanable)?.ok_or(CleanError::Changed)?;
+        let partition = &*claimed.partition;
+        let cleaning = partition.begin_cleaning(&claimed.cleanable)?.ok_or(CleanError::Changed)?;
         let mut pace = SharedPace { cleaner: self, index, partition };
         let cleaned = cleaning.run(buffers, &mut pace, &partition, now);
         partition.end_cleaning();
@@ -110,16 +110,16 @@ impl LogCleaner {
         Ok(cleaned)
     }
 
-    fn note(&self, index: usize, taken: &Taken, cleaned: &Cleaned, began: Instant) {
-        let took = began.elapsed();
+    fn note(&self, index: usize, claimed: &Taken, cleaned: &Cleaned, start: Instant) {
+        let took = start.elapsed();
         info!(
-            partition = %taken.partition.name(), from = %taken.cleanable.first_dirty, to = %cleaned.end, ?took,
+            partition = %claimed.partition.name(), from = %claimed.cleanable.first_dirty, to = %cleaned.end, ?took,
             bytes_before = cleaned.bytes_before, bytes_after = cleaned.bytes_after,
             records_before = cleaned.records_before, records_after = cleaned.records_after,
             map_utilisation = cleaned.map_utilisation, "log cleaned"
         );
         if cleaned.keyless > 0 {
-            warn!(partition = %taken.partition.name(), records = cleaned.keyless,
+            warn!(partition = %claimed.partition.name(), records = cleaned.keyless,
                 "log compaction dropped records without a key; a compacted topic keeps only records that \
                  have one");
         }

@@ -12,15 +12,15 @@ fn cleaner(overrides: &[(&str, &str)]) -> Arc<LogCleaner> {
 
 #[test]
 fn threads_share_memory_as_configured() {
-    let share = |overrides| cleaner(overrides).share(0).unwrap().0;
+    let buffers = |overrides| cleaner(overrides).share(0).unwrap().0;
     assert_eq!(
-        (share(&[]).io_bytes, share(&[]).dedupe_bytes),
+        (buffers(&[]).io_bytes, buffers(&[]).dedupe_bytes),
         (256 << 10, 128 << 20),
-        "one to read, one to write"
+        "the I/O buffer is split between reading and writing"
     );
-    assert_eq!(share(&[("log.cleaner.io.buffer.size", "1000")]).io_bytes, 500);
+    assert_eq!(buffers(&[("log.cleaner.io.buffer.size", "1000")]).io_bytes, 500);
 
-    let four = share(&[
+    let four = buffers(&[
         ("log.cleaner.threads", "4"),
         ("log.cleaner.io.buffer.size", "1000"),
         ("log.cleaner.dedupe.buffer.size", "4000"),
@@ -29,7 +29,7 @@ fn threads_share_memory_as_configured() {
 }
 
 #[test]
-fn a_thread_too_many_ends_and_none_begins_after_the_stop() {
+fn surplus_threads_exit_and_none_starts_after_stop() {
     let cleaner = cleaner(&[("log.cleaner.threads", "2")]);
     assert!(cleaner.share(1).is_some() && cleaner.share(2).is_none());
 

@@ -43,8 +43,8 @@ struct Instance {
 }
 
 impl Instance {
-    fn is_due(&self, demand: &Demand, now: Millis) -> bool {
-        self.last.is_none_or(|(at, _)| now.since(at) >= demand.interval_ms.into())
+    fn is_due(&self, subscription: &Demand, now: Millis) -> bool {
+        self.last.is_none_or(|(at, _)| now.since(at) >= subscription.interval_ms.into())
     }
 
     fn bytes(&self) -> usize {
@@ -69,9 +69,14 @@ impl Instances {
     ///
     /// # Errors
     /// The push interval has not elapsed.
-    pub fn ask(&mut self, connection: &Arc<Lifetime>, demand: &Demand, now: Millis) -> Result<(), ErrorCode> {
-        let instance = self.of(connection, demand, now);
-        if !instance.is_due(demand, now) {
+    pub fn ask(
+        &mut self,
+        connection: &Arc<Lifetime>,
+        subscription: &Demand,
+        now: Millis,
+    ) -> Result<(), ErrorCode> {
+        let instance = self.of(connection, subscription, now);
+        if !instance.is_due(subscription, now) {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
 
@@ -87,55 +92,55 @@ impl Instances {
     pub fn push(
         &mut self,
         connection: &Arc<Lifetime>,
-        demand: &Demand,
-        is_last: bool,
+        subscription: &Demand,
+        is_terminating: bool,
         now: Millis,
     ) -> Result<(), ErrorCode> {
-        let instance = self.of(connection, demand, now);
-        if std::mem::replace(&mut instance.has_ended, is_last) {
+        let instance = self.of(connection, subscription, now);
+        if std::mem::replace(&mut instance.has_ended, is_terminating) {
             return Err(ErrorCode::InvalidRequest);
         }
 
-        if instance.is_due(demand, now) || matches!(instance.last, Some((_, false))) {
+        if instance.is_due(subscription, now) || matches!(instance.last, Some((_, false))) {
             instance.last = Some((now, true));
-        } else if !is_last {
+        } else if !is_terminating {
             return Err(ErrorCode::ThrottlingQuotaExceeded);
         }
         Ok(())
     }
 
     /// Lets a client request its subscription immediately, after a push showed that its copy is outdated.
-    pub fn let_ask(&mut self, connection: &Arc<Lifetime>, demand: &Demand, now: Millis) {
-        self.of(connection, demand, now).last = None;
+    pub fn let_ask(&mut self, connection: &Arc<Lifetime>, subscription: &Demand, now: Millis) {
+        self.of(connection, subscription, now).last = None;
     }
 
     /// Replaces the client's last report. The new one is dropped if it would exceed the memory limit.
-    pub fn keep(&mut self, connection: &Arc<Lifetime>, demand: &Demand, report: Report, now: Millis) {
+    pub fn keep(&mut self, connection: &Arc<Lifetime>, subscription: &Demand, report: Report, now: Millis) {
         let bytes = report.client_id.len() + report.samples.iter().map(Sample::bytes).sum::<usize>();
-        let before = self.of(connection, demand, now).bytes();
+        let before = self.of(connection, subscription, now).bytes();
         let others = self.bytes - before;
-        let until = now.plus(SHOWN_MS.max(3 * i64::from(demand.interval_ms)));
-        let report = (others + bytes <= MOST_BYTES).then(|| (Arc::new(report), bytes, until));
+        let expiry = now.plus(SHOWN_MS.max(3 * i64::from(subscription.interval_ms)));
+        let report = (others + bytes <= MOST_BYTES).then(|| (Arc::new(report), bytes, expiry));
 
         self.left_out += u64::from(report.is_none());
         self.bytes = others + report.as_ref().map_or(0, |_| bytes);
-        self.of(connection, demand, now).report = report;
+        self.of(connection, subscription, now).report = report;
     }
 
     /// The last reports of the clients that are still connected, and still push.
     pub fn reports(&mut self, now: Millis) -> Vec<Arc<Report>> {
         self.sweep(now);
-        self.all.values().filter_map(|it| Some(Arc::clone(&it.report.as_ref()?.0))).collect()
+        self.all.values().filter_map(|instance| Some(Arc::clone(&instance.report.as_ref()?.0))).collect()
     }
 
     /// Returns the connection's instance, which is reset if its ID or its subscription has changed.
-    fn of(&mut self, connection: &Arc<Lifetime>, demand: &Demand, now: Millis) -> &mut Instance {
+    fn of(&mut self, connection: &Arc<Lifetime>, subscription: &Demand, now: Millis) -> &mut Instance {
         if self.swept.is_none_or(|at| now.since(at) >= SWEEP_MS) {
             self.sweep(now);
         }
 
         let instance = self.all.entry(Arc::as_ptr(connection).addr()).or_default();
-        let subscription_id = Some(demand.id());
+        let subscription_id = Some(subscription.id());
         if instance.subscription_id != subscription_id {
             self.bytes -= instance.bytes();
             *instance =
@@ -146,7 +151,7 @@ impl Instances {
 
     fn sweep(&mut self, now: Millis) {
         self.all.retain(|_, instance| {
-            instance.report.take_if(|(_, _, until)| now.since(*until) > 0);
+            instance.report.take_if(|(_, _, expiry)| now.since(*expiry) > 0);
             instance.connection.strong_count() > 0
         });
         (self.bytes, self.swept) = (self.all.values().map(Instance::bytes).sum(), Some(now));
@@ -169,38 +174,44 @@ mod tests {
     }
 
     #[test]
-    fn a_client_keeps_its_interval_but_for_its_first_and_last_push() {
-        let mut all = Instances::default();
+    fn throttles_early_pushes_except_the_first_and_the_terminating_one() {
+        let mut instances = Instances::default();
         let connection = Arc::default();
-        let second = demand(1000);
+        let every_second = demand(1000);
 
-        assert_eq!(all.ask(&connection, &second, Millis(0)), Ok(()));
-        assert_eq!(all.ask(&connection, &second, Millis(999)), EARLY);
-        assert_eq!(all.push(&connection, &second, false, Millis(500)), Ok(()));
-        assert_eq!(all.push(&connection, &second, false, Millis(1499)), EARLY);
-        assert_eq!(all.push(&connection, &second, false, Millis(1500)), Ok(()));
-        assert_eq!(all.push(&connection, &second, true, Millis(1501)), Ok(()));
-        assert_eq!(all.push(&connection, &second, false, Millis(9000)), Err(ErrorCode::InvalidRequest));
-        assert_eq!(all.ask(&connection, &demand(2000), Millis(1502)), Ok(()), "another subscription");
+        assert_eq!(instances.ask(&connection, &every_second, Millis(0)), Ok(()));
+        assert_eq!(instances.ask(&connection, &every_second, Millis(999)), EARLY);
+        assert_eq!(instances.push(&connection, &every_second, false, Millis(500)), Ok(()));
+        assert_eq!(instances.push(&connection, &every_second, false, Millis(1499)), EARLY);
+        assert_eq!(instances.push(&connection, &every_second, false, Millis(1500)), Ok(()));
+        assert_eq!(instances.push(&connection, &every_second, true, Millis(1501)), Ok(()));
+        assert_eq!(
+            instances.push(&connection, &every_second, false, Millis(9000)),
+            Err(ErrorCode::InvalidRequest)
+        );
+        assert_eq!(instances.ask(&connection, &demand(2000), Millis(1502)), Ok(()), "another subscription");
     }
 
     #[test]
-    fn reports_share_their_room_and_go_with_their_clients() {
-        let mut all = Instances::default();
-        let second = demand(1000);
+    fn reports_share_a_memory_limit_and_are_dropped_on_disconnect() {
+        let mut instances = Instances::default();
+        let every_second = demand(1000);
         let first = Arc::default();
         let other = Arc::default();
 
         for connection in [&first, &first, &other] {
-            all.keep(connection, &second, report(MOST_BYTES / 2), Millis(0));
+            instances.keep(connection, &every_second, report(MOST_BYTES / 2), Millis(0));
         }
-        assert_eq!((all.reports(Millis(0)).len(), all.left_out), (1, 1));
+        assert_eq!((instances.reports(Millis(0)).len(), instances.left_out), (1, 1));
 
         drop(first);
-        assert!(all.reports(Millis(1)).is_empty());
+        assert!(instances.reports(Millis(1)).is_empty());
 
-        all.keep(&other, &second, report(MOST_BYTES / 2), Millis(2));
-        assert_eq!(all.reports(Millis(2 + SHOWN_MS)).len(), 1);
-        assert!(all.reports(Millis(3 + SHOWN_MS)).is_empty() && all.bytes == 0, "it pushes no more");
+        instances.keep(&other, &every_second, report(MOST_BYTES / 2), Millis(2));
+        assert_eq!(instances.reports(Millis(2 + SHOWN_MS)).len(), 1);
+        assert!(
+            instances.reports(Millis(3 + SHOWN_MS)).is_empty() && instances.bytes == 0,
+            "the report has expired"
+        );
     }
 }

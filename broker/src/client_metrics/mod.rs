@@ -37,13 +37,14 @@ impl ClientMetrics {
 
 /// Skips invalid subscriptions. An Apache Kafka controller accepts patterns that RE2 does not support.
 fn subscriptions(configs: &ConfigsImage) -> Vec<Subscription> {
-    let stored = configs.iter().filter(|(it, _)| it.resource_type == resource_type::CLIENT_METRICS);
-    let read = stored.filter_map(|(resource, configs)| {
-        let tell = |error: &_| {
+    let stored =
+        configs.iter().filter(|(resource, _)| resource.resource_type == resource_type::CLIENT_METRICS);
+    let parsed = stored.filter_map(|(resource, configs)| {
+        let log_invalid = |error: &_| {
             tracing::warn!(name = %resource.name, %error,
                 "ignoring an invalid client metrics subscription; correct or delete it with kafka-configs");
         };
-        Subscription::read(&**configs).inspect_err(tell).ok()
+        Subscription::read(&**configs).inspect_err(log_invalid).ok()
     });
-    read.collect()
+    parsed.collect()
 }

@@ -50,14 +50,16 @@ type Labels = BTreeMap<String, String>;
 ///
 /// # Errors
 /// The bytes are malformed, or have too many samples.
-pub fn samples(data: &[u8], wanted: impl Fn(&str) -> bool) -> Result<Vec<Sample>> {
-    let mut found = Found { samples: Vec::new(), room: MOST_BYTES };
+pub fn samples(data: &[u8], filter: impl Fn(&str) -> bool) -> Result<Vec<Sample>> {
+    let mut collector = Found { samples: Vec::new(), room: MOST_BYTES };
     each(data, 1, |resource_metrics| {
         let mut shared = Labels::new();
-        each(resource_metrics, 1, |resource| each(resource, 1, |it| add_attribute(it, &mut shared)))?;
-        each(resource_metrics, 2, |scope| each(scope, 2, |metric| found.add_metric(metric, &shared, &wanted)))
+        each(resource_metrics, 1, |resource| each(resource, 1, |pair| add_attribute(pair, &mut shared)))?;
+        each(resource_metrics, 2, |scope| {
+            each(scope, 2, |metric| collector.add_metric(metric, &shared, &filter))
+        })
     })?;
-    Ok(found.samples)
+    Ok(collector.samples)
 }
 
 struct Found {
@@ -66,12 +68,12 @@ struct Found {
 }
 
 impl Found {
-    fn add_metric(&mut self, metric: &[u8], shared: &Labels, wanted: impl Fn(&str) -> bool) -> Result<()> {
+    fn add_metric(&mut self, metric: &[u8], shared: &Labels, filter: impl Fn(&str) -> bool) -> Result<()> {
         const GAUGE: u64 = 5;
         const SUM: u64 = 7;
 
         let name = String::from_utf8_lossy(last(metric, 1)?);
-        if wanted(&name) {
+        if filter(&name) {
             let name = format!("{PREFIX}{}", identifier(name.trim_start_matches("org.apache.kafka.")));
             for kind in [GAUGE, SUM] {
                 each(metric, kind, |points| each(points, 1, |point| self.add_point(&name, point, shared)))?;
@@ -125,7 +127,7 @@ fn add_attribute(attribute: &[u8], labels: &mut Labels) -> Result<()> {
 }
 
 fn identifier(text: &str) -> String {
-    text.replace(|it: char| !it.is_ascii_alphanumeric(), "_")
+    text.replace(|c: char| !c.is_ascii_alphanumeric(), "_")
 }
 
 enum Field<'a> {
@@ -227,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn gauges_and_sums_become_samples_with_harmless_names() {
+    fn gauges_and_sums_become_samples_with_sanitized_names() {
         let group = ("group_id".to_owned(), "a \"b\"".to_owned());
         let labels = vec![group.clone(), ("node_id".into(), "5".into())];
         let expected = vec![
@@ -238,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_push_is_refused_when_it_is_cut_or_has_too_many_points() {
+    fn rejects_a_truncated_or_oversized_push() {
         let whole = example();
         assert!((1..whole.len()).all(|at| samples(&whole[..at], |_| true) == Err(OtlpError::Malformed)));
 
@@ -248,7 +250,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_damage_yields_a_name_that_prometheus_refuses(changes: Vec<(prop::sample::Index, u8)>) {
+        fn corrupt_input_never_yields_an_invalid_prometheus_name(changes: Vec<(prop::sample::Index, u8)>) {
             let mut data = example();
             for (at, byte) in changes.into_iter().take(3) {
                 *at.get_mut(&mut data) = byte;

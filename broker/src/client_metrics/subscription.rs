@@ -45,16 +45,17 @@ pub struct Demand {
 
 impl Demand {
     pub(super) fn of(subscriptions: &[Subscription], client: &Client<'_>) -> Self {
-        let facts = client.facts();
-        let matching: Vec<_> = subscriptions.iter().filter(|it| it.matches(&facts)).collect();
+        let attributes = client.facts();
+        let matching: Vec<_> = subscriptions.iter().filter(|entry| entry.matches(&attributes)).collect();
 
-        let mut prefixes: BTreeSet<_> = matching.iter().flat_map(|it| it.prefixes.iter().cloned()).collect();
+        let mut prefixes: BTreeSet<_> =
+            matching.iter().flat_map(|entry| entry.prefixes.iter().cloned()).collect();
         if prefixes.contains(ALL) {
-            prefixes.retain(|it| it == ALL);
+            prefixes.retain(|prefix| prefix == ALL);
         }
 
         let interval_ms =
-            matching.iter().map(|it| it.interval_ms).fold(Subscription::DEFAULT_INTERVAL_MS, i32::min);
+            matching.iter().map(|entry| entry.interval_ms).fold(Subscription::DEFAULT_INTERVAL_MS, i32::min);
         Self { instance: client.instance, prefixes, interval_ms }
     }
 
@@ -86,12 +87,12 @@ mod tests {
     fn demand(subscriptions: &[Subscription], id: &str) -> (Vec<String>, i32) {
         let source = ([10, 1, 2, 3], 4567).into();
         let client = Client { instance: Uuid::from_bytes([9; 16]), id, software: ("lib", "1.2"), source };
-        let demand = Demand::of(subscriptions, &client);
-        (demand.prefixes.into_iter().collect(), demand.interval_ms)
+        let merged = Demand::of(subscriptions, &client);
+        (merged.prefixes.into_iter().collect(), merged.interval_ms)
     }
 
     #[test]
-    fn a_client_gets_all_metrics_and_the_shortest_interval_of_what_matches_it() {
+    fn merges_metrics_and_uses_the_shortest_interval_of_matching_subscriptions() {
         let all = [
             read(&[("metrics", "a,b"), ("interval.ms", "9000"), ("match", "client_id=till-.*")]).unwrap(),
             read(&[("metrics", "b,c"), ("interval.ms", "700"), ("match", "client_id = .*-7")]).unwrap(),
@@ -105,13 +106,17 @@ mod tests {
     }
 
     #[test]
-    fn each_selector_asks_for_its_own_fact() {
-        let facts = ["CQkJCQkJCQkJCQkJCQkJCQ", "till", "lib", "1.2", "10.1.2.3", "4567"];
-        for (at, selector) in Subscription::SELECTORS.iter().enumerate() {
-            for (other, fact) in facts.iter().enumerate() {
+    fn each_selector_matches_only_its_own_attribute() {
+        let attributes = ["CQkJCQkJCQkJCQkJCQkJCQ", "till", "lib", "1.2", "10.1.2.3", "4567"];
+        for (index, selector) in Subscription::SELECTORS.iter().enumerate() {
+            for (other, attribute) in attributes.iter().enumerate() {
                 let subscription =
-                    read(&[("metrics", "a"), ("match", &format!("{selector}={fact}"))]).unwrap();
-                assert_eq!(demand(&[subscription], "till").0.is_empty(), at != other, "{selector}={fact}");
+                    read(&[("metrics", "a"), ("match", &format!("{selector}={attribute}"))]).unwrap();
+                assert_eq!(
+                    demand(&[subscription], "till").0.is_empty(),
+                    index != other,
+                    "{selector}={attribute}"
+                );
             }
         }
     }

@@ -80,28 +80,30 @@ impl FreshMetadata {
             return Some(self.controller.image().offset());
         }
 
-        let quorum = described.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
+        let quorum = described.topics.first()?.partitions.first().filter(|row| row.error_code == 0)?;
         let leader = quorum.current_voters.iter().find(|voter| voter.replica_id == quorum.leader_id)?;
         (leader.log_end_offset > 0).then(|| leader.log_end_offset - 1)
     }
 
     async fn catch_up(&self, channel: &mut ControllerChannel) -> Option<()> {
         let described = self.describe(channel).await?;
-        let quorum = described.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
+        let quorum = described.topics.first()?.partitions.first().filter(|row| row.error_code == 0)?;
         let voter = |id| quorum.current_voters.iter().find(|voter| voter.replica_id == id);
         // Not the high watermark: that of a new leader may be behind its predecessor's.
         let end = Some(voter(quorum.leader_id)?.log_end_offset).filter(|end| *end > 0)?;
 
-        let others =
-            described.nodes.iter().filter(|it| it.node_id != quorum.leader_id && voter(it.node_id).is_some());
-        let mut answers = FuturesUnordered::new();
+        let others = described
+            .nodes
+            .iter()
+            .filter(|node| node.node_id != quorum.leader_id && voter(node.node_id).is_some());
+        let mut responses = FuturesUnordered::new();
         for node in others {
-            answers.push(self.is_in_epoch(node, quorum.leader_epoch));
+            responses.push(self.is_in_epoch(node, quorum.leader_epoch));
         }
 
         let mut confirmed = 1;
         while confirmed * 2 <= quorum.current_voters.len() {
-            confirmed += usize::from(answers.next().await? == Some(true));
+            confirmed += usize::from(responses.next().await? == Some(true));
         }
 
         self.controller.image_changes().wait_for(|image| image.offset() + 1 >= end).await.ok().map(drop)
@@ -120,8 +122,10 @@ impl FreshMetadata {
 
     /// A voter refuses a fetch of an epoch that it does not know, names its own, and changes nothing.
     async fn is_in_epoch(&self, voter: &Node, epoch: i32) -> Option<bool> {
-        let endpoint =
-            voter.listeners.iter().find(|it| Some(ListenerName::new(&it.name)) == self.listener)?;
+        let endpoint = voter
+            .listeners
+            .iter()
+            .find(|listener| Some(ListenerName::new(&listener.name)) == self.listener)?;
         let current_leader_epoch = epoch.checked_add(1)?;
         let partitions =
             vec![FetchPartition { current_leader_epoch, last_fetched_epoch: 0, ..Default::default() }];

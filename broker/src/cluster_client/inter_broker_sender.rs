@@ -30,8 +30,8 @@ pub(crate) fn leader(image: &MetadataImage, topic: &str, index: i32) -> Option<i
 }
 
 /// Waits until the metadata satisfies `predicate`.
-pub(crate) async fn until(images: &Images, wanted: impl Fn(&MetadataImage) -> bool) {
-    if images.clone().wait_for(|image| wanted(image)).await.is_err() {
+pub(crate) async fn until(images: &Images, predicate: impl Fn(&MetadataImage) -> bool) {
+    if images.clone().wait_for(|image| predicate(image)).await.is_err() {
         // The node is stopping, so the metadata will not change again.
         std::future::pending::<()>().await;
     }
@@ -40,8 +40,8 @@ pub(crate) async fn until(images: &Images, wanted: impl Fn(&MetadataImage) -> bo
 /// Decodes an error code from another broker. A partition missing from the response counts as a network
 /// error.
 pub(crate) fn told(code: Option<&i16>) -> ErrorCode {
-    let known = |code: &i16| ErrorCode::try_from(*code).unwrap_or(ErrorCode::UnknownServerError);
-    code.map_or(ErrorCode::NetworkException, known)
+    let decode = |code: &i16| ErrorCode::try_from(*code).unwrap_or(ErrorCode::UnknownServerError);
+    code.map_or(ErrorCode::NetworkException, decode)
 }
 
 /// An item to send to another broker. Several items are combined into one request.
@@ -113,11 +113,11 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
             return E::answers(&items, &handler(E::request(&items)).await?).pop();
         }
 
-        let (reply, answer) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         if let Some(peer) = self.enqueue(node, item, reply) {
             tokio::spawn(Arc::clone(self).serve(node, peer));
         }
-        answer.await.ok()
+        result.await.ok()
     }
 
     /// Returns a connection if the caller must spawn another task to drain the queue.
@@ -148,7 +148,9 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
             };
 
             match send(&mut peer, &items).await {
-                Ok(answers) => replies.into_iter().zip(answers).for_each(|(to, codes)| drop(to.send(codes))),
+                Ok(results) => {
+                    replies.into_iter().zip(results).for_each(|(reply, result)| drop(reply.send(result)))
+                }
                 Err(error) => {
                     debug!(node, api = E::Request::KEY.name(), %error, "inter-broker request failed");
                 }
@@ -158,10 +160,10 @@ impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
 }
 
 async fn send<E: BatchedRequest>(peer: &mut impl Peer, items: &[E]) -> Result<Vec<E::Answer>, PeerError> {
-    let began = Instant::now();
+    let start = Instant::now();
     match peer.call(|_| E::request(items)).await {
         Ok(response) => return Ok(E::answers(items, &response)),
-        Err(error) if began.elapsed() > AT_ONCE || !items.iter().all(E::is_idempotent) => {
+        Err(error) if start.elapsed() > AT_ONCE || !items.iter().all(E::is_idempotent) => {
             return Err(error);
         }
         Err(_) => {}
@@ -173,22 +175,22 @@ async fn send<E: BatchedRequest>(peer: &mut impl Peer, items: &[E]) -> Result<Ve
 /// Dequeues the items for the next request. Items that cannot join it keep their place in the queue.
 fn next_request<E: BatchedRequest>(waiting: &mut VecDeque<(E, Reply<E>)>) -> (Vec<E>, Vec<Reply<E>>) {
     let mut keys = HashSet::new();
-    let mut taken = Vec::<(E, Reply<E>)>::new();
-    let mut later = Vec::new();
-    while taken.len() < MOST
-        && later.len() < MOST
+    let mut batch = Vec::<(E, Reply<E>)>::new();
+    let mut deferred = Vec::new();
+    while batch.len() < MOST
+        && deferred.len() < MOST
         && let Some((item, reply)) = waiting.pop_front()
     {
         if reply.is_closed() {
             continue;
         }
 
-        let fits = taken.first().is_none_or(|(first, _)| item.goes_with(first))
+        let fits = batch.first().is_none_or(|(first, _)| item.goes_with(first))
             && (E::SHARE_ROWS || keys.insert(item.key()));
-        let into = if fits { &mut taken } else { &mut later };
+        let into = if fits { &mut batch } else { &mut deferred };
         into.push((item, reply));
     }
 
-    later.into_iter().rev().for_each(|item| waiting.push_front(item));
-    taken.into_iter().unzip()
+    deferred.into_iter().rev().for_each(|item| waiting.push_front(item));
+    batch.into_iter().unzip()
 }

@@ -24,9 +24,9 @@ pub(crate) struct PartitionLog {
 impl PartitionLog {
     /// Waits until everything below `end` is replicated. Returns false if that will not happen.
     pub(crate) async fn wait_committed(&self, end: i64) -> bool {
-        let waited = self.partition.wait_committed_under(self.since, Offset(end)).await;
+        let result = self.partition.wait_committed_under(self.since, Offset(end)).await;
         // The whole ISR had the records. It does not matter that the ISR has shrunk since.
-        matches!(waited, Ok(()) | Err(ProduceError::NotEnoughReplicasAfterAppend))
+        matches!(result, Ok(()) | Err(ProduceError::NotEnoughReplicasAfterAppend))
     }
 
     fn write(&self, append: impl FnOnce() -> Result<Appended, ProduceError>) -> Result<i64, ErrorCode> {
@@ -43,7 +43,7 @@ impl PartitionLog {
             return ErrorCode::CoordinatorLoadInProgress;
         }
 
-        let told = match error.code() {
+        let mapped = match error.code() {
             // These errors concern the producer and do not indicate a problem with the log.
             code @ (ErrorCode::InvalidProducerEpoch
             | ErrorCode::InvalidTxnState
@@ -55,7 +55,7 @@ impl PartitionLog {
 
         tracing::warn!(partition = %self.partition.name(), %error, "failed to write coordinator records; \
              the group or transaction requests that needed this write get an error");
-        told
+        mapped
     }
 }
 
@@ -109,12 +109,12 @@ impl StateLog for PartitionLog {
             return;
         }
 
-        let place = match self.partition.position_of(Offset(offset)) {
+        let location = match self.partition.position_of(Offset(offset)) {
             Some((path, position)) => {
                 format!("{}: at position {}", path.display(), position + skipped as u64)
             }
             None => format!("at offset {offset}"),
         };
-        self.partition.report_damage(&format_args!("{place}: {error}"));
+        self.partition.report_damage(&format_args!("{location}: {error}"));
     }
 }

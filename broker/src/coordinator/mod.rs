@@ -8,14 +8,14 @@
 //!                            log
 //! ```
 
-#[expect(clippy::disallowed_methods, reason = "stamps what it appends")]
+#[expect(clippy::disallowed_methods, reason = "timestamps appended records")]
 pub(crate) mod log;
 mod routes;
 #[expect(clippy::disallowed_methods, reason = "waits on behalf of request handlers")]
 mod stall;
 #[expect(clippy::disallowed_methods, reason = "drives a runtime")]
 pub(crate) mod task;
-#[expect(clippy::disallowed_methods, reason = "warns only now and then")]
+#[expect(clippy::disallowed_methods, reason = "rate-limits a warning")]
 mod topic;
 
 pub use routes::Coordinator;

@@ -42,12 +42,12 @@ pub(crate) type Spawn<M> = Box<dyn Fn(Task<M>, Start<M>) + Send + Sync>;
 
 /// Runs tasks on the current Tokio runtime. `execute` runs the state machine's commands.
 pub(crate) fn on_tokio<M: StateMachine>(
-    carry_out: impl Fn(M::Command) -> BoxFuture<'static, Job<M>> + Clone + Send + Sync + 'static,
+    execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>> + Clone + Send + Sync + 'static,
 ) -> Spawn<M> {
     let tokio = Handle::current();
     Box::new(move |task, start| {
         let stop = task.stop.clone();
-        tokio.spawn(stop.run_until_cancelled_owned(task.run(start, carry_out.clone())));
+        tokio.spawn(stop.run_until_cancelled_owned(task.run(start, execute.clone())));
     })
 }
 
@@ -70,10 +70,10 @@ impl<M: StateMachine> Task<M> {
         Some(commands)
     }
 
-    async fn run(mut self, start: Start<M>, carry_out: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>) {
+    async fn run(mut self, start: Start<M>, execute: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>) {
         let topic = M::TOPIC;
         let partition = self.index;
-        let began = clock::running();
+        let started_at = clock::running();
         while self.log.partition.has_remote_prefix() {
             tokio::time::sleep(RESTORE_POLL).await;
         }
@@ -86,28 +86,28 @@ impl<M: StateMachine> Task<M> {
                 return tracing::error!(topic, partition, %error, "failed to load the partition, so its coordinator is unavailable (see docs/operations/disks.md#damaged-records)");
             }
         };
-        tracing::info!(topic, partition, elapsed = ?clock::running() - began, "coordinator loaded");
+        tracing::info!(topic, partition, elapsed = ?clock::running() - started_at, "coordinator loaded");
 
         let mut first = None;
-        let mut working = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         // Reset a pending timer only when the deadline moves earlier. Firing early just costs one iteration.
         let mut timer = pin!(tokio::time::sleep(LONGEST_SLEEP));
-        let mut set_for = Millis(i64::MAX);
+        let mut timer_deadline = Millis(i64::MAX);
         while let Some(commands) = self.turn(&mut runtime, first) {
-            working.extend(commands.into_iter().map(&carry_out));
+            in_flight.extend(commands.into_iter().map(&execute));
 
             let awaited = runtime.awaited();
             let deadline = Millis(runtime.next_deadline());
-            if deadline < set_for || timer.is_elapsed() {
+            if deadline < timer_deadline || timer.is_elapsed() {
                 timer.as_mut().reset(Instant::now() + left_until(deadline).min(LONGEST_SLEEP));
-                set_for = deadline;
+                timer_deadline = deadline;
             }
 
             first = tokio::select! {
                 Some(job) = self.jobs.recv() => Some(job),
-                Some(job) = working.next() => Some(job),
-                is_led = self.log.wait_committed(awaited.unwrap_or(0)), if awaited.is_some() => {
-                    if is_led { None } else { break }
+                Some(job) = in_flight.next() => Some(job),
+                is_leader = self.log.wait_committed(awaited.unwrap_or(0)), if awaited.is_some() => {
+                    if is_leader { None } else { break }
                 }
                 () = &mut timer => None,
             };

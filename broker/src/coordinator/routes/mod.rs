@@ -52,8 +52,9 @@ impl<M: StateMachine> Coordinator<M> {
         let Some(topic) = image.topics.by_name(M::TOPIC) else { return hosted.clear() };
 
         let led = |index: &i32| topic.partitions.get(index).filter(|state| state.leader == self.node_id);
-        hosted
-            .retain(|index, it| it.topic_id == topic.id && led(index).is_some_and(|state| it.goes_on(state)));
+        hosted.retain(|index, entry| {
+            entry.topic_id == topic.id && led(index).is_some_and(|state| entry.goes_on(state))
+        });
 
         for (index, state) in topic.partitions.iter().filter(|(_, state)| state.leader == self.node_id) {
             if !hosted.contains_key(index)
@@ -89,14 +90,14 @@ impl<M: StateMachine> Coordinator<M> {
 
     /// Runs an operation on the state machine that owns `key`. The result arrives once its records are
     /// replicated.
-    pub fn decide<T, F>(&self, key: &str, decision: F) -> Answer<T>
+    pub fn decide<T, F>(&self, key: &str, operation: F) -> Answer<T>
     where
         T: Send + 'static,
         F: FnOnce(&mut M, &mut WriteContext<M>) -> Result<T, ErrorCode> + Send + 'static,
     {
-        self.ask(key, |machine, turn, reply| {
-            let answer = decision(machine, turn);
-            turn.answer(reply, answer);
+        self.ask(key, |machine, context, reply| {
+            let result = operation(machine, context);
+            context.answer(reply, result);
         })
     }
 
@@ -115,16 +116,18 @@ impl<M: StateMachine> Coordinator<M> {
         T: Send + 'static,
         F: FnOnce(&mut M, &mut WriteContext<M>, Reply<T>) + Send + 'static,
     {
-        let (reply, answer) = Reply::new();
+        let (reply, response) = Reply::new();
         match self.hosted.lock().get(&index) {
             Some(hosted) if hosted.log.partition.is_handed_over() => {
                 reply.send(Err(ErrorCode::NotCoordinator));
             }
             Some(hosted) if hosted.loads() => reply.send(Err(ErrorCode::CoordinatorLoadInProgress)),
-            Some(hosted) => drop(hosted.jobs.send(Box::new(|machine, turn| request(machine, turn, reply)))),
+            Some(hosted) => {
+                drop(hosted.jobs.send(Box::new(|machine, context| request(machine, context, reply))))
+            }
             None => drop(reply),
         }
-        answer
+        response
     }
 
     /// The partitions that this broker leads.
@@ -139,10 +142,10 @@ impl<M: StateMachine> Coordinator<M> {
         F: FnOnce(&M, &WriteContext<M>) -> T + Clone + Send + 'static,
     {
         let indexes = self.hosted_partitions();
-        let ask = |(index, read): (i32, F)| {
-            self.ask_partition(index, |machine, turn, reply| reply.send(Ok(read(machine, turn))))
+        let submit = |(index, read): (i32, F)| {
+            self.ask_partition(index, |machine, context, reply| reply.send(Ok(read(machine, context))))
         };
-        indexes.into_iter().zip(std::iter::repeat(read)).map(ask).collect()
+        indexes.into_iter().zip(std::iter::repeat(read)).map(submit).collect()
     }
 
     /// Concatenates the listings of all local state machines. A partition that has just moved is skipped,
@@ -156,8 +159,8 @@ impl<M: StateMachine> Coordinator<M> {
         F: FnOnce(&M, &WriteContext<M>) -> Vec<T> + Clone + Send + 'static,
     {
         let mut listed = Vec::new();
-        for answer in self.read_all(list) {
-            match answer.await {
+        for response in self.read_all(list) {
+            match response.await {
                 Err(ErrorCode::NotCoordinator) => {}
                 part => listed.extend(part?),
             }
@@ -175,19 +178,19 @@ impl<M: StateMachine> Coordinator<M> {
     fn host(&self, index: i32, topic_id: Uuid, epoch: i32, partition: Arc<Partition>) -> Hosted<M> {
         let log = Arc::new(PartitionLog { partition, since: LeaderEpoch(epoch) });
         let (sender, jobs) = mpsc::unbounded_channel();
-        let serves = Arc::<AtomicBool>::default();
+        let is_ready = Arc::<AtomicBool>::default();
         let stop = CancellationToken::new();
         let config = self.config.clone();
         let image = Arc::clone(&self.image);
 
         let task =
-            Task { index, log: Arc::clone(&log), jobs, serves: Arc::clone(&serves), stop: stop.clone() };
+            Task { index, log: Arc::clone(&log), jobs, serves: Arc::clone(&is_ready), stop: stop.clone() };
         (self.spawn)(
             task,
             Start { log: Arc::clone(&log) as _, config, settings: self.settings, image, epoch },
         );
 
-        Hosted { topic_id, log, serves, jobs: sender, _stop: stop.drop_guard() }
+        Hosted { topic_id, log, serves: is_ready, jobs: sender, _stop: stop.drop_guard() }
     }
 }
 
@@ -199,8 +202,9 @@ impl<M: StateMachine> Hosted<M> {
     /// Whether to keep the task. It survives a leader epoch bump if this broker has led without interruption.
     /// A task that exited on its own is restarted in the next epoch.
     fn goes_on(&self, state: &PartitionImage) -> bool {
-        let since = self.log.since.0;
-        state.leader_epoch == since || (!self.jobs.is_closed() && self.log.partition.leads_since(since))
+        let start_epoch = self.log.since.0;
+        state.leader_epoch == start_epoch
+            || (!self.jobs.is_closed() && self.log.partition.leads_since(start_epoch))
     }
 }
 

@@ -80,20 +80,22 @@ impl Fixture {
 /// A coordinator with slow background commands. Each records its sum, unless the counter has changed in the
 /// meantime.
 fn coordinator() -> Coordinator<Counters> {
-    let slowly = |sum: i64| {
-        let note = move |counters: &mut Counters, _: &mut WriteContext<Counters>| {
+    let slow_command = |sum: i64| {
+        let record = move |counters: &mut Counters, _: &mut WriteContext<Counters>| {
             if counters.numbers.get(&b"a"[..]) == Some(&sum) {
                 *counters.numbers.entry("noted".into()).or_default() += sum;
             }
         };
-        tokio::time::sleep(Duration::from_millis(300)).map(move |()| Box::new(note) as Job<Counters>).boxed()
+        tokio::time::sleep(Duration::from_millis(300))
+            .map(move |()| Box::new(record) as Job<Counters>)
+            .boxed()
     };
-    Coordinator::new(1, (), SETTINGS, on_tokio(slowly))
+    Coordinator::new(1, (), SETTINGS, on_tokio(slow_command))
 }
 
-async fn until(wanted: impl AsyncFn() -> bool) {
+async fn until(condition: impl AsyncFn() -> bool) {
     let wait = async {
-        while !wanted().await {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -101,7 +103,7 @@ async fn until(wanted: impl AsyncFn() -> bool) {
 }
 
 fn add(coordinator: &Coordinator<Counters>) -> Answer<i64> {
-    coordinator.decide("a", |counters, turn| counters.add("a", 1, turn))
+    coordinator.decide("a", |counters, context| counters.add("a", 1, context))
 }
 
 async fn numbers(coordinator: &Coordinator<Counters>) -> Result<Vec<i64>, ErrorCode> {
@@ -115,7 +117,7 @@ fn batch(base: i64, epoch: i32, records: usize) -> Bytes {
 }
 
 #[tokio::test]
-async fn nobody_is_answered_before_the_log_is_replayed_or_after_the_stop() {
+async fn rejects_requests_while_loading_and_after_stop() {
     let fixture = Fixture::new(&[1]);
     let coordinator = coordinator();
     assert_eq!(
@@ -138,7 +140,7 @@ async fn nobody_is_answered_before_the_log_is_replayed_or_after_the_stop() {
 }
 
 #[tokio::test]
-async fn slow_work_holds_nobody_up_and_is_dropped_when_its_time_has_passed() {
+async fn slow_commands_do_not_block_requests_and_stale_results_are_dropped() {
     let fixture = Fixture::new(&[1]);
     let coordinator = coordinator();
     fixture.tell(&coordinator);
@@ -151,7 +153,7 @@ async fn slow_work_holds_nobody_up_and_is_dropped_when_its_time_has_passed() {
 
 /// Removing replicas raises the epoch, too.
 #[tokio::test]
-async fn a_machine_is_loaded_anew_after_another_leader_and_not_after_another_epoch() {
+async fn reloads_after_a_leader_change_but_not_after_an_epoch_bump() {
     let mut fixture = Fixture::new(&[1, 2]);
     let coordinator = coordinator();
     fixture.tell(&coordinator);
@@ -166,7 +168,7 @@ async fn a_machine_is_loaded_anew_after_another_leader_and_not_after_another_epo
     };
 
     elect(1);
-    assert!(Arc::ptr_eq(&first, &task().unwrap()), "it has led all the time");
+    assert!(Arc::ptr_eq(&first, &task().unwrap()), "leadership was uninterrupted");
 
     elect(2);
     assert!(task().is_none());
@@ -179,13 +181,13 @@ async fn a_machine_is_loaded_anew_after_another_leader_and_not_after_another_epo
 /// A high watermark above a commit does not confirm it, once the log may have records of another coordinator
 /// (KAFKA-20634).
 #[tokio::test]
-async fn what_another_coordinator_wrote_confirms_nothing() {
+async fn records_from_another_coordinator_do_not_confirm_a_write() {
     let mut fixture = Fixture::new(&[1, 2]);
     let partition = fixture.partitions.find(Counters::TOPIC, 0).unwrap();
     let log = PartitionLog { partition: Arc::clone(&partition), since: LeaderEpoch(0) };
     assert_eq!((log.append(batch(0, 0, 1), None), log.committed()), (Ok(1), Some(0)));
     fixture.elect(1);
-    assert_eq!((log.append(batch(0, 0, 1), None), log.committed()), (Ok(2), Some(0)), "it leads still");
+    assert_eq!((log.append(batch(0, 0, 1), None), log.committed()), (Ok(2), Some(0)), "still the leader");
 
     fixture.elect(2);
     let epoch = partition.leadership().epoch;
@@ -198,12 +200,12 @@ async fn what_another_coordinator_wrote_confirms_nothing() {
     assert!(!log.wait_committed(1).await);
 
     fixture.elect(1);
-    assert_eq!(log.committed(), None, "it leads again, without what it had written");
+    assert_eq!(log.committed(), None, "leader again, but its records were truncated");
     assert_eq!(log.append(batch(0, 0, 1), None), Err(ErrorCode::NotCoordinator));
 }
 
 #[tokio::test]
-async fn a_coordinator_that_never_saw_the_other_leader_takes_the_new_epoch() {
+async fn adopts_the_new_epoch_after_an_unobserved_leader_change() {
     let mut fixture = Fixture::new(&[1, 2]);
     let coordinator = coordinator();
     fixture.tell(&coordinator);
@@ -231,7 +233,7 @@ async fn assert_the_woken_task_runs(write: impl Future<Output = ()> + Send + 'st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blocked_write_does_not_hold_up_the_client_that_was_answered_before_it() {
+async fn a_blocked_write_does_not_delay_an_earlier_response() {
     let fixture = Fixture::new(&[1]);
     let partition = fixture.partitions.find(Counters::TOPIC, 0).unwrap();
     let log = || PartitionLog { partition: Arc::clone(&partition), since: LeaderEpoch(0) };

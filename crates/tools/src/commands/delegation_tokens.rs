@@ -65,6 +65,7 @@ impl Tool for DelegationTokens {
         let client = self.brokers.client()?;
         let secret = self.hmac.as_deref().unwrap_or_default();
         let hmac = BASE64.decode(secret).map_err(|_| anyhow::anyhow!("--hmac is not Base64"))?.into();
+
         let (code, end, opening) =
             match (self.max_life_time_period, self.renew_time_period, self.expiry_time_period) {
                 (Some(lifetime), ..) => return self.create(&client, lifetime, out).await,
@@ -96,6 +97,7 @@ impl Tool for DelegationTokens {
                 }
                 _ => return self.describe(&client, out).await,
             };
+
         check(code, None)?;
         out.unended(format!("{opening}. New expiry date : {}", date(end)));
         out.json(&json!({"expiryTimestamp": end}));
@@ -107,6 +109,7 @@ impl DelegationTokens {
     async fn create(&self, client: &Client, max_lifetime_ms: i64, out: Output) -> anyhow::Result<()> {
         let named = self.renewer_principal.join(", ");
         out.text(format!("Calling create token operation with renewers :[{named}] , max-life-time-period :{max_lifetime_ms}"));
+
         let (owner_principal_type, owner_principal_name) = parts(&self.owner_principal).next().unzip();
         let renewer = |(principal_type, principal_name)| CreatableRenewers {
             principal_type,
@@ -121,8 +124,10 @@ impl DelegationTokens {
             max_lifetime_ms,
             ..Default::default()
         };
+
         let made = client.ask(&request).await?;
         check(made.error_code, None)?;
+
         out.text(format!("Created delegation token with tokenId : {}", made.token_id));
         let renewer = |(principal_type, principal_name)| DescribedDelegationTokenRenewer {
             principal_type,
@@ -161,6 +166,7 @@ impl DelegationTokens {
                 self.owner_principal.join(", ")
             )),
         }
+
         let answer = client.ask(&DescribeDelegationTokenRequest { owners, ..Default::default() }).await?;
         check(answer.error_code, None)?;
         out.unended(format!("Total number of tokens : {}", answer.tokens.len()));
@@ -189,6 +195,7 @@ fn show(tokens: &[Token], out: Output) {
         "EXPIRYDATE",
         "MAXDATE",
     ]));
+
     for it in tokens {
         let hmac = BASE64.encode(&it.hmac);
         let owner = format!("{}:{}", it.principal_type, it.principal_name);
@@ -196,6 +203,7 @@ fn show(tokens: &[Token], out: Output) {
             format!("{}:{}", it.token_requester_principal_type, it.token_requester_principal_name);
         let renewers: Vec<_> =
             it.renewers.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect();
+
         let json = json!({
             "tokenId": &*it.token_id, "hmac": hmac, "owner": owner, "requester": requester, "renewers": renewers,
             "issueTimestamp": it.issue_timestamp, "expiryTimestamp": it.expiry_timestamp, "maxTimestamp": it.max_timestamp,

@@ -47,8 +47,10 @@ impl Tool for DeleteRecords {
                 "the file lists {partition} twice"
             );
         }
+
         out.text("Executing records delete operation");
         let starts = client.delete_records(&before).await?;
+
         out.text("Records delete operation completed:");
         for (it, start) in starts {
             match start {

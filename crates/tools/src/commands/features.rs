@@ -15,7 +15,8 @@ use crate::arguments::Nodes;
 use crate::client::{Client, Refusal, check};
 use crate::output::{Output, or};
 
-/// Kafka's features. Each level above 0 has the `metadata.version` from which on new clusters get it.
+/// Kafka's features. For each level above 0, the first `metadata.version` in which new clusters default to
+/// it.
 const RELEASED: [(&str, &[&str]); 6] = [
     ("kraft.version", &["3.9-IV0"]),
     ("transaction.version", &["4.0-IV2", "4.0-IV2"]),
@@ -111,7 +112,7 @@ fn level(text: &str) -> Result<(String, i16), &'static str> {
 }
 
 fn release(name: &str) -> anyhow::Result<MetadataVersion> {
-    // The last part of 3.9.1 makes no difference.
+    // Ignore the patch version, as in 3.9.1.
     let short = name.match_indices('.').nth(1).and_then(|(at, _)| name.get(..at)).unwrap_or(name);
     let first = MetadataVersion::MINIMUM;
     let last = MetadataVersion::LATEST;
@@ -119,7 +120,7 @@ fn release(name: &str) -> anyhow::Result<MetadataVersion> {
         .with_context(|| format!("{name} is not a metadata.version from {first} to {last}"))
 }
 
-/// The levels of a new cluster of this release.
+/// The default feature levels of a release.
 fn levels_of(release: MetadataVersion) -> impl Iterator<Item = (String, i16)> {
     let level = move |since: &[&str]| {
         since.iter().map(|name| i16::from(MetadataVersion::from_name(name) <= Some(release))).sum()
@@ -150,6 +151,7 @@ impl Tool for Features {
                 ("disable", downgrade(r#unsafe), dry_run, feature.into_iter().map(|name| (name, 0)).collect())
             }
         };
+
         let outcomes = update(&self.nodes.client()?, &levels, kind, dry_run).await?;
         for (name, (level, outcome)) in &outcomes {
             let to = if verb == "disable" { String::new() } else { format!(" to {level}") };
@@ -162,6 +164,7 @@ impl Tool for Features {
             let error = outcome.as_ref().err().map(Refusal::to_string);
             out.result(&json!({"feature": name, "level": level, "dryRun": dry_run, "error": error}), text);
         }
+
         ensure!(
             outcomes.values().all(|(_, outcome)| outcome.is_ok()),
             "the controller rejected the feature update"
@@ -171,12 +174,13 @@ impl Tool for Features {
 }
 
 impl Levels {
-    /// Of a release's levels, those from `least` on.
+    /// The requested feature levels. `--release-version` contributes only levels of at least `min_level`.
     fn wanted(self, least: i16, out: Output) -> anyhow::Result<Vec<(String, i16)>> {
         let mut levels = self.feature;
         if self.metadata.is_some() {
             out.warning(" `metadata` flag is deprecated and may be removed in a future release.");
         }
+
         if let Some(name) = self.release_version.as_ref().or(self.metadata.as_ref()) {
             let version = release(name)?;
             levels.push((MetadataVersion::FEATURE.to_owned(), version.level()));
@@ -197,6 +201,7 @@ async fn update(
         !levels.is_empty() && by_name.len() == levels.len(),
         "specify at least one feature, and each feature only once"
     );
+
     let entry = |(name, level): &(String, i16)| FeatureUpdateKey {
         feature: name.as_str().into(),
         max_version_level: *level,
@@ -212,6 +217,7 @@ async fn update(
             ..Default::default()
         })
         .await?;
+
     let outcome = |name: &str| {
         check(answer.error_code, answer.error_message.as_ref())?;
         answer
@@ -227,6 +233,7 @@ async fn describe(client: &Client, node: Option<i32>, out: Output) -> anyhow::Re
     let mut answer = api_versions::ask(client, node).await?;
     answer.supported_features.sort_by(|one, other| one.name.cmp(&other.name));
     let epoch = Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0);
+
     for feature in &answer.supported_features {
         let name = &*feature.name;
         let level =
@@ -268,12 +275,14 @@ fn show_needs(name: &str, level: i16, out: Output) -> anyhow::Result<()> {
         MetadataVersion::FEATURE => format!("{name}={level} ({})", level_name(name, level)),
         _ => format!("{name}={level}"),
     };
+
     let exists = match RELEASED.iter().find(|(known, _)| *known == name) {
         Some((_, since)) => usize::try_from(level).is_ok_and(|level| level <= since.len()),
         None if name == MetadataVersion::FEATURE => MetadataVersion::from_level(level).is_some(),
         None => bail!("Kafka has no feature {name}"),
     };
     ensure!(exists, "{name} has no level {level}");
+
     let needs = DEPENDENCIES.iter().filter(|it| it.feature == name && it.level <= level);
     let needs: BTreeMap<_, _> = needs.map(|it| (it.needs, it.at_least)).collect();
     let verdict = if needs.is_empty() { "has no dependencies." } else { "requires:" };

@@ -13,7 +13,7 @@ use crate::java;
 use crate::output::Output;
 use crate::partition::TopicPartition;
 
-/// The words for the times -1, -2 and so on.
+/// The names of the special timestamps -1, -2 and so on.
 const TIMES: [&str; 6] =
     ["latest", "earliest", "max-timestamp", "earliest-local", "latest-tiered", "earliest-pending-upload"];
 
@@ -40,7 +40,7 @@ pub struct GetOffsets {
     exclude_internal_topics: bool,
 }
 
-/// Some partitions of some topics.
+/// A topic pattern with a partition range.
 #[derive(Debug, Clone)]
 struct Rule(JavaRegex, Range<i32>);
 
@@ -53,6 +53,7 @@ impl Rule {
                 .parse::<i32>()
                 .map_err(|_| Usage("expected TOPIC, TOPIC:NUMBER or TOPIC:FROM-TO".to_owned())),
         };
+
         let range = match numbers.split_once('-') {
             Some((from, to)) => number(from, 0)?..number(to, i32::MAX)?,
             None => number(numbers, 0)?..number(numbers, i32::MAX)?.saturating_add(1),
@@ -79,6 +80,7 @@ impl Tool for GetOffsets {
             true => vec![Rule(java::topic_pattern(&self.topic)?, 0..i32::MAX)],
             false => self.topic_partitions,
         };
+
         let mut topics = client.all_topics().await?;
         topics.retain(|topic| !(self.exclude_internal_topics && topic.is_internal));
         let mut wanted: Vec<_> = topics.iter().flat_map(|topic| topic.names()).collect();
@@ -88,6 +90,7 @@ impl Tool for GetOffsets {
             !wanted.is_empty(),
             "no topic or partition matches the given options; run `kafka-topics --list` to see the topics"
         );
+
         let mut offsets = Vec::from_iter(client.offsets_at(&wanted, self.time, false).await?);
         // Kafka sorts them as text.
         offsets.sort_by_cached_key(|(it, _)| it.to_string());

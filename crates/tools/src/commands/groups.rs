@@ -46,6 +46,7 @@ impl Tool for Groups {
         groups.retain(|it| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&it.group_type)));
         groups.retain(|it| self.protocol.as_deref().is_none_or(|protocol| it.protocol_type == protocol));
         groups.retain(|it| !self.consumer || has_consumers(it));
+
         let widths = [width(groups.iter().flat_map(|it| [&*it.group_id, &*it.protocol_type]), 20); 3];
         out.text(row(["GROUP", "TYPE", "PROTOCOL"], &widths));
         for group in &groups {

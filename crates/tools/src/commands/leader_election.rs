@@ -63,6 +63,7 @@ impl Tool for LeaderElection {
         if self.admin_config.is_some() {
             out.deprecated("Option", "admin.config", "has been", "command-config");
         }
+
         let client = Client::new(&properties)?;
         let kind = self.election_type.to_uppercase();
         let topic = |topic, partitions| TopicPartitions { topic, partitions, ..Default::default() };
@@ -74,6 +75,7 @@ impl Tool for LeaderElection {
         };
         let answer = client.ask(&request).await?;
         check(answer.error_code, None)?;
+
         let outcomes = answer.replica_election_results.iter().flat_map(|topic| {
             let results = topic.partition_result.iter();
             results.map(|it| {
@@ -88,13 +90,14 @@ impl Tool for LeaderElection {
 }
 
 impl LeaderElection {
-    /// `None` stands for all.
+    /// The selected partitions, or `None` for all.
     fn partitions(&self) -> anyhow::Result<Option<BTreeSet<TopicPartition>>> {
         let entries = match (&self.path_to_json_file, self.topic.clone().zip(self.partition)) {
             (Some(path), _) => read_json::<File>(path)?.partitions,
             (_, Some((topic, partition))) => vec![Entry { topic, partition }],
             _ => return Ok(None),
         };
+
         let named: BTreeSet<_> =
             entries.iter().map(|it| TopicPartition::new(&it.topic.as_str().into(), it.partition)).collect();
         ensure!(named.len() == entries.len(), "the file lists a partition twice");
@@ -122,6 +125,7 @@ fn show(
             None => needless.push(it),
         }
     }
+
     if !elected.is_empty() {
         out.text(format!(
             "Successfully completed leader election ({kind}) for partitions {}",

@@ -11,7 +11,7 @@ use super::Tool;
 use crate::arguments::Brokers;
 use crate::output::{Output, joined};
 
-/// Kafka names the class of a directory's error. There is only this one.
+/// Kafka prints a log directory's error as an exception class. This is the only one that occurs.
 const OFFLINE: &str = "org.apache.kafka.common.errors.KafkaStorageException";
 
 /// Shows the log directories of brokers, with the size of each partition.
@@ -42,6 +42,7 @@ impl Tool for LogDirs {
             joined(&running, ",")
         );
         let ids = if named.is_empty() { running } else { named };
+
         out.text("Querying brokers for log directories information");
         let mut brokers = Vec::new();
         for id in &ids {
@@ -49,6 +50,7 @@ impl Tool for LogDirs {
                 Value::from_iter(client.log_dirs(*id).await?.iter().map(|it| self.directory(it)));
             brokers.push(json!({"broker": id, "logDirs": directories}));
         }
+
         out.text(format!("Received log directory information from brokers {}", joined(&ids, ",")));
         let all = json!({"brokers": brokers, "version": 1});
         out.result(&all, &all);
@@ -71,6 +73,7 @@ impl LogDirs {
                 json!({"partition": name, "size": it.partition_size, "offsetLag": it.offset_lag, "isFuture": it.is_future_key})
             })
         });
+
         let error = (directory.error_code != 0).then_some(OFFLINE);
         json!({"partitions": Value::from_iter(partitions), "error": error, "logDir": &*directory.log_dir})
     }

@@ -1,4 +1,4 @@
-//! The table of tools, and how a tool ends.
+//! The registry of tools, with their error reporting and exit codes.
 
 mod acls;
 mod any_group;
@@ -41,10 +41,10 @@ use crate::arguments::{self, Usage};
 use crate::output::Output;
 use crate::signals::Interrupted;
 
-/// Runs a tool under a name with its arguments.
+/// A tool's entry point, called with its name and arguments.
 pub type Run = fn(&'static str, &[OsString]) -> ExitCode;
 
-/// Every tool by its name.
+/// All tools by name.
 pub const TOOLS: &[(&str, Run)] = &[
     ("kafka-acls", run::<acls::Acls>),
     ("kafka-broker-api-versions", run::<api_versions::ApiVersions>),
@@ -82,18 +82,18 @@ pub const TOOLS: &[(&str, Run)] = &[
 
 /// A tool's command line.
 trait Tool: clap::Parser {
-    /// Some of Kafka's tools tell of a failure on standard output, after these words. Scripts look there.
+    /// Some Kafka tools print errors to standard output with this prefix, and scripts depend on that.
     const FAILURE: Option<&str> = None;
     /// The exit code after a failure.
     const FAILED: u8 = 1;
     /// The exit code after `--help`.
     const HELPED: u8 = 1;
 
-    /// Does what it asks for.
+    /// Executes the command.
     async fn run(self, out: Output) -> anyhow::Result<()>;
 }
 
-/// The tool has failed, and has said so itself.
+/// A failure that the tool has already reported on standard output.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Told(String);
@@ -104,13 +104,15 @@ fn run<T: Tool>(name: &'static str, words: &[OsString]) -> ExitCode {
         Ok(read) => read,
         Err(error) => return explain(&error, T::HELPED).into(),
     };
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
         let outcome = runtime.block_on(tool.run(out));
-        // A name server that does not answer must not hold the end up.
+        // A hanging DNS lookup must not delay the exit.
         runtime.shutdown_background();
         outcome
     });
+
     outcome.map_or_else(|error| complain(name, &error, out, (T::FAILURE, T::FAILED)), |()| 0).into()
 }
 
@@ -127,11 +129,13 @@ fn complain(name: &str, error: &anyhow::Error, out: Output, (opening, status): (
     if let Some(Interrupted(status)) = error.downcast_ref() {
         return *status;
     }
+
     let is_told_here = out == Output::Text && !error.is::<Usage>() && !error.is::<Told>();
     if let Some(opening) = opening.filter(|_| is_told_here) {
         out.text(format!("{opening}{error:#}"));
         return status;
     }
+
     eprintln!("{name}: {error:#}");
     1
 }

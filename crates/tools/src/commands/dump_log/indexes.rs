@@ -1,4 +1,4 @@
-//! Prints what lies beside a segment, and holds its indexes against it.
+//! Prints index files and producer snapshots, and verifies indexes against their segment.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -27,7 +27,7 @@ pub struct Shown {
     max_message_size: Option<u64>,
 }
 
-/// The entries of an index, each with an offset. The index of an active segment ends in zeros.
+/// Reads the entries of an index, with absolute offsets. The index of an active segment is padded with zeros.
 fn entries<T, const SIZE: usize>(
     path: &Path,
     read: fn(&mut &[u8]) -> (i32, T),
@@ -39,6 +39,7 @@ fn entries<T, const SIZE: usize>(
         rest.is_empty(),
         "the index is damaged: the file size is not a multiple of {SIZE} bytes, the size of an entry"
     );
+
     let all = whole.iter().map(|entry| read(&mut &entry[..])).enumerate();
     let written = all.take_while(|(at, (relative, _))| *at == 0 || *relative != 0);
     Ok(written.map(|(_, (relative, value))| (base.saturating_add(relative.into()), value)).collect())
@@ -59,6 +60,7 @@ impl Shown {
         if self.index_sanity_check {
             return sanity(path, &entries, out);
         }
+
         for (offset, position) in entries {
             let found = batches_from(&log, position)?.next().map(|batch| batch.header.last_offset());
             if found != Some(offset) && position > 0 {
@@ -68,6 +70,7 @@ impl Shown {
                     path.display()
                 );
             }
+
             if !self.verify_index_only {
                 show(out, [("offset", offset.into()), ("position", position.into())]);
             }
@@ -85,6 +88,7 @@ impl Shown {
         if self.index_sanity_check {
             return sanity(path, &entries, out);
         }
+
         for (offset, timestamp) in entries {
             let before = positions
                 .get(..positions.partition_point(|(indexed, _)| *indexed <= offset))
@@ -102,6 +106,7 @@ impl Shown {
                     path.display()
                 );
             }
+
             if !self.verify_index_only {
                 show(out, [("timestamp", timestamp.into()), ("offset", offset.into())]);
             }
@@ -120,6 +125,7 @@ fn sanity<T: PartialOrd>(path: &Path, entries: &[(i64, T)], out: Output) -> anyh
         entries.is_sorted_by(|one, next| one.0 <= next.0 && one.1 <= next.1),
         "sanity check failed: the index entries are out of order"
     );
+
     out.result(&json!({"file": path, "sane": true}), format!("{} passed sanity check.", path.display()));
     Ok(())
 }
@@ -136,7 +142,7 @@ pub fn aborted(path: &Path, out: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Prints a snapshot of producers.
+/// Prints a producer state snapshot.
 pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
     let bytes = fs::read(path)?;
     let mut rest = &bytes[..];
@@ -144,6 +150,7 @@ pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
         rest.try_get_i16()? == 1 && rest.try_get_u32()? == crc32c(rest),
         "the snapshot has an invalid version or checksum: it is damaged, or is not a producer snapshot"
     );
+
     rest.try_get_i32()?;
     for entry in rest.as_chunks::<46>().0 {
         let mut it = &entry[..];
@@ -156,6 +163,7 @@ pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
         let coordinator = it.get_i32();
         let open = Some(it.get_i64()).filter(|first| *first >= 0);
         let first = sequence.wrapping_sub(delta) & i32::MAX;
+
         let batch = format!(
             " firstSequence: {first} lastSequence: {sequence} lastOffset: {offset} offsetDelta: {delta} timestamp: {time}"
         );

@@ -49,7 +49,7 @@ impl Tool for DumpLog {
     }
 }
 
-/// The numbers in a file's name: its first offset, and the epoch of a snapshot.
+/// Parses a file name into its offset and, for a metadata snapshot, its epoch.
 fn numbers(file: &Path) -> anyhow::Result<(i64, Option<i64>)> {
     let mut parts =
         file.file_stem().and_then(|it| it.to_str()).unwrap_or_default().split('-').map(|it| it.parse().ok());
@@ -62,7 +62,7 @@ fn numbers(file: &Path) -> anyhow::Result<(i64, Option<i64>)> {
     ))
 }
 
-/// Prints facts as `name: value`, or as one object.
+/// Prints fields as `name: value` pairs, or as one JSON object.
 fn show<const N: usize>(out: Output, facts: [(&str, serde_json::Value); N]) {
     let text = crate::output::joined(
         facts.iter().map(|(name, value)| {

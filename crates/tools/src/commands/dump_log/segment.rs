@@ -1,4 +1,4 @@
-//! Prints the batches and records of a segment, or of a snapshot of the metadata.
+//! Prints the batches and records of a log segment or metadata snapshot.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek as _};
@@ -51,7 +51,7 @@ pub struct Shown {
     max_bytes: Option<u64>,
 }
 
-/// The next batch; `None` at the end, and where what follows is none.
+/// Reads the next batch. Returns `None` at the end of the file, or if the bytes are not a batch.
 pub fn next_batch(file: &mut impl Read) -> io::Result<Option<Batch>> {
     let mut bytes = Vec::new();
     file.take(LOG_OVERHEAD as u64).read_to_end(&mut bytes)?;
@@ -60,7 +60,7 @@ pub fn next_batch(file: &mut impl Read) -> io::Result<Option<Batch>> {
     Ok(Batch::parse(&bytes.into()).ok())
 }
 
-/// The batches from a position on.
+/// Iterates over the batches, starting at a byte position.
 pub fn batches_from(file: &File, position: u32) -> io::Result<impl Iterator<Item = Batch>> {
     let mut reader = BufReader::new(file);
     reader.seek(io::SeekFrom::Start(position.into()))?;
@@ -74,6 +74,7 @@ impl Shown {
             Ok((offset, Some(epoch))) => format!("Snapshot end offset: {offset}, epoch: {epoch}"),
             numbers => format!("Log starting offset: {}", numbers?.0),
         });
+
         let file = File::open(path)?;
         let size = file.metadata()?.len();
         let mut position = 0;
@@ -85,6 +86,7 @@ impl Shown {
             }
             position += batch.bytes.len() as u64;
         }
+
         if position < size && self.max_bytes.is_none() {
             let name = path.file_name().unwrap_or_default().display();
             out.result(
@@ -127,6 +129,7 @@ impl Shown {
         let control = header.is_control().then(|| records::control(record)).transpose()?;
         let (key, payload) =
             if self.shows_contents() && !header.is_control() { self.contents(record)? } else { (None, None) };
+
         let facts = format!(
             "offset: {} {:?}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
             record.offset,
@@ -140,12 +143,13 @@ impl Shown {
         let contents = [("key", &key), ("payload", &payload)]
             .map(|(name, text)| text.as_ref().map(|text| format!("{name}: {text}")));
         let line = joined(facts.into_iter().chain(contents).flatten(), " ");
+
         let json = json!({"offset": record.offset, "timestamp": record.timestamp, "headerKeys": names, "control": control, "key": key, "payload": payload});
         out.result(&json, if line.is_empty() { line } else { format!("| {line}") });
         Ok(())
     }
 
-    /// The key and the value. One of the brokers' own records that cannot be read does not end the dump.
+    /// Decodes the key and the value. An internal record that cannot be decoded does not abort the dump.
     fn contents(&self, record: &BatchRecord) -> anyhow::Result<(Option<String>, Option<String>)> {
         let skipped = |error: anyhow::Error| format!("Error at offset {}, skipping. {error}", record.offset);
         if let Some(read) = self.coordinator() {
@@ -153,6 +157,7 @@ impl Shown {
                 .and_then(key_and_value)
                 .unwrap_or_else(|error| (Some(skipped(error)), None)));
         }
+
         if self.cluster_metadata_decoder {
             return Ok((
                 None,
@@ -162,6 +167,7 @@ impl Shown {
                 ),
             ));
         }
+
         let decoded = |field: &Option<Bytes>, decoder: Option<Deserializer>| {
             field.as_ref().map(|it| decoder.unwrap_or(Deserializer::String).text(it)).transpose()
         };
@@ -172,6 +178,7 @@ impl Shown {
 fn key_and_value(read: Option<CoordinatorRecord>) -> anyhow::Result<(Option<String>, Option<String>)> {
     let mut read = read.ok_or_else(|| anyhow::anyhow!("unknown record type"))?;
     read.unfold_members();
+
     let written = |name, number: i16, data| {
         Json::object([(name, Json::of(number.to_string())), ("data", data)]).to_string()
     };
@@ -209,7 +216,7 @@ fn show_batch(batch: &Batch, position: u64, out: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// As Java writes an `OptionalLong`.
+/// Formats a value like Java's `OptionalLong`.
 pub fn optional_long(value: Option<i64>) -> String {
     value.map_or("OptionalLong.empty".to_owned(), |value| format!("OptionalLong[{value}]"))
 }

@@ -22,6 +22,7 @@ pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
         "the replica is damaged: restore {} from another broker (docs/operations/disks.md)",
         dir.display()
     );
+
     let start = offsets.start.0;
     let end = offsets.end.0;
     out.result(
@@ -30,6 +31,7 @@ pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
             "All batches are valid. startOffset: {start} endOffset: {end} records: {records} missingOffsets: {missing_offsets}"
         ),
     );
+
     if let Some(gap) = first_gap {
         let first = gap.start;
         let last = gap.end.plus(-1);

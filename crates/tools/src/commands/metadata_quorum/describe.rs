@@ -11,7 +11,7 @@ use crate::client::{Client, check};
 use crate::java;
 use crate::output::{Output, joined, width};
 
-/// What the leader says of the quorum.
+/// The quorum state, as reported by the leader.
 struct Quorum {
     log: PartitionData,
     leader: ReplicaState,
@@ -23,10 +23,12 @@ async fn ask(client: &Client) -> anyhow::Result<Quorum> {
     let topics =
         vec![request::TopicData { topic_name: METADATA_TOPIC.into(), partitions, ..Default::default() }];
     let request = DescribeQuorumRequest { topics, ..Default::default() };
+
     let mut answer = client.ask(&request).await?;
     check(answer.error_code, answer.error_message.as_ref())?;
     let log = answer.topics.pop().and_then(|mut it| it.partitions.pop()).unwrap_or_default();
     check(log.error_code, log.error_message.as_ref())?;
+
     let leader = log.current_voters.iter().chain(&log.observers).find(|it| it.replica_id == log.leader_id);
     Ok(Quorum {
         leader: leader.cloned().context(
@@ -50,6 +52,7 @@ pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
         (own @ 0.., other @ 0..) => own - other,
         _ => -1,
     };
+
     let listed = |replicas: &[ReplicaState]| {
         format!("[{}]", joined(replicas.iter().map(|it| replica(it, &nodes)), ", "))
     };
@@ -63,6 +66,7 @@ pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
         ("CurrentVoters", listed(&log.current_voters)),
         ("CurrentObservers", listed(&log.observers)),
     ];
+
     let mut object = serde_json::Map::new();
     for (name, json) in facts {
         out.text(format!("{:<24}{}", format!("{name}:"), json.trim_matches('"')));
@@ -72,7 +76,7 @@ pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// JSON, with Kafka's blanks.
+/// Formats a replica as JSON, with the same spacing as Kafka.
 fn replica(replica: &ReplicaState, nodes: &[Node]) -> String {
     let listeners =
         nodes.iter().filter(|node| node.node_id == replica.replica_id).flat_map(|node| &node.listeners);
@@ -94,6 +98,7 @@ pub async fn replication(client: &Client, as_ages: bool, out: Output) -> anyhow:
     let observers = log.observers.iter().map(|it| (it, "Observer"));
     let time =
         |at: i64| if as_ages && at >= 0 { format!("{} ms ago", java::now() - at) } else { at.to_string() };
+
     let heads = [
         "NodeId",
         "DirectoryId",
@@ -123,6 +128,7 @@ pub async fn replication(client: &Client, as_ages: bool, out: Output) -> anyhow:
             status.to_owned(),
         ]);
     }
+
     let widths: Vec<_> =
         (0..heads.len()).map(|at| width(rows.iter().filter_map(|row| row.get(at)), 0)).collect();
     for row in &rows {

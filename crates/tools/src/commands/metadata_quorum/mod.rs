@@ -96,11 +96,13 @@ async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -
     let directory = voter.voter_directory_id.to_string();
     let endpoints: Vec<_> =
         voter.listeners.iter().map(|it| describe::endpoint(&it.name, &it.host, it.port)).collect();
+
     if !dry_run {
         let answer = client.ask(&AddRaftVoterRequest { timeout_ms: client.timeout_ms(), ..voter }).await?;
         check(answer.error_code, answer.error_message.as_ref())
             .with_context(|| format!("adding controller {id} to the voters failed"))?;
     }
+
     let verb = if dry_run { "DRY RUN of adding" } else { "Added" };
     let text = format!(
         "{verb} controller {id} with directory id {directory} and endpoints: {}",
@@ -110,7 +112,7 @@ async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -
     Ok(())
 }
 
-/// The controller that a configuration describes.
+/// Builds the AddRaftVoter request from the new controller's configuration.
 fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
     let voter_id = properties.get("node.id", -1)?;
     ensure!(voter_id >= 0, "node.id is not set");
@@ -118,6 +120,7 @@ fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
         properties.list("process.roles").any(|role| role == "controller"),
         "process.roles does not contain controller"
     );
+
     let directory =
         ["metadata.log.dir", "log.dirs", "log.dir"].iter().find_map(|key| properties.list(key).next());
     let directory = Path::new(directory.context("log.dirs is not set")?);
@@ -129,6 +132,7 @@ fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
             directory.display()
         )
     })?;
+
     let all =
         properties.list("listeners").chain(properties.list("advertised.listeners")).filter_map(listener);
     let mut all: BTreeMap<_, _> = all.map(|it| (it.name.to_string(), it)).collect();
@@ -136,6 +140,7 @@ fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
     let listeners = named.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
     let listeners =
         listeners.context("controller.listener.names must name listeners that are defined in listeners")?;
+
     Ok(AddRaftVoterRequest {
         cluster_id: None,
         voter_id,
@@ -177,6 +182,7 @@ async fn remove(
             .with_context(|| format!("removing controller {id} from the voters failed"))?;
     }
     out.text(format!("{} KRaft controller {id} with directory id {directory}", verb("Removed", "removing")));
+
     if unregister && !dry_run {
         let advice = || {
             format!(
@@ -188,6 +194,7 @@ async fn remove(
     if unregister {
         out.text(format!("{} KRaft controller {id}", verb("Unregistered", "unregistering")));
     }
+
     out.json(&json!({"id": id, "directoryId": directory.to_string(), "unregistered": unregister, "dryRun": dry_run}));
     Ok(())
 }

@@ -18,7 +18,8 @@ use crate::producer::{Producer, Record};
 use crate::properties::{self, Properties};
 use statistics::Statistics;
 
-/// Random values are windows into so many letters, which is more than a codec remembers.
+/// Random values are slices of a pool of this many letters, which exceeds the window of the compression
+/// codecs.
 const LETTERS: usize = 8 << 20;
 
 /// Produces records at a given rate and prints throughput and latency.
@@ -99,7 +100,7 @@ impl Random {
     }
 }
 
-/// Where values come from.
+/// The source of record values.
 enum Values {
     Letters { letters: Vec<u8>, size: usize },
     Listed(Vec<String>),
@@ -121,10 +122,10 @@ impl Values {
     }
 }
 
-/// When a record was sent, and the size of its value.
+/// A record's send time and value size.
 type Tag = (Instant, usize);
 
-/// The figures of a run.
+/// Statistics for the whole run, the steady state and the current reporting interval.
 struct Figures {
     all: Statistics,
     steady: Option<Statistics>,
@@ -140,11 +141,13 @@ impl Figures {
                 eprintln!("ERROR failed to send a record: {reason}");
                 continue;
             }
+
             let steady = self.steady.as_mut().filter(|steady| steady.began <= sent);
             [&mut self.all, &mut self.window]
                 .into_iter()
                 .chain(steady)
                 .for_each(|it| it.note(size, now - sent));
+
             if now - self.window.began >= self.every {
                 if self.steady.is_some() && !std::mem::replace(&mut self.has_told_steady, true) {
                     out.text("In steady state.");
@@ -164,6 +167,7 @@ impl Tool for ProducerPerfTest {
             (self.key_distribution == "none") == self.record_key_range.is_none(),
             "--key-distribution and --record-key-range must be used together"
         );
+
         let mut random = Random(self.random_seed.cast_unsigned());
         let values = self.values(&mut random, out)?;
         let mut producer = self.producer(out).await?;
@@ -173,6 +177,7 @@ impl Tool for ProducerPerfTest {
                 self.warmup_records
             ));
         }
+
         let figures = self.load(&mut producer, values, random, out).await?;
         figures.all.show_total(false, Instant::now(), out);
         figures.steady.iter().for_each(|steady| steady.show_total(true, Instant::now(), out));
@@ -188,6 +193,7 @@ impl ProducerPerfTest {
         let made = || format!("performance-producer-{}-{}", java::now(), std::process::id());
         let id = given.or_else(|| self.transaction_duration_ms.map(|_| made()));
         properties.set("transactional.id", "");
+
         let mut producer = Producer::connect(&properties, &self.topic).await?;
         if let Some(id) = id {
             producer.init_transactions(&id, properties.get("transaction.timeout.ms", 60_000)?).await?;
@@ -202,6 +208,7 @@ impl ProducerPerfTest {
         if self.producer_config.is_some() {
             out.deprecated("Option", "producer.config", "has been", "command-config");
         }
+
         let of_file =
             Properties::of_file(self.command_config.as_deref().or(self.producer_config.as_deref()))?;
         let mut properties = of_file.with(self.command_property.iter().chain(&self.producer_props));
@@ -220,9 +227,11 @@ impl ProducerPerfTest {
             out.text(format!("Number of records read: {}", all.len()));
             return Ok(Values::Listed(all));
         }
+
         let Some(size) = self.record_size.map(usize::try_from).transpose()? else {
             return Ok(Values::Counted(String::new()));
         };
+
         let needed = size.saturating_mul(usize::try_from(self.num_records)?).min(LETTERS) + size;
         let letters = (0..needed).map(|_| b'A' + u8::try_from(random.below(26)).unwrap_or_default());
         Ok(Values::Letters { letters: letters.collect(), size })
@@ -246,14 +255,17 @@ impl ProducerPerfTest {
             every,
         };
         let duration = Duration::from_millis(self.transaction_duration_ms.unwrap_or(3000));
+
         for number in 0..self.num_records {
             while !producer.keep_rate(self.throughput, began, number).await? {
                 figures.take(producer, Instant::now(), out);
             }
+
             let now = Instant::now();
             if number > 0 && number == self.warmup_records {
                 figures.steady = Some(Statistics::new(now));
             }
+
             if let Some(range) = self.record_key_range {
                 key.clear();
                 write!(
@@ -268,6 +280,7 @@ impl ProducerPerfTest {
             }
             let key = self.record_key_range.map(|_| &key[..]);
             let value = values.next(number, &mut random);
+
             producer
                 .send(
                     Record { timestamp: java::now(), key, value, headers: &[] },
@@ -278,6 +291,7 @@ impl ProducerPerfTest {
             producer.commit_after(duration, now).await?;
             figures.take(producer, Instant::now(), out);
         }
+
         while producer.drain().await? {
             figures.take(producer, Instant::now(), out);
         }

@@ -1,4 +1,4 @@
-//! The figures of `kafka-producer-perf-test`. Pure but for printing.
+//! Throughput and latency statistics for `kafka-producer-perf-test`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,11 +8,11 @@ use tokio::time::Instant;
 
 use crate::output::Output;
 
-/// The records that were acknowledged since some time.
+/// Statistics of the records acknowledged since `started_at`.
 pub struct Statistics {
     pub began: Instant,
     bytes: u64,
-    /// How many took how many milliseconds.
+    /// A histogram: the number of records for each latency in milliseconds.
     latencies: BTreeMap<u64, u64>,
 }
 
@@ -27,12 +27,13 @@ impl Statistics {
             1;
     }
 
-    /// Records, records and MiB a second, and the mean and the longest latency.
+    /// Returns the record count, and records/s, MiB/s, mean latency and maximum latency.
     fn figures(&self, now: Instant) -> (u64, [f64; 4]) {
         let count = self.latencies.values().sum::<u64>();
         let seconds = (now - self.began).as_secs_f64();
         let total: u64 = self.latencies.iter().map(|(ms, count)| ms * count).sum();
         let longest = self.latencies.keys().last().copied().unwrap_or_default();
+
         (
             count,
             [
@@ -44,7 +45,7 @@ impl Statistics {
         )
     }
 
-    /// The latency that so many of a thousand records stay within.
+    /// Returns the latency at a quantile, which is given in thousandths.
     fn percentile(&self, count: u64, per_mille: u64) -> u64 {
         let mut seen = 0;
         let reaches = |(_, more): &(&u64, &u64)| {
@@ -63,6 +64,7 @@ impl Statistics {
     pub fn show_total(&self, is_steady: bool, now: Instant, out: Output) {
         let (count, [rate, mib, mean, longest]) = self.figures(now);
         let [p50, p95, p99, p999] = [500, 950, 990, 999].map(|per_mille| self.percentile(count, per_mille));
+
         let json = json!({
             "of": if is_steady { "steady state" } else { "all" }, "records": count, "recordsPerSecond": rate, "mibPerSecond": mib,
             "avgMs": mean, "maxMs": longest, "p50Ms": p50, "p95Ms": p95, "p99Ms": p99, "p999Ms": p999,

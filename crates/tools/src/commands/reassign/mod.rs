@@ -97,6 +97,7 @@ impl Tool for Reassign {
             (_, Some(path)) => return self.generate(&client, path, out).await,
             _ => return list(&client, out).await,
         };
+
         let is_over = match () {
             () if self.execute => self.execute(&mut client, &plan, out).await.map(|()| false)?,
             () if self.verify => moves::verify(&client, &plan, out).await?,
@@ -115,8 +116,10 @@ impl Reassign {
             BTreeSet::from_iter(&self.broker_list).len() == self.broker_list.len(),
             "--broker-list lists a broker twice"
         );
+
         let topics = client.topics(&read_json::<TopicsFile>(file)?.names()).await?;
         let current = current(client, &Vec::from_iter(topics.iter().flat_map(|topic| topic.names()))).await?;
+
         let (_, mut brokers) = client.cluster(false).await?;
         brokers.retain(|node| self.broker_list.contains(&node.id));
         brokers.iter_mut().filter(|_| self.disable_rack_aware).for_each(|node| node.rack = None);
@@ -125,6 +128,7 @@ impl Reassign {
             in_racks == 0 || in_racks == brokers.len(),
             "some brokers have no rack: add --disable-rack-aware"
         );
+
         let proposed = current.spread(&brokers)?.file();
         let current = current.file();
         out.text(format!("Current partition replica assignment\n{}\n", serde_json::to_string(&current)?));
@@ -143,10 +147,12 @@ impl Reassign {
             self.additional || moving.is_empty(),
             "a reassignment is already in progress: add --additional to start another one or to change the throttle"
         );
+
         let (_, running) = client.cluster(false).await?;
         if let Some(id) = plan.brokers().into_iter().find(|id| running.iter().all(|node| node.id != *id)) {
             bail!("Unknown broker id {id}");
         }
+
         let current = current(client, &Vec::from_iter(plan.replicas.keys().cloned())).await?;
         let former = serde_json::to_string(&current.file())?;
         let advice = "Save this to use as the --reassignment-json-file option during rollback";
@@ -154,6 +160,7 @@ impl Reassign {
             &json!({"current": current.file()}),
             format!("Current partition replica assignment\n\n{former}\n\n{advice}"),
         );
+
         let [rate, directory_rate] =
             [self.throttle, self.replica_alter_log_dirs_throttle].map(|it| it.filter(|rate| *rate >= 0));
         if rate.or(directory_rate).is_some() {
@@ -167,22 +174,25 @@ impl Reassign {
             throttles::between_directories(client, plan, rate).await?;
             out.text(format!("The replica-alter-dir throttle limit was set to {rate} B/s"));
         }
+
         let wanted = plan.replicas.iter().map(|(it, replicas)| (it, Some(replicas.clone())));
         moves::reassign(client, wanted, !self.disallow_replication_factor_change).await?;
         let count = plan.replicas.len();
         let names = joined(plan.replicas.keys(), ",");
         out.text(format!("Successfully started partition reassignment{} for {names}", plural(count)));
+
         client.patience = Duration::from_millis(self.timeout.into());
         Ok(moves::relocate(client, &plan.directories, out).await?)
     }
 }
 
-/// Where the replicas of these partitions are.
+/// Fetches the current replicas and log directories of these partitions.
 async fn current(client: &Client, partitions: &[TopicPartition]) -> anyhow::Result<Plan> {
     let mut plan = Plan::default();
     for (name, found) in client.partitions(partitions).await? {
         plan.replicas.insert(name, found?.replicas);
     }
+
     let places = client.places(&Vec::from_iter(plan.brokers())).await?;
     plan.directories
         .extend(places.into_iter().filter_map(|(replica, places)| Some((replica, places.current?))));
@@ -196,6 +206,7 @@ async fn list(client: &Client, out: Output) -> anyhow::Result<()> {
     } else {
         "Current partition reassignments:"
     });
+
     for (name, it) in moving {
         let parts = [
             ("replicas", &it.replicas),
@@ -225,7 +236,8 @@ async fn cancel(client: &Client, plan: &Plan, out: Output) -> anyhow::Result<()>
         ));
         moving.keys().for_each(|name| out.json(&name.with(json!({"cancelled": true}))));
     }
-    // A copy ends when its replica is sent to where it is.
+
+    // Moving a replica to its current directory cancels the move in progress.
     let copied = moves::places(client, plan).await?.into_iter().filter(|(_, places)| places.future.is_some());
     let back: BTreeMap<Replica, _> =
         copied.filter_map(|(replica, places)| Some((replica, places.current?))).collect();

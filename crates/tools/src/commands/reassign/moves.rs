@@ -1,4 +1,4 @@
-//! Begins moves, and says how far they are.
+//! Starts reassignments and log directory moves, and reports their progress.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::client::{Client, Places, Replica, Result, check};
 use crate::output::{Output, joined};
 use crate::partition::{TopicPartition, by_topic};
 
-/// Gives partitions other brokers; `None` ends a move.
+/// Sets the target replicas of partitions. `None` cancels a reassignment.
 pub async fn reassign<'a>(
     client: &Client,
     wanted: impl Iterator<Item = (&'a TopicPartition, Option<Vec<i32>>)>,
@@ -35,6 +35,7 @@ pub async fn reassign<'a>(
         })
         .await?;
     check(answer.error_code, answer.error_message.as_ref())?;
+
     let mut refused = Vec::new();
     for topic in &answer.responses {
         let named = |it: &ottla_wire::messages::alter_partition_reassignments_response::ReassignablePartitionResponse| {
@@ -46,8 +47,7 @@ pub async fn reassign<'a>(
     Ok(())
 }
 
-/// Tells brokers into which directories replicas go. A replica that is new to its broker takes a moment to
-/// be known there.
+/// Moves replicas to log directories. Retries, because a broker learns about a new replica with a delay.
 pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out: Output) -> Result<()> {
     for (Replica(broker, it), path) in directories {
         let topics = vec![AlterReplicaLogDirTopic {
@@ -59,6 +59,7 @@ pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out
             dirs: vec![AlterReplicaLogDir { path: path.clone(), topics, ..Default::default() }],
             ..Default::default()
         };
+
         let attempt = async || {
             let answer = client.ask_node(*broker, &request).await?;
             Ok(answer
@@ -68,6 +69,7 @@ pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out
                 .try_for_each(|it| check(it.error_code, None))?)
         };
         client.retry(attempt).await?;
+
         let text = format!(
             "Successfully started moving log directory to {path} for replica {it} with broker {broker} "
         );
@@ -76,14 +78,15 @@ pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out
     Ok(())
 }
 
-/// Where the replicas of these brokers are whose directory a plan names.
+/// Fetches the log directories of the replicas for which the plan specifies one.
 pub async fn places(client: &Client, plan: &Plan) -> Result<BTreeMap<Replica, Places>> {
     let mut all = client.places(&Vec::from_iter(plan.directories.keys().map(|replica| replica.0))).await?;
     all.retain(|replica, _| plan.directories.contains_key(replica));
     Ok(all)
 }
 
-/// Shows how far a plan is. Returns whether nothing moves in the cluster, and all directories are right.
+/// Prints the progress of a plan. Returns true if the cluster has no reassignment in progress, and each
+/// replica with a planned directory is online and not being moved.
 pub async fn verify(client: &Client, plan: &Plan, out: Output) -> Result<bool> {
     let moving = client.reassignments().await?;
     out.text("Status of partition reassignment:");
@@ -111,6 +114,7 @@ pub async fn verify(client: &Client, plan: &Plan, out: Output) -> Result<bool> {
         };
         out.result(&it.with(json!({"state": state, "replicas": replicas, "targetReplicas": wanted})), text);
     }
+
     let found = places(client, plan).await?;
     let mut lines = Vec::new();
     for (replica, wanted) in &plan.directories {
@@ -120,6 +124,7 @@ pub async fn verify(client: &Client, plan: &Plan, out: Output) -> Result<bool> {
         lines.push(state_of_directory(replica, wanted, current, future));
     }
     out.text(lines.join("\n"));
+
     let rests = |replica| found.get(replica).is_some_and(|it| it.current.is_some() && it.future.is_none());
     Ok(moving.is_empty() && plan.directories.keys().all(rests))
 }

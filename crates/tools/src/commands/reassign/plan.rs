@@ -1,4 +1,4 @@
-//! The files of `kafka-reassign-partitions`, and the plan that it proposes. Pure.
+//! The JSON files of `kafka-reassign-partitions`, and the replica placement for `--generate`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use crate::client::{Node, Replica};
 use crate::partition::TopicPartition;
 
-/// The directory that leaves the choice to the broker.
+/// The log directory value that lets the broker choose.
 const ANY: &str = "any";
 
-/// A file with a plan.
+/// The format of `--reassignment-json-file`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct File {
     #[serde(default)]
@@ -29,7 +29,7 @@ struct Entry {
     log_dirs: Option<Vec<String>>,
 }
 
-/// A file with topics to make a plan for.
+/// The format of `--topics-to-move-json-file`.
 #[derive(Debug, Deserialize)]
 pub struct TopicsFile {
     #[serde(default)]
@@ -47,17 +47,17 @@ impl TopicsFile {
     }
 }
 
-/// Where replicas are, or are to be.
+/// A current or target assignment of replicas.
 #[derive(Debug, Default)]
 pub struct Plan {
     /// The brokers of each partition.
     pub replicas: BTreeMap<TopicPartition, Vec<i32>>,
-    /// The directories that are not left to the brokers.
+    /// The log directories that are specified explicitly.
     pub directories: BTreeMap<Replica, Str>,
 }
 
 impl Plan {
-    /// What a file says.
+    /// Validates and converts a reassignment file.
     pub fn read(file: File) -> anyhow::Result<Self> {
         let mut plan = Self::default();
         for Entry { topic, partition, replicas, log_dirs } in file.partitions {
@@ -71,6 +71,7 @@ impl Plan {
                 BTreeSet::from_iter(&replicas).len() == replicas.len(),
                 "{name}: replicas lists a broker twice"
             );
+
             let chosen =
                 replicas.iter().zip(log_dirs.into_iter().flatten()).filter(|(_, directory)| directory != ANY);
             plan.directories
@@ -80,7 +81,7 @@ impl Plan {
         Ok(plan)
     }
 
-    /// The file that says it.
+    /// Converts the plan to the file format.
     pub fn file(&self) -> File {
         let entry = |(it, replicas): (&TopicPartition, &Vec<i32>)| {
             let directory = |broker: &i32| {
@@ -97,18 +98,19 @@ impl Plan {
         File { version: 1, partitions: self.replicas.iter().map(entry).collect() }
     }
 
-    /// All brokers that it names.
+    /// The brokers in the plan.
     pub fn brokers(&self) -> BTreeSet<i32> {
         self.replicas.values().flatten().copied().collect()
     }
 
-    /// All topics that it names.
+    /// The topics in the plan.
     pub fn topics(&self) -> BTreeSet<&Str> {
         self.replicas.keys().map(|it| &it.topic).collect()
     }
 
-    /// The same partitions on these brokers. Each replica goes to the rack that has the fewest of its
-    /// partition, and there to the broker with the least to do. Between equals, the one that has it stays.
+    /// Spreads the same partitions over `brokers`. Each replica is placed in the rack with the fewest
+    /// replicas of its partition, on the least loaded broker. Ties favor a broker that already has the
+    /// replica.
     pub fn spread(&self, brokers: &[Node]) -> anyhow::Result<Self> {
         let mut led = BTreeMap::<i32, usize>::new();
         let mut held = BTreeMap::<i32, usize>::new();
@@ -119,6 +121,7 @@ impl Plan {
                 "{name} has {} replicas: --broker-list needs at least that many running brokers",
                 current.len()
             );
+
             let mut chosen: Vec<&Node> = Vec::new();
             for _ in current {
                 let cost = |node: &&Node| {
@@ -132,10 +135,12 @@ impl Plan {
                     .min_by_key(cost);
                 chosen.extend(best);
             }
+
             chosen.iter().take(1).for_each(|node| *led.entry(node.id).or_default() += 1);
             chosen.iter().for_each(|node| *held.entry(node.id).or_default() += 1);
             plan.replicas.insert(name.clone(), chosen.iter().map(|node| node.id).collect());
         }
+
         Ok(plan)
     }
 }
@@ -153,6 +158,7 @@ mod tests {
             let brokers: Vec<_> = (0..racks * each).map(node).collect();
             let replicas = (0..partitions).map(|it| (TopicPartition::new(&"t".into(), it), Vec::from_iter(0..racks))).collect();
             let plan = Plan { replicas, ..Plan::default() }.spread(&brokers).unwrap();
+
             for replicas in plan.replicas.values() {
                 prop_assert_eq!(BTreeSet::from_iter(replicas.iter().map(|id| id % racks)), BTreeSet::from_iter(0..racks));
             }

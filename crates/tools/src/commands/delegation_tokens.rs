@@ -24,7 +24,7 @@ use crate::output::{Output, row};
 
 /// Creates, renews, expires and lists delegation tokens.
 #[derive(Debug, Parser)]
-#[command(group = ArgGroup::new("action").required(true), mut_arg("command_config", |it| it.required(true)))]
+#[command(group = ArgGroup::new("action").required(true), mut_arg("command_config", |arg| arg.required(true)))]
 pub struct DelegationTokens {
     #[command(flatten)]
     brokers: Brokers,
@@ -66,49 +66,49 @@ impl Tool for DelegationTokens {
         let secret = self.hmac.as_deref().unwrap_or_default();
         let hmac = BASE64.decode(secret).map_err(|_| anyhow::anyhow!("--hmac is not Base64"))?.into();
 
-        let (code, end, opening) =
+        let (code, expiry_ms, prefix) =
             match (self.max_life_time_period, self.renew_time_period, self.expiry_time_period) {
                 (Some(lifetime), ..) => return self.create(&client, lifetime, out).await,
                 (_, Some(period), _) => {
                     out.text(format!(
                         "Calling renew token operation with hmac :{secret} , renew-time-period :{period}"
                     ));
-                    let answer = client
+                    let response = client
                         .ask(&RenewDelegationTokenRequest {
                             hmac,
                             renew_period_ms: period,
                             ..Default::default()
                         })
                         .await?;
-                    (answer.error_code, answer.expiry_timestamp_ms, "Completed renew operation")
+                    (response.error_code, response.expiry_timestamp_ms, "Completed renew operation")
                 }
                 (.., Some(period)) => {
                     out.text(format!(
                         "Calling expire token operation with hmac :{secret} , expire-time-period :{period}"
                     ));
-                    let answer = client
+                    let response = client
                         .ask(&ExpireDelegationTokenRequest {
                             hmac,
                             expiry_time_period_ms: period,
                             ..Default::default()
                         })
                         .await?;
-                    (answer.error_code, answer.expiry_timestamp_ms, "Completed expire operation")
+                    (response.error_code, response.expiry_timestamp_ms, "Completed expire operation")
                 }
                 _ => return self.describe(&client, out).await,
             };
 
         check(code, None)?;
-        out.unended(format!("{opening}. New expiry date : {}", date(end)));
-        out.json(&json!({"expiryTimestamp": end}));
+        out.unended(format!("{prefix}. New expiry date : {}", date(expiry_ms)));
+        out.json(&json!({"expiryTimestamp": expiry_ms}));
         Ok(())
     }
 }
 
 impl DelegationTokens {
     async fn create(&self, client: &Client, max_lifetime_ms: i64, out: Output) -> anyhow::Result<()> {
-        let named = self.renewer_principal.join(", ");
-        out.text(format!("Calling create token operation with renewers :[{named}] , max-life-time-period :{max_lifetime_ms}"));
+        let renewer_list = self.renewer_principal.join(", ");
+        out.text(format!("Calling create token operation with renewers :[{renewer_list}] , max-life-time-period :{max_lifetime_ms}"));
 
         let (owner_principal_type, owner_principal_name) = parts(&self.owner_principal).next().unzip();
         let renewer = |(principal_type, principal_name)| CreatableRenewers {
@@ -125,25 +125,25 @@ impl DelegationTokens {
             ..Default::default()
         };
 
-        let made = client.ask(&request).await?;
-        check(made.error_code, None)?;
+        let created = client.ask(&request).await?;
+        check(created.error_code, None)?;
 
-        out.text(format!("Created delegation token with tokenId : {}", made.token_id));
+        out.text(format!("Created delegation token with tokenId : {}", created.token_id));
         let renewer = |(principal_type, principal_name)| DescribedDelegationTokenRenewer {
             principal_type,
             principal_name,
             ..Default::default()
         };
         let token = Token {
-            principal_type: made.principal_type,
-            principal_name: made.principal_name,
-            token_requester_principal_type: made.token_requester_principal_type,
-            token_requester_principal_name: made.token_requester_principal_name,
-            issue_timestamp: made.issue_timestamp_ms,
-            expiry_timestamp: made.expiry_timestamp_ms,
-            max_timestamp: made.max_timestamp_ms,
-            token_id: made.token_id,
-            hmac: made.hmac,
+            principal_type: created.principal_type,
+            principal_name: created.principal_name,
+            token_requester_principal_type: created.token_requester_principal_type,
+            token_requester_principal_name: created.token_requester_principal_name,
+            issue_timestamp: created.issue_timestamp_ms,
+            expiry_timestamp: created.expiry_timestamp_ms,
+            max_timestamp: created.max_timestamp_ms,
+            token_id: created.token_id,
+            hmac: created.hmac,
             renewers: parts(&self.renewer_principal).map(renewer).collect(),
             ..Default::default()
         };
@@ -167,16 +167,19 @@ impl DelegationTokens {
             )),
         }
 
-        let answer = client.ask(&DescribeDelegationTokenRequest { owners, ..Default::default() }).await?;
-        check(answer.error_code, None)?;
-        out.unended(format!("Total number of tokens : {}", answer.tokens.len()));
-        show(&answer.tokens, out);
+        let response = client.ask(&DescribeDelegationTokenRequest { owners, ..Default::default() }).await?;
+        check(response.error_code, None)?;
+        out.unended(format!("Total number of tokens : {}", response.tokens.len()));
+        show(&response.tokens, out);
         Ok(())
     }
 }
 
 fn parts(principals: &[String]) -> impl Iterator<Item = (Str, Str)> {
-    principals.iter().filter_map(|it| it.split_once(':')).map(|(kind, name)| (kind.into(), name.into()))
+    principals
+        .iter()
+        .filter_map(|principal| principal.split_once(':'))
+        .map(|(kind, name)| (kind.into(), name.into()))
 }
 
 fn date(millis: i64) -> String {
@@ -196,23 +199,27 @@ fn show(tokens: &[Token], out: Output) {
         "MAXDATE",
     ]));
 
-    for it in tokens {
-        let hmac = BASE64.encode(&it.hmac);
-        let owner = format!("{}:{}", it.principal_type, it.principal_name);
+    for token in tokens {
+        let hmac = BASE64.encode(&token.hmac);
+        let owner = format!("{}:{}", token.principal_type, token.principal_name);
         let requester =
-            format!("{}:{}", it.token_requester_principal_type, it.token_requester_principal_name);
-        let renewers: Vec<_> =
-            it.renewers.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect();
+            format!("{}:{}", token.token_requester_principal_type, token.token_requester_principal_name);
+        let renewers: Vec<_> = token
+            .renewers
+            .iter()
+            .map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name))
+            .collect();
 
         let json = json!({
-            "tokenId": &*it.token_id, "hmac": hmac, "owner": owner, "requester": requester, "renewers": renewers,
-            "issueTimestamp": it.issue_timestamp, "expiryTimestamp": it.expiry_timestamp, "maxTimestamp": it.max_timestamp,
+            "tokenId": &*token.token_id, "hmac": hmac, "owner": owner, "requester": requester, "renewers": renewers,
+            "issueTimestamp": token.issue_timestamp, "expiryTimestamp": token.expiry_timestamp, "maxTimestamp": token.max_timestamp,
         });
-        let [issued, expiry, max] = [it.issue_timestamp, it.expiry_timestamp, it.max_timestamp].map(date);
+        let [issued, expiry, max] =
+            [token.issue_timestamp, token.expiry_timestamp, token.max_timestamp].map(date);
         out.result(
             &json,
             line([
-                &it.token_id,
+                &token.token_id,
                 &hmac,
                 &owner,
                 &requester,

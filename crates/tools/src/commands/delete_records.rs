@@ -52,15 +52,15 @@ impl Tool for DeleteRecords {
         let starts = client.delete_records(&before).await?;
 
         out.text("Records delete operation completed:");
-        for (it, start) in starts {
+        for (target, start) in starts {
             match start {
                 Ok(start) => out.result(
-                    &it.with(json!({"lowWatermark": start})),
-                    format!("partition: {it}\tlow_watermark: {start}"),
+                    &target.with(json!({"lowWatermark": start})),
+                    format!("partition: {target}\tlow_watermark: {start}"),
                 ),
-                Err(refusal) => out.result(
-                    &it.with(json!({"error": refusal.to_string()})),
-                    format!("partition: {it}\terror: {refusal}"),
+                Err(error) => out.result(
+                    &target.with(json!({"error": error.to_string()})),
+                    format!("partition: {target}\terror: {error}"),
                 ),
             }
         }

@@ -105,10 +105,10 @@ struct Levels {
 }
 
 fn level(text: &str) -> Result<(String, i16), &'static str> {
-    let read = text
+    let parsed = text
         .split_once('=')
         .and_then(|(name, level)| Some((name.trim().to_owned(), level.trim().parse().ok()?)));
-    read.ok_or("expected NAME=LEVEL with a numeric level")
+    parsed.ok_or("expected NAME=LEVEL with a numeric level")
 }
 
 fn release(name: &str) -> anyhow::Result<MetadataVersion> {
@@ -157,8 +157,8 @@ impl Tool for Features {
             let to = if verb == "disable" { String::new() } else { format!(" to {level}") };
             let text = match outcome {
                 Ok(()) => format!("{name} {} {verb}d{to}.", if dry_run { "can be" } else { "was" }),
-                Err(refusal) => {
-                    format!("{} not {verb} {name}{to}. {refusal}", if dry_run { "Can" } else { "Could" })
+                Err(cause) => {
+                    format!("{} not {verb} {name}{to}. {cause}", if dry_run { "Can" } else { "Could" })
                 }
             };
             let error = outcome.as_ref().err().map(Refusal::to_string);
@@ -175,7 +175,7 @@ impl Tool for Features {
 
 impl Levels {
     /// The requested feature levels. `--release-version` contributes only levels of at least `min_level`.
-    fn wanted(self, least: i16, out: Output) -> anyhow::Result<Vec<(String, i16)>> {
+    fn wanted(self, min_level: i16, out: Output) -> anyhow::Result<Vec<(String, i16)>> {
         let mut levels = self.feature;
         if self.metadata.is_some() {
             out.warning(" `metadata` flag is deprecated and may be removed in a future release.");
@@ -184,7 +184,9 @@ impl Levels {
         if let Some(name) = self.release_version.as_ref().or(self.metadata.as_ref()) {
             let version = release(name)?;
             levels.push((MetadataVersion::FEATURE.to_owned(), version.level()));
-            levels.extend(levels_of(version).filter(|(_, level)| *level >= least && self.metadata.is_none()));
+            levels.extend(
+                levels_of(version).filter(|(_, level)| *level >= min_level && self.metadata.is_none()),
+            );
         }
         Ok(levels)
     }
@@ -209,7 +211,7 @@ async fn update(
         ..Default::default()
     };
     let feature_updates = levels.iter().map(entry).collect();
-    let answer = client
+    let response = client
         .ask(&UpdateFeaturesRequest {
             timeout_ms: client.timeout_ms(),
             feature_updates,
@@ -219,25 +221,28 @@ async fn update(
         .await?;
 
     let outcome = |name: &str| {
-        check(answer.error_code, answer.error_message.as_ref())?;
-        answer
+        check(response.error_code, response.error_message.as_ref())?;
+        response
             .results
             .iter()
-            .filter(|it| it.feature == name)
-            .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+            .filter(|result| result.feature == name)
+            .try_for_each(|result| check(result.error_code, result.error_message.as_ref()))
     };
     Ok(by_name.into_iter().map(|(name, level)| (name.clone(), (level, outcome(&name)))).collect())
 }
 
 async fn describe(client: &Client, node: Option<i32>, out: Output) -> anyhow::Result<()> {
-    let mut answer = api_versions::ask(client, node).await?;
-    answer.supported_features.sort_by(|one, other| one.name.cmp(&other.name));
-    let epoch = Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0);
+    let mut response = api_versions::ask(client, node).await?;
+    response.supported_features.sort_by(|one, other| one.name.cmp(&other.name));
+    let epoch = Some(response.finalized_features_epoch).filter(|epoch| *epoch >= 0);
 
-    for feature in &answer.supported_features {
+    for feature in &response.supported_features {
         let name = &*feature.name;
-        let level =
-            answer.finalized_features.iter().find(|it| it.name == name).map_or(0, |it| it.max_version_level);
+        let level = response
+            .finalized_features
+            .iter()
+            .find(|finalized| finalized.name == name)
+            .map_or(0, |finalized| finalized.max_version_level);
         let [min, max, finalized] =
             [feature.min_version, feature.max_version, level].map(|level| level_name(name, level));
         let json = json!({"feature": name, "minLevel": feature.min_version, "maxLevel": feature.max_version, "finalizedLevel": level, "epoch": epoch});
@@ -271,7 +276,7 @@ impl Known {
 }
 
 fn show_needs(name: &str, level: i16, out: Output) -> anyhow::Result<()> {
-    let written = |name: &str, level| match name {
+    let format_level = |name: &str, level| match name {
         MetadataVersion::FEATURE => format!("{name}={level} ({})", level_name(name, level)),
         _ => format!("{name}={level}"),
     };
@@ -283,13 +288,15 @@ fn show_needs(name: &str, level: i16, out: Output) -> anyhow::Result<()> {
     };
     ensure!(exists, "{name} has no level {level}");
 
-    let needs = DEPENDENCIES.iter().filter(|it| it.feature == name && it.level <= level);
-    let needs: BTreeMap<_, _> = needs.map(|it| (it.needs, it.at_least)).collect();
-    let verdict = if needs.is_empty() { "has no dependencies." } else { "requires:" };
+    let dependencies =
+        DEPENDENCIES.iter().filter(|dependency| dependency.feature == name && dependency.level <= level);
+    let dependencies: BTreeMap<_, _> =
+        dependencies.map(|dependency| (dependency.needs, dependency.at_least)).collect();
+    let summary = if dependencies.is_empty() { "has no dependencies." } else { "requires:" };
     out.result(
-        &json!({"feature": name, "level": level, "requires": needs}),
-        format!("{} {verdict}", written(name, level)),
+        &json!({"feature": name, "level": level, "requires": dependencies}),
+        format!("{} {summary}", format_level(name, level)),
     );
-    needs.iter().for_each(|(name, level)| out.text(format!("    {}", written(name, *level))));
+    dependencies.iter().for_each(|(name, level)| out.text(format!("    {}", format_level(name, *level))));
     Ok(())
 }

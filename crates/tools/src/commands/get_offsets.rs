@@ -61,8 +61,8 @@ impl Rule {
         Ok(Self(java::topic_pattern(if topics.is_empty() { ".*" } else { topics })?, range))
     }
 
-    fn covers(&self, it: &TopicPartition) -> bool {
-        self.0.is_match(&it.topic) && self.1.contains(&it.partition)
+    fn covers(&self, partition: &TopicPartition) -> bool {
+        self.0.is_match(&partition.topic) && self.1.contains(&partition.partition)
     }
 }
 
@@ -76,32 +76,33 @@ fn time(text: &str) -> Result<i64, String> {
 impl Tool for GetOffsets {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let client = self.brokers.client()?;
-        let rules = match self.topic_partitions.is_empty() {
+        let filters = match self.topic_partitions.is_empty() {
             true => vec![Rule(java::topic_pattern(&self.topic)?, 0..i32::MAX)],
             false => self.topic_partitions,
         };
 
         let mut topics = client.all_topics().await?;
         topics.retain(|topic| !(self.exclude_internal_topics && topic.is_internal));
-        let mut wanted: Vec<_> = topics.iter().flat_map(|topic| topic.names()).collect();
-        wanted.retain(|it| rules.iter().any(|rule| rule.covers(it)));
-        wanted.retain(|it| self.partitions.is_empty() || self.partitions.contains(&it.partition));
+        let mut selected: Vec<_> = topics.iter().flat_map(|topic| topic.names()).collect();
+        selected.retain(|partition| filters.iter().any(|filter| filter.covers(partition)));
+        selected
+            .retain(|partition| self.partitions.is_empty() || self.partitions.contains(&partition.partition));
         ensure!(
-            !wanted.is_empty(),
+            !selected.is_empty(),
             "no topic or partition matches the given options; run `kafka-topics --list` to see the topics"
         );
 
-        let mut offsets = Vec::from_iter(client.offsets_at(&wanted, self.time, false).await?);
+        let mut offsets = Vec::from_iter(client.offsets_at(&selected, self.time, false).await?);
         // Kafka sorts them as text.
-        offsets.sort_by_cached_key(|(it, _)| it.to_string());
-        for (it, offset) in offsets {
+        offsets.sort_by_cached_key(|(partition, _)| partition.to_string());
+        for (partition, offset) in offsets {
             match offset {
                 Ok(..0) => {}
                 Ok(offset) => out.result(
-                    &it.with(json!({"offset": offset})),
-                    format!("{}:{}:{offset}", it.topic, it.partition),
+                    &partition.with(json!({"offset": offset})),
+                    format!("{}:{}:{offset}", partition.topic, partition.partition),
                 ),
-                Err(refusal) => eprintln!("skipping {it}: {refusal}"),
+                Err(error) => eprintln!("skipping {partition}: {error}"),
             }
         }
         Ok(())

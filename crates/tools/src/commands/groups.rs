@@ -43,11 +43,13 @@ impl Tool for Groups {
             .or(self.share.then_some("share"))
             .or(self.streams.then_some("streams"));
         let mut groups = self.brokers.client()?.groups().await?;
-        groups.retain(|it| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&it.group_type)));
-        groups.retain(|it| self.protocol.as_deref().is_none_or(|protocol| it.protocol_type == protocol));
-        groups.retain(|it| !self.consumer || has_consumers(it));
+        groups.retain(|group| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&group.group_type)));
+        groups
+            .retain(|group| self.protocol.as_deref().is_none_or(|protocol| group.protocol_type == protocol));
+        groups.retain(|group| !self.consumer || has_consumers(group));
 
-        let widths = [width(groups.iter().flat_map(|it| [&*it.group_id, &*it.protocol_type]), 20); 3];
+        let widths =
+            [width(groups.iter().flat_map(|group| [&*group.group_id, &*group.protocol_type]), 20); 3];
         out.text(row(["GROUP", "TYPE", "PROTOCOL"], &widths));
         for group in &groups {
             let id = &*group.group_id;

@@ -73,15 +73,15 @@ impl Tool for LeaderElection {
             timeout_ms: client.timeout_ms(),
             ..Default::default()
         };
-        let answer = client.ask(&request).await?;
-        check(answer.error_code, None)?;
+        let response = client.ask(&request).await?;
+        check(response.error_code, None)?;
 
-        let outcomes = answer.replica_election_results.iter().flat_map(|topic| {
+        let outcomes = response.replica_election_results.iter().flat_map(|topic| {
             let results = topic.partition_result.iter();
-            results.map(|it| {
+            results.map(|result| {
                 (
-                    TopicPartition::new(&topic.topic, it.partition_id),
-                    check(it.error_code, it.error_message.as_ref()),
+                    TopicPartition::new(&topic.topic, result.partition_id),
+                    check(result.error_code, result.error_message.as_ref()),
                 )
             })
         });
@@ -98,10 +98,12 @@ impl LeaderElection {
             _ => return Ok(None),
         };
 
-        let named: BTreeSet<_> =
-            entries.iter().map(|it| TopicPartition::new(&it.topic.as_str().into(), it.partition)).collect();
-        ensure!(named.len() == entries.len(), "the file lists a partition twice");
-        Ok(Some(named))
+        let unique: BTreeSet<_> = entries
+            .iter()
+            .map(|entry| TopicPartition::new(&entry.topic.as_str().into(), entry.partition))
+            .collect();
+        ensure!(unique.len() == entries.len(), "the file lists a partition twice");
+        Ok(Some(unique))
     }
 }
 
@@ -111,18 +113,21 @@ fn show(
     out: Output,
 ) -> anyhow::Result<()> {
     let mut elected = Vec::new();
-    let mut needless = Vec::new();
+    let mut not_needed = Vec::new();
     let mut failed = Vec::new();
-    for (it, outcome) in outcomes {
-        let error = outcome.as_ref().err().filter(|refusal| refusal.code != ErrorCode::ElectionNotNeeded);
-        out.json(&it.with(json!({"elected": outcome.is_ok(), "error": error.map(Refusal::to_string)})));
+    for (partition, outcome) in outcomes {
+        let error = outcome.as_ref().err().filter(|error| error.code != ErrorCode::ElectionNotNeeded);
+        out.json(
+            &partition.with(json!({"elected": outcome.is_ok(), "error": error.map(Refusal::to_string)})),
+        );
         match error {
             Some(error) => {
-                failed
-                    .push(format!("Error completing leader election ({kind}) for partition: {it}: {error}"));
+                failed.push(format!(
+                    "Error completing leader election ({kind}) for partition: {partition}: {error}"
+                ));
             }
-            None if outcome.is_ok() => elected.push(it),
-            None => needless.push(it),
+            None if outcome.is_ok() => elected.push(partition),
+            None => not_needed.push(partition),
         }
     }
 
@@ -132,8 +137,8 @@ fn show(
             joined(elected, ", ")
         ));
     }
-    if !needless.is_empty() {
-        out.text(format!("Valid replica already elected for partitions {}", joined(needless, ", ")));
+    if !not_needed.is_empty() {
+        out.text(format!("Valid replica already elected for partitions {}", joined(not_needed, ", ")));
     }
     failed.iter().for_each(|line| out.text(line));
     ensure!(failed.is_empty(), "{} of the elections failed", failed.len());

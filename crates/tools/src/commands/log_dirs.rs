@@ -34,20 +34,20 @@ impl Tool for LogDirs {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let client = self.brokers.client()?;
         let running: BTreeSet<_> = client.cluster(false).await?.1.iter().map(|node| node.id).collect();
-        let named: Result<BTreeSet<i32>, _> = items(&self.broker_list).map(str::parse).collect();
-        let named = named.context("--broker-list must be a list of broker IDs, such as 1,2")?;
+        let requested: Result<BTreeSet<i32>, _> = items(&self.broker_list).map(str::parse).collect();
+        let requested = requested.context("--broker-list must be a list of broker IDs, such as 1,2")?;
         ensure!(
-            named.is_subset(&running),
+            requested.is_subset(&running),
             "--broker-list names an unknown broker: the running brokers are {}",
             joined(&running, ",")
         );
-        let ids = if named.is_empty() { running } else { named };
+        let ids = if requested.is_empty() { running } else { requested };
 
         out.text("Querying brokers for log directories information");
         let mut brokers = Vec::new();
         for id in &ids {
             let directories =
-                Value::from_iter(client.log_dirs(*id).await?.iter().map(|it| self.directory(it)));
+                Value::from_iter(client.log_dirs(*id).await?.iter().map(|dir| self.directory(dir)));
             brokers.push(json!({"broker": id, "logDirs": directories}));
         }
 
@@ -64,13 +64,13 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
 
 impl LogDirs {
     fn directory(&self, directory: &DescribeLogDirsResult) -> Value {
-        let is_wanted = |topic: &str| {
-            items(&self.topic_list).next().is_none() || items(&self.topic_list).any(|it| it == topic)
+        let is_selected = |topic: &str| {
+            items(&self.topic_list).next().is_none() || items(&self.topic_list).any(|name| name == topic)
         };
-        let partitions = directory.topics.iter().filter(|topic| is_wanted(&topic.name)).flat_map(|topic| {
-            topic.partitions.iter().map(|it| {
-                let name = format!("{}-{}", topic.name, it.partition_index);
-                json!({"partition": name, "size": it.partition_size, "offsetLag": it.offset_lag, "isFuture": it.is_future_key})
+        let partitions = directory.topics.iter().filter(|topic| is_selected(&topic.name)).flat_map(|topic| {
+            topic.partitions.iter().map(|partition| {
+                let name = format!("{}-{}", topic.name, partition.partition_index);
+                json!({"partition": name, "size": partition.partition_size, "offsetLag": partition.offset_lag, "isFuture": partition.is_future_key})
             })
         });
 

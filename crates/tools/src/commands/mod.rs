@@ -98,10 +98,10 @@ trait Tool: clap::Parser {
 #[error("{0}")]
 struct Told(String);
 
-fn run<T: Tool>(name: &'static str, words: &[OsString]) -> ExitCode {
-    let read = arguments::read(T::command().name(name).bin_name(name), words);
-    let (tool, out) = match read.and_then(|(matches, out)| Ok((T::from_arg_matches(&matches)?, out))) {
-        Ok(read) => read,
+fn run<T: Tool>(name: &'static str, args: &[OsString]) -> ExitCode {
+    let parsed = arguments::read(T::command().name(name).bin_name(name), args);
+    let (tool, out) = match parsed.and_then(|(matches, out)| Ok((T::from_arg_matches(&matches)?, out))) {
+        Ok(parsed) => parsed,
         Err(error) => return explain(&error, T::HELPED).into(),
     };
 
@@ -116,23 +116,23 @@ fn run<T: Tool>(name: &'static str, words: &[OsString]) -> ExitCode {
     outcome.map_or_else(|error| complain(name, &error, out, (T::FAILURE, T::FAILED)), |()| 0).into()
 }
 
-fn explain(error: &clap::Error, helped: u8) -> u8 {
+fn explain(error: &clap::Error, help_exit_code: u8) -> u8 {
     let _ = error.print();
     match error.kind() {
-        ErrorKind::DisplayHelp => helped,
+        ErrorKind::DisplayHelp => help_exit_code,
         ErrorKind::DisplayVersion => 0,
         _ => 1,
     }
 }
 
-fn complain(name: &str, error: &anyhow::Error, out: Output, (opening, status): (Option<&str>, u8)) -> u8 {
+fn complain(name: &str, error: &anyhow::Error, out: Output, (prefix, status): (Option<&str>, u8)) -> u8 {
     if let Some(Interrupted(status)) = error.downcast_ref() {
         return *status;
     }
 
-    let is_told_here = out == Output::Text && !error.is::<Usage>() && !error.is::<Told>();
-    if let Some(opening) = opening.filter(|_| is_told_here) {
-        out.text(format!("{opening}{error:#}"));
+    let may_use_stdout = out == Output::Text && !error.is::<Usage>() && !error.is::<Told>();
+    if let Some(prefix) = prefix.filter(|_| may_use_stdout) {
+        out.text(format!("{prefix}{error:#}"));
         return status;
     }
 
@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_that_no_tool_knows_fails_each_of_them() {
+    fn every_tool_rejects_an_unknown_option() {
         for (name, run) in TOOLS {
             assert_eq!(run(name, &["--no-such-option".into()]), ExitCode::FAILURE, "{name}");
         }

@@ -34,14 +34,14 @@ fn entries<T, const SIZE: usize>(
 ) -> anyhow::Result<Vec<(i64, T)>> {
     let bytes = fs::read(path)?;
     let (base, _) = numbers(path)?;
-    let (whole, rest) = bytes.as_chunks::<SIZE>();
+    let (chunks, rest) = bytes.as_chunks::<SIZE>();
     ensure!(
         rest.is_empty(),
         "the index is damaged: the file size is not a multiple of {SIZE} bytes, the size of an entry"
     );
 
-    let all = whole.iter().map(|entry| read(&mut &entry[..])).enumerate();
-    let written = all.take_while(|(at, (relative, _))| *at == 0 || *relative != 0);
+    let all = chunks.iter().map(|entry| read(&mut &entry[..])).enumerate();
+    let written = all.take_while(|(index, (relative, _))| *index == 0 || *relative != 0);
     Ok(written.map(|(_, (relative, value))| (base.saturating_add(relative.into()), value)).collect())
 }
 
@@ -94,10 +94,10 @@ impl Shown {
                 .get(..positions.partition_point(|(indexed, _)| *indexed <= offset))
                 .and_then(<[_]>::last);
             let found = batches_from(&log, before.map_or(0, |(_, position)| *position))?
-                .find(|it| it.header.last_offset() >= offset);
+                .find(|batch| batch.header.last_offset() >= offset);
             if timestamp != 0
-                && found.is_none_or(|it| {
-                    (it.header.last_offset(), it.header.max_timestamp) != (offset, timestamp)
+                && found.is_none_or(|batch| {
+                    (batch.header.last_offset(), batch.header.max_timestamp) != (offset, timestamp)
                 })
             {
                 eprintln!(
@@ -153,15 +153,15 @@ pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
 
     rest.try_get_i32()?;
     for entry in rest.as_chunks::<46>().0 {
-        let mut it = &entry[..];
-        let id = it.get_i64();
-        let epoch = it.get_i16();
-        let sequence = it.get_i32();
-        let offset = it.get_i64();
-        let delta = it.get_i32();
-        let time = it.get_i64();
-        let coordinator = it.get_i32();
-        let open = Some(it.get_i64()).filter(|first| *first >= 0);
+        let mut fields = &entry[..];
+        let id = fields.get_i64();
+        let epoch = fields.get_i16();
+        let sequence = fields.get_i32();
+        let offset = fields.get_i64();
+        let delta = fields.get_i32();
+        let time = fields.get_i64();
+        let coordinator = fields.get_i32();
+        let txn_first_offset = Some(fields.get_i64()).filter(|first| *first >= 0);
         let first = sequence.wrapping_sub(delta) & i32::MAX;
 
         let batch = format!(
@@ -169,11 +169,11 @@ pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
         );
         let text = format!(
             "producerId: {id} producerEpoch: {epoch} coordinatorEpoch: {coordinator} currentTxnFirstOffset: {} lastTimestamp: {time}{}",
-            optional_long(open),
+            optional_long(txn_first_offset),
             if offset >= 0 { &batch } else { "" },
         );
         let json = json!({
-            "producerId": id, "producerEpoch": epoch, "coordinatorEpoch": coordinator, "currentTxnFirstOffset": open,
+            "producerId": id, "producerEpoch": epoch, "coordinatorEpoch": coordinator, "currentTxnFirstOffset": txn_first_offset,
             "lastTimestamp": time, "lastSequence": sequence, "lastOffset": offset,
         });
         out.result(&json, text);

@@ -28,7 +28,7 @@ impl Tool for DumpLog {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         for file in &self.files {
             out.text(format!("Dumping {}", file.display()));
-            let dumped = match file.extension().and_then(|it| it.to_str()) {
+            let dumped = match file.extension().and_then(|extension| extension.to_str()) {
                 _ if file.is_dir() => verify::directory(file, out),
                 Some("log") if self.segments.shows_all() => {
                     self.segments.dump(file, out).inspect(|()| verify::segment(file))
@@ -51,8 +51,12 @@ impl Tool for DumpLog {
 
 /// Parses a file name into its offset and, for a metadata snapshot, its epoch.
 fn numbers(file: &Path) -> anyhow::Result<(i64, Option<i64>)> {
-    let mut parts =
-        file.file_stem().and_then(|it| it.to_str()).unwrap_or_default().split('-').map(|it| it.parse().ok());
+    let mut parts = file
+        .file_stem()
+        .and_then(|stem| stem.to_str())
+        .unwrap_or_default()
+        .split('-')
+        .map(|part| part.parse().ok());
     Ok((
         parts.next().flatten().context(
             "the file name is not a base offset, such as 00000000000000000000.log: restore the \
@@ -63,12 +67,12 @@ fn numbers(file: &Path) -> anyhow::Result<(i64, Option<i64>)> {
 }
 
 /// Prints fields as `name: value` pairs, or as one JSON object.
-fn show<const N: usize>(out: Output, facts: [(&str, serde_json::Value); N]) {
+fn show<const N: usize>(out: Output, fields: [(&str, serde_json::Value); N]) {
     let text = crate::output::joined(
-        facts.iter().map(|(name, value)| {
+        fields.iter().map(|(name, value)| {
             format!("{name}: {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         }),
         " ",
     );
-    out.result(&facts.into_iter().collect(), text);
+    out.result(&fields.into_iter().collect(), text);
 }

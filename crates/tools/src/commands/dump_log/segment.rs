@@ -118,8 +118,9 @@ impl Shown {
     }
 
     fn show_record(&self, header: &BatchHeader, record: &BatchRecord, out: Output) -> anyhow::Result<()> {
-        let size =
-            |field: &Option<Bytes>| field.as_ref().and_then(|it| i64::try_from(it.len()).ok()).unwrap_or(-1);
+        let size = |field: &Option<Bytes>| {
+            field.as_ref().and_then(|bytes| i64::try_from(bytes.len()).ok()).unwrap_or(-1)
+        };
         let sequence = if header.base_sequence < 0 {
             -1
         } else {
@@ -130,7 +131,7 @@ impl Shown {
         let (key, payload) =
             if self.shows_contents() && !header.is_control() { self.contents(record)? } else { (None, None) };
 
-        let facts = format!(
+        let metadata = format!(
             "offset: {} {:?}: {} keySize: {} valueSize: {} sequence: {sequence} headerKeys: [{}]",
             record.offset,
             header.timestamp_type(),
@@ -139,10 +140,11 @@ impl Shown {
             size(&record.value),
             names.join(","),
         );
-        let facts = [Some(facts), control.clone()].map(|part| part.filter(|_| !self.skip_record_metadata));
+        let metadata =
+            [Some(metadata), control.clone()].map(|part| part.filter(|_| !self.skip_record_metadata));
         let contents = [("key", &key), ("payload", &payload)]
             .map(|(name, text)| text.as_ref().map(|text| format!("{name}: {text}")));
-        let line = joined(facts.into_iter().chain(contents).flatten(), " ");
+        let line = joined(metadata.into_iter().chain(contents).flatten(), " ");
 
         let json = json!({"offset": record.offset, "timestamp": record.timestamp, "headerKeys": names, "control": control, "key": key, "payload": payload});
         out.result(&json, if line.is_empty() { line } else { format!("| {line}") });
@@ -163,27 +165,28 @@ impl Shown {
                 None,
                 Some(
                     records::metadata(record.value.clone().unwrap_or_default())
-                        .map_or_else(skipped, |it| it.to_string()),
+                        .map_or_else(skipped, |json| json.to_string()),
                 ),
             ));
         }
 
         let decoded = |field: &Option<Bytes>, decoder: Option<Deserializer>| {
-            field.as_ref().map(|it| decoder.unwrap_or(Deserializer::String).text(it)).transpose()
+            field.as_ref().map(|bytes| decoder.unwrap_or(Deserializer::String).text(bytes)).transpose()
         };
         Ok((decoded(&record.key, self.key_decoder_class)?, decoded(&record.value, self.value_decoder_class)?))
     }
 }
 
-fn key_and_value(read: Option<CoordinatorRecord>) -> anyhow::Result<(Option<String>, Option<String>)> {
-    let mut read = read.ok_or_else(|| anyhow::anyhow!("unknown record type"))?;
-    read.unfold_members();
+fn key_and_value(record: Option<CoordinatorRecord>) -> anyhow::Result<(Option<String>, Option<String>)> {
+    let mut record = record.ok_or_else(|| anyhow::anyhow!("unknown record type"))?;
+    record.unfold_members();
 
-    let written = |name, number: i16, data| {
+    let to_json = |name, number: i16, data| {
         Json::object([(name, Json::of(number.to_string())), ("data", data)]).to_string()
     };
-    let value = read.value.map_or("<DELETE>".to_owned(), |(version, data)| written("version", version, data));
-    Ok((Some(written("type", read.kind, read.key)), Some(value)))
+    let value =
+        record.value.map_or("<DELETE>".to_owned(), |(version, data)| to_json("version", version, data));
+    Ok((Some(to_json("type", record.kind, record.key)), Some(value)))
 }
 
 fn show_batch(batch: &Batch, position: u64, out: Output) -> anyhow::Result<()> {
@@ -192,7 +195,7 @@ fn show_batch(batch: &Batch, position: u64, out: Output) -> anyhow::Result<()> {
         Output::Text => json!(optional_long(header.delete_horizon_ms())),
         Output::Json => json!(header.delete_horizon_ms()),
     };
-    let facts = [
+    let fields = [
         ("baseOffset", header.base_offset.into()),
         ("lastOffset", header.last_offset().into()),
         ("count", header.record_count.into()),
@@ -212,7 +215,7 @@ fn show_batch(batch: &Batch, position: u64, out: Output) -> anyhow::Result<()> {
         ("crc", header.crc.into()),
         ("isvalid", batch.verify_crc().is_ok().into()),
     ];
-    show(out, facts);
+    show(out, fields);
     Ok(())
 }
 

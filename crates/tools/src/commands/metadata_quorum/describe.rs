@@ -24,18 +24,19 @@ async fn ask(client: &Client) -> anyhow::Result<Quorum> {
         vec![request::TopicData { topic_name: METADATA_TOPIC.into(), partitions, ..Default::default() }];
     let request = DescribeQuorumRequest { topics, ..Default::default() };
 
-    let mut answer = client.ask(&request).await?;
-    check(answer.error_code, answer.error_message.as_ref())?;
-    let log = answer.topics.pop().and_then(|mut it| it.partitions.pop()).unwrap_or_default();
+    let mut response = client.ask(&request).await?;
+    check(response.error_code, response.error_message.as_ref())?;
+    let log = response.topics.pop().and_then(|mut topic| topic.partitions.pop()).unwrap_or_default();
     check(log.error_code, log.error_message.as_ref())?;
 
-    let leader = log.current_voters.iter().chain(&log.observers).find(|it| it.replica_id == log.leader_id);
+    let leader =
+        log.current_voters.iter().chain(&log.observers).find(|replica| replica.replica_id == log.leader_id);
     Ok(Quorum {
         leader: leader.cloned().context(
             "the controller quorum has no leader: check that a majority of the controllers is running",
         )?,
         log,
-        nodes: answer.nodes,
+        nodes: response.nodes,
     })
 }
 
@@ -46,29 +47,29 @@ pub fn endpoint(name: &str, host: &str, port: u16) -> String {
 pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     let (cluster_id, _) = client.cluster(false).await?;
     let Quorum { log, leader, nodes } = ask(client).await?;
-    let last = log.current_voters.iter().min_by_key(|it| it.log_end_offset).unwrap_or(&leader);
-    let lag_time = match (leader.last_caught_up_timestamp, last.last_caught_up_timestamp) {
-        _ if last.replica_id == leader.replica_id => 0,
+    let slowest = log.current_voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(&leader);
+    let lag_time = match (leader.last_caught_up_timestamp, slowest.last_caught_up_timestamp) {
+        _ if slowest.replica_id == leader.replica_id => 0,
         (own @ 0.., other @ 0..) => own - other,
         _ => -1,
     };
 
-    let listed = |replicas: &[ReplicaState]| {
-        format!("[{}]", joined(replicas.iter().map(|it| replica(it, &nodes)), ", "))
+    let format_list = |replicas: &[ReplicaState]| {
+        format!("[{}]", joined(replicas.iter().map(|state| replica(state, &nodes)), ", "))
     };
-    let facts = [
+    let fields = [
         ("ClusterId", json!(&*cluster_id).to_string()),
         ("LeaderId", log.leader_id.to_string()),
         ("LeaderEpoch", log.leader_epoch.to_string()),
         ("HighWatermark", log.high_watermark.to_string()),
-        ("MaxFollowerLag", (leader.log_end_offset - last.log_end_offset).to_string()),
+        ("MaxFollowerLag", (leader.log_end_offset - slowest.log_end_offset).to_string()),
         ("MaxFollowerLagTimeMs", lag_time.to_string()),
-        ("CurrentVoters", listed(&log.current_voters)),
-        ("CurrentObservers", listed(&log.observers)),
+        ("CurrentVoters", format_list(&log.current_voters)),
+        ("CurrentObservers", format_list(&log.observers)),
     ];
 
     let mut object = serde_json::Map::new();
-    for (name, json) in facts {
+    for (name, json) in fields {
         out.text(format!("{:<24}{}", format!("{name}:"), json.trim_matches('"')));
         object.insert(java::field_name(name), serde_json::from_str(&json)?);
     }
@@ -80,7 +81,10 @@ pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
 fn replica(replica: &ReplicaState, nodes: &[Node]) -> String {
     let listeners =
         nodes.iter().filter(|node| node.node_id == replica.replica_id).flat_map(|node| &node.listeners);
-    let endpoints = joined(listeners.map(|it| Value::from(endpoint(&it.name, &it.host, it.port))), ", ");
+    let endpoints = joined(
+        listeners.map(|listener| Value::from(endpoint(&listener.name, &listener.host, listener.port))),
+        ", ",
+    );
     let fields = [
         Some(format!("\"id\": {}", replica.replica_id)),
         Some(replica.replica_directory_id)
@@ -91,15 +95,19 @@ fn replica(replica: &ReplicaState, nodes: &[Node]) -> String {
     format!("{{{}}}", joined(fields.into_iter().flatten(), ", "))
 }
 
-pub async fn replication(client: &Client, as_ages: bool, out: Output) -> anyhow::Result<()> {
+pub async fn replication(client: &Client, human_readable: bool, out: Output) -> anyhow::Result<()> {
     let Quorum { log, leader, .. } = ask(client).await?;
-    let followers =
-        log.current_voters.iter().filter(|it| it.replica_id != leader.replica_id).map(|it| (it, "Follower"));
-    let observers = log.observers.iter().map(|it| (it, "Observer"));
-    let time =
-        |at: i64| if as_ages && at >= 0 { format!("{} ms ago", java::now() - at) } else { at.to_string() };
+    let followers = log
+        .current_voters
+        .iter()
+        .filter(|voter| voter.replica_id != leader.replica_id)
+        .map(|voter| (voter, "Follower"));
+    let observers = log.observers.iter().map(|observer| (observer, "Observer"));
+    let time = |at: i64| {
+        if human_readable && at >= 0 { format!("{} ms ago", java::now() - at) } else { at.to_string() }
+    };
 
-    let heads = [
+    let headers = [
         "NodeId",
         "DirectoryId",
         "LogEndOffset",
@@ -108,20 +116,20 @@ pub async fn replication(client: &Client, as_ages: bool, out: Output) -> anyhow:
         "LastCaughtUpTimestamp",
         "Status",
     ];
-    let mut rows = vec![heads.map(str::to_owned)];
-    for (it, status) in [(&leader, "Leader")].into_iter().chain(followers).chain(observers) {
-        let directory = it.replica_directory_id.to_string();
-        let lag = leader.log_end_offset - it.log_end_offset;
+    let mut rows = vec![headers.map(str::to_owned)];
+    for (state, status) in [(&leader, "Leader")].into_iter().chain(followers).chain(observers) {
+        let directory = state.replica_directory_id.to_string();
+        let lag = leader.log_end_offset - state.log_end_offset;
         out.json(&json!({
-            "nodeId": it.replica_id, "directoryId": directory, "logEndOffset": it.log_end_offset, "lag": lag, "status": status,
-            "lastFetchTimestamp": it.last_fetch_timestamp, "lastCaughtUpTimestamp": it.last_caught_up_timestamp,
+            "nodeId": state.replica_id, "directoryId": directory, "logEndOffset": state.log_end_offset, "lag": lag, "status": status,
+            "lastFetchTimestamp": state.last_fetch_timestamp, "lastCaughtUpTimestamp": state.last_caught_up_timestamp,
         }));
-        let fetched = time(it.last_fetch_timestamp);
-        let caught_up = time(it.last_caught_up_timestamp);
+        let fetched = time(state.last_fetch_timestamp);
+        let caught_up = time(state.last_caught_up_timestamp);
         rows.push([
-            it.replica_id.to_string(),
+            state.replica_id.to_string(),
             directory,
-            it.log_end_offset.to_string(),
+            state.log_end_offset.to_string(),
             lag.to_string(),
             fetched,
             caught_up,
@@ -130,7 +138,7 @@ pub async fn replication(client: &Client, as_ages: bool, out: Output) -> anyhow:
     }
 
     let widths: Vec<_> =
-        (0..heads.len()).map(|at| width(rows.iter().filter_map(|row| row.get(at)), 0)).collect();
+        (0..headers.len()).map(|index| width(rows.iter().filter_map(|row| row.get(index)), 0)).collect();
     for row in &rows {
         out.text(joined(row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}\t")), ""));
     }

@@ -94,12 +94,15 @@ async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -
         .context("--command-config must be the new controller's server.properties")?;
     let id = voter.voter_id;
     let directory = voter.voter_directory_id.to_string();
-    let endpoints: Vec<_> =
-        voter.listeners.iter().map(|it| describe::endpoint(&it.name, &it.host, it.port)).collect();
+    let endpoints: Vec<_> = voter
+        .listeners
+        .iter()
+        .map(|listener| describe::endpoint(&listener.name, &listener.host, listener.port))
+        .collect();
 
     if !dry_run {
-        let answer = client.ask(&AddRaftVoterRequest { timeout_ms: client.timeout_ms(), ..voter }).await?;
-        check(answer.error_code, answer.error_message.as_ref())
+        let response = client.ask(&AddRaftVoterRequest { timeout_ms: client.timeout_ms(), ..voter }).await?;
+        check(response.error_code, response.error_message.as_ref())
             .with_context(|| format!("adding controller {id} to the voters failed"))?;
     }
 
@@ -124,7 +127,7 @@ fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
     let directory =
         ["metadata.log.dir", "log.dirs", "log.dir"].iter().find_map(|key| properties.list(key).next());
     let directory = Path::new(directory.context("log.dirs is not set")?);
-    let id = MetaProperties::read(&StdDisk, directory)?.and_then(|it| it.directory_id);
+    let id = MetaProperties::read(&StdDisk, directory)?.and_then(|meta| meta.directory_id);
     let id = id.with_context(|| {
         format!(
             "{} is not formatted: run this command on the new controller's machine, once that controller \
@@ -135,7 +138,7 @@ fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
 
     let all =
         properties.list("listeners").chain(properties.list("advertised.listeners")).filter_map(listener);
-    let mut all: BTreeMap<_, _> = all.map(|it| (it.name.to_string(), it)).collect();
+    let mut all: BTreeMap<_, _> = all.map(|listener| (listener.name.to_string(), listener)).collect();
     let named = properties.list("controller.listener.names").map(|name| all.remove(&name.to_uppercase()));
     let listeners = named.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
     let listeners =
@@ -177,8 +180,8 @@ async fn remove(
             voter_directory_id: directory,
             ..Default::default()
         };
-        let answer = client.ask(&request).await?;
-        check(answer.error_code, answer.error_message.as_ref())
+        let response = client.ask(&request).await?;
+        check(response.error_code, response.error_message.as_ref())
             .with_context(|| format!("removing controller {id} from the voters failed"))?;
     }
     out.text(format!("{} KRaft controller {id} with directory id {directory}", verb("Removed", "removing")));

@@ -146,7 +146,7 @@ impl Figures {
             [&mut self.all, &mut self.window]
                 .into_iter()
                 .chain(steady)
-                .for_each(|it| it.note(size, now - sent));
+                .for_each(|statistics| statistics.note(size, now - sent));
 
             if now - self.window.began >= self.every {
                 if self.steady.is_some() && !std::mem::replace(&mut self.has_told_steady, true) {
@@ -178,9 +178,9 @@ impl Tool for ProducerPerfTest {
             ));
         }
 
-        let figures = self.load(&mut producer, values, random, out).await?;
-        figures.all.show_total(false, Instant::now(), out);
-        figures.steady.iter().for_each(|steady| steady.show_total(true, Instant::now(), out));
+        let stats = self.load(&mut producer, values, random, out).await?;
+        stats.all.show_total(false, Instant::now(), out);
+        stats.steady.iter().for_each(|steady| steady.show_total(true, Instant::now(), out));
         Ok(())
     }
 }
@@ -188,10 +188,10 @@ impl Tool for ProducerPerfTest {
 impl ProducerPerfTest {
     async fn producer(&self, out: Output) -> anyhow::Result<Producer<Tag>> {
         let mut properties = self.properties(out)?;
-        let given =
+        let configured_id =
             self.transactional_id.as_deref().or(properties.text("transactional.id")).map(str::to_owned);
-        let made = || format!("performance-producer-{}-{}", java::now(), std::process::id());
-        let id = given.or_else(|| self.transaction_duration_ms.map(|_| made()));
+        let generate_id = || format!("performance-producer-{}-{}", java::now(), std::process::id());
+        let id = configured_id.or_else(|| self.transaction_duration_ms.map(|_| generate_id()));
         properties.set("transactional.id", "");
 
         let mut producer = Producer::connect(&properties, &self.topic).await?;
@@ -209,9 +209,9 @@ impl ProducerPerfTest {
             out.deprecated("Option", "producer.config", "has been", "command-config");
         }
 
-        let of_file =
+        let from_file =
             Properties::of_file(self.command_config.as_deref().or(self.producer_config.as_deref()))?;
-        let mut properties = of_file.with(self.command_property.iter().chain(&self.producer_props));
+        let mut properties = from_file.with(self.command_property.iter().chain(&self.producer_props));
         properties.set_given("bootstrap.servers", self.bootstrap_server.as_ref());
         properties.set_default("client.id", "perf-producer-client");
         Ok(properties)
@@ -244,26 +244,26 @@ impl ProducerPerfTest {
         mut random: Random,
         out: Output,
     ) -> anyhow::Result<Figures> {
-        let began = Instant::now();
-        let every = Duration::from_millis(self.reporting_interval);
+        let started_at = Instant::now();
+        let reporting_interval = Duration::from_millis(self.reporting_interval);
         let mut key = Vec::new();
-        let mut figures = Figures {
-            all: Statistics::new(began),
+        let mut stats = Figures {
+            all: Statistics::new(started_at),
             steady: None,
-            window: Statistics::new(began),
+            window: Statistics::new(started_at),
             has_told_steady: false,
-            every,
+            every: reporting_interval,
         };
         let duration = Duration::from_millis(self.transaction_duration_ms.unwrap_or(3000));
 
         for number in 0..self.num_records {
-            while !producer.keep_rate(self.throughput, began, number).await? {
-                figures.take(producer, Instant::now(), out);
+            while !producer.keep_rate(self.throughput, started_at, number).await? {
+                stats.take(producer, Instant::now(), out);
             }
 
             let now = Instant::now();
             if number > 0 && number == self.warmup_records {
-                figures.steady = Some(Statistics::new(now));
+                stats.steady = Some(Statistics::new(now));
             }
 
             if let Some(range) = self.record_key_range {
@@ -289,13 +289,13 @@ impl ProducerPerfTest {
                 )
                 .await?;
             producer.commit_after(duration, now).await?;
-            figures.take(producer, Instant::now(), out);
+            stats.take(producer, Instant::now(), out);
         }
 
         while producer.drain().await? {
-            figures.take(producer, Instant::now(), out);
+            stats.take(producer, Instant::now(), out);
         }
         producer.commit_after(Duration::ZERO, Instant::now()).await?;
-        Ok(figures)
+        Ok(stats)
     }
 }

@@ -17,8 +17,8 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    pub fn new(began: Instant) -> Self {
-        Self { began, bytes: 0, latencies: BTreeMap::new() }
+    pub fn new(started_at: Instant) -> Self {
+        Self { began: started_at, bytes: 0, latencies: BTreeMap::new() }
     }
 
     pub fn note(&mut self, bytes: usize, latency: Duration) {
@@ -48,8 +48,8 @@ impl Statistics {
     /// Returns the latency at a quantile, which is given in thousandths.
     fn percentile(&self, count: u64, per_mille: u64) -> u64 {
         let mut seen = 0;
-        let reaches = |(_, more): &(&u64, &u64)| {
-            seen += **more;
+        let reaches = |(_, bucket_count): &(&u64, &u64)| {
+            seen += **bucket_count;
             seen > count * per_mille / 1000
         };
         self.latencies.iter().find(reaches).map_or(0, |(ms, _)| *ms)
@@ -69,9 +69,9 @@ impl Statistics {
             "of": if is_steady { "steady state" } else { "all" }, "records": count, "recordsPerSecond": rate, "mibPerSecond": mib,
             "avgMs": mean, "maxMs": longest, "p50Ms": p50, "p95Ms": p95, "p99Ms": p99, "p999Ms": p999,
         });
-        let which = if is_steady { " steady state" } else { "" };
+        let label = if is_steady { " steady state" } else { "" };
         let text = format!(
-            "{count}{which} records sent, {rate:.6} records/sec ({mib:.2} MB/sec), {mean:.2} ms avg latency, {longest:.2} ms max latency, \
+            "{count}{label} records sent, {rate:.6} records/sec ({mib:.2} MB/sec), {mean:.2} ms avg latency, {longest:.2} ms max latency, \
              {p50} ms 50th, {p95} ms 95th, {p99} ms 99th, {p999} ms 99.9th."
         );
         out.result(&json, text);

@@ -98,12 +98,12 @@ impl Tool for Reassign {
             _ => return list(&client, out).await,
         };
 
-        let is_over = match () {
+        let is_finished = match () {
             () if self.execute => self.execute(&mut client, &plan, out).await.map(|()| false)?,
             () if self.verify => moves::verify(&client, &plan, out).await?,
             () => cancel(&client, &plan, out).await.map(|()| true)?,
         };
-        if is_over && !self.preserve_throttles {
+        if is_finished && !self.preserve_throttles {
             throttles::clear(&client, &plan, out).await?;
         }
         Ok(())
@@ -142,9 +142,9 @@ impl Reassign {
 
     async fn execute(&self, client: &mut Client, plan: &Plan, out: Output) -> anyhow::Result<()> {
         ensure!(!plan.replicas.is_empty(), "the reassignment file lists no partitions");
-        let moving = client.reassignments().await?;
+        let in_progress = client.reassignments().await?;
         ensure!(
-            self.additional || moving.is_empty(),
+            self.additional || in_progress.is_empty(),
             "a reassignment is already in progress: add --additional to start another one or to change the throttle"
         );
 
@@ -154,20 +154,20 @@ impl Reassign {
         }
 
         let current = current(client, &Vec::from_iter(plan.replicas.keys().cloned())).await?;
-        let former = serde_json::to_string(&current.file())?;
+        let rollback_json = serde_json::to_string(&current.file())?;
         let advice = "Save this to use as the --reassignment-json-file option during rollback";
         out.result(
             &json!({"current": current.file()}),
-            format!("Current partition replica assignment\n\n{former}\n\n{advice}"),
+            format!("Current partition replica assignment\n\n{rollback_json}\n\n{advice}"),
         );
 
-        let [rate, directory_rate] =
-            [self.throttle, self.replica_alter_log_dirs_throttle].map(|it| it.filter(|rate| *rate >= 0));
+        let [rate, directory_rate] = [self.throttle, self.replica_alter_log_dirs_throttle]
+            .map(|throttle| throttle.filter(|rate| *rate >= 0));
         if rate.or(directory_rate).is_some() {
             out.warning("Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is removed.");
         }
         if let Some(rate) = rate {
-            throttles::between_brokers(client, (&current, plan), &moving, rate).await?;
+            throttles::between_brokers(client, (&current, plan), &in_progress, rate).await?;
             out.text(format!("The inter-broker throttle limit was set to {rate} B/s"));
         }
         if let Some(rate) = directory_rate {
@@ -175,8 +175,8 @@ impl Reassign {
             out.text(format!("The replica-alter-dir throttle limit was set to {rate} B/s"));
         }
 
-        let wanted = plan.replicas.iter().map(|(it, replicas)| (it, Some(replicas.clone())));
-        moves::reassign(client, wanted, !self.disallow_replication_factor_change).await?;
+        let targets = plan.replicas.iter().map(|(partition, replicas)| (partition, Some(replicas.clone())));
+        moves::reassign(client, targets, !self.disallow_replication_factor_change).await?;
         let count = plan.replicas.len();
         let names = joined(plan.replicas.keys(), ",");
         out.text(format!("Successfully started partition reassignment{} for {names}", plural(count)));
@@ -189,60 +189,61 @@ impl Reassign {
 /// Fetches the current replicas and log directories of these partitions.
 async fn current(client: &Client, partitions: &[TopicPartition]) -> anyhow::Result<Plan> {
     let mut plan = Plan::default();
-    for (name, found) in client.partitions(partitions).await? {
-        plan.replicas.insert(name, found?.replicas);
+    for (name, metadata) in client.partitions(partitions).await? {
+        plan.replicas.insert(name, metadata?.replicas);
     }
 
-    let places = client.places(&Vec::from_iter(plan.brokers())).await?;
+    let log_dirs = client.places(&Vec::from_iter(plan.brokers())).await?;
     plan.directories
-        .extend(places.into_iter().filter_map(|(replica, places)| Some((replica, places.current?))));
+        .extend(log_dirs.into_iter().filter_map(|(replica, log_dirs)| Some((replica, log_dirs.current?))));
     Ok(plan)
 }
 
 async fn list(client: &Client, out: Output) -> anyhow::Result<()> {
-    let moving = client.reassignments().await?;
-    out.text(if moving.is_empty() {
+    let in_progress = client.reassignments().await?;
+    out.text(if in_progress.is_empty() {
         "No partition reassignments found."
     } else {
         "Current partition reassignments:"
     });
 
-    for (name, it) in moving {
+    for (name, reassignment) in in_progress {
         let parts = [
-            ("replicas", &it.replicas),
-            ("adding", &it.adding_replicas),
-            ("removing", &it.removing_replicas),
+            ("replicas", &reassignment.replicas),
+            ("adding", &reassignment.adding_replicas),
+            ("removing", &reassignment.removing_replicas),
         ];
         let texts = parts
             .iter()
             .filter(|(_, ids)| !ids.is_empty())
-            .map(|(word, ids)| format!("{word}: {}.", joined(*ids, ",")));
+            .map(|(label, ids)| format!("{label}: {}.", joined(*ids, ",")));
         out.result(&name.with(json!(BTreeMap::from(parts))), format!("{name}: {}", joined(texts, " ")));
     }
     Ok(())
 }
 
 async fn cancel(client: &Client, plan: &Plan, out: Output) -> anyhow::Result<()> {
-    let mut moving = client.reassignments().await?;
-    moving.retain(|name, _| plan.replicas.contains_key(name));
-    if moving.is_empty() {
+    let mut in_progress = client.reassignments().await?;
+    in_progress.retain(|name, _| plan.replicas.contains_key(name));
+    if in_progress.is_empty() {
         out.text("None of the specified partition reassignments are active.");
     } else {
-        moves::reassign(client, moving.keys().map(|name| (name, None)), true).await?;
+        moves::reassign(client, in_progress.keys().map(|name| (name, None)), true).await?;
         out.text(format!(
             "Successfully cancelled partition reassignment{} for: {}",
-            plural(moving.len()),
-            joined(moving.keys(), ",")
+            plural(in_progress.len()),
+            joined(in_progress.keys(), ",")
         ));
-        moving.keys().for_each(|name| out.json(&name.with(json!({"cancelled": true}))));
+        in_progress.keys().for_each(|name| out.json(&name.with(json!({"cancelled": true}))));
     }
 
     // Moving a replica to its current directory cancels the move in progress.
-    let copied = moves::places(client, plan).await?.into_iter().filter(|(_, places)| places.future.is_some());
-    let back: BTreeMap<Replica, _> =
-        copied.filter_map(|(replica, places)| Some((replica, places.current?))).collect();
-    if back.is_empty() {
+    let moving_replicas =
+        moves::places(client, plan).await?.into_iter().filter(|(_, dirs)| dirs.future.is_some());
+    let current_dirs: BTreeMap<Replica, _> =
+        moving_replicas.filter_map(|(replica, dirs)| Some((replica, dirs.current?))).collect();
+    if current_dirs.is_empty() {
         out.unended("None of the specified partition moves are active.");
     }
-    Ok(moves::relocate(client, &back, out).await?)
+    Ok(moves::relocate(client, &current_dirs, out).await?)
 }

@@ -17,16 +17,19 @@ use crate::partition::{TopicPartition, by_topic};
 /// Sets the target replicas of partitions. `None` cancels a reassignment.
 pub async fn reassign<'a>(
     client: &Client,
-    wanted: impl Iterator<Item = (&'a TopicPartition, Option<Vec<i32>>)>,
+    targets: impl Iterator<Item = (&'a TopicPartition, Option<Vec<i32>>)>,
     allow_replication_factor_change: bool,
 ) -> anyhow::Result<()> {
-    let entries = wanted.map(|(it, replicas)| {
-        (it, ReassignablePartition { partition_index: it.partition, replicas, ..Default::default() })
+    let entries = targets.map(|(partition, replicas)| {
+        (
+            partition,
+            ReassignablePartition { partition_index: partition.partition, replicas, ..Default::default() },
+        )
     });
     let topics =
         by_topic(entries, |name, partitions| ReassignableTopic { name, partitions, ..Default::default() });
     let timeout_ms = client.timeout_ms();
-    let answer = client
+    let response = client
         .ask(&AlterPartitionReassignmentsRequest {
             timeout_ms,
             allow_replication_factor_change,
@@ -34,25 +37,25 @@ pub async fn reassign<'a>(
             ..Default::default()
         })
         .await?;
-    check(answer.error_code, answer.error_message.as_ref())?;
+    check(response.error_code, response.error_message.as_ref())?;
 
-    let mut refused = Vec::new();
-    for topic in &answer.responses {
-        let named = |it: &ottla_wire::messages::alter_partition_reassignments_response::ReassignablePartitionResponse| {
-            check(it.error_code, it.error_message.as_ref()).err().map(|refusal| format!("{}-{}: {refusal}", topic.name, it.partition_index))
+    let mut errors = Vec::new();
+    for topic in &response.responses {
+        let describe_error = |result: &ottla_wire::messages::alter_partition_reassignments_response::ReassignablePartitionResponse| {
+            check(result.error_code, result.error_message.as_ref()).err().map(|error| format!("{}-{}: {error}", topic.name, result.partition_index))
         };
-        refused.extend(topic.partitions.iter().filter_map(named));
+        errors.extend(topic.partitions.iter().filter_map(describe_error));
     }
-    ensure!(refused.is_empty(), "the controller rejected the reassignment\n{}", refused.join("\n"));
+    ensure!(errors.is_empty(), "the controller rejected the reassignment\n{}", errors.join("\n"));
     Ok(())
 }
 
 /// Moves replicas to log directories. Retries, because a broker learns about a new replica with a delay.
 pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out: Output) -> Result<()> {
-    for (Replica(broker, it), path) in directories {
+    for (Replica(broker, partition), path) in directories {
         let topics = vec![AlterReplicaLogDirTopic {
-            name: it.topic.clone(),
-            partitions: vec![it.partition],
+            name: partition.topic.clone(),
+            partitions: vec![partition.partition],
             ..Default::default()
         }];
         let request = AlterReplicaLogDirsRequest {
@@ -61,19 +64,19 @@ pub async fn relocate(client: &Client, directories: &BTreeMap<Replica, Str>, out
         };
 
         let attempt = async || {
-            let answer = client.ask_node(*broker, &request).await?;
-            Ok(answer
+            let response = client.ask_node(*broker, &request).await?;
+            Ok(response
                 .results
                 .iter()
                 .flat_map(|topic| &topic.partitions)
-                .try_for_each(|it| check(it.error_code, None))?)
+                .try_for_each(|result| check(result.error_code, None))?)
         };
         client.retry(attempt).await?;
 
         let text = format!(
-            "Successfully started moving log directory to {path} for replica {it} with broker {broker} "
+            "Successfully started moving log directory to {path} for replica {partition} with broker {broker} "
         );
-        out.result(&it.with(json!({"broker": broker, "logDir": &**path, "started": true})), text);
+        out.result(&partition.with(json!({"broker": broker, "logDir": &**path, "started": true})), text);
     }
     Ok(())
 }
@@ -88,64 +91,68 @@ pub async fn places(client: &Client, plan: &Plan) -> Result<BTreeMap<Replica, Pl
 /// Prints the progress of a plan. Returns true if the cluster has no reassignment in progress, and each
 /// replica with a planned directory is online and not being moved.
 pub async fn verify(client: &Client, plan: &Plan, out: Output) -> Result<bool> {
-    let moving = client.reassignments().await?;
+    let in_progress = client.reassignments().await?;
     out.text("Status of partition reassignment:");
-    for ((it, found), wanted) in
+    for ((partition, found), target) in
         client.partitions(plan.replicas.keys()).await?.into_iter().zip(plan.replicas.values())
     {
-        let replicas = found.map(|it| it.replicas).unwrap_or_default();
+        let replicas = found.map(|metadata| metadata.replicas).unwrap_or_default();
         let (state, text) = match () {
-            () if moving.contains_key(&it) => {
-                ("moving", format!("Reassignment of partition {it} is still in progress."))
+            () if in_progress.contains_key(&partition) => {
+                ("moving", format!("Reassignment of partition {partition} is still in progress."))
             }
-            () if replicas == *wanted => {
-                ("completed", format!("Reassignment of partition {it} is completed."))
+            () if replicas == *target => {
+                ("completed", format!("Reassignment of partition {partition} is completed."))
             }
             () => {
-                let has = joined(&replicas, ",");
-                let wants = joined(wanted, ",");
+                let actual = joined(&replicas, ",");
+                let expected = joined(target, ",");
                 (
                     "elsewhere",
                     format!(
-                        "There is no active reassignment of partition {it}, but replica set is {has} rather than {wants}."
+                        "There is no active reassignment of partition {partition}, but replica set is {actual} rather than {expected}."
                     ),
                 )
             }
         };
-        out.result(&it.with(json!({"state": state, "replicas": replicas, "targetReplicas": wanted})), text);
+        out.result(
+            &partition.with(json!({"state": state, "replicas": replicas, "targetReplicas": target})),
+            text,
+        );
     }
 
     let found = places(client, plan).await?;
     let mut lines = Vec::new();
-    for (replica, wanted) in &plan.directories {
+    for (replica, target) in &plan.directories {
         let Places { current, future } = found.get(replica).cloned().unwrap_or_default();
-        let json = json!({"broker": replica.0, "logDir": current.as_deref(), "futureLogDir": future.as_deref(), "targetLogDir": &**wanted});
+        let json = json!({"broker": replica.0, "logDir": current.as_deref(), "futureLogDir": future.as_deref(), "targetLogDir": &**target});
         out.json(&replica.1.with(json));
-        lines.push(state_of_directory(replica, wanted, current, future));
+        lines.push(state_of_directory(replica, target, current, future));
     }
     out.text(lines.join("\n"));
 
-    let rests = |replica| found.get(replica).is_some_and(|it| it.current.is_some() && it.future.is_none());
-    Ok(moving.is_empty() && plan.directories.keys().all(rests))
+    let is_settled =
+        |replica| found.get(replica).is_some_and(|dirs| dirs.current.is_some() && dirs.future.is_none());
+    Ok(in_progress.is_empty() && plan.directories.keys().all(is_settled))
 }
 
-fn state_of_directory(replica: &Replica, wanted: &Str, current: Option<Str>, future: Option<Str>) -> String {
-    let Replica(broker, it) = replica;
+fn state_of_directory(replica: &Replica, target: &Str, current: Option<Str>, future: Option<Str>) -> String {
+    let Replica(broker, partition) = replica;
     match (current, future) {
         (None, _) => format!(
-            "Partition {it} is not found in any live log dir on broker {broker}. There is likely an offline log directory on the broker."
+            "Partition {partition} is not found in any live log dir on broker {broker}. There is likely an offline log directory on the broker."
         ),
-        (_, Some(future)) if future == *wanted => {
+        (_, Some(future)) if future == *target => {
             format!("Reassignment of replica {replica} is still in progress.")
         }
         (_, Some(future)) => format!(
-            "Partition {it} on broker {broker} is being moved to log dir {future} instead of {wanted}."
+            "Partition {partition} on broker {broker} is being moved to log dir {future} instead of {target}."
         ),
-        (Some(current), None) if current == *wanted => {
+        (Some(current), None) if current == *target => {
             format!("Reassignment of replica {replica} completed successfully.")
         }
         (Some(current), None) => format!(
-            "Partition {it} on broker {broker} is not being moved from log dir {current} to {wanted}."
+            "Partition {partition} on broker {broker} is not being moved from log dir {current} to {target}."
         ),
     }
 }

@@ -43,7 +43,7 @@ struct Named {
 
 impl TopicsFile {
     pub fn names(self) -> Vec<Str> {
-        self.topics.into_iter().map(|it| it.topic.into()).collect()
+        self.topics.into_iter().map(|entry| entry.topic.into()).collect()
     }
 }
 
@@ -63,7 +63,7 @@ impl Plan {
         for Entry { topic, partition, replicas, log_dirs } in file.partitions {
             let name = TopicPartition::new(&topic.into(), partition);
             ensure!(
-                log_dirs.as_ref().is_none_or(|it| it.len() == replicas.len()),
+                log_dirs.as_ref().is_none_or(|dirs| dirs.len() == replicas.len()),
                 "{name}: log_dirs must have as many entries as replicas"
             );
             ensure!(!replicas.is_empty(), "{name}: replicas is empty");
@@ -83,14 +83,14 @@ impl Plan {
 
     /// Converts the plan to the file format.
     pub fn file(&self) -> File {
-        let entry = |(it, replicas): (&TopicPartition, &Vec<i32>)| {
+        let entry = |(partition, replicas): (&TopicPartition, &Vec<i32>)| {
             let directory = |broker: &i32| {
-                self.directories.get(&Replica(*broker, it.clone())).map_or(ANY, |it| it).to_owned()
+                self.directories.get(&Replica(*broker, partition.clone())).map_or(ANY, |path| path).to_owned()
             };
             let log_dirs = Some(replicas.iter().map(directory).collect());
             Entry {
-                topic: it.topic.to_string(),
-                partition: it.partition,
+                topic: partition.topic.to_string(),
+                partition: partition.partition,
                 replicas: replicas.clone(),
                 log_dirs,
             }
@@ -105,15 +105,15 @@ impl Plan {
 
     /// The topics in the plan.
     pub fn topics(&self) -> BTreeSet<&Str> {
-        self.replicas.keys().map(|it| &it.topic).collect()
+        self.replicas.keys().map(|partition| &partition.topic).collect()
     }
 
     /// Spreads the same partitions over `brokers`. Each replica is placed in the rack with the fewest
     /// replicas of its partition, on the least loaded broker. Ties favor a broker that already has the
     /// replica.
     pub fn spread(&self, brokers: &[Node]) -> anyhow::Result<Self> {
-        let mut led = BTreeMap::<i32, usize>::new();
-        let mut held = BTreeMap::<i32, usize>::new();
+        let mut leader_counts = BTreeMap::<i32, usize>::new();
+        let mut replica_counts = BTreeMap::<i32, usize>::new();
         let mut plan = Self::default();
         for (name, current) in &self.replicas {
             ensure!(
@@ -126,8 +126,8 @@ impl Plan {
             for _ in current {
                 let cost = |node: &&Node| {
                     let in_rack = chosen.iter().filter(|other| other.rack == node.rack).count();
-                    let leads = if chosen.is_empty() { led.get(&node.id) } else { None };
-                    (in_rack, leads, held.get(&node.id), !current.contains(&node.id))
+                    let leads = if chosen.is_empty() { leader_counts.get(&node.id) } else { None };
+                    (in_rack, leads, replica_counts.get(&node.id), !current.contains(&node.id))
                 };
                 let best = brokers
                     .iter()
@@ -136,8 +136,8 @@ impl Plan {
                 chosen.extend(best);
             }
 
-            chosen.iter().take(1).for_each(|node| *led.entry(node.id).or_default() += 1);
-            chosen.iter().for_each(|node| *held.entry(node.id).or_default() += 1);
+            chosen.iter().take(1).for_each(|node| *leader_counts.entry(node.id).or_default() += 1);
+            chosen.iter().for_each(|node| *replica_counts.entry(node.id).or_default() += 1);
             plan.replicas.insert(name.clone(), chosen.iter().map(|node| node.id).collect());
         }
 
@@ -153,17 +153,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn replicas_are_in_different_racks_and_leaders_are_even(racks in 1..4_i32, each in 1..4_i32, partitions in 1..40_i32) {
+        fn spreads_replicas_across_racks_and_balances_leaders(racks in 1..4_i32, per_rack in 1..4_i32, partitions in 1..40_i32) {
             let node = |id: i32| Node { id, host: Str::new(), port: 0, rack: Some((id % racks).to_string().into()), is_fenced: false };
-            let brokers: Vec<_> = (0..racks * each).map(node).collect();
-            let replicas = (0..partitions).map(|it| (TopicPartition::new(&"t".into(), it), Vec::from_iter(0..racks))).collect();
+            let brokers: Vec<_> = (0..racks * per_rack).map(node).collect();
+            let replicas = (0..partitions).map(|index| (TopicPartition::new(&"t".into(), index), Vec::from_iter(0..racks))).collect();
             let plan = Plan { replicas, ..Plan::default() }.spread(&brokers).unwrap();
 
             for replicas in plan.replicas.values() {
                 prop_assert_eq!(BTreeSet::from_iter(replicas.iter().map(|id| id % racks)), BTreeSet::from_iter(0..racks));
             }
-            let led: Vec<_> = brokers.iter().map(|node| plan.replicas.values().filter(|it| it[0] == node.id).count()).collect();
-            prop_assert!(led.iter().max().unwrap() - led.iter().min().unwrap() <= 1);
+            let leader_counts: Vec<_> = brokers.iter().map(|node| plan.replicas.values().filter(|replicas| replicas[0] == node.id).count()).collect();
+            prop_assert!(leader_counts.iter().max().unwrap() - leader_counts.iter().min().unwrap() <= 1);
         }
     }
 }

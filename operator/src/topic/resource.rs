@@ -1,5 +1,5 @@
-//! A `KafkaTopic` as the operator keeps it. There may be tens of thousands: what passes need of each is a few
-//! hundred bytes, the object as the API server sends it ten times as much.
+//! A compact in-memory form of a `KafkaTopic`. There can be tens of thousands of them. Reconciliation needs a
+//! few hundred bytes of each, while the full object is ten times as large.
 
 use super::{
     plan::{CONFLICT, TOPIC_EXISTS},
@@ -21,16 +21,16 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use std::{borrow::Cow, collections::BTreeMap};
 
-/// What passes need of a `KafkaTopic`.
+/// The fields of a `KafkaTopic` that reconciliation needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
     /// Name of the resource, or `NAMESPACE/NAME` if its cluster is in another namespace.
     pub name: Box<str>,
-    /// Its uid.
+    /// `metadata.uid`.
     pub uid: Box<str>,
-    /// Its generation.
+    /// `metadata.generation`.
     pub generation: Option<i64>,
-    /// When it was made, in seconds since 1970.
+    /// Creation time in Unix seconds.
     pub created: i64,
     /// Whether the annotation `ottla.dev/owner` names this resource.
     pub is_designated: bool,
@@ -52,7 +52,7 @@ pub struct Topic {
     pub status_digest: StatusDigest,
 }
 
-/// Topic config properties and their values as Kafka takes them, sorted by name.
+/// Topic config properties and their rendered values, sorted by name.
 pub type Overrides = Box<[(Box<str>, Box<str>)]>;
 
 /// `spec.config`, or why it cannot be rendered.
@@ -75,10 +75,12 @@ impl Topic {
         let is_of_tenant = spec.cluster_namespace.is_some() && spec.cluster_namespace != metadata.namespace;
         let tenant = metadata.namespace.as_deref().filter(|_| is_of_tenant);
         let rendered = spec.config.rendered().and_then(check_lengths).map_err(Box::new);
-        // A status is written by name, so it can reach the next resource of that name. That one has adopted
-        // nothing yet. Earlier releases recorded no UID.
+
+        // A status is written by name, so it can land on a recreated resource, which has adopted nothing yet.
+        // Earlier releases recorded no UID.
         let status = status.filter(|it| it.resource_uid.is_none() || it.resource_uid == metadata.uid);
         let name = qualify(tenant, &text(&metadata.name));
+
         Self {
             is_designated: metadata.annotations.as_ref().is_some_and(|it| it.owner.as_ref() == Some(&name)),
             name: name.into(),
@@ -113,17 +115,17 @@ impl Topic {
         (namespace.unwrap_or(cluster_namespace), name)
     }
 
-    /// Whether the topic is as its spec is now, by its status.
+    /// Whether the status reports `Ready` for the current generation.
     pub fn is_carried_out(&self) -> bool {
         self.status_digest.is_ready_at(self.generation)
     }
 
-    /// Whether its status shows that the topic is not its own.
+    /// Whether the status reports that the resource does not own its topic.
     pub fn is_rejected(&self) -> bool {
         [CONFLICT, TOPIC_EXISTS].iter().any(|it| self.status_digest.has_reason(it))
     }
 
-    /// For events.
+    /// The object reference for Kubernetes events.
     pub fn reference(&self, cluster_namespace: &str) -> ObjectReference {
         let (namespace, name) = self.location(cluster_namespace);
         ObjectReference {
@@ -137,26 +139,26 @@ impl Topic {
     }
 }
 
-/// A `KafkaTopic` as a watch shows it: read at once for what is kept, or why it cannot be read.
+/// A `KafkaTopic` from a watch, deserialized directly into its compact form.
 #[derive(Clone, Debug)]
 pub struct Sighted {
     metadata: ObjectMeta,
-    /// Its cluster, and what is kept of it.
+    /// The cluster and the compact topic, or the parse error.
     read: Result<(ClusterKey, Topic), String>,
 }
 
 impl Sighted {
-    /// Its cluster and what is kept of it.
+    /// Returns the cluster and the compact topic.
     ///
     /// # Errors
-    /// Where this release cannot read it.
+    /// Fails if this release cannot parse the resource.
     pub fn into_topic(self) -> Result<(ClusterKey, Topic), Box<InvalidObject>> {
         let Self { metadata, read } = self;
         read.map_err(|error| Box::new(InvalidObject { error, metadata }))
     }
 }
 
-/// Of an object's metadata; what others have noted in it is skipped unread.
+/// The subset of `ObjectMeta` that is needed. Other fields, such as `managedFields`, are skipped.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Metadata {
@@ -187,7 +189,8 @@ struct Object {
 impl<'de> Deserialize<'de> for Sighted {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Object { metadata, spec, status } = Object::deserialize(deserializer)?;
-        // A status that cannot be read is written anew.
+
+        // A status that cannot be parsed is treated as missing, and so is rewritten.
         let status = serde_json::from_value::<KafkaTopicStatus>(status).ok();
         let read = serde_json::from_value::<KafkaTopicSpec>(spec).map_err(|error| format!("spec: {error}"));
         let read = read.map(|mut spec| {
@@ -196,6 +199,7 @@ impl<'de> Deserialize<'de> for Sighted {
             let cluster = ClusterKey { namespace: namespace.unwrap_or_default(), name };
             (cluster, Topic::new(&metadata, spec, status.as_ref()))
         });
+
         let Metadata { name, namespace, uid, resource_version, generation, .. } = metadata;
         let metadata =
             ObjectMeta { name, namespace, uid, resource_version, generation, ..ObjectMeta::default() };
@@ -257,6 +261,7 @@ mod tests {
             "status": {"observedGeneration": 3, "conditions": conditions},
         }))
         .unwrap();
+
         assert_eq!(key, ClusterKey { namespace: "shop".into(), name: "demo".into() });
         assert_eq!((topic.topic_name(), topic.partitions, topic.created), ("orders", Some(2), 60));
         let config = topic.config.as_ref().unwrap().iter().map(|(k, v)| (&**k, &**v)).collect::<Vec<_>>();
@@ -279,6 +284,7 @@ mod tests {
         let metadata = json!({"name": "odd", "namespace": "shop", "generation": 7});
         let odd = sighted(json!({"metadata": metadata, "spec": {"cluster": "demo", "partitions": "many"}}));
         let odd = odd.unwrap_err();
+
         assert!(odd.error.starts_with("spec: "), "{}", odd.error);
         assert_eq!((odd.metadata.name.as_deref(), odd.metadata.generation), (Some("odd"), Some(7)));
         assert!(sighted(json!({"metadata": metadata})).is_err(), "no spec at all");

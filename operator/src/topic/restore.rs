@@ -111,10 +111,13 @@ mod tests {
     fn a_topic_to_restore_is_never_created_empty_and_no_other_topic_is_changed() {
         let mut topic = fixtures::topic("orders", 0, &json!({"restore": {}, "config": {"retention.ms": 1}}));
         assert!(matches!(plan(&topic, None).steps[..], [Step::Restore(_)]));
+
         let taken = plan(&topic, Some(&Present::default()));
         assert_eq!((taken.steps, taken.refused.unwrap().reason), (vec![], "TopicExists"));
+
         let present = Present { is_restored: true, ..Present::default() };
         assert!(is_name_taken(&topic, &present), "it comes from an earlier restore");
+
         let conditions =
             Outcome::progressing(RESTORING, "").conditions(&[], None, jiff::Timestamp::UNIX_EPOCH);
         topic.status_digest = StatusDigest::of(&KafkaTopicStatus {
@@ -123,6 +126,7 @@ mod tests {
             ..Default::default()
         });
         assert!(is_name_taken(&topic, &Present::default()), "a client has created it");
+
         let restored = plan(&topic, Some(&present));
         assert!(matches!((&restored.steps[..], restored.refused), ([Step::AlterConfig(_)], None)));
     }

@@ -1,9 +1,9 @@
-//! The record of the topics that belong to resources and go with them: ConfigMaps beside the cluster. Only
-//! what is in it is ever deleted. Each namespace of a tenant has a record of its own.
+//! The record of topics that are deleted together with their resources, stored in ConfigMaps in the cluster's
+//! namespace. The operator never deletes a topic that is not recorded. Each tenant namespace has its own
+//! record.
 //!
-//! A short one is one ConfigMap. One that has outgrown that is spread over [`PARTS`] more, by the topics'
-//! names: Kubernetes takes no object of more than a megabyte, and a new topic has only its own part written
-//! again.
+//! A small record is one ConfigMap. A large one is sharded by topic name across [`PARTS`] more, because
+//! Kubernetes limits an object to 1 MiB, and so that adding a topic rewrites only one part.
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use ottla_api::ids::Uuid;
@@ -17,27 +17,27 @@ const TOPICS: &str = "topics";
 const HELD: &str = "held";
 const SPREAD: &str = "parts";
 
-/// ConfigMaps of a long record, beside the first.
+/// Number of ConfigMaps in a sharded record, in addition to the first.
 pub const PARTS: usize = 16;
-/// Topics in a record of one ConfigMap.
+/// A record with more topics is sharded.
 const SHORT: usize = 500;
 
-/// What is recorded for one cluster.
+/// The recorded topics of one cluster, or of one of its tenant namespaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// UID of the `KafkaCluster` under which the topics were recorded. Every ConfigMap has it, because a
     /// restore brings them back one at a time. `None` if it is unknown or they disagree.
     pub cluster: Option<String>,
-    /// Uid of the definition of `KafkaTopic` under which the topics were recorded.
+    /// UID of the `KafkaTopic` CRD under which the topics were recorded.
     pub definition: Option<String>,
     /// UID of the tenant's namespace that has the resources. The cluster's own record has none.
     pub namespace: Option<String>,
-    /// Names and ids of the topics that go with their resources.
+    /// Names and IDs of the topics that are deleted with their resources.
     pub topics: BTreeMap<String, Uuid>,
-    /// Those whose resources vanished all at once. They stay until their deletion is confirmed, whatever else
-    /// happens.
+    /// Topics whose deletion is blocked until a user confirms it, for example after a mass deletion of
+    /// resources.
     pub held: BTreeSet<String>,
-    /// Whether it has outgrown its first ConfigMap once.
+    /// Whether the record is sharded. It stays sharded even if it shrinks.
     pub is_long: bool,
 }
 
@@ -49,13 +49,13 @@ pub type Data = BTreeMap<String, String>;
 struct Topics(BTreeMap<String, String>);
 
 impl Record {
-    /// Whether a record goes on beyond its first ConfigMap.
+    /// Whether the first ConfigMap refers to further parts.
     pub fn goes_on(first: &ConfigMap) -> bool {
         first.data.as_ref().is_some_and(|data| data.contains_key(SPREAD))
     }
 
-    /// Reads it from all of its ConfigMaps, the first at the beginning. What cannot be understood is left
-    /// out: it is then never deleted.
+    /// Parses a record from its ConfigMaps, starting with the first. Malformed entries are skipped, so their
+    /// topics are never deleted.
     pub fn read<'a>(maps: impl IntoIterator<Item = &'a ConfigMap>) -> Self {
         let mut record = Self::default();
         for (place, map) in maps.into_iter().enumerate() {
@@ -69,6 +69,7 @@ impl Record {
             }
             record.add(map);
         }
+
         record
     }
 
@@ -77,32 +78,36 @@ impl Record {
         let topics =
             text(TOPICS).and_then(|t| serde_json::from_str(t).ok()).unwrap_or(Topics(BTreeMap::new()));
         self.topics.extend(topics.0.into_iter().filter_map(|(name, id)| Some((name, id.parse().ok()?))));
+
         let held: Option<BTreeSet<String>> = text(HELD).and_then(|t| serde_json::from_str(t).ok());
         self.held.extend(held.unwrap_or_default());
     }
 
-    /// The data of its ConfigMaps. One text and not a key for each topic: the API server keeps book of every
-    /// key.
+    /// Serializes the record into the data of each ConfigMap. The topics are one JSON string instead of a key
+    /// each, because the API server tracks every key in `managedFields`.
     pub fn data(&self) -> Vec<Data> {
         let uids = [(DEFINITION, &self.definition), (NAMESPACE, &self.namespace)];
         let uids = uids.into_iter().filter_map(|(key, uid)| Some((key.to_owned(), uid.clone()?)));
         if !self.is_long && self.topics.len() <= SHORT {
             return vec![uids.chain(self.part(None)).collect()];
         }
+
         let spread = (SPREAD.to_owned(), PARTS.to_string());
         let first = uids.chain([spread]).chain(self.cluster_entry()).collect();
         std::iter::once(first).chain((0..PARTS).map(|part| self.part(Some(part)).collect())).collect()
     }
 
-    /// Those of one part, or all.
+    /// The ConfigMap entries for one part, or for the whole record if `part` is `None`.
     fn part(&self, part: Option<usize>) -> impl Iterator<Item = (String, String)> + use<> {
         let is_here = |name: &&String| part.is_none_or(|part| part_of(name) == part);
         let topics = self.topics.iter().filter(|(name, _)| is_here(name));
         let topics = Topics(topics.map(|(name, id)| (name.clone(), id.to_string())).collect());
         let topics = serde_json::to_string(&topics).expect("a map of strings is JSON");
+
         let held: Vec<_> = self.held.iter().filter(is_here).collect();
         let held = (!held.is_empty())
             .then(|| (HELD.to_owned(), serde_json::to_string(&held).expect("a list of strings is JSON")));
+
         held.into_iter().chain([(TOPICS.to_owned(), topics)]).chain(self.cluster_entry())
     }
 
@@ -118,7 +123,7 @@ fn cluster_of(map: &ConfigMap) -> Option<String> {
     recorded.or_else(|| owner().map(|it| &it.uid)).cloned()
 }
 
-/// Where a topic is recorded: the same for ever (FNV-1a).
+/// The part that stores a topic. The hash (FNV-1a) must never change.
 fn part_of(name: &str) -> usize {
     let hash =
         name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
@@ -172,6 +177,7 @@ mod tests {
         let before = of(2_000);
         let mut after = of(2_000);
         after.topics.insert("another".into(), Uuid::from_bytes([1; 16]));
+
         let changed =
             before.data().iter().zip(after.data()).filter(|(before, after)| *before != after).count();
         assert_eq!(changed, 1);

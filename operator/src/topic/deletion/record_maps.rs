@@ -18,12 +18,14 @@ impl RecordMaps<'_> {
     pub async fn read(&self) -> Result<Record, kube::Error> {
         let namespace = self.cluster.namespace().unwrap_or_default();
         let api: Api<ConfigMap> = Api::namespaced(self.context.writer.client().clone(), &namespace);
+
         let mut maps = Vec::from_iter(api.get_opt(&self.name(0)).await?);
         if maps.first().is_some_and(Record::goes_on) {
             for place in 1..=PARTS {
                 maps.extend(api.get_opt(&self.name(place)).await?);
             }
         }
+
         Ok(Record::read(&maps))
     }
 
@@ -32,15 +34,18 @@ impl RecordMaps<'_> {
         if before == record {
             return Ok(());
         }
+
         let before = before.data();
         let namespace = self.cluster.namespace().unwrap_or_default();
         let changed =
             record.data().into_iter().enumerate().filter(|(at, data)| before.get(*at) != Some(data));
         let (first, parts): (Vec<_>, Vec<_>) = changed.partition(|(place, _)| *place == 0);
+
         for changed in [parts, first] {
             let maps: Vec<_> = changed.into_iter().map(|(place, data)| self.map(place, data)).collect();
             self.context.writer.apply(&namespace, &maps, &[]).await?;
         }
+
         Ok(())
     }
 

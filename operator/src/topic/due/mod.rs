@@ -1,6 +1,6 @@
-//! What a pass is about: the topics with something to change or to say, as many as one pass takes. The rest
-//! is as it should be, or has its turn in the next one. A function of the resources, of the cluster's
-//! metadata and of what was tried before.
+//! Selects the topics for a reconciliation: those that need a change in Kafka or a status update, up to a
+//! limit. Any others that are due wait for the next reconciliation. The selection is a pure function of the
+//! resources, the cluster's metadata and recent attempts.
 
 use super::{
     adoption,
@@ -15,21 +15,22 @@ use ottla_api::conditions::{Outcome, State};
 use ottla_quorum::{MetadataImage, image::TopicImage};
 use std::{collections::BTreeMap, time::Duration};
 
-/// A refused step is not tried again before this time, unless it changes: another topic's news is no reason
-/// to ask again. Nor is a status that was not taken written again.
+/// Delay before retrying a rejected change or status write, so that events for other topics do not cause
+/// retries. A different change is not delayed.
 pub const REFUSED_FOR: Duration = Duration::from_secs(8);
-/// What was accepted and changed nothing is not tried again before this time: the cluster takes what it has
-/// for the same.
+/// Delay before repeating a change that was accepted but had no effect, because the cluster considers the
+/// current value equivalent.
 const IDLE_FOR: Duration = Duration::from_secs(60);
 
-/// Steps that would come to the same again, by topic.
+/// Recent changes that were rejected or had no effect, by topic. Repeating them now would have the same
+/// result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tried(BTreeMap<String, Vec<Attempt>>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Attempt {
     step: Step,
-    /// Why it was refused; none where it was not, and changed nothing.
+    /// The reason for the rejection. `None` if the change was accepted but had no effect.
     refusal: Option<Outcome>,
     at: Duration,
 }
@@ -42,7 +43,7 @@ impl Attempt {
 }
 
 impl Tried {
-    /// The cluster has refused `step`; whether that is news.
+    /// Records that the cluster rejected `step`. Returns whether this rejection is new.
     pub fn refused(&mut self, name: &str, step: &Step, refusal: Outcome, now: Duration) -> bool {
         let attempts = self.0.get(name).into_iter().flatten();
         let is_known =
@@ -51,7 +52,7 @@ impl Tried {
         !is_known
     }
 
-    /// The cluster has taken `step`, and is as it was.
+    /// Records that the cluster accepted `step`, but that nothing changed.
     pub fn idle(&mut self, name: &str, step: &Step, now: Duration) {
         self.note(name, step, None, now);
     }
@@ -62,7 +63,7 @@ impl Tried {
         attempts.push(Attempt { step: step.clone(), refusal, at: now });
     }
 
-    /// Forgets what is long ago, and topics of which `is_there` is not true.
+    /// Drops expired attempts, and the attempts of topics for which `is_managed` is false.
     pub fn retain(&mut self, is_there: impl Fn(&str) -> bool, now: Duration) {
         self.0.retain(|name, attempts| {
             attempts.retain(|it| now.saturating_sub(it.at) < IDLE_FOR);
@@ -70,7 +71,7 @@ impl Tried {
         });
     }
 
-    /// Whether something was refused, so that it is worth another try later.
+    /// Whether any change was rejected, and so needs a retry later.
     pub fn has_refusals(&self) -> bool {
         self.0.values().flatten().any(|it| it.refusal.is_some())
     }
@@ -80,18 +81,18 @@ impl Tried {
     }
 }
 
-/// One topic of a pass.
+/// A resource that needs a change in Kafka or a status update.
 #[derive(Clone, Debug)]
 pub struct Due<'a> {
-    /// Its name in Kafka.
+    /// The topic name in Kafka.
     pub name: &'a str,
-    /// The resource in question.
+    /// The `KafkaTopic`.
     pub topic: &'a Topic,
-    /// What is to be changed.
+    /// The changes to apply. Empty if only the status is outdated.
     pub steps: Vec<Step>,
 }
 
-/// What is known when a pass begins, or of what it has changed.
+/// The desired and actual state of a cluster's topics, before or after changes are applied.
 #[derive(Clone, Copy)]
 pub struct Situation<'a, 'k> {
     /// All resources of the cluster.
@@ -100,15 +101,15 @@ pub struct Situation<'a, 'k> {
     pub image: &'k MetadataImage,
     /// The cluster's tenants, unless they are unknown.
     pub grants: Option<&'k Grants>,
-    /// What was tried.
+    /// Recent attempts that must not be repeated yet.
     pub tried: &'k Tried,
-    /// Time since any fixed point.
+    /// Monotonic time.
     pub now: Duration,
 }
 
 impl<'a> Situation<'a, '_> {
-    /// The topics with something to change or to say: the first `most` of them, and how many there are.
-    /// `is_silent` says of whom nothing can be said.
+    /// Returns the first `limit` due topics, and the total count. A resource for which `is_status_blocked` is
+    /// true is not due for a status update alone.
     pub fn due(&self, most: usize, is_silent: impl Fn(&str) -> bool) -> (Vec<Due<'a>>, usize) {
         let mut due = Vec::new();
         let mut count = 0;
@@ -118,6 +119,7 @@ impl<'a> Situation<'a, '_> {
                 due.push(it);
             }
         };
+
         for (name, claim) in self.claims {
             let (steps, outcome) = self.judge(name, claim.owner);
             let is_news = |it: &Due<'a>, outcome| {
@@ -127,17 +129,20 @@ impl<'a> Situation<'a, '_> {
             if !owner.steps.is_empty() || is_news(&owner, outcome) {
                 add(owner);
             }
+
             let others = claim.others.iter().map(|topic| Due { name, topic, steps: Vec::new() });
             others.filter(|it| is_news(it, claim.conflict(it.topic))).for_each(&mut add);
         }
+
         (due, count)
     }
 
-    /// What is still to be done about a topic, and what is to be said of it once that is done.
+    /// Returns the changes that a topic still needs, and the outcome to report once they are applied.
     fn judge(&self, name: &str, owner: &Topic) -> (Vec<Step>, Outcome) {
         if let Some(refusal) = self.claims.get(name).and_then(|it| it.refusal.as_ref()) {
             return (Vec::new(), Outcome::degraded(refusal.reason, &refusal.message, false));
         }
+
         let present = Present::of(name, self.image);
         let Plan { mut steps, refused } = plan::plan(owner, present.as_ref());
         let mut wrong = refused.map(|it| Outcome::degraded(it.reason, it.message, false));
@@ -148,6 +153,7 @@ impl<'a> Situation<'a, '_> {
             }
             None => true,
         });
+
         let outcome = wrong
             .or_else(|| plan::lacking(owner, self.image))
             .or_else(|| tenancy::unknown_reader(owner, self.grants?))
@@ -155,20 +161,22 @@ impl<'a> Situation<'a, '_> {
         (steps, outcome)
     }
 
-    /// What is to be said to a topic once the pass has changed what it could; nothing where the cluster has
-    /// not answered to its steps.
+    /// The status update to write after applying changes. Returns `None` if the status is current, or if the
+    /// cluster has not responded to the topic's changes.
     pub fn update(&self, it: &Due<'a>, is_answered: bool, at: Timestamp) -> Option<StatusUpdate<'a>> {
         let claim = self.claims.get(it.name)?;
         if claim.owner.name != it.topic.name {
             return self.put(it, claim.conflict(it.topic), at);
         }
+
         let (steps, outcome) = self.judge(it.name, it.topic);
-        // Made a moment ago, and the controller that answers does not know it yet.
+        // The topic was just created, and is not in the controller's metadata yet.
         let is_to_come = !steps.is_empty() && self.image.topics.by_name(it.name).is_none();
         let outcome = match is_to_come {
             true => Outcome::progressing(plan::CREATING, "the topic is being created"),
             false => outcome,
         };
+
         (steps.is_empty() || is_answered).then(|| self.put(it, outcome, at)).flatten()
     }
 
@@ -190,6 +198,7 @@ impl<'a> Situation<'a, '_> {
             true => adoption::adopted_config(it.topic, Present::of(it.name, self.image).as_ref()),
             false => Overrides::default(),
         };
+
         StatusUpdate::new(it.topic, outcome, found, &adopted, at)
     }
 
@@ -200,14 +209,14 @@ impl<'a> Situation<'a, '_> {
         steps.is_empty() && (is_ready || outcome.reason == UNKNOWN_READER)
     }
 
-    /// Whether the next status of `it` completes the adoption of an existing topic.
+    /// Whether the next status of `due` completes the adoption of an existing topic.
     pub fn is_adopting(&self, it: &Due<'_>) -> bool {
         let is_owner = self.is_owner(it);
         let topic = self.image.topics.by_name(it.name);
         is_owner && topic.is_some_and(|topic| !adoption::is_managed(it.topic, topic.id))
     }
 
-    /// The steps of `it` that were taken, and have changed nothing of a topic that is there.
+    /// The changes in `due` that an existing topic still needs although they were applied.
     pub fn idle(&self, it: &Due<'_>) -> Vec<Step> {
         let is_there = !it.steps.is_empty() && self.image.topics.by_name(it.name).is_some();
         let left = if is_there { self.judge(it.name, it.topic).0 } else { Vec::new() };
@@ -219,14 +228,15 @@ fn ready(adopted: &Overrides) -> Outcome {
     if adopted.is_empty() {
         return Outcome::ready("the topic is as specified");
     }
+
     let keys = adopted.iter().map(|(key, _)| &**key).collect::<Vec<_>>().join(", ");
     Outcome::ready(format!(
         "the topic is as specified and keeps the overrides in status.adoptedConfig: {keys}"
     ))
 }
 
-/// Pieces of `items` for one request each: no more than `count`, and together no heavier than `weight` unless
-/// a single one is.
+/// Splits `items` into batches of at most `max_count` items and `max_weight` total weight. A heavier item
+/// gets its own batch.
 pub fn batches<T>(
     items: &[T],
     count: usize,
@@ -241,6 +251,7 @@ pub fn batches<T>(
             *index == 0 || (*index < count && sum <= weight)
         };
         let length = rest.iter().enumerate().take_while(fits).count();
+
         let (batch, others) = rest.split_at(length);
         rest = others;
         (!batch.is_empty()).then_some(batch)

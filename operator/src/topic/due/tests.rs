@@ -21,14 +21,14 @@ fn names(due: &[Due<'_>]) -> Vec<String> {
     due.iter().map(|it| it.topic.name.to_string()).collect()
 }
 
-/// A topic whose status says what `situation` has to say of it.
+/// Returns `topic` with the status that `snapshot` would write.
 fn told(topic: &Topic, situation: &Situation<'_, '_>) -> Topic {
     let due = Due { name: topic.topic_name(), topic, steps: Vec::new() };
     let update = situation.update(&due, true, Timestamp::UNIX_EPOCH).unwrap();
     Topic { status_digest: StatusDigest::of(&update.status), ..topic.clone() }
 }
 
-/// The reason that a topic is told, if it is told anything.
+/// The reason in the topic's status update, if it needs one.
 fn reason(situation: &Situation<'_, '_>, due: &Due<'_>, is_answered: bool) -> Option<&'static str> {
     situation.update(due, is_answered, Timestamp::UNIX_EPOCH).map(|it| it.outcome.reason)
 }
@@ -39,6 +39,7 @@ fn a_pass_takes_on_so_many_and_the_next_one_the_rest() {
     let claims = claimants(topics.iter());
     let mut world = world();
     let tried = Tried::default();
+
     let (due, count) = situation(&claims, &world, &tried).due(4, |_| false);
     assert_eq!(
         (names(&due), count),
@@ -61,14 +62,17 @@ fn a_topic_as_it_should_be_that_says_so_is_not_looked_at() {
     world.topic("a", &[&[0]]);
     let wanted = topic("a", 0, &json!({"partitions": 1}));
     let claims = claimants([&wanted].into_iter());
+
     let before = situation(&claims, &world, &tried);
     let (due, _) = before.due(9, |_| false);
     assert!(due[0].steps.is_empty(), "only its status is missing");
     assert!(before.due(9, |name| name == "a").0.is_empty(), "it does not take one");
+
     let topics = [told(&wanted, &before)];
     assert!(topics[0].is_carried_out());
     let claims = claimants(topics.iter());
     assert_eq!(situation(&claims, &world, &tried).due(9, |_| false).1, 0);
+
     world.set(ConfigResource::topic("a".into()), "retention.ms", Some("5"));
     assert_eq!(situation(&claims, &world, &tried).due(9, |_| false).1, 1, "by hand");
 }
@@ -82,6 +86,7 @@ fn a_refused_step_is_told_and_not_taken_again_for_a_while() {
     let claims = claimants([&wanted].into_iter());
     let steps = situation(&claims, &world, &tried).due(9, |_| false).0[0].steps.clone();
     let [Step::AddPartitions(3), alter @ Step::AlterConfig(_)] = &*steps else { panic!("{steps:?}") };
+
     let refusal = Outcome::degraded("InvalidConfig", "no", false);
     assert!(tried.refused("a", alter, refusal.clone(), NOW), "news");
     assert!(!tried.refused("a", alter, refusal, NOW));
@@ -92,6 +97,7 @@ fn a_refused_step_is_told_and_not_taken_again_for_a_while() {
     let situation = situation(&claims, &world, &tried);
     assert_eq!(reason(&situation, &it, false), None, "partitions are still to come");
     assert_eq!(reason(&situation, &it, true), Some("InvalidConfig"));
+
     let later = Situation { now: NOW + REFUSED_FOR, ..situation }.due(9, |_| false).0;
     assert_eq!(later[0].steps.len(), 2);
 }
@@ -104,8 +110,10 @@ fn what_the_cluster_takes_for_the_same_is_not_set_again_and_again() {
     world.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
     let wanted = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
     let claims = claimants([&wanted].into_iter());
+
     let (due, _) = situation(&claims, &world, &tried).due(9, |_| false);
     assert_eq!(due[0].steps.len(), 1);
+
     let idle = situation(&claims, &world, &tried).idle(&due[0]);
     idle.iter().for_each(|step| tried.idle("a", step, NOW));
     let situation = situation(&claims, &world, &tried);
@@ -121,6 +129,7 @@ fn a_topic_that_was_made_and_is_not_known_yet_is_being_created() {
     let wanted = topic("a", 0, &json!({}));
     let claims = claimants([&wanted].into_iter());
     let situation = situation(&claims, &world, &tried);
+
     let (due, _) = situation.due(9, |_| false);
     assert_eq!(reason(&situation, &due[0], true), Some("Creating"));
     assert_eq!(reason(&situation, &due[0], false), None, "nobody has answered");
@@ -135,11 +144,14 @@ fn a_resource_about_another_s_topic_is_told_so_once() {
     let owner = topic("a", 9, &json!({}));
     let other = topic("b", 1, &json!({"topicName": "a"}));
     let claims = claimants([&owner, &other].into_iter());
+
     let before = situation(&claims, &world, &tried);
     assert_eq!(names(&before.due(9, |_| false).0), ["a", "b"]);
+
     let topics = [told(&owner, &before), told(&other, &before)];
     assert!(topics[0].status_digest.has_reason("Ready") && topics[1].status_digest.has_reason("Conflict"));
     assert_eq!(topics[1].status_digest.found(), InKafka::Unknown, "the topic is not its own");
+
     let claims = claimants(topics.iter());
     assert_eq!(situation(&claims, &world, &tried).due(9, |_| false).1, 0);
 }
@@ -148,6 +160,7 @@ fn a_resource_about_another_s_topic_is_told_so_once() {
 fn a_request_has_no_more_than_it_can_carry() {
     let of =
         |weights: &[usize]| -> Vec<usize> { batches(weights, 3, 10, |it| *it).map(<[_]>::len).collect() };
+
     assert_eq!(of(&[]), [0_usize; 0]);
     assert_eq!(of(&[1, 1, 1, 1]), [3, 1]);
     assert_eq!(of(&[6, 5, 5, 1]), [1, 2, 1]);

@@ -1,4 +1,4 @@
-//! What to do about the topics of one cluster: a function of the resources and of what the cluster has.
+//! Plans topic changes, as a pure function of the resources and the cluster's metadata.
 
 use super::{adoption, resource::Topic, restore};
 use crate::{
@@ -29,15 +29,15 @@ pub const TOPIC_EXISTS: &str = "TopicExists";
 /// Condition reason until the metadata shows a new topic.
 pub const CREATING: &str = "Creating";
 
-/// Resources by the topic that they are about.
+/// Resources grouped by Kafka topic name.
 pub type Claims<'a> = BTreeMap<&'a str, Claimants<'a>>;
 
-/// The resources about one topic: at most one owns it, and the others are in conflict.
+/// The resources that name the same topic. At most one owns it, and the others are in conflict.
 #[derive(Clone, Debug)]
 pub struct Claimants<'a> {
-    /// The owner. If there is none, this is any of the resources, and `refusal` is a [`CONFLICT`].
+    /// The owner. If there is none, this is any of the resources, and `rejection` is a [`CONFLICT`].
     pub owner: &'a Topic,
-    /// The others.
+    /// The conflicting resources.
     pub others: Vec<&'a Topic>,
     /// Why `owner` may not change the topic.
     pub refusal: Option<Box<Refusal>>,
@@ -98,49 +98,49 @@ pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
 /// One change to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// It is not there.
+    /// Create the missing topic.
     Create {
         /// The broker's default if absent.
         partitions: Option<i32>,
         /// The broker's default if absent.
         replicas: Option<i16>,
-        /// Set from the start.
+        /// The initial config overrides.
         config: BTreeMap<String, String>,
     },
-    /// It is not there, and comes from the backup.
+    /// Restore the missing topic from the backup.
     Restore(Box<TopicRestoreSpec>),
-    /// It has fewer.
+    /// Increase the partition count to this total.
     AddPartitions(i32),
-    /// It is configured differently.
+    /// Set or reset config overrides.
     AlterConfig(Vec<ConfigChange>),
 }
 
-/// What to do about one topic, and what cannot be done.
+/// The changes that make a topic match its spec.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// Changes, each independent of the others.
     pub steps: Vec<Step>,
-    /// What no change can bring about. The steps are taken all the same.
+    /// A part of the spec that cannot be applied. The steps are still applied.
     pub refused: Option<Refusal>,
 }
 
-/// What cannot be done, and the field that asks for it.
+/// The reason why a field of the spec cannot be applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The condition's reason.
     pub reason: &'static str,
-    /// Its message.
+    /// The condition's message, which names the field.
     pub message: String,
 }
 
-/// A topic as the cluster has it.
+/// The current state of a topic in Kafka.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Present {
     /// The topic ID.
     pub id: Uuid,
     /// Number of partitions.
     pub partitions: i32,
-    /// What is set on the topic itself.
+    /// The topic's config overrides.
     pub config: Arc<BTreeMap<Str, Str>>,
     /// Whether it was restored recently: it is being downloaded, or its retention is still suspended.
     pub is_restored: bool,
@@ -157,7 +157,7 @@ impl Present {
     }
 }
 
-/// Compares `topic` with what is there.
+/// Compares the spec of `topic` with its current state in Kafka.
 pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
     let config = match &topic.config {
         Ok(config) => config,
@@ -165,6 +165,7 @@ pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
             return refuse("InvalidConfig", format!("spec.config[{}]: {}", error.key, error.reason));
         }
     };
+
     let config = &adoption::desired_config(config, &adoption::adopted_config(topic, present));
     let Some(present) = present else {
         let config = config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
@@ -177,6 +178,7 @@ pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
                        under another name, or remove spec.restore to adopt that topic";
         return refuse(TOPIC_EXISTS, message.to_owned());
     }
+
     let mut plan = Plan::default();
     match topic.partitions {
         Some(count) if count > present.partitions => plan.steps.push(Step::AddPartitions(count)),
@@ -190,19 +192,23 @@ pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
         }
         _ => {}
     }
+
     if is_tiered(&present.config) && config.iter().all(|(key, _)| &**key != REMOTE_STORAGE) {
         return Plan { refused: Some(tiering_omitted()), ..plan };
     }
-    // Throttles are set and taken away with reassignments, by whoever makes these.
+
+    // Replication throttles are managed by the tool or reconciler that runs the reassignment.
     let is_ours = |key: &str| !THROTTLED.contains(&key);
     let changes = configs::changes(config, &*present.config, is_ours);
     if !changes.is_empty() {
         plan.steps.push(Step::AlterConfig(changes));
     }
+
     plan
 }
 
-/// No config changes then: a reverted manifest would also reset the retention of the remote records.
+/// Blocks all config changes, because a reverted manifest would also reset the retention of the remote
+/// records.
 fn tiering_omitted() -> Refusal {
     let message = format!(
         "spec.config[{REMOTE_STORAGE}]: is missing although the topic is tiered, so spec.config is not \
@@ -212,12 +218,13 @@ fn tiering_omitted() -> Refusal {
     Refusal { reason: "InvalidConfig", message }
 }
 
-/// How many replicas the topics are to have, where resources say so. The cluster's own pass sees to it
+/// The replication factors that the resources specify. The cluster reconciler applies them
 /// (`cluster::plan::reassignment`).
 pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> ReplicationFactors {
     let size = |(name, claim): (&&str, &Claimants<'_>)| {
         Some(((*name).into(), usize::try_from(claim.owner.replicas?).ok()?))
     };
+
     claims
         .iter()
         .filter(|(_, claim)| claim.refusal.is_none() && claim.has_manager(image))
@@ -225,7 +232,7 @@ pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> Replic
         .collect()
 }
 
-/// What is to be said of a topic with another number of replicas than asked for.
+/// The outcome to report if the topic's replication factor differs from `spec.replicas`.
 pub fn lacking(topic: &Topic, image: &MetadataImage) -> Option<Outcome> {
     let asked = topic.replicas.and_then(|it| usize::try_from(it).ok())?;
     let partitions = &image.topics.by_name(topic.topic_name())?.partitions;
@@ -234,6 +241,7 @@ pub fn lacking(topic: &Topic, image: &MetadataImage) -> Option<Outcome> {
     };
     let lacking = partitions.values().filter(|it| is_lacking(it)).count();
     let brokers = image.cluster.brokers.len();
+
     match lacking {
         0 => None,
         _ if asked > brokers => {
@@ -256,13 +264,14 @@ fn refuse(reason: &'static str, message: String) -> Plan {
     Plan { steps: Vec::new(), refused: Some(Refusal { reason, message }) }
 }
 
-/// The field that a broker's refusal of a step is about.
+/// The spec field that caused a broker to reject `step`.
 pub fn field(step: &Step, code: ottla_wire::ErrorCode, message: &str) -> String {
     use ottla_wire::ErrorCode as E;
     let config = |keys: Vec<&String>| {
         let named = keys.into_iter().find(|key| message.contains(key.as_str()));
         named.map_or_else(|| "spec.config".to_owned(), |key| format!("spec.config[{key}]"))
     };
+
     match (step, code) {
         (_, E::InvalidPartitions) | (Step::AddPartitions(_), _) => "spec.partitions".to_owned(),
         (_, E::InvalidReplicationFactor) => "spec.replicas".to_owned(),

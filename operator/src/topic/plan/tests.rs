@@ -26,7 +26,7 @@ fn a_missing_topic_is_created_as_specified() {
 fn a_topic_as_specified_is_left_alone() {
     let wanted = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": 1000}}));
     assert_eq!(plan(&wanted, Some(&present(3, &[("retention.ms", "1000")]))), Plan::default());
-    // What the resource leaves open is the cluster's affair.
+    // Fields that the spec omits are not enforced.
     assert_eq!(plan(&topic("a", 0, &json!({})), Some(&present(7, &[]))), Plan::default());
 }
 
@@ -34,6 +34,7 @@ fn a_topic_as_specified_is_left_alone() {
 fn partitions_go_up_and_never_down() {
     let wanted = topic("a", 0, &json!({"partitions": 3}));
     assert_eq!(plan(&wanted, Some(&present(1, &[]))).steps, [Step::AddPartitions(3)]);
+
     let down = plan(&wanted, Some(&present(6, &[])));
     assert!(down.steps.is_empty());
     let refused = down.refused.unwrap();
@@ -60,6 +61,7 @@ fn another_spelling_is_no_change() {
         topic("a", 0, &json!({"config": {"cleanup.policy": "compact, delete", "preallocate": "TRUE"}}));
     let has = present(1, &[("cleanup.policy", "compact,delete"), ("preallocate", "true")]);
     assert_eq!(plan(&wanted, Some(&has)), Plan::default());
+
     let has = present(1, &[("cleanup.policy", "delete,compact"), ("preallocate", "false")]);
     assert_eq!(plan(&wanted, Some(&has)).steps.len(), 1);
 }
@@ -78,13 +80,16 @@ fn replicas_that_are_on_their_way_are_said() {
     world.topic("a", &[&[0, 1], &[1]]);
     let told =
         |world: &World, replicas| lacking(&topic("a", 0, &json!({"replicas": replicas})), &world.image);
+
     let lacks = told(&world, 2).unwrap();
     assert_eq!((lacks.reason, lacks.state), ("ReplicasChanging", State::ReadyProgressing));
     assert_eq!(lacks.message, "spec.replicas: 1 of 2 partitions do not have 2 replicas yet");
     assert_eq!(told(&world, 4).unwrap().reason, "InvalidReplicationFactor");
+
     world.asked = [("a".into(), 2)].into();
     world.take(&world.plan());
     assert_eq!(told(&world, 2).as_ref(), Some(&lacks), "the copy is being made");
+
     world.settled();
     assert_eq!(told(&world, 2), None);
     assert_eq!(lacking(&topic("a", 0, &json!({})), &world.image), None);
@@ -108,8 +113,10 @@ fn the_oldest_resource_owns_a_new_topic() {
         topic("twin", 50, &json!({"topicName": "orders"})),
         topic("other", 9, &json!({})),
     ];
+
     let mut found = claimants(topics.iter());
     crate::topic::owners::assign(&mut found, &MetadataImage::default());
+
     let orders = &found["orders"];
     assert_eq!(&*orders.owner.name, "orders");
     assert_eq!(orders.others.iter().map(|t| &*t.name).collect::<Vec<_>>(), ["young", "twin"]);
@@ -138,6 +145,7 @@ fn a_refusal_names_the_field() {
         (&alter, ErrorCode::InvalidRequest, "something", "spec.config"),
         (&Step::AddPartitions(3), ErrorCode::InvalidPartitions, "", "spec.partitions"),
     ];
+
     for (step, code, message, expected) in cases {
         assert_eq!(field(step, code, message), expected);
     }

@@ -33,43 +33,42 @@ use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
-/// Topics of one pass.
 const AT_ONCE: usize = 500;
-/// Topics of one pass that are told to wait, and the time until the next ones are: the cluster that they wait
-/// for has the API server first.
+/// Rate limit for the status updates of waiting topics, so that they do not compete for the API server with
+/// the reconciliation of the cluster that they wait for.
 const WAITING: usize = 50;
 const WAITING_EVERY: Duration = Duration::from_secs(1);
-/// The metadata shows within this time what the cluster has confirmed.
+/// How long to wait for acknowledged changes to appear in the cached metadata.
 const CONFIRMED: Duration = Duration::from_secs(2);
-/// A ready cluster that does not answer for so long counts as unreachable. Elections and starts are over
-/// sooner.
+/// A ready cluster that does not respond for this long is reported as unreachable. Elections and restarts
+/// finish sooner.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 
-/// Why a pass ended early.
+/// An error that ends a reconciliation early.
 #[derive(Debug, thiserror::Error)]
 pub enum PassError {
-    /// Kafka did not answer.
+    /// A Kafka request failed.
     #[error(transparent)]
     Kafka(#[from] KafkaError),
-    /// No controller has told what there is.
+    /// No current metadata is available from the controllers.
     #[error("the operator has not loaded the cluster's metadata")]
     Unknown,
-    /// The API server did not answer.
+    /// A read from the API server failed.
     #[error("failed to read from the Kubernetes API: {}", crate::api_error::describe(.0))]
     Read(#[from] kube::Error),
-    /// The API server did not take something.
+    /// A write to the API server failed.
     #[error(transparent)]
     Write(#[from] WriteError),
-    /// Too slow.
+    /// The reconciliation exceeded its deadline.
     #[error("reconciliation timed out")]
     Deadline,
 }
 
-/// What a pass works on.
+/// The inputs of one reconciliation.
 pub struct Input {
     /// The cluster's name.
     pub key: ClusterKey,
-    /// The cluster, if there is one that can be read.
+    /// The cluster, if it exists and can be parsed.
     pub cluster: Option<KafkaCluster>,
     /// Its metadata, unless that is stale or still being restored.
     pub image: Option<Arc<MetadataImage>>,
@@ -77,40 +76,40 @@ pub struct Input {
     pub grants: Option<Grants>,
     /// All resources that name it.
     pub topics: Vec<Arc<Topic>>,
-    /// Resources whose deletion the watch has shown since the previous pass.
+    /// Resources whose deletion the watch has reported since the previous reconciliation.
     pub deleted: FinalPolicies,
-    /// Whether the namespace has resources that cannot be read.
+    /// Whether the namespace has resources that cannot be parsed.
     pub has_unreadable: bool,
-    /// Turns to write a topic's status.
+    /// Limits concurrent status writes.
     pub writes: Arc<Semaphore>,
-    /// Time since any fixed point.
+    /// Monotonic time.
     pub now: Duration,
 }
 
-/// A pass over a cluster that is there.
+/// A reconciliation of the topics of an existing cluster.
 pub struct Pass<'a> {
-    /// What it works on.
+    /// The resources and metadata to reconcile.
     pub input: &'a Input,
     /// The cluster.
     pub cluster: &'a KafkaCluster,
     /// Its resources by topic.
     pub claims: &'a Claims<'a>,
-    /// Whom to ask for changes.
+    /// The admin client that applies changes.
     pub admin: Admin,
-    /// For everything else.
+    /// State shared by all controllers.
     pub context: &'a Context,
 }
 
-/// What one pass over a cluster leaves to the next.
+/// Per-cluster state that is kept between reconciliations.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Uid of the cluster that the rest is about.
+    /// UID of the cluster. The state is reset when it changes.
     cluster: Option<String>,
     /// By the namespace of the resources, where `None` is the cluster's own.
     pub deletions: BTreeMap<Option<String>, DeletionMemory>,
-    /// Steps that would come to the same again.
+    /// Recent changes that must not be repeated yet.
     pub tried: Tried,
-    /// Topics that do not take their status.
+    /// Resources whose status writes were recently rejected.
     pub silent: Silent,
 }
 
@@ -122,27 +121,28 @@ impl Memory {
             let memory = self.deletions.entry(namespace.map(str::to_owned)).or_default();
             memory.final_policies.insert(name.to_owned(), *policy);
         }
+
         for memory in self.deletions.values_mut() {
             memory.final_policies.retain(|name, _| !claims.contains_key(name.as_str()));
         }
     }
 }
 
-/// What a pass came to.
+/// The progress that a reconciliation made.
 #[derive(Debug, Default)]
 pub struct Done {
-    /// Topics that were told.
+    /// The statuses that were written.
     pub told: Vec<Told>,
-    /// Topics that still have something to be done or said.
+    /// Number of topics that still need a change or a status update.
     pub pending: usize,
-    /// When another pass is due, whatever happens.
+    /// Delay until the next reconciliation, even if no event triggers one.
     pub again: Option<Duration>,
 }
 
-/// Makes a pass. `done` has what was done, even where that was not all.
+/// Reconciles a cluster's topics. `progress` is filled in even if the reconciliation fails partway.
 ///
 /// # Errors
-/// When something did not answer; what was done until then is done.
+/// Fails if a request to Kafka or the API server fails. Earlier changes are not rolled back.
 pub async fn pass(
     input: &Input,
     memory: &mut Memory,
@@ -159,6 +159,7 @@ pub async fn pass(
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(());
     }
+
     let image = input.image.clone();
     let default_partitions = tenancy::default_partitions(cluster);
     let claims = tenancy::claims(&input.topics, input.grants.as_ref(), image.as_deref(), default_partitions);
@@ -169,17 +170,19 @@ pub async fn pass(
     if context.metadata.is_too_large(&input.key) {
         report_too_large(cluster, context).await;
     }
-    // A node that is away keeps nobody from making room, say. One that starts for the first time is waited
-    // for: what is made before would lie on the others.
+
+    // An unavailable node must not block topic changes, which may be needed to free disk space. But wait for
+    // the first start of a cluster, or new partitions would be placed only on the brokers that are already
+    // up.
     let is_in_use = image.as_ref().is_some_and(|image| !image.topics.is_empty());
     let is_paused = cluster.is_hibernated();
     if is_paused || !(is_ready(cluster) || is_in_use) {
-        // A topic that was ready stays so in its status: a restarting broker is the cluster's news, not each
-        // topic's.
+        // Ready topics keep their status. A broker restart is reported on the cluster, not on every topic.
         let what = if is_paused { "is hibernated" } else { "is not ready yet" };
         let outcome = input.key.not_ready(what);
         return tell_all(input, &outcome, is_waiting, memory, done, context).await;
     }
+
     let admin = context.kafka.any_broker(&input.key);
     let pass = Pass { input, cluster, claims: &claims, admin, context };
     pass.reconcile(image.ok_or(PassError::Unknown)?, memory, done).await?;
@@ -201,8 +204,8 @@ fn share_requests(input: &Input, claims: &Claims<'_>, image: &MetadataImage, con
     }
 }
 
-/// Whether a resource reports that its cluster is unavailable. A rejected one keeps its reason, by which an
-/// export leaves it out.
+/// Whether a resource should report that its cluster is unavailable. A rejected resource keeps its reason,
+/// because exports use that to exclude it.
 fn is_waiting(topic: &Topic) -> bool {
     let is_rejected = topic.is_rejected() && topic.status_digest.is_of(topic.generation);
     !is_rejected && !topic.is_carried_out()
@@ -236,10 +239,10 @@ fn is_ready(cluster: &KafkaCluster) -> bool {
 }
 
 impl Pass<'_> {
-    /// Compares, changes, records, deletes and tells.
+    /// Plans and applies changes, updates the deletion records, deletes topics, and writes statuses.
     ///
     /// # Errors
-    /// As [`pass`].
+    /// See `reconcile_topics`.
     pub async fn reconcile(
         &self,
         image: Arc<MetadataImage>,
@@ -263,17 +266,20 @@ impl Pass<'_> {
         let current = if has_changed || is_adopting { self.confirmed().await } else { None };
         config_events::publish(self, &due, &left.altered, &image, current.as_deref()).await;
         restore::publish(self).await;
+
         // Stale metadata may lack an override, which would be reset as a manual change after the adoption.
         let postpones_adoption = is_adopting && current.is_none();
         let image = current.unwrap_or(image);
         note_idle(claims, &image, due.iter().filter(|it| is_taken(it)), &mut memory.tried, now);
 
         let settled = keep_records(self, &image, memory).await?;
+
         let after = Situation { claims, image: &image, grants, tried: &memory.tried, now };
         let audible = due.iter().filter(|it| !memory.silent.is(&it.topic.name, now));
         let audible = audible.filter(|it| !(postpones_adoption && after.is_adopting(it)));
         let updates = audible.filter_map(|it| after.update(it, is_taken(it), clock::now())).collect();
         tell(self.input, updates, &mut memory.silent, &mut done.told, self.context).await?;
+
         done.pending = done.pending.saturating_sub(done.told.len());
         done.again = again(count > due.len(), settled, memory);
         match left.failure {
@@ -283,7 +289,7 @@ impl Pass<'_> {
         }
     }
 
-    /// Records the owners first, because a conflict about something that exists is not decided by age.
+    /// Records the owners before any change, because a conflict over an existing topic is not decided by age.
     async fn record_owners(&self, image: &MetadataImage) -> Result<(), KafkaError> {
         if let Some(grants) = &self.input.grants {
             grants.owners.save(&self.admin).await?;
@@ -291,7 +297,8 @@ impl Pass<'_> {
         owners::records(self.claims, image).save(&self.admin).await
     }
 
-    /// The metadata with all that the cluster has confirmed until now; none where that takes too long.
+    /// Waits for metadata that includes all changes acknowledged so far. Returns `None` on an error or
+    /// timeout.
     async fn confirmed(&self) -> Option<Arc<MetadataImage>> {
         let heard = async {
             let end = self.admin.metadata_end().await.ok()?;
@@ -301,7 +308,7 @@ impl Pass<'_> {
     }
 }
 
-/// What was taken and has changed nothing is not asked for again at once.
+/// Records the changes that were accepted but had no effect, so that they are not repeated immediately.
 fn note_idle<'a>(
     claims: &Claims<'_>,
     image: &MetadataImage,
@@ -316,18 +323,18 @@ fn note_idle<'a>(
     }
 }
 
-/// When another pass is due: at once where this one has left something over.
+/// The delay until the next reconciliation. It is zero if more topics are due.
 fn again(has_more: bool, settled: Option<Duration>, memory: &Memory) -> Option<Duration> {
-    // What the cluster has refused it may take later, when it has another broker, say.
+    // A rejected change may succeed later, for example once the cluster has another broker.
     let is_refused = memory.tried.has_refusals() || !memory.silent.is_empty();
     let refused = is_refused.then_some(REFUSED_FOR + Duration::from_millis(100));
     has_more.then_some(Duration::ZERO).into_iter().chain(settled).chain(refused).min()
 }
 
-/// Tells the topics that wait what keeps passes from their end, for the time `failing_for` now.
+/// Reports `error` in the status of waiting topics, if reconciliation has been failing for long enough.
 ///
 /// # Errors
-/// The API server did not take it.
+/// Fails if a status write fails.
 pub async fn report_failure(
     input: &Input,
     error: &PassError,
@@ -343,13 +350,15 @@ pub async fn report_failure(
         PassError::Kafka(_) | PassError::Unknown => unanswered(input, error, failing_for),
         _ => None,
     };
+
     match outcome {
         Some(outcome) => tell_all(input, &outcome, is_waiting, memory, done, context).await,
         None => Ok(()),
     }
 }
 
-/// What topics are told when their cluster does not answer; nothing while that may pass.
+/// The outcome to report when the cluster does not respond. Returns `None` while the failure may be
+/// transient.
 fn unanswered(input: &Input, error: &PassError, failing_for: Duration) -> Option<Outcome> {
     let name = &input.key.name;
     let is_ready = input.cluster.as_ref().is_some_and(is_ready);
@@ -361,13 +370,14 @@ fn unanswered(input: &Input, error: &PassError, failing_for: Duration) -> Option
         );
         Outcome::degraded("ClusterUnreachable", message, false)
     };
+
     match is_ready {
         true => (failing_for >= UNREACHABLE_AFTER).then(unreachable),
         false => (failing_for >= TOLD_AFTER).then(|| input.key.not_ready("is not ready yet")),
     }
 }
 
-/// Tells some of those that are concerned the same, and has the others told later.
+/// Reports the same outcome on all topics that match `is_affected`, at a limited rate.
 async fn tell_all(
     input: &Input,
     outcome: &Outcome,
@@ -381,7 +391,7 @@ async fn tell_all(
     tell_each(input, update, memory, done, context).await
 }
 
-/// Writes some of the statuses that `update` returns, and has the others written later.
+/// Writes one batch of the statuses that `update` returns, and requeues if there are more.
 async fn tell_each<'a>(
     input: &'a Input,
     update: impl Fn(&'a Topic) -> Option<StatusUpdate<'a>>,
@@ -393,6 +403,7 @@ async fn tell_each<'a>(
     let mut updates: Vec<_> = concerned.filter_map(|topic| update(topic)).take(WAITING + 1).collect();
     let has_more = updates.len() > WAITING;
     updates.truncate(WAITING);
+
     tell(input, updates, &mut memory.silent, &mut done.told, context).await?;
     done.again = done.again.into_iter().chain(has_more.then_some(WAITING_EVERY)).min();
     Ok(())

@@ -46,6 +46,7 @@ impl StatusDigest {
                 .map(|it| (&it.status, &it.reason, &it.message, it.observed_generation))
                 .hash(&mut digest);
         }
+
         let [ready, ..] = conditions;
         Self {
             digest: Some(digest.finish()),
@@ -62,12 +63,12 @@ impl StatusDigest {
         }
     }
 
-    /// Whether both say the same, whenever it was.
+    /// Whether the two statuses are equal, ignoring timestamps.
     pub fn is_same(&self, other: &Self) -> bool {
         self.digest == other.digest
     }
 
-    /// Whether it says that a topic is as its spec was at `generation`.
+    /// Whether the status reports `Ready` for `generation`.
     pub fn is_ready_at(&self, generation: Option<i64>) -> bool {
         let [ready, ..] = self.conditions;
         self.generation == generation && ready.is_some_and(|(holds, _)| holds)
@@ -78,12 +79,12 @@ impl StatusDigest {
         self.generation == generation
     }
 
-    /// Whether `reason` is that of `Ready`.
+    /// Whether the `Ready` condition has this reason.
     pub fn has_reason(&self, reason: &str) -> bool {
         self.digest.is_some() && self.reason == hash(reason)
     }
 
-    /// What it has of the topic in Kafka.
+    /// The topic ID and partition count that the status reports.
     pub fn found(&self) -> InKafka {
         self.topic.map_or(InKafka::Unknown, |(id, partitions)| InKafka::There(id, partitions))
     }
@@ -93,7 +94,7 @@ impl StatusDigest {
         &self.adopted_config
     }
 
-    /// The conditions, as far as those that follow depend on them.
+    /// Rebuilds the conditions with only the fields that the next status depends on.
     pub fn conditions(&self) -> Vec<Condition> {
         let condition = |(type_, state): (ConditionType, Option<(bool, i64)>)| {
             let (holds, since) = state?;
@@ -106,6 +107,7 @@ impl StatusDigest {
                 observed_generation: self.carried_out,
             })
         };
+
         TYPES.into_iter().zip(self.conditions).filter_map(condition).collect()
     }
 }
@@ -136,6 +138,7 @@ mod tests {
         let first = status(&ready, &StatusDigest::default(), 10);
         let digest = StatusDigest::of(&first);
         let second = status(&ready, &digest, 99);
+
         assert_eq!(second, first);
         assert!(
             digest.is_same(&StatusDigest::of(&status(&ready, &StatusDigest::default(), 99))),
@@ -162,6 +165,7 @@ mod tests {
             KafkaTopicStatus { partitions: Some(3), ..status(&Outcome::ready("x"), &digest, 10) },
             KafkaTopicStatus::default(),
         ];
+
         for other in others {
             assert!(!digest.is_same(&StatusDigest::of(&other)), "{other:?}");
         }
@@ -173,6 +177,7 @@ mod tests {
     fn a_condition_of_somebody_else_is_none_of_ours() {
         let mut status = status(&Outcome::ready("x"), &StatusDigest::default(), 10);
         let digest = StatusDigest::of(&status);
+
         let theirs = Condition { type_: "Audited".to_owned(), ..status.conditions[0].clone() };
         status.conditions.insert(0, theirs);
         assert!(digest.is_same(&StatusDigest::of(&status)));

@@ -57,12 +57,14 @@ async fn overrides_that_protect_data_are_kept_and_listed() {
     let topic = Existing::new().await;
     topic.set("compression.type", Some("zstd"));
     topic.set("min.insync.replicas", Some("2"));
+
     for _ in 0..2 {
         topic.apply(json!({"min.insync.replicas": 1})).await;
         let expected = json!({"cleanup.policy": "compact", "retention.ms": "-1", "min.insync.replicas": "1"});
         assert_eq!(topic.config(), expected);
         assert_eq!(topic.status()["adoptedConfig"], original());
     }
+
     assert_eq!(lock(&topic.scene.told).len(), 1, "the status is stable");
     let events = topic.scene.events("TopicConfigChanged", 1).await;
     let changes = "min.insync.replicas from 2 to 1; compression.type from zstd to the cluster default";
@@ -73,6 +75,7 @@ async fn overrides_that_protect_data_are_kept_and_listed() {
 async fn manual_changes_after_adoption_are_reverted_with_an_event_each_time() {
     let topic = Existing::new().await;
     topic.apply(json!({})).await;
+
     for count in 1..=2 {
         topic.set("cleanup.policy", None);
         topic.set("retention.ms", Some("5"));
@@ -110,6 +113,7 @@ async fn adoption_repeats_if_the_status_was_not_written_or_is_lost() {
     lock(&topic.scene.responses).insert("/status", (403, Value::Null));
     topic.apply(json!({})).await;
     lock(&topic.scene.responses).clear();
+
     for _ in 0..2 {
         lock(&topic.scene.statuses).clear();
         topic.apply(json!({})).await;
@@ -123,6 +127,7 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
     let stale = Arc::new(lock(&topic.scene.world).image.clone());
     topic.set("retention.bytes", Some("-1"));
     topic.store(json!({}));
+
     let scene = &topic.scene;
     let input = topic.scene.input(0);
     let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
@@ -130,6 +135,7 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
     let context = &scene.context;
     let admin = context.kafka.admin(&scene.key, &topic.address);
     let pass = Pass { input: &input, cluster, claims: &claims, admin, context };
+
     pass.reconcile(stale, &mut Memory::default(), &mut Done::default()).await.unwrap();
     assert_eq!(topic.status()["adoptedConfig"]["retention.bytes"], "-1");
 }
@@ -163,6 +169,7 @@ async fn a_late_status_of_a_deleted_resource_does_not_skip_the_adoption_by_its_s
         let late = topic.status();
         let topics = &topic.scene.topics;
         assert!(late["topicId"].is_string() && late["adoptedConfig"].is_null());
+
         let mut successor = resource(NAME);
         successor["metadata"]["uid"] = json!("successor");
         successor["status"] = if is_watched { late.clone() } else { Value::Null };
@@ -170,6 +177,7 @@ async fn a_late_status_of_a_deleted_resource_does_not_skip_the_adoption_by_its_s
         let status_digest =
             crate::topic::status::digest::StatusDigest::of(&serde_json::from_value(late).unwrap());
         lock(topics).set_status_digest(&topic.scene.key, NAME, "uid-ledger", status_digest);
+
         topic.scene.pass(&topic.address, &mut Memory::default(), 0).await;
         assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (original(), original()));
     }

@@ -110,11 +110,13 @@ async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_befor
         valid["spec"]["partitions"] = json!(2);
         let mut invalid = valid.clone();
         invalid["spec"][*field] = value.clone();
+
         for mut object in was_ready.then_some(valid).into_iter().chain([invalid]) {
             object["status"] = lock(&cluster.scene.statuses).get("t0").cloned().unwrap_or_default();
             lock(&cluster.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
             assert_eq!(cluster.settle().await, 1);
         }
+
         cluster.delete(0..1);
         assert_eq!(cluster.settle().await, usize::from(!was_ready), "{field}");
     }
@@ -127,10 +129,12 @@ async fn a_partial_restore_deletes_nothing() {
         if is_old_record {
             cluster.upgrade();
         }
+
         cluster.restore();
         cluster.delete(2..3);
         assert_eq!(cluster.settle().await, 3);
         assert!(cluster.scene.events("TopicsRetained", 1).await[0].contains(": t2."));
+
         cluster.memory = Memory::default();
         assert_eq!(cluster.settle().await, 3, "after an operator restart");
     }
@@ -173,6 +177,7 @@ async fn nothing_is_deleted_while_the_namespace_cluster_or_crd_is_terminating() 
         (CLUSTER, (404, Value::Null)),
         (CLUSTER, (200, json!({"uid": "re-created"}))),
     ];
+
     for (path, response) in cases {
         let mut cluster = Managed::new(3).await;
         lock(&cluster.scene.responses).insert(path, response.clone());
@@ -196,11 +201,14 @@ async fn without_a_cluster_role_every_deletion_needs_confirmation() {
 async fn a_deletion_over_the_limit_is_held_including_its_last_topics() {
     let mut cluster = Managed::new(6).await;
     cluster.limit(2);
+
     cluster.delete(0..3);
     assert_eq!(cluster.settle().await, 6);
+
     cluster.delete(3..4);
     cluster.memory = Memory::default();
     assert_eq!(cluster.settle().await, 6);
+
     cluster.confirm(2).await;
     assert_eq!(cluster.settle().await, 2);
 }

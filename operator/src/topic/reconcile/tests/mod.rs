@@ -33,14 +33,14 @@ mod adoption;
 mod delete;
 mod duplicates;
 
-/// What there is, and what was asked for.
+/// The state of the mock API server and broker, and the requests that they received.
 struct Scene {
     context: Context,
     key: ClusterKey,
     cluster: Mutex<KafkaCluster>,
     topics: Mutex<Topics>,
     world: Mutex<World>,
-    /// Names of the topics of each request to make or delete some.
+    /// Number of topics in each CreateTopics or DeleteTopics request.
     requests: Mutex<Vec<usize>>,
     /// Names of the resources whose statuses were written, in order.
     told: Mutex<Vec<String>>,
@@ -56,8 +56,9 @@ struct Scene {
     responses: Mutex<BTreeMap<&'static str, (u16, Value)>>,
 }
 
-/// Its status is refused, and it cannot be made.
+/// A resource whose status writes the API server rejects.
 const DEAF: &str = "topic-0003";
+/// A topic that the broker refuses to create.
 const REFUSED: &str = "topic-0005";
 /// A config value that the broker rejects.
 const INVALID: &str = "typo";
@@ -74,17 +75,19 @@ fn resource(name: &str) -> Value {
 }
 
 impl Scene {
-    /// With so many new resources, and the address of its broker.
+    /// Creates a fixture with `count` new resources. Also returns the mock broker's address.
     async fn new(count: usize) -> (Arc<Self>, String) {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let mut cluster = cluster(|_| {});
         let ready = Outcome::ready("x").conditions(&[], Some(1), jiff::Timestamp::UNIX_EPOCH);
         cluster.status = Some(serde_json::from_value(json!({"conditions": ready})).unwrap());
+
         let mut topics = Topics::default();
         for place in 0..count {
             let object = resource(&format!("topic-{place:04}"));
             topics.take(None, Event::Apply(serde_json::from_value(object).unwrap()));
         }
+
         let scene = Arc::new(Self {
             context: context(Client::new(service, "shop")),
             key: ClusterKey::of(&cluster),
@@ -99,6 +102,7 @@ impl Scene {
             events: Mutex::default(),
             responses: Mutex::default(),
         });
+
         let server = Arc::clone(&scene);
         tokio::spawn(async move {
             while let Some((request, respond)) = handle.next_request().await {
@@ -109,6 +113,7 @@ impl Scene {
                 respond.send_response(Response::builder().status(code).body(body).unwrap());
             }
         });
+
         let broker = Arc::clone(&scene);
         let (address, _) =
             serving(7, Arc::new(move |key, version, id, body| Some(broker.kafka(key, version, id, body))))
@@ -126,12 +131,14 @@ impl Scene {
         };
         let object =
             |metadata: Value| (200, json!({"apiVersion": "v1", "kind": "Any", "metadata": metadata}));
+
         match lock(&self.responses).iter().find(|(end, _)| path.ends_with(**end)).map(|(_, it)| it.clone()) {
             Some((200, metadata)) => return object(metadata),
             Some((404, _)) => return refusal(404, "NotFound"),
             Some((code, _)) => return refusal(code, "Forbidden"),
             None => {}
         }
+
         match (method, path) {
             ("POST", path) if path.ends_with("/events") => {
                 lock(&self.events).push(body.clone());
@@ -236,6 +243,7 @@ impl Scene {
                 )
             }
         };
+
         self.context.metadata.know(&self.key, world.image.clone());
         answer
     }
@@ -255,18 +263,20 @@ impl Scene {
         }
     }
 
-    /// A pass `at` seconds since the beginning. How many statuses it has written, and whether another one is
-    /// due at once.
+    /// Reconciles at second `at`. Returns the number of statuses written, and whether it requeued
+    /// immediately.
     async fn pass(&self, address: &str, memory: &mut Memory, at: u64) -> (usize, bool) {
         let input = self.input(at);
         let claims = tenancy::claims(&input.topics, None, input.image.as_deref(), 1);
         memory.note_deletions(&input.deleted, &claims);
+
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();
         let pass = Pass { input: &input, cluster, claims: &claims, admin, context: &self.context };
         let image = Arc::new(lock(&self.world).image.clone());
         let mut done = Done::default();
         pass.reconcile(image, memory, &mut done).await.unwrap();
+
         for (name, uid, status_digest) in &done.told {
             lock(&self.topics).set_status_digest(&self.key, name, uid, status_digest.clone());
         }
@@ -298,6 +308,7 @@ impl Scene {
 async fn a_thousand_topics_are_a_few_requests_and_one_status_each() {
     let (scene, address) = Scene::new(1_000).await;
     let mut memory = Memory::default();
+
     assert_eq!(
         scene.pass(&address, &mut memory, 0).await,
         (499, true),
@@ -305,12 +316,13 @@ async fn a_thousand_topics_are_a_few_requests_and_one_status_each() {
     );
     assert_eq!(scene.pass(&address, &mut memory, 1).await, (500, false));
     assert_eq!(*lock(&scene.requests), [200, 200, 100, 200, 200, 100]);
+
     let told = lock(&scene.told).clone();
     assert_eq!(told.iter().collect::<BTreeSet<_>>().len(), told.len(), "nobody is told twice");
     assert_eq!(told.len(), 999, "one does not take its status, and keeps nobody from his");
     assert!(!told.contains(&DEAF.to_owned()) && told.contains(&REFUSED.to_owned()));
 
-    // As an operator that was restarted: all is there, and was said.
+    // Simulate an operator restart, after all topics were created and their statuses written.
     assert!(!scene.pass(&address, &mut Memory::default(), 2).await.1);
     assert_eq!(lock(&scene.requests)[6..], [1], "what was refused is tried once more");
     assert_eq!(lock(&scene.told).len(), 999);
@@ -322,9 +334,11 @@ async fn the_topics_of_deleted_resources_go_in_one_request() {
     let (scene, address) = Scene::new(3).await;
     let mut memory = Memory::default();
     scene.pass(&address, &mut memory, 0).await;
+
     scene.delete(&["topic-0000", "topic-0001"]);
     scene.pass(&address, &mut memory, 10).await;
     assert_eq!(lock(&scene.requests).len(), 1, "they may come back");
+
     scene.pass(&address, &mut memory, 20).await;
     assert_eq!(*lock(&scene.requests), [3, 2]);
     let record = lock(&scene.maps)["demo-topics"]["data"]["topics"].clone();
@@ -340,6 +354,7 @@ async fn a_ready_cluster_has_half_a_minute_to_answer() {
         let first = (0..60).find(|seconds| told(*seconds).is_some()).unwrap();
         (first, told(first).unwrap().reason)
     };
+
     assert_eq!(told(&input), (30, "ClusterUnreachable"));
     input.cluster.as_mut().unwrap().status = None;
     assert_eq!(told(&input), (TOLD_AFTER.as_secs(), "ClusterNotReady"));

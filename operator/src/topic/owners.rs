@@ -20,7 +20,7 @@ pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
 
         match choose(claim, &records, Present::of(name, image).as_ref()) {
             Ok(owner) => {
-                claim.others = claim.all().filter(|it| it.name != owner.name).collect();
+                claim.others = claim.all().filter(|topic| topic.name != owner.name).collect();
                 claim.owner = owner;
             }
             Err(problem) => claim.refusal = Some(Box::new(refusal(claim, &problem))),
@@ -37,7 +37,7 @@ pub fn records(claims: &Claims<'_>, image: &MetadataImage) -> OwnerRecords {
         let is_contested = !claim.others.is_empty() && (claim.refusal.is_none() || exists(name));
         records.confirm(name, &claim.owner.name, is_contested);
 
-        let copies = claim.others.iter().copied().filter(|it| can_succeed(claim.owner, it));
+        let copies = claim.others.iter().copied().filter(|other| can_succeed(claim.owner, other));
         records.confirm_successor(name, &Vec::from_iter(copies.map(successor)));
     }
 
@@ -68,23 +68,24 @@ fn choose<'a>(
     let mut recorded = records.owner(claim.owner.topic_name());
 
     // The cluster's namespace comes before tenants, but a failed restore displaces nothing.
-    let has_failed = |topic: &Topic| present.is_some_and(|it| restore::is_name_taken(topic, it));
-    if topics.iter().any(|it| it.tenant_namespace().is_none() && !has_failed(it)) {
-        topics.retain(|it| it.tenant_namespace().is_none());
-        recorded = recorded.filter(|it| unqualify(it).0.is_none());
+    let has_failed = |topic: &Topic| present.is_some_and(|existing| restore::is_name_taken(topic, existing));
+    if topics.iter().any(|topic| topic.tenant_namespace().is_none() && !has_failed(topic)) {
+        topics.retain(|topic| topic.tenant_namespace().is_none());
+        recorded = recorded.filter(|owner| unqualify(owner).0.is_none());
     }
 
-    let claimants: Vec<_> = topics.iter().map(|it| claimant(it, records, present)).collect();
+    let claimants: Vec<_> = topics.iter().map(|topic| claimant(topic, records, present)).collect();
     let index = ownership::choose(&claimants, recorded, present.is_some())?;
     Ok(topics.swap_remove(index))
 }
 
 fn claimant<'a>(topic: &'a Topic, records: &OwnerRecords, present: Option<&Present>) -> Claimant<'a> {
-    let is_creating = [CREATING, restore::RESTORING].iter().any(|it| topic.status_digest.has_reason(it));
+    let is_creating =
+        [CREATING, restore::RESTORING].iter().any(|reason| topic.status_digest.has_reason(reason));
     Claimant {
         resource: &topic.name,
         created: topic.created,
-        is_in_effect: is_creating || present.is_some_and(|it| adoption::is_managed(topic, it.id)),
+        is_in_effect: is_creating || present.is_some_and(|existing| adoption::is_managed(topic, existing.id)),
         is_designated: topic.is_designated,
         is_successor: records.has_successor(topic.topic_name(), &successor(topic)),
     }

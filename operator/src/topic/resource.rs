@@ -71,18 +71,23 @@ fn check_lengths(config: BTreeMap<String, String>) -> Result<BTreeMap<String, St
 
 impl Topic {
     fn new(metadata: &Metadata, spec: KafkaTopicSpec, status: Option<&KafkaTopicStatus>) -> Self {
-        let text = |it: &Option<String>| Box::<str>::from(it.as_deref().unwrap_or_default());
-        let is_of_tenant = spec.cluster_namespace.is_some() && spec.cluster_namespace != metadata.namespace;
-        let tenant = metadata.namespace.as_deref().filter(|_| is_of_tenant);
+        let text = |value: &Option<String>| Box::<str>::from(value.as_deref().unwrap_or_default());
+        let belongs_to_tenant =
+            spec.cluster_namespace.is_some() && spec.cluster_namespace != metadata.namespace;
+        let tenant = metadata.namespace.as_deref().filter(|_| belongs_to_tenant);
         let rendered = spec.config.rendered().and_then(check_lengths).map_err(Box::new);
 
         // A status is written by name, so it can land on a recreated resource, which has adopted nothing yet.
         // Earlier releases recorded no UID.
-        let status = status.filter(|it| it.resource_uid.is_none() || it.resource_uid == metadata.uid);
+        let status =
+            status.filter(|status| status.resource_uid.is_none() || status.resource_uid == metadata.uid);
         let name = qualify(tenant, &text(&metadata.name));
 
         Self {
-            is_designated: metadata.annotations.as_ref().is_some_and(|it| it.owner.as_ref() == Some(&name)),
+            is_designated: metadata
+                .annotations
+                .as_ref()
+                .is_some_and(|annotations| annotations.owner.as_ref() == Some(&name)),
             name: name.into(),
             uid: text(&metadata.uid),
             generation: metadata.generation,
@@ -122,7 +127,7 @@ impl Topic {
 
     /// Whether the status reports that the resource does not own its topic.
     pub fn is_rejected(&self) -> bool {
-        [CONFLICT, TOPIC_EXISTS].iter().any(|it| self.status_digest.has_reason(it))
+        [CONFLICT, TOPIC_EXISTS].iter().any(|reason| self.status_digest.has_reason(reason))
     }
 
     /// The object reference for Kubernetes events.
@@ -153,8 +158,8 @@ impl Sighted {
     /// # Errors
     /// Fails if this release cannot parse the resource.
     pub fn into_topic(self) -> Result<(ClusterKey, Topic), Box<InvalidObject>> {
-        let Self { metadata, read } = self;
-        read.map_err(|error| Box::new(InvalidObject { error, metadata }))
+        let Self { metadata, read: parsed } = self;
+        parsed.map_err(|error| Box::new(InvalidObject { error, metadata }))
     }
 }
 
@@ -192,8 +197,8 @@ impl<'de> Deserialize<'de> for Sighted {
 
         // A status that cannot be parsed is treated as missing, and so is rewritten.
         let status = serde_json::from_value::<KafkaTopicStatus>(status).ok();
-        let read = serde_json::from_value::<KafkaTopicSpec>(spec).map_err(|error| format!("spec: {error}"));
-        let read = read.map(|mut spec| {
+        let parsed = serde_json::from_value::<KafkaTopicSpec>(spec).map_err(|error| format!("spec: {error}"));
+        let parsed = parsed.map(|mut spec| {
             let namespace = spec.cluster_namespace.clone().or_else(|| metadata.namespace.clone());
             let name = std::mem::take(&mut spec.cluster);
             let cluster = ClusterKey { namespace: namespace.unwrap_or_default(), name };
@@ -203,7 +208,7 @@ impl<'de> Deserialize<'de> for Sighted {
         let Metadata { name, namespace, uid, resource_version, generation, .. } = metadata;
         let metadata =
             ObjectMeta { name, namespace, uid, resource_version, generation, ..ObjectMeta::default() };
-        Ok(Self { metadata, read })
+        Ok(Self { metadata, read: parsed })
     }
 }
 
@@ -247,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_what_the_object_asks_for_and_says() {
+    fn the_compact_form_keeps_the_spec_and_status() {
         let conditions = Outcome::ready("x").conditions(&[], Some(3), jiff::Timestamp::UNIX_EPOCH);
         let (key, topic) = sighted(json!({
             "apiVersion": "ottla.dev/v1alpha1",
@@ -272,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_no_request_can_hold_is_invalid() {
+    fn rejects_a_config_value_that_is_too_long_to_encode() {
         for (length, is_valid) in [(32_767, true), (32_768, false)] {
             let spec = json!({"config": {"cleanup.policy": "x".repeat(length)}});
             assert_eq!(crate::fixtures::topic("a", 0, &spec).config.is_ok(), is_valid);
@@ -280,13 +285,14 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_told_by_its_name() {
+    fn a_parse_error_identifies_the_resource() {
         let metadata = json!({"name": "odd", "namespace": "shop", "generation": 7});
-        let odd = sighted(json!({"metadata": metadata, "spec": {"cluster": "demo", "partitions": "many"}}));
-        let odd = odd.unwrap_err();
+        let invalid =
+            sighted(json!({"metadata": metadata, "spec": {"cluster": "demo", "partitions": "many"}}));
+        let invalid = invalid.unwrap_err();
 
-        assert!(odd.error.starts_with("spec: "), "{}", odd.error);
-        assert_eq!((odd.metadata.name.as_deref(), odd.metadata.generation), (Some("odd"), Some(7)));
+        assert!(invalid.error.starts_with("spec: "), "{}", invalid.error);
+        assert_eq!((invalid.metadata.name.as_deref(), invalid.metadata.generation), (Some("odd"), Some(7)));
         assert!(sighted(json!({"metadata": metadata})).is_err(), "no spec at all");
     }
 }

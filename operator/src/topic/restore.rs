@@ -24,7 +24,7 @@ pub fn is_name_taken(topic: &Topic, present: &Present) -> bool {
 /// A restore starts only after the status shows it, which tells its topic from one of an earlier restore.
 fn is_announced(topic: &Topic) -> bool {
     let status = &topic.status_digest;
-    status.is_of(topic.generation) && [RESTORING, FAILED].iter().any(|it| status.has_reason(it))
+    status.is_of(topic.generation) && [RESTORING, FAILED].iter().any(|reason| status.has_reason(reason))
 }
 
 /// Starts or continues a restore. Returns the resource's condition until the topic exists.
@@ -71,7 +71,8 @@ fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
     );
     let mut events = vec![(EventType::Normal, "TopicRestored", note)];
 
-    let skipped = Vec::from_iter(restored.groups.iter().filter(|it| !it.1).map(|it| it.0.as_str()));
+    let skipped =
+        Vec::from_iter(restored.groups.iter().filter(|group| !group.1).map(|group| group.0.as_str()));
     if !skipped.is_empty() {
         let note = format!(
             "skipped the offsets of groups with members or without a coordinator; set them with kubectl \
@@ -88,7 +89,11 @@ fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
     }
 
     events.extend(
-        restored.details.warnings.iter().map(|it| (EventType::Warning, "RestoreWarning", it.clone())),
+        restored
+            .details
+            .warnings
+            .iter()
+            .map(|warning| (EventType::Warning, "RestoreWarning", warning.clone())),
     );
     events
 }
@@ -139,7 +144,7 @@ mod tests {
         let all = events(&TopicRestored { point, bytes: 1, hold_until: point, groups: Vec::new(), details });
 
         assert_eq!(
-            Vec::from_iter(all.iter().map(|it| it.1)),
+            Vec::from_iter(all.iter().map(|event| event.1)),
             ["TopicRestored", "RecordsLost", "RestoreWarning"]
         );
         assert!(all[0].2.contains(CONSUMER_NOTICE) && all[1].2.contains("orders-0"));

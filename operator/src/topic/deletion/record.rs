@@ -58,8 +58,8 @@ impl Record {
     /// topics are never deleted.
     pub fn read<'a>(maps: impl IntoIterator<Item = &'a ConfigMap>) -> Self {
         let mut record = Self::default();
-        for (place, map) in maps.into_iter().enumerate() {
-            if place == 0 {
+        for (index, map) in maps.into_iter().enumerate() {
+            if index == 0 {
                 record.is_long = Self::goes_on(map);
                 record.definition = map.data.as_ref().and_then(|data| data.get(DEFINITION)).cloned();
                 record.namespace = map.data.as_ref().and_then(|data| data.get(NAMESPACE)).cloned();
@@ -92,19 +92,19 @@ impl Record {
             return vec![uids.chain(self.part(None)).collect()];
         }
 
-        let spread = (SPREAD.to_owned(), PARTS.to_string());
-        let first = uids.chain([spread]).chain(self.cluster_entry()).collect();
+        let part_count = (SPREAD.to_owned(), PARTS.to_string());
+        let first = uids.chain([part_count]).chain(self.cluster_entry()).collect();
         std::iter::once(first).chain((0..PARTS).map(|part| self.part(Some(part)).collect())).collect()
     }
 
     /// The ConfigMap entries for one part, or for the whole record if `part` is `None`.
     fn part(&self, part: Option<usize>) -> impl Iterator<Item = (String, String)> + use<> {
-        let is_here = |name: &&String| part.is_none_or(|part| part_of(name) == part);
-        let topics = self.topics.iter().filter(|(name, _)| is_here(name));
+        let is_in_part = |name: &&String| part.is_none_or(|part| part_of(name) == part);
+        let topics = self.topics.iter().filter(|(name, _)| is_in_part(name));
         let topics = Topics(topics.map(|(name, id)| (name.clone(), id.to_string())).collect());
         let topics = serde_json::to_string(&topics).expect("a map of strings is JSON");
 
-        let held: Vec<_> = self.held.iter().filter(is_here).collect();
+        let held: Vec<_> = self.held.iter().filter(is_in_part).collect();
         let held = (!held.is_empty())
             .then(|| (HELD.to_owned(), serde_json::to_string(&held).expect("a list of strings is JSON")));
 
@@ -118,9 +118,10 @@ impl Record {
 
 /// Earlier releases wrote the cluster's UID only in the owner reference.
 fn cluster_of(map: &ConfigMap) -> Option<String> {
-    let owner = || map.metadata.owner_references.iter().flatten().find(|it| it.kind == "KafkaCluster");
+    let owner =
+        || map.metadata.owner_references.iter().flatten().find(|reference| reference.kind == "KafkaCluster");
     let recorded = map.data.as_ref().and_then(|data| data.get(CLUSTER));
-    recorded.or_else(|| owner().map(|it| &it.uid)).cloned()
+    recorded.or_else(|| owner().map(|reference| &reference.uid)).cloned()
 }
 
 /// The part that stores a topic. The hash (FNV-1a) must never change.
@@ -153,14 +154,14 @@ mod tests {
     }
 
     #[test]
-    fn reads_what_it_writes() {
+    fn round_trips_through_config_maps() {
         let record = of(2);
         assert_eq!(maps(&record).len(), 1);
         assert_eq!(Record::read(&maps(&record)), record);
     }
 
     #[test]
-    fn a_long_record_is_spread_evenly_and_stays_so() {
+    fn a_large_record_is_sharded_evenly_and_stays_sharded() {
         let mut record = of(10_000);
         let found = Record::read(&maps(&record));
         assert_eq!(found, Record { is_long: true, ..record.clone() });
@@ -168,12 +169,12 @@ mod tests {
         assert!(longest < Some(10_000 * 43 / PARTS * 3 / 2), "{longest:?}");
 
         record = Record { topics: BTreeMap::new(), ..found };
-        assert_eq!(maps(&record).len(), PARTS + 1, "what the parts had is taken out of them");
+        assert_eq!(maps(&record).len(), PARTS + 1, "the parts are rewritten as empty");
         assert!(Record::goes_on(&maps(&record)[0]) && !Record::goes_on(&maps(&of(1))[0]));
     }
 
     #[test]
-    fn a_new_topic_has_only_its_part_written() {
+    fn adding_a_topic_rewrites_only_one_part() {
         let before = of(2_000);
         let mut after = of(2_000);
         after.topics.insert("another".into(), Uuid::from_bytes([1; 16]));
@@ -191,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_read_out_of_nonsense() {
+    fn malformed_data_yields_an_empty_record() {
         let data = BTreeMap::from([("topics".to_owned(), "{\"a\": 1".to_owned())]);
         let map = ConfigMap { data: Some(data), ..ConfigMap::default() };
         assert_eq!(Record::read([&map]), Record::default());

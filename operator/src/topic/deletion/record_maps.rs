@@ -21,8 +21,8 @@ impl RecordMaps<'_> {
 
         let mut maps = Vec::from_iter(api.get_opt(&self.name(0)).await?);
         if maps.first().is_some_and(Record::goes_on) {
-            for place in 1..=PARTS {
-                maps.extend(api.get_opt(&self.name(place)).await?);
+            for index in 1..=PARTS {
+                maps.extend(api.get_opt(&self.name(index)).await?);
             }
         }
 
@@ -38,11 +38,11 @@ impl RecordMaps<'_> {
         let before = before.data();
         let namespace = self.cluster.namespace().unwrap_or_default();
         let changed =
-            record.data().into_iter().enumerate().filter(|(at, data)| before.get(*at) != Some(data));
-        let (first, parts): (Vec<_>, Vec<_>) = changed.partition(|(place, _)| *place == 0);
+            record.data().into_iter().enumerate().filter(|(index, data)| before.get(*index) != Some(data));
+        let (first, parts): (Vec<_>, Vec<_>) = changed.partition(|(index, _)| *index == 0);
 
         for changed in [parts, first] {
-            let maps: Vec<_> = changed.into_iter().map(|(place, data)| self.map(place, data)).collect();
+            let maps: Vec<_> = changed.into_iter().map(|(index, data)| self.map(index, data)).collect();
             self.context.writer.apply(&namespace, &maps, &[]).await?;
         }
 

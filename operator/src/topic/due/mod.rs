@@ -37,18 +37,19 @@ struct Attempt {
 
 impl Attempt {
     fn lasts(&self, now: Duration) -> bool {
-        let time = if self.refusal.is_some() { REFUSED_FOR } else { IDLE_FOR };
-        now.saturating_sub(self.at) < time
+        let backoff = if self.refusal.is_some() { REFUSED_FOR } else { IDLE_FOR };
+        now.saturating_sub(self.at) < backoff
     }
 }
 
 impl Tried {
     /// Records that the cluster rejected `step`. Returns whether this rejection is new.
-    pub fn refused(&mut self, name: &str, step: &Step, refusal: Outcome, now: Duration) -> bool {
+    pub fn refused(&mut self, name: &str, step: &Step, rejection: Outcome, now: Duration) -> bool {
         let attempts = self.0.get(name).into_iter().flatten();
-        let is_known =
-            attempts.into_iter().any(|it| it.step == *step && it.refusal.as_ref() == Some(&refusal));
-        self.note(name, step, Some(refusal), now);
+        let is_known = attempts
+            .into_iter()
+            .any(|attempt| attempt.step == *step && attempt.refusal.as_ref() == Some(&rejection));
+        self.note(name, step, Some(rejection), now);
         !is_known
     }
 
@@ -57,27 +58,27 @@ impl Tried {
         self.note(name, step, None, now);
     }
 
-    fn note(&mut self, name: &str, step: &Step, refusal: Option<Outcome>, now: Duration) {
+    fn note(&mut self, name: &str, step: &Step, rejection: Option<Outcome>, now: Duration) {
         let attempts = self.0.entry(name.to_owned()).or_default();
-        attempts.retain(|it| it.step != *step);
-        attempts.push(Attempt { step: step.clone(), refusal, at: now });
+        attempts.retain(|attempt| attempt.step != *step);
+        attempts.push(Attempt { step: step.clone(), refusal: rejection, at: now });
     }
 
     /// Drops expired attempts, and the attempts of topics for which `is_managed` is false.
-    pub fn retain(&mut self, is_there: impl Fn(&str) -> bool, now: Duration) {
+    pub fn retain(&mut self, is_managed: impl Fn(&str) -> bool, now: Duration) {
         self.0.retain(|name, attempts| {
-            attempts.retain(|it| now.saturating_sub(it.at) < IDLE_FOR);
-            !attempts.is_empty() && is_there(name)
+            attempts.retain(|attempt| now.saturating_sub(attempt.at) < IDLE_FOR);
+            !attempts.is_empty() && is_managed(name)
         });
     }
 
     /// Whether any change was rejected, and so needs a retry later.
     pub fn has_refusals(&self) -> bool {
-        self.0.values().flatten().any(|it| it.refusal.is_some())
+        self.0.values().flatten().any(|attempt| attempt.refusal.is_some())
     }
 
     fn recall(&self, name: &str, step: &Step, now: Duration) -> Option<&Attempt> {
-        self.0.get(name)?.iter().find(|it| it.step == *step && it.lasts(now))
+        self.0.get(name)?.iter().find(|attempt| attempt.step == *step && attempt.lasts(now))
     }
 }
 
@@ -110,28 +111,29 @@ pub struct Situation<'a, 'k> {
 impl<'a> Situation<'a, '_> {
     /// Returns the first `limit` due topics, and the total count. A resource for which `is_status_blocked` is
     /// true is not due for a status update alone.
-    pub fn due(&self, most: usize, is_silent: impl Fn(&str) -> bool) -> (Vec<Due<'a>>, usize) {
+    pub fn due(&self, limit: usize, is_status_blocked: impl Fn(&str) -> bool) -> (Vec<Due<'a>>, usize) {
         let mut due = Vec::new();
         let mut count = 0;
-        let mut add = |it: Due<'a>| {
+        let mut add = |entry: Due<'a>| {
             count += 1;
-            if due.len() < most {
-                due.push(it);
+            if due.len() < limit {
+                due.push(entry);
             }
         };
 
         for (name, claim) in self.claims {
             let (steps, outcome) = self.judge(name, claim.owner);
-            let is_news = |it: &Due<'a>, outcome| {
-                !is_silent(&it.topic.name) && self.put(it, outcome, Timestamp::UNIX_EPOCH).is_some()
+            let needs_status = |entry: &Due<'a>, outcome| {
+                !is_status_blocked(&entry.topic.name)
+                    && self.put(entry, outcome, Timestamp::UNIX_EPOCH).is_some()
             };
             let owner = Due { name, topic: claim.owner, steps };
-            if !owner.steps.is_empty() || is_news(&owner, outcome) {
+            if !owner.steps.is_empty() || needs_status(&owner, outcome) {
                 add(owner);
             }
 
             let others = claim.others.iter().map(|topic| Due { name, topic, steps: Vec::new() });
-            others.filter(|it| is_news(it, claim.conflict(it.topic))).for_each(&mut add);
+            others.filter(|other| needs_status(other, claim.conflict(other.topic))).for_each(&mut add);
         }
 
         (due, count)
@@ -139,22 +141,23 @@ impl<'a> Situation<'a, '_> {
 
     /// Returns the changes that a topic still needs, and the outcome to report once they are applied.
     fn judge(&self, name: &str, owner: &Topic) -> (Vec<Step>, Outcome) {
-        if let Some(refusal) = self.claims.get(name).and_then(|it| it.refusal.as_ref()) {
-            return (Vec::new(), Outcome::degraded(refusal.reason, &refusal.message, false));
+        if let Some(rejection) = self.claims.get(name).and_then(|claim| claim.refusal.as_ref()) {
+            return (Vec::new(), Outcome::degraded(rejection.reason, &rejection.message, false));
         }
 
         let present = Present::of(name, self.image);
-        let Plan { mut steps, refused } = plan::plan(owner, present.as_ref());
-        let mut wrong = refused.map(|it| Outcome::degraded(it.reason, it.message, false));
+        let Plan { mut steps, refused: rejected } = plan::plan(owner, present.as_ref());
+        let mut failure =
+            rejected.map(|rejection| Outcome::degraded(rejection.reason, rejection.message, false));
         steps.retain(|step| match self.tried.recall(name, step, self.now) {
             Some(attempt) => {
-                wrong = attempt.refusal.clone().or(wrong.take());
+                failure = attempt.refusal.clone().or(failure.take());
                 false
             }
             None => true,
         });
 
-        let outcome = wrong
+        let outcome = failure
             .or_else(|| plan::lacking(owner, self.image))
             .or_else(|| tenancy::unknown_reader(owner, self.grants?))
             .unwrap_or_else(|| ready(&adoption::adopted_config(owner, present.as_ref())));
@@ -163,43 +166,43 @@ impl<'a> Situation<'a, '_> {
 
     /// The status update to write after applying changes. Returns `None` if the status is current, or if the
     /// cluster has not responded to the topic's changes.
-    pub fn update(&self, it: &Due<'a>, is_answered: bool, at: Timestamp) -> Option<StatusUpdate<'a>> {
-        let claim = self.claims.get(it.name)?;
-        if claim.owner.name != it.topic.name {
-            return self.put(it, claim.conflict(it.topic), at);
+    pub fn update(&self, due: &Due<'a>, has_response: bool, at: Timestamp) -> Option<StatusUpdate<'a>> {
+        let claim = self.claims.get(due.name)?;
+        if claim.owner.name != due.topic.name {
+            return self.put(due, claim.conflict(due.topic), at);
         }
 
-        let (steps, outcome) = self.judge(it.name, it.topic);
+        let (steps, outcome) = self.judge(due.name, due.topic);
         // The topic was just created, and is not in the controller's metadata yet.
-        let is_to_come = !steps.is_empty() && self.image.topics.by_name(it.name).is_none();
-        let outcome = match is_to_come {
+        let is_creating = !steps.is_empty() && self.image.topics.by_name(due.name).is_none();
+        let outcome = match is_creating {
             true => Outcome::progressing(plan::CREATING, "the topic is being created"),
             false => outcome,
         };
 
-        (steps.is_empty() || is_answered).then(|| self.put(it, outcome, at)).flatten()
+        (steps.is_empty() || has_response).then(|| self.put(due, outcome, at)).flatten()
     }
 
-    fn is_owner(&self, it: &Due<'_>) -> bool {
+    fn is_owner(&self, due: &Due<'_>) -> bool {
         self.claims
-            .get(it.name)
-            .is_some_and(|claim| claim.owner.name == it.topic.name && claim.has_manager(self.image))
+            .get(due.name)
+            .is_some_and(|claim| claim.owner.name == due.topic.name && claim.has_manager(self.image))
     }
 
-    fn put(&self, it: &Due<'a>, outcome: Outcome, at: Timestamp) -> Option<StatusUpdate<'a>> {
-        let is_owner = self.is_owner(it);
-        let partitions = |it: &TopicImage| i32::try_from(it.partitions.len()).unwrap_or(i32::MAX);
-        let found = match self.image.topics.by_name(it.name) {
+    fn put(&self, due: &Due<'a>, outcome: Outcome, at: Timestamp) -> Option<StatusUpdate<'a>> {
+        let is_owner = self.is_owner(due);
+        let partitions = |topic: &TopicImage| i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let found = match self.image.topics.by_name(due.name) {
             _ if !is_owner => InKafka::Unknown,
             None => InKafka::Missing,
             Some(topic) => InKafka::There(topic.id, partitions(topic)),
         };
         let adopted = match is_owner {
-            true => adoption::adopted_config(it.topic, Present::of(it.name, self.image).as_ref()),
+            true => adoption::adopted_config(due.topic, Present::of(due.name, self.image).as_ref()),
             false => Overrides::default(),
         };
 
-        StatusUpdate::new(it.topic, outcome, found, &adopted, at)
+        StatusUpdate::new(due.topic, outcome, found, &adopted, at)
     }
 
     /// Whether the topic matches its resource, apart from replicas that are still being moved.
@@ -210,17 +213,17 @@ impl<'a> Situation<'a, '_> {
     }
 
     /// Whether the next status of `due` completes the adoption of an existing topic.
-    pub fn is_adopting(&self, it: &Due<'_>) -> bool {
-        let is_owner = self.is_owner(it);
-        let topic = self.image.topics.by_name(it.name);
-        is_owner && topic.is_some_and(|topic| !adoption::is_managed(it.topic, topic.id))
+    pub fn is_adopting(&self, due: &Due<'_>) -> bool {
+        let is_owner = self.is_owner(due);
+        let topic = self.image.topics.by_name(due.name);
+        is_owner && topic.is_some_and(|topic| !adoption::is_managed(due.topic, topic.id))
     }
 
     /// The changes in `due` that an existing topic still needs although they were applied.
-    pub fn idle(&self, it: &Due<'_>) -> Vec<Step> {
-        let is_there = !it.steps.is_empty() && self.image.topics.by_name(it.name).is_some();
-        let left = if is_there { self.judge(it.name, it.topic).0 } else { Vec::new() };
-        left.into_iter().filter(|step| it.steps.contains(step)).collect()
+    pub fn idle(&self, due: &Due<'_>) -> Vec<Step> {
+        let exists = !due.steps.is_empty() && self.image.topics.by_name(due.name).is_some();
+        let remaining = if exists { self.judge(due.name, due.topic).0 } else { Vec::new() };
+        remaining.into_iter().filter(|step| due.steps.contains(step)).collect()
     }
 }
 
@@ -239,16 +242,16 @@ fn ready(adopted: &Overrides) -> Outcome {
 /// gets its own batch.
 pub fn batches<T>(
     items: &[T],
-    count: usize,
-    weight: usize,
-    of: impl Fn(&T) -> usize,
+    max_count: usize,
+    max_weight: usize,
+    weight_of: impl Fn(&T) -> usize,
 ) -> impl Iterator<Item = &[T]> {
     let mut rest = items;
     std::iter::from_fn(move || {
         let mut sum = 0_usize;
         let fits = |(index, item): &(usize, &T)| {
-            sum = sum.saturating_add(of(item));
-            *index == 0 || (*index < count && sum <= weight)
+            sum = sum.saturating_add(weight_of(item));
+            *index == 0 || (*index < max_count && sum <= max_weight)
         };
         let length = rest.iter().enumerate().take_while(fits).count();
 

@@ -13,172 +13,173 @@ fn world() -> World {
     World::new(&[(0, None)])
 }
 
-fn situation<'a, 'k>(claims: &'a Claims<'a>, world: &'k World, tried: &'k Tried) -> Situation<'a, 'k> {
-    Situation { claims, image: &world.image, grants: None, tried, now: NOW }
+fn situation<'a, 'k>(claims: &'a Claims<'a>, world: &'k World, attempts: &'k Tried) -> Situation<'a, 'k> {
+    Situation { claims, image: &world.image, grants: None, tried: attempts, now: NOW }
 }
 
 fn names(due: &[Due<'_>]) -> Vec<String> {
-    due.iter().map(|it| it.topic.name.to_string()).collect()
+    due.iter().map(|entry| entry.topic.name.to_string()).collect()
 }
 
 /// Returns `topic` with the status that `snapshot` would write.
-fn told(topic: &Topic, situation: &Situation<'_, '_>) -> Topic {
+fn told(topic: &Topic, snapshot: &Situation<'_, '_>) -> Topic {
     let due = Due { name: topic.topic_name(), topic, steps: Vec::new() };
-    let update = situation.update(&due, true, Timestamp::UNIX_EPOCH).unwrap();
+    let update = snapshot.update(&due, true, Timestamp::UNIX_EPOCH).unwrap();
     Topic { status_digest: StatusDigest::of(&update.status), ..topic.clone() }
 }
 
 /// The reason in the topic's status update, if it needs one.
-fn reason(situation: &Situation<'_, '_>, due: &Due<'_>, is_answered: bool) -> Option<&'static str> {
-    situation.update(due, is_answered, Timestamp::UNIX_EPOCH).map(|it| it.outcome.reason)
+fn reason(snapshot: &Situation<'_, '_>, due: &Due<'_>, has_response: bool) -> Option<&'static str> {
+    snapshot.update(due, has_response, Timestamp::UNIX_EPOCH).map(|update| update.outcome.reason)
 }
 
 #[test]
-fn a_pass_takes_on_so_many_and_the_next_one_the_rest() {
+fn topics_beyond_the_limit_are_left_for_the_next_reconciliation() {
     let topics: Vec<_> = (0..9).map(|i| topic(&format!("topic-{i}"), 0, &json!({}))).collect();
     let claims = claimants(topics.iter());
     let mut world = world();
-    let tried = Tried::default();
+    let attempts = Tried::default();
 
-    let (due, count) = situation(&claims, &world, &tried).due(4, |_| false);
+    let (due, count) = situation(&claims, &world, &attempts).due(4, |_| false);
     assert_eq!(
         (names(&due), count),
         (vec!["topic-0".into(), "topic-1".into(), "topic-2".into(), "topic-3".into()], 9)
     );
 
     (0..4).for_each(|i| world.topic(&format!("topic-{i}"), &[&[0]]));
-    let after = situation(&claims, &world, &tried);
-    let told: Vec<_> = topics.iter().take(4).map(|it| told(it, &after)).collect();
-    let all: Vec<_> = told.iter().chain(&topics[4..]).collect();
+    let after = situation(&claims, &world, &attempts);
+    let updated: Vec<_> = topics.iter().take(4).map(|resource| told(resource, &after)).collect();
+    let all: Vec<_> = updated.iter().chain(&topics[4..]).collect();
     let claims = claimants(all.into_iter());
-    let (due, count) = situation(&claims, &world, &tried).due(4, |_| false);
+    let (due, count) = situation(&claims, &world, &attempts).due(4, |_| false);
     assert_eq!((names(&due)[0].as_str(), count), ("topic-4", 5));
 }
 
 #[test]
-fn a_topic_as_it_should_be_that_says_so_is_not_looked_at() {
+fn a_topic_in_sync_with_a_current_status_is_not_due() {
     let mut world = world();
-    let tried = Tried::default();
+    let attempts = Tried::default();
     world.topic("a", &[&[0]]);
     let wanted = topic("a", 0, &json!({"partitions": 1}));
     let claims = claimants([&wanted].into_iter());
 
-    let before = situation(&claims, &world, &tried);
+    let before = situation(&claims, &world, &attempts);
     let (due, _) = before.due(9, |_| false);
     assert!(due[0].steps.is_empty(), "only its status is missing");
-    assert!(before.due(9, |name| name == "a").0.is_empty(), "it does not take one");
+    assert!(before.due(9, |name| name == "a").0.is_empty(), "its status writes are in backoff");
 
     let topics = [told(&wanted, &before)];
     assert!(topics[0].is_carried_out());
     let claims = claimants(topics.iter());
-    assert_eq!(situation(&claims, &world, &tried).due(9, |_| false).1, 0);
+    assert_eq!(situation(&claims, &world, &attempts).due(9, |_| false).1, 0);
 
     world.set(ConfigResource::topic("a".into()), "retention.ms", Some("5"));
-    assert_eq!(situation(&claims, &world, &tried).due(9, |_| false).1, 1, "by hand");
+    assert_eq!(situation(&claims, &world, &attempts).due(9, |_| false).1, 1, "a manual change makes it due");
 }
 
 #[test]
-fn a_refused_step_is_told_and_not_taken_again_for_a_while() {
+fn a_rejected_change_is_reported_and_retried_after_a_backoff() {
     let mut world = world();
-    let mut tried = Tried::default();
+    let mut attempts = Tried::default();
     world.topic("a", &[&[0]]);
     let wanted = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": "x"}}));
     let claims = claimants([&wanted].into_iter());
-    let steps = situation(&claims, &world, &tried).due(9, |_| false).0[0].steps.clone();
+    let steps = situation(&claims, &world, &attempts).due(9, |_| false).0[0].steps.clone();
     let [Step::AddPartitions(3), alter @ Step::AlterConfig(_)] = &*steps else { panic!("{steps:?}") };
 
-    let refusal = Outcome::degraded("InvalidConfig", "no", false);
-    assert!(tried.refused("a", alter, refusal.clone(), NOW), "news");
-    assert!(!tried.refused("a", alter, refusal, NOW));
-    let (due, _) = situation(&claims, &world, &tried).due(9, |_| false);
-    assert_eq!(due[0].steps, [Step::AddPartitions(3)], "the other one is taken all the same");
+    let rejection = Outcome::degraded("InvalidConfig", "no", false);
+    assert!(attempts.refused("a", alter, rejection.clone(), NOW), "the first rejection is new");
+    assert!(!attempts.refused("a", alter, rejection, NOW));
+    let (due, _) = situation(&claims, &world, &attempts).due(9, |_| false);
+    assert_eq!(due[0].steps, [Step::AddPartitions(3)], "the other change is still applied");
 
-    let it = Due { name: "a", topic: &wanted, steps: vec![alter.clone()] };
-    let situation = situation(&claims, &world, &tried);
-    assert_eq!(reason(&situation, &it, false), None, "partitions are still to come");
-    assert_eq!(reason(&situation, &it, true), Some("InvalidConfig"));
+    let entry = Due { name: "a", topic: &wanted, steps: vec![alter.clone()] };
+    let snapshot = situation(&claims, &world, &attempts);
+    assert_eq!(reason(&snapshot, &entry, false), None, "adding partitions is pending");
+    assert_eq!(reason(&snapshot, &entry, true), Some("InvalidConfig"));
 
-    let later = Situation { now: NOW + REFUSED_FOR, ..situation }.due(9, |_| false).0;
+    let later = Situation { now: NOW + REFUSED_FOR, ..snapshot }.due(9, |_| false).0;
     assert_eq!(later[0].steps.len(), 2);
 }
 
 #[test]
-fn what_the_cluster_takes_for_the_same_is_not_set_again_and_again() {
+fn a_change_without_effect_is_not_repeated() {
     let mut world = world();
-    let mut tried = Tried::default();
+    let mut attempts = Tried::default();
     world.topic("a", &[&[0]]);
     world.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
     let wanted = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
     let claims = claimants([&wanted].into_iter());
 
-    let (due, _) = situation(&claims, &world, &tried).due(9, |_| false);
+    let (due, _) = situation(&claims, &world, &attempts).due(9, |_| false);
     assert_eq!(due[0].steps.len(), 1);
 
-    let idle = situation(&claims, &world, &tried).idle(&due[0]);
-    idle.iter().for_each(|step| tried.idle("a", step, NOW));
-    let situation = situation(&claims, &world, &tried);
-    assert!(situation.due(9, |_| false).0[0].steps.is_empty());
-    assert_eq!(reason(&situation, &due[0], true), Some("Ready"));
-    assert!(!tried.has_refusals());
+    let no_ops = situation(&claims, &world, &attempts).idle(&due[0]);
+    no_ops.iter().for_each(|step| attempts.idle("a", step, NOW));
+    let snapshot = situation(&claims, &world, &attempts);
+    assert!(snapshot.due(9, |_| false).0[0].steps.is_empty());
+    assert_eq!(reason(&snapshot, &due[0], true), Some("Ready"));
+    assert!(!attempts.has_refusals());
 }
 
 #[test]
-fn a_topic_that_was_made_and_is_not_known_yet_is_being_created() {
+fn a_new_topic_reports_creating_until_it_appears_in_the_metadata() {
     let world = world();
-    let tried = Tried::default();
+    let attempts = Tried::default();
     let wanted = topic("a", 0, &json!({}));
     let claims = claimants([&wanted].into_iter());
-    let situation = situation(&claims, &world, &tried);
+    let snapshot = situation(&claims, &world, &attempts);
 
-    let (due, _) = situation.due(9, |_| false);
-    assert_eq!(reason(&situation, &due[0], true), Some("Creating"));
-    assert_eq!(reason(&situation, &due[0], false), None, "nobody has answered");
-    assert!(situation.idle(&due[0]).is_empty(), "it is made again if it is not there later");
+    let (due, _) = snapshot.due(9, |_| false);
+    assert_eq!(reason(&snapshot, &due[0], true), Some("Creating"));
+    assert_eq!(reason(&snapshot, &due[0], false), None, "the request got no response");
+    assert!(snapshot.idle(&due[0]).is_empty(), "creation is retried if the topic never appears");
 }
 
 #[test]
-fn a_resource_about_another_s_topic_is_told_so_once() {
+fn a_conflict_is_reported_only_once() {
     let mut world = world();
-    let tried = Tried::default();
+    let attempts = Tried::default();
     world.topic("a", &[&[0]]);
     let owner = topic("a", 9, &json!({}));
     let other = topic("b", 1, &json!({"topicName": "a"}));
     let claims = claimants([&owner, &other].into_iter());
 
-    let before = situation(&claims, &world, &tried);
+    let before = situation(&claims, &world, &attempts);
     assert_eq!(names(&before.due(9, |_| false).0), ["a", "b"]);
 
     let topics = [told(&owner, &before), told(&other, &before)];
     assert!(topics[0].status_digest.has_reason("Ready") && topics[1].status_digest.has_reason("Conflict"));
-    assert_eq!(topics[1].status_digest.found(), InKafka::Unknown, "the topic is not its own");
+    assert_eq!(topics[1].status_digest.found(), InKafka::Unknown, "it does not own the topic");
 
     let claims = claimants(topics.iter());
-    assert_eq!(situation(&claims, &world, &tried).due(9, |_| false).1, 0);
+    assert_eq!(situation(&claims, &world, &attempts).due(9, |_| false).1, 0);
 }
 
 #[test]
-fn a_request_has_no_more_than_it_can_carry() {
-    let of =
-        |weights: &[usize]| -> Vec<usize> { batches(weights, 3, 10, |it| *it).map(<[_]>::len).collect() };
+fn batches_respect_the_count_and_weight_limits() {
+    let sizes = |weights: &[usize]| -> Vec<usize> {
+        batches(weights, 3, 10, |weight| *weight).map(<[_]>::len).collect()
+    };
 
-    assert_eq!(of(&[]), [0_usize; 0]);
-    assert_eq!(of(&[1, 1, 1, 1]), [3, 1]);
-    assert_eq!(of(&[6, 5, 5, 1]), [1, 2, 1]);
-    assert_eq!(of(&[99, 1, 99]), [1, 1, 1], "a large one goes alone");
+    assert_eq!(sizes(&[]), [0_usize; 0]);
+    assert_eq!(sizes(&[1, 1, 1, 1]), [3, 1]);
+    assert_eq!(sizes(&[6, 5, 5, 1]), [1, 2, 1]);
+    assert_eq!(sizes(&[99, 1, 99]), [1, 1, 1], "an oversized item gets its own batch");
 }
 
 #[test]
 fn a_reader_that_names_no_tenant_is_reported_and_the_topic_is_still_applied() {
     let mut world = world();
     world.topic("a", &[&[0]]);
-    let tried = Tried::default();
+    let attempts = Tried::default();
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &world.image);
 
     for (reader, expected) in [("red", "Ready"), ("rde", UNKNOWN_READER)] {
         let wanted = topic("a", 0, &json!({"readers": [reader]}));
         let claims = claimants([&wanted].into_iter());
-        let situation = Situation { grants: Some(&grants), ..situation(&claims, &world, &tried) };
-        assert_eq!(reason(&situation, &situation.due(9, |_| false).0[0], true), Some(expected));
-        assert!(situation.is_applied("a", &wanted));
+        let snapshot = Situation { grants: Some(&grants), ..situation(&claims, &world, &attempts) };
+        assert_eq!(reason(&snapshot, &snapshot.due(9, |_| false).0[0], true), Some(expected));
+        assert!(snapshot.is_applied("a", &wanted));
     }
 }

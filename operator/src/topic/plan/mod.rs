@@ -53,14 +53,14 @@ impl<'a> Claimants<'a> {
     pub fn has_manager(&self, image: &MetadataImage) -> bool {
         let is_taken = self.owner.restore.is_some()
             && Present::of(self.owner.topic_name(), image)
-                .is_some_and(|it| restore::is_name_taken(self.owner, &it));
+                .is_some_and(|existing| restore::is_name_taken(self.owner, &existing));
         self.unresolved().is_none() && !is_taken
     }
 
     /// The condition of one of the other resources.
     pub fn conflict(&self, other: &Topic) -> Outcome {
-        if let Some(refusal) = self.unresolved() {
-            return Outcome::degraded(CONFLICT, &refusal.message, false);
+        if let Some(rejection) = self.unresolved() {
+            return Outcome::degraded(CONFLICT, &rejection.message, false);
         }
 
         let owner = self.owner;
@@ -77,7 +77,7 @@ impl<'a> Claimants<'a> {
     }
 
     fn unresolved(&self) -> Option<&Refusal> {
-        self.refusal.as_deref().filter(|it| it.reason == CONFLICT)
+        self.refusal.as_deref().filter(|rejection| rejection.reason == CONFLICT)
     }
 }
 
@@ -158,7 +158,7 @@ impl Present {
 }
 
 /// Compares the spec of `topic` with its current state in Kafka.
-pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
+pub fn plan(topic: &Topic, existing: Option<&Present>) -> Plan {
     let config = match &topic.config {
         Ok(config) => config,
         Err(error) => {
@@ -166,13 +166,13 @@ pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
         }
     };
 
-    let config = &adoption::desired_config(config, &adoption::adopted_config(topic, present));
-    let Some(present) = present else {
+    let config = &adoption::desired_config(config, &adoption::adopted_config(topic, existing));
+    let Some(existing) = existing else {
         let config = config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let step = Step::Create { partitions: topic.partitions, replicas: topic.replicas, config };
         return Plan { steps: vec![topic.restore.clone().map_or(step, Step::Restore)], refused: None };
     };
-    if restore::is_name_taken(topic, present) {
+    if restore::is_name_taken(topic, existing) {
         let message = "spec.restore: a topic with this name already exists, so nothing was restored. It was \
                        never deleted (a deletion can await confirmation), or it was created again. Restore \
                        under another name, or remove spec.restore to adopt that topic";
@@ -181,25 +181,25 @@ pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
 
     let mut plan = Plan::default();
     match topic.partitions {
-        Some(count) if count > present.partitions => plan.steps.push(Step::AddPartitions(count)),
-        Some(count) if count < present.partitions => {
-            let has = present.partitions;
+        Some(count) if count > existing.partitions => plan.steps.push(Step::AddPartitions(count)),
+        Some(count) if count < existing.partitions => {
+            let current = existing.partitions;
             let message = format!(
-                "spec.partitions: {count} is less than the topic's current {has}, and Kafka cannot \
-                 remove partitions; set it to at least {has}"
+                "spec.partitions: {count} is less than the topic's current {current}, and Kafka cannot \
+                 remove partitions; set it to at least {current}"
             );
             plan.refused = Some(Refusal { reason: "PartitionsCannotGoDown", message });
         }
         _ => {}
     }
 
-    if is_tiered(&present.config) && config.iter().all(|(key, _)| &**key != REMOTE_STORAGE) {
+    if is_tiered(&existing.config) && config.iter().all(|(key, _)| &**key != REMOTE_STORAGE) {
         return Plan { refused: Some(tiering_omitted()), ..plan };
     }
 
     // Replication throttles are managed by the tool or reconciler that runs the reassignment.
-    let is_ours = |key: &str| !THROTTLED.contains(&key);
-    let changes = configs::changes(config, &*present.config, is_ours);
+    let is_managed = |key: &str| !THROTTLED.contains(&key);
+    let changes = configs::changes(config, &*existing.config, is_managed);
     if !changes.is_empty() {
         plan.steps.push(Step::AlterConfig(changes));
     }
@@ -234,27 +234,29 @@ pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> Replic
 
 /// The outcome to report if the topic's replication factor differs from `spec.replicas`.
 pub fn lacking(topic: &Topic, image: &MetadataImage) -> Option<Outcome> {
-    let asked = topic.replicas.and_then(|it| usize::try_from(it).ok())?;
+    let desired = topic.replicas.and_then(|replicas| usize::try_from(replicas).ok())?;
     let partitions = &image.topics.by_name(topic.topic_name())?.partitions;
-    let is_lacking = |it: &PartitionImage| {
-        headed_for(it) != asked || it.adding_replicas.len() != it.removing_replicas.len()
+    let differs = |partition: &PartitionImage| {
+        headed_for(partition) != desired
+            || partition.adding_replicas.len() != partition.removing_replicas.len()
     };
-    let lacking = partitions.values().filter(|it| is_lacking(it)).count();
+    let differing = partitions.values().filter(|partition| differs(partition)).count();
     let brokers = image.cluster.brokers.len();
 
-    match lacking {
+    match differing {
         0 => None,
-        _ if asked > brokers => {
+        _ if desired > brokers => {
             let message = format!(
-                "spec.replicas: replication factor {asked} exceeds the number of brokers ({brokers}); \
+                "spec.replicas: replication factor {desired} exceeds the number of brokers ({brokers}); \
                  lower it, or add brokers"
             );
             Some(Outcome::degraded("InvalidReplicationFactor", message, true))
         }
         _ => {
-            let all = partitions.len();
-            let message =
-                format!("spec.replicas: {lacking} of {all} partitions do not have {asked} replicas yet");
+            let total = partitions.len();
+            let message = format!(
+                "spec.replicas: {differing} of {total} partitions do not have {desired} replicas yet"
+            );
             Some(Outcome { reason: "ReplicasChanging", message, state: State::ReadyProgressing })
         }
     }

@@ -31,43 +31,43 @@ fn a_topic_as_specified_is_left_alone() {
 }
 
 #[test]
-fn partitions_go_up_and_never_down() {
+fn partitions_can_increase_but_not_decrease() {
     let wanted = topic("a", 0, &json!({"partitions": 3}));
     assert_eq!(plan(&wanted, Some(&present(1, &[]))).steps, [Step::AddPartitions(3)]);
 
     let down = plan(&wanted, Some(&present(6, &[])));
     assert!(down.steps.is_empty());
-    let refused = down.refused.unwrap();
-    assert_eq!(refused.reason, "PartitionsCannotGoDown");
+    let rejection = down.refused.unwrap();
+    assert_eq!(rejection.reason, "PartitionsCannotGoDown");
     assert!(
-        refused.message.starts_with("spec.partitions: 3 is less than the topic's current 6"),
+        rejection.message.starts_with("spec.partitions: 3 is less than the topic's current 6"),
         "{}",
-        refused.message
+        rejection.message
     );
 }
 
 #[test]
 fn configs_are_set_changed_and_reset_in_one_step() {
     let wanted = topic("a", 0, &json!({"config": {"same": "1", "changed": "new", "added": true}}));
-    let has = present(1, &[("same", "1"), ("changed", "old"), ("dropped", "x")]);
+    let current = present(1, &[("same", "1"), ("changed", "old"), ("dropped", "x")]);
     let changes =
         vec![change("added", Some("true")), change("changed", Some("new")), change("dropped", None)];
-    assert_eq!(plan(&wanted, Some(&has)).steps, [Step::AlterConfig(changes)]);
+    assert_eq!(plan(&wanted, Some(&current)).steps, [Step::AlterConfig(changes)]);
 }
 
 #[test]
-fn another_spelling_is_no_change() {
+fn an_equivalent_config_value_is_not_changed() {
     let wanted =
         topic("a", 0, &json!({"config": {"cleanup.policy": "compact, delete", "preallocate": "TRUE"}}));
-    let has = present(1, &[("cleanup.policy", "compact,delete"), ("preallocate", "true")]);
-    assert_eq!(plan(&wanted, Some(&has)), Plan::default());
+    let current = present(1, &[("cleanup.policy", "compact,delete"), ("preallocate", "true")]);
+    assert_eq!(plan(&wanted, Some(&current)), Plan::default());
 
-    let has = present(1, &[("cleanup.policy", "delete,compact"), ("preallocate", "false")]);
-    assert_eq!(plan(&wanted, Some(&has)).steps.len(), 1);
+    let current = present(1, &[("cleanup.policy", "delete,compact"), ("preallocate", "false")]);
+    assert_eq!(plan(&wanted, Some(&current)).steps.len(), 1);
 }
 
 #[test]
-fn a_refusal_does_not_hold_up_the_rest() {
+fn a_rejected_field_does_not_block_other_changes() {
     let wanted = topic("a", 0, &json!({"partitions": 1, "replicas": 3, "config": {"retention.ms": 5}}));
     let plan = plan(&wanted, Some(&present(2, &[])));
     assert_eq!(plan.steps, [Step::AlterConfig(vec![change("retention.ms", Some("5"))])]);
@@ -75,28 +75,28 @@ fn a_refusal_does_not_hold_up_the_rest() {
 }
 
 #[test]
-fn replicas_that_are_on_their_way_are_said() {
+fn reports_a_replication_factor_change_in_progress() {
     let mut world = World::new(&[(0, None), (1, None), (2, None)]);
     world.topic("a", &[&[0, 1], &[1]]);
-    let told =
+    let mismatch =
         |world: &World, replicas| lacking(&topic("a", 0, &json!({"replicas": replicas})), &world.image);
 
-    let lacks = told(&world, 2).unwrap();
-    assert_eq!((lacks.reason, lacks.state), ("ReplicasChanging", State::ReadyProgressing));
-    assert_eq!(lacks.message, "spec.replicas: 1 of 2 partitions do not have 2 replicas yet");
-    assert_eq!(told(&world, 4).unwrap().reason, "InvalidReplicationFactor");
+    let changing = mismatch(&world, 2).unwrap();
+    assert_eq!((changing.reason, changing.state), ("ReplicasChanging", State::ReadyProgressing));
+    assert_eq!(changing.message, "spec.replicas: 1 of 2 partitions do not have 2 replicas yet");
+    assert_eq!(mismatch(&world, 4).unwrap().reason, "InvalidReplicationFactor");
 
     world.asked = [("a".into(), 2)].into();
     world.take(&world.plan());
-    assert_eq!(told(&world, 2).as_ref(), Some(&lacks), "the copy is being made");
+    assert_eq!(mismatch(&world, 2).as_ref(), Some(&changing), "the new replica is catching up");
 
     world.settled();
-    assert_eq!(told(&world, 2), None);
+    assert_eq!(mismatch(&world, 2), None);
     assert_eq!(lacking(&topic("a", 0, &json!({})), &world.image), None);
 }
 
 #[test]
-fn a_value_that_is_no_scalar_changes_nothing() {
+fn a_non_scalar_config_value_blocks_all_changes() {
     let plan = plan(
         &topic("a", 0, &json!({"partitions": 9, "config": {"retention.ms": [1]}})),
         Some(&present(1, &[])),
@@ -114,18 +114,18 @@ fn the_oldest_resource_owns_a_new_topic() {
         topic("other", 9, &json!({})),
     ];
 
-    let mut found = claimants(topics.iter());
-    crate::topic::owners::assign(&mut found, &MetadataImage::default());
+    let mut claims = claimants(topics.iter());
+    crate::topic::owners::assign(&mut claims, &MetadataImage::default());
 
-    let orders = &found["orders"];
+    let orders = &claims["orders"];
     assert_eq!(&*orders.owner.name, "orders");
     assert_eq!(orders.others.iter().map(|t| &*t.name).collect::<Vec<_>>(), ["young", "twin"]);
-    assert!(found["other"].others.is_empty());
+    assert!(claims["other"].others.is_empty());
     assert!(orders.conflict(orders.others[0]).message.contains("older KafkaTopic orders"));
 }
 
 #[test]
-fn a_refusal_names_the_field() {
+fn a_broker_rejection_names_the_spec_field() {
     let config =
         BTreeMap::from([("a.b".to_owned(), "1".to_owned()), ("retention.ms".to_owned(), "x".to_owned())]);
     let create = Step::Create { partitions: None, replicas: None, config };

@@ -118,12 +118,12 @@ impl Memory {
     fn note_deletions(&mut self, deleted: &FinalPolicies, claims: &Claims<'_>) {
         for (name, policy) in deleted {
             let (namespace, name) = unqualify(name);
-            let memory = self.deletions.entry(namespace.map(str::to_owned)).or_default();
-            memory.final_policies.insert(name.to_owned(), *policy);
+            let state = self.deletions.entry(namespace.map(str::to_owned)).or_default();
+            state.final_policies.insert(name.to_owned(), *policy);
         }
 
-        for memory in self.deletions.values_mut() {
-            memory.final_policies.retain(|name, _| !claims.contains_key(name.as_str()));
+        for state in self.deletions.values_mut() {
+            state.final_policies.retain(|name, _| !claims.contains_key(name.as_str()));
         }
     }
 }
@@ -145,16 +145,16 @@ pub struct Done {
 /// Fails if a request to Kafka or the API server fails. Earlier changes are not rolled back.
 pub async fn pass(
     input: &Input,
-    memory: &mut Memory,
-    done: &mut Done,
+    state: &mut Memory,
+    progress: &mut Done,
     context: &Context,
 ) -> Result<(), PassError> {
     let Some(cluster) = &input.cluster else {
-        *memory = Memory::default();
-        return tell_all(input, &input.key.not_found_for_member(), |_| true, memory, done, context).await;
+        *state = Memory::default();
+        return tell_all(input, &input.key.not_found_for_member(), |_| true, state, progress, context).await;
     };
-    if memory.cluster != cluster.metadata.uid {
-        *memory = Memory { cluster: cluster.metadata.uid.clone(), ..Memory::default() };
+    if state.cluster != cluster.metadata.uid {
+        *state = Memory { cluster: cluster.metadata.uid.clone(), ..Memory::default() };
     }
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(());
@@ -166,7 +166,7 @@ pub async fn pass(
     if let Some(image) = &image {
         share_requests(input, &claims, image, context);
     }
-    memory.note_deletions(&input.deleted, &claims);
+    state.note_deletions(&input.deleted, &claims);
     if context.metadata.is_too_large(&input.key) {
         report_too_large(cluster, context).await;
     }
@@ -178,15 +178,15 @@ pub async fn pass(
     let is_paused = cluster.is_hibernated();
     if is_paused || !(is_ready(cluster) || is_in_use) {
         // Ready topics keep their status. A broker restart is reported on the cluster, not on every topic.
-        let what = if is_paused { "is hibernated" } else { "is not ready yet" };
-        let outcome = input.key.not_ready(what);
-        return tell_all(input, &outcome, is_waiting, memory, done, context).await;
+        let problem = if is_paused { "is hibernated" } else { "is not ready yet" };
+        let outcome = input.key.not_ready(problem);
+        return tell_all(input, &outcome, is_waiting, state, progress, context).await;
     }
 
     let admin = context.kafka.any_broker(&input.key);
-    let pass = Pass { input, cluster, claims: &claims, admin, context };
-    pass.reconcile(image.ok_or(PassError::Unknown)?, memory, done).await?;
-    tell_each(input, |topic| rejection(topic, input), memory, done, context).await
+    let reconciler = Pass { input, cluster, claims: &claims, admin, context };
+    reconciler.reconcile(image.ok_or(PassError::Unknown)?, state, progress).await?;
+    tell_each(input, |topic| rejection(topic, input), state, progress, context).await
 }
 
 /// Passes the owners' `spec.readers` and `spec.replicas` on to the reconcilers that apply them.
@@ -198,7 +198,7 @@ fn share_requests(input: &Input, claims: &Claims<'_>, image: &MetadataImage, con
     // Reassignments wait until the replication factors are known.
     let is_first = context.clusters.requested_replication(&input.key).is_none();
     if context.clusters.set_requested_replication(&input.key, plan::replication_factors(claims, image))
-        && (is_first || claims.values().any(|it| plan::lacking(it.owner, image).is_some()))
+        && (is_first || claims.values().any(|claim| plan::lacking(claim.owner, image).is_some()))
     {
         context.metadata.call(&input.key);
     }
@@ -246,43 +246,44 @@ impl Pass<'_> {
     pub async fn reconcile(
         &self,
         image: Arc<MetadataImage>,
-        memory: &mut Memory,
-        done: &mut Done,
+        state: &mut Memory,
+        progress: &mut Done,
     ) -> Result<(), PassError> {
         self.record_owners(&image).await?;
 
         let claims = self.claims;
         let now = self.input.now;
         let grants = self.input.grants.as_ref();
-        memory.tried.retain(|name| claims.contains_key(name), now);
-        let before = Situation { claims, image: &image, grants, tried: &memory.tried, now };
-        let (due, count) = before.due(AT_ONCE, |name| memory.silent.is(name, now));
-        done.pending = count;
-        let is_adopting = due.iter().any(|it| before.is_adopting(it));
+        state.tried.retain(|name| claims.contains_key(name), now);
+        let before = Situation { claims, image: &image, grants, tried: &state.tried, now };
+        let (due, count) = before.due(AT_ONCE, |name| state.silent.is(name, now));
+        progress.pending = count;
+        let is_adopting = due.iter().any(|entry| before.is_adopting(entry));
 
-        let left = changes::carry_out(&self.admin, &due, &mut memory.tried, now).await;
-        let is_taken = |it: &Due<'_>| !left.open.contains(it.name);
-        let has_changed = due.iter().any(|it| !it.steps.is_empty());
+        let results = changes::carry_out(&self.admin, &due, &mut state.tried, now).await;
+        let has_response = |entry: &Due<'_>| !results.open.contains(entry.name);
+        let has_changed = due.iter().any(|entry| !entry.steps.is_empty());
         let current = if has_changed || is_adopting { self.confirmed().await } else { None };
-        config_events::publish(self, &due, &left.altered, &image, current.as_deref()).await;
+        config_events::publish(self, &due, &results.altered, &image, current.as_deref()).await;
         restore::publish(self).await;
 
         // Stale metadata may lack an override, which would be reset as a manual change after the adoption.
         let postpones_adoption = is_adopting && current.is_none();
         let image = current.unwrap_or(image);
-        note_idle(claims, &image, due.iter().filter(|it| is_taken(it)), &mut memory.tried, now);
+        note_idle(claims, &image, due.iter().filter(|entry| has_response(entry)), &mut state.tried, now);
 
-        let settled = keep_records(self, &image, memory).await?;
+        let deletion_delay = keep_records(self, &image, state).await?;
 
-        let after = Situation { claims, image: &image, grants, tried: &memory.tried, now };
-        let audible = due.iter().filter(|it| !memory.silent.is(&it.topic.name, now));
-        let audible = audible.filter(|it| !(postpones_adoption && after.is_adopting(it)));
-        let updates = audible.filter_map(|it| after.update(it, is_taken(it), clock::now())).collect();
-        tell(self.input, updates, &mut memory.silent, &mut done.told, self.context).await?;
+        let after = Situation { claims, image: &image, grants, tried: &state.tried, now };
+        let reportable = due.iter().filter(|entry| !state.silent.is(&entry.topic.name, now));
+        let reportable = reportable.filter(|entry| !(postpones_adoption && after.is_adopting(entry)));
+        let updates =
+            reportable.filter_map(|entry| after.update(entry, has_response(entry), clock::now())).collect();
+        tell(self.input, updates, &mut state.silent, &mut progress.told, self.context).await?;
 
-        done.pending = done.pending.saturating_sub(done.told.len());
-        done.again = again(count > due.len(), settled, memory);
-        match left.failure {
+        progress.pending = progress.pending.saturating_sub(progress.told.len());
+        progress.again = again(count > due.len(), deletion_delay, state);
+        match results.failure {
             Some(error) => Err(error.into()),
             None if postpones_adoption => Err(PassError::Unknown),
             None => Ok(()),
@@ -300,11 +301,11 @@ impl Pass<'_> {
     /// Waits for metadata that includes all changes acknowledged so far. Returns `None` on an error or
     /// timeout.
     async fn confirmed(&self) -> Option<Arc<MetadataImage>> {
-        let heard = async {
+        let catch_up = async {
             let end = self.admin.metadata_end().await.ok()?;
             Some(self.context.metadata.reached(&self.input.key, end).await)
         };
-        tokio::time::timeout(CONFIRMED, heard).await.ok().flatten()
+        tokio::time::timeout(CONFIRMED, catch_up).await.ok().flatten()
     }
 }
 
@@ -312,23 +313,23 @@ impl Pass<'_> {
 fn note_idle<'a>(
     claims: &Claims<'_>,
     image: &MetadataImage,
-    taken: impl Iterator<Item = &'a Due<'a>>,
-    tried: &mut Tried,
+    applied: impl Iterator<Item = &'a Due<'a>>,
+    attempts: &mut Tried,
     now: Duration,
 ) {
-    let situation = Situation { claims, image, grants: None, tried, now };
-    let idle: Vec<_> = taken.map(|it| (it.name, situation.idle(it))).collect();
-    for (name, step) in idle.iter().flat_map(|(name, steps)| steps.iter().map(move |step| (name, step))) {
-        tried.idle(name, step, now);
+    let snapshot = Situation { claims, image, grants: None, tried: attempts, now };
+    let no_ops: Vec<_> = applied.map(|entry| (entry.name, snapshot.idle(entry))).collect();
+    for (name, step) in no_ops.iter().flat_map(|(name, steps)| steps.iter().map(move |step| (name, step))) {
+        attempts.idle(name, step, now);
     }
 }
 
 /// The delay until the next reconciliation. It is zero if more topics are due.
-fn again(has_more: bool, settled: Option<Duration>, memory: &Memory) -> Option<Duration> {
+fn again(has_more: bool, deletion_delay: Option<Duration>, state: &Memory) -> Option<Duration> {
     // A rejected change may succeed later, for example once the cluster has another broker.
-    let is_refused = memory.tried.has_refusals() || !memory.silent.is_empty();
-    let refused = is_refused.then_some(REFUSED_FOR + Duration::from_millis(100));
-    has_more.then_some(Duration::ZERO).into_iter().chain(settled).chain(refused).min()
+    let has_rejections = state.tried.has_refusals() || !state.silent.is_empty();
+    let retry_delay = has_rejections.then_some(REFUSED_FOR + Duration::from_millis(100));
+    has_more.then_some(Duration::ZERO).into_iter().chain(deletion_delay).chain(retry_delay).min()
 }
 
 /// Reports `error` in the status of waiting topics, if reconciliation has been failing for long enough.
@@ -339,8 +340,8 @@ pub async fn report_failure(
     input: &Input,
     error: &PassError,
     failing_for: Duration,
-    memory: &mut Memory,
-    done: &mut Done,
+    state: &mut Memory,
+    progress: &mut Done,
     context: &Context,
 ) -> Result<(), PassError> {
     let outcome = match error {
@@ -352,7 +353,7 @@ pub async fn report_failure(
     };
 
     match outcome {
-        Some(outcome) => tell_all(input, &outcome, is_waiting, memory, done, context).await,
+        Some(outcome) => tell_all(input, &outcome, is_waiting, state, progress, context).await,
         None => Ok(()),
     }
 }
@@ -381,31 +382,32 @@ fn unanswered(input: &Input, error: &PassError, failing_for: Duration) -> Option
 async fn tell_all(
     input: &Input,
     outcome: &Outcome,
-    whom: impl Fn(&Topic) -> bool,
-    memory: &mut Memory,
-    done: &mut Done,
+    is_affected: impl Fn(&Topic) -> bool,
+    state: &mut Memory,
+    progress: &mut Done,
     context: &Context,
 ) -> Result<(), PassError> {
-    let update =
-        |topic| whom(topic).then(|| StatusUpdate::about_the_rest(topic, outcome.clone(), clock::now()))?;
-    tell_each(input, update, memory, done, context).await
+    let update = |topic| {
+        is_affected(topic).then(|| StatusUpdate::about_the_rest(topic, outcome.clone(), clock::now()))?
+    };
+    tell_each(input, update, state, progress, context).await
 }
 
 /// Writes one batch of the statuses that `update` returns, and requeues if there are more.
 async fn tell_each<'a>(
     input: &'a Input,
     update: impl Fn(&'a Topic) -> Option<StatusUpdate<'a>>,
-    memory: &mut Memory,
-    done: &mut Done,
+    state: &mut Memory,
+    progress: &mut Done,
     context: &Context,
 ) -> Result<(), PassError> {
-    let concerned = input.topics.iter().filter(|it| !memory.silent.is(&it.name, input.now));
-    let mut updates: Vec<_> = concerned.filter_map(|topic| update(topic)).take(WAITING + 1).collect();
+    let reportable = input.topics.iter().filter(|topic| !state.silent.is(&topic.name, input.now));
+    let mut updates: Vec<_> = reportable.filter_map(|topic| update(topic)).take(WAITING + 1).collect();
     let has_more = updates.len() > WAITING;
     updates.truncate(WAITING);
 
-    tell(input, updates, &mut memory.silent, &mut done.told, context).await?;
-    done.again = done.again.into_iter().chain(has_more.then_some(WAITING_EVERY)).min();
+    tell(input, updates, &mut state.silent, &mut progress.told, context).await?;
+    progress.again = progress.again.into_iter().chain(has_more.then_some(WAITING_EVERY)).min();
     Ok(())
 }
 

@@ -43,18 +43,23 @@ impl StatusDigest {
         (observed_generation, topic_name, topic_id, partitions, adopted_config).hash(&mut digest);
         for condition in conditions {
             condition
-                .map(|it| (&it.status, &it.reason, &it.message, it.observed_generation))
+                .map(|condition| {
+                    (&condition.status, &condition.reason, &condition.message, condition.observed_generation)
+                })
                 .hash(&mut digest);
         }
 
         let [ready, ..] = conditions;
         Self {
             digest: Some(digest.finish()),
-            reason: hash(ready.map_or("", |it| &it.reason)),
+            reason: hash(ready.map_or("", |condition| &condition.reason)),
             generation: *observed_generation,
             carried_out: conditions::carried_out(&status.conditions),
-            conditions: conditions
-                .map(|it| it.map(|it| (it.status == "True", it.last_transition_time.0.as_second()))),
+            conditions: conditions.map(|entry| {
+                entry.map(|condition| {
+                    (condition.status == "True", condition.last_transition_time.0.as_second())
+                })
+            }),
             topic: topic_id.as_ref().and_then(|id| Some((id.parse().ok()?, (*partitions)?))),
             adopted_config: adopted_config
                 .iter()
@@ -71,7 +76,7 @@ impl StatusDigest {
     /// Whether the status reports `Ready` for `generation`.
     pub fn is_ready_at(&self, generation: Option<i64>) -> bool {
         let [ready, ..] = self.conditions;
-        self.generation == generation && ready.is_some_and(|(holds, _)| holds)
+        self.generation == generation && ready.is_some_and(|(is_true, _)| is_true)
     }
 
     /// Whether it was written for this generation.
@@ -97,10 +102,10 @@ impl StatusDigest {
     /// Rebuilds the conditions with only the fields that the next status depends on.
     pub fn conditions(&self) -> Vec<Condition> {
         let condition = |(type_, state): (ConditionType, Option<(bool, i64)>)| {
-            let (holds, since) = state?;
+            let (is_true, since) = state?;
             Some(Condition {
                 type_: type_.as_str().to_owned(),
-                status: if holds { "True" } else { "False" }.to_owned(),
+                status: if is_true { "True" } else { "False" }.to_owned(),
                 last_transition_time: Time(Timestamp::from_second(since).ok()?),
                 reason: String::new(),
                 message: String::new(),
@@ -133,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_said_later_is_the_same_and_has_its_old_time() {
+    fn repeating_a_status_keeps_its_digest_and_transition_times() {
         let ready = Outcome::ready("x");
         let first = status(&ready, &StatusDigest::default(), 10);
         let digest = StatusDigest::of(&first);
@@ -142,22 +147,22 @@ mod tests {
         assert_eq!(second, first);
         assert!(
             digest.is_same(&StatusDigest::of(&status(&ready, &StatusDigest::default(), 99))),
-            "times do not count"
+            "timestamps are ignored"
         );
         assert!(digest.is_ready_at(Some(1)) && !digest.is_ready_at(Some(2)));
         assert!(digest.has_reason("Ready") && !digest.has_reason("Conflict"));
     }
 
     #[test]
-    fn a_spec_that_cannot_be_carried_out_leaves_ready_with_the_one_before() {
+    fn a_rejected_spec_leaves_ready_at_the_previous_generation() {
         let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
-        let refused = Outcome::degraded("PartitionsCannotGoDown", "x", true);
-        let conditions = refused.conditions(&digest.conditions(), Some(2), Timestamp::UNIX_EPOCH);
+        let rejected = Outcome::degraded("PartitionsCannotGoDown", "x", true);
+        let conditions = rejected.conditions(&digest.conditions(), Some(2), Timestamp::UNIX_EPOCH);
         assert_eq!(conditions::carried_out(&conditions), Some(1));
     }
 
     #[test]
-    fn anything_else_is_not_the_same() {
+    fn different_statuses_have_different_digests() {
         let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
         let others = [
             status(&Outcome::ready("y"), &digest, 10),
@@ -170,16 +175,16 @@ mod tests {
             assert!(!digest.is_same(&StatusDigest::of(&other)), "{other:?}");
         }
         assert!(!StatusDigest::default().is_same(&StatusDigest::of(&KafkaTopicStatus::default())));
-        assert!(!StatusDigest::default().has_reason(""), "nothing was said");
+        assert!(!StatusDigest::default().has_reason(""), "there is no status");
     }
 
     #[test]
-    fn a_condition_of_somebody_else_is_none_of_ours() {
+    fn ignores_conditions_of_other_controllers() {
         let mut status = status(&Outcome::ready("x"), &StatusDigest::default(), 10);
         let digest = StatusDigest::of(&status);
 
-        let theirs = Condition { type_: "Audited".to_owned(), ..status.conditions[0].clone() };
-        status.conditions.insert(0, theirs);
+        let foreign = Condition { type_: "Audited".to_owned(), ..status.conditions[0].clone() };
+        status.conditions.insert(0, foreign);
         assert!(digest.is_same(&StatusDigest::of(&status)));
     }
 }

@@ -134,9 +134,9 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
     let cluster = input.cluster.as_ref().unwrap();
     let context = &scene.context;
     let admin = context.kafka.admin(&scene.key, &topic.address);
-    let pass = Pass { input: &input, cluster, claims: &claims, admin, context };
+    let reconciler = Pass { input: &input, cluster, claims: &claims, admin, context };
 
-    pass.reconcile(stale, &mut Memory::default(), &mut Done::default()).await.unwrap();
+    reconciler.reconcile(stale, &mut Memory::default(), &mut Done::default()).await.unwrap();
     assert_eq!(topic.status()["adoptedConfig"]["retention.bytes"], "-1");
 }
 

@@ -103,7 +103,7 @@ impl Managed {
 async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_before() {
     let rejected =
         [("partitions", json!(1)), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
-    for ((field, value), was_ready) in rejected.iter().flat_map(|it| [(it, false), (it, true)]) {
+    for ((field, value), was_ready) in rejected.iter().flat_map(|case| [(case, false), (case, true)]) {
         let mut cluster = Managed::unreconciled(0).await;
         lock(&cluster.scene.world).topic("t0", &[&[0], &[0]]);
         let mut valid = resource("t0");

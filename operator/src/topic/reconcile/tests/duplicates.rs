@@ -81,7 +81,8 @@ impl Contested {
 
     fn reason(&self, name: &str) -> Value {
         let status = self.status(name);
-        let ready = status["conditions"].as_array().unwrap().iter().find(|it| it["type"] == "Ready");
+        let ready =
+            status["conditions"].as_array().unwrap().iter().find(|condition| condition["type"] == "Ready");
         ready.unwrap()["reason"].clone()
     }
 

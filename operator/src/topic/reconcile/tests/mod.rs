@@ -83,12 +83,12 @@ impl Scene {
         cluster.status = Some(serde_json::from_value(json!({"conditions": ready})).unwrap());
 
         let mut topics = Topics::default();
-        for place in 0..count {
-            let object = resource(&format!("topic-{place:04}"));
+        for index in 0..count {
+            let object = resource(&format!("topic-{index:04}"));
             topics.take(None, Event::Apply(serde_json::from_value(object).unwrap()));
         }
 
-        let scene = Arc::new(Self {
+        let fixture = Arc::new(Self {
             context: context(Client::new(service, "shop")),
             key: ClusterKey::of(&cluster),
             cluster: Mutex::new(cluster),
@@ -103,27 +103,27 @@ impl Scene {
             responses: Mutex::default(),
         });
 
-        let server = Arc::clone(&scene);
+        let server = Arc::clone(&fixture);
         tokio::spawn(async move {
             while let Some((request, respond)) = handle.next_request().await {
                 let (parts, body) = request.into_parts();
                 let body = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
-                let (code, answer) = server.kubernetes(parts.method.as_str(), parts.uri.path(), body);
-                let body = Body::from(serde_json::to_vec(&answer).unwrap());
+                let (code, response) = server.kubernetes(parts.method.as_str(), parts.uri.path(), body);
+                let body = Body::from(serde_json::to_vec(&response).unwrap());
                 respond.send_response(Response::builder().status(code).body(body).unwrap());
             }
         });
 
-        let broker = Arc::clone(&scene);
+        let broker = Arc::clone(&fixture);
         let (address, _) =
             serving(7, Arc::new(move |key, version, id, body| Some(broker.kafka(key, version, id, body))))
                 .await;
-        (scene, address)
+        (fixture, address)
     }
 
     fn kubernetes(&self, method: &str, path: &str, body: Value) -> (u16, Value) {
         let name = path.trim_end_matches("/status").rsplit('/').next().unwrap().to_owned();
-        let refusal = |code: u16, reason: &str| {
+        let failure = |code: u16, reason: &str| {
             (
                 code,
                 json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "message": "no", "reason": reason, "code": code}),
@@ -132,10 +132,14 @@ impl Scene {
         let object =
             |metadata: Value| (200, json!({"apiVersion": "v1", "kind": "Any", "metadata": metadata}));
 
-        match lock(&self.responses).iter().find(|(end, _)| path.ends_with(**end)).map(|(_, it)| it.clone()) {
+        match lock(&self.responses)
+            .iter()
+            .find(|(end, _)| path.ends_with(**end))
+            .map(|(_, response)| response.clone())
+        {
             Some((200, metadata)) => return object(metadata),
-            Some((404, _)) => return refusal(404, "NotFound"),
-            Some((code, _)) => return refusal(code, "Forbidden"),
+            Some((404, _)) => return failure(404, "NotFound"),
+            Some((code, _)) => return failure(code, "Forbidden"),
             None => {}
         }
 
@@ -145,7 +149,7 @@ impl Scene {
                 (201, body)
             }
             ("GET", path) if path.contains("/kafkaclusters/") => object(json!(lock(&self.cluster).metadata)),
-            ("PATCH", path) if path.ends_with("/status") && name == DEAF => refusal(422, "Invalid"),
+            ("PATCH", path) if path.ends_with("/status") && name == DEAF => failure(422, "Invalid"),
             ("PATCH", path) if path.ends_with("/status") => {
                 lock(&self.statuses).insert(name.clone(), body["status"].clone());
                 lock(&self.told).push(name);
@@ -156,12 +160,12 @@ impl Scene {
                 (200, body)
             }
             ("GET", path) if path.contains("/configmaps/") => {
-                lock(&self.maps).get(&name).map_or_else(|| refusal(404, "NotFound"), |it| (200, it.clone()))
+                lock(&self.maps).get(&name).map_or_else(|| failure(404, "NotFound"), |map| (200, map.clone()))
             }
             ("GET", path) if path.ends_with("/kafkatopics") => {
                 let mut topics = lock(&self.topics).of(&self.key);
-                topics.retain(|it| !lock(&self.unwatched_deletions).contains(&*it.name));
-                let items: Vec<_> = topics.iter().map(|it| resource(&it.name)).collect();
+                topics.retain(|topic| !lock(&self.unwatched_deletions).contains(&*topic.name));
+                let items: Vec<_> = topics.iter().map(|topic| resource(&topic.name)).collect();
                 (
                     200,
                     json!({"apiVersion": "ottla.dev/v1alpha1", "kind": "KafkaTopicList", "metadata": {}, "items": items}),
@@ -176,16 +180,16 @@ impl Scene {
 
     fn kafka(&self, key: ApiKey, version: i16, id: i32, mut body: Decoder) -> bytes::Bytes {
         let mut world = lock(&self.world);
-        let answer = match key {
+        let response = match key {
             ApiKey::CreateTopics => {
                 let request = CreateTopicsRequest::decode(&mut body, version).unwrap();
                 lock(&self.requests).push(request.topics.len());
                 let result = |topic: &CreatableTopic| {
-                    let is_refused = *topic.name == *REFUSED;
-                    if !is_refused {
+                    let is_rejected = *topic.name == *REFUSED;
+                    if !is_rejected {
                         world.topic(&topic.name, &[&[0]]);
                     }
-                    let error = if is_refused { ErrorCode::PolicyViolation } else { ErrorCode::None };
+                    let error = if is_rejected { ErrorCode::PolicyViolation } else { ErrorCode::None };
                     CreatableTopicResult {
                         name: topic.name.clone(),
                         error_code: error.code(),
@@ -198,7 +202,7 @@ impl Scene {
             ApiKey::DeleteTopics => {
                 let request = DeleteTopicsRequest::decode(&mut body, version).unwrap();
                 lock(&self.requests).push(request.topics.len());
-                let ids: Vec<Uuid> = request.topics.iter().map(|it| it.topic_id).collect();
+                let ids: Vec<Uuid> = request.topics.iter().map(|topic| topic.topic_id).collect();
                 for topic_id in &ids {
                     world
                         .image
@@ -212,20 +216,21 @@ impl Scene {
             ApiKey::IncrementalAlterConfigs => {
                 let request = IncrementalAlterConfigsRequest::decode(&mut body, version).unwrap();
                 let mut responses = Vec::new();
-                for it in &request.resources {
-                    let is_invalid = it.configs.iter().any(|it| it.value.as_deref() == Some(INVALID));
-                    for config in it.configs.iter().filter(|_| !is_invalid) {
+                for entry in &request.resources {
+                    let is_invalid =
+                        entry.configs.iter().any(|config| config.value.as_deref() == Some(INVALID));
+                    for config in entry.configs.iter().filter(|_| !is_invalid) {
                         let resource = ConfigResource {
-                            resource_type: it.resource_type,
-                            name: it.resource_name.clone(),
+                            resource_type: entry.resource_type,
+                            name: entry.resource_name.clone(),
                         };
                         world.set(resource, &config.name, config.value.as_deref());
                     }
                     let error = if is_invalid { ErrorCode::InvalidConfig } else { ErrorCode::None };
                     responses.push(AlterConfigsResourceResponse {
                         error_code: error.code(),
-                        resource_type: it.resource_type,
-                        resource_name: it.resource_name.clone(),
+                        resource_type: entry.resource_type,
+                        resource_name: entry.resource_name.clone(),
                         ..Default::default()
                     });
                 }
@@ -245,7 +250,7 @@ impl Scene {
         };
 
         self.context.metadata.know(&self.key, world.image.clone());
-        answer
+        response
     }
 
     fn input(&self, at: u64) -> Input {
@@ -265,30 +270,30 @@ impl Scene {
 
     /// Reconciles at second `at`. Returns the number of statuses written, and whether it requeued
     /// immediately.
-    async fn pass(&self, address: &str, memory: &mut Memory, at: u64) -> (usize, bool) {
+    async fn pass(&self, address: &str, state: &mut Memory, at: u64) -> (usize, bool) {
         let input = self.input(at);
         let claims = tenancy::claims(&input.topics, None, input.image.as_deref(), 1);
-        memory.note_deletions(&input.deleted, &claims);
+        state.note_deletions(&input.deleted, &claims);
 
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();
-        let pass = Pass { input: &input, cluster, claims: &claims, admin, context: &self.context };
+        let reconciler = Pass { input: &input, cluster, claims: &claims, admin, context: &self.context };
         let image = Arc::new(lock(&self.world).image.clone());
-        let mut done = Done::default();
-        pass.reconcile(image, memory, &mut done).await.unwrap();
+        let mut progress = Done::default();
+        reconciler.reconcile(image, state, &mut progress).await.unwrap();
 
-        for (name, uid, status_digest) in &done.told {
+        for (name, uid, status_digest) in &progress.told {
             lock(&self.topics).set_status_digest(&self.key, name, uid, status_digest.clone());
         }
-        (done.told.len(), done.again == Some(Duration::ZERO))
+        (progress.told.len(), progress.again == Some(Duration::ZERO))
     }
 
     /// Waits for `count` events with this reason, which are published in the background. Returns their notes.
     async fn events(&self, reason: &str, count: usize) -> Vec<String> {
         for _ in 0..1_000 {
             let events = lock(&self.events).clone();
-            let matching = events.iter().filter(|it| it["reason"] == reason);
-            let notes: Vec<_> = matching.map(|it| it["note"].as_str().unwrap().to_owned()).collect();
+            let matching = events.iter().filter(|event| event["reason"] == reason);
+            let notes: Vec<_> = matching.map(|event| event["note"].as_str().unwrap().to_owned()).collect();
             if notes.len() >= count {
                 return notes;
             }
@@ -305,65 +310,65 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn a_thousand_topics_are_a_few_requests_and_one_status_each() {
-    let (scene, address) = Scene::new(1_000).await;
-    let mut memory = Memory::default();
+async fn creates_a_thousand_topics_in_few_requests_and_writes_each_status_once() {
+    let (fixture, address) = Scene::new(1_000).await;
+    let mut state = Memory::default();
 
     assert_eq!(
-        scene.pass(&address, &mut memory, 0).await,
+        fixture.pass(&address, &mut state, 0).await,
         (499, true),
-        "the first are told before the rest is made"
+        "the first statuses are written before the remaining topics are created"
     );
-    assert_eq!(scene.pass(&address, &mut memory, 1).await, (500, false));
-    assert_eq!(*lock(&scene.requests), [200, 200, 100, 200, 200, 100]);
+    assert_eq!(fixture.pass(&address, &mut state, 1).await, (500, false));
+    assert_eq!(*lock(&fixture.requests), [200, 200, 100, 200, 200, 100]);
 
-    let told = lock(&scene.told).clone();
-    assert_eq!(told.iter().collect::<BTreeSet<_>>().len(), told.len(), "nobody is told twice");
-    assert_eq!(told.len(), 999, "one does not take its status, and keeps nobody from his");
-    assert!(!told.contains(&DEAF.to_owned()) && told.contains(&REFUSED.to_owned()));
+    let written = lock(&fixture.told).clone();
+    assert_eq!(written.iter().collect::<BTreeSet<_>>().len(), written.len(), "no status is written twice");
+    assert_eq!(written.len(), 999, "one rejected status write does not block the others");
+    assert!(!written.contains(&DEAF.to_owned()) && written.contains(&REFUSED.to_owned()));
 
     // Simulate an operator restart, after all topics were created and their statuses written.
-    assert!(!scene.pass(&address, &mut Memory::default(), 2).await.1);
-    assert_eq!(lock(&scene.requests)[6..], [1], "what was refused is tried once more");
-    assert_eq!(lock(&scene.told).len(), 999);
-    assert_eq!(lock(&scene.maps).len(), 17, "the record is in several pieces");
+    assert!(!fixture.pass(&address, &mut Memory::default(), 2).await.1);
+    assert_eq!(lock(&fixture.requests)[6..], [1], "the rejected topic is retried");
+    assert_eq!(lock(&fixture.told).len(), 999);
+    assert_eq!(lock(&fixture.maps).len(), 17, "the record is sharded");
 }
 
 #[tokio::test]
-async fn the_topics_of_deleted_resources_go_in_one_request() {
-    let (scene, address) = Scene::new(3).await;
-    let mut memory = Memory::default();
-    scene.pass(&address, &mut memory, 0).await;
+async fn deletes_several_topics_in_one_request() {
+    let (fixture, address) = Scene::new(3).await;
+    let mut state = Memory::default();
+    fixture.pass(&address, &mut state, 0).await;
 
-    scene.delete(&["topic-0000", "topic-0001"]);
-    scene.pass(&address, &mut memory, 10).await;
-    assert_eq!(lock(&scene.requests).len(), 1, "they may come back");
+    fixture.delete(&["topic-0000", "topic-0001"]);
+    fixture.pass(&address, &mut state, 10).await;
+    assert_eq!(lock(&fixture.requests).len(), 1, "the settle period has not elapsed");
 
-    scene.pass(&address, &mut memory, 20).await;
-    assert_eq!(*lock(&scene.requests), [3, 2]);
-    let record = lock(&scene.maps)["demo-topics"]["data"]["topics"].clone();
+    fixture.pass(&address, &mut state, 20).await;
+    assert_eq!(*lock(&fixture.requests), [3, 2]);
+    let record = lock(&fixture.maps)["demo-topics"]["data"]["topics"].clone();
     assert!(record.as_str().unwrap().starts_with(r#"{"topic-0002""#), "{record}");
 }
 
 #[tokio::test]
-async fn a_ready_cluster_has_half_a_minute_to_answer() {
-    let (scene, _) = Scene::new(1).await;
-    let mut input = scene.input(0);
-    let told = |input: &Input| {
-        let told = |seconds| unanswered(input, &PassError::Unknown, Duration::from_secs(seconds));
-        let first = (0..60).find(|seconds| told(*seconds).is_some()).unwrap();
-        (first, told(first).unwrap().reason)
+async fn a_ready_cluster_is_reported_unreachable_after_30_seconds() {
+    let (fixture, _) = Scene::new(1).await;
+    let mut input = fixture.input(0);
+    let first_report = |input: &Input| {
+        let outcome_at = |seconds| unanswered(input, &PassError::Unknown, Duration::from_secs(seconds));
+        let first = (0..60).find(|seconds| outcome_at(*seconds).is_some()).unwrap();
+        (first, outcome_at(first).unwrap().reason)
     };
 
-    assert_eq!(told(&input), (30, "ClusterUnreachable"));
+    assert_eq!(first_report(&input), (30, "ClusterUnreachable"));
     input.cluster.as_mut().unwrap().status = None;
-    assert_eq!(told(&input), (TOLD_AFTER.as_secs(), "ClusterNotReady"));
+    assert_eq!(first_report(&input), (TOLD_AFTER.as_secs(), "ClusterNotReady"));
 }
 
 #[tokio::test]
 async fn a_missing_cluster_points_to_the_cluster_namespace() {
-    let (scene, _) = Scene::new(1).await;
-    let input = Input { cluster: None, ..scene.input(0) };
-    pass(&input, &mut Memory::default(), &mut Done::default(), &scene.context).await.unwrap();
-    assert!(lock(&scene.statuses)["topic-0000"].to_string().contains("spec.clusterNamespace"));
+    let (fixture, _) = Scene::new(1).await;
+    let input = Input { cluster: None, ..fixture.input(0) };
+    pass(&input, &mut Memory::default(), &mut Done::default(), &fixture.context).await.unwrap();
+    assert!(lock(&fixture.statuses)["topic-0000"].to_string().contains("spec.clusterNamespace"));
 }
